@@ -63,9 +63,14 @@ impl FailureKind {
     }
 }
 
-/// Measures `kills` failures of each kind, with `rows` rows counted before. Without `kinds`, measures all kinds.
+/// Measures `kills` failures of each kind, with so many rows counted so long before. Without `kinds`, measures all kinds.
 /// The processes' logs go to `logs`, with a list of all failures.
-pub async fn failover(kills: u32, rows: u64, kinds: Vec<FailureKind>, logs: Option<PathBuf>) -> Result<()> {
+pub async fn failover(
+    kills: u32,
+    (rows, settle): (u64, Duration),
+    kinds: Vec<FailureKind>,
+    logs: Option<PathBuf>,
+) -> Result<()> {
     println!("{}", machine::describe());
     machine::wait_until_idle().await;
     let folder = tempfile::tempdir()?;
@@ -81,6 +86,7 @@ pub async fn failover(kills: u32, rows: u64, kinds: Vec<FailureKind>, logs: Opti
     let cluster = ProcessCluster::start(folder.path(), logs, orders::DEFINITION, &names).await?;
     let mut bench = Failover { traffic: Traffic::start(&cluster), cluster, list, most_attempts: 0, turn: 0 };
     load(&bench.cluster, &bench.traffic, rows).await?;
+    tokio::time::sleep(settle).await;
     println!(
         "{} masters, a store, {} gates, {} slaves, {} query nodes; {} rows of state; each kind {kills} times",
         MASTERS.len(),

@@ -31,6 +31,7 @@ mod stats;
 mod traffic;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -126,6 +127,9 @@ enum Name {
         /// Rows counted before, whose state the other slaves have to take over.
         #[arg(long, default_value_t = 1_000_000)]
         rows: u64,
+        /// Seconds from these rows to the first failure. Meanwhile days that are over leave the slaves' memory.
+        #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+        settle: u64,
         /// Only these kinds [default: all].
         #[arg(long, value_delimiter = ',')]
         kinds: Vec<failover::FailureKind>,
@@ -191,7 +195,9 @@ impl Bench {
                 scale::eight_slaves(rows, runs.max(1)).await?;
                 join::join(rows, runs.max(1)).await
             }
-            Name::Failover { kills, rows, kinds, logs } => failover::failover(kills, rows, kinds, logs).await,
+            Name::Failover { kills, rows, settle, kinds, logs } => {
+                failover::failover(kills, (rows, Duration::from_secs(settle)), kinds, logs).await
+            }
             Name::Detect(faults) => detect::detect(faults).await,
             Name::Bypass { rounds, rows } => bypass::bypass(rounds, rows).await,
             Name::Platform(services) => platform::platform(services).await,

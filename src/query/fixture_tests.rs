@@ -167,6 +167,10 @@ impl Cold for SwitchedCold {
     fn remove_files(&self, partition: PartitionId, names: Vec<Arc<str>>) -> TierFuture<'_, ()> {
         self.if_up(self.store.remove_files(partition, names))
     }
+
+    fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>> {
+        self.if_up(self.store.files(partition, folder))
+    }
 }
 
 /// A query service over memory sinks.

@@ -44,6 +44,11 @@ pub trait PartitionTask: Send + Sync + 'static {
 
     fn observe(actor: Addr<Self::Actor>) -> BoxFuture<'static, Result<Self::Report, MailboxError>>;
 
+    /// Resolves once work has ended that goes on after its actors have stopped.
+    fn ended(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// Called for every thread when partitions come or go.
     fn set_thread_load(&self, _thread: usize, _partitions: usize) {}
 
@@ -163,6 +168,7 @@ impl<T: PartitionTask> Supervisor<T> {
     pub async fn stop(&self) {
         let assigned = std::mem::take(&mut *write(&self.tasks.assigned));
         join_all(assigned.into_values().map(|task| stop::<T>(task, false))).await;
+        self.task.ended().await;
     }
 
     /// The reports of all actors that answer in time.

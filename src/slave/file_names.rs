@@ -17,10 +17,16 @@ impl FileNames {
         Self { epoch, given: 0 }
     }
 
+    /// A number that this owner has not given before.
+    pub fn next_number(&mut self) -> u64 {
+        self.given += 1;
+        self.given
+    }
+
     /// Such as `orders/4-17`.
     pub fn next(&mut self, table: &str) -> String {
-        self.given += 1;
-        format!("{table}/{}-{}", self.epoch, self.given)
+        let number = self.next_number();
+        format!("{table}/{}-{number}", self.epoch)
     }
 
     pub fn next_run(&mut self, table: &str) -> Arc<str> {

@@ -21,6 +21,7 @@ mod fuzz;
 mod history;
 mod killed;
 mod long_lines;
+mod lost_folders;
 mod query_log;
 mod random;
 mod sandbox;

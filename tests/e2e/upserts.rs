@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::client::{CSV, NDJSON, number};
 use crate::random::{Random, seeds};
 use crate::sandbox::{Running, Sandbox};
+use crate::services::scripted::Scripted;
 
 /// Small files, so that there are many, and merges.
 const CONFIG: &str = r#"
@@ -144,6 +145,56 @@ fn exports_that_overlap_and_webhooks_out_of_order_end_in_the_table_as_it_is() {
         let running = sandbox.start();
         assert_sales(&running, &orders, &format!("seed {seed}, after a restart"));
     }
+}
+
+/// The latest rows and the results of older days are in a bucket, and nowhere else.
+#[test]
+fn i4_a_bucket_that_hangs_and_dies_costs_nothing_and_is_enough_once_all_else_is_lost() {
+    let Some(bucket) = Scripted::start_if_installed("s3") else { return };
+    let cold = format!(
+        "[tiers.cold]\nkind = \"s3\"\nurl = \"s3://holdfast/upserts\"\n[tiers.cold.s3]\nendpoint = \"{}\"\n\
+         access_key = \"holdfast\"\nsecret_key = \"holdfast-secret\"\n",
+        bucket.url
+    );
+    let slave = "[slave]\nopen_days = 0\nsnapshot_interval = \"1s\"\nsnapshot_pause_most = \"1s\"";
+    let sandbox = Sandbox::new(&format!("{}{cold}", CONFIG.replace("[slave]", slave)));
+    let running = sandbox.start();
+    let (mut random, mut orders) = (Random::new(7), BTreeMap::new());
+    let mut send = |running: &Running, orders: &mut BTreeMap<i64, Order>, rounds: usize| {
+        for _ in 0..rounds {
+            let mut body = HEADER.to_owned();
+            for _ in 0..1_000 {
+                let id = random.between(0, 20_000);
+                let before = orders.get(&id).copied();
+                let merchant = before.map_or(random.between(0, 19), |before: Order| before.merchant);
+                let version = before.map_or(0, |before| before.version + 1);
+                let (amount, day) = (random.between(0, 900), random.between(1, 20));
+                orders.insert(id, Order { merchant, is_paid: random.chance(70), amount, day, version });
+                body.push_str(&line(id, &orders[&id]));
+            }
+            running.client.ingest("orders", CSV, None, body).receipt();
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    };
+    send(&running, &mut orders, 20);
+    assert_sales(&running, &orders, "before");
+    bucket.signal("STOP");
+    send(&running, &mut orders, 40);
+    bucket.signal("CONT");
+    assert_sales(&running, &orders, "after it hung");
+    bucket.signal("KILL");
+    send(&running, &mut orders, 20);
+    bucket.start();
+    send(&running, &mut orders, 20);
+    assert_sales(&running, &orders, "after it was killed");
+    assert!(running.terminate(Duration::from_secs(20)).success());
+    for lost in ["mq", "kv", "hot"] {
+        std::fs::remove_dir_all(sandbox.path("data").join(lost)).expect("it is there");
+    }
+    let running = sandbox.start();
+    assert_sales(&running, &orders, "after all else was lost");
+    send(&running, &mut orders, 20);
+    assert_sales(&running, &orders, "and later");
 }
 
 #[test]

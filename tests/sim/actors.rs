@@ -225,6 +225,7 @@ impl World {
                 Operation::Write(name, write)
             }
             events::Effect::PutSnapshot(snapshot) => Operation::PutSnapshot(snapshot),
+            events::Effect::CopySnapshot(made_ms, snapshot) => Operation::CopySnapshot(made_ms, snapshot),
             events::Effect::Trim { through, before_ms } => Operation::TrimKv { through, before_ms },
             events::Effect::MakeFile(mut job) => {
                 if let (Some(Bug::ArchiveLosesRows), JobRows::Waiting(rows)) = (self.bug, &mut job.rows) {

@@ -178,9 +178,15 @@ impl World {
             (Bug::NothingUnsent, Operation::PutSnapshot(saved)) => {
                 let state = snapshot::decode(&shop::catalog(), &saved.state);
                 if let Ok((position, Ok(mut checkpoints), watermarks, aggregates)) = state {
+                    let number = snapshot::number(&saved.state);
                     checkpoints.iter_mut().flatten().for_each(|checkpoint| checkpoint.dirty.clear());
-                    saved.state =
-                        snapshot::encode(&shop::catalog(), position, Ok(checkpoints), &watermarks, &aggregates);
+                    saved.state = snapshot::encode(
+                        &shop::catalog(),
+                        (number, position),
+                        Ok(checkpoints),
+                        &watermarks,
+                        &aggregates,
+                    );
                 }
             }
             (Bug::ForgottenGap, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {

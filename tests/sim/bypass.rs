@@ -141,7 +141,7 @@ impl World {
                 }
                 let latest = all.into_iter().max_by_key(|snapshot| snapshot.epoch);
                 let found = latest.map_or_else(|| now(self.tiers.kv.snapshot(partition)), |latest| Ok(Some(latest)));
-                Reply::Slave(events::Input::SnapshotRead(found))
+                Reply::Slave(events::Input::SnapshotRead(self.tiers.newest_snapshot(partition, found)))
             }
             Operation::ReadSlaveHead => Reply::Slave(events::Input::HeadRead(Ok(here.held(partition)))),
             Operation::ReadChunks { after } => {

@@ -11,6 +11,7 @@ use arrow::datatypes::Int64Type;
 use hashbrown::HashMap;
 use holdfast::gate::partition::GateReport;
 use holdfast::model::applied::{Applied, NewPart, Progress};
+use holdfast::model::batch::Batch;
 use holdfast::model::block::BlockKey;
 use holdfast::model::id::{Epoch, Key, PartitionId, SourceId, Tip};
 use holdfast::model::quality::Record;
@@ -188,10 +189,9 @@ impl Checkers {
     ) {
         let block = write.blocks.first().map(|(_, block)| block.version);
         let version = block.or(write.record.as_ref().map(|record| record.version));
-        // The first write may announce only.
-        if version.is_none_or(|version| version == write.tip) {
-            self.counted.insert((origin_of(name), partition, write.tip), CountedState::new(truth, partition, applied));
-        }
+        // The first write may announce only. Then its tip is the version.
+        let emission = (origin_of(name), partition, version.unwrap_or(write.tip));
+        self.counted.entry(emission).or_insert_with(|| CountedState::new(truth, partition, applied));
     }
 
     /// A slave answers a query from its memory.
@@ -394,18 +394,30 @@ impl Checkers {
         })
     }
 
-    /// mq trims batches: kv must have them.
-    pub fn trimmed(&self, partition: PartitionId, forgotten: &MqRead, head: &Head) -> Checked {
+    /// mq trims batches: kv must have them, or the copy of the partition's snapshot.
+    pub fn trimmed(
+        &self,
+        partition: PartitionId,
+        forgotten: &MqRead,
+        head: &Head,
+        copied: impl Fn() -> Applied,
+    ) -> Checked {
         let is_request = |source: &SourceId| matches!(source, SourceId::Request(_));
         let are_many = head.applied.iter().filter(|(source, _)| is_request(source)).count() >= FEW_KEYS;
-        let lost = forgotten.batches.iter().find(|(at, batch)| {
-            let header = &batch.header;
+        let has =
+            |applied: &Applied, batch: &Batch| applied.admit(&batch.header.source, batch.header.span) == NewPart::None;
+        let mut lost = forgotten.batches.clone();
+        lost.retain(|(at, batch)| {
             // kv remembers only the last requests.
-            let was_forgotten = are_many && *at < head.offset && is_request(&header.source);
-            !was_forgotten && head.applied.admit(&header.source, header.span) != NewPart::None
+            let was_forgotten = are_many && *at < head.offset && is_request(&batch.header.source);
+            !was_forgotten && !has(&head.applied, batch)
         });
-        ensure(lost.is_none(), "I2", || {
-            format!("partition {partition}: mq forgot offset {:?}, which kv does not have", lost.map(|(at, _)| *at))
+        if !lost.is_empty() {
+            let copied = copied();
+            lost.retain(|(_, batch)| !has(&copied, batch));
+        }
+        ensure(lost.is_empty(), "I2", || {
+            format!("partition {partition}: mq forgot offset {}, which kv does not have", lost[0].0)
         })
     }
 

@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use holdfast::model::applied::Applied;
 use holdfast::model::batch::Chunk;
-use holdfast::model::id::PartitionId;
+use holdfast::model::id::{PartitionId, SourceId};
+use holdfast::model::position::Span;
 use holdfast::query::quality::Quality;
 use holdfast::slave::partition::phase::PartitionPhase;
 
@@ -299,7 +301,9 @@ impl World {
 
     /// A single fault must not destroy changes that exist nowhere else.
     fn may_be_emptied(&self, partition: PartitionId) -> bool {
-        self.tiers.chunks(partition).iter().all(|chunk| self.truth.is_replayable(partition, &chunk.batches))
+        let may_lose_cold = self.plan.faults.contains(&Fault::ColdEmptied);
+        let copied = if may_lose_cold { Applied::default() } else { self.tiers.copied(partition).0 };
+        self.truth.is_kept(partition, &self.tiers.head(partition).applied, &copied, self.young_ms())
     }
 
     /// Faults that lose a tier's data.
@@ -347,11 +351,16 @@ impl World {
         self.checkers.lost(&self.tiers, tier, partition);
     }
 
+    /// mq keeps all batches since then for some time.
+    fn young_ms(&self) -> i64 {
+        self.now_ms - self.plan.gate.mq_keep.as_i64() / 2 + 2 * self.plan.clock_off_ms
+    }
+
     /// How many chunks a failover may lose: only those that mq still has, which keeps batches for a limited time after
     /// kv has them.
     fn young_chunks(&self, partition: PartitionId) -> usize {
-        let oldest_ms = self.now_ms - self.plan.gate.mq_keep.as_i64() / 2 + 2 * self.plan.clock_off_ms;
-        let may_go = |chunk: &&Chunk| chunk.at_ms >= oldest_ms && self.truth.is_replayable(partition, &chunk.batches);
+        let young_ms = self.young_ms();
+        let may_go = |chunk: &&Chunk| chunk.at_ms >= young_ms && self.truth.is_replayable(partition, &chunk.batches);
         self.tiers.chunks(partition).iter().rev().take_while(may_go).count()
     }
 
@@ -465,10 +474,16 @@ impl World {
             return false;
         };
         let (trims, report) = (self.plan.slave.kv_keep.as_i64() < self.plan.trouble_ms, core.report());
-        let is_lacking = report.lacks.is_some_and(|lacks| !lacks.contains("may still come"));
+        // The copy in cold goes on where kv does, unless cold was away when it was due.
+        let may_lack = self.tiers.copied(partition).1 < self.tiers.head(partition).oldest_previous;
+        let is_lacking = may_lack && report.lacks.is_some_and(|lacks| !lacks.contains("may still come"));
+        let has_nothing =
+            |(source, span): (&SourceId, Span)| !source.is_mq() && self.truth.has_nothing(partition, source, span);
+        // A gate's refused rows leave a gap. kv or the beginning of mq would show that nothing belongs there.
+        let is_void = core.applied().gaps().all(has_nothing) && self.tally.faults.contains_key(&Fault::KvEmptied);
         let is_gone = is_lacking || report.inexact.is_some_and(|flaw| flaw.contains("kv had let go of it"));
         let is_stated = self.checkers.is_stated(&self.tiers, partition);
-        let states = trims && is_gone && is_stated && *core.phase() == PartitionPhase::Counting;
+        let states = (trims && is_gone || is_void) && is_stated && *core.phase() == PartitionPhase::Counting;
         self.tally.stated += u64::from(states);
         states
     }

@@ -186,7 +186,8 @@ impl World {
                     .expect("mq is up");
             forgotten.batches.retain(|(offset, _)| *offset < before);
             let head = self.tiers.head(partition);
-            self.check(self.checkers.trimmed(partition, &forgotten, &head));
+            let copied = || self.tiers.copied(partition).0;
+            self.check(self.checkers.trimmed(partition, &forgotten, &head, copied));
         }
     }
 

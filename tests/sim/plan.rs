@@ -131,11 +131,10 @@ impl Plan {
         let gate = (*plan.gate).clone();
         plan.gate = Arc::new(gate::settings::Settings { direct_rate, direct_burst, direct_memory, ..gate });
         match random.below(4) {
-            // Trimmed batches cannot be read again: kv must lose only what mq still has.
+            // Trimmed batches cannot be read again: kv must lose only what mq or the copy of its snapshot still has.
             0 => {
                 plan.trim_early();
                 plan.kv_bytes = *random.pick(&[0, 12_000, 6_000]);
-                plan.faults.retain(|fault| *fault != Fault::KvEmptied);
             }
             1 => plan.query.stale_after = Millis(300),
             _ => {}

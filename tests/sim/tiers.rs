@@ -9,12 +9,14 @@ use arrow::array::RecordBatch;
 use futures::FutureExt;
 use holdfast::gate::partition;
 use holdfast::gate::partition::committer;
+use holdfast::model::applied::Applied;
 use holdfast::model::batch::Chunk;
 use holdfast::model::block::{BlockKey, StoredBlock};
 use holdfast::model::id::{PartitionId, Tip};
 use holdfast::model::rows::{Compression, encode_rows};
 use holdfast::model::window::Calendar;
-use holdfast::slave::partition::events;
+use holdfast::slave::partition::{events, snapshot};
+use holdfast::slave::serve::snapshot_service;
 use holdfast::tiers::archive::ArchiveError;
 use holdfast::tiers::archive::file_service::{self, Compute};
 use holdfast::tiers::block_states::{ReadStates, StateReader, state_service};
@@ -24,7 +26,7 @@ use holdfast::tiers::cold::parquet_store::ParquetStore;
 use holdfast::tiers::cold::{Cold, ColdQuery, ColdRead, Columns};
 use holdfast::tiers::hot::memory::MemoryHot;
 use holdfast::tiers::kv::memory::MemoryKv;
-use holdfast::tiers::kv::{ChunkRead, Head, Kv};
+use holdfast::tiers::kv::{ChunkRead, Head, Kv, Snapshot};
 use holdfast::tiers::latest_rows::run_service;
 use holdfast::tiers::mq::memory::MemoryMq;
 use holdfast::tiers::mq::{Mq, MqRead};
@@ -199,6 +201,27 @@ impl Tiers {
         now(state_service::read_next((&self.cold, partition), &shop::larger_catalog(), reader, &AtOnce))
     }
 
+    /// What kv has, or a newer copy in cold.
+    pub fn newest_snapshot(
+        &self,
+        partition: PartitionId,
+        in_kv: Result<Option<Snapshot>, TierError>,
+    ) -> Result<Option<Snapshot>, TierError> {
+        if in_kv.as_ref().is_err_and(TierError::is_retryable) {
+            return in_kv;
+        }
+        let sound = snapshot_service::sound(&in_kv);
+        let newer = self.of_cold(snapshot_service::newer((&self.cold, partition), sound));
+        now(snapshot_service::newest(newer, in_kv, (&self.hot, partition)))
+    }
+
+    /// What the copy of a partition's snapshot has counted, and up to which chunk.
+    pub fn copied(&self, partition: PartitionId) -> (Applied, Tip) {
+        let copy = now(snapshot_service::newer((&self.cold, partition), None)).expect("it is in memory");
+        let state = copy.and_then(|copy| snapshot::decode(&shop::larger_catalog(), &copy.state).ok());
+        state.map(|(position, _, _, state)| (state.applied, position.last)).unwrap_or_default()
+    }
+
     /// Carries out a call. `None` if it waits for new batches in mq.
     pub fn execute(&mut self, call: Call) -> Option<Reply> {
         let partition = call.partition;
@@ -222,7 +245,10 @@ impl Tiers {
                 Reply::Gate(partition::Input::Published(ticket, now(self.mq.publish(partition, batch))))
             }
             Operation::TrimMq { before } => ignore(now(self.mq.trim(partition, before))),
-            Operation::ReadSnapshot => Reply::Slave(events::Input::SnapshotRead(now(self.kv.snapshot(partition)))),
+            Operation::ReadSnapshot => {
+                let found = now(self.kv.snapshot(partition));
+                Reply::Slave(events::Input::SnapshotRead(self.newest_snapshot(partition, found)))
+            }
             Operation::ReadSlaveHead => Reply::Slave(events::Input::HeadRead(now(self.kv.head(partition)))),
             Operation::ReadChunks { after } => {
                 let read = now(self.kv.chunks(partition, after, self.kv_read_bytes));
@@ -300,6 +326,10 @@ impl Tiers {
             }
             Operation::PutSnapshot(snapshot) => {
                 Reply::Slave(events::Input::SnapshotPut(now(self.kv.put_snapshot(partition, snapshot))))
+            }
+            Operation::CopySnapshot(made_ms, snapshot) => {
+                let copied = self.of_cold(snapshot_service::copy((&self.cold, partition), snapshot));
+                Reply::Slave(events::Input::SnapshotCopied(copied.is_ok().then_some(made_ms)))
             }
             Operation::TrimKv { through, before_ms } => ignore(now(self.kv.trim(partition, through, before_ms))),
             Operation::ReadSink { query, name, asked } => {

@@ -158,6 +158,26 @@ impl Truth {
         batches.iter().filter(|batch| batch.header.source.is_pushed()).all(has)
     }
 
+    /// Whether all pushed changes that kv has are in this state, too, or came to mq since `young_ms`.
+    pub fn is_kept(&self, partition: PartitionId, in_kv: &Applied, state: &Applied, young_ms: i64) -> bool {
+        let this = self.of(partition);
+        let in_mq = |batch: &StoredBatch| {
+            batch.acknowledged_ms.is_none_or(|at_ms| at_ms >= young_ms)
+                && this.in_mq.admit(&batch.source, batch.span) == NewPart::None
+        };
+        let has = |applied: &Applied, batch: &StoredBatch| applied.admit(&batch.source, batch.span) == NewPart::None;
+        let mut pushed = this.stored.iter().filter(|batch| batch.source.is_pushed());
+        pushed.all(|batch| in_mq(batch) || has(state, batch) || !has(in_kv, batch))
+    }
+
+    /// Whether no change was ever stored there.
+    pub fn has_nothing(&self, partition: PartitionId, source: &SourceId, span: Span) -> bool {
+        let is_there = |batch: &StoredBatch| {
+            batch.source == *source && batch.decided.iter().any(|(position, _)| span.contains(*position))
+        };
+        !self.of(partition).stored.iter().any(is_there)
+    }
+
     /// The sender of the batch at this offset got its acknowledgement.
     pub fn acknowledged(&mut self, partition: PartitionId, offset: Offset, now_ms: i64) {
         let partition = &mut self.partitions[usize::from(partition.0)];

@@ -61,6 +61,13 @@ fn files_are_there_until_they_are_removed(cold: Arc<dyn Cold>, _: &Catalog) {
     }
     assert_eq!(wait(cold.file(P0, names[0].clone())), Ok(Some(content(&names[0]))));
     assert_eq!(wait(cold.file(P1, names[0].clone())), Ok(None), "each partition has its own");
+    let listed = |partition, folder: &str| {
+        let mut listed = wait(cold.files(partition, folder.into())).unwrap();
+        listed.sort();
+        listed
+    };
+    assert_eq!(listed(P0, "orders"), names);
+    assert_eq!((listed(P0, "order"), listed(P1, "orders")), (Vec::new(), Vec::new()));
     wait(cold.remove_files(P0, vec![names[0].clone(), "orders/7-7.rows".into()])).unwrap();
     assert_eq!(wait(cold.file(P0, names[0].clone())), Ok(None));
     assert_eq!(wait(cold.file(P0, names[1].clone())), Ok(Some(content(&names[1]))));

@@ -89,7 +89,7 @@ fn pages_of_zeros_are_an_error_that_names_the_file_and_the_way_out() {
         if let Err(error) = EmbeddedMq::open(damaged.path(), PARTITIONS, 0) {
             let text = error.to_string();
             assert!(matches!(error, TierError::Damaged { .. }), "{text}");
-            refused += usize::from(text.contains(file.to_str().unwrap()) && text.contains("Restore"));
+            refused += usize::from(text.contains(file.to_str().unwrap()) && text.contains("Move its folder away"));
         }
     }
     assert!(refused > 0, "sled opened every one of them");

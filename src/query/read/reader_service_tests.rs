@@ -156,6 +156,10 @@ impl Cold for Hanging {
     fn remove_files(&self, _: PartitionId, _: Vec<Arc<str>>) -> TierFuture<'_, ()> {
         Box::pin(std::future::pending())
     }
+
+    fn files(&self, _: PartitionId, _: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>> {
+        Box::pin(std::future::pending())
+    }
 }
 
 #[actix_web::test]

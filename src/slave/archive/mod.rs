@@ -325,7 +325,7 @@ impl Archive {
         }
     }
 
-    /// Files that no snapshot names any more. `saved_ms`: when the last one was saved.
+    /// Files that no snapshot names any more. `saved_ms`: when the oldest one was made that an owner may start from.
     pub fn unneeded(&mut self, now_ms: i64, saved_ms: Option<i64>) -> Vec<Arc<str>> {
         self.replaced.iter_mut().for_each(|file| file.at_ms = file.at_ms.or(Some(now_ms)));
         let is_old = |file: &mut ReplacedFile| {

@@ -85,8 +85,9 @@ impl ClosedDays {
         files.map(|file| file.days()).any(|ours| ours.start <= *days.end() && *days.start() < ours.end)
     }
 
-    /// A block changed. Gives its name if it is whole.
-    pub fn changed(&mut self, changed: ChangedBlock) -> Option<BlockKey> {
+    /// A block changed. Gives its name if it is whole. `are_ours`: this owner has written to all sinks, so they show nothing that
+    /// it has not counted.
+    pub fn changed(&mut self, changed: ChangedBlock, are_ours: bool) -> Option<BlockKey> {
         let ChangedBlock { name, is_new, is_empty } = changed;
         if self.tables.is_empty() {
             return Some(name);
@@ -94,11 +95,10 @@ impl ClosedDays {
         self.closing.remove(&name);
         let is_here = !is_new || self.emptied.contains(&name);
         if self.late.contains(&name) || !is_here && self.has(&name) {
-            // What came and went again has changed nothing.
-            match is_empty {
-                true => self.late.remove(&name),
-                false => self.late.insert(name),
-            };
+            // What came and went again has changed nothing, unless an earlier owner has shown what came.
+            if !is_empty || !are_ours {
+                self.late.insert(name);
+            }
             return None;
         }
         match is_empty && self.has(&name) {

@@ -45,11 +45,11 @@ impl InFlightWrite {
 }
 
 /// Cuts blocks into writes of about `most_bytes`. `first` gets the first blocks. The last write gets the removals, and later the record.
+/// Blocks get their version later.
 pub fn cut(
     first: SinkWrite,
     names: &BTreeSet<BlockKey>,
     blocks: Option<&HashMap<BlockKey, Option<Bytes>>>,
-    version: Tip,
     most_bytes: usize,
 ) -> VecDeque<SinkWrite> {
     let mut writes = VecDeque::from([first]);
@@ -66,7 +66,7 @@ pub fn cut(
         }
         bytes += rows.len();
         let write = writes.back_mut().expect("there is at least one write");
-        write.blocks.push((name.clone(), StoredBlock { version, rows: rows.clone() }));
+        write.blocks.push((name.clone(), StoredBlock { version: Tip::default(), rows: rows.clone() }));
     }
     writes.back_mut().expect("there is at least one write").remove = remove;
     writes

@@ -12,6 +12,7 @@ pub mod cpu_contention;
 pub mod events;
 pub mod in_flight_write;
 pub mod pacer;
+mod takeover;
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,7 @@ use crate::model::id::{Epoch, SourceId, Tip};
 use crate::model::quality::{EMISSION_BITS, Record};
 use crate::model::units::Millis;
 use crate::runtime::backoff::Retry;
-use crate::tiers::{SinkHead, SinkWrite, TierError};
+use crate::tiers::{SinkWrite, TierError};
 use cpu_contention::CpuShare;
 pub use events::{
     EmissionInput, EmissionReport, OwnerState, PendingWork, QualityStatement, SinkCheckpoint, WriteOutcome,
@@ -135,46 +136,6 @@ impl SinkWriter {
         }
     }
 
-    /// For an owner that starts again from another state: takes the sink over again and writes every block. Nothing may be in flight.
-    pub fn restarted(self) -> Self {
-        assert!(self.is_idle(), "a result would arrive that belongs to the old state");
-        Self {
-            lease: SinkLease::Unclaimed,
-            dirty: BTreeSet::new(),
-            unannounced: BTreeSet::new(),
-            forgotten: BTreeSet::new(),
-            inherited: None,
-            base: None,
-            lacks_any: true,
-            anew: Vec::new(),
-            written: None,
-            shown: None,
-            ..self
-        }
-    }
-
-    /// Goes on from the previous owner's checkpoint: this owner has started from the snapshot that it was saved with.
-    pub fn resume_from(&mut self, checkpoint: Option<SinkCheckpoint>) {
-        self.inherited = checkpoint;
-    }
-
-    /// For an owner that starts from this one's present state. `None`: it must write every block.
-    pub fn checkpoint(&self) -> Option<SinkCheckpoint> {
-        let may_lack = self.lacks_any || !self.anew.is_empty();
-        let (SinkLease::Owned { tip }, Some(base), None, false) = (self.lease, self.base, &self.deficit, may_lack)
-        else {
-            return None;
-        };
-        let mut dirty = self.dirty.clone();
-        if let InFlight::Writing(flight) = &self.in_flight {
-            if flight.has_closed {
-                return None;
-            }
-            dirty.extend(flight.names.iter().cloned());
-        }
-        Some(SinkCheckpoint { tip, base, dirty, anew: Vec::new() })
-    }
-
     /// The blocks that the sink does not have in their present form, and the record that it has. `None`: it may lack more.
     pub fn lacks(&self) -> Option<(Tip, impl Iterator<Item = &BlockKey>)> {
         let under_way = match &self.in_flight {
@@ -237,6 +198,11 @@ impl SinkWriter {
         matches!(self.lease, SinkLease::Owned { .. })
     }
 
+    /// Has this owner finished an emission since it took the sink over?
+    pub fn has_written(&self) -> bool {
+        self.written.is_some()
+    }
+
     pub fn is_idle(&self) -> bool {
         matches!(self.in_flight, InFlight::Nothing)
     }
@@ -258,65 +224,6 @@ impl SinkWriter {
     pub fn reading_head(&mut self) {
         assert!(self.is_idle(), "one call at a time");
         self.in_flight = InFlight::ReadingHead;
-    }
-
-    pub fn on_sink_head(&mut self, now_ms: i64, result: Result<SinkHead, TierError>, owner: OwnerState<'_>) {
-        assert!(matches!(self.in_flight, InFlight::ReadingHead), "a head follows a read");
-        self.in_flight = InFlight::Nothing;
-        let head = match result {
-            Ok(head) => head,
-            Err(error) => return self.failed(now_ms, &error),
-        };
-        let tip = head.tip;
-        match self.lease {
-            _ if tip.epoch > self.epoch => self.lease = SinkLease::Fenced { found: tip },
-            // Nothing was lost and no other owner wrote: the sink lacks only what is dirty.
-            SinkLease::Uncertain { before, after } if tip == before || tip == after => {
-                self.lease = SinkLease::Owned { tip }
-            }
-            _ => self.take_over(now_ms, head, owner),
-        }
-    }
-
-    fn take_over(&mut self, now_ms: i64, head: SinkHead, owner: OwnerState<'_>) {
-        self.lease = SinkLease::Unclaimed;
-        let state = owner.state;
-        self.deficit = Deficit::<Announcements>::of(now_ms, self.deficit.take(), &head.announced, state);
-        if let Some(deficit) = self.deficit.as_ref().filter(|_| !owner.is_withheld) {
-            self.retry.failed(now_ms);
-            self.trouble = Some(format!("silent: {deficit}"));
-            return;
-        }
-        self.lease = SinkLease::Owned { tip: head.tip };
-        let beside = state.applied.beside(&head.announced);
-        let forgotten =
-            beside.filter(|(source, theirs, ours)| ours.is_none() && state.may_have_forgotten(source, theirs));
-        self.forgotten.extend(forgotten.map(|(source, ..)| source.clone()));
-        if head.tip.epoch == self.epoch {
-            self.number = self.number.max(head.tip.number);
-        }
-        let is_valid = |checkpoint: &SinkCheckpoint| {
-            !owner.is_withheld && checkpoint.covers(&head) && state.has_all_of(&head.announced)
-        };
-        self.written = None;
-        self.shown = None;
-        self.pacer.postpone(now_ms.saturating_add(self.first_after.as_i64()));
-        match self.inherited.take().filter(is_valid) {
-            Some(SinkCheckpoint { base, dirty, anew, .. }) => {
-                self.shown = Some(head.tip);
-                self.anew = anew;
-                (self.base, self.lacks_any) = (Some(base), false);
-                self.dirty.extend(dirty);
-            }
-            None => {
-                (self.base, self.lacks_any) = (None, true);
-                self.dirty.extend(owner.blocks);
-            }
-        }
-        // What is announced already is not announced again: that can be thousands of requests.
-        let beside = head.announced.beside(&state.applied);
-        let new = beside.filter(|(_, ours, theirs)| theirs.is_none_or(|theirs| !theirs.covers(ours)));
-        self.unannounced = new.map(|(source, ..)| source.clone()).collect();
     }
 
     /// May an emission begin now, and has it anything to write? `force`: without regard to the pace.
@@ -349,7 +256,26 @@ impl SinkWriter {
         let SinkLease::Owned { tip } = self.lease else { panic!("only an owned sink is written to") };
         assert!(self.is_idle(), "one emission at a time");
         self.number = self.number.max(input.blocks_version << EMISSION_BITS);
-        let version = Tip::new(self.epoch, self.number + 1);
+        let names = if input.blocks.is_some() { std::mem::take(&mut self.dirty) } else { BTreeSet::new() };
+        let announced = std::mem::take(&mut self.unannounced);
+        let forgotten = std::mem::take(&mut self.forgotten);
+        let first = SinkWrite {
+            announce: input.applied.delta(&announced),
+            forget: forgotten.iter().cloned().collect(),
+            ..SinkWrite::default()
+        };
+        let is_all = input.blocks.is_some() && std::mem::take(&mut self.lacks_any);
+        let has_closed = is_all && input.has_closed;
+        let cut = |first| cut(first, &names, input.blocks, settings.emit_bytes.bytes());
+        // What is announced goes first. Closed blocks follow, and then those in memory, with the record.
+        let mut rest = if has_closed { cut(SinkWrite::default()) } else { cut(first.clone()) };
+        if has_closed {
+            rest.push_front(first);
+        }
+        // The tip of the last write: so the next owner sees that the emission is whole. It is not known yet how many writes closed blocks need.
+        let writes = if has_closed { 1 } else { rest.len() as u64 };
+        let version = Tip::new(self.epoch, self.number + writes);
+        rest.iter_mut().flat_map(|write| &mut write.blocks).for_each(|(_, block)| block.version = version);
         let base = match input.blocks {
             Some(_) => *self.base.get_or_insert(version),
             // Blocks older than the base count as deleted, and this emission does not write them again.
@@ -364,22 +290,6 @@ impl SinkWriter {
             missing_more: quality.missing_more,
             unavailable: quality.unavailable,
         };
-        let names = if input.blocks.is_some() { std::mem::take(&mut self.dirty) } else { BTreeSet::new() };
-        let announced = std::mem::take(&mut self.unannounced);
-        let forgotten = std::mem::take(&mut self.forgotten);
-        let first = SinkWrite {
-            announce: input.applied.delta(&announced),
-            forget: forgotten.iter().cloned().collect(),
-            ..SinkWrite::default()
-        };
-        let is_all = input.blocks.is_some() && std::mem::take(&mut self.lacks_any);
-        let has_closed = is_all && input.has_closed;
-        let cut = |first| cut(first, &names, input.blocks, version, settings.emit_bytes.bytes());
-        // What is announced goes first. Closed blocks follow, and then those in memory, with the record.
-        let mut rest = if has_closed { cut(SinkWrite::default()) } else { cut(first.clone()) };
-        if has_closed {
-            rest.push_front(first);
-        }
         let last = rest.back_mut().expect("there is at least one write");
         last.record = Some(record.clone());
         last.anew.clone_from(&self.anew);
@@ -424,6 +334,8 @@ impl SinkWriter {
             self.waiting_ms.splice(0..0, flight.waiting_ms);
             self.waiting_ms.truncate(MAX_WAITING);
             self.lacks_any |= flight.is_all;
+            // Blocks of this version may be there.
+            self.number = self.number.max(flight.record.version.number);
             self.lease = match error {
                 TierError::Fenced { found, .. } => SinkLease::Fenced { found },
                 TierError::Moved { .. } => SinkLease::Unclaimed,

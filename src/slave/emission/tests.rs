@@ -10,6 +10,7 @@ use crate::model::id::Key;
 use crate::model::position::{Position, Span};
 use crate::model::quality::Unavailable;
 use crate::model::window::Calendar;
+use crate::tiers::SinkHead;
 
 fn source() -> SourceId {
     SourceId::push("orders", 1)
@@ -132,13 +133,14 @@ fn a_large_emission_announces_first_and_ends_with_the_record_and_the_removals() 
         assert_eq!(pair[1].expect, pair[0].tip, "writes are chained");
     }
     let version = writes[2].record.as_ref().expect("the record").version;
+    assert_eq!(version, writes[2].tip, "the sink's head shows that it is whole");
     assert!(writes.iter().flat_map(|write| &write.blocks).all(|(_, block)| block.version == version));
     assert!(owner.emission.dirty().is_empty());
     // What comes next has a version above every tip and version so far.
     owner.emission.mark_dirty([key(0)]);
     let next = owner.emit(100);
     assert_eq!((next[0].tip, next[0].blocks[0].1.version), (Tip::new(5, 4), Tip::new(5, 4)));
-    assert_eq!(next[0].record.as_ref().map(|record| record.base), Some(Tip::new(5, 1)));
+    assert_eq!(next[0].record.as_ref().map(|record| record.base), Some(version));
 }
 
 #[test]
@@ -259,7 +261,7 @@ fn an_owner_that_starts_from_anothers_checkpoint_writes_only_dirty_and_changed_b
     let [write] = owner.emit(10).try_into().expect("one write");
     let written: Vec<_> = write.blocks.iter().map(|(name, _)| name.day).collect();
     assert_eq!((written, write.expect), (vec![1, 2], head.tip));
-    assert_eq!(write.record.map(|record| record.base), Some(Tip::new(5, 1)), "the earlier blocks still count");
+    assert_eq!(write.record.map(|record| record.base), Some(Tip::new(5, 2)), "the earlier blocks still count");
 }
 
 #[test]

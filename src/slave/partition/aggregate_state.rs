@@ -117,9 +117,10 @@ impl AggregateState {
     }
 
     /// Names the blocks that changed since the last call, and are whole.
-    pub fn settle(&mut self) -> Vec<BlockKey> {
+    /// `are_ours`: as in `ClosedDays::changed`.
+    pub fn settle(&mut self, are_ours: bool) -> Vec<BlockKey> {
         let changed = self.fold.settle().into_iter();
-        changed.filter_map(|block| self.closed.changed(block)).collect()
+        changed.filter_map(|block| self.closed.changed(block, are_ours)).collect()
     }
 
     /// An estimate of the memory held.

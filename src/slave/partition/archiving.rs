@@ -120,7 +120,7 @@ impl Partition {
         ];
         effects.extend(jobs.into_iter().flatten().map(Effect::MakeFile));
         self.make_runs(now_ms, effects);
-        let unneeded = self.state.archive.unneeded(now_ms, self.snapshots.last_ms());
+        let unneeded = self.state.archive.unneeded(now_ms, self.snapshots.kept_ms());
         if !unneeded.is_empty() {
             effects.push(Effect::RemoveFiles(unneeded));
         }

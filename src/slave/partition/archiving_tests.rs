@@ -78,6 +78,7 @@ impl World {
             }
             Effect::ReadSinkHead(name) => Input::SinkHead(name, Ok(SinkHead::default())),
             Effect::Write(name, _) => Input::Written(name, Ok(())),
+            Effect::CopySnapshot(made_ms, _) => Input::SnapshotCopied(Some(made_ms)),
             Effect::PutSnapshot(snapshot) => {
                 self.snapshot = Some(snapshot);
                 Input::SnapshotPut(Ok(()))

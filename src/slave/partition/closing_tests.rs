@@ -96,6 +96,7 @@ impl World {
             }
             Effect::ReadSinkHead(name) => Input::SinkHead(name, now(self.sinks[name as usize].head(PARTITION))),
             Effect::Write(name, write) => Input::Written(name, now(self.sinks[name as usize].write(PARTITION, write))),
+            Effect::CopySnapshot(made_ms, _) => Input::SnapshotCopied(Some(made_ms)),
             Effect::PutSnapshot(snapshot) => {
                 self.snapshot = Some(snapshot);
                 Input::SnapshotPut(Ok(()))
@@ -252,6 +253,29 @@ fn a_late_change_brings_its_block_back_and_no_other() {
     all.push(late);
     world.pass(50);
     assert_eq!(world.exact_rows(SinkName::Hot), Some(sample::truth(&world.catalog, &all)));
+}
+
+#[test]
+fn i1_a_row_of_a_closed_day_that_an_owner_has_shown_goes_though_the_next_one_counts_it_together_with_its_removal() {
+    let (mut world, mut all) = with_closed_days();
+    let late = all.iter().find(|change| change.paid && change.at_us.is_some()).expect("there is one").clone();
+    let late = Change { weight: 1, ..late };
+    let saved = world.snapshot.clone();
+    world.push(std::slice::from_ref(&late));
+    world.pass(50);
+    let shown = [all.clone(), vec![late.clone()]].concat();
+    // Later emissions, of the record alone.
+    (0..5).for_each(|_| world.pass(50));
+    assert_eq!(world.exact_rows(SinkName::Hot), Some(sample::truth(&world.catalog, &shown)));
+    world.push(&[Change { weight: -1, ..late.clone() }]);
+    all.extend([late.clone(), Change { weight: -1, ..late }]);
+    // It dies before it has counted that, or saved what it has counted.
+    world.snapshot = saved;
+    world.restart();
+    (0..20).for_each(|_| world.pass(50));
+    for sink in SINKS {
+        assert_eq!(world.exact_rows(sink), Some(sample::truth(&world.catalog, &all)), "{sink:?}");
+    }
 }
 
 #[test]

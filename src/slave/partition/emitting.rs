@@ -17,7 +17,7 @@ use crate::model::gap_note::{GapNote, GapReason};
 use crate::model::id::{BatchKind, SourceId};
 use crate::model::position::{Position, Span};
 use crate::model::quality::{Missing, Unavailable};
-use crate::slave::emission::{EmissionInput, OwnerState, QualityStatement, WriteOutcome};
+use crate::slave::emission::{EmissionInput, OwnerState, QualityStatement, SinkWriter, WriteOutcome};
 use crate::slave::fold::row_isolation::RejectedRows;
 use crate::tiers::{SINKS, SinkHead, SinkName, TierError};
 
@@ -125,7 +125,7 @@ impl Partition {
     pub(super) fn collect(&mut self) {
         if std::mem::take(&mut self.uncollected) {
             self.blocks_version += 1;
-            let changed = self.state.settle();
+            let changed = self.state.settle(self.sinks.iter().all(SinkWriter::has_written));
             self.sinks.iter_mut().for_each(|sink| sink.mark_dirty(changed.iter().cloned()));
         }
         if std::mem::take(&mut self.state.is_rewritten) {

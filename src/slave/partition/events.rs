@@ -35,6 +35,8 @@ pub enum Input {
     SinkHead(SinkName, Result<SinkHead, TierError>),
     Written(SinkName, Result<(), TierError>),
     SnapshotPut(Result<(), TierError>),
+    /// The cold tier's store has a copy of the snapshot that was made at this time, Unix milliseconds. `None`: it could not be put.
+    SnapshotCopied(Option<i64>),
     /// The archive's file of this name was made. `None`: no row was left.
     FileMade(Arc<str>, Result<Option<FileContent>, ArchiveError>),
     /// The rows of a table, from the archive's file of this name.
@@ -76,6 +78,8 @@ pub enum Effect {
     ReadSinkHead(SinkName),
     Write(SinkName, SinkWrite),
     PutSnapshot(Snapshot),
+    /// Puts a copy of the snapshot that was made now, Unix milliseconds.
+    CopySnapshot(i64, Snapshot),
     MakeFile(FileJob),
     ReadFile {
         table: Arc<str>,

@@ -31,7 +31,11 @@ impl Partition {
 
     pub(super) fn on_head(&mut self, now_ms: i64, result: Result<Head, TierError>) {
         let head = match result {
-            Err(error) => return self.retry_loading(now_ms, KvRead::DueHead, &error),
+            Err(error) => {
+                // Another place may stand for kv by then, which has a snapshot.
+                let again = if self.phase.has_baseline() { KvRead::DueHead } else { KvRead::DueSnapshot };
+                return self.retry_loading(now_ms, again, &error);
+            }
             Ok(head) => head,
         };
         if self.lacks_baseline() {

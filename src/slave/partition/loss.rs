@@ -11,7 +11,7 @@ use super::reconciliation::Reconciliation;
 use crate::model::applied::Applied;
 use crate::model::batch::Chunk;
 use crate::model::gap_note::{GapNote, GapReason};
-use crate::model::id::SourceId;
+use crate::model::id::{BatchKind, SourceId};
 use crate::model::position::Span;
 use crate::slave::emission::SinkWriter;
 
@@ -130,9 +130,11 @@ fn is_most(announced: &Applied, missing: &[(SourceId, Span)]) -> bool {
         let first = announced.get(source).and_then(|announced| announced.spans().next());
         !source.is_pushed() && first.is_some_and(|first| first.from == span.from)
     };
-    let pushed = announced.iter().filter(|(source, _)| source.is_pushed());
+    // Markers are no rows.
+    let has_rows = |source: &SourceId| source.is_pushed() && !matches!(source.kind(), BatchKind::LossMarker { .. });
+    let pushed = announced.iter().filter(|(source, _)| has_rows(source));
     let all: u128 = pushed.flat_map(|(_, announced)| announced.spans()).map(|span| length(&span)).sum();
-    let lost: u128 = missing.iter().filter(|(source, _)| source.is_pushed()).map(|(_, span)| length(span)).sum();
+    let lost: u128 = missing.iter().filter(|(source, _)| has_rows(source)).map(|(_, span)| length(span)).sum();
     missing.iter().any(|(source, span)| is_beginning(source, span)) || lost > all - lost
 }
 

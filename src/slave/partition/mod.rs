@@ -216,6 +216,7 @@ impl Partition {
             Input::SinkHead(sink, result) => self.on_sink_head(now_ms, sink, result),
             Input::Written(sink, result) => self.on_written(now_ms, sink, result, &mut effects),
             Input::SnapshotPut(result) => self.on_snapshot_put(now_ms, result, &mut effects),
+            Input::SnapshotCopied(made_ms) => self.snapshots.copied(made_ms),
             Input::FileMade(name, result) => self.on_file_made(now_ms, &name, result, &mut effects),
             Input::FileRead { table, name, rows } => self.on_file_read(now_ms, (&table, &name), rows, &mut effects),
             Input::LatestRows { number, rows } => self.on_latest_rows(now_ms, number, rows),

@@ -27,9 +27,11 @@ use crate::slave::fold::{Fold, FoldSnapshot};
 use crate::slave::upserts::{Upserts, UpsertsSnapshot};
 use crate::tiers::SINKS;
 
-/// Grows with every change of the form; frames have a version of their own. The sink checkpoints, the removed days, `Rows`, the latest rows
-/// of keys and the closed days stand before the body.
-const FORM: u32 = 8;
+/// Grows with every change of the form; frames have a version of their own. The snapshot's number, the sink checkpoints, the removed days,
+/// `Rows`, the latest rows of keys and the closed days stand before the body.
+const FORM: u32 = 9;
+/// Snapshots had no number.
+const FORM_WITHOUT_NUMBER: u32 = 8;
 /// All days were in memory.
 const FORM_WITHOUT_CLOSED: u32 = 7;
 /// No row replaced another.
@@ -99,10 +101,30 @@ struct Body {
     fold: FoldSnapshot,
 }
 
-/// `checkpoints`: an error is the reason why the state is withheld for good.
+/// Where the number stands: behind the frame's version, the form, the definitions and the body's length.
+const NUMBER_AT: usize = 1 + 4 + 8 + 8;
+
+/// The number that the owner gave a snapshot; 0: it has none. A state that is withheld for good is the last that an owner saves.
+pub fn number(bytes: &[u8]) -> u64 {
+    let at = |from: usize| {
+        bytes.get(from..).and_then(<[u8]>::first_chunk::<8>).map_or(0, |eight| u64::from_le_bytes(*eight))
+    };
+    match at(1) as u32 {
+        FORM_WITHHELD => u64::MAX,
+        form if form >= FORM => at(NUMBER_AT),
+        _ => 0,
+    }
+}
+
+/// Has nothing of it been lost or changed?
+pub fn is_whole(bytes: &[u8]) -> bool {
+    codec::unseal("snapshot", bytes).is_ok()
+}
+
+/// `number`: greater than those that this owner gave before. `checkpoints`: an error is the reason why the state is withheld for good.
 pub fn encode(
     catalog: &Catalog,
-    position: ChunkPosition,
+    (number, position): (u64, ChunkPosition),
     checkpoints: Result<SinkCheckpoints, String>,
     watermarks: &Watermarks,
     state: &AggregateState,
@@ -124,7 +146,7 @@ pub fn encode(
             let rows = Rows { tables: state.fold.tables(), archive, backfill };
             let upserts = state.upserts.snapshot(catalog);
             let (removed, closed) = (state.fold.removals.removed(), state.closed.snapshot());
-            (FORM, codec::to_bytes(&(checkpoints, removed, rows, upserts, closed, body)))
+            (FORM, codec::to_bytes(&(number, checkpoints, removed, rows, upserts, closed, body)))
         }
         Err(reason) => (FORM_WITHHELD, codec::to_bytes(&(reason, body))),
     };
@@ -137,7 +159,7 @@ pub type DecodedSnapshot = (ChunkPosition, Result<SinkCheckpoints, String>, Wate
 /// The inverse of `encode`.
 pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, SnapshotError> {
     let header: SnapshotHeader = codec::decode("snapshot", bytes)?;
-    let forms_with_rows = [FORM, FORM_WITHOUT_CLOSED, FORM_WITHOUT_UPSERTS];
+    let forms_with_rows = [FORM, FORM_WITHOUT_NUMBER, FORM_WITHOUT_CLOSED, FORM_WITHOUT_UPSERTS];
     let others = [FORM_WITHOUT_ROWS, FORM_TWO_SINKS, FORM_BARE, FORM_WITHHELD];
     if !forms_with_rows.iter().chain(&others).any(|form| *form == header.form) {
         return Err(SnapshotError::Form { found: header.form });
@@ -170,8 +192,14 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
             (removed, rows, upserts) = (days, Some(found), latest);
             (Ok(checkpoints), body)
         }
-        _ => {
+        FORM_WITHOUT_NUMBER => {
             let (checkpoints, days, found, latest, states, body) = codec::from_bytes("snapshot", &header.body)?;
+            (removed, rows, upserts, closed) = (days, Some(found), latest, states);
+            (Ok(checkpoints), body)
+        }
+        _ => {
+            let (_, checkpoints, days, found, latest, states, body): (u64, _, _, _, _, _, _) =
+                codec::from_bytes("snapshot", &header.body)?;
             (removed, rows, upserts, closed) = (days, Some(found), latest, states);
             (Ok(checkpoints), body)
         }

@@ -23,6 +23,13 @@ pub struct SnapshotSchedule {
     /// No snapshot waits for more chunks.
     is_prompt: bool,
     in_flight: Option<ChunkPosition>,
+    is_copying: bool,
+    /// When the next copy is due, Unix milliseconds. `None`: the first snapshot is still to come.
+    next_copy_ms: Option<i64>,
+    /// When the last snapshots were made: the last one of all, that in kv, and that in the cold tier's store, Unix milliseconds.
+    made_ms: i64,
+    saved_ms: Option<i64>,
+    copied_ms: Option<i64>,
     /// kv was switched since the write in flight began: it goes to a place that does not count any more.
     is_void: bool,
     /// The position of the last snapshot. `None`: kv may have none, or not the last one.
@@ -45,6 +52,11 @@ impl SnapshotSchedule {
             new_bytes: 0,
             is_prompt: false,
             in_flight: None,
+            is_copying: false,
+            next_copy_ms: None,
+            made_ms: i64::MIN,
+            saved_ms: None,
+            copied_ms: None,
             is_void: false,
             saved: Some(ChunkPosition::default()),
             next_ms: None,
@@ -112,8 +124,22 @@ impl SnapshotSchedule {
         self.next_ms.map_or(i64::MAX, |next_ms| next_ms.saturating_add(wait_ms)).max(self.retry.not_before_ms())
     }
 
-    pub fn started(&mut self, position: ChunkPosition, bytes: usize, is_stopping: bool) {
-        (self.saved_bytes, self.new_bytes) = (bytes as u64, 0);
+    /// Is a copy of the snapshot wanted that is made now? One at a time, and one each interval: mq has what came since. But always the last.
+    pub fn begin_copy(&mut self, now_ms: i64, interval: Millis, is_stopping: bool) -> bool {
+        let next_ms = now_ms.saturating_add(interval.as_i64());
+        let is_due = !self.is_copying && now_ms >= *self.next_copy_ms.get_or_insert(next_ms);
+        if is_due || is_stopping {
+            (self.is_copying, self.next_copy_ms) = (true, Some(next_ms));
+        }
+        is_due || is_stopping
+    }
+
+    pub fn copied(&mut self, made_ms: Option<i64>) {
+        (self.is_copying, self.copied_ms) = (false, self.copied_ms.max(made_ms));
+    }
+
+    pub fn started(&mut self, now_ms: i64, position: ChunkPosition, bytes: usize, is_stopping: bool) {
+        (self.saved_bytes, self.new_bytes, self.made_ms) = (bytes as u64, 0, now_ms);
         assert!(self.in_flight.is_none(), "one snapshot at a time");
         self.in_flight = Some(position);
         self.is_final_begun |= is_stopping;
@@ -128,7 +154,7 @@ impl SnapshotSchedule {
         }
         self.saved = Some(position);
         self.retry.succeeded();
-        self.last_ms = Some(now_ms);
+        (self.last_ms, self.saved_ms) = (Some(now_ms), Some(self.made_ms));
         self.next_ms = Some(now_ms.saturating_add(interval_ms));
         true
     }
@@ -154,6 +180,12 @@ impl SnapshotSchedule {
     pub fn last_ms(&self) -> Option<i64> {
         self.last_ms
     }
+
+    /// Neither kv's snapshot nor the copy names a file that was replaced before this time, Unix milliseconds. Only kv fences: an owner that
+    /// was replaced may still reach the cold tier's store, and must not remove what the next one needs.
+    pub fn kept_ms(&self) -> Option<i64> {
+        self.saved_ms.min(self.copied_ms)
+    }
 }
 
 #[cfg(test)]
@@ -175,10 +207,37 @@ mod tests {
         snapshots.counted(1);
         assert!(snapshots.is_due(30, at(2), false));
         assert!(!snapshots.is_due(29, at(2), false));
-        snapshots.started(at(2), 500, false);
+        snapshots.started(35, at(2), 500, false);
         assert!(snapshots.succeeded(40, 30));
         snapshots.counted(100);
         assert!(!snapshots.is_due(100, at(3), false), "the state has grown");
         assert!(snapshots.is_due(100, at(3), true), "an owner that stops saves in any case");
+    }
+
+    #[test]
+    fn a_copy_is_made_each_interval_unless_one_is_under_way_and_at_the_end() {
+        let mut snapshots = SnapshotSchedule::new(Backoff { first: Millis(1), most: Millis(1) }, Millis(1));
+        let is_wanted = |snapshots: &mut SnapshotSchedule, now_ms| snapshots.begin_copy(now_ms, Millis(100), false);
+        assert!(!is_wanted(&mut snapshots, 10), "mq has everything from the beginning");
+        assert!(!is_wanted(&mut snapshots, 109) && is_wanted(&mut snapshots, 110));
+        assert!(!is_wanted(&mut snapshots, 250), "it is slow");
+        snapshots.copied(Some(110));
+        assert!(is_wanted(&mut snapshots, 250) && snapshots.begin_copy(251, Millis(100), true));
+        snapshots.copied(None);
+        assert_eq!(snapshots.copied_ms, Some(110));
+    }
+
+    #[test]
+    fn i5_an_owner_that_only_reaches_the_store_of_copies_lets_no_file_go() {
+        let mut snapshots = SnapshotSchedule::new(Backoff { first: Millis(1), most: Millis(1) }, Millis(1));
+        snapshots.started(100, ChunkPosition::default(), 1, false);
+        snapshots.copied(Some(100));
+        assert_eq!(snapshots.kept_ms(), None);
+        assert!(snapshots.succeeded(120, 30));
+        assert_eq!(snapshots.kept_ms(), Some(100), "what was replaced since it was made may be in it");
+        snapshots.started(200, ChunkPosition::default(), 1, false);
+        snapshots.copied(Some(200));
+        snapshots.failed(220);
+        assert_eq!(snapshots.kept_ms(), Some(100));
     }
 }

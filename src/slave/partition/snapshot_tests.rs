@@ -85,7 +85,7 @@ fn closed_days(aggregates: &AggregateState) -> ClosedDays {
     let run = Run { files: vec![Arc::new(file)], deleted_keys: 0 };
     closed.on_made(0, &jobs[0].name, Ok(run), Backoff { first: Millis(1), most: Millis(1) });
     let name = BlockKey { table, day: places[0].0, key: places[0].1.clone() };
-    assert_eq!(closed.changed(ChangedBlock { name, is_new: true, is_empty: false }), None, "it is late");
+    assert_eq!(closed.changed(ChangedBlock { name, is_new: true, is_empty: false }, true), None, "it is late");
     closed
 }
 
@@ -104,7 +104,8 @@ fn i4_snapshots_of_earlier_releases_are_read() {
     for (sample, (checkpoints, upserts, closed)) in SAMPLES.lines().zip(all) {
         let (position, watermarks, mut aggregates) = state();
         (aggregates.upserts, aggregates.closed) = (upserts, closed);
-        let now = encode(&sample::catalog(), position, checkpoints.clone(), &watermarks, &aggregates);
+        let now = encode(&sample::catalog(), (3, position), checkpoints.clone(), &watermarks, &aggregates);
+        assert_eq!(number(&now), if checkpoints.is_ok() { 3 } else { u64::MAX });
         let digits: String = now.iter().map(|byte| format!("{byte:02x}")).collect();
         let digit = |at: usize| u8::from_str_radix(&sample[at..at + 2], 16).expect("two digits");
         let bytes: Vec<u8> = (0..sample.len()).step_by(2).map(digit).collect();

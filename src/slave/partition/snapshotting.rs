@@ -37,9 +37,15 @@ impl Partition {
             Some(Loss::Permanent { reason, .. }) => Err(reason.clone()),
             _ => Ok(self.sinks.each_ref().map(SinkWriter::checkpoint)),
         };
-        let state = snapshot::encode(&self.catalog, position, checkpoints, &self.watermarks, &self.state);
-        self.snapshots.started(position, state.len(), is_stopping);
-        effects.push(Effect::PutSnapshot(Snapshot { epoch: self.epoch, state }));
+        let number = self.file_names.next_number();
+        let state = snapshot::encode(&self.catalog, (number, position), checkpoints, &self.watermarks, &self.state);
+        self.snapshots.started(now_ms, position, state.len(), is_stopping);
+        let snapshot = Snapshot { epoch: self.epoch, state };
+        // A copy of an earlier state is better than one of a state that lacks too much.
+        if !self.has_permanent_loss() && self.snapshots.begin_copy(now_ms, self.settings.cold_interval, is_stopping) {
+            effects.push(Effect::CopySnapshot(now_ms, snapshot.clone()));
+        }
+        effects.push(Effect::PutSnapshot(snapshot));
     }
 
     /// The snapshot that kv has may be better than this state. An owner that stops before that is known saves all the same: kv may have

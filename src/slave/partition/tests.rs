@@ -255,10 +255,11 @@ fn a_stopping_partition_emits_and_saves_everything_and_then_ends() {
             Effect::Write(SinkName::Hot, _) => "hot",
             Effect::Write(SinkName::Cache, _) => "cache",
             Effect::PutSnapshot(_) => "snapshot",
+            Effect::CopySnapshot(..) => "copy",
             _ => "other",
         })
         .collect();
-    assert_eq!(kinds, ["hot", "cache", "snapshot"]);
+    assert_eq!(kinds, ["hot", "cache", "copy", "snapshot"]);
     partition.step(2, Input::Written(SinkName::Hot, Ok(())));
     let unavailable = TierError::Unavailable { tier: "cache", reason: "it is down".into() };
     assert_eq!(partition.step(2, Input::Written(SinkName::Cache, Err(unavailable))), []);
@@ -273,7 +274,7 @@ fn a_snapshot_gives_the_whole_state_back() {
     before.watermarks.pushed(7_000);
     let state = snapshot::encode(
         &before.catalog,
-        before.chunk_position(),
+        (1, before.chunk_position()),
         Ok(SinkCheckpoints::default()),
         &before.watermarks,
         &before.state,
@@ -296,7 +297,7 @@ fn i4_an_owner_begins_with_what_the_one_before_it_saved_while_it_caught_up() {
         let before = counting(number);
         let state = snapshot::encode(
             &before.catalog,
-            before.chunk_position(),
+            (1, before.chunk_position()),
             Ok(SinkCheckpoints::default()),
             &before.watermarks,
             &before.state,

@@ -6,3 +6,4 @@ pub mod linux_thread;
 mod merge_turns_service;
 pub mod partition_actor;
 pub mod partitions_service;
+pub mod snapshot_service;

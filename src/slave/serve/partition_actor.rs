@@ -18,6 +18,7 @@ use tracing::{debug, error, info, warn};
 
 use super::linux_thread::SharedThread;
 use super::merge_turns_service::MergeTurns;
+use super::snapshot_service::{self, SnapshotCopies};
 use crate::model::catalog::Catalog;
 use crate::model::id::{Epoch, PartitionId};
 use crate::net::peers::DirectoryWatch;
@@ -58,6 +59,7 @@ pub struct PartitionParts {
     /// The same for work on files.
     pub file_work: Arc<Semaphore>,
     pub merges: MergeTurns,
+    pub copies: SnapshotCopies,
 }
 
 /// Gives the partition's report.
@@ -117,7 +119,16 @@ impl PartitionActor {
         let partition = self.parts.partition;
         match effect {
             Effect::ReadSnapshot => {
-                self.call_kv(context, async move |kv| kv.snapshot(partition).await, Input::SnapshotRead);
+                let PartitionParts { cold, hot, .. } = self.parts.clone();
+                let read = async move |kv: Arc<dyn Kv>| {
+                    let in_kv = kv.snapshot(partition).await;
+                    if in_kv.as_ref().is_err_and(TierError::is_retryable) {
+                        return in_kv;
+                    }
+                    let newer = snapshot_service::newer((&*cold, partition), snapshot_service::sound(&in_kv)).await;
+                    snapshot_service::newest(newer, in_kv, (&*hot, partition)).await
+                };
+                self.call_kv(context, read, Input::SnapshotRead);
             }
             Effect::ReadHead => self.call_kv(context, async move |kv| kv.head(partition).await, Input::HeadRead),
             Effect::ReadChunks { after } => {
@@ -163,6 +174,10 @@ impl PartitionActor {
             Effect::PutSnapshot(snapshot) => {
                 let put = async move |kv: Arc<dyn Kv>| kv.put_snapshot(partition, snapshot).await;
                 self.call_kv(context, put, Input::SnapshotPut);
+            }
+            Effect::CopySnapshot(made_ms, snapshot) => {
+                let copied = self.parts.copies.make(partition, snapshot);
+                self.call(context, async move { Input::SnapshotCopied(copied.await.then_some(made_ms)) });
             }
             Effect::MakeFile(job) => {
                 let PartitionParts { cold, catalog, merges, .. } = self.parts.clone();

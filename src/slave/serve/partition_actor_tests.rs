@@ -188,6 +188,7 @@ async fn an_older_owner_is_fenced_and_the_newer_one_is_right() {
     let mut tiers = Tiers::new();
     let start = |epoch| -> Addr<PartitionActor> {
         let SlaveParts { kv, hot, cache, cold, catalog, settings, clock, metrics, directories } = tiers.parts();
+        let copies = SnapshotCopies::new(cold.clone());
         let parts = PartitionParts {
             partition: PARTITION,
             epoch,
@@ -204,6 +205,7 @@ async fn an_older_owner_is_fenced_and_the_newer_one_is_right() {
             reads: Arc::new(Semaphore::new(1)),
             file_work: Arc::new(Semaphore::new(1)),
             merges: MergeTurns::default(),
+            copies,
         };
         PartitionActor::new(parts).start()
     };

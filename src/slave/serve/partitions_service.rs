@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use super::linux_thread::SharedThread;
 use super::merge_turns_service::MergeTurns;
 use super::partition_actor::{ObservePartition, PartitionActor, PartitionParts, StopPartition};
+use super::snapshot_service::SnapshotCopies;
 use crate::model::id::{Epoch, PartitionId};
 use crate::net::peers::DirectoryWatch;
 use crate::runtime::clock::Clock;
@@ -48,6 +49,7 @@ pub struct ComputeTask {
     reads: Arc<Semaphore>,
     file_work: Arc<Semaphore>,
     merges: MergeTurns,
+    copies: SnapshotCopies,
 }
 
 impl ComputeTask {
@@ -61,6 +63,7 @@ impl ComputeTask {
             reads: Arc::new(Semaphore::new(permits as usize)),
             file_work: Arc::new(Semaphore::new(threads.into())),
             merges: MergeTurns::default(),
+            copies: SnapshotCopies::new(parts.cold.clone()),
             parts,
         };
         Supervisor::start(task, supervision, partitions)
@@ -76,7 +79,7 @@ impl PartitionTask for ComputeTask {
 
     fn actor(&self, partition: PartitionId, epoch: Epoch, thread: usize) -> PartitionActor {
         let SlaveParts { kv, hot, cache, cold, catalog, settings, clock, metrics, directories } = self.parts.clone();
-        let (thread, merges) = (self.threads[thread].clone(), self.merges.clone());
+        let (thread, merges, copies) = (self.threads[thread].clone(), self.merges.clone(), self.copies.clone());
         let (reads, file_work) = (self.reads.clone(), self.file_work.clone());
         PartitionActor::new(PartitionParts {
             partition,
@@ -94,6 +97,7 @@ impl PartitionTask for ComputeTask {
             reads,
             file_work,
             merges,
+            copies,
         })
     }
 
@@ -103,6 +107,10 @@ impl PartitionTask for ComputeTask {
 
     fn observe(partition: Addr<PartitionActor>) -> BoxFuture<'static, Result<PartitionReport, MailboxError>> {
         partition.send(ObservePartition).boxed()
+    }
+
+    fn ended(&self) -> BoxFuture<'_, ()> {
+        self.copies.finish().boxed()
     }
 
     fn set_thread_load(&self, thread: usize, partitions: usize) {

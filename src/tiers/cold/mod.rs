@@ -71,6 +71,9 @@ pub trait Cold: Send + Sync {
 
     fn remove_files(&self, partition: PartitionId, names: Vec<Arc<str>>) -> TierFuture<'_, ()>;
 
+    /// The names of all files in a folder, such as `orders`, in any order.
+    fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>>;
+
     /// As `Sink::wait_for_recovery`.
     fn wait_for_recovery(&self, _seen: u64) -> BoxFuture<'static, u64> {
         std::future::pending().boxed()

@@ -137,6 +137,14 @@ impl Objects {
         self.store.list(&partition_folder(partition)).await
     }
 
+    /// The names of a partition's files in a folder of the archive.
+    pub async fn archived(&self, partition: PartitionId, folder: Arc<str>) -> Result<Vec<Arc<str>>, TierError> {
+        let path = archive_path(partition, &folder)?;
+        let listed = self.store.list(&path).await?;
+        let name = |file: &ListedFile| Some(format!("{folder}{}", file.path.strip_prefix(&path)?).into());
+        Ok(listed.iter().filter_map(name).collect())
+    }
+
     pub async fn remove(&self, paths: Vec<String>) {
         let removals = stream::iter(paths).map(|path| async move {
             if let Err(error) = self.store.remove(&path).await {

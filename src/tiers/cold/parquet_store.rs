@@ -258,4 +258,8 @@ impl Cold for ParquetStore {
         }
         .boxed()
     }
+
+    fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>> {
+        self.objects.archived(partition, folder).boxed()
+    }
 }

@@ -205,6 +205,11 @@ impl Cold for Guarded<dyn Cold> {
         self.guard.call(move || self.adapter.remove_files(partition, names))
     }
 
+    /// A new owner asks, which can do without.
+    fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>> {
+        self.guard.call_with_fallback(move || self.adapter.files(partition, folder))
+    }
+
     fn wait_for_recovery(&self, seen: u64) -> BoxFuture<'static, u64> {
         self.guard.returned(seen)
     }

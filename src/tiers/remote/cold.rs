@@ -85,4 +85,8 @@ impl Cold for RemoteCold {
     fn remove_files(&self, partition: PartitionId, names: Vec<Arc<str>>) -> TierFuture<'_, ()> {
         self.store.call(TIER, partition, TierCall::RemoveFiles(names), Vec::new()).boxed()
     }
+
+    fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>> {
+        self.store.call(TIER, partition, TierCall::Files(folder), Vec::new()).boxed()
+    }
 }

@@ -126,6 +126,9 @@ impl Message for Option<Bytes> {
     }
 }
 
+/// Names of files.
+impl PlainMessage for Vec<Arc<str>> {}
+
 impl PlainMessage for SinkHead {
     fn check(&self) -> Result<(), CodecError> {
         wire::check_applied(&self.announced)

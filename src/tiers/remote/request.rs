@@ -70,6 +70,8 @@ pub enum TierCall {
     File(Arc<str>),
     RemoveFiles(Vec<Arc<str>>),
     FilePart(Arc<str>, Range<u64>),
+    /// The names of all files in a folder.
+    Files(Arc<str>),
 }
 
 impl TierRequest {

@@ -22,8 +22,12 @@ const MAX_ATTEMPTS: u32 = 100;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// The segment size of sled's log, fixed when a store is created.
 const SEGMENT_BYTES: usize = 2 << 20;
+/// Stores whose content comes back from the files of the cold tier.
+const REMADE: [&str; 3] = ["mq", "kv", "hot"];
 /// For people whose store cannot be opened.
-const WAY_OUT: &str = "it is damaged. Restore the data folder from a copy. Without one, move the whole data folder away, start anew, \
+const WAY_OUT: &str = "it is damaged. Move its folder away and start again: the content comes back from the tier 'cold', if this release \
+    has run for some minutes. Then send the last rows again. Else restore the data folder from a copy";
+const WITHOUT_COPY: &str = "it is damaged. Restore the data folder from a copy. Without one, move the whole data folder away, start anew, \
     and load the rows again";
 /// Prefix and suffix of unfinished snapshots.
 const UNFINISHED: (&str, &str) = ("snap.", ".generating");
@@ -60,7 +64,8 @@ pub fn open_with_retries(options: StoreOptions<'_>) -> Result<Db, TierError> {
 /// The store's file has lost what cannot be found again.
 pub fn damaged(options: StoreOptions<'_>) -> TierError {
     let place = options.dir.join("db").display().to_string();
-    TierError::Damaged { tier: options.tier, place, source: CodecError::malformed("sled file", WAY_OUT) }
+    let way_out = if REMADE.contains(&options.tier) { WAY_OUT } else { WITHOUT_COPY };
+    TierError::Damaged { tier: options.tier, place, source: CodecError::malformed("sled file", way_out) }
 }
 
 fn remove_unfinished(dir: &Path) -> io::Result<()> {

@@ -25,10 +25,12 @@ mod zombie_owner;
 use holdfast::model::id::PartitionId;
 use holdfast::slave::partition::Partition;
 use holdfast::slave::partition::phase::PartitionPhase;
+use holdfast::tiers::cold::Cold;
 
 use crate::assigner::{Kind, Task};
 use crate::calls::{ActorId, Tier};
 use crate::plan::Plan;
+use crate::tiers::now;
 use crate::world::{NEVER_MS, Outcome, Role, World};
 
 const HERE: PartitionId = PartitionId(0);
@@ -87,6 +89,12 @@ impl World {
         self.advance(10);
         self.tiers.kv.clear(HERE);
         self.lost(Tier::Kv);
+    }
+
+    /// Removes the copy of the partition's snapshot.
+    fn lose_copy(&mut self) {
+        let copies = now(self.tiers.cold.files(HERE, "saved-state".into())).expect("it is in memory");
+        now(self.tiers.cold.remove_files(HERE, copies)).expect("it is in memory");
     }
 
     /// Assigns gate and slave to other nodes.

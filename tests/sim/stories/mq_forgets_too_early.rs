@@ -1,6 +1,6 @@
 //! kv returns empty after mq has trimmed its oldest batches, and the slave crashes, too: no part has these changes any
 //! more. The next owner starts with what is left and states that something is missing, whether results were published
-//! before or not (I1, I2, I4).
+//! before or not (I1, I2, I4). Unless cold has a copy of its snapshot: then nothing is missing.
 
 use std::sync::Arc;
 
@@ -18,6 +18,7 @@ fn i1_i2_changes_that_no_tier_has_any_more_are_stated_as_missing() {
         world.advance(12_000);
         assert!(world.tiers.mq_end(HERE).low > 0, "mq forgot something");
         world.lose_state();
+        world.lose_copy();
         world.tiers.cache.clear(HERE);
         world.lost(Tier::Cache);
         world.assign_both_again();
@@ -50,6 +51,20 @@ fn i1_i2_changes_that_no_tier_has_any_more_are_stated_as_missing() {
             assert_ne!(record.base, Tip::default(), "its blocks are there");
         }
     });
+}
+
+#[test]
+fn i4_the_copy_in_cold_is_enough_if_kv_and_its_slave_lose_everything() {
+    run_story(
+        |world| {
+            world.advance(12_000);
+            assert!(world.tiers.mq_end(HERE).low > 0, "mq forgot something");
+            world.lose_state();
+            world.assign_both_again();
+            world.advance(9_000);
+        },
+        |plan| plan.trim_early(),
+    );
 }
 
 fn records(world: &World) -> [Arc<Record>; SINKS.len()] {

@@ -163,6 +163,7 @@ fn i4_a_partition_goes_on_after_kv_lost_rows_that_only_kv_had() {
         world.trouble = false;
         world.advance(1_000);
         world.lose_state();
+        world.lose_copy();
         world.tiers.set_up(Tier::Mq, true);
         world.assign_both_again();
         world.advance(15_000);
@@ -192,6 +193,7 @@ fn i1_rows_that_only_kv_had_are_stated_as_missing_with_later_batches_in_mq() {
         world.advance(10);
         world.tiers.kv.clear(HERE);
         world.lost(Tier::Kv);
+        world.lose_copy();
         world.tiers.set_up(Tier::Mq, true);
         // The gate learns everything that mq has.
         world.advance(1_000);
@@ -210,6 +212,7 @@ fn i1_rows_that_only_kv_had_are_stated_as_missing_with_later_batches_in_mq() {
         }
         world.advance(6_000);
         world.lose_state();
+        world.lose_copy();
         world.assign_both_again();
         world.advance(15_000);
     };

@@ -117,6 +117,7 @@ impl RequestHandler {
             TierCall::File(name) => reply::encode(self.tiers.cold.file(partition, name).await),
             TierCall::FilePart(name, part) => reply::encode(self.tiers.cold.file_part(partition, name, part).await),
             TierCall::RemoveFiles(names) => reply::encode(self.tiers.cold.remove_files(partition, names).await),
+            TierCall::Files(folder) => reply::encode(self.tiers.cold.files(partition, folder).await),
         })
     }
 

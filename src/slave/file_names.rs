@@ -6,6 +6,15 @@ use std::sync::Arc;
 
 use crate::model::id::Epoch;
 
+/// The folder for copies of snapshots. Tables cannot have this name.
+pub const SNAPSHOTS: &str = "saved-state";
+
+/// The owner that gave a file of a table its name. `None`: it is no such file.
+pub fn made_by(name: &str) -> Option<Epoch> {
+    let (_, name) = name.split_once('/').filter(|(folder, _)| *folder != SNAPSHOTS)?;
+    name.split_once('-')?.0.parse().ok()
+}
+
 #[derive(Debug, Clone)]
 pub struct FileNames {
     epoch: Epoch,

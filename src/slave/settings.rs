@@ -46,6 +46,8 @@ pub struct Settings {
     pub open_days: u16,
     /// Memory for the rows of a partition that wait for their file in the archive.
     pub archive_memory: ByteSize,
+    /// Files that were replaced stay this long: others may read them, and a kv that loses its last writes has an earlier snapshot.
+    pub archive_grace: Millis,
     /// Memory for chunks of all partitions in this process while kv is bypassed.
     pub hour_store: ByteSize,
     /// One read of chunks from kv gives about so many bytes.
@@ -99,6 +101,7 @@ impl Settings {
             kv_poll: Millis(50),
             open_days: 8,
             archive_memory: ByteSize(6_000),
+            archive_grace: Millis(600_000),
             hour_store: ByteSize(1 << 20),
             kv_read_bytes: ByteSize(4_000),
             kv_read_memory: ByteSize(32_000),

@@ -34,6 +34,10 @@ impl<F: RunFile> Run<F> {
     }
 }
 
+pub fn file_names<F: RunFile>(runs: &[Run<F>]) -> impl Iterator<Item = &Arc<str>> {
+    runs.iter().flat_map(|run| &run.files).map(|file| file.name())
+}
+
 /// A run to make of a table.
 #[derive(Debug, Clone)]
 pub struct RunJob<F, N> {

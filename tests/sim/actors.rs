@@ -7,7 +7,7 @@ use holdfast::gate::partition;
 use holdfast::gate::partition::events::{Durability, IngestAck, IngestRequest};
 use holdfast::model::batch::{Batch, Chunk};
 use holdfast::slave::partition::events::{self, Input};
-use holdfast::tiers::archive::JobRows;
+use holdfast::tiers::archive::{FileJob, JobRows};
 
 use crate::assigner::{Kind, Task};
 use crate::bugs::Bug;
@@ -225,8 +225,14 @@ impl World {
                 Operation::Write(name, write)
             }
             events::Effect::PutSnapshot(snapshot) => Operation::PutSnapshot(snapshot),
-            events::Effect::CopySnapshot(made_ms, snapshot) => Operation::CopySnapshot(made_ms, snapshot),
+            events::Effect::CopySnapshot(copy) => Operation::CopySnapshot(copy),
+            events::Effect::ListFiles => Operation::ListFiles,
             events::Effect::Trim { through, before_ms } => Operation::TrimKv { through, before_ms },
+            events::Effect::MakeFile(FileJob { rows: JobRows::Files(inputs), .. })
+                if self.bug == Some(Bug::InputsRemovedEarly) =>
+            {
+                Operation::RemoveFiles(inputs)
+            }
             events::Effect::MakeFile(mut job) => {
                 if let (Some(Bug::ArchiveLosesRows), JobRows::Waiting(rows)) = (self.bug, &mut job.rows) {
                     rows.pop();

@@ -71,6 +71,8 @@ pub enum Bug {
     ColdOfAnotherTime,
     /// A file of the archive lacks some of the rows that it was made for.
     ArchiveLosesRows,
+    /// The files of a merge are removed before a snapshot names what replaces them.
+    InputsRemovedEarly,
     /// A row counts as new though an earlier one with its key is in a file.
     LatestRowsOverlooked,
     /// A change to a day that is not in memory counts as if it were the first.
@@ -106,7 +108,7 @@ pub enum Bug {
     NeverProbedAgain,
 }
 
-pub const BUGS: [Bug; 35] = [
+pub const BUGS: [Bug; 36] = [
     Bug::CheckpointByCursor,
     Bug::NoFence,
     Bug::Recount,
@@ -127,6 +129,7 @@ pub const BUGS: [Bug; 35] = [
     Bug::NoBase,
     Bug::ColdOfAnotherTime,
     Bug::ArchiveLosesRows,
+    Bug::InputsRemovedEarly,
     Bug::LatestRowsOverlooked,
     Bug::ClosedDaysOverlooked,
     Bug::ClosedDaysLeftOut,

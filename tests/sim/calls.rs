@@ -73,7 +73,8 @@ pub enum Operation {
     ReadSinkHead(SinkName),
     Write(SinkName, SinkWrite),
     PutSnapshot(Snapshot),
-    CopySnapshot(i64, Snapshot),
+    CopySnapshot(events::SnapshotCopy),
+    ListFiles,
     TrimKv { through: Tip, before_ms: i64 },
     MakeFile(FileJob),
     ReadFile { table: Arc<str>, name: Arc<str> },
@@ -125,7 +126,7 @@ impl Operation {
             Self::PutSnapshot(_) | Self::TrimKv { .. } => Tier::Kv,
             Self::ReadSinkHead(name) | Self::Write(name, _) | Self::ReadSink { name, .. } => sink_tier(*name),
             Self::ReadCold { .. } | Self::MakeFile(_) | Self::ReadFile { .. } | Self::RemoveFiles(_) => Tier::Cold,
-            Self::MakeRun(_) | Self::ReadLatestRows { .. } | Self::CopySnapshot(..) => Tier::Cold,
+            Self::MakeRun(_) | Self::ReadLatestRows { .. } | Self::CopySnapshot(_) | Self::ListFiles => Tier::Cold,
             Self::FindStates { .. } | Self::ReadStates(..) | Self::MakeStates(_) => Tier::Cold,
         }
     }
@@ -170,7 +171,8 @@ impl Call {
             Operation::ReadSinkHead(name) => Reply::Slave(events::Input::SinkHead(*name, Err(error))),
             Operation::Write(name, _) => Reply::Slave(events::Input::Written(*name, Err(error))),
             Operation::PutSnapshot(_) => Reply::Slave(events::Input::SnapshotPut(Err(error))),
-            Operation::CopySnapshot(..) => Reply::Slave(events::Input::SnapshotCopied(None)),
+            Operation::ListFiles => Reply::Slave(events::Input::FilesListed(Err(error))),
+            Operation::CopySnapshot(_) => Reply::Slave(events::Input::SnapshotCopied(None)),
             Operation::ReadSink { query, .. } => Reply::Query(*query, Err(error)),
             Operation::ReadCold { query, asked } => Reply::Cold(*query, asked.clone(), Err(error)),
             Operation::Capture(span, _) => Reply::Capture(self.partition, *span, Err(error)),

@@ -5,6 +5,7 @@
 //! an emission, and that is compared with what mq got.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::Int64Type;
@@ -22,7 +23,7 @@ use holdfast::slave::fold::Fold;
 use holdfast::slave::partition::events::PartitionReport;
 use holdfast::slave::partition::snapshot;
 use holdfast::tiers::block_states::ReadStates;
-use holdfast::tiers::kv::{Append, Head, Snapshot};
+use holdfast::tiers::kv::{Append, Head, Kv, Snapshot};
 use holdfast::tiers::mq::MqRead;
 use holdfast::tiers::{SINKS, SinkName, SinkQuery, SinkRead, SinkWrite};
 use xxhash_rust::xxh3::xxh3_64;
@@ -30,7 +31,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::calls::Tier;
 use crate::plan::FEW_KEYS;
 use crate::shop::{self, BlockName, DAYS, WINDOWS};
-use crate::tiers::Tiers;
+use crate::tiers::{Tiers, now};
 use crate::truth::{Cut, Truth, is_of_source};
 use crate::{capture, stated_gaps};
 
@@ -92,6 +93,17 @@ fn archive_is_whole(tiers: &Tiers, partition: PartitionId, saved: &Snapshot) -> 
     }
     let (archived, counted) = (rows_of(&mut fold), rows_of(&mut state.fold));
     ensure(archived == counted, "H1", || format!("partition {partition}: the archive has other rows than were counted"))
+}
+
+/// No file is removed that the newest snapshot names.
+pub fn are_unneeded(tiers: &Tiers, partition: PartitionId, removed: &[Arc<str>]) -> Checked {
+    let found = tiers.newest_snapshot(partition, now(tiers.kv.snapshot(partition))).ok().flatten();
+    let found =
+        found.filter(|_| tiers.is_up(Tier::Cold)).map(|it| snapshot::decode(&shop::larger_catalog(), &it.state));
+    let Some(Ok((.., state))) = found else { return Ok(()) };
+    let of_rows = state.archive.files().iter().map(|file| &file.name);
+    let needed = of_rows.chain(state.upserts.files()).chain(state.closed.files()).find(|name| removed.contains(name));
+    ensure(needed.is_none(), "H2", || format!("partition {partition}: a snapshot names {needed:?}, which is removed"))
 }
 
 /// Without what the metric lacks that comes and goes: rows from before may be gone. No other lacks any because of that.

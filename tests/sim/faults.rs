@@ -143,6 +143,7 @@ pub struct Tally {
     /// Files made of results that leave memory, and reads of such results.
     pub closed_days: u64,
     pub late_blocks: u64,
+    pub removed_files: u64,
     pub mq_trims: u64,
     /// Partitions that state a permanent gap at the end.
     pub stated: u64,
@@ -190,6 +191,7 @@ impl Tally {
         self.numbers += other.numbers;
         self.cut_emissions += other.cut_emissions;
         self.closed_days += other.closed_days;
+        self.removed_files += other.removed_files;
         self.late_blocks += other.late_blocks;
         self.mq_trims += other.mq_trims;
         self.stated += other.stated;

@@ -10,6 +10,7 @@ use holdfast::slave::partition::events::Input;
 
 use crate::bypass::BYPASSED;
 use crate::calls::{ActorId, Call, Operation, Reply, Tier};
+use crate::checkers;
 use crate::event::{Event, Fate};
 use crate::faults::Fault;
 use crate::shop;
@@ -139,6 +140,10 @@ impl World {
             && self.tiers.is_up(Tier::Mq)
         {
             self.check_trim(partition, *before);
+        }
+        if let Operation::RemoveFiles(names) = &call.operation {
+            self.tally.removed_files += 1;
+            self.check(checkers::are_unneeded(&self.tiers, partition, names));
         }
         let answer = self.tiers.execute(call.clone())?;
         match (&call.operation, &answer) {

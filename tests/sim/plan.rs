@@ -80,6 +80,7 @@ impl Plan {
             emit_bytes: ByteSize(2_500),
             cold_interval: Millis(1_500),
             archive_memory: ByteSize(4_000),
+            archive_grace: Millis(15_000),
             snapshot_interval: Millis(4_000),
             snapshot_pause_most: Millis(8_000),
             kv_read_bytes: ByteSize(3_000),

@@ -327,8 +327,12 @@ impl Tiers {
             Operation::PutSnapshot(snapshot) => {
                 Reply::Slave(events::Input::SnapshotPut(now(self.kv.put_snapshot(partition, snapshot))))
             }
-            Operation::CopySnapshot(made_ms, snapshot) => {
-                let copied = self.of_cold(snapshot_service::copy((&self.cold, partition), snapshot));
+            Operation::ListFiles => {
+                Reply::Slave(events::Input::FilesListed(self.of_cold(self.cold.files(partition, "".into()))))
+            }
+            Operation::CopySnapshot(copy) => {
+                let made_ms = copy.made_ms;
+                let copied = self.of_cold(snapshot_service::copy((&self.cold, partition), copy));
                 Reply::Slave(events::Input::SnapshotCopied(copied.is_ok().then_some(made_ms)))
             }
             Operation::TrimKv { through, before_ms } => ignore(now(self.kv.trim(partition, through, before_ms))),

@@ -67,6 +67,11 @@ fn files_are_there_until_they_are_removed(cold: Arc<dyn Cold>, _: &Catalog) {
         listed
     };
     assert_eq!(listed(P0, "orders"), names);
+    assert_eq!(listed(P0, ""), names);
+    for list in ["one", "another"] {
+        wait(cold.put_file(P1, "files.csv".into(), list.into())).unwrap();
+        assert_eq!(wait(cold.file(P1, "files.csv".into())), Ok(Some(list.into())));
+    }
     assert_eq!((listed(P0, "order"), listed(P1, "orders")), (Vec::new(), Vec::new()));
     wait(cold.remove_files(P0, vec![names[0].clone(), "orders/7-7.rows".into()])).unwrap();
     assert_eq!(wait(cold.file(P0, names[0].clone())), Ok(None));

@@ -2,7 +2,7 @@
 //! it. Pure.
 //!
 //! Rows wait in memory, as their batches brought them, until there are enough for a file. When there is time, files of like size are merged
-//! into Parquet; rows that cancel each other out vanish there.
+//! and sorted; rows that cancel each other out vanish there.
 //!
 //! Invariant: files and waiting rows together are the rows in the aggregates. The snapshot of these names both, so all are of one moment.
 //! A file is removed only when no snapshot that may still be read names it.
@@ -23,7 +23,7 @@ use crate::model::units::Millis;
 use crate::runtime::backoff::{Backoff, Retry};
 use crate::slave::file_names::FileNames;
 use crate::tiers::archive::encoded_rows::EncodedRows;
-use crate::tiers::archive::{ArchiveError, FileContent, FileJob, JobRows, MERGED_FILE};
+use crate::tiers::archive::{ArchiveError, FileContent, FileJob, FileKind, JobRows};
 use waiting_rows::WaitingRows;
 
 /// So many files of like size are merged into one.
@@ -31,8 +31,6 @@ const MERGED: usize = 8;
 /// Larger files are not merged any more: the rows of a merge are in memory, and HBase takes no more than 10 MB at once.
 const MERGED_ROWS: u32 = 32_768;
 const MERGED_BYTES: u64 = 1 << 20;
-/// Replaced files stay that long. A kv that loses its last writes has an earlier snapshot.
-const GRACE_MS: i64 = 600_000;
 /// Rows that wait may need this many times their share of memory while the store is away. Then they are given up.
 const PATIENCE: usize = 3;
 
@@ -208,7 +206,7 @@ impl Archive {
         if self.waiting.is_empty() {
             self.since_ms = None;
         }
-        let name: Arc<str> = format!("{}.rows", names.next(&table)).into();
+        let name: Arc<str> = (names.next(&table) + FileKind::Unsorted.suffix()).into();
         let waiting = JobRows::Waiting(rows.batches().to_vec());
         self.writing = Some(Writing { name: name.clone(), table: table.clone(), rows: Some(rows) });
         Some(FileJob { name, table, rows: waiting, deleted_keys: Arc::default() })
@@ -229,7 +227,7 @@ impl Archive {
             self.checked = Some(deleted_keys.len());
             return None;
         };
-        let name = format!("{}{MERGED_FILE}", names.next(&table)).into();
+        let name = (names.next(&table) + FileKind::Merged.suffix()).into();
         let job = FileJob { name, table, rows: JobRows::Files(files), deleted_keys: deleted_keys.clone() };
         self.merging = Some(job.clone());
         Some(job)
@@ -244,8 +242,14 @@ impl Archive {
             return Some((first.table.clone(), same.take(MERGED).map(|file| file.name.clone()).collect()));
         }
         let is_small = |file: &&ArchivedFile| file.content.rows < MERGED_ROWS && file.content.bytes < MERGED_BYTES;
-        // A large one is only sorted.
-        if let Some(file) = free().find(|file| !is_small(file) && !file.name.ends_with(MERGED_FILE)) {
+        let is_written_again = |file: &&ArchivedFile| match FileKind::of(&file.name) {
+            // A large one is only sorted.
+            FileKind::Unsorted => !is_small(file),
+            FileKind::Merged => false,
+            // No other tool reads it.
+            FileKind::Batches => true,
+        };
+        if let Some(file) = free().find(is_written_again) {
             return Some((file.table.clone(), vec![file.name.clone()]));
         }
         let mut alike: BTreeMap<(&Arc<str>, u32), Vec<Arc<str>>> = BTreeMap::new();
@@ -312,6 +316,11 @@ impl Archive {
         self.replaced.push(ReplacedFile { name, at_ms: Some(now_ms) });
     }
 
+    /// The files that count, and those that are to be removed.
+    pub fn known_files(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.files.iter().map(|file| &file.name).chain(self.replaced.iter().map(|file| &file.name))
+    }
+
     /// The next snapshot does not name these files any more.
     pub fn drop_files(&mut self, names: impl IntoIterator<Item = Arc<str>>) {
         self.replaced.extend(names.into_iter().map(|name| ReplacedFile { name, at_ms: None }));
@@ -326,11 +335,12 @@ impl Archive {
     }
 
     /// Files that no snapshot names any more. `saved_ms`: when the oldest one was made that an owner may start from.
-    pub fn unneeded(&mut self, now_ms: i64, saved_ms: Option<i64>) -> Vec<Arc<str>> {
+    pub fn unneeded(&mut self, now_ms: i64, saved_ms: Option<i64>, grace: Millis) -> Vec<Arc<str>> {
         self.replaced.iter_mut().for_each(|file| file.at_ms = file.at_ms.or(Some(now_ms)));
         let is_old = |file: &mut ReplacedFile| {
-            file.at_ms
-                .is_some_and(|at_ms| now_ms - at_ms > GRACE_MS && saved_ms.is_some_and(|saved_ms| saved_ms > at_ms))
+            file.at_ms.is_some_and(|at_ms| {
+                now_ms - at_ms > grace.as_i64() && saved_ms.is_some_and(|saved_ms| saved_ms > at_ms)
+            })
         };
         self.replaced.extract_if(.., is_old).map(|file| file.name).collect()
     }

@@ -25,7 +25,7 @@ use crate::tiers::block_states::state_merge::StateMerge;
 use crate::tiers::block_states::states::BlockStates;
 use crate::tiers::block_states::{StateReader, StateRun, StateRunJob, WantedStates};
 use crate::tiers::cold::BlockPlace;
-use crate::tiers::file_run::RunFile;
+use crate::tiers::file_run::file_names;
 
 /// Late blocks that are read at once.
 const WANTED_BLOCKS: usize = 256;
@@ -165,6 +165,10 @@ impl ClosedDays {
 
     // --- files ---
 
+    pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.tables.values().flat_map(|tree| file_names(tree.runs()))
+    }
+
     pub fn is_closing(&self) -> bool {
         self.tables.values().any(|tree| tree.writing().is_some())
     }
@@ -278,7 +282,7 @@ impl ClosedDays {
         }
         self.lost.retain(|_, lost| !tables.contains(&lost.table));
         let trees = tables.iter().filter_map(|table| self.tables.remove(table));
-        trees.flat_map(|tree| files_of(tree.runs()).collect::<Vec<_>>()).collect()
+        trees.flat_map(|tree| file_names(tree.runs()).cloned().collect::<Vec<_>>()).collect()
     }
 
     // --- all blocks ---
@@ -356,8 +360,4 @@ impl ClosedDays {
         let files = closed.clear(&gone);
         (closed, files)
     }
-}
-
-fn files_of(runs: &[StateRun]) -> impl Iterator<Item = Arc<str>> {
-    runs.iter().flat_map(|run| &run.files).map(|file| file.name().clone())
 }

@@ -54,14 +54,15 @@ impl AggregateState {
             }
         }
     }
-
-    /// The last day that there are rows of.
-    fn latest_day(&self) -> Day {
-        self.fold.blocks().map(|block| block.day).max().unwrap_or(Day::MIN)
-    }
 }
 
 impl Partition {
+    /// The last day that there may be rows of. Not all of them have results in memory.
+    fn latest_day(&self, now_ms: i64) -> Day {
+        let today = self.catalog.calendar().day_of(now_ms.saturating_mul(1_000));
+        self.state.fold.blocks().map(|block| block.day).fold(today, Day::max)
+    }
+
     fn archive_limits(&self) -> Limits {
         Limits { bytes: self.settings.archive_memory.bytes(), interval: self.settings.cold_interval }
     }
@@ -92,7 +93,7 @@ impl Partition {
         }
         let limits = self.archive_limits();
         if self.state.archive.has_too_much(limits) {
-            let latest = self.state.latest_day();
+            let latest = self.latest_day(now_ms);
             self.state.archive.give_up(latest);
             let reason = "the store was away too long: rows of earlier days are missing in the archive";
             effects.push(Effect::RowsNotArchived(reason.into()));
@@ -120,7 +121,7 @@ impl Partition {
         ];
         effects.extend(jobs.into_iter().flatten().map(Effect::MakeFile));
         self.make_runs(now_ms, effects);
-        let unneeded = self.state.archive.unneeded(now_ms, self.snapshots.kept_ms());
+        let unneeded = self.state.archive.unneeded(now_ms, self.snapshots.kept_ms(), self.settings.archive_grace);
         if !unneeded.is_empty() {
             effects.push(Effect::RemoveFiles(unneeded));
         }
@@ -133,7 +134,7 @@ impl Partition {
         result: Result<Option<FileContent>, ArchiveError>,
         effects: &mut Vec<Effect>,
     ) {
-        let latest = if matches!(result, Err(ArchiveError::Lost { .. })) { self.state.latest_day() } else { Day::MIN };
+        let latest = if matches!(result, Err(ArchiveError::Lost { .. })) { self.latest_day(now_ms) } else { Day::MIN };
         let lost = self.state.archive.on_made(now_ms, name, result, (self.settings.retry, latest));
         effects.extend(lost.map(Effect::RowsNotArchived));
         self.snapshots.state_changed();
@@ -151,7 +152,7 @@ impl Partition {
             Ok(rows) => rows,
             Err(ArchiveError::Tier(_)) => return self.archive_read.retry.failed(now_ms),
             Err(ArchiveError::Lost { name: lost, reason }) => {
-                let (latest, lacking) = (self.state.latest_day(), self.state.backfill.take(name));
+                let (latest, lacking) = (self.latest_day(now_ms), self.state.backfill.take(name));
                 self.state.backfill.lost(&lacking, latest);
                 self.state.archive.forget(name, latest);
                 effects.push(Effect::RowsNotArchived(format!("{lost}: {reason}")));

@@ -78,7 +78,8 @@ impl World {
             }
             Effect::ReadSinkHead(name) => Input::SinkHead(name, Ok(SinkHead::default())),
             Effect::Write(name, _) => Input::Written(name, Ok(())),
-            Effect::CopySnapshot(made_ms, _) => Input::SnapshotCopied(Some(made_ms)),
+            Effect::CopySnapshot(copy) => Input::SnapshotCopied(Some(copy.made_ms)),
+            Effect::ListFiles => Input::FilesListed(now(self.store.files(PARTITION, "".into()))),
             Effect::PutSnapshot(snapshot) => {
                 self.snapshot = Some(snapshot);
                 Input::SnapshotPut(Ok(()))

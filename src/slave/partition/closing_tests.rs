@@ -96,7 +96,8 @@ impl World {
             }
             Effect::ReadSinkHead(name) => Input::SinkHead(name, now(self.sinks[name as usize].head(PARTITION))),
             Effect::Write(name, write) => Input::Written(name, now(self.sinks[name as usize].write(PARTITION, write))),
-            Effect::CopySnapshot(made_ms, _) => Input::SnapshotCopied(Some(made_ms)),
+            Effect::CopySnapshot(copy) => Input::SnapshotCopied(Some(copy.made_ms)),
+            Effect::ListFiles => Input::FilesListed(now(self.store.files(PARTITION, "".into()))),
             Effect::PutSnapshot(snapshot) => {
                 self.snapshot = Some(snapshot);
                 Input::SnapshotPut(Ok(()))
@@ -104,6 +105,11 @@ impl World {
             Effect::MakeFile(job) if self.is_away => Input::FileMade(job.name, Err(away())),
             Effect::MakeFile(job) => {
                 Input::FileMade(job.name.clone(), now(file_service::make(cold, catalog, job, &AtOnce)))
+            }
+            Effect::ReadFile { table, name } if self.is_away => Input::FileRead { table, name, rows: Err(away()) },
+            Effect::ReadFile { table, name } => {
+                let rows = now(file_service::read(cold, catalog, (&table, name.clone()), &AtOnce));
+                Input::FileRead { table, name, rows }
             }
             Effect::FindStates { number, .. } if self.is_away => Input::StatesFound { number, states: Err(away()) },
             Effect::FindStates { number, wanted } => {
@@ -349,4 +355,35 @@ fn what_is_not_kept_leaves_sinks_and_files_though_its_day_has_left_memory() {
         assert!(states.blocks.iter().all(|((_, key), _)| *key != Key::int(2)));
         reader = rest;
     }
+}
+
+#[test]
+fn files_that_a_killed_owner_left_behind_are_removed_and_no_others() {
+    let (mut world, _) = with_closed_days();
+    let stored = |world: &World| BTreeSet::from_iter(now(world.store.files(PARTITION, "".into())).expect("in memory"));
+    let others: [Arc<str>; 3] = ["orders/3-1.parquet", "saved-state/1-1.0-1", "files.csv"].map(Arc::from);
+    for name in others.iter().cloned().chain(["orders/1-9000.parquet".into()]) {
+        now(world.store.put_file(PARTITION, name, "rows".into())).expect("it is in memory");
+    }
+    world.restart();
+    (0..50).for_each(|_| world.pass(100));
+    assert!(stored(&world).contains("orders/1-9000.parquet"), "a kv that loses writes may come to name it");
+    (0..5).for_each(|_| world.pass(600_000));
+    let state = &world.owner.state;
+    let named = state.archive.files().iter().map(|file| &file.name).chain(state.closed.files());
+    assert_eq!(stored(&world), named.chain(&others).cloned().collect());
+}
+
+#[test]
+fn i1_a_new_metric_says_that_it_lacks_a_lost_file_also_for_days_that_are_not_in_memory() {
+    let (mut world, all) = with_closed_days();
+    world.pass(1_000);
+    let rows = now(world.store.files(PARTITION, "orders".into())).expect("it is in memory");
+    now(world.store.remove_files(PARTITION, rows)).expect("it is in memory");
+    world.catalog = sample::other_catalog();
+    world.restart();
+    (0..5).for_each(|_| world.pass(50));
+    let last_ms = all.iter().filter_map(|change| change.at_us).max().expect("there are rows") / 1_000;
+    let missing = world.owner.quality_statement().missing;
+    assert!(missing.iter().any(|gap| gap.hours_ms.is_some_and(|(_, until_ms)| until_ms > last_ms)), "{missing:?}");
 }

@@ -37,6 +37,8 @@ pub enum Input {
     SnapshotPut(Result<(), TierError>),
     /// The cold tier's store has a copy of the snapshot that was made at this time, Unix milliseconds. `None`: it could not be put.
     SnapshotCopied(Option<i64>),
+    /// The names of all files that the store has of this partition.
+    FilesListed(Result<Vec<Arc<str>>, TierError>),
     /// The archive's file of this name was made. `None`: no row was left.
     FileMade(Arc<str>, Result<Option<FileContent>, ArchiveError>),
     /// The rows of a table, from the archive's file of this name.
@@ -68,6 +70,16 @@ pub enum Input {
     Stop,
 }
 
+/// A snapshot for the cold tier's store.
+#[derive(Debug, Clone, PartialEq)]
+pub struct SnapshotCopy {
+    /// Unix milliseconds.
+    pub made_ms: i64,
+    pub snapshot: Snapshot,
+    /// The files of rows that it names.
+    pub row_files: Vec<Arc<str>>,
+}
+
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
     ReadSnapshot,
@@ -78,8 +90,8 @@ pub enum Effect {
     ReadSinkHead(SinkName),
     Write(SinkName, SinkWrite),
     PutSnapshot(Snapshot),
-    /// Puts a copy of the snapshot that was made now, Unix milliseconds.
-    CopySnapshot(i64, Snapshot),
+    CopySnapshot(SnapshotCopy),
+    ListFiles,
     MakeFile(FileJob),
     ReadFile {
         table: Arc<str>,

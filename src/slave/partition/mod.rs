@@ -17,6 +17,7 @@ pub mod events;
 pub mod gap_ledger;
 mod loading;
 mod loss;
+mod orphans;
 pub mod phase;
 mod reconciliation;
 mod report;
@@ -108,6 +109,7 @@ pub struct Partition {
     unsaved_ms: Option<i64>,
     archive_read: ArchiveRead,
     file_names: FileNames,
+    knows_orphans: bool,
     closing: Closing,
 }
 
@@ -158,6 +160,7 @@ impl Partition {
             unsaved_ms: None,
             archive_read: ArchiveRead::new(settings.retry),
             file_names: FileNames::new(epoch),
+            knows_orphans: false,
             closing: Closing::new(settings.retry),
             catalog,
             settings,
@@ -216,7 +219,8 @@ impl Partition {
             Input::SinkHead(sink, result) => self.on_sink_head(now_ms, sink, result),
             Input::Written(sink, result) => self.on_written(now_ms, sink, result, &mut effects),
             Input::SnapshotPut(result) => self.on_snapshot_put(now_ms, result, &mut effects),
-            Input::SnapshotCopied(made_ms) => self.snapshots.copied(made_ms),
+            Input::SnapshotCopied(made_ms) => self.on_snapshot_copied(made_ms, &mut effects),
+            Input::FilesListed(listed) => self.on_files_listed(listed),
             Input::FileMade(name, result) => self.on_file_made(now_ms, &name, result, &mut effects),
             Input::FileRead { table, name, rows } => self.on_file_read(now_ms, (&table, &name), rows, &mut effects),
             Input::LatestRows { number, rows } => self.on_latest_rows(now_ms, number, rows),

@@ -106,14 +106,19 @@ const NUMBER_AT: usize = 1 + 4 + 8 + 8;
 
 /// The number that the owner gave a snapshot; 0: it has none. A state that is withheld for good is the last that an owner saves.
 pub fn number(bytes: &[u8]) -> u64 {
-    let at = |from: usize| {
-        bytes.get(from..).and_then(<[u8]>::first_chunk::<8>).map_or(0, |eight| u64::from_le_bytes(*eight))
-    };
-    match at(1) as u32 {
+    match form(bytes) {
         FORM_WITHHELD => u64::MAX,
-        form if form >= FORM => at(NUMBER_AT),
+        FORM.. => bytes.get(NUMBER_AT..).and_then(<[u8]>::first_chunk).map_or(0, |number| u64::from_le_bytes(*number)),
         _ => 0,
     }
+}
+
+fn form(bytes: &[u8]) -> u32 {
+    bytes.get(1..).and_then(<[u8]>::first_chunk).map_or(0, |form| u32::from_le_bytes(*form))
+}
+
+pub fn is_of_later_release(bytes: &[u8]) -> bool {
+    form(bytes) > FORM
 }
 
 /// Has nothing of it been lost or changed?

@@ -3,7 +3,7 @@
 //! A snapshot holds the whole state, however little has changed. So it waits until the chunks since the last one have a part of its size, as
 //! databases rewrite their logs: what is written stays a fixed multiple of what comes in.
 //!
-//! Invariant: one snapshot is written at a time, and none that has nothing new.
+//! Invariant: one snapshot is written at a time, and none that has nothing new for kv or for the copy in the cold tier's store.
 
 use super::snapshot::ChunkPosition;
 use crate::model::units::Millis;
@@ -110,8 +110,7 @@ impl SnapshotSchedule {
 
     /// Is there anything new to save at `position`, and is it time? A stopping partition saves at once, and only once.
     pub fn is_due(&self, now_ms: i64, position: ChunkPosition, is_stopping: bool) -> bool {
-        let is_time = if is_stopping { !self.is_final_begun } else { now_ms >= self.due_ms() };
-        is_time && self.in_flight.is_none() && self.has_news(position)
+        self.wake_ms(position).is_some_and(|due_ms| if is_stopping { !self.is_final_begun } else { now_ms >= due_ms })
     }
 
     fn has_news(&self, position: ChunkPosition) -> bool {
@@ -174,7 +173,14 @@ impl SnapshotSchedule {
 
     /// When a snapshot at `position` will be due, Unix milliseconds.
     pub fn wake_ms(&self, position: ChunkPosition) -> Option<i64> {
-        (self.in_flight.is_none() && self.has_news(position)).then(|| self.due_ms())
+        let for_kv = self.has_news(position).then(|| self.due_ms());
+        for_kv.into_iter().chain(self.copy_due_ms()).min().filter(|_| self.in_flight.is_none())
+    }
+
+    /// The last snapshot needs its copy also if no more chunks come: mq forgets.
+    fn copy_due_ms(&self) -> Option<i64> {
+        let is_behind = !self.is_copying && self.copied_ms < self.saved_ms;
+        Some(self.next_copy_ms.filter(|_| is_behind)?.max(self.next_ms?).max(self.retry.not_before_ms()))
     }
 
     pub fn last_ms(&self) -> Option<i64> {
@@ -225,6 +231,25 @@ mod tests {
         assert!(is_wanted(&mut snapshots, 250) && snapshots.begin_copy(251, Millis(100), true));
         snapshots.copied(None);
         assert_eq!(snapshots.copied_ms, Some(110));
+    }
+
+    #[test]
+    fn the_last_snapshot_gets_its_copy_though_nothing_more_comes() {
+        let mut snapshots = SnapshotSchedule::new(Backoff { first: Millis(1), most: Millis(1) }, Millis(1));
+        let position = ChunkPosition::default();
+        let save = |snapshots: &mut SnapshotSchedule, now_ms| {
+            snapshots.started(now_ms, position, 1, false);
+            snapshots.succeeded(now_ms, 30) && snapshots.begin_copy(now_ms, Millis(100), false)
+        };
+        assert!(!save(&mut snapshots, 10));
+        assert_eq!(snapshots.wake_ms(position), Some(110));
+        assert!(snapshots.is_due(20, position, true), "or when the owner stops");
+        assert!(save(&mut snapshots, 110));
+        snapshots.copied(None);
+        assert_eq!(snapshots.wake_ms(position), Some(210));
+        assert!(save(&mut snapshots, 210));
+        snapshots.copied(Some(210));
+        assert_eq!(snapshots.wake_ms(position), None);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! Invariant: the snapshot of a state that is withheld for good says so. kv trims no chunk that is in no snapshot.
 
 use super::Partition;
-use super::events::Effect;
+use super::events::{Effect, SnapshotCopy};
 use super::loss::Loss;
 use super::phase::PartitionPhase;
 use super::reconciliation::Reconciliation;
@@ -43,7 +43,8 @@ impl Partition {
         let snapshot = Snapshot { epoch: self.epoch, state };
         // A copy of an earlier state is better than one of a state that lacks too much.
         if !self.has_permanent_loss() && self.snapshots.begin_copy(now_ms, self.settings.cold_interval, is_stopping) {
-            effects.push(Effect::CopySnapshot(now_ms, snapshot.clone()));
+            let row_files = self.state.archive.files().iter().map(|file| file.name.clone()).collect();
+            effects.push(Effect::CopySnapshot(SnapshotCopy { made_ms: now_ms, snapshot: snapshot.clone(), row_files }));
         }
         effects.push(Effect::PutSnapshot(snapshot));
     }

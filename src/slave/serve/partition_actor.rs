@@ -175,17 +175,17 @@ impl PartitionActor {
                 let put = async move |kv: Arc<dyn Kv>| kv.put_snapshot(partition, snapshot).await;
                 self.call_kv(context, put, Input::SnapshotPut);
             }
-            Effect::CopySnapshot(made_ms, snapshot) => {
-                let copied = self.parts.copies.make(partition, snapshot);
+            Effect::CopySnapshot(copy) => {
+                let (made_ms, copied) = (copy.made_ms, self.parts.copies.make(partition, copy));
                 self.call(context, async move { Input::SnapshotCopied(copied.await.then_some(made_ms)) });
             }
+            Effect::ListFiles => {
+                let cold = self.parts.cold.clone();
+                self.call(context, async move { Input::FilesListed(cold.files(partition, "".into()).await) });
+            }
             Effect::MakeFile(job) => {
-                let PartitionParts { cold, catalog, merges, .. } = self.parts.clone();
-                self.call(context, async move {
-                    let name = job.name.clone();
-                    let _turn = if let JobRows::Files(_) = job.rows { merges.turn().await } else { None };
-                    let made = file_service::make((&*cold, partition), &catalog, job, &OffThread).await;
-                    Input::FileMade(name, made)
+                self.make(context, matches!(job.rows, JobRows::Files(_)), async move |cold, catalog| {
+                    Input::FileMade(job.name.clone(), file_service::make(cold, catalog, job, &OffThread).await)
                 });
             }
             Effect::ReadFile { table, name } => {
@@ -209,15 +209,8 @@ impl PartitionActor {
                 });
             }
             Effect::MakeRun(job) => {
-                let PartitionParts { cold, catalog, merges, file_work, .. } = self.parts.clone();
-                self.call(context, async move {
-                    let name = job.name.clone();
-                    let (_turn, _permit) = match job.content {
-                        RunContent::Runs { .. } => (merges.turn().await, None),
-                        RunContent::New(_) => (None, file_work.acquire_owned().await.ok()),
-                    };
-                    let made = run_service::make((&*cold, partition), &catalog, job, &OffThread).await;
-                    Input::RunMade(name, made)
+                self.make(context, matches!(job.content, RunContent::Runs { .. }), async move |cold, catalog| {
+                    Input::RunMade(job.name.clone(), run_service::make(cold, catalog, job, &OffThread).await)
                 });
             }
             Effect::FindStates { number, wanted } => {
@@ -240,15 +233,8 @@ impl PartitionActor {
                 }));
             }
             Effect::MakeStates(job) => {
-                let PartitionParts { cold, catalog, merges, file_work, .. } = self.parts.clone();
-                self.call(context, async move {
-                    let name = job.name.clone();
-                    let (_turn, _permit) = match job.content {
-                        RunContent::Runs { .. } => (merges.turn().await, None),
-                        RunContent::New(_) => (None, file_work.acquire_owned().await.ok()),
-                    };
-                    let made = state_service::make((&*cold, partition), &catalog, job, &OffThread).await;
-                    Input::StatesMade(name, made)
+                self.make(context, matches!(job.content, RunContent::Runs { .. }), async move |cold, catalog| {
+                    Input::StatesMade(job.name.clone(), state_service::make(cold, catalog, job, &OffThread).await)
                 });
             }
             Effect::RemoveFiles(names) => {
@@ -293,6 +279,20 @@ impl PartitionActor {
     /// Runs a call to a tier beside the actor; its result becomes an input.
     fn call(&self, context: &mut Context<Self>, call: impl Future<Output = Input> + 'static) {
         context.spawn(call.into_actor(self).map(|input, actor, context| actor.step(input, context)));
+    }
+
+    /// Makes files when it is their turn.
+    fn make(
+        &self,
+        context: &mut Context<Self>,
+        is_merge: bool,
+        make: impl AsyncFnOnce((&dyn Cold, PartitionId), &Catalog) -> Input + 'static,
+    ) {
+        let PartitionParts { partition, cold, catalog, merges, file_work, .. } = self.parts.clone();
+        self.call(context, async move {
+            let _turn = if is_merge { (merges.turn().await, None) } else { (None, file_work.acquire().await.ok()) };
+            make((&*cold, partition), &catalog).await
+        });
     }
 
     /// Calls kv, or the stand-in that has taken its place. A result that arrives after a switch becomes an error.

@@ -14,13 +14,16 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::model::id::{Epoch, PartitionId};
+use crate::slave::file_names::SNAPSHOTS;
+use crate::slave::partition::events::SnapshotCopy;
 use crate::slave::partition::snapshot;
+use crate::tiers::cold::parquet_objects::archive_path;
 use crate::tiers::cold::{Cold, TIER};
 use crate::tiers::kv::Snapshot;
 use crate::tiers::{Sink, SinkHead, TierError};
 
-/// Tables cannot have this name.
-const FOLDER: &str = "saved-state";
+/// For other tools: which files of rows count. The folders also have those that were replaced a moment ago.
+const ROW_FILES: &str = "files.csv";
 /// HBase takes no more than 10 MB at once.
 const PART_BYTES: usize = 4 << 20;
 /// How often a read begins anew because a later copy has replaced what it reads.
@@ -30,12 +33,12 @@ const ATTEMPTS: usize = 5;
 type Version = (Epoch, u64);
 
 fn part_name((epoch, number): Version, part: usize, parts: usize) -> Arc<str> {
-    format!("{FOLDER}/{epoch}-{number}.{part}-{parts}").into()
+    format!("{SNAPSHOTS}/{epoch}-{number}.{part}-{parts}").into()
 }
 
 /// The inverse of `part_name`: the version, and how many parts it has.
 fn parse(name: &str) -> Option<(Version, usize)> {
-    let (version, part) = name.strip_prefix(FOLDER)?.strip_prefix('/')?.split_once('.')?;
+    let (version, part) = name.strip_prefix(SNAPSHOTS)?.strip_prefix('/')?.split_once('.')?;
     let (epoch, number) = version.split_once('-')?;
     let (_, parts) = part.split_once('-')?;
     Some(((epoch.parse().ok()?, number.parse().ok()?), parts.parse().ok()?))
@@ -48,7 +51,7 @@ fn version(snapshot: &Snapshot) -> Version {
 /// Names of copies, by version.
 async fn copies(cold: &dyn Cold, partition: PartitionId) -> Result<BTreeMap<Version, Vec<Arc<str>>>, TierError> {
     let mut copies = BTreeMap::<Version, Vec<Arc<str>>>::new();
-    for name in cold.files(partition, FOLDER.into()).await? {
+    for name in cold.files(partition, SNAPSHOTS.into()).await? {
         if let Some((version, _)) = parse(&name) {
             copies.entry(version).or_default().push(name);
         }
@@ -57,14 +60,21 @@ async fn copies(cold: &dyn Cold, partition: PartitionId) -> Result<BTreeMap<Vers
 }
 
 /// Puts a copy in place of earlier ones.
-pub async fn copy((cold, partition): (&dyn Cold, PartitionId), snapshot: Snapshot) -> Result<(), TierError> {
+pub async fn copy((cold, partition): (&dyn Cold, PartitionId), copy: SnapshotCopy) -> Result<(), TierError> {
+    let SnapshotCopy { snapshot, row_files, .. } = copy;
     let version = version(&snapshot);
     let parts = snapshot.state.len().div_ceil(PART_BYTES).max(1);
     for part in 0..parts {
         let bytes = part * PART_BYTES..snapshot.state.len().min((part + 1) * PART_BYTES);
         cold.put_file(partition, part_name(version, part, parts), snapshot.state.slice(bytes)).await?;
     }
-    let earlier = copies(cold, partition).await?.into_iter().filter(|(other, _)| *other < version);
+    let all = copies(cold, partition).await?;
+    if all.keys().all(|other| *other <= version) {
+        let lines = row_files.iter().map(|name| Ok(archive_path(partition, name)? + "\n"));
+        let list = lines.collect::<Result<String, TierError>>()?;
+        cold.put_file(partition, ROW_FILES.into(), format!("file\n{list}").into()).await?;
+    }
+    let earlier = all.into_iter().filter(|(other, _)| *other < version);
     let earlier: Vec<_> = earlier.flat_map(|(_, names)| names).collect();
     if earlier.is_empty() { Ok(()) } else { cold.remove_files(partition, earlier).await }
 }
@@ -87,7 +97,7 @@ impl SnapshotCopies {
     }
 
     /// Goes on also if nobody waits for the result: whether the copy is there.
-    pub fn make(&self, partition: PartitionId, snapshot: Snapshot) -> impl Future<Output = bool> + use<> {
+    pub fn make(&self, partition: PartitionId, snapshot: SnapshotCopy) -> impl Future<Output = bool> + use<> {
         let Self { cold, running } = self.clone();
         let made = actix_rt::spawn(async move {
             // The semaphore is never closed.
@@ -162,13 +172,19 @@ pub async fn newest(
     in_kv: Result<Option<Snapshot>, TierError>,
     (hot, partition): (&dyn Sink, PartitionId),
 ) -> Result<Option<Snapshot>, TierError> {
-    match newer {
+    let found = match newer {
         Ok(Some(newer)) => Ok(Some(newer)),
         Ok(None) => in_kv,
         Err(_) if sound(&in_kv).is_some() => in_kv,
         Err(_) if hot.head(partition).await? == SinkHead::default() => in_kv,
         Err(error) => Err(error),
+    };
+    // To count again without it could lose for good what it has.
+    if sound(&found).is_some_and(|found| snapshot::is_of_later_release(&found.state)) {
+        let reason = "a later release has saved this partition's state; upgrade this slave".into();
+        return Err(TierError::Unavailable { tier: "kv", reason });
     }
+    found
 }
 
 #[cfg(test)]
@@ -176,6 +192,7 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
+    use crate::model::codec;
     use crate::model::id::Tip;
     use crate::slave::partition::aggregate_state::AggregateState;
     use crate::slave::partition::snapshot::{ChunkPosition, SinkCheckpoints};
@@ -203,6 +220,10 @@ mod tests {
         Snapshot { epoch, state }
     }
 
+    fn to_copy(snapshot: Snapshot) -> SnapshotCopy {
+        SnapshotCopy { made_ms: 0, row_files: vec![format!("orders/{}-1.parquet", snapshot.epoch).into()], snapshot }
+    }
+
     fn cold() -> ParquetStore {
         ParquetStore::in_memory(1, &sample::catalog())
     }
@@ -213,7 +234,7 @@ mod tests {
         let newer = |in_kv: Option<&Snapshot>| now(newer((&cold, P), in_kv)).expect("it is in memory");
         assert_eq!(newer(None), None);
         for (epoch, number) in [(4, 9), (5, 2), (5, 3), (4, 10)] {
-            now(copy((&cold, P), saved(epoch, number))).expect("it is in memory");
+            now(copy((&cold, P), to_copy(saved(epoch, number)))).expect("it is in memory");
         }
         assert_eq!(newer(None), Some(saved(5, 3)));
         assert_eq!(newer(Some(&saved(5, 2))), Some(saved(5, 3)), "kv has lost its last writes");
@@ -223,8 +244,10 @@ mod tests {
         let (watermarks, state) = (Watermarks::new(&catalog), AggregateState::new(&catalog));
         let state = snapshot::encode(&catalog, (1, ChunkPosition::default()), reason, &watermarks, &state);
         assert_eq!(newer(Some(&Snapshot { epoch: 5, state })), None, "what is withheld for good stays so");
-        let names = now(cold.files(P, FOLDER.into())).expect("it is in memory");
+        let names = now(cold.files(P, SNAPSHOTS.into())).expect("it is in memory");
         assert_eq!(names.len(), 2, "earlier ones are removed, but for one that came late: {names:?}");
+        let list = "file\narchive/partition=0/orders/5-1.parquet\n";
+        assert_eq!(now(cold.file(P, ROW_FILES.into())), Ok(Some(list.into())));
     }
 
     #[test]
@@ -232,11 +255,21 @@ mod tests {
         let cold = cold();
         let mut large = saved(3, 1);
         large.state = [&large.state[..], &vec![7; PART_BYTES * 2]].concat().into();
-        now(copy((&cold, P), large.clone())).expect("it is in memory");
+        now(copy((&cold, P), to_copy(large.clone()))).expect("it is in memory");
         let found = |in_kv| now(newer((&cold, P), in_kv)).expect("it is in memory");
         assert_eq!(found(None), Some(large));
         now(cold.put_file(P, part_name((4, 1), 0, 2), Bytes::new())).expect("it is in memory");
         assert_eq!(found(None).map(|found| found.epoch), Some(3));
+    }
+
+    #[test]
+    fn an_owner_waits_if_a_later_release_has_saved_the_state() {
+        let mut state = codec::unseal("snapshot", &saved(2, 1).state).expect("it is whole").to_vec();
+        state[1] += 1;
+        codec::seal(&mut state);
+        let later = Snapshot { epoch: 2, state: state.into() };
+        let error = now(newest(Ok(None), Ok(Some(later)), (&MemoryHot::new(1), P))).expect_err("it cannot be read");
+        assert!(error.is_retryable() && error.to_string().contains("upgrade this slave"), "{error}");
     }
 
     #[test]

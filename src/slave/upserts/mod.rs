@@ -24,6 +24,7 @@ use crate::model::schema::Table;
 use crate::runtime::backoff::Backoff;
 use crate::slave::file_names::FileNames;
 use crate::tiers::archive::ArchiveError;
+use crate::tiers::file_run::file_names;
 use crate::tiers::latest_rows::recent_rows::RecentRows;
 use crate::tiers::latest_rows::{LatestRun, LatestRunJob, WantedRows, latest_schema};
 use keyed_table::KeyedTable;
@@ -81,6 +82,10 @@ impl Upserts {
 
     pub fn bytes(&self) -> usize {
         self.tables.values().map(KeyedTable::bytes).sum()
+    }
+
+    pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.tables.values().flat_map(|table| file_names(table.runs()))
     }
 
     /// Must counting wait until recent rows are in a run? `most`: memory for them.

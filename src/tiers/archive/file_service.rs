@@ -7,18 +7,17 @@ use std::sync::Arc;
 
 use arrow::array::{Array, BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, prep_null_mask_filter};
-use arrow::error::ArrowError;
 use tokio::task::spawn_blocking;
 
 use super::encoded_rows::EncodedRows;
 use super::row_filter::RowFilter;
-use super::{ArchiveError, FileContent, FileJob, JobRows, MERGED_FILE, rows_file};
+use super::{ArchiveError, FileContent, FileJob, FileKind, JobRows, rows_file};
 use crate::model::catalog::Catalog;
 use crate::model::codec::{self, CodecError};
 use crate::model::id::PartitionId;
 use crate::model::rows::body_schema;
 use crate::model::schema::Table;
-use crate::tiers::cold::parquet_file::{self, ParquetFile};
+use crate::tiers::cold::parquet_file::{self, Effort, ParquetFile};
 use crate::tiers::cold::{Cold, Columns};
 
 /// Runs work that takes long: away from the caller's thread, or, in a simulation, at once.
@@ -46,30 +45,23 @@ pub async fn make(
     compute: &impl Compute,
 ) -> Result<Option<FileContent>, ArchiveError> {
     let FileJob { name, table, rows, deleted_keys } = job;
-    let (bytes, content) = match rows {
-        JobRows::Waiting(rows) => {
-            let count = rows.iter().map(|rows| rows.count).sum();
-            let bytes = codec::encode(&rows);
-            let content = FileContent { rows: count, bytes: bytes.len() as u64 };
-            (bytes.into(), content)
+    let mut merged = Vec::new();
+    if let JobRows::Files(names) = &rows {
+        for name in names {
+            merged.push(read((cold, partition), catalog, (&table, name.clone()), compute).await?);
         }
-        JobRows::Files(names) => {
-            let mut batches = Vec::with_capacity(names.len());
-            for name in names {
-                batches.push(read((cold, partition), catalog, (&table, name), compute).await?);
-            }
-            let (table, name) = (self::table(catalog, &table)?, name.clone());
-            let merge = move || {
-                let failed = |reason: String| ArchiveError::Lost { name: name.clone(), reason };
-                let rows = rows_file::merge(&table, &batches, &deleted_keys);
-                let rows = rows.map_err(|error| failed(error.to_string()))?;
-                let bytes = parquet_file::encode(&rows).map_err(|error| failed(error.to_string()))?;
-                let content = FileContent { rows: rows.num_rows() as u32, bytes: bytes.len() as u64 };
-                Ok((bytes, content))
-            };
-            compute.run(merge).await?
-        }
+    }
+    let table = self::table(catalog, &table)?;
+    let encode = move || {
+        let (rows, effort) = match rows {
+            JobRows::Waiting(batches) => (joined(&table, &batches)?, Effort::Quick),
+            JobRows::Files(_) => (rows_file::merge(&table, &merged, &deleted_keys).map_err(failed)?, Effort::Small),
+        };
+        let bytes = parquet_file::encode_with(&rows, effort).map_err(failed)?;
+        Ok((FileContent { rows: rows.num_rows() as u32, bytes: bytes.len() as u64 }, bytes))
     };
+    let lost = |error: CodecError| ArchiveError::Lost { name: name.clone(), reason: error.to_string() };
+    let (content, bytes) = compute.run(encode).await.map_err(lost)?;
     if content.rows == 0 {
         return Ok(None);
     }
@@ -99,10 +91,9 @@ pub async fn read_some(
     let found = cold.file(partition, name.clone()).await.map_err(ArchiveError::Tier)?;
     let lost = |reason: String| ArchiveError::Lost { name: name.clone(), reason };
     let bytes = found.ok_or_else(|| lost("the store does not have it any more".into()))?;
-    let (schema, is_merged) = (body_schema(&table, true, false), name.ends_with(MERGED_FILE));
+    let kind = FileKind::of(&name);
     let decode = move || {
-        let failed = |error: ArrowError| CodecError::malformed("rows", error);
-        if is_merged {
+        if kind != FileKind::Batches {
             let file = ParquetFile::open_rows(bytes, &table)?;
             let Some(filter) = filter else { return file.all() };
             let keys = file.columns(Columns::of([table.partition_by]))?;
@@ -113,11 +104,19 @@ pub async fn read_some(
             return filter.apply(&table, &rows).map_err(failed);
         }
         let batches: Vec<EncodedRows> = codec::decode("rows", &bytes)?;
-        let decoded = batches.iter().map(|rows| rows.decode(&table)).collect::<Result<Vec<_>, _>>()?;
-        let rows = concat_batches(&schema, &decoded).map_err(failed)?;
+        let rows = joined(&table, &batches)?;
         filter.map_or(Ok(rows.clone()), |filter| filter.apply(&table, &rows)).map_err(failed)
     };
     compute.run(decode).await.map_err(|error| lost(error.to_string()))
+}
+
+fn joined(table: &Table, batches: &[EncodedRows]) -> Result<RecordBatch, CodecError> {
+    let decoded = batches.iter().map(|rows| rows.decode(table)).collect::<Result<Vec<_>, _>>()?;
+    concat_batches(&body_schema(table, true, false), &decoded).map_err(failed)
+}
+
+fn failed(error: impl ToString) -> CodecError {
+    CodecError::malformed("rows", error)
 }
 
 /// The stretches of rows that are asked for.

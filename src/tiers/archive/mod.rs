@@ -1,7 +1,7 @@
 //! Files with the rows that partitions have counted, in the cold tier's store. Owners make them (`slave::archive`), and whoever asks for rows
 //! reads them.
 //!
-//! Invariant: a file never changes. Which ones count only their partition's owner knows.
+//! Invariant: a file never changes. Their partition's snapshot says which ones count.
 
 pub mod encoded_rows;
 pub mod file_service;
@@ -18,8 +18,30 @@ use crate::model::id::Key;
 use crate::model::quality::Record;
 use encoded_rows::EncodedRows;
 
-/// How the names of merged files end. Others have rows as their batches brought them.
-pub const MERGED_FILE: &str = ".parquet";
+/// What a file of rows is like. The end of its name tells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileKind {
+    /// Parquet, with rows in the order in which they were counted.
+    Unsorted,
+    /// Parquet, as `rows_file::merge` gives them.
+    Merged,
+    /// `EncodedRows`, which earlier releases wrote.
+    Batches,
+}
+
+impl FileKind {
+    pub fn of(name: &str) -> Self {
+        [Self::Unsorted, Self::Merged].into_iter().find(|kind| name.ends_with(kind.suffix())).unwrap_or(Self::Batches)
+    }
+
+    pub fn suffix(self) -> &'static str {
+        match self {
+            Self::Unsorted => ".unsorted.parquet",
+            Self::Merged => ".parquet",
+            Self::Batches => ".rows",
+        }
+    }
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileContent {

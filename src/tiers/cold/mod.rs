@@ -71,7 +71,7 @@ pub trait Cold: Send + Sync {
 
     fn remove_files(&self, partition: PartitionId, names: Vec<Arc<str>>) -> TierFuture<'_, ()>;
 
-    /// The names of all files in a folder, such as `orders`, in any order.
+    /// The names of all files in a folder, such as `orders`, in any order. An empty name: in all folders.
     fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>>;
 
     /// As `Sink::wait_for_recovery`.

@@ -8,16 +8,16 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, NullArray, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::compute::concat_batches;
-use arrow::datatypes::{Field, SchemaRef};
+use arrow::datatypes::{DataType, Field, SchemaRef};
 use bytes::Bytes;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder, RowSelection,
 };
 use parquet::arrow::{ArrowWriter, ProjectionMask};
-use parquet::basic::{Compression, ZstdLevel};
+use parquet::basic::{Compression, Encoding, ZstdLevel};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::PageIndexPolicy;
-use parquet::file::properties::WriterProperties;
+use parquet::file::properties::{EnabledStatistics, WriterProperties};
 
 use super::block_rows::{find_runs, wanted_rows};
 use super::{BlockPlace, Columns, read_schema};
@@ -45,14 +45,42 @@ fn malformed(error: impl ToString) -> CodecError {
     CodecError::malformed("Parquet file", error)
 }
 
-pub fn encode(rows: &RecordBatch) -> Result<Bytes, ParquetError> {
-    let properties = WriterProperties::builder()
-        .set_compression(Compression::ZSTD(ZstdLevel::try_new(1)?))
-        .set_data_page_row_count_limit(PAGE_ROWS)
+/// What matters more in a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effort {
+    /// That it is small, and a few of its rows are found fast.
+    Small,
+    /// That it is written fast: counting may wait for it, and it is replaced soon.
+    Quick,
+}
+
+fn properties(schema: &SchemaRef, effort: Effort) -> Result<WriterProperties, ParquetError> {
+    let zstd = Compression::ZSTD(ZstdLevel::try_new(1)?);
+    let all = WriterProperties::builder().set_created_by(concat!("holdfast ", env!("CARGO_PKG_VERSION")).to_owned());
+    if effort == Effort::Small {
         // The limit is checked after each write.
-        .set_write_batch_size(PAGE_ROWS)
-        .set_created_by(concat!("holdfast ", env!("CARGO_PKG_VERSION")).to_owned())
-        .build();
+        let paged = all.set_data_page_row_count_limit(PAGE_ROWS).set_write_batch_size(PAGE_ROWS);
+        return Ok(paged.set_compression(zstd).build());
+    }
+    let mut quick = all.set_statistics_enabled(EnabledStatistics::None).set_dictionary_enabled(false);
+    for field in schema.fields() {
+        let column = || field.name().as_str().into();
+        quick = match field.data_type() {
+            DataType::Int64 | DataType::Timestamp(..) | DataType::Date32 | DataType::Decimal128(..=18, _) => {
+                quick.set_column_encoding(column(), Encoding::DELTA_BINARY_PACKED)
+            }
+            _ => quick.set_column_dictionary_enabled(column(), true).set_column_compression(column(), zstd),
+        };
+    }
+    Ok(quick.build())
+}
+
+pub fn encode(rows: &RecordBatch) -> Result<Bytes, ParquetError> {
+    encode_with(rows, Effort::Small)
+}
+
+pub fn encode_with(rows: &RecordBatch, effort: Effort) -> Result<Bytes, ParquetError> {
+    let properties = properties(rows.schema_ref(), effort)?;
     let mut file = Vec::new();
     let mut writer = ArrowWriter::try_new(&mut file, rows.schema(), Some(properties))?;
     writer.write(rows)?;

@@ -139,9 +139,10 @@ impl Objects {
 
     /// The names of a partition's files in a folder of the archive.
     pub async fn archived(&self, partition: PartitionId, folder: Arc<str>) -> Result<Vec<Arc<str>>, TierError> {
-        let path = archive_path(partition, &folder)?;
+        let all = archive_folder(partition);
+        let path = if folder.is_empty() { all.clone() } else { archive_path(partition, &folder)? };
         let listed = self.store.list(&path).await?;
-        let name = |file: &ListedFile| Some(format!("{folder}{}", file.path.strip_prefix(&path)?).into());
+        let name = |file: &ListedFile| Some(file.path.strip_prefix(&all)?.strip_prefix('/')?.into());
         Ok(listed.iter().filter_map(name).collect())
     }
 
@@ -234,13 +235,17 @@ fn day_name(day: Day) -> String {
 }
 
 /// The archive has a folder of its own, beside those of the partitions' results.
+fn archive_folder(partition: PartitionId) -> String {
+    format!("archive/{}", partition_folder(partition))
+}
+
 pub fn archive_path(partition: PartitionId, name: &str) -> Result<String, TierError> {
     let is_plain = |part: &str| {
         part.starts_with(|first: char| first.is_alphanumeric() || first == '_')
             && part.chars().all(|letter| letter.is_alphanumeric() || "_-.".contains(letter))
     };
     match name.split('/').all(is_plain) {
-        true => Ok(format!("archive/{}/{name}", partition_folder(partition))),
+        true => Ok(format!("{}/{name}", archive_folder(partition))),
         false => Err(unavailable(format!("'{name}' is not the name of a file in the archive"))),
     }
 }

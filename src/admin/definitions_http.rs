@@ -54,7 +54,7 @@ pub struct DefinitionsDocument {
 
 impl DefinitionsDocument {
     pub fn of(version: Option<u64>, definitions: DefinitionSet) -> Self {
-        let DefinitionSet { tables: table, metrics: metric, sources: source } = definitions;
+        let DefinitionSet { tables: table, metrics: metric, sources: source, .. } = definitions;
         Self { version, table, metric, source }
     }
 }
@@ -120,8 +120,9 @@ pub async fn define(
     }
     let is_left_out = |known: &&SourceSelection| !source.iter().any(|source| source.name == known.name);
     let others = before.definitions.sources.iter().filter(is_left_out).cloned().collect();
-    let wanted = DefinitionSet { tables: table, metrics: metric, sources: [source, others].concat() };
-    let wanted = wanted.in_order_of(&before.definitions);
+    let wanted =
+        DefinitionSet { tables: table, metrics: metric, sources: [source, others].concat(), answering: Vec::new() };
+    let wanted = wanted.following(&before.definitions);
     let (changes, new) = state.definitions.check(wanted.clone()).await.map_err(problem)?;
     let changes: Vec<_> =
         changes.into_iter().map(|change| DefinitionChange { text: change.text, drops: change.drops }).collect();
@@ -135,13 +136,13 @@ pub async fn define(
     let arrived = async {
         loop {
             let now = state.definitions.in_force();
-            if now.version > before.version && now.is_everywhere {
+            if now.version > before.version && now.is_everywhere && now.definitions.answering.is_empty() {
                 return;
             }
             sleep(POLL).await;
         }
     };
-    // Slaves that are away get them later.
+    // Slaves that are away get them later, and a changed metric with a long history changes over later.
     let _ = timeout(ARRIVAL, arrived).await;
     match state.definitions.in_force().version {
         version if version > before.version => Ok(HttpResponse::Ok().json(DefinitionChanges { version, changes })),

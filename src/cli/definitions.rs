@@ -44,7 +44,8 @@ impl DefinitionsArgs {
                 let response = client.send(client.get("/api/v1/definitions")).await?;
                 let found: DefinitionsDocument = response.json().await.map_err(|error| client.unreachable(&error))?;
                 // Only the tables of each source are known here, and a `[[source]]` needs more.
-                let definitions = DefinitionSet { tables: found.table, metrics: found.metric, sources: Vec::new() };
+                let definitions =
+                    DefinitionSet { tables: found.table, metrics: found.metric, ..DefinitionSet::default() };
                 let text = toml::to_string(&definitions).map_err(|error| CommandFailure::failed(error.to_string()))?;
                 output::print(text)
             }

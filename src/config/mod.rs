@@ -63,6 +63,9 @@ pub struct Config {
     pub tables: Vec<TableConfig>,
     #[serde(rename = "metric")]
     pub metrics: Vec<MetricConfig>,
+    /// As in `DefinitionSet`. No file has them.
+    #[serde(skip)]
+    pub answering: Vec<MetricConfig>,
 }
 
 impl Config {
@@ -73,7 +76,12 @@ impl Config {
             into: source.into.clone(),
         };
         let sources = self.sources.iter().map(source).collect();
-        DefinitionSet { tables: self.tables.clone(), metrics: self.metrics.clone(), sources }
+        DefinitionSet {
+            tables: self.tables.clone(),
+            metrics: self.metrics.clone(),
+            sources,
+            answering: self.answering.clone(),
+        }
     }
 
     /// Do the rows of this table come from a database?
@@ -190,8 +198,8 @@ impl Loaded {
 
     /// The same configuration with other tables and metrics. An error names the definition and what is wrong.
     pub fn with_definitions(&self, definitions: DefinitionSet) -> Result<Self, String> {
-        let DefinitionSet { tables, metrics, sources } = definitions;
-        let mut config = Config { tables, metrics, ..self.config.clone() };
+        let DefinitionSet { tables, metrics, sources, answering } = definitions;
+        let mut config = Config { tables, metrics, answering, ..self.config.clone() };
         for captured in sources {
             if let Some(source) = config.sources.iter_mut().find(|source| source.name == captured.name) {
                 (source.tables, source.into) = (captured.tables, captured.into);
@@ -269,6 +277,9 @@ fn check(config: &Config) -> Result<Catalog, Mistake> {
         .map_err(|error| Mistake::new(path(["cluster", "timezone"]), error.to_string()))?;
     let mut catalog =
         Catalog::new(&config.tables, &config.metrics, calendar).map_err(|error| definition_mistake(config, error))?;
+    for earlier in &config.answering {
+        catalog.keep_answering(earlier);
+    }
     for (index, source) in config.sources.iter().enumerate() {
         add_source(config, index, source, &mut catalog).map_err(|(key, reason)| {
             let mut place = path(["source"]);

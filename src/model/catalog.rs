@@ -8,6 +8,7 @@ use std::sync::Arc;
 use thiserror::Error;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::block::MetricTableId;
 use super::metric::{Metric, MetricConfig, MetricError, MetricTable};
 use super::schema::{SchemaError, Table, TableConfig};
 use super::window::Calendar;
@@ -33,6 +34,8 @@ pub struct Catalog {
     tables: Vec<Arc<Table>>,
     metrics: Vec<Arc<Metric>>,
     metric_tables: Vec<Arc<MetricTable>>,
+    /// New definitions of metrics. Slaves count them, and nobody sees them until they take the place of those in force.
+    staged_tables: Vec<Arc<MetricTable>>,
     /// The rows of each table.
     row_tables: Vec<Arc<MetricTable>>,
     /// By captured table, the name of the stream that its changes come in.
@@ -51,6 +54,7 @@ impl Catalog {
             tables: Vec::new(),
             metrics: Vec::new(),
             metric_tables: Vec::new(),
+            staged_tables: Vec::new(),
             row_tables: Vec::new(),
             streams: BTreeMap::new(),
             fingerprint: 0,
@@ -64,6 +68,24 @@ impl Catalog {
         }
         catalog.fingerprint = catalog.compute_fingerprint();
         Ok(catalog)
+    }
+
+    /// Leaves an earlier definition of a metric in force, and stages the present one. False, and nothing is done, if it cannot be computed
+    /// over these tables, or means the same.
+    pub fn keep_answering(&mut self, earlier: &MetricConfig) -> bool {
+        let place = self.metrics.iter().position(|metric| *metric.name == earlier.name);
+        let metric = self.table(&earlier.table).and_then(|table| Metric::new(earlier, table).ok());
+        let (Some(place), Some(metric)) = (place, metric.map(Arc::new)) else { return false };
+        let tables = metric.tables(earlier, self.calendar.name());
+        let namesakes = || tables.iter().filter_map(|table| Some((table, self.metric_table(&table.name)?)));
+        if namesakes().all(|(earlier, present)| earlier.id == present.id) {
+            return false;
+        }
+        self.staged_tables.extend(self.metric_tables.extract_if(.., |table| table.metric.name == metric.name));
+        self.metric_tables.extend(tables.into_iter().map(Arc::new));
+        self.metrics[place] = metric;
+        self.fingerprint = self.compute_fingerprint();
+        true
     }
 
     /// Registers `table` as captured: its changes come from a database, in the stream of that name.
@@ -124,7 +146,7 @@ impl Catalog {
             // A version stands behind the key, where earlier releases had nothing.
             table.key.iter().chain(&table.version).for_each(|column| hasher.update(&(*column as u64).to_le_bytes()));
         }
-        self.metric_tables.iter().for_each(|table| hasher.update(&table.id.0.to_le_bytes()));
+        self.counted_tables().for_each(|table| hasher.update(&table.id.0.to_le_bytes()));
         hasher.update(self.calendar.name().as_bytes());
         hasher.digest()
     }
@@ -147,6 +169,24 @@ impl Catalog {
 
     pub fn metric_tables(&self) -> &[Arc<MetricTable>] {
         &self.metric_tables
+    }
+
+    /// Those in force, then the staged ones. Those of a metric follow one another.
+    pub fn counted_tables(&self) -> impl Iterator<Item = &Arc<MetricTable>> {
+        self.metric_tables.iter().chain(&self.staged_tables)
+    }
+
+    pub fn is_in_force(&self, id: MetricTableId) -> bool {
+        self.metric_tables.iter().any(|table| table.id == id)
+    }
+
+    pub fn is_staged(&self, id: MetricTableId) -> bool {
+        self.staged_tables.iter().any(|table| table.id == id)
+    }
+
+    /// Is another definition of this metric on its way?
+    pub fn is_changing(&self, metric: &str) -> bool {
+        self.staged_tables.iter().any(|table| *table.metric.name == *metric)
     }
 
     /// Finds a metric table such as `gmv_hour`, ignoring case.

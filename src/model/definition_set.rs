@@ -11,9 +11,11 @@ use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::block::MetricTableId;
+use super::catalog::Catalog;
 use super::later_columns::{LaterColumns, later_columns};
 use super::metric::MetricConfig;
 use super::schema::TableConfig;
+use super::window::Calendar;
 
 /// All `[[table]]`s and `[[metric]]`s.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -26,6 +28,9 @@ pub struct DefinitionSet {
     /// Of each `[[source]]`, which tables it captures. A source that is not here stays as it is.
     #[serde(rename = "source", default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<SourceSelection>,
+    /// Earlier definitions of some of the metrics. They answer until the present ones have all rows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub answering: Vec<MetricConfig>,
 }
 
 /// The tables of a database that are captured.
@@ -95,10 +100,30 @@ impl DefinitionSet {
         xxh3_64(self.to_json().as_bytes())
     }
 
-    /// The same definitions, with columns in the order that they had before. Another order means nothing, and stored rows keep theirs.
-    pub fn in_order_of(mut self, before: &Self) -> Self {
+    /// These definitions, as they are put in force after others.
+    pub fn following(self, before: &Self) -> Self {
+        let mut now = self.in_order_of(before);
+        // Whoever puts them in force says what is wrong with them.
+        let Ok(mut catalog) = Catalog::new(&now.tables, &now.metrics, Calendar::utc()) else { return now };
+        let earlier = |metric: &MetricConfig| {
+            let earlier = before.answering.iter().chain(&before.metrics).find(|it| it.name == metric.name)?;
+            catalog.keep_answering(earlier).then(|| earlier.clone())
+        };
+        now.answering = now.metrics.iter().filter_map(earlier).collect();
+        now
+    }
+
+    /// Another order of a list means nothing, and what is stored keeps the one that it has.
+    fn in_order_of(mut self, before: &Self) -> Self {
+        for metric in &mut self.metrics {
+            let Some(known) = before.metrics.iter().find(|known| known.name == metric.name) else { continue };
+            keep_order(&mut metric.group_by, &known.group_by);
+            keep_order(&mut metric.select, &known.select);
+            keep_order(&mut metric.windows, &known.windows);
+        }
         for table in &mut self.tables {
             let Some(known) = before.tables.iter().find(|known| known.name == table.name) else { continue };
+            keep_order(&mut table.key, &known.key);
             let place = |name: &String| known.columns.keys().position(|column| column == name).unwrap_or(usize::MAX);
             let mut columns: Vec<_> = std::mem::take(&mut table.columns).into_iter().collect();
             columns.sort_by_key(|(name, _)| place(name));
@@ -136,6 +161,9 @@ impl DefinitionSet {
                 say(format!("metric '{}' keeps {kept}", metric.name));
             }
         }
+        for earlier in now.answering.iter().filter(|earlier| !self.answering.contains(earlier)) {
+            say(format!("metric '{}' answers by its earlier definition until then", earlier.name));
+        }
         for table in &now.tables {
             let before = self.tables.iter().find(|before| before.name == table.name);
             if before.is_some_and(|before| before.stored() == table.stored() && before != table) {
@@ -148,6 +176,12 @@ impl DefinitionSet {
             }
         }
         Ok(changes)
+    }
+}
+
+fn keep_order<T: Clone + PartialEq>(list: &mut Vec<T>, before: &[T]) {
+    if list.len() == before.len() && before.iter().all(|item| list.contains(item)) {
+        *list = before.to_vec();
     }
 }
 
@@ -255,6 +289,25 @@ mod tests {
             [("new".to_owned(), "int".into())].into_iter().chain(columns.into_iter().rev()).collect();
         let ordered = now.in_order_of(&before);
         assert_eq!(ordered.tables[0].columns.keys().collect::<Vec<_>>(), ["id", "shop", "at", "new"]);
+    }
+
+    #[test]
+    fn the_order_within_a_metric_means_nothing() {
+        let [before, now] =
+            ["['id', 'at']", "['at', 'id']"].map(|list| set(&metric("m", &format!("group_by = {list}"))));
+        assert_eq!(now.following(&before), before);
+    }
+
+    #[test]
+    fn the_last_complete_definition_of_a_changed_metric_answers() {
+        let [first, second, third] = ["", "where = 'id > 5'", "where = 'id > 6'"].map(|rest| set(&metric("m", rest)));
+        let changing = second.following(&first);
+        assert_eq!(changing.answering, first.metrics);
+        assert_eq!(third.following(&changing).answering, first.metrics);
+        assert_eq!(first.clone().following(&changing), first, "the change is taken back");
+        assert_eq!(set("").following(&changing).answering, []);
+        let more_windows = set(&metric("m", "keep_days = 3").replace("['day']", "['day', 'hour']"));
+        assert_eq!(more_windows.following(&first).answering, [], "its days mean the same");
     }
 
     #[test]

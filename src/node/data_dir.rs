@@ -106,7 +106,7 @@ impl DataDir {
         let is_file_edited = known.as_ref().is_some_and(|state| state.file != Some(file_fingerprint));
         let in_force = known.as_ref().filter(|_| !is_file_edited).and_then(|state| state.definitions.clone());
         let before = known.as_ref().and_then(|state| state.definitions.as_ref());
-        let file = before.map(|before| file.clone().in_order_of(before)).unwrap_or(file);
+        let file = before.map(|before| file.clone().following(before)).unwrap_or(file);
         let definitions = in_force.unwrap_or(file);
         let made_with = made_with(config, &definitions);
         let mut state = known.unwrap_or_else(|| State {

@@ -3,26 +3,34 @@
 //! Invariant: tiers know definitions before slaves use them, and all slaves do before a gate here takes rows that need them. The data
 //! folder remembers what was in force last.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use super::captures::Captures;
 use super::data_dir::DataDir;
 use super::tiers::Tiers;
 use super::wiring::configured_tables;
-use crate::admin::ports::{CheckedDefinitions, DefinitionControl, DefinitionError, DefinitionsInForce};
+use crate::admin::ports::{CheckedDefinitions, DefinitionControl, DefinitionError, DefinitionsInForce, MasterControl};
 use crate::config::Loaded;
 use crate::model::actor_epoch::ActorEpoch;
 use crate::model::definition_set::{ChangeRefusal, DefinitionSet, NewDefinitions};
 use crate::model::id::Epoch;
+use crate::model::report::{TaskReport, TaskState};
 use crate::model::task::{Assignment, Task};
-use crate::net::control::{Directory, DirectoryDefinitions};
+use crate::net::control::{ClusterState, Directory, DirectoryDefinitions, MasterReply, MasterRequest};
 use crate::runtime::locks::lock;
 use crate::runtime::present_catalog::PresentCatalog;
+
+const CHANGE_OVER_POLL: Duration = Duration::from_millis(250);
+/// After the serving database has refused, or was away.
+const CHANGE_OVER_RETRY: Duration = Duration::from_secs(10);
 
 /// The definitions in force in this process.
 pub struct NodeDefinitions {
@@ -70,6 +78,44 @@ impl NodeDefinitions {
         let newest = directory.tasks.iter().map(|(_, assignment)| assignment.epoch).max();
         let newest = newest.map_or(0, |epoch| ActorEpoch::new(epoch + 1, 0).number() - 1);
         self.newest_epoch.store(newest, Ordering::Release);
+    }
+
+    /// These definitions once their changed metrics have changed over, if the serving database can hold them.
+    async fn in_the_end(&self, definitions: DefinitionSet) -> Result<NewDefinitions, DefinitionError> {
+        let definitions = DefinitionSet { answering: Vec::new(), ..definitions };
+        let text = definitions.to_json().into();
+        let loaded = self.loaded.with_definitions(definitions).map_err(DefinitionError::Invalid)?;
+        let tables = configured_tables(&loaded.config, &loaded.catalog);
+        self.tiers.hot.check_definitions(Arc::new(loaded.catalog)).await.map_err(DefinitionError::Refused)?;
+        Ok(NewDefinitions { tables, text, expect: None, file: None })
+    }
+
+    /// Puts changed metrics in force once all partitions have all rows in them. Each master does it, for as long as it runs; of several
+    /// requests for one version the first counts.
+    pub async fn change_over(self: Arc<Self>, masters: impl MasterControl) {
+        loop {
+            sleep(CHANGE_OVER_POLL).await;
+            if lock(&self.in_force).definitions.answering.is_empty() {
+                continue;
+            }
+            let DefinitionsInForce { version, definitions, is_everywhere } = self.in_force();
+            let state = masters.ask(MasterRequest::State { history_after_ms: i64::MAX }).await;
+            if !is_everywhere || !matches!(state, MasterReply::State(state) if has_all_rows(&state)) {
+                continue;
+            }
+            match self.in_the_end(definitions).await {
+                Ok(new) => {
+                    let new = NewDefinitions { expect: Some(version), ..new };
+                    if masters.ask(MasterRequest::Define(Box::new(new))).await == MasterReply::Done {
+                        info!("changed metrics have all rows, and answer by their new definitions");
+                    }
+                }
+                Err(error) => {
+                    warn!(?error, "changed metrics go on answering by their earlier definitions");
+                    sleep(CHANGE_OVER_RETRY).await;
+                }
+            }
+        }
     }
 
     /// All slaves have the present definitions.
@@ -120,6 +166,16 @@ impl NodeDefinitions {
     }
 }
 
+/// Has the present owner of each partition said that no metric lacks rows from before?
+fn has_all_rows(state: &ClusterState) -> bool {
+    let reports = state.nodes.iter().filter_map(|node| node.report.as_ref()).flat_map(|report| &report.tasks);
+    let is_loaded = |report: &TaskReport| matches!(report.state, TaskState::Running | TaskState::Failing);
+    let done = reports.filter(|report| is_loaded(report) && report.building.is_empty());
+    let done: BTreeSet<_> = done.map(|report| (&report.task, report.epoch)).collect();
+    let mut partitions = state.tasks.iter().filter(|(task, _)| matches!(task, Task::Compute(_)));
+    partitions.all(|(task, now)| done.contains(&(task, now.epoch)))
+}
+
 impl DefinitionControl for NodeDefinitions {
     fn in_force(&self) -> DefinitionsInForce {
         lock(&self.in_force).clone()
@@ -132,7 +188,7 @@ impl DefinitionControl for NodeDefinitions {
                 return Err(DefinitionError::Unknown);
             }
             let loaded =
-                self.loaded.with_definitions(wanted.in_order_of(&definitions)).map_err(DefinitionError::Invalid)?;
+                self.loaded.with_definitions(wanted.following(&definitions)).map_err(DefinitionError::Invalid)?;
             let wanted = loaded.config.definitions();
             let captures = |table: &str| loaded.config.captures(table);
             let changes = definitions.changes(&wanted, captures);
@@ -145,7 +201,7 @@ impl DefinitionControl for NodeDefinitions {
                 })
             })?;
             let (tables, text) = (configured_tables(&loaded.config, &loaded.catalog), wanted.to_json().into());
-            self.tiers.hot.check_definitions(Arc::new(loaded.catalog)).await.map_err(DefinitionError::Refused)?;
+            self.in_the_end(wanted).await?;
             Ok((changes, NewDefinitions { tables, text, expect: Some(version), file: None }))
         }
         .boxed()

@@ -268,6 +268,9 @@ impl RunningNode {
             actix_web::rt::spawn(report_tiers(tiers.clone(), member.clone())),
             actix_web::rt::spawn(roles.kv_routes.clone().clear_after_bypass()),
         ];
+        if master.is_some() {
+            tasks.push(actix_web::rt::spawn(definitions.clone().change_over(OperatorRequests(member.clone()))));
+        }
 
         let cluster = Arc::new(ClusterKnowledge {
             me: identity.name.clone(),

@@ -454,6 +454,10 @@ impl QueryService {
         let mut quality = Quality::of(evidence, scope, (self.modes)(), now_ms);
         let today = catalog.calendar().day_of(now_ms.saturating_mul(1_000));
         quality.leave_out_removed_days(table, catalog.calendar(), (*windows_us.start(), today));
+        if !table.is_of_rows() && catalog.is_changing(&table.metric.name) {
+            let name = &table.metric.name;
+            quality.notes.push(format!("by the earlier definition of '{name}': the new one is still being computed"));
+        }
         quality
     }
 }

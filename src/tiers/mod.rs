@@ -155,8 +155,8 @@ pub struct SinkWrite {
     /// Blocks that became empty. Only beside a record: a reader must not see them vanish earlier. Blocks that the owner
     /// does not know need no removal: they are older than the record's `base`.
     pub remove: Vec<BlockKey>,
-    /// Metrics that have begun anew with this emission, and may have been defined once before: their other blocks are of that time. Only
-    /// beside a record, and only for cold. Of the other sinks' blocks, queries ignore those that are too old.
+    /// Metric tables that have begun anew with this emission, or are gone: what earlier owners wrote of them counts no more. Only beside a
+    /// record. Cold must drop it at once. Other sinks may, since queries ignore their blocks that are too old.
     pub anew: Vec<MetricTableId>,
     pub record: Option<Record>,
 }

@@ -67,10 +67,16 @@ impl Client {
         Ok((count("accepted"), count("duplicate")))
     }
 
+    pub fn put(&self, port: u16, path: &str, body: &Value) -> Result<Value, String> {
+        self.send(self.http.put(format!("http://127.0.0.1:{port}{path}")).json(body))
+    }
+
+    pub fn ask(&self, port: u16, sql: &str) -> Result<Value, String> {
+        self.send(self.http.post(format!("http://127.0.0.1:{port}/api/v1/query")).json(&json!({ "sql": sql })))
+    }
+
     pub fn query(&self, port: u16) -> Result<Answer, String> {
-        let sql = "select window_start, merchant_id, orders, gmv from gmv_hour";
-        let request = self.http.post(format!("http://127.0.0.1:{port}/api/v1/query")).json(&json!({ "sql": sql }));
-        let answer = self.send(request)?;
+        let answer = self.ask(port, "select window_start, merchant_id, orders, gmv from gmv_hour")?;
         let as_of = answer["quality"]["as_of"].as_str().and_then(|it| chrono::DateTime::parse_from_rfc3339(it).ok());
         let rows = answer["rows"].as_array().unwrap_or_else(|| panic!("no rows in {answer}"));
         Ok(Answer {

@@ -4,6 +4,7 @@
 //! time limit.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -27,6 +28,7 @@ pub struct Cluster {
     pub client: Client,
     /// The next batch.
     pub next: u64,
+    release: Option<PathBuf>,
     folder: TempDir,
     _alone: MutexGuard<'static, ()>,
 }
@@ -65,8 +67,15 @@ impl Cluster {
         // The lock protects no data, so a failed test does no harm.
         let alone = ALONE.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let cluster =
-            Self { nodes: BTreeMap::new(), masters: Vec::new(), client: Client::new(), next: 0, folder, _alone: alone };
+        let cluster = Self {
+            nodes: BTreeMap::new(),
+            masters: Vec::new(),
+            client: Client::new(),
+            next: 0,
+            release: None,
+            folder,
+            _alone: alone,
+        };
         cluster.write("secret", "a word for tests");
         cluster.write("holdfast.toml", &config(PARTITIONS, "secret"));
         cluster
@@ -74,7 +83,13 @@ impl Cluster {
 
     /// Starts three masters, a store, two gates, two slaves and two query nodes, and waits until they are ready.
     pub fn full() -> Self {
-        let mut cluster = Self::empty();
+        Self::full_with("", None)
+    }
+
+    /// The same with more keys of `[slave]`, and perhaps of another release.
+    pub fn full_with(slave: &str, release: Option<PathBuf>) -> Self {
+        let mut cluster = Self { release, ..Self::empty() };
+        cluster.write("holdfast.toml", &config(PARTITIONS, "secret").replace("[slave]", &format!("[slave]\n{slave}")));
         cluster.masters = (0..3).map(|_| free_port()).collect();
         for index in 0..3 {
             cluster.add_master(index, &[]);
@@ -116,6 +131,7 @@ impl Cluster {
 
     pub fn add_process(&mut self, name: &str, arguments: &[&str]) {
         let mut process = Process::new(name, arguments, free_port(), self.folder.path());
+        process.release.clone_from(&self.release);
         process.start();
         self.nodes.insert(name.to_owned(), process);
     }

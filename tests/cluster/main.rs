@@ -8,6 +8,7 @@
 mod answers;
 mod client;
 mod cluster;
+mod definitions;
 mod flow;
 mod gates;
 mod masters;

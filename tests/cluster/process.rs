@@ -11,6 +11,8 @@ pub struct Process {
     pub name: String,
     /// Port.
     pub http: u16,
+    /// The binary of the next start; `None`: the one that was built.
+    pub release: Option<PathBuf>,
     arguments: Vec<String>,
     folder: PathBuf,
     child: Option<Child>,
@@ -21,13 +23,13 @@ impl Process {
     pub fn new(name: &str, arguments: &[&str], http: u16, folder: &Path) -> Self {
         let mut arguments: Vec<String> = arguments.iter().map(|it| (*it).to_owned()).collect();
         arguments.extend(["--http".to_owned(), format!("127.0.0.1:{http}")]);
-        Self { name: name.to_owned(), http, arguments, folder: folder.to_owned(), child: None }
+        Self { name: name.to_owned(), http, release: None, arguments, folder: folder.to_owned(), child: None }
     }
 
     pub fn start(&mut self) {
         assert!(self.child.is_none(), "{} runs already", self.name);
         let log = File::options().create(true).append(true).open(self.log_path()).expect("the log opens");
-        let child = Command::new(env!("CARGO_BIN_EXE_holdfast"))
+        let child = Command::new(self.release.as_deref().unwrap_or(Path::new(env!("CARGO_BIN_EXE_holdfast"))))
             .args(&self.arguments)
             .current_dir(&self.folder)
             .stdin(Stdio::null())

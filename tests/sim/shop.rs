@@ -70,7 +70,11 @@ fn defined(metrics: &[&str]) -> Arc<Catalog> {
 }
 
 static CATALOG: LazyLock<Arc<Catalog>> = LazyLock::new(|| defined(&[METRIC]));
-static LARGER_CATALOG: LazyLock<Arc<Catalog>> = LazyLock::new(|| defined(&[METRIC, PASSING_METRIC]));
+static LARGER_CATALOG: LazyLock<Arc<Catalog>> = LazyLock::new(|| {
+    let mut catalog = Arc::unwrap_or_clone(defined(&[&METRIC.replace("status =", "status <>"), PASSING_METRIC]));
+    assert!(catalog.keep_answering(&toml::from_str(METRIC).expect("a metric")));
+    Arc::new(catalog)
+});
 
 static MERCHANTS: LazyLock<[Vec<i64>; PARTITIONS as usize]> = LazyLock::new(|| {
     std::array::from_fn(|partition| {
@@ -83,7 +87,7 @@ pub fn catalog() -> Arc<Catalog> {
     CATALOG.clone()
 }
 
-/// With the metric that comes and goes.
+/// With the metric that comes and goes, and a staged change of the other one.
 pub fn larger_catalog() -> Arc<Catalog> {
     LARGER_CATALOG.clone()
 }

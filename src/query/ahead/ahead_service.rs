@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::kept_answers::{AheadLimits, KeptAnswer, KeptAnswers};
-use crate::model::block::Day;
+use crate::model::block::{Day, MetricTableId};
 use crate::query::admission::ClientId;
 use crate::query::bound_query_service::context;
 use crate::query::quality::{Quality, QualityRequirement, ServedBy, UnavailablePart};
@@ -53,8 +53,8 @@ impl Ahead {
 }
 
 impl QueryService {
-    /// The first and last window that a question covers now. `None`: rows depend on the time in other ways, too.
-    fn covered_windows(&self, sql: &str, now_ms: i64) -> Option<RangeInclusive<i64>> {
+    /// The table, and the first and last window that a question covers now. `None`: rows depend on the time in other ways, too.
+    fn covered_windows(&self, sql: &str, now_ms: i64) -> Option<(MetricTableId, RangeInclusive<i64>)> {
         let prepared = self.plans().prepare(sql).ok()?;
         if prepared.plan.rows_depend_on_now() {
             return None;
@@ -68,7 +68,8 @@ impl QueryService {
             from if calendar.window_start(kind, from) < from => calendar.window_end(kind, from),
             from => from,
         };
-        Some(first..=if to == i64::MAX { i64::MAX } else { calendar.window_start(kind, to) })
+        let last = if to == i64::MAX { i64::MAX } else { calendar.window_start(kind, to) };
+        Some((prepared.plan.table.id, first..=last))
     }
 
     /// A question was answered with the help of cold: people will ask it again.
@@ -83,9 +84,9 @@ impl QueryService {
     }
 
     fn kept(&self, sql: &str, now_ms: i64, answer: &QueryResult) -> Option<KeptAnswer> {
-        let windows_us = self.covered_windows(sql, now_ms)?;
+        let (table, windows_us) = self.covered_windows(sql, now_ms)?;
         let (rows, quality, took) = (answer.rows.clone(), answer.quality.clone(), answer.timing.total());
-        Some(KeptAnswer { rows, quality, windows_us, computed_ms: now_ms, day: self.today(now_ms), took })
+        Some(KeptAnswer { table, rows, quality, windows_us, computed_ms: now_ms, day: self.today(now_ms), took })
     }
 
     fn today(&self, now_ms: i64) -> Day {
@@ -99,8 +100,9 @@ impl QueryService {
         caller: &Caller,
     ) -> Option<QueryResult> {
         let now_ms = self.now_ms();
-        let windows_us = self.covered_windows(request.sql, now_ms)?;
-        let kept = self.ahead().with(|ahead| ahead.find(now_ms, caller, request.sql))?;
+        let (table, windows_us) = self.covered_windows(request.sql, now_ms)?;
+        let kept =
+            self.ahead().with(|ahead| ahead.find(now_ms, caller, request.sql)).filter(|kept| kept.table == table)?;
         let mut quality = Quality { served_by: vec![ServedBy::Precomputed], modes: self.modes(), ..kept.quality };
         quality.age_ms = quality.as_of_ms.map(|as_of_ms| now_ms.saturating_sub(as_of_ms).max(0));
         if kept.windows_us != windows_us {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 
 use super::date_habit::DatedText;
-use crate::model::block::Day;
+use crate::model::block::{Day, MetricTableId};
 use crate::query::quality::Quality;
 use crate::rpc::caller::Caller;
 
@@ -29,6 +29,8 @@ pub struct AheadLimits {
 /// An answer, and for which windows it was computed.
 #[derive(Debug, Clone)]
 pub struct KeptAnswer {
+    /// The definition that it was computed by.
+    pub table: MetricTableId,
     pub rows: RecordBatch,
     pub quality: Quality,
     /// First and last `window_start` that the question covers.

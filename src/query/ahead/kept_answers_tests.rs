@@ -20,6 +20,7 @@ fn caller(token: usize) -> Arc<Caller> {
 fn answer(rows: usize, computed_ms: i64) -> KeptAnswer {
     let column: ArrayRef = Arc::new(Int64Array::from(vec![1; rows]));
     KeptAnswer {
+        table: MetricTableId(0),
         rows: RecordBatch::try_from_iter([("n", column)]).expect("a column"),
         quality: Quality::current(Modes::default(), computed_ms),
         windows_us: 0..=1,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 
 use crate::model::block::{BlockKey, StoredBlock};
+use crate::model::id::Epoch;
 use crate::model::quality::Record;
 use crate::tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, Columns, TIER};
 use crate::tiers::{SinkQuery, TierError};
@@ -21,6 +22,8 @@ pub struct ColdAnswer {
     pub record: Arc<Record>,
     /// From cold: rows of many blocks together.
     pub rows: Vec<RecordBatch>,
+    /// The owner that last wrote to cold.
+    pub written_by: Epoch,
     /// From the owner.
     pub newer: NamedBlocks,
     /// The owner's changes are in it, so no tier has anything newer.
@@ -78,6 +81,7 @@ impl ColdReading {
         };
         let nothing = || TierError::Unavailable { tier: TIER, reason: "it has no results of the partition yet".into() };
         let Some(record) = read.record else { return ColdStep::Done(Err(nothing())) };
+        let written_by = record.version.epoch;
         let (record, newer, is_current) = match (self.newer.take(), &query.newer) {
             (Some((state, blocks)), Some(newer)) if newer.than == record.version => (state, blocks, true),
             (Some(_), _) if self.attempts < ATTEMPTS => return self.start(),
@@ -87,7 +91,7 @@ impl ColdReading {
             }
             (None, _) => (record, Vec::new(), false),
         };
-        ColdStep::Done(Ok(ColdAnswer { record, rows: read.rows, newer, is_current }))
+        ColdStep::Done(Ok(ColdAnswer { record, rows: read.rows, written_by, newer, is_current }))
     }
 }
 

@@ -11,7 +11,7 @@ use arrow::array::RecordBatch;
 use super::blocks::{BlockOrigin, DecodedBlock, LocalBlocks, ReadKey, RecentRead};
 use super::cold_reading::ColdAnswer;
 use crate::model::block::{BlockKey, StoredBlock};
-use crate::model::id::{Epoch, Tip};
+use crate::model::id::Epoch;
 use crate::model::quality::Record;
 use crate::model::units::Millis;
 use crate::query::admission::QueryRefusal;
@@ -207,8 +207,10 @@ impl PartitionReading {
     /// Handles cold's answer.
     pub fn on_cold(&mut self, answer: Result<ColdAnswer, TierError>, settings: &Settings) -> ReadStep {
         self.from_cold = Some(match answer {
-            Ok(answer) if self.requirement.is_shown_by(&answer.record) => Ok(answer),
-            Ok(_) => Err("cold is behind".into()),
+            Ok(answer) if !self.requirement.is_shown_by(&answer.record) => Err("cold is behind".into()),
+            // Its rows are from before the metric was dropped. The owner's changes are all that there is.
+            Ok(answer) if answer.written_by < self.requirement.since => Ok(ColdAnswer { rows: Vec::new(), ..answer }),
+            Ok(answer) => Ok(answer),
             Err(error) => Err(error.to_string()),
         });
         let is_recent = matches!(&self.from_cold, Some(Ok(answer)) if self.is_cold_recent(answer, settings));
@@ -251,7 +253,9 @@ impl PartitionReading {
     /// Handles the answer of the current origin.
     pub fn on_answer(&mut self, answer: Result<SinkRead, TierError>, settings: &Settings) -> ReadStep {
         self.attempts += 1;
-        let result = ReadResult::of(answer, self.requirement);
+        // An owner answers only for metrics that it has.
+        let since = if self.origin == BlockOrigin::State { 0 } else { self.requirement.since };
+        let result = ReadResult::of(answer, ReadRequirement { since, ..self.requirement });
         if let ReadResult::Uncommitted(read) = &result
             && self.attempts <= settings.settle_tries
             && !read.is_incomplete()
@@ -397,10 +401,7 @@ impl ReadResult {
             Err(error) => return Self::Failed(error.to_string()),
         };
         read.drop_superseded();
-        // The partition's owner gives blocks without a version.
-        let is_known =
-            |block: &StoredBlock| block.version == Tip::default() || block.version.epoch >= requirement.since;
-        read.blocks.retain(|(_, block)| is_known(block));
+        read.blocks.retain(|(_, block)| block.version.epoch >= requirement.since);
         match () {
             () if !read.record.as_ref().is_some_and(|record| requirement.is_shown_by(record)) => Self::Absent,
             () if !read.is_covered() => Self::Uncommitted(read),

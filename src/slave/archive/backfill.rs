@@ -77,6 +77,10 @@ impl Backfill {
         self.0.get(&table)
     }
 
+    pub fn is_building(&self, table: MetricTableId) -> bool {
+        self.missing(table).is_some_and(|missing| !missing.files.is_empty())
+    }
+
     /// A file to read.
     pub fn next(&self) -> Option<&Arc<str>> {
         self.0.values().find_map(|missing| missing.files.keys().next())

@@ -355,8 +355,8 @@ impl ClosedDays {
             tables.get_mut(table).into_iter().for_each(RunTree::stop_merging);
         }
         let mut closed = Self { tables, late, emptied, closing: BTreeSet::new(), lost };
-        let is_defined = |id: &MetricTableId| catalog.metric_tables().iter().any(|table| table.id == *id);
-        let gone: Vec<MetricTableId> = closed.tables.keys().filter(|table| !is_defined(table)).copied().collect();
+        let gone: Vec<MetricTableId> =
+            closed.tables.keys().filter(|table| !catalog.is_in_force(**table)).copied().collect();
         let files = closed.clear(&gone);
         (closed, files)
     }

@@ -62,7 +62,7 @@ pub struct SinkCheckpoint {
     pub base: Tip,
     /// Blocks that the sink did not have in the form that was saved.
     pub dirty: BTreeSet<BlockKey>,
-    /// Metrics that the snapshot did not have. What the sink has of them is of an earlier time.
+    /// Metric tables that have come or gone. What the sink has of them is of an earlier time. Snapshots have them in another place.
     #[serde(skip)]
     pub anew: Vec<MetricTableId>,
 }

@@ -34,8 +34,8 @@ impl SinkWriter {
 
     /// For an owner that starts from this one's present state. `None`: it must write every block.
     pub fn checkpoint(&self) -> Option<SinkCheckpoint> {
-        let may_lack = self.lacks_any || !self.anew.is_empty();
-        let (SinkLease::Owned { tip }, Some(base), None, false) = (self.lease, self.base, &self.deficit, may_lack)
+        let (SinkLease::Owned { tip }, Some(base), None, false) =
+            (self.lease, self.base, &self.deficit, self.lacks_any)
         else {
             return None;
         };
@@ -46,7 +46,7 @@ impl SinkWriter {
             }
             dirty.extend(flight.names.iter().cloned());
         }
-        Some(SinkCheckpoint { tip, base, dirty, anew: Vec::new() })
+        Some(SinkCheckpoint { tip, base, dirty, anew: self.anew.clone() })
     }
 
     pub fn on_sink_head(&mut self, now_ms: i64, result: Result<SinkHead, TierError>, owner: OwnerState<'_>) {

@@ -106,11 +106,9 @@ type WindowSnapshot = (MetricRowsSnapshot, Vec<AggregateStates>);
 impl Fold {
     pub fn new(catalog: &Catalog) -> Self {
         let calendar = catalog.calendar().clone();
-        let metrics: Vec<_> = (catalog.metrics().iter())
-            .map(|metric| {
-                let tables = catalog.metric_tables().iter().filter(|table| Arc::ptr_eq(&table.metric, metric));
-                MetricFold::new(metric.clone(), tables.cloned(), &calendar)
-            })
+        let tables: Vec<_> = catalog.counted_tables().cloned().collect();
+        let metrics: Vec<_> = (tables.chunk_by(|one, next| Arc::ptr_eq(&one.metric, &next.metric)))
+            .map(|tables| MetricFold::new(tables[0].metric.clone(), tables.iter().cloned(), &calendar))
             .collect();
         let mut windows = HashMap::new();
         for (metric, fold) in metrics.iter().enumerate() {
@@ -223,6 +221,13 @@ impl Fold {
         found
     }
 
+    /// The next `settle` names all blocks of this table.
+    pub fn mark_changed(&mut self, table: MetricTableId) {
+        if let Some(&(metric, window)) = self.windows.get(&table) {
+            self.metrics[metric].windows[window].rows.mark(|_, _| true);
+        }
+    }
+
     /// Can the metric that failed over other rows of its table be evaluated over these?
     pub fn can_evaluate(&self, failure: &EvaluationFailure, rows: &RecordBatch) -> bool {
         let fold = &self.metrics[failure.metric];
@@ -318,17 +323,19 @@ impl Fold {
         self.metrics.iter().map(tables).collect()
     }
 
-    /// `tables`: those of the snapshot. Gives also the ones that it does not have. `None`: its parts do not fit together.
+    /// `tables`: those of the snapshot; `gone`: those that do not go on. Gives also the ones that it does not have. `None`: its parts do not fit together.
     pub fn restore(
         catalog: &Catalog,
         snapshot: FoldSnapshot,
         tables: &[Vec<MetricTableId>],
+        gone: &[MetricTableId],
     ) -> Option<(Self, Vec<MetricTableId>)> {
         let (mut fold, mut new) = (Self::new(catalog), Vec::new());
         if snapshot.0.len() != tables.len() {
             return None;
         }
         let mut saved: Vec<_> = tables.iter().zip(snapshot.0).collect();
+        saved.retain(|(tables, _)| !tables.iter().all(|table| gone.contains(table)));
         for metric in &mut fold.metrics {
             let is_here = |table: &MetricTableId| metric.windows.iter().any(|window| window.table.id == *table);
             match saved.iter().position(|(tables, _)| tables.iter().any(is_here)) {

@@ -66,7 +66,7 @@ fn i1_a_metric_that_keeps_more_from_now_on_says_that_its_days_were_removed() {
     let removed = fold.removals.removed().clone();
     let tables = fold.tables();
     let (mut fold, _) =
-        Fold::restore(&long, fold.snapshot(), &tables).expect("keep_days does not change what a row means");
+        Fold::restore(&long, fold.snapshot(), &tables, &[]).expect("keep_days does not change what a row means");
     fold.removals = Removals::after(removed);
     fold.remove(today(&long), &nobody);
     assert_eq!(fold.removals.removed_too_early(&long.metric_tables()[0]), Some(today(&long) - 11));

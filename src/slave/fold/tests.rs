@@ -131,7 +131,7 @@ proptest! {
                 let bytes = crate::model::codec::encode(&fold.snapshot());
                 let snapshot = crate::model::codec::decode("fold", &bytes).expect("it was just encoded");
                 let tables = fold.tables();
-                fold = Fold::restore(&catalog, snapshot, &tables).expect("it is whole").0;
+                fold = Fold::restore(&catalog, snapshot, &tables, &[]).expect("it is whole").0;
             }
         }
         prop_assert_eq!(read(&catalog, &mut fold), sample::truth(&catalog, &changes));

@@ -16,7 +16,7 @@ use super::gap_ledger::GapLedger;
 use super::upserting::upsert_table;
 use crate::model::applied::{Applied, NewPart, Progress};
 use crate::model::batch::{Batch, BatchHeader, Chunk};
-use crate::model::block::BlockKey;
+use crate::model::block::{BlockKey, MetricTableId};
 use crate::model::catalog::Catalog;
 use crate::model::codec::CodecError;
 use crate::model::id::SourceId;
@@ -26,8 +26,8 @@ use crate::model::schema::Table;
 use crate::slave::archive::Archive;
 use crate::slave::archive::backfill::Backfill;
 use crate::slave::closed_days::ClosedDays;
-use crate::slave::fold::Fold;
 use crate::slave::fold::row_isolation::{self, RejectedRows};
+use crate::slave::fold::{ChangedBlock, Fold};
 use crate::slave::upserts::{UpsertBatch, Upserts};
 use crate::tiers::archive::encoded_rows::EncodedRows;
 
@@ -69,6 +69,8 @@ pub struct AggregateState {
     pub archive: Archive,
     /// What metrics that were defined later still lack of them.
     pub backfill: Backfill,
+    /// Metric tables whose blocks go to no sink yet: they are staged, or rows from before would change them again and again.
+    pub unpublished: BTreeSet<MetricTableId>,
     /// The latest row of each key.
     pub upserts: Upserts,
     /// Results that are not in the fold.
@@ -110,6 +112,7 @@ impl AggregateState {
             rows: 0,
             archive: Archive::default(),
             backfill: Backfill::default(),
+            unpublished: catalog.counted_tables().map(|table| table.id).filter(|id| catalog.is_staged(*id)).collect(),
             upserts: Upserts::default(),
             closed: ClosedDays::default(),
             is_rewritten: false,
@@ -118,8 +121,17 @@ impl AggregateState {
 
     /// Names the blocks that changed since the last call, and are whole.
     /// `are_ours`: as in `ClosedDays::changed`.
-    pub fn settle(&mut self, are_ours: bool) -> Vec<BlockKey> {
-        let changed = self.fold.settle().into_iter();
+    pub fn settle(&mut self, catalog: &Catalog, are_ours: bool) -> Vec<BlockKey> {
+        for table in catalog.metric_tables() {
+            if !self.backfill.is_building(table.id) && self.unpublished.remove(&table.id) {
+                self.fold.mark_changed(table.id);
+            }
+        }
+        // An earlier owner may have published a block that is empty by now.
+        let is_for_sinks = |ChangedBlock { name, is_empty, .. }: &ChangedBlock| {
+            !self.unpublished.contains(&name.table) || *is_empty && catalog.is_in_force(name.table)
+        };
+        let changed = self.fold.settle().into_iter().filter(is_for_sinks);
         changed.filter_map(|block| self.closed.changed(block, are_ours)).collect()
     }
 
@@ -128,10 +140,11 @@ impl AggregateState {
         self.fold.bytes() + self.archive.bytes() + self.upserts.bytes() + self.closed.bytes()
     }
 
-    /// The names of all blocks that are whole, and of those that were emptied. To be called after `settle`: what was counted since may have
+    /// The names of all published blocks that are whole, and of those that were emptied. To be called after `settle`: what was counted since may have
     /// begun a block that is late.
     pub fn whole_blocks(&self) -> BTreeSet<BlockKey> {
-        let whole = self.fold.blocks().filter(|name| !self.closed.late().contains(name));
+        let published = self.fold.blocks().filter(|name| !self.unpublished.contains(&name.table));
+        let whole = published.filter(|name| !self.closed.late().contains(name));
         whole.chain(self.closed.emptied().iter().cloned()).collect()
     }
 

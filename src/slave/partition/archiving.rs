@@ -38,9 +38,11 @@ impl ArchiveRead {
 impl AggregateState {
     /// These metric tables are new: they count what waits for the archive now, and its files later.
     pub fn begin_metrics(&mut self, catalog: &Catalog, new: &[MetricTableId]) {
-        let is_defined = |id| catalog.metric_tables().iter().any(|table| table.id == id);
-        self.backfill.retain(is_defined);
-        for metric_table in catalog.metric_tables().iter().filter(|table| new.contains(&table.id)) {
+        let goes_on = |id| !new.contains(&id) && catalog.counted_tables().any(|table| table.id == id);
+        self.backfill.retain(goes_on);
+        self.unpublished.retain(|id| goes_on(*id));
+        self.unpublished.extend(new);
+        for metric_table in catalog.counted_tables().filter(|table| new.contains(&table.id)) {
             let (id, table) = (metric_table.id, &metric_table.metric.table);
             let files = self.archive.files().iter().filter(|file| file.table == table.name);
             self.backfill.begin(id, files, self.archive.complete_from(&table.name));
@@ -110,7 +112,7 @@ impl Partition {
                     effects.push(Effect::ReadFile { table, name });
                 }
                 // Its table began anew: all rows came again.
-                None => drop(self.state.backfill.take(&name)),
+                None => self.uncollected |= !self.state.backfill.take(&name).is_empty(),
             }
         }
         let AggregateState { archive, backfill, .. } = &mut self.state;
@@ -147,7 +149,7 @@ impl Partition {
         rows: Result<RecordBatch, ArchiveError>,
         effects: &mut Vec<Effect>,
     ) {
-        self.archive_read.is_under_way = false;
+        (self.archive_read.is_under_way, self.uncollected) = (false, true);
         let rows = match rows {
             Ok(rows) => rows,
             Err(ArchiveError::Tier(_)) => return self.archive_read.retry.failed(now_ms),
@@ -164,7 +166,6 @@ impl Partition {
         let Some(table) = self.catalog.tables().iter().find(|known| *known.name == *table) else { return };
         let rejected = self.state.fold.apply_earlier(table, &rows, &lacking);
         rejected.iter().for_each(|(id, rows, reason)| self.state.backfill.reject(*id, *rows, reason));
-        self.uncollected = true;
         self.snapshots.state_changed();
     }
 
@@ -202,7 +203,7 @@ impl Partition {
 
     /// New metric tables that still lack rows from before: how many of those are counted, and all.
     pub(super) fn building(&self) -> BTreeMap<String, (u64, u64)> {
-        let tables = self.catalog.metric_tables().iter();
+        let tables = self.catalog.counted_tables();
         let building = |table: &Arc<MetricTable>| {
             Some((table.name.to_string(), self.state.backfill.missing(table.id)?.progress()?))
         };

@@ -239,9 +239,7 @@ impl Partition {
         self.collect();
         let today = self.catalog.calendar().day_of(now_ms.saturating_mul(1_000));
         let open_from = today.saturating_sub(self.settings.open_days.into());
-        // Blocks of a metric that still gets rows from before would come back soon.
-        let is_complete = |id| self.state.backfill.missing(id).is_none_or(|missing| missing.percent().is_none());
-        let tables = self.catalog.metric_tables().iter().filter(|table| is_complete(table.id));
+        let tables = self.catalog.metric_tables().iter().filter(|table| !self.state.unpublished.contains(&table.id));
         let windows: BTreeMap<MetricTableId, WindowKind> = tables.map(|table| (table.id, table.window)).collect();
         let may_close = |name: &BlockKey| {
             let is_over = windows.get(&name.table).is_some_and(|window| window.next_first_day(name.day) <= open_from);

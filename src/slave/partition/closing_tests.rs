@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::model::batch::Chunk;
 use crate::model::catalog::Catalog;
+use crate::model::id::Epoch;
 use crate::model::id::{PartitionId, Tip};
 use crate::model::units::{ByteSize, Millis};
 use crate::slave::partition::events::Input;
@@ -27,6 +28,7 @@ const NOW_MS: i64 = 1_790_000_000_000;
 
 struct World {
     catalog: Arc<Catalog>,
+    since: BTreeMap<MetricTableId, Epoch>,
     store: ParquetStore,
     sinks: [MemoryHot; SINKS.len()],
     snapshot: Option<Snapshot>,
@@ -49,6 +51,7 @@ fn settings() -> Settings {
 impl World {
     fn new(catalog: Arc<Catalog>) -> Self {
         let mut world = Self {
+            since: BTreeMap::new(),
             store: ParquetStore::in_memory(8, &catalog),
             sinks: SINKS.map(|_| MemoryHot::new(8)),
             snapshot: None,
@@ -146,8 +149,17 @@ impl World {
     /// The owner is gone, and what it was doing.
     fn restart(&mut self) {
         self.waiting.clear();
-        self.owner = Partition::new(PARTITION, self.owner.epoch + 1, self.catalog.clone(), settings());
+        self.owner = Partition::new(PARTITION, self.owner.epoch + 1, self.catalog.clone(), settings())
+            .with_tables_since(self.since.clone());
         self.step(Input::Tick);
+    }
+
+    /// The next owner has other definitions.
+    fn define(&mut self, catalog: &Arc<Catalog>) {
+        let new = catalog.metric_tables().iter().filter(|table| !self.catalog.is_in_force(table.id));
+        self.since.extend(new.map(|table| (table.id, self.owner.epoch + 1)));
+        self.catalog = catalog.clone();
+        self.restart();
     }
 
     fn pass(&mut self, by_ms: i64) {
@@ -163,7 +175,11 @@ impl World {
             let all = SinkQuery { table: table.id, keys: None, days: Day::MIN..=Day::MAX };
             let mut read = now(self.sinks[sink as usize].read(PARTITION, all)).expect("it is in memory");
             read.drop_superseded();
-            if !read.is_covered() || !read.record.as_ref().is_some_and(|record| record.is_complete()) {
+            let since = self.since.get(&table.id).copied().unwrap_or(0);
+            read.blocks.retain(|(_, block)| block.version.epoch >= since);
+            if !read.is_covered()
+                || !read.record.as_ref().is_some_and(|it| it.is_complete() && it.version.epoch >= since)
+            {
                 return None;
             }
             blocks.extend(read.blocks);
@@ -386,4 +402,72 @@ fn i1_a_new_metric_says_that_it_lacks_a_lost_file_also_for_days_that_are_not_in_
     let last_ms = all.iter().filter_map(|change| change.at_us).max().expect("there are rows") / 1_000;
     let missing = world.owner.quality_statement().missing;
     assert!(missing.iter().any(|gap| gap.hours_ms.is_some_and(|(_, until_ms)| until_ms > last_ms)), "{missing:?}");
+}
+
+/// A metric, its change under way, the changed one, and the change back under way. Both definitions have the same results.
+fn changing() -> [Arc<Catalog>; 4] {
+    let (one, other) = (sample::METRIC, &*sample::METRIC.replace("= 'paid'", "in ('paid')"));
+    let staged = |earlier: &str, later: &str| {
+        let mut catalog = Arc::unwrap_or_clone(sample::catalog_of(later));
+        assert!(catalog.keep_answering(&toml::from_str(earlier).expect("a metric")));
+        Arc::new(catalog)
+    };
+    [sample::catalog_of(one), staged(one, other), sample::catalog_of(other), staged(other, one)]
+}
+
+#[test]
+fn a_changed_metric_is_in_no_sink_until_it_changes_over_and_then_needs_no_more_reading() {
+    let (mut world, all) = with_closed_days();
+    let [_, staged, changed, _] = changing();
+    let truth = Some(sample::truth(&changed, &all));
+    let new = SinkQuery { table: changed.metric_tables()[0].id, keys: None, days: Day::MIN..=Day::MAX };
+    world.pass(1_000);
+    world.is_away = true;
+    world.define(&staged);
+    (0..5).for_each(|_| world.pass(50));
+    assert_eq!(world.exact_rows(SinkName::Hot), truth, "the earlier one answers");
+    assert!(!world.owner.report().building.is_empty() && world.owner.read_state(&new, None).is_err());
+    world.is_away = false;
+    (0..20).for_each(|_| world.pass(50));
+    assert!(world.owner.read_state(&new, None).is_ok_and(|read| !read.blocks.is_empty()));
+    assert_eq!(now(world.sinks[0].read(PARTITION, new)).expect("it is in memory").blocks, []);
+    world.is_away = true;
+    world.define(&changed);
+    world.pass(1);
+    assert_eq!(world.exact_rows(SinkName::Hot), truth);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(300))]
+
+    #[test]
+    fn i1_sinks_have_the_truth_though_definitions_change_and_owners_die_before_they_save(
+        steps in prop::collection::vec((0u8..10, any::<u64>()), 1..60),
+    ) {
+        let (catalogs, mut world) = (changing(), World::new(sample::catalog()));
+        let (mut all, mut truths) = (Vec::<Change>::new(), vec![BTreeMap::new()]);
+        // So that there is a watermark.
+        world.push(&[]);
+        for (kind, seed) in steps {
+            match kind {
+                0..=3 => {
+                    let taken_back = all.iter().rev().take(60).map(|it| Change { weight: -it.weight, ..it.clone() });
+                    let changes = if kind == 0 { taken_back.collect() } else { changes(seed) };
+                    world.push(&changes);
+                    all.extend(changes);
+                    truths.push(sample::truth(&world.catalog, &all));
+                }
+                4..=6 => world.define(&catalogs[(seed % 4) as usize]),
+                _ => world.pass((seed % 300) as i64),
+            }
+            world.run((seed >> 50) as usize % 40);
+            for rows in SINKS.into_iter().filter_map(|sink| world.exact_rows(sink)) {
+                prop_assert!(truths.contains(&rows));
+            }
+        }
+        (0..20).for_each(|_| world.pass(50));
+        for sink in SINKS {
+            prop_assert_eq!(world.exact_rows(sink), truths.last().cloned());
+        }
+    }
 }

@@ -125,7 +125,7 @@ impl Partition {
     pub(super) fn collect(&mut self) {
         if std::mem::take(&mut self.uncollected) {
             self.blocks_version += 1;
-            let changed = self.state.settle(self.sinks.iter().all(SinkWriter::has_written));
+            let changed = self.state.settle(&self.catalog, self.sinks.iter().all(SinkWriter::has_written));
             self.sinks.iter_mut().for_each(|sink| sink.mark_dirty(changed.iter().cloned()));
         }
         if std::mem::take(&mut self.state.is_rewritten) {

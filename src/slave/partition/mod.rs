@@ -29,7 +29,7 @@ mod state_query;
 mod upserting;
 pub mod watermarks;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::emission::cpu_contention::CpuShare;
@@ -38,6 +38,7 @@ use super::file_names::FileNames;
 use super::settings::Settings;
 use crate::model::applied::Applied;
 use crate::model::batch::Chunk;
+use crate::model::block::MetricTableId;
 use crate::model::catalog::Catalog;
 use crate::model::gap_note::GapNote;
 use crate::model::id::{Epoch, Key, PartitionId, Tip};
@@ -65,6 +66,8 @@ pub struct Partition {
     id: PartitionId,
     epoch: Epoch,
     catalog: Arc<Catalog>,
+    /// The first epoch in which each metric table was in force, for those that came later.
+    tables_since: BTreeMap<MetricTableId, Epoch>,
     settings: Settings,
 
     // Recovery.
@@ -163,8 +166,13 @@ impl Partition {
             knows_orphans: false,
             closing: Closing::new(settings.retry),
             catalog,
+            tables_since: BTreeMap::new(),
             settings,
         }
+    }
+
+    pub fn with_tables_since(self, tables_since: BTreeMap<MetricTableId, Epoch>) -> Self {
+        Self { tables_since, ..self }
     }
 
     /// Sets this partition's share of its thread's processor time.

@@ -3,7 +3,7 @@
 //! Invariant: a snapshot is used only if it is whole. Metrics that it has and that are still defined go on with it; others begin with the
 //! archive's rows. One without an archive is used only with its own definitions; else the state is computed again from the chunks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use super::aggregate_state::AggregateState;
 use super::gap_ledger::GapLedger;
 use super::watermarks::Watermarks;
 use crate::model::applied::Applied;
-use crate::model::block::{BlockKey, MetricTableId};
+use crate::model::block::MetricTableId;
 use crate::model::catalog::Catalog;
 use crate::model::codec::{self, CodecError};
 use crate::model::id::{SourceId, Tip};
@@ -28,9 +28,9 @@ use crate::slave::upserts::{Upserts, UpsertsSnapshot};
 use crate::tiers::SINKS;
 
 /// Grows with every change of the form; frames have a version of their own. The snapshot's number, the sink checkpoints, the removed days,
-/// `Rows`, the latest rows of keys and the closed days stand before the body.
+/// `Rows`, the latest rows of keys and the closed days stand before the body, and `Publication` behind it.
 const FORM: u32 = 9;
-/// Snapshots had no number.
+/// Snapshots had no number, and no `Publication`.
 const FORM_WITHOUT_NUMBER: u32 = 8;
 /// All days were in memory.
 const FORM_WITHOUT_CLOSED: u32 = 7;
@@ -77,6 +77,14 @@ struct Rows {
     tables: Vec<Vec<MetricTableId>>,
     archive: ArchiveSnapshot,
     backfill: Backfill,
+}
+
+/// What sinks have not heard of changed definitions.
+#[derive(Default, Serialize, Deserialize)]
+struct Publication {
+    unpublished: BTreeSet<MetricTableId>,
+    /// Of each sink's checkpoint.
+    anew: [Vec<MetricTableId>; SINKS.len()],
 }
 
 /// Decoded first: only then is it known how to decode the body.
@@ -151,7 +159,9 @@ pub fn encode(
             let rows = Rows { tables: state.fold.tables(), archive, backfill };
             let upserts = state.upserts.snapshot(catalog);
             let (removed, closed) = (state.fold.removals.removed(), state.closed.snapshot());
-            (FORM, codec::to_bytes(&(number, checkpoints, removed, rows, upserts, closed, body)))
+            let anew = checkpoints.each_ref().map(|sink| sink.iter().flat_map(|it| it.anew.clone()).collect());
+            let publication = Publication { unpublished: state.unpublished.clone(), anew };
+            (FORM, codec::to_bytes(&(number, checkpoints, removed, rows, upserts, closed, body, publication)))
         }
         Err(reason) => (FORM_WITHHELD, codec::to_bytes(&(reason, body))),
     };
@@ -174,7 +184,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         return Err(SnapshotError::OtherDefinitions);
     }
     let (mut removed, mut rows, mut upserts) = (RemovedDays::new(), None, UpsertsSnapshot::default());
-    let mut closed = ClosedDaysSnapshot::default();
+    let (mut closed, mut publication) = (ClosedDaysSnapshot::default(), Publication::default());
     let (mut checkpoints, body): (_, Body) = match header.form {
         FORM_WITHHELD => codec::from_bytes("snapshot", &header.body).map(|(reason, body)| (Err(reason), body))?,
         FORM_BARE => (Ok(SinkCheckpoints::default()), codec::from_bytes("snapshot", &header.body)?),
@@ -203,20 +213,23 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
             (Ok(checkpoints), body)
         }
         _ => {
-            let (_, checkpoints, days, found, latest, states, body): (u64, _, _, _, _, _, _) =
+            let (_, checkpoints, days, found, latest, states, body, last): (u64, _, _, _, _, _, _, _) =
                 codec::from_bytes("snapshot", &header.body)?;
-            (removed, rows, upserts, closed) = (days, Some(found), latest, states);
+            (removed, rows, upserts, closed, publication) = (days, Some(found), latest, states, last);
             (Ok(checkpoints), body)
         }
     };
+    let Publication { unpublished, anew } = publication;
     let tables = rows.as_ref().map_or_else(|| Fold::new(catalog).tables(), |rows: &Rows| rows.tables.clone());
-    let (mut fold, new) = Fold::restore(catalog, body.fold, &tables).ok_or(SnapshotError::Contradiction)?;
-    if let (true, Ok(checkpoints)) = (is_changed, &mut checkpoints) {
-        let is_defined = |block: &BlockKey| catalog.metric_tables().iter().any(|table| table.id == block.table);
-        for checkpoint in checkpoints.iter_mut().flatten() {
-            checkpoint.dirty.retain(is_defined);
-            checkpoint.anew.clone_from(&new);
-        }
+    let is_gone = |table: &MetricTableId| !catalog.is_in_force(*table) && !unpublished.contains(table);
+    // One that is gone may be staged again by now. It begins anew, since its closed days are given up.
+    let gone: Vec<MetricTableId> = tables.iter().flatten().copied().filter(is_gone).collect();
+    let (mut fold, new) = Fold::restore(catalog, body.fold, &tables, &gone).ok_or(SnapshotError::Contradiction)?;
+    for (checkpoint, anew) in checkpoints.iter_mut().flatten().zip(anew) {
+        let Some(checkpoint) = checkpoint else { continue };
+        let come = new.iter().chain(&unpublished).filter(|table| catalog.is_in_force(**table));
+        checkpoint.anew = come.chain(&gone).chain(&anew).copied().collect::<BTreeSet<_>>().into_iter().collect();
+        checkpoint.dirty.retain(|block| !is_changed || catalog.is_in_force(block.table));
     }
     fold.removals = Removals::after(removed);
     let (mut archive, backfill) = match rows {
@@ -240,6 +253,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         rows: body.rows,
         archive,
         backfill,
+        unpublished,
         upserts: Upserts::restore(catalog, upserts).ok_or(SnapshotError::Contradiction)?,
         closed,
         is_rewritten: false,

@@ -9,7 +9,7 @@ use super::loss::Loss;
 use super::phase::PartitionPhase;
 use super::reconciliation::Reconciliation;
 use super::snapshot::{self, ChunkPosition, SinkCheckpoints};
-use crate::model::id::{SourceId, Tip};
+use crate::model::id::{Epoch, SourceId, Tip};
 use crate::slave::emission::SinkWriter;
 use crate::tiers::TierError;
 use crate::tiers::kv::Snapshot;
@@ -107,7 +107,7 @@ impl Partition {
                 self.snapshots.restored(position, found.state.len());
                 // A snapshot of an earlier release is replaced soon, also if no chunk follows.
                 self.snapshots.state_changed();
-                checkpoints.unwrap_or_default()
+                checkpoints.ok().filter(|_| !self.has_missed_a_drop(found.epoch)).unwrap_or_default()
             }
             // Not fatal: if kv still has all chunks, they give the same state.
             Err(error) => {
@@ -116,6 +116,12 @@ impl Partition {
                 SinkCheckpoints::default()
             }
         }
+    }
+
+    /// Was a metric of this owner's snapshot dropped and defined again since? Its state is right, but its blocks in sinks count no more.
+    fn has_missed_a_drop(&self, saved_by: Epoch) -> bool {
+        let mut later = self.tables_since.iter().filter(|(_, since)| **since > saved_by);
+        later.any(|(table, _)| self.catalog.is_in_force(*table) && !self.state.unpublished.contains(table))
     }
 
     fn prune_requests(&mut self, now_ms: i64) {

@@ -26,6 +26,11 @@ impl Partition {
     /// `after`: a change that the answer must have.
     pub fn read_state(&mut self, query: &SinkQuery, after: Option<&RowPlace>) -> Result<SinkRead, TierError> {
         self.prepare_answer(after)?;
+        // While a changed metric changes over, owners that have it staged answer. Their records say nothing of what it lacks.
+        let is_ready = self.catalog.is_staged(query.table) && self.state.backfill.missing(query.table).is_none();
+        if !is_ready && !self.catalog.is_in_force(query.table) {
+            return Err(unavailable("the partition's owner does not have this metric yet"));
+        }
         if self.state.closed.has_days(query.table, &query.days) {
             return Err(unavailable("the partition's owner has not all of these days in memory"));
         }

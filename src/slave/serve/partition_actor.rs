@@ -19,6 +19,7 @@ use tracing::{debug, error, info, warn};
 use super::linux_thread::SharedThread;
 use super::merge_turns_service::MergeTurns;
 use super::snapshot_service::{self, SnapshotCopies};
+use crate::model::actor_epoch::ActorEpoch;
 use crate::model::catalog::Catalog;
 use crate::model::id::{Epoch, PartitionId};
 use crate::net::peers::DirectoryWatch;
@@ -91,8 +92,10 @@ pub struct PartitionActor {
 impl PartitionActor {
     pub fn new(parts: PartitionParts) -> Self {
         let core = Partition::new(parts.partition, parts.epoch, parts.catalog.clone(), parts.settings.clone());
+        let since = parts.directories.borrow().tables_since.clone();
+        let since = since.into_iter().map(|(table, since)| (table, ActorEpoch::new(since, 0).number()));
         Self {
-            core,
+            core: core.with_tables_since(since.collect()),
             kv: ActiveKv::new(parts.kv.clone()),
             timer: None,
             stopping: Vec::new(),

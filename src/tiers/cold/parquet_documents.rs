@@ -85,6 +85,8 @@ impl ParquetStore {
             DocumentState::AsFiles => Some(before.root.files.clone()),
             DocumentState::Changing { to, .. } => Some(to),
         };
+        // Two definitions of a metric have the same documents, so the removals of one would hit the other.
+        let from = from.filter(|files| !files.iter().any(|file| sink_write.anew.contains(&file.table)));
         let (place, mut version) = (note.place, note.version);
         if from.as_ref() != Some(&root.files) {
             if from.is_none() {

@@ -86,7 +86,7 @@ impl EmbeddedHot {
         &self.partitions[usize::from(id.0)]
     }
 
-    fn write_now(&self, id: PartitionId, sink_write: SinkWrite) -> Result<(), TierError> {
+    fn write_now(&self, id: PartitionId, mut sink_write: SinkWrite) -> Result<(), TierError> {
         let mut partition = write(self.partition(id));
         partition.check()?;
         partition.state.check(TIER, &sink_write)?;
@@ -96,6 +96,11 @@ impl EmbeddedHot {
         for (key, block) in &sink_write.blocks {
             partition.add_day(&self.store, id, key)?;
             self.store.put(&block_key(id, key), &block.encode())?;
+        }
+        for table in &sink_write.anew {
+            let blocks = self.read_all(id, &SinkQuery { table: *table, keys: None, days: Day::MIN..=Day::MAX })?;
+            let earlier = blocks.into_iter().filter(|(_, block)| block.version.epoch < sink_write.tip.epoch);
+            sink_write.remove.extend(earlier.map(|(name, _)| name));
         }
         let record = sink_write.record.as_ref().or(partition.state.record.as_deref());
         let entry = CommitEntryRef { tip: sink_write.tip, record, remove: &sink_write.remove };

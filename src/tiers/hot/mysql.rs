@@ -47,7 +47,7 @@ use crate::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, Ti
 /// The interval for deleting days beyond the retention.
 const CLEAN_INTERVAL: Duration = Duration::from_secs(600);
 /// Back-off between attempts to delete a previous owner's rows.
-const SWEEP_BACKOFF: Backoff = Backoff { first: Millis(100), most: Millis(30_000) };
+pub(super) const SWEEP_BACKOFF: Backoff = Backoff { first: Millis(100), most: Millis(30_000) };
 /// Limit for connecting, including authentication.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 /// The server's error code for a missing database.
@@ -199,10 +199,14 @@ impl MysqlHot {
             let called = self.runtime.spawn(async move {
                 match timeout(limit, database.call_with_retries(partition, &request)).await {
                     Ok(done) => {
-                        if let (Ok(Reply::Written), Request::Write(SinkWrite { record: Some(record), .. })) =
+                        if let (Ok(Reply::Written), Request::Write(SinkWrite { record: Some(record), anew, .. })) =
                             (&done, &request)
                         {
                             sweep_in_background(&database, partition, record.base);
+                            if !anew.is_empty() {
+                                let owner = record.version.epoch;
+                                tokio::spawn(cleaning::sweep_anew(database, partition, owner, anew.clone()));
+                            }
                         }
                         done
                     }
@@ -270,7 +274,7 @@ fn sweep_in_background(database: &Arc<ServingDatabase>, partition: PartitionId, 
             else {
                 return;
             };
-            let Err(error) = cleaning::sweep(&database, partition, base).await else { return };
+            let Err(error) = cleaning::sweep(&database, partition, base, |_| true).await else { return };
             drop(database);
             let (error, wait) = (error.into_tier(), SWEEP_BACKOFF.delay(failures));
             warn!(%partition, %error, wait_ms = wait.0, "cannot delete obsolete rows in the serving database; retrying");

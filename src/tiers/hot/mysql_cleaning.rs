@@ -8,17 +8,19 @@ use std::sync::Arc;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
 
-use super::mysql::ServingDatabase;
+use super::mysql::{SWEEP_BACKOFF, ServingDatabase};
 use super::mysql_error::MysqlFailure;
 use super::mysql_table::{SqlTable, quoted};
-use crate::model::block::Day;
-use crate::model::id::{PartitionId, Tip};
+use crate::model::block::{Day, MetricTableId};
+use crate::model::id::{Epoch, PartitionId, Tip};
 use crate::tiers::mysql_pool::MysqlError;
 
 /// Rows deleted by one statement.
 const ROWS_AT_ONCE: u64 = 5_000;
+const ATTEMPTS: u32 = 10;
 
 /// Runs a statement within the deadline of a call; returns the number of changed rows.
 async fn change(shared: &ServingDatabase, conn: &mut Conn, statement: String) -> Result<u64, MysqlFailure> {
@@ -49,11 +51,17 @@ async fn delete(
 
 /// Deletes rows that the record's owner has not written again since it took over. Readers of holdfast ignore them
 /// already (`SinkRead::drop_superseded`); this hides them from other programs, too.
-pub async fn sweep(shared: &Arc<ServingDatabase>, partition: PartitionId, base: Tip) -> Result<u64, MysqlFailure> {
+pub async fn sweep(
+    shared: &Arc<ServingDatabase>,
+    partition: PartitionId,
+    base: Tip,
+    is_meant: impl Fn(MetricTableId) -> bool,
+) -> Result<u64, MysqlFailure> {
     let mut lease = shared.writer().await?;
     let Tip { epoch, number } = base;
     let mut deleted = 0;
-    for table in shared.tables.all().values() {
+    let tables: Vec<_> = shared.tables.all().values().filter(|table| is_meant(table.id)).cloned().collect();
+    for table in &tables {
         let days: Vec<Day> = lease
             .conn()
             .query(format!(
@@ -71,6 +79,16 @@ pub async fn sweep(shared: &Arc<ServingDatabase>, partition: PartitionId, base: 
     }
     lease.give_back();
     Ok(deleted)
+}
+
+/// Deletes what earlier owners wrote of metrics that have changed or gone. Other programs would take it for results.
+pub async fn sweep_anew(shared: Arc<ServingDatabase>, partition: PartitionId, owner: Epoch, anew: Vec<MetricTableId>) {
+    for failures in 1..=ATTEMPTS {
+        let swept = sweep(&shared, partition, Tip::new(owner, 0), |table| anew.contains(&table)).await;
+        let Err(error) = swept.map_err(MysqlFailure::into_tier) else { return };
+        warn!(%partition, %error, "cannot delete rows of an earlier definition in the serving database");
+        sleep(SWEEP_BACKOFF.delay(failures).duration()).await;
+    }
 }
 
 /// Deletes the days beyond the retention; returns the number of rows.

@@ -22,7 +22,7 @@ pub enum DefinitionsArgs {
     Apply {
         #[command(flatten)]
         wanted: DefinitionFile,
-        /// Also drop what the file does not have.
+        /// Also drop metrics that the file does not have, and what it marks as dropped.
         #[arg(long)]
         yes: bool,
     },
@@ -58,7 +58,7 @@ impl DefinitionsArgs {
                 let planned = define(&client, &document, true).await?;
                 if planned.changes.iter().any(|change| change.drops) && !yes {
                     show(&planned)?;
-                    return Err(CommandFailure::failed("nothing was changed; to drop what the file lacks, add --yes"));
+                    return Err(CommandFailure::failed("nothing was changed; to drop that, add --yes"));
                 }
                 // As they were when that was said.
                 let document = DefinitionsDocument { version: Some(planned.version), ..document };

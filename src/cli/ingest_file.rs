@@ -123,7 +123,8 @@ impl RowFile {
         let left_out: Vec<_> = names.iter().enumerate().filter(is_left_out).map(|(_, name)| name).collect();
         if !left_out.is_empty() {
             remarks.push(format!("left out, since '{}' has no such columns: {}", self.table.name, listed(&left_out)));
-            let missing = self.table.columns.iter().zip(&columns).filter(|(_, at)| at.is_none());
+            let missing =
+                self.table.columns.iter().zip(&columns).filter(|(column, at)| at.is_none() && !column.dropped);
             let missing: Vec<_> = missing.map(|(column, _)| &column.name).collect();
             if !missing.is_empty() {
                 remarks.push(format!("not in the file, so empty: {}", listed(&missing)));

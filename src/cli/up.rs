@@ -94,7 +94,7 @@ impl Up {
         if self.demo {
             return ("holdfast query", format!(" \"{DEMO_QUERY}\""));
         }
-        match loaded.config.tables.first() {
+        match loaded.config.tables.iter().find(|table| !table.dropped) {
             Some(table) if loaded.config.sources.is_empty() && !has_shop(loaded) => {
                 ("holdfast ingest", format!(" {} FILE     # CSV with a header row, or NDJSON", table.name))
             }

@@ -32,6 +32,7 @@ pub enum CatalogError {
 pub struct Catalog {
     calendar: Calendar,
     tables: Vec<Arc<Table>>,
+    dropped_tables: Vec<Arc<Table>>,
     metrics: Vec<Arc<Metric>>,
     metric_tables: Vec<Arc<MetricTable>>,
     /// New definitions of metrics. Slaves count them, and nobody sees them until they take the place of those in force.
@@ -52,6 +53,7 @@ impl Catalog {
         let mut catalog = Self {
             calendar,
             tables: Vec::new(),
+            dropped_tables: Vec::new(),
             metrics: Vec::new(),
             metric_tables: Vec::new(),
             staged_tables: Vec::new(),
@@ -100,7 +102,8 @@ impl Catalog {
 
     fn add_table(&mut self, config: &TableConfig) -> Result<(), SchemaError> {
         let fail = |field, reason| Err(SchemaError { table: config.name.clone(), field, reason });
-        if self.table(&config.name).is_some() {
+        let is_namesake = |table: &Arc<Table>| table.is_named(&config.name) || table.is_named(config.first_name());
+        if self.tables.iter().chain(&self.dropped_tables).any(is_namesake) {
             return fail("name", "there are two tables of this name".into());
         }
         // Rows carry columns of their own with such names.
@@ -112,6 +115,10 @@ impl Catalog {
             table.zone = self.calendar.zone();
         }
         let table = Arc::new(table);
+        if config.dropped {
+            self.dropped_tables.push(table);
+            return Ok(());
+        }
         self.row_tables.push(Arc::new(MetricTable::of_rows(&table)));
         self.tables.push(table);
         Ok(())
@@ -122,7 +129,10 @@ impl Catalog {
         if find(&self.metrics, &config.name, |metric| &metric.name).is_some() {
             return fail("name", "there are two metrics of this name".into());
         }
-        let Some(table) = self.tables.iter().find(|table| *table.name == *config.table) else {
+        let Some(table) = self.table(&config.table) else {
+            if self.dropped_tables.iter().any(|table| table.is_named(&config.table)) {
+                return fail("table", format!("table '{}' is dropped; remove its metrics, too", config.table));
+            }
             return fail("table", format!("there is no table '{}'", config.table));
         };
         let metric = Arc::new(Metric::new(config, table)?);
@@ -156,7 +166,12 @@ impl Catalog {
     }
 
     pub fn table(&self, name: &str) -> Option<&Arc<Table>> {
-        find(&self.tables, name, |table| &table.name)
+        self.tables.iter().find(|table| table.is_named(name))
+    }
+
+    /// `table`: its first name.
+    pub fn is_dropped(&self, table: &str) -> bool {
+        self.dropped_tables.iter().any(|dropped| *dropped.name == *table)
     }
 
     pub fn tables(&self) -> &[Arc<Table>] {
@@ -196,7 +211,7 @@ impl Catalog {
 
     /// The rows of a table, as questions see them.
     pub fn row_table(&self, name: &str) -> Option<&Arc<MetricTable>> {
-        find(&self.row_tables, name, |table| &table.name)
+        self.row_tables.iter().find(|rows| rows.metric.table.is_named(name))
     }
 
     /// Changes with any change of a definition.

@@ -28,7 +28,7 @@ pub enum ColumnNameError {
 impl Column {
     /// Whether a header or a database's column name means this column.
     pub fn fits(&self, name: &str) -> Option<NameFit> {
-        let names = || std::iter::once(&self.name).chain(&self.from);
+        let names = || self.names().filter(|_| !self.dropped);
         if names().any(|known| known == name) {
             return Some(NameFit::Exact);
         }
@@ -82,6 +82,8 @@ mod tests {
     fn columns(named: &[(&str, &[&str])]) -> Vec<Column> {
         let column = |(name, from): &(&str, &[&str])| Column {
             added: false,
+            dropped: false,
+            was: None,
             name: (*name).to_owned(),
             from: from.iter().map(|name| (*name).to_owned()).collect(),
             kind: ColumnType::Text,

@@ -14,7 +14,7 @@ use super::block::MetricTableId;
 use super::catalog::Catalog;
 use super::later_columns::{LaterColumns, later_columns};
 use super::metric::MetricConfig;
-use super::schema::TableConfig;
+use super::table_config::{TableConfig, is_added, is_dropped, stored_column};
 use super::window::Calendar;
 
 /// All `[[table]]`s and `[[metric]]`s.
@@ -88,6 +88,11 @@ pub enum ChangeRefusal {
         "the {what} has new columns, and there are rows without them. Put them behind the others, and say that they came later: {columns}"
     )]
     UnmarkedColumns { what: String, columns: String },
+    #[error(
+        "{what} is missing, and stored rows have it. If it has another name now, add was = \"{name}\" there. To drop it for good, keep \
+         it with {mark}"
+    )]
+    LeftOut { what: String, name: String, mark: String },
 }
 
 impl DefinitionSet {
@@ -122,11 +127,13 @@ impl DefinitionSet {
             keep_order(&mut metric.windows, &known.windows);
         }
         for table in &mut self.tables {
-            let Some(known) = before.tables.iter().find(|known| known.name == table.name) else { continue };
+            let Some(known) = before.tables.iter().find(|known| known.first_name() == table.first_name()) else {
+                continue;
+            };
             keep_order(&mut table.key, &known.key);
-            let place = |name: &String| known.columns.keys().position(|column| column == name).unwrap_or(usize::MAX);
-            let mut columns: Vec<_> = std::mem::take(&mut table.columns).into_iter().collect();
-            columns.sort_by_key(|(name, _)| place(name));
+            let place = |first: &str| known.columns.keys().position(|column| known.first_name_of(column) == first);
+            let mut columns: Vec<_> = table.columns.clone().into_iter().collect();
+            columns.sort_by_key(|(name, _)| place(table.first_name_of(name)).unwrap_or(usize::MAX));
             table.columns = columns.into_iter().collect();
         }
         self
@@ -136,11 +143,13 @@ impl DefinitionSet {
     pub fn meaning(&self) -> StoredMeaning {
         let shown = |definition: Result<String, serde_json::Error>| definition.expect("a definition is plain data");
         let table = |table: &TableConfig| {
-            (format!("definition of table '{}'", table.name), shown(serde_json::to_string(&table.stored())))
+            (format!("definition of table '{}'", table.first_name()), shown(serde_json::to_string(&table.stored())))
         };
         let metric = |metric: &MetricConfig| {
+            let table = self.tables.iter().find(|table| table.name == metric.table);
+            let table = table.map_or(&*metric.table, TableConfig::first_name).to_owned();
             // How long rows are kept does not change what they mean.
-            let stored = MetricConfig { keep_days: None, ..metric.clone() };
+            let stored = MetricConfig { keep_days: None, table, ..metric.clone() };
             (format!("definition of metric '{}'", metric.name), shown(serde_json::to_string(&stored)))
         };
         self.tables.iter().map(table).chain(self.metrics.iter().map(metric)).collect()
@@ -165,10 +174,12 @@ impl DefinitionSet {
             say(format!("metric '{}' answers by its earlier definition until then", earlier.name));
         }
         for table in &now.tables {
-            let before = self.tables.iter().find(|before| before.name == table.name);
-            if before.is_some_and(|before| before.stored() == table.stored() && before != table) {
+            let Some(before) = self.tables.iter().find(|it| it.first_name() == table.first_name()) else { continue };
+            let renamed = renamed(before, table);
+            if renamed.is_empty() && before.stored() == table.stored() && before != table {
                 say(format!("table '{}' reads rows in another way from now on", table.name));
             }
+            renamed.into_iter().for_each(&mut say);
         }
         for source in &now.sources {
             if self.sources.iter().any(|before| before.name == source.name && before != source) {
@@ -177,6 +188,16 @@ impl DefinitionSet {
         }
         Ok(changes)
     }
+}
+
+/// Says which names of a table are new.
+fn renamed(before: &TableConfig, now: &TableConfig) -> Vec<String> {
+    let table = (before.name != now.name).then(|| format!("table '{}' is renamed to '{}'", before.name, now.name));
+    let columns = now.columns.keys().filter_map(|name| {
+        let earlier = before.columns.keys().find(|earlier| before.first_name_of(earlier) == now.first_name_of(name))?;
+        (earlier != name).then(|| format!("column '{earlier}' of table '{}' is renamed to '{name}'", now.name))
+    });
+    table.into_iter().chain(columns).collect()
 }
 
 fn keep_order<T: Clone + PartialEq>(list: &mut Vec<T>, before: &[T]) {
@@ -218,27 +239,64 @@ impl Difference {
                 _ => format!("metric '{metric}' has changed: what is new in it is being computed from all rows so far"),
             });
         }
-        if let Some(table) = self.name_of("table") {
-            let read = |table: &Option<String>| serde_json::from_str(table.as_deref()?).ok();
-            let columns =
-                read(&self.before).zip(read(&self.now)).and_then(|(before, now)| later_columns(&before, &now));
-            match columns {
-                None if self.before.is_none() => return change(format!("table '{table}' is new")),
-                Some(LaterColumns::Marked(names)) => {
-                    let before = match is_captured(table) {
-                        true => "its rows are read again from the source",
-                        false => "rows from before have null in them",
-                    };
-                    return change(format!("table '{table}' has more columns: {}; {before}", names.join(", ")));
-                }
-                Some(LaterColumns::Unmarked(columns)) => {
-                    return Err(ChangeRefusal::UnmarkedColumns { what: self.what, columns });
-                }
-                None => {}
+        let Some(table) = self.name_of("table") else { return Err(self.other_meaning()) };
+        let read = |table: &Option<String>| serde_json::from_str::<TableConfig>(table.as_deref()?).ok();
+        match (read(&self.before), read(&self.now)) {
+            _ if self.before.is_none() => change(format!("table '{table}' is new")),
+            (_, None) => {
+                let (what, name) = (format!("the {}", self.what), table.to_owned());
+                Err(ChangeRefusal::LeftOut { what, name, mark: "dropped = true".into() })
+            }
+            (Some(_), Some(now)) if now.dropped => Ok(DescribedChange {
+                text: format!("table '{table}' is dropped with all its rows, for good"),
+                drops: true,
+            }),
+            (Some(before), Some(now)) => self.of_columns(before, &now, is_captured(table)),
+            (None, _) => Err(self.other_meaning()),
+        }
+    }
+
+    /// Both tables are in their stored form.
+    fn of_columns(
+        &self,
+        mut before: TableConfig,
+        now: &TableConfig,
+        is_captured: bool,
+    ) -> Result<DescribedChange, ChangeRefusal> {
+        let mut said = Vec::new();
+        for (name, column) in &mut before.columns {
+            let dropped = stored_column(column, is_added(column), true);
+            let Some(present) = now.columns.get(name) else {
+                let (what, mark) = (format!("in the {}, column '{name}'", self.what), format!("{name} = {dropped}"));
+                return Err(ChangeRefusal::LeftOut { what, name: name.clone(), mark });
+            };
+            if is_dropped(present) && !is_dropped(column) {
+                said.push(format!("loses its column {name}, for good"));
+                *column = dropped;
             }
         }
-        let show = |value: Option<String>| value.unwrap_or_else(|| "none".to_owned());
-        Err(ChangeRefusal::OtherMeaning { what: self.what, before: show(self.before), now: show(self.now) })
+        let drops = !said.is_empty();
+        match later_columns(&before, now) {
+            Some(LaterColumns::Marked(names)) => {
+                let rows = if is_captured {
+                    "its rows are read again from the source"
+                } else {
+                    "rows from before have null in them"
+                };
+                said.push(format!("has more columns: {}; {rows}", names.join(", ")));
+            }
+            Some(LaterColumns::Unmarked(columns)) => {
+                return Err(ChangeRefusal::UnmarkedColumns { what: self.what.clone(), columns });
+            }
+            None if drops && before == *now && before.columns.keys().eq(now.columns.keys()) => {}
+            None => return Err(self.other_meaning()),
+        }
+        Ok(DescribedChange { text: format!("table '{}' {}", now.name, said.join(", and ")), drops })
+    }
+
+    fn other_meaning(&self) -> ChangeRefusal {
+        let show = |value: &Option<String>| value.clone().unwrap_or_else(|| "none".to_owned());
+        ChangeRefusal::OtherMeaning { what: self.what.clone(), before: show(&self.before), now: show(&self.now) }
     }
 
     /// `None`: it is something else.
@@ -308,6 +366,41 @@ mod tests {
         assert_eq!(set("").following(&changing).answering, []);
         let more_windows = set(&metric("m", "keep_days = 3").replace("['day']", "['day', 'hour']"));
         assert_eq!(more_windows.following(&first).answering, [], "its days mean the same");
+    }
+
+    fn with_columns(columns: &str) -> DefinitionSet {
+        let mut set = set(&metric("m", "where = 'a > 0'"));
+        set.tables[0].columns.extend(toml::from_str::<toml::Table>(columns).expect("columns"));
+        set
+    }
+
+    #[test]
+    fn only_what_is_marked_is_dropped_and_it_does_not_come_back() {
+        let [both, dropped, left_out] = ["b = 'text'", "b = { type = 'text', dropped = true }", ""]
+            .map(|b| with_columns(&format!("a = 'int'\n{b}")));
+        let mut no_table = both.clone();
+        no_table.tables[0].dropped = true;
+        for now in [&dropped, &no_table] {
+            assert!(both.changes(now, |_| false).expect("it is marked")[0].drops);
+            assert!(now.changes(&both, |_| false).is_err());
+        }
+        let refusal = both.changes(&left_out, |_| false).expect_err("it may be a mistake").to_string();
+        assert!(
+            refusal.contains(r#"b = { type = "text", dropped = true }"#) && refusal.contains(r#"was = "b""#),
+            "{refusal}"
+        );
+        assert!(matches!(both.changes(&DefinitionSet::default(), |_| false), Err(ChangeRefusal::LeftOut { .. })));
+    }
+
+    #[test]
+    fn i1_a_metric_is_another_one_if_its_text_comes_to_mean_another_column() {
+        let before = with_columns("a = { type = 'int', was = 'x' }\ny = 'int'");
+        let now = with_columns("a = { type = 'int', was = 'y' }\nx = 'int'").following(&before);
+        assert_eq!(before.changes(&now, |_| false).map(|changes| changes.len()), Ok(2));
+        let [before, now] =
+            [before, now].map(|it| Catalog::new(&it.tables, &it.metrics, Calendar::utc()).expect("valid"));
+        assert_eq!(before.tables()[0].upsert_fingerprint, now.tables()[0].upsert_fingerprint);
+        assert_ne!(before.metric_tables()[0].id, now.metric_tables()[0].id);
     }
 
     #[test]

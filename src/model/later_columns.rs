@@ -2,7 +2,7 @@
 //!
 //! Invariant: rows that were stored with the definition before can be read with the new one, or the change is refused.
 
-use super::schema::{TableConfig, is_added};
+use super::table_config::{TableConfig, is_added};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LaterColumns {

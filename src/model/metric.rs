@@ -97,7 +97,7 @@ impl MetricTable {
         };
         let schema = table.schema.project(&table.columns_of_rows()).expect("the columns are the schema's own");
         Self {
-            name: table.name.clone(),
+            name: table.present_name.clone(),
             id: MetricTableId(table.fingerprint),
             metric: Arc::new(metric),
             window: WindowKind::Minute,
@@ -198,6 +198,13 @@ impl Metric {
         Schema::new(fields)
     }
 
+    /// The columns that its definition names.
+    fn columns(&self) -> impl Iterator<Item = usize> {
+        let of_aggregates = self.aggregates.iter().flat_map(|it| it.argument.iter().chain(&it.filter));
+        let of_expressions = self.filter.iter().chain(of_aggregates).flat_map(Expr::columns);
+        self.group.iter().copied().chain(self.zone_by).chain(of_expressions)
+    }
+
     /// A hash of everything that decides the meaning of a stored row, each part with its length.
     fn id(&self, config: &MetricConfig, window: WindowKind, zone: &str) -> MetricTableId {
         let table = &self.table;
@@ -206,7 +213,7 @@ impl Metric {
             hasher.update(&(part.len() as u64).to_le_bytes());
             hasher.update(part.as_bytes());
         };
-        for part in [&config.name, &*table.name, &table.columns[table.time].name, window.as_str(), zone] {
+        for part in [&config.name, &*table.name, table.columns[table.time].first_name(), window.as_str(), zone] {
             add(part);
         }
         add(config.filter.as_deref().unwrap_or(""));
@@ -218,6 +225,8 @@ impl Metric {
         }
         // Behind the others, where metrics without it have nothing.
         config.zone_by.iter().for_each(|column| add(column));
+        // With renamed columns, the same text may mean other ones.
+        self.columns().filter_map(|column| table.columns[column].was.as_ref()).for_each(|first| add(first));
         hasher.update(&table.first_fingerprint().to_le_bytes());
         MetricTableId(hasher.digest())
     }

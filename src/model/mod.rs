@@ -32,6 +32,7 @@ pub mod rows;
 pub mod schema;
 pub mod sql_error;
 pub mod suggestions;
+mod table_config;
 pub mod task;
 pub mod token;
 pub mod units;

@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::table_config::ColumnConfig;
+pub use super::table_config::TableConfig;
 use super::window::UnknownZone;
 
 /// A column's type as `cluster.toml` names it.
@@ -108,99 +110,6 @@ impl<'de> Deserialize<'de> for ColumnType {
     }
 }
 
-/// A `[[table]]` of `cluster.toml`, before it is checked.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TableConfig {
-    pub name: String,
-    /// Tells the rows of one partition key apart: a pushed row replaces the one with its key. Empty: each row is new.
-    pub key: Vec<String>,
-    /// Of two rows with one key the one with the higher value counts, whenever it comes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<String>,
-    pub partition_by: String,
-    pub time: String,
-    /// IANA name of the zone of times that come without one. `None`: the cluster's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub datetime_zone: Option<String>,
-    /// A column's type, or a table of its type, its other names, and whether it came later.
-    pub columns: toml::map::Map<String, toml::Value>,
-}
-
-impl From<&Table> for TableConfig {
-    fn from(table: &Table) -> Self {
-        let name = |index: usize| table.columns[index].name.clone();
-        let column = |column: &Column| {
-            let long = ColumnConfig { kind: column.kind, from: column.from.clone(), added: column.added };
-            (column.name.clone(), toml::Value::try_from(long).expect("plain values are TOML"))
-        };
-        Self {
-            name: table.name.to_string(),
-            key: table.key.iter().map(|index| name(*index)).collect(),
-            version: table.version.map(name),
-            partition_by: name(table.partition_by),
-            time: name(table.time),
-            datetime_zone: Some(table.zone.name().to_owned()),
-            columns: table.columns.iter().map(column).collect(),
-        }
-    }
-}
-
-impl TableConfig {
-    /// The part that the meaning of stored rows depends on: without what only says how to read rows that come in.
-    pub fn stored(&self) -> Self {
-        let stored = |(name, column): (&String, &toml::Value)| {
-            let mut stored = column.get("type").unwrap_or(column).clone();
-            if is_added(column) {
-                stored =
-                    toml::Table::from_iter([("type".to_owned(), stored), ("added".to_owned(), true.into())]).into();
-            }
-            (name.clone(), stored)
-        };
-        let (added, first): (Vec<_>, Vec<_>) = self.columns.iter().partition(|(_, column)| is_added(column));
-        let columns = first.into_iter().chain(added).map(stored).collect();
-        Self { datetime_zone: None, columns, ..self.clone() }
-    }
-}
-
-pub(super) fn is_added(column: &toml::Value) -> bool {
-    column.get("added").and_then(toml::Value::as_bool).unwrap_or(false)
-}
-
-/// The long form of a column.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ColumnConfig {
-    #[serde(rename = "type")]
-    kind: ColumnType,
-    #[serde(default)]
-    from: Vec<String>,
-    /// The table had rows before it had this column.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    added: bool,
-}
-
-impl ColumnConfig {
-    fn read(value: &toml::Value) -> Result<Self, String> {
-        match value {
-            toml::Value::String(kind) => Ok(Self { kind: kind.parse()?, from: Vec::new(), added: false }),
-            toml::Value::Table(long) => {
-                let mut long = long.clone();
-                // One name needs no list.
-                if let Some(name) = long.get_mut("from").filter(|from| from.is_str()) {
-                    *name = toml::Value::Array(vec![name.clone()]);
-                }
-                let column: Self = long.try_into().map_err(|error: toml::de::Error| error.message().to_owned())?;
-                match column.from.iter().any(|name| name.trim().is_empty()) {
-                    true => Err("a name in 'from' is empty".into()),
-                    false => Ok(column),
-                }
-            }
-            _ => Err(r#"a type is needed, such as "int", or { type = "int", from = ["Name in files"] }"#.into()),
-        }
-    }
-}
-
 /// Why a table's definition cannot be used.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 #[error("table '{table}': {reason}")]
@@ -216,6 +125,8 @@ pub struct SchemaError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
     pub name: String,
+    /// Its first name, if it was renamed. Rows may go on bringing it under that name.
+    pub was: Option<String>,
     /// Other names of it, in files and databases.
     pub from: Vec<String>,
     pub kind: ColumnType,
@@ -223,12 +134,32 @@ pub struct Column {
     pub nullable: bool,
     /// Rows from before have null in it.
     pub added: bool,
+    /// Nothing can name it, and new rows have null in it.
+    pub dropped: bool,
+}
+
+impl Column {
+    pub fn first_name(&self) -> &str {
+        self.was.as_deref().unwrap_or(&self.name)
+    }
+
+    /// All that mean it.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.name).chain(&self.was).chain(&self.from)
+    }
+
+    fn field(&self) -> Field {
+        let name = if self.dropped { format!("{} (dropped)", self.name) } else { self.name.clone() };
+        Field::new(name, self.kind.arrow(), self.nullable)
+    }
 }
 
 /// A checked table definition. Columns are in the order of the definition; those that were added later stand behind the others.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Table {
+    /// Its first name, by which batches, files and snapshots know it.
     pub name: Arc<str>,
+    pub present_name: Arc<str>,
     pub columns: Vec<Column>,
     /// Indexes into `columns`.
     pub key: Vec<usize>,
@@ -268,6 +199,10 @@ impl Table {
         self.columns.len() - self.earlier.len()..self.columns.len()
     }
 
+    pub fn is_named(&self, name: &str) -> bool {
+        [&self.name, &self.present_name].iter().any(|known| known.eq_ignore_ascii_case(name))
+    }
+
     /// The columns that tell the rows of a partition apart.
     pub fn row_key(&self) -> impl Iterator<Item = usize> {
         let partition_by = Some(self.partition_by).filter(|column| !self.key.contains(column));
@@ -277,13 +212,14 @@ impl Table {
     /// The order in which questions see the columns of rows: time and partition key first, as in every metric table.
     pub fn columns_of_rows(&self) -> Vec<usize> {
         let first = [self.time, self.partition_by];
-        first.into_iter().chain((0..self.columns.len()).filter(|column| !first.contains(column))).collect()
+        let is_other = |column: &usize| !first.contains(column) && !self.columns[*column].dropped;
+        first.into_iter().chain((0..self.columns.len()).filter(is_other)).collect()
     }
 
     /// Without a `datetime_zone` the table's zone is UTC.
     pub fn new(config: &TableConfig) -> Result<Self, SchemaError> {
         let fail = |field, reason| SchemaError { table: config.name.clone(), field, reason };
-        if !is_plain_name(&config.name) {
+        if !is_plain_name(&config.name) || !is_plain_name(config.first_name()) {
             return Err(fail("name", "a name is letters, digits and underscores, not starting with a digit".into()));
         }
         let mut columns = Vec::with_capacity(config.columns.len());
@@ -292,11 +228,21 @@ impl Table {
                 let remedy = "letters, digits and underscores; another name in files goes into its 'from'";
                 return Err(fail("columns", format!("'{name}' is not a name: {remedy}")));
             }
-            let ColumnConfig { kind, from, added } =
+            let ColumnConfig { kind, from, was, added, dropped } =
                 ColumnConfig::read(column).map_err(|reason| fail("columns", format!("column '{name}': {reason}")))?;
-            columns.push(Column { name: name.clone(), from, kind, nullable: true, added });
+            columns.push(Column { name: name.clone(), was, from, kind, nullable: true, added, dropped });
         }
         columns.sort_by_key(|column| column.added);
+        let has_namesake = |column: &&Column| {
+            let mut others = columns.iter().filter(|other| other.name != column.name);
+            others.any(|other| other.names().any(|name| Some(name) == column.was.as_ref()))
+        };
+        if let Some(Column { name, .. }) = columns.iter().find(has_namesake) {
+            return Err(fail(
+                "columns",
+                format!("column '{name}': the name in its 'was' stays taken; no other column can have it"),
+            ));
+        }
         if let Some((name, other, shared)) = shared_name(&columns) {
             return Err(fail("columns", format!("column '{name}': '{shared}' in its 'from' also means '{other}'")));
         }
@@ -305,9 +251,14 @@ impl Table {
         let find = |field, name: &String| {
             let found = columns.iter().position(|column| column.name == *name);
             let found = found.ok_or_else(|| fail(field, format!("no column '{name}'")))?;
-            match columns[found].added {
-                true => Err(fail(field, format!("'{name}' was added later, so rows from before have none"))),
-                false => Ok(found),
+            match columns[found] {
+                Column { added: true, .. } => {
+                    Err(fail(field, format!("'{name}' was added later, so rows from before have none")))
+                }
+                Column { dropped: true, .. } => {
+                    Err(fail(field, format!("'{name}' is needed here, and cannot be dropped")))
+                }
+                _ => Ok(found),
             }
         };
         let key = config.key.iter().map(|name| find("key", name)).collect::<Result<Vec<_>, _>>()?;
@@ -338,20 +289,21 @@ impl Table {
         for &index in key.iter().chain([&partition_by]) {
             columns[index].nullable = false;
         }
-        let fields = columns.iter().map(|column| Field::new(&column.name, column.kind.arrow(), column.nullable));
-        let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+        let schema = Arc::new(Schema::new(columns.iter().map(Column::field).collect::<Vec<_>>()));
+        let stored = config.stored();
         let form = |columns: &[Column]| {
-            let described: String = columns.iter().map(|c| format!("{} {} {};", c.name, c.kind, c.nullable)).collect();
-            let keyed = format!("{described} {:?} {:?} {:?}", config.key, config.partition_by, config.version);
+            let described: String =
+                columns.iter().map(|c| format!("{} {} {};", c.first_name(), c.kind, c.nullable)).collect();
+            let keyed = format!("{described} {:?} {:?} {:?}", stored.key, stored.partition_by, stored.version);
             let upsert_fingerprint = (!key.is_empty()).then(|| xxh3_64(keyed.as_bytes()));
             (xxh3_64(described.as_bytes()), upsert_fingerprint)
         };
         let first = columns.partition_point(|column| !column.added);
         let earlier = (first..columns.len()).map(|count| form(&columns[..count])).collect();
         let (fingerprint, upsert_fingerprint) = form(&columns);
-        let name = config.name.as_str().into();
         Ok(Self {
-            name,
+            name: config.first_name().into(),
+            present_name: config.name.as_str().into(),
             columns,
             key,
             version,
@@ -366,7 +318,7 @@ impl Table {
     }
 
     pub fn column(&self, name: &str) -> Option<usize> {
-        self.columns.iter().position(|column| column.name == name)
+        self.columns.iter().position(|column| column.name == name && !column.dropped)
     }
 }
 

@@ -288,7 +288,7 @@ mod tests {
         let changes = DataDir::open(folder.path(), &marked).expect("rows from before are null in it").changes;
         assert!(changes.iter().any(|text| text.contains("more columns: coupon")), "{changes:?}");
         let message = DataDir::open(folder.path(), &config(&[])).expect_err("rows have it").to_string();
-        assert!(message.contains("another definition of table 'orders'"), "{message}");
+        assert!(message.contains("column 'coupon' is missing"), "{message}");
     }
 
     #[test]

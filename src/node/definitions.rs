@@ -197,7 +197,7 @@ impl DefinitionControl for NodeDefinitions {
                     ChangeRefusal::OtherMeaning { .. } => {
                         format!("{refusal}. Stored rows keep their meaning: give the new definition another name")
                     }
-                    ChangeRefusal::UnmarkedColumns { .. } => refusal.to_string(),
+                    ChangeRefusal::UnmarkedColumns { .. } | ChangeRefusal::LeftOut { .. } => refusal.to_string(),
                 })
             })?;
             let (tables, text) = (configured_tables(&loaded.config, &loaded.catalog), wanted.to_json().into());

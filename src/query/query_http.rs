@@ -342,15 +342,15 @@ impl CatalogDocument {
     pub fn of(catalog: &Catalog) -> Self {
         let column = |name: &str, kind: ColumnType| ColumnDocument { name: name.to_owned(), kind: kind.to_string() };
         let tables = catalog.tables().iter().map(|table| TableDocument {
-            name: table.name.to_string(),
+            name: table.present_name.to_string(),
             key: table.key.iter().map(|index| table.columns[*index].name.clone()).collect(),
             partition_by: table.columns[table.partition_by].name.clone(),
             time: table.columns[table.time].name.clone(),
-            columns: table.columns.iter().map(|one| column(&one.name, one.kind)).collect(),
+            columns: table.columns.iter().filter(|one| !one.dropped).map(|one| column(&one.name, one.kind)).collect(),
         });
         let metrics = catalog.metrics().iter().map(|metric| MetricDocument {
             name: metric.name.to_string(),
-            table: metric.table.name.to_string(),
+            table: metric.table.present_name.to_string(),
             group_by: metric.group.iter().map(|index| metric.table.columns[*index].name.clone()).collect(),
             select: (metric.aggregates.iter())
                 .map(|aggregate| AggregateDocument {

@@ -245,3 +245,58 @@ fn definitions_change_while_rows_come_and_other_answers_stay_exact() {
     let (is_fine, text) = run(&["definitions", "diff", "--config", "holdfast.toml"]);
     assert!(!is_fine && text.contains("definition of table 'orders'"), "rows have coupons by now: {text}");
 }
+
+/// Puts definitions in force; gives what the command says.
+fn apply(sandbox: &Sandbox, config: &str, more: &[&str]) -> Result<String, String> {
+    std::fs::write(sandbox.path("wanted.toml"), config).expect("it is ours");
+    let done = sandbox.run(&[&["definitions", "apply", "--config", "wanted.toml"], more].concat());
+    let text = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    if done.status.success() { Ok(text) } else { Err(text) }
+}
+
+#[test]
+fn columns_and_tables_are_renamed_and_dropped_and_rows_go_on_replacing_earlier_ones() {
+    let before = shop::config_with(SLAVE);
+    let sandbox = Sandbox::new(&before);
+    let running = sandbox.start();
+    for turn in 0..10 {
+        running.client.ingest("orders", CSV, None, body(turn * ROWS)).receipt();
+    }
+    let tick = "tick_id,shop_id,at\n1,1,2026-01-01T10:00:00Z\n";
+    running.client.ingest("ticks", CSV, None, tick).receipt();
+    let totals = "select sum(orders), sum(gmv) from placed_day";
+    let all = running.client.settled(totals, now_ms()).rows;
+    let now = before[..before.find("[[metric]]\nname = \"ticking\"").expect("it is there")]
+        .replace("name = \"ticks\"", "name = \"ticks\"\ndropped = true")
+        .replace("name = \"orders\"", "name = \"sales\"\nwas = \"orders\"")
+        .replace("table = \"orders\"", "table = \"sales\"")
+        .replace("[\"order_id\"]", "[\"id\"]")
+        .replace("order_id = \"int\"", "id = { type = \"int\", was = \"order_id\" }")
+        .replace("amount = \"decimal(12,2)\"", "total = { type = \"decimal(12,2)\", was = \"amount\" }")
+        .replace("(amount)", "(total)")
+        .replace("channel = \"text\"", "channel = { type = \"text\", dropped = true }");
+    let refusal = apply(&sandbox, &now, &["--yes"]).expect_err("a metric needs the column");
+    assert!(refusal.contains("no column 'channel'"), "{refusal}");
+    let now = now.replace("group_by = [\"channel\"]", "");
+    let planned = apply(&sandbox, &now, &[]).expect_err("a drop asks first");
+    for text in ["renamed to 'sales'", "renamed to 'total'", "loses its column channel", "'ticks' is dropped"] {
+        assert!(planned.contains(text), "{planned}");
+    }
+    apply(&sandbox, &now, &["--yes"]).expect("stored rows allow it");
+    // The same rows again: from a sender that knows nothing of it, and from one that does.
+    running.client.ingest("orders", CSV, None, body(0)).receipt();
+    running
+        .client
+        .ingest("sales", CSV, None, body(ROWS).replace("amount", "total").replace("order_id", "id"))
+        .receipt();
+    let check = |running: &Running| {
+        assert_eq!(running.client.settled(totals, now_ms()).rows, all);
+        let rows = running.client.settled("select count(*), sum(total) from sales", now_ms()).rows;
+        assert_eq!((number(&rows[0][0]), &rows[0][1]), (10 * ROWS, &all[0][1]));
+        assert_eq!(running.client.query("select * from sales limit 1").answer().rows[0].len(), 6);
+        assert_eq!(running.client.ingest("ticks", CSV, None, tick).status, 404);
+    };
+    check(&running);
+    running.kill();
+    check(&sandbox.start());
+}

@@ -18,7 +18,7 @@ fn answered(platform: &mut Platform, sql: &str) -> Result<String, String> {
 }
 
 #[test]
-fn a_column_a_table_and_metrics_are_added_while_the_shop_sells_and_processes_are_killed() {
+fn a_column_a_table_and_metrics_come_and_go_while_the_shop_sells_and_processes_are_killed() {
     let Some(mut platform) = Platform::start_if_installed() else { return };
     let shop = Shop::open(platform.source.url_of("root", "shop"), 77);
     platform.wait_sold();
@@ -68,5 +68,33 @@ fn a_column_a_table_and_metrics_are_added_while_the_shop_sells_and_processes_are
     platform.wait("refunds are what the source says", |platform| {
         let found = answered(platform, "select sum(n), sum(amount) from refunds_month")?;
         if found == r#"[["3","9.00"]]"# || found == r#"[[3,"9.00"]]"# { Ok(()) } else { Err(found) }
+    });
+    drop_both(&mut platform);
+}
+
+/// The database loses the column first, as it happens when nobody thinks of holdfast.
+fn drop_both(platform: &mut Platform) {
+    platform.source.sql("alter table shop.orders drop column coupon");
+    let mut wanted = platform.get("query-0", "/api/v1/definitions").expect("it is known");
+    for table in wanted["table"].as_array_mut().expect("tables") {
+        match table["name"].as_str() {
+            Some("orders") => table["columns"]["coupon"]["dropped"] = json!(true),
+            Some("refunds") => table["dropped"] = json!(true),
+            _ => {}
+        }
+    }
+    wanted["metric"].as_array_mut().expect("metrics").retain(|it| it["name"] != "coupons" && it["name"] != "refunds");
+    wanted["source"][0]["tables"].as_array_mut().expect("its tables").pop();
+    platform.put("query-0", "/api/v1/definitions", &wanted).expect("both are marked");
+    platform.source.sql("drop table shop.refunds; delete from shop.orders where order_id % 2 = 0");
+    platform.wait_exact();
+    let truth = format!("[[{}]]", platform.source.sql("select count(*) from shop.orders").trim_end());
+    platform.wait("rows that came with a coupon are deleted without one", |platform| {
+        let found = answered(platform, "select count(*) from orders")?;
+        if found == truth { Ok(()) } else { Err(format!("{found} and not {truth}")) }
+    });
+    platform.wait("the serving database has no results of a dropped metric", |platform| {
+        let found = platform.hot.sql("select count(*) from holdfast.coupons_day");
+        if found.trim_end() == "0" { Ok(()) } else { Err(found) }
     });
 }

@@ -48,7 +48,12 @@ impl ColumnMapping {
             wrong.push(format!("{source}: {error}"));
             Vec::new()
         });
-        for (column, index) in table.columns.iter().zip(found) {
+        for (column, index) in table.columns.iter().zip(&found) {
+            // The database may not have a dropped one any more. The partition column keeps its place among a row's cells.
+            let (column, index) = match column.dropped {
+                true => (&table.columns[table.partition_by], found[table.partition_by]),
+                false => (column, *index),
+            };
             let Some(index) = index else {
                 wrong.push(format!("{source} has no column '{}'", column.name));
                 continue;

@@ -120,7 +120,9 @@ impl RowBuffer {
         let mut wrong = None;
         let columns = self.table.columns.iter().zip(&mut self.columns).zip(&mapping.used).zip(cells);
         for (index, (((column, values), used), cell)) in columns.enumerate() {
-            if let Err(error) = values.push(column, &used.conversion, *cell, self.zone) {
+            if column.dropped {
+                values.push_missing(true);
+            } else if let Err(error) = values.push(column, &used.conversion, *cell, self.zone) {
                 values.truncate(row);
                 values.push_missing(column.nullable);
                 wrong.get_or_insert((index, error));

@@ -25,7 +25,7 @@ const MAX_KEY_CHARS: usize = 128;
 /// The table with this name, if it takes rows over HTTP. For an unknown name the problem lists the tables.
 pub fn find_table(catalog: &Catalog, name: &str) -> Result<Arc<Table>, Problem> {
     let table = catalog.table(name).cloned().ok_or_else(|| {
-        let known: Vec<&str> = catalog.tables().iter().map(|table| &*table.name).collect();
+        let known: Vec<&str> = catalog.tables().iter().map(|table| &*table.present_name).collect();
         let shown: String = name.chars().take(64).collect();
         let detail = match known.as_slice() {
             [] => "no tables are configured".to_owned(),

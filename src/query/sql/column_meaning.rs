@@ -93,7 +93,7 @@ pub fn caution(table: &MetricTable, function: Function, column: usize) -> Option
                 let condition = if metric.filter.is_some() { " and the metric's own condition" } else { "" };
                 format!(
                     ". For any time and group ask the rows: select count(distinct {column}) from {} where {key} = … and {time} >= …{condition}",
-                    rows.name
+                    rows.present_name
                 )
             });
             let note = format!(

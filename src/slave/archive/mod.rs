@@ -358,6 +358,9 @@ impl Archive {
     pub fn restore(catalog: &Catalog, snapshot: ArchiveSnapshot) -> Self {
         let ArchiveSnapshot { files, waiting, complete_from, replaced } = snapshot;
         let mut archive = Self { files, complete_from, replaced, ..Self::default() };
+        let dropped = archive.files.extract_if(.., |file| catalog.is_dropped(&file.table));
+        let dropped: Vec<_> = dropped.map(|file| file.name).collect();
+        archive.drop_files(dropped);
         for (name, batches) in waiting {
             if let Some(table) = catalog.tables().iter().find(|table| table.name == name) {
                 batches.into_iter().for_each(|rows| archive.add(table, rows));

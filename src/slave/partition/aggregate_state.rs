@@ -184,7 +184,7 @@ impl AggregateState {
             return Ok(None);
         }
         let new = match replaced {
-            _ if header.rows == 0 => {
+            _ if header.rows == 0 || catalog.is_dropped(&header.table) => {
                 self.ledger.counted(&header.source, header.span, |_| Some(0));
                 CountedRows::default()
             }

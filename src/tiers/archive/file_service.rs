@@ -57,6 +57,7 @@ pub async fn make(
             JobRows::Waiting(batches) => (joined(&table, &batches)?, Effort::Quick),
             JobRows::Files(_) => (rows_file::merge(&table, &merged, &deleted_keys).map_err(failed)?, Effort::Small),
         };
+        let rows = rows_file::with_first_names(&table, &rows).map_err(failed)?;
         let bytes = parquet_file::encode_with(&rows, effort).map_err(failed)?;
         Ok((FileContent { rows: rows.num_rows() as u32, bytes: bytes.len() as u64 }, bytes))
     };

@@ -5,21 +5,38 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, UInt32Array};
+use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, UInt32Array, new_null_array};
 use arrow::compute::{concat_batches, filter_record_batch, take};
-use arrow::datatypes::{DataType, Int64Type};
+use arrow::datatypes::{DataType, Int64Type, Schema};
 use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
 
 use crate::model::id::Key;
-use crate::model::rows::body_schema;
-use crate::model::schema::Table;
+use crate::model::rows::{WEIGHT, body_schema};
+use crate::model::schema::{Column, Table};
 
 /// `batches`: the table's columns, and the weight.
 pub fn merge(table: &Table, batches: &[RecordBatch], deleted_keys: &BTreeSet<Key>) -> Result<RecordBatch, ArrowError> {
     let rows = concat_batches(&body_schema(table, true, false), batches)?;
     let rows = if deleted_keys.is_empty() { rows } else { without(table, &rows, deleted_keys)? };
-    sorted_sums(table, &rows)
+    sorted_sums(table, &without_dropped_values(table, &rows)?)
+}
+
+/// A row that was added with a value there is taken back without one.
+fn without_dropped_values(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+    let mut columns = rows.columns().to_vec();
+    for (values, _) in columns.iter_mut().zip(&table.columns).filter(|(_, column)| column.dropped) {
+        *values = new_null_array(values.data_type(), values.len());
+    }
+    RecordBatch::try_new(rows.schema(), columns)
+}
+
+/// So a column has one name in all files, for other tools.
+pub fn with_first_names(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+    let names = table.columns.iter().map(Column::first_name).chain([WEIGHT]);
+    let fields =
+        rows.schema_ref().fields().iter().zip(names).map(|(field, name)| field.as_ref().clone().with_name(name));
+    RecordBatch::try_new(Arc::new(Schema::new(fields.collect::<Vec<_>>())), rows.columns().to_vec())
 }
 
 fn without(table: &Table, rows: &RecordBatch, keys: &BTreeSet<Key>) -> Result<RecordBatch, ArrowError> {

@@ -1,0 +1,145 @@
+//! A `[[table]]` as people write it, and the part of it that stored rows depend on. Pure.
+//!
+//! Invariant: stored rows know a table and its columns by their first names, and keep a place for columns that were dropped.
+
+use serde::{Deserialize, Serialize};
+
+use super::schema::{Column, ColumnType, Table};
+
+/// A `[[table]]` of `cluster.toml`, before it is checked.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TableConfig {
+    pub name: String,
+    /// Its first name, if it was renamed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub was: Option<String>,
+    /// Its rows are removed, for good.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dropped: bool,
+    /// Tells the rows of one partition key apart: a pushed row replaces the one with its key. Empty: each row is new.
+    pub key: Vec<String>,
+    /// Of two rows with one key the one with the higher value counts, whenever it comes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    pub partition_by: String,
+    pub time: String,
+    /// IANA name of the zone of times that come without one. `None`: the cluster's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub datetime_zone: Option<String>,
+    /// A column's type, or a table of its type, its other names, and whether it came later or was dropped.
+    pub columns: toml::map::Map<String, toml::Value>,
+}
+
+impl From<&Table> for TableConfig {
+    fn from(table: &Table) -> Self {
+        let name = |index: usize| table.columns[index].name.clone();
+        let column = |column: &Column| {
+            let Column { name, was, from, kind, added, dropped, .. } = column.clone();
+            let long = ColumnConfig { kind, from, was, added, dropped };
+            (name, toml::Value::try_from(long).expect("plain values are TOML"))
+        };
+        Self {
+            name: table.present_name.to_string(),
+            was: (table.name != table.present_name).then(|| table.name.to_string()),
+            dropped: false,
+            key: table.key.iter().map(|index| name(*index)).collect(),
+            version: table.version.map(name),
+            partition_by: name(table.partition_by),
+            time: name(table.time),
+            datetime_zone: Some(table.zone.name().to_owned()),
+            columns: table.columns.iter().map(column).collect(),
+        }
+    }
+}
+
+impl TableConfig {
+    pub fn first_name(&self) -> &str {
+        self.was.as_deref().unwrap_or(&self.name)
+    }
+
+    /// The first name of the column that has this name now.
+    pub fn first_name_of<'a>(&'a self, column: &'a str) -> &'a str {
+        self.columns.get(column).and_then(|column| column.get("was")?.as_str()).unwrap_or(column)
+    }
+
+    /// The part that the meaning of stored rows depends on: with first names, and without what only says how to read rows that come in.
+    pub fn stored(&self) -> Self {
+        let first_name = |name: &String| self.first_name_of(name).to_owned();
+        let stored = |(name, column): (&String, &toml::Value)| {
+            (first_name(name), stored_column(column, is_added(column), is_dropped(column)))
+        };
+        let (added, first): (Vec<_>, Vec<_>) = self.columns.iter().partition(|(_, column)| is_added(column));
+        Self {
+            name: self.first_name().to_owned(),
+            was: None,
+            dropped: self.dropped,
+            key: self.key.iter().map(first_name).collect(),
+            version: self.version.as_ref().map(first_name),
+            partition_by: first_name(&self.partition_by),
+            time: first_name(&self.time),
+            datetime_zone: None,
+            columns: first.into_iter().chain(added).map(stored).collect(),
+        }
+    }
+}
+
+/// A column's type with these marks.
+pub(super) fn stored_column(column: &toml::Value, added: bool, dropped: bool) -> toml::Value {
+    let kind = column.get("type").unwrap_or(column).clone();
+    if !added && !dropped {
+        return kind;
+    }
+    let marks = [("added", added), ("dropped", dropped)].into_iter().filter(|(_, is_set)| *is_set);
+    let marks = marks.map(|(mark, _)| (mark.to_owned(), true.into()));
+    toml::Table::from_iter([("type".to_owned(), kind)].into_iter().chain(marks)).into()
+}
+
+pub(super) fn is_added(column: &toml::Value) -> bool {
+    column.get("added").and_then(toml::Value::as_bool).unwrap_or(false)
+}
+
+pub(super) fn is_dropped(column: &toml::Value) -> bool {
+    column.get("dropped").and_then(toml::Value::as_bool).unwrap_or(false)
+}
+
+/// The long form of a column.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ColumnConfig {
+    #[serde(rename = "type")]
+    pub kind: ColumnType,
+    #[serde(default)]
+    pub from: Vec<String>,
+    /// Its first name, if it was renamed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub was: Option<String>,
+    /// The table had rows before it had this column.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub added: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dropped: bool,
+}
+
+impl ColumnConfig {
+    pub fn read(value: &toml::Value) -> Result<Self, String> {
+        match value {
+            toml::Value::String(kind) => {
+                Ok(Self { kind: kind.parse()?, from: Vec::new(), was: None, added: false, dropped: false })
+            }
+            toml::Value::Table(long) => {
+                let mut long = long.clone();
+                // One name needs no list.
+                if let Some(name) = long.get_mut("from").filter(|from| from.is_str()) {
+                    *name = toml::Value::Array(vec![name.clone()]);
+                }
+                let column: Self = long.try_into().map_err(|error: toml::de::Error| error.message().to_owned())?;
+                match column.from.iter().any(|name| name.trim().is_empty()) {
+                    true => Err("a name in 'from' is empty".into()),
+                    false => Ok(column),
+                }
+            }
+            _ => Err(r#"a type is needed, such as "int", or { type = "int", from = ["Name in files"] }"#.into()),
+        }
+    }
+}

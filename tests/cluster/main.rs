@@ -19,3 +19,4 @@ mod proxy;
 mod scripts;
 mod slaves;
 mod truth;
+mod upgrade;

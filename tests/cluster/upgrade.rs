@@ -1,0 +1,61 @@
+//! Nodes get another release in the order of the manual, while rows and queries go on.
+//!
+//! `HOLDFAST_EARLIER_RELEASE` names the binary to begin with. Without it, that is the same one.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::client::Client;
+use crate::cluster::{Cluster, TIME_LIMIT};
+
+const QUERIES: [&str; 2] = ["query-0", "query-1"];
+const ORDER: [&[&str]; 9] = [
+    &["master-0"],
+    &["master-1"],
+    &["master-2"],
+    &["store"],
+    &["slave-0", "slave-1"],
+    &["gate-0"],
+    &["gate-1"],
+    &["query-0"],
+    &["query-1"],
+];
+
+fn upgrade(cluster: &mut Cluster, names: &[&str]) {
+    names.iter().for_each(|name| cluster.node(name).signal("TERM"));
+    for name in names {
+        assert!(cluster.node(name).wait(TIME_LIMIT).success(), "{name}");
+    }
+    for name in names {
+        cluster.node(name).release = None;
+        cluster.node(name).start();
+    }
+    cluster.wait_balanced();
+}
+
+#[test]
+fn i7_every_query_has_an_exact_answer_during_a_rolling_upgrade() {
+    let earlier = std::env::var_os("HOLDFAST_EARLIER_RELEASE").map(Into::into);
+    let mut cluster =
+        Cluster::full_with("archive_memory = \"4KiB\"\ncold_interval = \"1s\"\nopen_days = 36500", earlier);
+    cluster.ingest("gate-0", 100);
+    cluster.assert_truth(&QUERIES);
+    for names in ORDER {
+        let flow = cluster.flow(&["gate-0", "gate-1"], &QUERIES);
+        let port = cluster.http(QUERIES[usize::from(names == ["query-0"])]);
+        let is_done = std::sync::Arc::new(AtomicBool::new(false));
+        let asking = std::thread::spawn({
+            let (client, is_done) = (Client::new(), is_done.clone());
+            move || {
+                while !is_done.load(Ordering::Relaxed) {
+                    let answer = client.ask(port, "select sum(orders) from gmv_hour").expect("an answer");
+                    assert_eq!(answer["quality"]["exact"], true, "{names:?}: {answer}");
+                }
+            }
+        });
+        upgrade(&mut cluster, names);
+        cluster.next = flow.end().next;
+        cluster.assert_truth(&QUERIES);
+        is_done.store(true, Ordering::Relaxed);
+        asking.join().expect("all answers were exact");
+    }
+}

@@ -40,7 +40,7 @@ pub enum NodeError {
     #[error(
         "the services hold another cluster's state, and {} is a new data folder: changes would be taken for ones that were counted \
          before. Start with the former --data folder; or, for a new cluster, name another [tiers.kv.redis] prefix, \
-         [tiers.cache.redis] prefix, [tiers.mq] topic and database of [tiers.hot]",
+         [tiers.cache.redis] prefix, [tiers.mq] topic, database of [tiers.hot] and place of [tiers.cold]",
         folder.display()
     )]
     ForeignState { folder: PathBuf },

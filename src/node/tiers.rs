@@ -19,6 +19,7 @@ use crate::model::id::{PartitionId, Tip};
 use crate::model::mode::Tier;
 use crate::model::report::TierReport;
 use crate::model::task::Role;
+use crate::slave::file_names::SNAPSHOTS;
 use crate::tiers::cache::memory::MemoryCache;
 use crate::tiers::cold::parquet_store::ParquetStore;
 use crate::tiers::cold::{self, Cold};
@@ -138,12 +139,19 @@ impl Tiers {
         })
     }
 
-    /// Do kv or mq, as services, hold any chunks or batches? An error means that it is not known.
+    /// Do kv, mq or cold, as services, hold any chunks, batches or snapshots? An error means that it is not known.
     pub async fn hold_state(&self) -> Result<bool, TierError> {
         let partitions = || (0..self.local.partitions).map(PartitionId);
         if let Some(kv) = &self.services.kv {
             let heads = try_join_all(partitions().map(|partition| kv.head(partition))).await?;
             if heads.iter().any(|head| head.tip != Tip::default()) {
+                return Ok(true);
+            }
+        }
+        if let Some(cold) = &self.services.cold {
+            // A cluster may begin while cold is away.
+            let copies = try_join_all(partitions().map(|partition| cold.files(partition, SNAPSHOTS.into()))).await;
+            if copies.is_ok_and(|copies| copies.iter().any(|names| !names.is_empty())) {
                 return Ok(true);
             }
         }

@@ -22,6 +22,7 @@ mod history;
 mod killed;
 mod long_lines;
 mod lost_folders;
+mod lying_store;
 mod other_tools;
 mod query_log;
 mod random;

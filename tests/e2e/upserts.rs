@@ -1,9 +1,11 @@
 //! Rows that come again, changed, late and in other cuts. The results are those of a database's `replace into`.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::client::{CSV, NDJSON, number};
+use crate::lying_store::LyingStore;
 use crate::random::{Random, seeds};
 use crate::sandbox::{Running, Sandbox};
 use crate::services::scripted::Scripted;
@@ -149,12 +151,13 @@ fn exports_that_overlap_and_webhooks_out_of_order_end_in_the_table_as_it_is() {
 
 /// The latest rows and the results of older days are in a bucket, and nowhere else.
 #[test]
-fn i4_a_bucket_that_hangs_and_dies_costs_nothing_and_is_enough_once_all_else_is_lost() {
+fn i4_a_bucket_that_lies_hangs_and_dies_costs_nothing_and_is_enough_once_all_else_is_lost() {
     let Some(bucket) = Scripted::start_if_installed("s3") else { return };
+    let liar = LyingStore::before(&bucket.url);
     let cold = format!(
         "[tiers.cold]\nkind = \"s3\"\nurl = \"s3://holdfast/upserts\"\n[tiers.cold.s3]\nendpoint = \"{}\"\n\
          access_key = \"holdfast\"\nsecret_key = \"holdfast-secret\"\n",
-        bucket.url
+        liar.url
     );
     let slave = "[slave]\nopen_days = 0\nsnapshot_interval = \"1s\"\nsnapshot_pause_most = \"1s\"";
     let sandbox = Sandbox::new(&format!("{}{cold}", CONFIG.replace("[slave]", slave)));
@@ -178,6 +181,11 @@ fn i4_a_bucket_that_hangs_and_dies_costs_nothing_and_is_enough_once_all_else_is_
     };
     send(&running, &mut orders, 20);
     assert_sales(&running, &orders, "before");
+    liar.is_lying.store(true, Ordering::Relaxed);
+    send(&running, &mut orders, 40);
+    liar.is_lying.store(false, Ordering::Relaxed);
+    assert!(liar.writes.load(Ordering::Relaxed) > 7, "each kind of lie was told");
+    assert_sales(&running, &orders, "after it lied");
     bucket.signal("STOP");
     send(&running, &mut orders, 40);
     bucket.signal("CONT");
@@ -195,6 +203,10 @@ fn i4_a_bucket_that_hangs_and_dies_costs_nothing_and_is_enough_once_all_else_is_
     assert_sales(&running, &orders, "after all else was lost");
     send(&running, &mut orders, 20);
     assert_sales(&running, &orders, "and later");
+    running.kill();
+    let other = sandbox.run(&["up", "--data", "other", "--config", "holdfast.toml"]);
+    let message = String::from_utf8_lossy(&other.stderr);
+    assert!(message.contains("another cluster's state") && message.contains("[tiers.cold]"), "{message}");
 }
 
 #[test]

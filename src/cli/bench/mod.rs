@@ -50,6 +50,9 @@ pub struct Bench {
 enum Name {
     /// From a CSV file to exact, queryable results, with a real process on durable tiers.
     Pipeline {
+        /// Into a table whose rows replace no others.
+        #[arg(long)]
+        without_key: bool,
         #[arg(long, default_value_t = 5_000_000)]
         rows: u64,
         #[arg(long, default_value_t = 3)]
@@ -176,7 +179,7 @@ impl Bench {
 
     async fn measure(self) -> Result<()> {
         match self.name {
-            Name::Pipeline { rows, runs } => pipeline::pipeline(rows, runs).await,
+            Name::Pipeline { rows, runs, without_key } => pipeline::pipeline(rows, runs, without_key).await,
             Name::Stages { rows, runs, config } => stages::stages(rows, runs, config).await,
             Name::Capture { rows, runs } => capture::capture(rows, runs).await,
             Name::Engine { runs } => engine::engine(runs).await,

@@ -45,7 +45,7 @@ pub fn write_file_of(merchants: &[u64], folder: &Path, rows: u64, day: u64) -> R
 }
 
 /// Loads the file `runs` times into fresh servers.
-pub async fn pipeline(rows: u64, runs: u32) -> Result<()> {
+pub async fn pipeline(rows: u64, runs: u32, without_key: bool) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (file, bytes) = write_file(folder.path(), rows, 0)?;
     println!("{}", machine::describe());
@@ -55,11 +55,13 @@ pub async fn pipeline(rows: u64, runs: u32) -> Result<()> {
         bytes / 1_000_000,
         orders::MERCHANTS
     );
+    let key = r#"key = ["order_id"]"#;
+    let definition = orders::DEFINITION.replace(key, if without_key { "key = []" } else { key });
     let (mut rates, mut server_cpu, mut client_cpu) = (vec![], vec![], vec![]);
     for run in 0..runs {
         let data = folder.path().join(format!("run-{run}"));
         std::fs::create_dir_all(&data)?;
-        let server = ServerProcess::start(&data, orders::DEFINITION).await?;
+        let server = ServerProcess::start(&data, &definition).await?;
         machine::wait_until_idle().await;
         let (before, start) = (server.usage(), clock::instant());
         let client = server.ingest("orders", &file).await?;

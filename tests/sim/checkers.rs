@@ -282,8 +282,10 @@ impl Checkers {
         mut names: impl Iterator<Item = BlockName>,
     ) -> Checked {
         ensure(counted.gapless, "I1", || format!("partition {partition}: a gap is not stated in {record:?}"))?;
-        let wrong =
-            names.find(|name| found.get(name).copied().unwrap_or(0) != truth.digest(partition, *name, &counted.cut));
+        let wrong = names.find(|name| {
+            let (digest, cut) = (found.get(name).copied().unwrap_or(0), &counted.cut);
+            digest != truth.digest(partition, *name, cut) && !truth.is_by_retry(partition, *name, cut, digest)
+        });
         if let Some(name) = wrong {
             let what = if found.contains_key(&name) { "wrong rows" } else { "no rows" };
             let text =

@@ -55,6 +55,8 @@ struct Partition {
     blocks: BTreeMap<BlockName, Vec<(usize, u64)>>,
     /// By merchant.
     rows: HashMap<i64, Vec<Change>>,
+    /// Requests whose rows replace others, when they were stored once more.
+    retries: Vec<Vec<Change>>,
     tags: HashSet<i64>,
     /// Digests of all batches.
     batches: HashSet<u64>,
@@ -81,6 +83,7 @@ impl Truth {
             sent_batches: HashSet::new(),
             blocks: BTreeMap::new(),
             rows: HashMap::new(),
+            retries: Vec::new(),
             tags: HashSet::new(),
             batches: HashSet::new(),
             made: Vec::new(),
@@ -225,18 +228,19 @@ impl Truth {
                 let later = states.partition_point(|(from, _)| from <= batches);
                 later.checked_sub(1).map_or(0, |last| states[last].1)
             }),
-            Cut::Set(applied) => {
-                let here = |change: &Change| change.order.merchant == name.2;
-                let rows = this.stored.iter().flat_map(|landing| {
-                    let counted = move |position: &Position| {
-                        applied.admit(&landing.source, Span::new(Position(position.0 - 1), *position)) == NewPart::None
-                    };
-                    landing.decided.iter().filter(move |(position, change)| here(change) && counted(position))
-                });
-                let changes: Vec<&Change> = rows.map(|(_, change)| change).collect();
-                shop::true_digest((name.0, name.1), changes.into_iter())
-            }
+            Cut::Set(_) => shop::true_digest((name.0, name.1), this.changes(name.2, cut).into_iter()),
         }
+    }
+
+    /// A gate that cannot know of a request's first attempt gives its retry another arrival. The rows count once, with either.
+    pub fn is_by_retry(&self, partition: PartitionId, name: BlockName, cut: &Cut, digest: u64) -> bool {
+        let this = self.of(partition);
+        this.retries.iter().any(|retry| {
+            let (first, others): (Vec<_>, Vec<_>) =
+                this.changes(name.2, cut).into_iter().partition(|it| it.tag == retry[0].tag);
+            let retried = retry.iter().filter(|change| change.order.merchant == name.2);
+            !first.is_empty() && digest == shop::true_digest((name.0, name.1), others.into_iter().chain(retried))
+        })
     }
 
     /// A batch that was acknowledged before `before_ms`, but is not in the cut.
@@ -281,6 +285,18 @@ impl Truth {
 }
 
 impl Partition {
+    fn changes(&self, merchant: i64, cut: &Cut) -> Vec<&Change> {
+        let counted = self.stored.iter().enumerate().flat_map(|(index, batch)| {
+            batch.decided.iter().filter(move |(position, _)| match cut {
+                Cut::Prefix(batches) => index < *batches,
+                Cut::Set(applied) => {
+                    applied.admit(&batch.source, Span::new(Position(position.0 - 1), *position)) == NewPart::None
+                }
+            })
+        });
+        counted.map(|(_, change)| change).filter(|change| change.order.merchant == merchant).collect()
+    }
+
     fn add(&mut self, batch: &Batch) {
         let header = &batch.header;
         let before = self.applied.get(&header.source).map_or(0, |progress| source_digest(&header.source, progress));
@@ -290,6 +306,9 @@ impl Partition {
         let mut decided = if new == NewPart::None { Vec::new() } else { shop::changes_of(batch) };
         if let NewPart::Some(spans) = &new {
             decided.retain(|(position, _)| spans.iter().any(|span| span.contains(*position)));
+        }
+        if new == NewPart::None && header.rows > 0 && shop::table().has_upserts(header.schema) {
+            self.retries.push(shop::changes_of(batch).into_iter().map(|(_, change)| change).collect());
         }
         self.batches.insert(batch_digest(batch));
         self.take(&decided);

@@ -36,6 +36,10 @@ impl RemoteCold {
     }
 
     fn decode(&self, read: EncodedColdRead, query: &ColdQuery) -> Result<ColdRead, TierError> {
+        // Probes ask for the record alone, by a metric that may be gone by now.
+        if read.rows.is_empty() {
+            return Ok(ColdRead { record: read.record, rows: Vec::new() });
+        }
         let damaged = |source| TierError::Damaged { tier: TIER, place: "the store's reply".into(), source };
         let schema = self.schemas.get(query.blocks.table).map(|schema| read_schema(&schema, query.columns));
         let schema = schema

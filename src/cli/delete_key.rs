@@ -61,6 +61,7 @@ const ELSEWHERE: &str = "\
 These still hold something of it for a while:
   cold         until its next write ([slave] cold_interval, 5m); its archive of rows until it is merged, minutes later
   kv, mq       its rows, until they are trimmed ([slave] kv_keep, [gate] mq_keep; Kafka: the topic's retention)
+  the store    unused parts of the embedded tiers' files, until later writes replace them
   query nodes  answers that were computed ahead, for up to an hour ([query] ahead_refresh)
 Databases, files and backups that the rows came from are not touched.
 ";

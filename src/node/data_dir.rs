@@ -17,9 +17,11 @@ use crate::model::definition_set::{ChangeRefusal, DefinitionSet, StoredMeaning, 
 use crate::model::id::Epoch;
 use crate::runtime::locks::lock;
 
-/// Stored in the state file; a build with another number refuses the folder. To be raised when the format or the
+/// Stored in the state file; a build with a lower number refuses the folder. To be raised when the format or the
 /// meaning of stored data changes.
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
+/// Its stores had no write-ahead log. They open as they are.
+const FIRST_RELEASED_FORMAT: u32 = 4;
 const STATE_FILE: &str = "node.json";
 const LOCK_FILE: &str = "lock";
 
@@ -125,7 +127,7 @@ impl DataDir {
             return Err(DataDirError::WithoutRows { folder: folder.to_owned(), what, before });
         }
         state.epoch += 1;
-        (state.made_with, state.keeps_rows) = (made_with, true);
+        (state.format, state.made_with, state.keeps_rows) = (FORMAT, made_with, true);
         (state.file, state.definitions) = (Some(file_fingerprint), Some(definitions.clone()));
         write(folder, &state).map_err(io)?;
         Ok(Self {
@@ -185,9 +187,10 @@ fn read(file: &Path) -> Result<Option<State>, DataDirError> {
         Err(error) => return Err(damaged(error.to_string())),
     };
     let state: State = serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
-    if state.format != FORMAT {
+    if !(FIRST_RELEASED_FORMAT..=FORMAT).contains(&state.format) {
         return Err(damaged(format!(
-            "it has format {}, and this build reads format {FORMAT}; give another --data folder and load the rows again",
+            "it has format {}, and this build reads formats {FIRST_RELEASED_FORMAT} to {FORMAT}; use the release that wrote \
+             it, or give another --data folder and load the rows again",
             state.format
         )));
     }

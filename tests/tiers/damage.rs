@@ -73,7 +73,7 @@ fn damaged_bytes_are_never_read_as_a_batch() {
 }
 
 #[test]
-fn pages_of_zeros_are_an_error_that_names_the_file_and_the_way_out() {
+fn pages_of_zeros_are_an_error_that_names_the_folder_and_the_way_out() {
     let sound = TempDir::new().unwrap();
     published(sound.path());
     let len = fs::read(sound.path().join("db")).unwrap().len();
@@ -89,7 +89,8 @@ fn pages_of_zeros_are_an_error_that_names_the_file_and_the_way_out() {
         if let Err(error) = EmbeddedMq::open(damaged.path(), PARTITIONS, 0) {
             let text = error.to_string();
             assert!(matches!(error, TierError::Damaged { .. }), "{text}");
-            refused += usize::from(text.contains(file.to_str().unwrap()) && text.contains("Move its folder away"));
+            refused +=
+                usize::from(text.contains(damaged.path().to_str().unwrap()) && text.contains("Move its folder away"));
         }
     }
     assert!(refused > 0, "sled opened every one of them");

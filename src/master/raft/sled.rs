@@ -72,7 +72,8 @@ impl SledJournal {
 
     fn remove_before(&self, number: u64) -> Result<(), TierError> {
         let keys: Vec<_> = self.store.keys(vec![RECORD]..key(number)).collect::<Result<_, _>>()?;
-        keys.iter().try_for_each(|key| self.store.remove(key))
+        keys.iter().for_each(|key| self.store.remove(key));
+        Ok(())
     }
 
     /// Bytes on disk, for status.
@@ -97,15 +98,14 @@ impl Journal for SledJournal {
 
     fn write(&self, record: &JournalRecord) -> TierFuture<'_, ()> {
         let is_whole = matches!(record, JournalRecord::Whole(_));
-        let written = {
+        let number = {
             let mut numbers = lock(&self.numbers);
             let number = numbers.next;
-            let put = self.store.put(&key(number), &codec::encode(record));
+            self.store.put(&key(number), codec::encode(record));
             numbers.next += 1;
-            put.map(|()| number)
+            number
         };
         async move {
-            let number = written?;
             self.store.flush().await?;
             if is_whole {
                 // Only now: until the whole record is durable, a crash would leave the older ones.
@@ -177,23 +177,22 @@ mod tests {
     }
 
     #[test]
-    fn a_file_cut_anywhere_leaves_a_prefix_or_an_error() {
+    fn a_file_cut_anywhere_leaves_a_prefix() {
         let dir = tempfile::tempdir().expect("a folder");
         let journal = open(dir.path());
         let mut records = vec![beginning()];
         records.extend((2..=40).map(step));
         records.iter().for_each(|record| write(&journal, record));
-        let file = fs::read(dir.path().join("db")).expect("the store's file");
-        let conf = fs::read(dir.path().join("conf")).expect("the store's settings");
+        let wal = "wal/0000000000000000.wal";
+        let file = fs::read(dir.path().join(wal)).expect("the store's log");
         let prefixes: Vec<Option<Stored>> =
             (0..=records.len()).map(|len| Stored::replay(records[..len].to_vec()).expect("well formed")).collect();
         let mut lengths = std::collections::BTreeSet::new();
         for cut in (0..file.len()).step_by(file.len() / 23) {
             let copy = tempfile::tempdir().expect("a folder");
-            fs::write(copy.path().join("db"), &file[..cut]).expect("a copy");
-            fs::write(copy.path().join("conf"), &conf).expect("a copy");
-            let Ok(journal) = SledJournal::open(copy.path(), 64, 1 << 20) else { continue };
-            let Ok(stored) = journal.load() else { continue };
+            fs::create_dir(copy.path().join("wal")).expect("a folder");
+            fs::write(copy.path().join(wal), &file[..cut]).expect("a copy");
+            let stored = load(&open(copy.path()));
             let prefix = prefixes.iter().position(|prefix| *prefix == stored);
             lengths.insert(prefix.expect("what is left is a prefix"));
         }

@@ -91,11 +91,11 @@ impl EmbeddedHot {
         partition.check()?;
         partition.state.check(TIER, &sink_write)?;
         for (source, progress) in partition.state.announce(&sink_write.announce) {
-            self.store.put(&source_key(id, &source), &codec::encode(&(&source, progress)))?;
+            self.store.put(&source_key(id, &source), codec::encode(&(&source, progress)));
         }
         for (key, block) in &sink_write.blocks {
-            partition.add_day(&self.store, id, key)?;
-            self.store.put(&block_key(id, key), &block.encode())?;
+            partition.add_day(&self.store, id, key);
+            self.store.put(&block_key(id, key), block.encode());
         }
         for table in &sink_write.anew {
             let blocks = self.read_all(id, &SinkQuery { table: *table, keys: None, days: Day::MIN..=Day::MAX })?;
@@ -104,7 +104,7 @@ impl EmbeddedHot {
         }
         let record = sink_write.record.as_ref().or(partition.state.record.as_deref());
         let entry = CommitEntryRef { tip: sink_write.tip, record, remove: &sink_write.remove };
-        self.store.put(&partition_key(b'p', id), &codec::encode(&entry))?;
+        self.store.put(&partition_key(b'p', id), codec::encode(&entry));
         partition.state.accept(sink_write.tip, sink_write.record, &sink_write.forget);
         let finished = partition.finish(&self.store, id, &sink_write.remove, &sink_write.forget);
         if let Err(error) = &finished {
@@ -197,13 +197,12 @@ impl Partition {
         self.failed.clone().map_or(Ok(()), Err)
     }
 
-    fn add_day(&mut self, store: &SledStore, id: PartitionId, key: &BlockKey) -> Result<(), TierError> {
+    fn add_day(&mut self, store: &SledStore, id: PartitionId, key: &BlockKey) {
         let days = self.days.entry(key.table).or_default();
         if !days.contains(&key.day) {
-            store.put(&day_key(b'd', id, key.table, key.day), &[])?;
+            store.put(&day_key(b'd', id, key.table, key.day), Vec::new());
             days.insert(key.day);
         }
-        Ok(())
     }
 
     /// Completes a committed write: removals.
@@ -215,18 +214,19 @@ impl Partition {
         forget: &[SourceId],
     ) -> Result<(), TierError> {
         for key in remove {
-            store.remove(&block_key(id, key))?;
+            store.remove(&block_key(id, key));
         }
         let days: BTreeSet<(MetricTableId, Day)> = remove.iter().map(|key| (key.table, key.day)).collect();
         for (table, day) in days {
             if store.keys(prefixed(&day_key(b'b', id, table, day))).next().transpose()?.is_none() {
-                store.remove(&day_key(b'd', id, table, day))?;
+                store.remove(&day_key(b'd', id, table, day));
                 if let Some(days) = self.days.get_mut(&table) {
                     days.remove(&day);
                 }
             }
         }
-        forget.iter().try_for_each(|source| store.remove(&source_key(id, source)))
+        forget.iter().for_each(|source| store.remove(&source_key(id, source)));
+        Ok(())
     }
 
     fn days_in(&self, table: MetricTableId, days: &RangeInclusive<Day>) -> impl Iterator<Item = Day> {

@@ -5,7 +5,7 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `c`, partition (u16 be), epoch, number (u64 be) | the chunk, in the value log; written before its link |
+//! | `c`, partition (u16 be), epoch, number (u64 be) | the chunk; written before its link |
 //! | `l`, partition, epoch, number | the link, a `HeadChange`: predecessor, time, changes to the head |
 //! | `a`, partition, source (bincode) | progress of the source, as of the checkpoint or later |
 //! | `h`, partition | `Checkpoint`: tip and offset; links after it are replayed when the store is opened |
@@ -16,7 +16,6 @@ use std::path::Path;
 use std::sync::{Mutex, RwLock};
 
 use futures::FutureExt;
-use tracing::warn;
 
 use super::embedded_head::{HeadChange, StoredHead, chunk_key, partition_key, snapshot_epoch, tip_of};
 use super::{Append, ChunkRead, Head, Kv, Snapshot};
@@ -45,14 +44,6 @@ struct Partition {
     state: Mutex<StoredHead>,
     /// Readers hold it shared and trimming holds it exclusively, so that no chunk vanishes while it is read.
     sweep: RwLock<()>,
-}
-
-/// The result of one step of trimming.
-enum TrimStep {
-    Done,
-    More,
-    /// The checkpoint that covers these chunks must be flushed first.
-    NeedsFlush,
 }
 
 impl EmbeddedKv {
@@ -90,12 +81,11 @@ impl EmbeddedKv {
         let mut stored = lock(&self.partition(id).state);
         check_chain(TIER, stored.head.tip, chunk.previous, chunk.id)?;
         let link = HeadChange { previous: chunk.previous, at_ms: chunk.at_ms, offset, applied, forget };
-        self.store.append(&chunk_key(b'c', id, chunk.id), &chunk.encode())?;
-        self.store.put(&chunk_key(b'l', id, chunk.id), &codec::encode(&link))?;
+        self.store.append(&chunk_key(b'c', id, chunk.id), chunk.encode())?;
+        self.store.append(&chunk_key(b'l', id, chunk.id), codec::encode(&link))?;
         stored.apply(chunk.id, &link);
-        // The chunk is committed even if this fails.
-        if let Err(error) = stored.advance_checkpoint(&self.store, id) {
-            warn!(partition = id.0, %error, "kv checkpoint failed");
+        if stored.is_checkpoint_due() {
+            stored.write_checkpoint(&self.store, id);
         }
         Ok(())
     }
@@ -143,14 +133,14 @@ impl EmbeddedKv {
         }
     }
 
-    /// Removes the next `TRIM_STEP` chunks that may go.
-    fn trim_step(&self, id: PartitionId, through: Tip, before_ms: i64) -> Result<TrimStep, TierError> {
+    /// Removes the next `TRIM_STEP` chunks that may go. Returns whether there may be more.
+    fn trim_step(&self, id: PartitionId, through: Tip, before_ms: i64) -> Result<bool, TierError> {
         let partition = self.partition(id);
         let _sweeping = write(&partition.sweep);
         let mut stored = lock(&partition.state);
         let is_there = through > stored.head.oldest_previous && through <= stored.head.tip;
         if !is_there || self.store.get(&chunk_key(b'l', id, through))?.is_none() {
-            return Ok(TrimStep::Done);
+            return Ok(false);
         }
         let keys = (
             Bound::Excluded(chunk_key(b'l', id, stored.head.oldest_previous)),
@@ -166,22 +156,18 @@ impl EmbeddedKv {
             old.push(tip_of(&key));
         }
         let Some(&last) = old.last() else {
-            return Ok(TrimStep::Done);
+            return Ok(false);
         };
         if stored.checkpoint < last {
-            stored.advance_checkpoint(&self.store, id)?;
-        }
-        if stored.checkpoint < last {
             // Only these links store their changes to the head, until a checkpoint covers them.
-            stored.prepare_checkpoint(&self.store);
-            return Ok(TrimStep::NeedsFlush);
+            stored.write_checkpoint(&self.store, id);
         }
         stored.head.oldest_previous = last;
         for &chunk in &old {
-            self.store.remove(&chunk_key(b'l', id, chunk))?;
-            self.store.remove(&chunk_key(b'c', id, chunk))?;
+            self.store.remove(&chunk_key(b'l', id, chunk));
+            self.store.remove(&chunk_key(b'c', id, chunk));
         }
-        Ok(if old.len() == TRIM_STEP { TrimStep::More } else { TrimStep::Done })
+        Ok(old.len() == TRIM_STEP)
     }
 
     fn put_snapshot_now(&self, id: PartitionId, snapshot: Snapshot) -> Result<(), TierError> {
@@ -193,7 +179,7 @@ impl EmbeddedKv {
         value.extend_from_slice(&snapshot.epoch.to_le_bytes());
         value.extend_from_slice(&snapshot.state);
         codec::seal(&mut value);
-        self.store.put(&partition_key(b's', id), &value)?;
+        self.store.put_large(&partition_key(b's', id), &value)?;
         stored.snapshot_epoch = Some(snapshot.epoch);
         Ok(())
     }
@@ -247,12 +233,8 @@ impl Kv for EmbeddedKv {
 
     fn trim(&self, partition: PartitionId, through: Tip, before_ms: i64) -> TierFuture<'_, ()> {
         async move {
-            loop {
-                match self.trim_step(partition, through, before_ms)? {
-                    TrimStep::Done => break,
-                    TrimStep::More => tokio::task::yield_now().await,
-                    TrimStep::NeedsFlush => self.store.flush().await?,
-                }
+            while self.trim_step(partition, through, before_ms)? {
+                tokio::task::yield_now().await;
             }
             while self.store.sweep()? {
                 tokio::task::yield_now().await;

@@ -1,7 +1,7 @@
 //! One partition's head in the embedded KV tier: kept in memory, and rebuilt from checkpoint and links at the start.
 //!
-//! Invariant: a link is replayed only if its chunk exists. A checkpoint covers only durable chunks, so that after a
-//! crash it is never ahead of them.
+//! Invariant: a link is replayed only if its chunk exists. A checkpoint is written after the chunks that it covers, so that
+//! after a crash it is never ahead of them.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -15,7 +15,7 @@ use crate::model::codec::{self, CodecError};
 use crate::model::id::{Epoch, PartitionId, SourceId, Tip};
 use crate::tiers::TierError;
 use crate::tiers::mq::Offset;
-use crate::tiers::sled::store::{FlushTicket, SledStore, prefixed};
+use crate::tiers::sled::store::{SledStore, prefixed};
 
 /// A checkpoint is made after so many links, which bounds the replay at the start, or after so many changed sources.
 const CHECKPOINT_LINKS: usize = 1024;
@@ -28,17 +28,8 @@ pub struct StoredHead {
     /// The stored sources are at least as new as this.
     pub checkpoint: Tip,
     links_since: usize,
-    /// Sources that have changed or were removed since the last checkpoint was prepared.
+    /// Sources that have changed or were removed since the last checkpoint.
     dirty: BTreeSet<SourceId>,
-    prepared: Option<Prepared>,
-}
-
-/// A checkpoint that is written once everything that it covers is durable.
-#[derive(Debug)]
-struct Prepared {
-    at: Checkpoint,
-    sources: Vec<(SourceId, Option<Progress>)>,
-    ticket: FlushTicket,
 }
 
 /// The link of a chunk: its changes to the head.
@@ -84,9 +75,8 @@ impl StoredHead {
             }
             stored.apply(tip, &store.decoded(named("link"), codec::decode("link", &value))?);
         }
-        if let Some(value) = store.get_first(&partition_key(b's', id))? {
-            stored.snapshot_epoch = Some(store.decoded(named("snapshot"), snapshot_epoch(&value))?);
-        }
+        // Whoever reads a damaged snapshot is told, and takes its copy.
+        stored.snapshot_epoch = store.get_first(&partition_key(b's', id))?.and_then(|it| snapshot_epoch(&it).ok());
         stored.remove_unlinked(store, id)?;
         Ok(stored)
     }
@@ -98,7 +88,8 @@ impl StoredHead {
         let trimmed = (first, Bound::Included(chunk_key(b'c', id, self.head.oldest_previous)));
         let keys = store.keys(after(b'l')).chain(store.keys(trimmed)).chain(store.keys(after(b'c')));
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
-        keys.iter().try_for_each(|key| store.remove(key))
+        keys.iter().for_each(|key| store.remove(key));
+        Ok(())
     }
 
     /// Applies a link to the head.
@@ -112,46 +103,23 @@ impl StoredHead {
         self.links_since += 1;
     }
 
-    /// Prepares a checkpoint if enough has changed, and writes a prepared one once it is durable.
-    pub fn advance_checkpoint(&mut self, store: &SledStore, id: PartitionId) -> Result<(), TierError> {
-        if self.links_since >= CHECKPOINT_LINKS || self.dirty.len() >= CHECKPOINT_SOURCES {
-            self.prepare_checkpoint(store);
-        }
-        match &self.prepared {
-            Some(prepared) if store.is_durable(prepared.ticket) => self.write_checkpoint(store, id),
-            _ => Ok(()),
-        }
-    }
-
-    /// Prepares a checkpoint of the current head, unless one is already waiting. `advance_checkpoint` writes it after a
-    /// flush.
-    pub fn prepare_checkpoint(&mut self, store: &SledStore) {
-        if self.prepared.is_some() {
-            return;
-        }
-        let applied = &self.head.applied;
-        let dirty = std::mem::take(&mut self.dirty).into_iter();
-        let sources =
-            dirty.map(|source| (applied.get(&source).cloned(), source)).map(|(progress, source)| (source, progress));
-        let at = Checkpoint { tip: self.head.tip, offset: self.head.offset };
-        self.prepared = Some(Prepared { at, sources: sources.collect(), ticket: store.next_flush() });
-        self.links_since = 0;
+    /// Have so many links come that a start should not have to replay them?
+    pub fn is_checkpoint_due(&self) -> bool {
+        self.links_since >= CHECKPOINT_LINKS || self.dirty.len() >= CHECKPOINT_SOURCES
     }
 
     /// Writes the changed sources first, then the checkpoint that refers to them.
-    fn write_checkpoint(&mut self, store: &SledStore, id: PartitionId) -> Result<(), TierError> {
-        let Some(Prepared { at, sources, .. }) = &self.prepared else { return Ok(()) };
-        for (source, progress) in sources {
-            let key = source_key(id, source);
-            match progress {
-                Some(progress) => store.put(&key, &codec::encode(&(source, progress)))?,
-                None => store.remove(&key)?,
+    pub fn write_checkpoint(&mut self, store: &SledStore, id: PartitionId) {
+        for source in std::mem::take(&mut self.dirty) {
+            let key = source_key(id, &source);
+            match self.head.applied.get(&source) {
+                Some(progress) => store.put(&key, codec::encode(&(&source, progress))),
+                None => store.remove(&key),
             }
         }
-        store.put(&partition_key(b'h', id), &codec::encode(at))?;
-        self.checkpoint = at.tip;
-        self.prepared = None;
-        Ok(())
+        let Head { tip, offset, .. } = self.head;
+        store.put(&partition_key(b'h', id), codec::encode(&Checkpoint { tip, offset }));
+        (self.checkpoint, self.links_since) = (tip, 0);
     }
 }
 

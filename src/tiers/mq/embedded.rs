@@ -4,7 +4,7 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `b`, partition (u16 be), offset (u64 be) | the batch, in the value log |
+//! | `b`, partition (u16 be), offset (u64 be) | the batch |
 //! | `l`, partition | the log start offset (u64 be); batches before it may not have been removed yet |
 
 use std::collections::VecDeque;
@@ -101,7 +101,7 @@ impl EmbeddedMq {
             return Err(TierError::Busy { tier: TIER, reason: "too many batches wait for the disk".into() });
         }
         let offset = log.end;
-        self.store.append(&batch_key(id, offset), &encoded)?;
+        self.store.append(&batch_key(id, offset), encoded)?;
         log.end += 1;
         self.add_to_tail(&mut log, batch);
         let (done, published) = oneshot::channel();
@@ -167,7 +167,7 @@ impl EmbeddedMq {
     }
 
     /// Removes the next batches before `low`. Returns whether there are more.
-    fn sweep(&self, id: PartitionId) -> Result<bool, TierError> {
+    fn sweep(&self, id: PartitionId) -> bool {
         let partition = self.partition(id);
         let _sweeping = write(&partition.sweep);
         let (from, low) = {
@@ -175,11 +175,9 @@ impl EmbeddedMq {
             (log.swept, log.low)
         };
         let to = low.min(from + TRIM_STEP as u64);
-        for offset in from..to {
-            self.store.remove(&batch_key(id, offset))?;
-        }
+        (from..to).for_each(|offset| self.store.remove(&batch_key(id, offset)));
         lock(&partition.log).swept = to;
-        Ok(to < low)
+        to < low
     }
 }
 
@@ -195,13 +193,13 @@ impl Partition {
         };
         let range = prefixed(&batch_prefix(id));
         let first = store.keys(range.clone()).next().transpose()?.map(|key| offset_of(&key));
-        let mut last = store.keys(range.clone()).next_back().transpose()?;
+        let mut last = store.last_key(range.clone())?;
         while let Some(key) = &last
             && store.is_lost(key)?
         {
             // It was written just before a crash and never acknowledged.
-            store.remove(key)?;
-            last = store.keys(range.clone()).next_back().transpose()?;
+            store.remove(key);
+            last = store.last_key(range.clone())?;
         }
         let last = last.map(|key| offset_of(&key));
         // If everything has been trimmed, only `low` tells where the log continues.
@@ -269,7 +267,7 @@ impl Mq for EmbeddedMq {
                 let before = before.min(*partition_log.durable.borrow());
                 if before > log.low {
                     // Store `low` first: once everything is trimmed, only it tells where the log continues.
-                    self.store.put(&low_key(partition), &before.to_be_bytes())?;
+                    self.store.put(&low_key(partition), before.to_be_bytes().into());
                     log.low = before;
                     while log.tail_start() < before && !log.tail.is_empty() {
                         let freed = log.drop_oldest();
@@ -277,7 +275,7 @@ impl Mq for EmbeddedMq {
                     }
                 }
             }
-            while self.sweep(partition)? {
+            while self.sweep(partition) {
                 tokio::task::yield_now().await;
             }
             while self.store.sweep()? {

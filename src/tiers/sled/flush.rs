@@ -49,7 +49,7 @@ impl Flusher {
     /// so it must be cheap if there is nothing to do.
     pub fn start<F>(tier: &'static str, every: Duration, flush: F) -> Result<Self, TierError>
     where
-        F: Fn() -> Result<(), TierError> + Send + 'static,
+        F: FnMut() -> Result<(), TierError> + Send + 'static,
     {
         let shared = Arc::<Shared>::default();
         let theirs = Arc::clone(&shared);
@@ -71,7 +71,7 @@ impl Flusher {
 }
 
 impl Drop for Flusher {
-    /// Flushes for the remaining waiters, then ends the thread.
+    /// Flushes once more, then ends the thread.
     fn drop(&mut self) {
         lock(&self.shared.queue).closing = true;
         self.shared.wake.notify_one();
@@ -81,16 +81,13 @@ impl Drop for Flusher {
     }
 }
 
-fn run(shared: &Shared, every: Duration, flush: impl Fn() -> Result<(), TierError>) {
+fn run(shared: &Shared, every: Duration, mut flush: impl FnMut() -> Result<(), TierError>) {
     loop {
-        let waiters = {
+        let (waiters, is_last) = {
             let idle = |queue: &mut Queue| queue.waiters.is_empty() && !queue.closing;
             let queue = shared.wake.wait_timeout_while(lock(&shared.queue), every, idle);
             let (mut queue, _) = queue.expect("no thread panics while it holds the flush queue");
-            if queue.waiters.is_empty() && queue.closing {
-                return;
-            }
-            mem::take(&mut queue.waiters)
+            (mem::take(&mut queue.waiters), queue.closing)
         };
         let result = flush();
         if let (Err(error), true) = (&result, waiters.is_empty()) {
@@ -98,6 +95,9 @@ fn run(shared: &Shared, every: Duration, flush: impl Fn() -> Result<(), TierErro
         }
         for waiter in waiters {
             waiter(&result);
+        }
+        if is_last {
+            return;
         }
     }
 }

@@ -43,7 +43,7 @@ pub fn open_with_retries(options: StoreOptions<'_>) -> Result<Db, TierError> {
         .path(options.dir)
         .segment_size(SEGMENT_BYTES)
         .cache_capacity(options.cache_bytes.max(1 << 20) as u64)
-        // The flush thread does that, together with the value log.
+        // Each spill does that.
         .flush_every_ms(None);
     let mut attempts = 1;
     loop {
@@ -61,11 +61,11 @@ pub fn open_with_retries(options: StoreOptions<'_>) -> Result<Db, TierError> {
     }
 }
 
-/// The store's file has lost what cannot be found again.
+/// The store's files have lost what cannot be found again.
 pub fn damaged(options: StoreOptions<'_>) -> TierError {
-    let place = options.dir.join("db").display().to_string();
+    let place = options.dir.display().to_string();
     let way_out = if REMADE.contains(&options.tier) { WAY_OUT } else { WITHOUT_COPY };
-    TierError::Damaged { tier: options.tier, place, source: CodecError::malformed("sled file", way_out) }
+    TierError::Damaged { tier: options.tier, place, source: CodecError::malformed("store", way_out) }
 }
 
 fn remove_unfinished(dir: &Path) -> io::Result<()> {

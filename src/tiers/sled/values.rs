@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use crate::runtime::locks::lock;
 
 /// A new file begins after so many bytes. Files are deleted as a whole.
-const FILE_BYTES: u64 = 64 << 20;
+const FILE_BYTES: u64 = 16 << 20;
 const HEADER_BYTES: usize = 10;
 /// Records that one step of sweeping examines.
 const SWEEP_STEP: usize = 256;
@@ -40,6 +40,8 @@ pub struct ValueLog {
     dir: PathBuf,
     writer: Mutex<Writer>,
     sweeper: Mutex<Sweeper>,
+    /// One sync at a time: a second one must not end before the first has made a new file's name durable.
+    syncing: Mutex<()>,
     /// Where the recovered records end, and where this process began to write. Positions between them are lost.
     recovered: (Pointer, Pointer),
 }
@@ -130,7 +132,8 @@ impl ValueLog {
         let writer =
             Writer { next, file: None, unsynced: Vec::new(), created: false, failed: false, record: Vec::new() };
         let sweeper = Sweeper { files, offset: 0 };
-        Ok(Self { dir: dir.into(), writer: Mutex::new(writer), sweeper: Mutex::new(sweeper), recovered: (end, next) })
+        let (writer, sweeper) = (Mutex::new(writer), Mutex::new(sweeper));
+        Ok(Self { dir: dir.into(), writer, sweeper, syncing: Mutex::default(), recovered: (end, next) })
     }
 
     /// Was the record at `pointer` lost with the last writes before a crash?
@@ -181,6 +184,7 @@ impl ValueLog {
 
     /// Makes all records written so far durable, and returns where they end.
     pub fn sync(&self) -> io::Result<Pointer> {
+        let _syncing = lock(&self.syncing);
         let (files, created, end) = {
             let mut writer = lock(&self.writer);
             writer.check()?;
@@ -202,16 +206,16 @@ impl ValueLog {
         Ok(end)
     }
 
-    /// The value at `pointer`; `None` if there is no valid record of `key`.
-    pub fn read(&self, pointer: Pointer, key: &[u8]) -> io::Result<Option<Bytes>> {
+    /// The key and the value at `pointer`; `None` if there is no valid record.
+    pub fn read(&self, pointer: Pointer) -> io::Result<Option<(Vec<u8>, Bytes)>> {
         let Some((file, len)) = self.file(pointer.file)? else { return Ok(None) };
-        let Some((header, found)) = read_key(&file, pointer.offset)? else { return Ok(None) };
-        if found != key || pointer.offset + header.record_bytes() > len {
+        let Some((header, key)) = read_key(&file, pointer.offset)? else { return Ok(None) };
+        if pointer.offset + header.record_bytes() > len {
             return Ok(None);
         }
         let mut value = vec![0; header.value];
         file.read_exact_at(&mut value, pointer.offset + (HEADER_BYTES + header.key) as u64)?;
-        Ok(has_valid_checksum(&header, key, &value).then(|| value.into()))
+        Ok(has_valid_checksum(&header, &key, &value).then(|| (key, value.into())))
     }
 
     /// A file and its length. Usually the value was written recently and its file is still open.
@@ -231,7 +235,7 @@ impl ValueLog {
     }
 
     /// Examines the next records of the oldest complete file, up to the first live one. A file without live records is
-    /// reported as unused. Delete it with `delete` once it is durable that no entry points into it.
+    /// reported as unused. Delete it once it is durable that no entry points into it.
     pub fn sweep<E: From<io::Error>>(
         &self,
         mut is_live: impl FnMut(&[u8], Pointer) -> Result<bool, E>,
@@ -261,13 +265,7 @@ impl ValueLog {
     }
 }
 
-/// Deletes a file that `ValueLog::sweep` has reported as unused. If that fails, the next sweep after a restart finds it
-/// again.
-pub fn delete(dir: &Path, file: u64) -> io::Result<()> {
-    fs::remove_file(path(dir, file))
-}
-
-fn path(dir: &Path, file: u64) -> PathBuf {
+pub fn path(dir: &Path, file: u64) -> PathBuf {
     dir.join(format!("{file:016}.values"))
 }
 

@@ -19,13 +19,17 @@ fn append(log: &ValueLog, numbers: std::ops::Range<usize>) -> Vec<Pointer> {
     numbers.map(|number| log.append(&key(number), &value(number)).unwrap()).collect()
 }
 
+fn read(log: &ValueLog, pointer: Pointer, number: usize) -> Option<Bytes> {
+    log.read(pointer).unwrap().filter(|(found, _)| *found == key(number)).map(|(_, value)| value)
+}
+
 /// The number of records that are complete from the first on. After them there must be none.
 fn prefix(log: &ValueLog, pointers: &[Pointer]) -> usize {
     let found = |(number, pointer): (usize, &Pointer)| {
-        assert!(!log.is_lost(*pointer) || log.read(*pointer, &key(number)).unwrap().is_none());
-        let read = log.read(*pointer, &key(number)).unwrap();
-        assert!(read.iter().all(|read| *read == value(number)), "what is read is what was written");
-        read.is_some() && !log.is_lost(*pointer)
+        assert!(!log.is_lost(*pointer) || read(log, *pointer, number).is_none());
+        let found = read(log, *pointer, number);
+        assert!(found.iter().all(|found| *found == value(number)), "what is read is what was written");
+        found.is_some() && !log.is_lost(*pointer)
     };
     let found: Vec<bool> = pointers.iter().enumerate().map(found).collect();
     let len = found.iter().take_while(|found| **found).count();
@@ -40,13 +44,13 @@ fn values_are_read_where_they_were_written_also_after_reopening() {
     let mut pointers = append(&log, 0..20);
     assert!(pointers.is_sorted());
     assert_eq!(prefix(&log, &pointers), 20);
-    assert_eq!(log.read(pointers[3], &key(4)).unwrap(), None, "another key's value");
+    assert_eq!(read(&log, pointers[3], 4), None, "another key's value");
     let synced = log.sync().unwrap();
     drop(log);
     let log = ValueLog::open(dir.path(), synced, 2).unwrap();
     pointers.extend(append(&log, 20..30));
     assert_eq!(prefix(&log, &pointers), 30);
-    assert_eq!(log.read(Pointer { file: 7, offset: 0 }, &key(0)).unwrap(), None);
+    assert_eq!(read(&log, Pointer { file: 7, offset: 0 }, 0), None);
 }
 
 #[test]
@@ -62,8 +66,8 @@ fn damage_before_what_is_durable_is_found_when_it_is_read() {
     fs::write(&file, bytes).unwrap();
     let log = ValueLog::open(dir.path(), synced, 2).unwrap();
     assert!(!log.is_lost(pointers[10]), "it is damaged, not lost");
-    assert_eq!(log.read(pointers[10], &key(10)).unwrap(), None);
-    assert_eq!(log.read(pointers[11], &key(11)).unwrap(), Some(value(11).into()));
+    assert_eq!(read(&log, pointers[10], 10), None);
+    assert_eq!(read(&log, pointers[11], 11), Some(value(11).into()));
 }
 
 #[test]
@@ -98,8 +102,8 @@ fn a_file_goes_when_nothing_points_into_it_and_not_before() {
     assert_eq!(sweep(299), Swept::Nothing);
     assert_eq!(sweep(300), Swept::Unused(1));
     assert_eq!(sweep(300), Swept::Nothing);
-    delete(dir.path(), 1).unwrap();
-    assert_eq!(log.read(pointers[0], &key(0)).unwrap(), None);
+    fs::remove_file(path(dir.path(), 1)).unwrap();
+    assert_eq!(read(&log, pointers[0], 0), None);
     assert_eq!(sweep(400), Swept::Unused(2));
     assert_eq!(sweep(400), Swept::Nothing, "the file that is being written stays");
 }

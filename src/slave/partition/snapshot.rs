@@ -28,8 +28,10 @@ use crate::slave::upserts::{Upserts, UpsertsSnapshot};
 use crate::tiers::SINKS;
 
 /// Grows with every change of the form; frames have a version of their own. The snapshot's number, the sink checkpoints, the removed days,
-/// `Rows`, the latest rows of keys and the closed days stand before the body, and `Publication` behind it.
-const FORM: u32 = 9;
+/// `Rows`, the latest rows of keys and the closed days stand before the body, and `Publication` behind it. All but the number is
+/// compressed by zstd.
+const FORM: u32 = 10;
+const FORM_UNCOMPRESSED: u32 = 9;
 /// Snapshots had no number, and no `Publication`.
 const FORM_WITHOUT_NUMBER: u32 = 8;
 /// All days were in memory.
@@ -45,6 +47,9 @@ const FORM_BARE: u32 = 2;
 /// The reason why the state is withheld for good stands before the body. A release that does not know this form rejects it, and so does not
 /// take the state for complete.
 const FORM_WITHHELD: u32 = 3;
+
+/// The partition counts nothing meanwhile.
+const ZSTD_LEVEL: i32 = 1;
 
 /// In the order of `SINKS`; `None`: the next owner must write every block.
 pub type SinkCheckpoints = [Option<SinkCheckpoint>; SINKS.len()];
@@ -116,7 +121,9 @@ const NUMBER_AT: usize = 1 + 4 + 8 + 8;
 pub fn number(bytes: &[u8]) -> u64 {
     match form(bytes) {
         FORM_WITHHELD => u64::MAX,
-        FORM.. => bytes.get(NUMBER_AT..).and_then(<[u8]>::first_chunk).map_or(0, |number| u64::from_le_bytes(*number)),
+        FORM_UNCOMPRESSED.. => {
+            bytes.get(NUMBER_AT..).and_then(<[u8]>::first_chunk).map_or(0, |number| u64::from_le_bytes(*number))
+        }
         _ => 0,
     }
 }
@@ -161,7 +168,9 @@ pub fn encode(
             let (removed, closed) = (state.fold.removals.removed(), state.closed.snapshot());
             let anew = checkpoints.each_ref().map(|sink| sink.iter().flat_map(|it| it.anew.clone()).collect());
             let publication = Publication { unpublished: state.unpublished.clone(), anew };
-            (FORM, codec::to_bytes(&(number, checkpoints, removed, rows, upserts, closed, body, publication)))
+            let parts = codec::to_bytes(&(checkpoints, removed, rows, upserts, closed, body, publication));
+            let parts = zstd::bulk::compress(&parts, ZSTD_LEVEL).expect("compressing in memory does not fail");
+            (FORM, [number.to_le_bytes().as_slice(), &parts].concat())
         }
         Err(reason) => (FORM_WITHHELD, codec::to_bytes(&(reason, body))),
     };
@@ -174,7 +183,7 @@ pub type DecodedSnapshot = (ChunkPosition, Result<SinkCheckpoints, String>, Wate
 /// The inverse of `encode`.
 pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, SnapshotError> {
     let header: SnapshotHeader = codec::decode("snapshot", bytes)?;
-    let forms_with_rows = [FORM, FORM_WITHOUT_NUMBER, FORM_WITHOUT_CLOSED, FORM_WITHOUT_UPSERTS];
+    let forms_with_rows = [FORM, FORM_UNCOMPRESSED, FORM_WITHOUT_NUMBER, FORM_WITHOUT_CLOSED, FORM_WITHOUT_UPSERTS];
     let others = [FORM_WITHOUT_ROWS, FORM_TWO_SINKS, FORM_BARE, FORM_WITHHELD];
     if !forms_with_rows.iter().chain(&others).any(|form| *form == header.form) {
         return Err(SnapshotError::Form { found: header.form });
@@ -212,9 +221,12 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
             (removed, rows, upserts, closed) = (days, Some(found), latest, states);
             (Ok(checkpoints), body)
         }
-        _ => {
-            let (_, checkpoints, days, found, latest, states, body, last): (u64, _, _, _, _, _, _, _) =
-                codec::from_bytes("snapshot", &header.body)?;
+        form => {
+            let mut parts = header.body.slice(size_of::<u64>().min(header.body.len())..);
+            if form == FORM {
+                parts = zstd::decode_all(&*parts).map_err(|error| CodecError::malformed("snapshot", error))?.into();
+            }
+            let (checkpoints, days, found, latest, states, body, last) = codec::from_bytes("snapshot", &parts)?;
             (removed, rows, upserts, closed, publication) = (days, Some(found), latest, states, last);
             (Ok(checkpoints), body)
         }

@@ -1,7 +1,7 @@
 //! When a partition's state is saved as a snapshot in kv. Pure.
 //!
-//! A snapshot holds the whole state, however little has changed. So it waits until the chunks since the last one have a part of its size, as
-//! databases rewrite their logs: what is written stays a fixed multiple of what comes in.
+//! A snapshot holds the whole state, however little has changed. So it waits until the chunks since the last one are larger than it is, as
+//! databases rewrite their logs: what is written stays a fixed part of what comes in.
 //!
 //! Invariant: one snapshot is written at a time, and none that has nothing new for kv or for the copy in the cold tier's store.
 
@@ -9,8 +9,8 @@ use super::snapshot::ChunkPosition;
 use crate::model::units::Millis;
 use crate::runtime::backoff::{Backoff, Retry};
 
-/// A snapshot is due once new chunks have this part of the size of the last one.
-const NEW_PART: u64 = 4;
+/// A snapshot is due once new chunks have so many times the size of the last one.
+const GROWTH: u64 = 2;
 
 #[derive(Debug)]
 pub struct SnapshotSchedule {
@@ -118,7 +118,7 @@ impl SnapshotSchedule {
     }
 
     fn due_ms(&self) -> i64 {
-        let is_worth_it = self.is_prompt || self.saved.is_none() || self.new_bytes * NEW_PART >= self.saved_bytes;
+        let is_worth_it = self.is_prompt || self.saved.is_none() || self.new_bytes >= self.saved_bytes * GROWTH;
         let wait_ms = if is_worth_it { 0 } else { self.longest.as_i64() };
         self.next_ms.map_or(i64::MAX, |next_ms| next_ms.saturating_add(wait_ms)).max(self.retry.not_before_ms())
     }
@@ -204,16 +204,16 @@ mod tests {
         let at = |number| ChunkPosition { last: Tip::new(1, number), highest_counted: Tip::default() };
         let backoff = Backoff { first: Millis(1), most: Millis(1) };
         let mut snapshots = SnapshotSchedule::new(backoff, Millis(1_000));
-        snapshots.restored(at(1), 400);
+        snapshots.restored(at(1), 50);
         snapshots.schedule_first(0, 0, 30, 0);
         snapshots.counted(99);
-        assert!(!snapshots.is_due(30, at(2), false), "it would write four times as much as came in");
+        assert!(!snapshots.is_due(30, at(2), false), "it would write more than half as much as came in");
         assert_eq!(snapshots.wake_ms(at(2)), Some(1_030));
         assert!(snapshots.is_due(1_030, at(2), false));
         snapshots.counted(1);
         assert!(snapshots.is_due(30, at(2), false));
         assert!(!snapshots.is_due(29, at(2), false));
-        snapshots.started(35, at(2), 500, false);
+        snapshots.started(35, at(2), 60, false);
         assert!(snapshots.succeeded(40, 30));
         snapshots.counted(100);
         assert!(!snapshots.is_due(100, at(3), false), "the state has grown");

@@ -20,7 +20,8 @@ use crate::tiers::block_states::state_file::StateFile;
 use crate::tiers::file_run::Run;
 
 /// Snapshots as they were written in December 2026, in hexadecimal digits: a complete state, a withheld one, a complete one with a
-/// checkpoint of hot, one with its rows, one with the latest rows of keys, and one with closed days.
+/// checkpoint of hot, one with its rows, one with the latest rows of keys, and three with closed days: without
+/// a number, with one, and compressed.
 const SAMPLES: &str = include_str!("snapshot_samples.txt");
 
 fn source() -> SourceId {
@@ -99,7 +100,8 @@ fn i4_snapshots_of_earlier_releases_are_read() {
     let older = before.into_iter().chain([with_cold.clone()]);
     let older = older.map(|checkpoints| (checkpoints, Upserts::default(), ClosedDays::default()));
     let with_upserts = (with_cold.clone(), upserts(), ClosedDays::default());
-    let all: Vec<_> = older.chain([with_upserts, (with_cold, upserts(), closed_days(&state().2))]).collect();
+    let with_closed = (0..3).map(|_| (with_cold.clone(), upserts(), closed_days(&state().2)));
+    let all: Vec<_> = older.chain([with_upserts]).chain(with_closed).collect();
     assert_eq!(SAMPLES.lines().count(), all.len());
     for (sample, (checkpoints, upserts, closed)) in SAMPLES.lines().zip(all) {
         let (position, watermarks, mut aggregates) = state();

@@ -193,7 +193,7 @@ impl World {
                 self.send(Call { from: self.query_client.actor, partition, operation });
             }
             ColdStep::Done(answer) => {
-                let step = part.reading.on_cold(answer, &self.plan.query);
+                let step = part.reading.on_cold(answer);
                 self.run_step(query, step);
             }
         }

@@ -92,7 +92,7 @@ impl BlockReader {
                             let answer =
                                 answer.expect("it was just started").unwrap_or_else(|error| Err(failed(error)));
                             self.cold_failed.store(answer.is_err(), Ordering::Relaxed);
-                            reading.on_cold(answer, &self.settings)
+                            reading.on_cold(answer)
                         }
                         None => reading.on_late_cold(),
                     }

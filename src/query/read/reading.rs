@@ -205,7 +205,7 @@ impl PartitionReading {
     }
 
     /// Handles cold's answer.
-    pub fn on_cold(&mut self, answer: Result<ColdAnswer, TierError>, settings: &Settings) -> ReadStep {
+    pub fn on_cold(&mut self, answer: Result<ColdAnswer, TierError>) -> ReadStep {
         self.from_cold = Some(match answer {
             Ok(answer) if !self.requirement.is_shown_by(&answer.record) => Err("cold is behind".into()),
             // Its rows are from before the metric was dropped. The owner's changes are all that there is.
@@ -213,7 +213,7 @@ impl PartitionReading {
             Ok(answer) => Ok(answer),
             Err(error) => Err(error.to_string()),
         });
-        let is_recent = matches!(&self.from_cold, Some(Ok(answer)) if self.is_cold_recent(answer, settings));
+        let is_recent = matches!(&self.from_cold, Some(Ok(answer)) if self.is_cold_recent(answer));
         if is_recent || self.origin == BlockOrigin::State {
             let from_state = std::mem::replace(&mut self.from_state, ReadResult::Absent);
             return ReadStep::Done(self.best_read(from_state));
@@ -232,14 +232,11 @@ impl PartitionReading {
         if self.attempts == 0 { self.read() } else { self.read_next(BlockOrigin::State) }
     }
 
-    /// Without the owner's changes, cold may be minutes behind the other tiers.
-    fn is_cold_recent(&self, cold: &ColdAnswer, settings: &Settings) -> bool {
-        let accepted_ms = self.requirement.max_age_ms.unwrap_or(i64::MAX);
-        let most_ms = match cold.is_current || self.requirement.accepts_old_cold {
-            true => accepted_ms,
-            false => accepted_ms.min(settings.stale_after.as_i64()),
-        };
-        self.started_ms.saturating_sub(cold.record.as_of_ms) <= most_ms
+    /// Without the owner's changes, cold is behind the other tiers: it would answer with less than they did a moment ago.
+    fn is_cold_recent(&self, cold: &ColdAnswer) -> bool {
+        let age_ms = self.started_ms.saturating_sub(cold.record.as_of_ms);
+        (cold.is_current || self.requirement.accepts_old_cold)
+            && age_ms <= self.requirement.max_age_ms.unwrap_or(i64::MAX)
     }
 
     /// Hot is at its limit. The answer of the cache or of cold must do, if it is complete.

@@ -36,7 +36,7 @@ fn origin(step: &ReadStep) -> BlockOrigin {
 /// Cold is asked before the owner, and is away.
 fn without_cold(reading: &mut PartitionReading, step: ReadStep) -> ReadStep {
     assert!(matches!(step, ReadStep::ReadCold(_)), "{step:?}");
-    reading.on_cold(Err(down()), &Settings::for_tests())
+    reading.on_cold(Err(down()))
 }
 
 fn done(step: ReadStep) -> (Option<ServedBy>, bool) {
@@ -167,12 +167,12 @@ fn what_hot_no_longer_keeps_is_read_from_cold() {
         assert!(matches!(step, ReadStep::ReadCold(_)), "{step:?}");
         reading
     };
-    assert_eq!(done(ask(ANY).on_cold(Ok(cold(950)), &settings)), (Some(ServedBy::Cold), true));
+    assert_eq!(done(ask(ANY).on_cold(Ok(cold(950)))), (Some(ServedBy::Cold), true));
     let mut reading = ask(ReadRequirement { max_age_ms: Some(10), ..ANY });
-    assert_eq!(origin(&reading.on_cold(Ok(cold(950)), &settings)), BlockOrigin::State, "it is too old");
+    assert_eq!(origin(&reading.on_cold(Ok(cold(950)))), BlockOrigin::State, "it is too old");
     assert_eq!(done(reading.on_answer(Err(down()), &settings)), (Some(ServedBy::Cold), true), "the best there is");
     let mut reading = ask(ANY);
-    assert_eq!(origin(&reading.on_cold(Err(down()), &settings)), BlockOrigin::State);
+    assert_eq!(origin(&reading.on_cold(Err(down()))), BlockOrigin::State);
     let ReadStep::Done(PartitionRead { evidence, .. }) = reading.on_answer(Err(down()), &settings) else { panic!() };
     assert!(evidence.caveat.is_some_and(|caveat| caveat.cold_trouble.is_some_and(|trouble| trouble.contains("away"))));
 }
@@ -182,9 +182,9 @@ fn a_broad_question_begins_with_cold_and_goes_on_with_the_others() {
     let (broad, settings) = (ReadRequirement { is_broad: true, ..ANY }, Settings::for_tests());
     let mut reading = PartitionReading::new(1_000, key(), broad);
     assert!(matches!(reading.start(), ReadStep::ReadCold(_)));
-    assert_eq!(done(reading.on_cold(Ok(cold(950)), &settings)), (Some(ServedBy::Cold), true));
+    assert_eq!(done(reading.on_cold(Ok(cold(950)))), (Some(ServedBy::Cold), true));
     let mut reading = PartitionReading::new(1_000, key(), broad);
-    assert_eq!(origin(&reading.on_cold(Err(down()), &settings)), BlockOrigin::Cache);
+    assert_eq!(origin(&reading.on_cold(Err(down()))), BlockOrigin::Cache);
     assert_eq!(origin(&reading.on_answer(Err(down()), &settings)), BlockOrigin::Hot);
     assert_eq!(origin(&reading.on_answer(Err(down()), &settings)), BlockOrigin::State, "cold is not asked twice");
 }
@@ -208,7 +208,7 @@ fn a_question_asks_the_others_if_cold_takes_long_and_goes_back_to_it_if_they_lac
         assert_eq!(origin(&step), BlockOrigin::State);
         assert!(matches!(reading.on_answer(Err(down()), &settings), ReadStep::ReadCold(_)));
         assert_eq!(reading.cold_timeout(&settings), None, "nobody else can answer");
-        assert_eq!(done(reading.on_cold(Ok(cold(950)), &settings)), (Some(ServedBy::Cold), true));
+        assert_eq!(done(reading.on_cold(Ok(cold(950)))), (Some(ServedBy::Cold), true));
     }
     let only_cold = ReadRequirement { accepts_old_cold: true, ..broad };
     assert_eq!(PartitionReading::new(1_000, key(), only_cold).cold_timeout(&settings), None);
@@ -219,13 +219,13 @@ fn cold_that_is_behind_without_the_owners_changes_answers_only_if_no_tier_has_ne
     let (broad, settings) = (ReadRequirement { is_broad: true, ..ANY }, Settings::for_tests());
     let ask = |requirement, cold| {
         let mut reading = PartitionReading::new(90_000, key(), requirement);
-        let step = reading.on_cold(Ok(cold), &settings);
+        let step = reading.on_cold(Ok(cold));
         (reading, step)
     };
     let (_, step) = ask(broad, cold(5_000));
     assert_eq!(done(step), (Some(ServedBy::Cold), true), "nobody has anything newer than the owner");
     let (_, step) = ask(broad, cold_alone(89_000));
-    assert_eq!(done(step), (Some(ServedBy::Cold), true), "it is recent");
+    assert_eq!(origin(&step), BlockOrigin::Cache, "a second is much while a partition changes its owner");
     let (_, step) = ask(ReadRequirement { accepts_old_cold: true, ..broad }, cold_alone(5_000));
     assert_eq!(done(step), (Some(ServedBy::Cold), true), "the others have too much to read");
     let (mut reading, step) = ask(broad, cold_alone(5_000));

@@ -4,8 +4,8 @@
 
 use std::io::{BufRead, BufReader, Read, Result, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// A status that clients do not retry by themselves.
@@ -17,6 +17,8 @@ pub struct LyingStore {
     pub is_lying: AtomicBool,
     /// Puts and removals that came meanwhile.
     pub writes: AtomicU64,
+    /// The first line of each put.
+    pub puts: Mutex<Vec<String>>,
 }
 
 impl LyingStore {
@@ -35,8 +37,20 @@ impl LyingStore {
         store
     }
 
+    /// The configuration of a cold tier in this folder of the bucket.
+    pub fn as_cold_tier(&self, folder: &str) -> String {
+        format!(
+            "[tiers.cold]\nkind = \"s3\"\nurl = \"s3://holdfast/{folder}\"\n[tiers.cold.s3]\nendpoint = \"{}\"\n\
+             access_key = \"holdfast\"\nsecret_key = \"holdfast-secret\"\n",
+            self.url
+        )
+    }
+
     fn serve(&self, mut client: TcpStream, server: &str) -> Result<()> {
         let request = read_request(&client)?;
+        if request.starts_with(b"PUT") {
+            self.puts.lock().expect("nobody panics with it").extend(request.lines().next().transpose()?);
+        }
         let carry_out = || {
             let (mut server, mut answer) = (TcpStream::connect(server)?, Vec::new());
             server.write_all(&request)?;

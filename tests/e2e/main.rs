@@ -30,4 +30,5 @@ mod sandbox;
 #[path = "../services/mod.rs"]
 mod services;
 mod shop;
+mod store_away;
 mod upserts;

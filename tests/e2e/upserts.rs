@@ -154,11 +154,7 @@ fn exports_that_overlap_and_webhooks_out_of_order_end_in_the_table_as_it_is() {
 fn i4_a_bucket_that_lies_hangs_and_dies_costs_nothing_and_is_enough_once_all_else_is_lost() {
     let Some(bucket) = Scripted::start_if_installed("s3") else { return };
     let liar = LyingStore::before(&bucket.url);
-    let cold = format!(
-        "[tiers.cold]\nkind = \"s3\"\nurl = \"s3://holdfast/upserts\"\n[tiers.cold.s3]\nendpoint = \"{}\"\n\
-         access_key = \"holdfast\"\nsecret_key = \"holdfast-secret\"\n",
-        liar.url
-    );
+    let cold = liar.as_cold_tier("upserts");
     let slave = "[slave]\nopen_days = 0\nsnapshot_interval = \"1s\"\nsnapshot_pause_most = \"1s\"";
     let sandbox = Sandbox::new(&format!("{}{cold}", CONFIG.replace("[slave]", slave)));
     let running = sandbox.start();

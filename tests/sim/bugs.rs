@@ -5,6 +5,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use holdfast::gate::partition;
 use holdfast::master::catalog::command::{CatalogChange, Command};
 use holdfast::model::applied::NewPart;
@@ -23,6 +24,7 @@ use holdfast::slave::partition::snapshot;
 use holdfast::tiers::SinkName;
 use holdfast::tiers::SinkWrite;
 use holdfast::tiers::kv::ChunkRead;
+use holdfast::tiers::latest_rows::latest_schema;
 
 use crate::calls::{ActorId, Call, Operation, Reply, Tier};
 use crate::shop;
@@ -87,6 +89,19 @@ pub enum Bug {
     ShedWithoutGap,
     /// A gate states one shed row too many.
     ShedMiscounted,
+    // While the cold tier's store is away, or its answers are lost.
+    /// Rows leave memory though it is not known that their file is in the store.
+    FailedPutIsDone,
+    /// A key that cannot be looked up counts as new.
+    UnreadKeysAreNew,
+    /// A closed day that cannot be read counts as empty.
+    UnreadStatesAreEmpty,
+    /// The quality record does not name the days whose changes wait.
+    LateDaysUnstated,
+    /// Counting waits until rows are in the archive. Only a story notices it, since no answer is wrong.
+    CountingWaitsForStore,
+    /// A new owner does not begin with kv's snapshot alone. Only a story notices it, too.
+    OwnerWaitsForStore,
     // While kv is bypassed.
     /// A stand-in store that has dropped its oldest chunks looks complete.
     GapInStandIn,
@@ -108,7 +123,8 @@ pub enum Bug {
     NeverProbedAgain,
 }
 
-pub const BUGS: [Bug; 36] = [
+/// Those that random runs notice.
+pub const BUGS: [Bug; 40] = [
     Bug::CheckpointByCursor,
     Bug::NoFence,
     Bug::Recount,
@@ -137,6 +153,10 @@ pub const BUGS: [Bug; 36] = [
     Bug::CheckpointWithoutMq,
     Bug::ShedWithoutGap,
     Bug::ShedMiscounted,
+    Bug::FailedPutIsDone,
+    Bug::UnreadKeysAreNew,
+    Bug::UnreadStatesAreEmpty,
+    Bug::LateDaysUnstated,
     Bug::GapInStandIn,
     Bug::StandsInAhead,
     Bug::EpochTwice,
@@ -195,6 +215,9 @@ impl World {
             (Bug::ForgottenGap, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
                 record.missing.clear();
                 record.missing_more = 0;
+            }
+            (Bug::LateDaysUnstated, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
+                record.missing.retain(|missing| !missing.reason.contains("wait for earlier results"));
             }
             (Bug::RecordAsOfNow, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
                 record.as_of_ms = self.now_ms;
@@ -283,6 +306,23 @@ impl World {
                     let end = self.tiers.mq_end(partition).end;
                     *reply = Reply::Gate(partition::Input::Published(*ticket, Ok(end)));
                 }
+            }
+            _ => {}
+        }
+    }
+
+    /// Changes what an actor makes of a call that has failed.
+    pub fn before_replying(&self, reply: &mut Reply) {
+        let (Some(bug), Reply::Slave(input)) = (self.bug, &mut *reply) else { return };
+        match (bug, input) {
+            (Bug::FailedPutIsDone, Input::FileMade(_, made @ Err(_))) => *made = Ok(None),
+            (Bug::UnreadKeysAreNew, Input::LatestRows { rows: rows @ Err(_), .. }) => {
+                *rows = Ok(RecordBatch::new_empty(latest_schema(&shop::table())));
+            }
+            (Bug::UnreadStatesAreEmpty, Input::StatesFound { states: states @ Err(_), .. }) => *states = Ok(None),
+            (Bug::CountingWaitsForStore, Input::FileMade(_, Err(_))) => *reply = Reply::Nothing,
+            (Bug::OwnerWaitsForStore, Input::SnapshotRead(read)) if !self.tiers.is_up(Tier::Cold) => {
+                *read = Err(Tier::Cold.failure("it is down"));
             }
             _ => {}
         }

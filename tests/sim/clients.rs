@@ -71,7 +71,7 @@ impl World {
 
     /// Makes a request with random changes, and sends it.
     fn request(&mut self, keyed: bool) {
-        let tag = self.clients.requests.len() as i64 + 1;
+        let tag = self.next_tag();
         let replaces = self.random.percent(self.plan.replaces_percent);
         let mut changes: Vec<Change> = Vec::new();
         for _ in 0..self.random.between(1, 3) {
@@ -91,10 +91,15 @@ impl World {
         self.send_rows(changes, keyed, false);
     }
 
-    fn send_rows(&mut self, changes: &[Change], keyed: bool, replaces: bool) {
+    pub fn next_tag(&self) -> i64 {
+        self.clients.requests.len() as i64 + 1
+    }
+
+    /// As `send_request`. `replaces`: each row replaces the one with its key.
+    pub fn send_rows(&mut self, changes: &[Change], keyed: bool, replaces: bool) {
         // Some senders say as of when their rows are.
         let as_of = self.random.percent(30).then(|| (self.now_ms - self.random.between(0, 5_000)) * 1_000_000);
-        let tag = self.clients.requests.len() as i64 + 1;
+        let tag = self.next_tag();
         let mut parts: BTreeMap<PartitionId, Vec<&Change>> = BTreeMap::new();
         for change in changes {
             parts.entry(change.order.partition()).or_default().push(change);

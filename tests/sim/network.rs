@@ -229,6 +229,7 @@ impl World {
                 reply = *otherwise;
             }
         }
+        self.before_replying(&mut reply);
         match reply {
             Reply::Gate(input) => self.step_gate(to, input),
             Reply::Slave(input) => self.step_slave(to, input),

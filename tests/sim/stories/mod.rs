@@ -18,6 +18,7 @@ mod mq_is_away;
 mod neither_hot_nor_cache;
 mod own_rows;
 mod push_lost;
+mod store_is_away;
 mod torn_snapshot;
 mod two_owners_emit;
 mod zombie_owner;

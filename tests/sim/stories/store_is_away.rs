@@ -1,0 +1,112 @@
+//! The cold tier's store is away for long. Open days and new keys are counted as ever, in bounded memory, also by a new owner. What needs the
+//! store's files waits, and answers stay honest (I1, I6, I7).
+
+use holdfast::model::block::Day;
+use holdfast::model::quality::Record;
+use holdfast::model::units::ByteSize;
+use holdfast::tiers::{SinkName, SinkQuery};
+
+use super::*;
+use crate::bugs::Bug;
+use crate::checkers::{Checked, ensure};
+use crate::shop::{self, Change, LAST_DAY, Order};
+
+const FRESH_MS: i64 = 4_000;
+/// Above what results need, and below what the rows of an outage would.
+const MOST_STATE_BYTES: usize = 48 << 10;
+
+fn with_little_memory(plan: &mut Plan) {
+    without_changes(plan);
+    (plan.slave.open_days, plan.slave.archive_memory) = (0, ByteSize(2_000));
+}
+
+/// Sends an order of this day for each buyer, one after the other, and waits for a moment.
+fn send(world: &mut World, day: Day, buyers: impl Iterator<Item = i64>, replaces: bool) -> Checked {
+    for buyer in buyers {
+        let (merchant, at_us) = (shop::merchants(HERE)[0], i64::from(day) * 86_400_000_000);
+        let order = Order { merchant, buyer, at_us, paid: true, ..Order::new(&mut world.random) };
+        world.send_rows(&[Change { order, tag: world.next_tag(), weight: 1, arrival: None }], false, replaces);
+        world.run_for(100)?;
+    }
+    world.run_for(5_000)
+}
+
+fn same_buyer(orders: usize) -> impl Iterator<Item = i64> {
+    std::iter::repeat_n(1, orders)
+}
+
+/// What the cache says of its results, and whether they are fresh.
+fn record(world: &World) -> (Record, bool) {
+    let asked = SinkQuery::record_only(shop::metric_table(shop::WINDOWS[0]).id);
+    let record = world.tiers.read_sink(SinkName::Cache, HERE, asked).record.expect("there were emissions");
+    ((*record).clone(), world.now_ms - record.as_of_ms < FRESH_MS)
+}
+
+fn goes_on(world: &World, rule: &'static str) -> Checked {
+    let (record, is_fresh) = record(world);
+    ensure(is_fresh && record.is_complete(), rule, || format!("at {}: {record:?}", world.now_ms))
+}
+
+fn is_bounded(world: &World) -> Checked {
+    let bytes = world.slave(world.owner_now(OWNER)).report().state_bytes;
+    ensure(bytes < MOST_STATE_BYTES, "memory is bounded", || format!("{bytes} bytes"))
+}
+
+fn days_without_the_store(world: &mut World) -> Checked {
+    send(world, LAST_DAY - 1, same_buyer(30), false)?;
+    world.run_for(10_000)?;
+    world.tiers.set_up(Tier::Cold, false);
+    send(world, LAST_DAY, same_buyer(200), false)?;
+    goes_on(world, "open days go on")?;
+    is_bounded(world)?;
+    world.kill(OWNER);
+    world.assign_to(OWNER, 3);
+    send(world, LAST_DAY, same_buyer(10), false)?;
+    goes_on(world, "a new owner goes on")?;
+    send(world, LAST_DAY - 1, same_buyer(1), false)?;
+    let (record, is_fresh) = record(world);
+    ensure(is_fresh && !record.is_complete(), "late changes are stated", || format!("{record:?}"))?;
+    world.tiers.set_up(Tier::Cold, true);
+    Ok(())
+}
+
+fn keys_without_the_store(world: &mut World) -> Checked {
+    send(world, LAST_DAY, 1..=20, true)?;
+    world.tiers.set_up(Tier::Cold, false);
+    send(world, LAST_DAY, 21..=23, true)?;
+    goes_on(world, "new keys go on")?;
+    send(world, LAST_DAY, (1..=3).chain(24..150), true)?;
+    let (record, is_fresh) = record(world);
+    ensure(!is_fresh && record.is_complete(), "known keys wait", || format!("{record:?}"))?;
+    is_bounded(world)?;
+    world.tiers.set_up(Tier::Cold, true);
+    Ok(())
+}
+
+#[test]
+fn i7_without_the_store_open_days_go_on_and_closed_ones_say_what_they_lack() {
+    run_story(|world| days_without_the_store(world).unwrap_or_else(|broken| panic!("{broken:?}")), with_little_memory);
+}
+
+#[test]
+fn i1_without_the_store_new_keys_go_on_and_known_ones_wait() {
+    run_story(|world| keys_without_the_store(world).unwrap_or_else(|broken| panic!("{broken:?}")), with_little_memory);
+}
+
+#[test]
+fn each_rule_that_is_left_out_while_the_store_is_away_is_noticed() {
+    let broken = |story: fn(&mut World) -> Checked, bug, memory| {
+        let mut plan = Plan::calm();
+        with_little_memory(&mut plan);
+        plan.slave.archive_memory = ByteSize(memory);
+        let mut world = World::with_plan(0, plan);
+        world.bug = bug;
+        story(&mut world).err().map(|violation| violation.rule)
+    };
+    assert_eq!(broken(days_without_the_store, Some(Bug::CountingWaitsForStore), 2_000), Some("open days go on"));
+    assert_eq!(broken(days_without_the_store, None, 1 << 30), Some("memory is bounded"));
+    assert_eq!(broken(days_without_the_store, Some(Bug::OwnerWaitsForStore), 2_000), Some("a new owner goes on"));
+    assert_eq!(broken(days_without_the_store, Some(Bug::LateDaysUnstated), 2_000), Some("I1"));
+    assert_eq!(broken(days_without_the_store, Some(Bug::UnreadStatesAreEmpty), 2_000), Some("I1"));
+    assert_eq!(broken(keys_without_the_store, Some(Bug::UnreadKeysAreNew), 2_000), Some("I1"));
+}

@@ -3,11 +3,11 @@
 //! Invariant: a file that was made is whole, and in the store.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use arrow::array::{Array, BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, prep_null_mask_filter};
-use tokio::task::spawn_blocking;
+use tokio::runtime::{Builder, Runtime};
 
 use super::encoded_rows::EncodedRows;
 use super::row_filter::RowFilter;
@@ -28,9 +28,17 @@ pub trait Compute {
 /// Work on files, away from the threads that serve others.
 pub struct OffThread;
 
+/// Two for each core, so that short work need not wait for long. The caller's own pool would start a thread for each partition that reads, and
+/// the allocator keeps megabytes for every thread.
+static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
+    let threads = 2 * std::thread::available_parallelism().map_or(1, usize::from);
+    let pool = Builder::new_current_thread().max_blocking_threads(threads).thread_name("files").build();
+    pool.expect("a runtime without drivers needs nothing of the system")
+});
+
 impl Compute for OffThread {
     async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        match spawn_blocking(work).await {
+        match THREADS.spawn_blocking(work).await {
             Ok(done) => done,
             Err(failed) => std::panic::resume_unwind(failed.into_panic()),
         }

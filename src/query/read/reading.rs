@@ -232,7 +232,7 @@ impl PartitionReading {
         if self.attempts == 0 { self.read() } else { self.read_next(BlockOrigin::State) }
     }
 
-    /// Without the owner's changes, cold is behind the other tiers: it would answer with less than they did a moment ago.
+    /// May cold answer before the other tiers are asked? Without the owner's changes it is behind them, and answers would go back in time.
     fn is_cold_recent(&self, cold: &ColdAnswer) -> bool {
         let age_ms = self.started_ms.saturating_sub(cold.record.as_of_ms);
         (cold.is_current || self.requirement.accepts_old_cold)

@@ -48,7 +48,7 @@ const FORM_BARE: u32 = 2;
 /// take the state for complete.
 const FORM_WITHHELD: u32 = 3;
 
-/// The partition counts nothing meanwhile.
+/// A fast one: a partition counts no rows while its snapshot is compressed.
 const ZSTD_LEVEL: i32 = 1;
 
 /// In the order of `SINKS`; `None`: the next owner must write every block.

@@ -15,7 +15,7 @@ use super::wal::{self, Wal};
 use crate::runtime::locks::{read, write};
 use crate::tiers::TierError;
 
-/// The number of the first file of the write-ahead log that sled lacks, among its control values.
+/// Under this name sled keeps the number of the first log file that a start must replay.
 pub const FIRST_WAL: &str = "wal";
 /// A start reads the whole log. So a memtable is spilled, too, when changes of so many times its size have replaced each other in it.
 const MOST_LOGGED: usize = 8;

@@ -153,7 +153,7 @@ impl StoreLayers {
         let Some((first, last)) = pack::first_and_last(name) else {
             return Ok(self.place(name)? == Some(ValuePlace::Logged(pointer)));
         };
-        // A memtable hides the packs that are made of it.
+        // The keys of a pack that was just written are still found in the memtable, so it would look unused.
         if read(&self.memtables).spilling.is_some() {
             return Ok(true);
         }

@@ -1,4 +1,4 @@
-//! Opens an embedded tier anew after its disk has failed or was full, because sled refuses every write from then on.
+//! Opens an embedded tier anew after its disk has failed or was full, because no flush succeeds from then on.
 //!
 //! Invariant: to its users the tier is away for a while, as if its process had been killed: what was flushed is there again, and
 //! chained writes show what was lost (I5). No more than one copy is ever open. Attempts have pauses, and none is made before

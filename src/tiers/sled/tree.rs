@@ -3,7 +3,7 @@
 //! An entry begins with the value's length (u32 le) and a generation (u64 le). The first piece of the value follows; further pieces
 //! have keys of their own, with that generation. The highest generations say that the value is elsewhere.
 //!
-//! Invariant: one thread writes. A memtable that was written in part may be written again, alone or with later changes. Keys that it does not
+//! Invariant: one thread writes. Writing a memtable is idempotent, so a spill that a crash has cut is simply repeated. Keys that it does not
 //! change can be read at every moment.
 //!
 //! Peculiarities of sled 0.34, each found in its source, and what is done about them:

@@ -1,8 +1,8 @@
 //! A log of values beside sled: each is written once, in order, into separate files; sled only stores their positions.
 //!
-//! sled keeps a value in a leaf of its tree, and rewrites the leaf when it splits or has changed often: seven to eleven
-//! times, as measured. That is too much for batches and chunks, which arrive in order, never change, and are removed in
-//! order.
+//! sled keeps a value in a leaf of its tree, and rewrites the leaf when it splits or has changed often. That is too much for
+//! batches and chunks, which arrive in order, never change, and are removed in order. A record is a large one of them, or a
+//! `pack` of small ones.
 //!
 //! A file is a sequence of records: length of the value (u32 le), length of the key (u16 le), CRC-32 of lengths, key
 //! and value (u32 le), key, value. A record without key and value marks the end of a complete file.

@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::runtime::locks::lock;
 
-/// A new file begins after so many bytes. Files are deleted as a whole.
-const FILE_BYTES: u64 = 16 << 20;
+/// A new file begins after so many bytes. Files are deleted as a whole. Tests fill many.
+const FILE_BYTES: u64 = if cfg!(test) { 64 << 10 } else { 16 << 20 };
 const HEADER_BYTES: usize = 10;
 /// Records that one step of sweeping examines.
 const SWEEP_STEP: usize = 256;
@@ -38,8 +38,8 @@ pub struct Pointer {
 #[derive(Debug)]
 pub struct ValueLog {
     dir: PathBuf,
+    /// No other lock is taken while this one is held.
     writer: Mutex<Writer>,
-    sweeper: Mutex<Sweeper>,
     /// One sync at a time: a second one must not end before the first has made a new file's name durable.
     syncing: Mutex<()>,
     /// Where the recovered records end, and where this process began to write. Positions between them are lost.
@@ -50,13 +50,14 @@ pub struct ValueLog {
 struct Writer {
     next: Pointer,
     file: Option<Arc<File>>,
-    /// Files with records that may not be durable yet, the one being written included.
-    unsynced: Vec<Arc<File>>,
+    /// Files that were written to since the last sync began.
+    unsynced: BTreeMap<u64, Arc<File>>,
     created: bool,
     /// A sync has failed. The data that it covered may be lost even if the next sync succeeds, because the system
     /// reports such an error only once. As with sled, the store must be opened again.
     failed: bool,
     record: Vec<u8>,
+    sweeper: Sweeper,
 }
 
 impl Writer {
@@ -129,11 +130,9 @@ impl ValueLog {
         if files.keys().any(|number| *number >= generation) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "positions are never used twice"));
         }
-        let writer =
-            Writer { next, file: None, unsynced: Vec::new(), created: false, failed: false, record: Vec::new() };
-        let sweeper = Sweeper { files, offset: 0 };
-        let (writer, sweeper) = (Mutex::new(writer), Mutex::new(sweeper));
-        Ok(Self { dir: dir.into(), writer, sweeper, syncing: Mutex::default(), recovered: (end, next) })
+        let (unsynced, sweeper) = (BTreeMap::new(), Sweeper { files, offset: 0 });
+        let writer = Writer { next, file: None, unsynced, created: false, failed: false, record: Vec::new(), sweeper };
+        Ok(Self { dir: dir.into(), writer: Mutex::new(writer), syncing: Mutex::default(), recovered: (end, next) })
     }
 
     /// Was the record at `pointer` lost with the last writes before a crash?
@@ -154,12 +153,12 @@ impl ValueLog {
                 let path = path(&self.dir, writer.next.file);
                 let file = Arc::new(OpenOptions::new().read(true).write(true).create_new(true).open(path)?);
                 writer.file = Some(Arc::clone(&file));
-                writer.unsynced.push(Arc::clone(&file));
                 writer.created = true;
                 file
             }
         };
         let pointer = writer.next;
+        writer.unsynced.insert(pointer.file, Arc::clone(&file));
         let mut record = std::mem::take(&mut writer.record);
         record.clear();
         write_record(&mut record, key, value);
@@ -175,8 +174,9 @@ impl ValueLog {
     fn end_file(&self, writer: &mut Writer) -> io::Result<()> {
         if let Some(file) = &writer.file {
             file.write_all_at(&end_record(), writer.next.offset)?;
+            writer.unsynced.insert(writer.next.file, Arc::clone(file));
         }
-        lock(&self.sweeper).files.insert(writer.next.file, writer.next.offset);
+        writer.sweeper.files.insert(writer.next.file, writer.next.offset);
         writer.file = None;
         writer.next = Pointer { file: writer.next.file + 1, offset: 0 };
         Ok(())
@@ -184,25 +184,23 @@ impl ValueLog {
 
     /// Makes all records written so far durable, and returns where they end.
     pub fn sync(&self) -> io::Result<Pointer> {
+        self.sync_with(File::sync_data)
+    }
+
+    fn sync_with(&self, mut sync: impl FnMut(&File) -> io::Result<()>) -> io::Result<Pointer> {
         let _syncing = lock(&self.syncing);
         let (files, created, end) = {
             let mut writer = lock(&self.writer);
             writer.check()?;
             let created = std::mem::take(&mut writer.created);
-            (writer.unsynced.clone(), created, writer.next)
+            (std::mem::take(&mut writer.unsynced), created, writer.next)
         };
         let synced = (|| {
-            files.iter().try_for_each(|file| file.sync_data())?;
+            files.values().try_for_each(|file| sync(file))?;
             if created { File::open(&self.dir)?.sync_all() } else { Ok(()) }
         })();
-        let mut writer = lock(&self.writer);
-        writer.failed |= synced.is_err();
+        lock(&self.writer).failed |= synced.is_err();
         synced?;
-        let active = writer.file.clone();
-        let is = |file: &Arc<File>, other: &Arc<File>| Arc::ptr_eq(file, other);
-        writer.unsynced.retain(|file| {
-            active.as_ref().is_some_and(|active| is(file, active)) || !files.iter().any(|synced| is(file, synced))
-        });
         Ok(end)
     }
 
@@ -240,28 +238,45 @@ impl ValueLog {
         &self,
         mut is_live: impl FnMut(&[u8], Pointer) -> Result<bool, E>,
     ) -> Result<Swept, E> {
-        let mut sweeper = lock(&self.sweeper);
-        let Some((&number, &len)) = sweeper.files.first_key_value() else { return Ok(Swept::Nothing) };
-        let file = File::open(path(&self.dir, number))?;
+        let (number, len, mut offset) = {
+            let sweeper = &lock(&self.writer).sweeper;
+            let Some((&number, &len)) = sweeper.files.first_key_value() else { return Ok(Swept::Nothing) };
+            (number, len, sweeper.offset)
+        };
+        // Another sweep may have been faster.
+        let Some((file, _)) = self.file(number)? else { return Ok(Swept::Nothing) };
+        let mut swept = Swept::More;
         for _ in 0..SWEEP_STEP {
-            if sweeper.offset >= len {
-                sweeper.files.remove(&number);
-                sweeper.offset = 0;
-                return Ok(Swept::Unused(number));
+            if offset >= len {
+                swept = Swept::Unused(number);
+                break;
             }
-            let pointer = Pointer { file: number, offset: sweeper.offset };
-            // A damaged header hides the records after it: keep the file for an examination.
-            let Some((header, key)) = read_key(&file, pointer.offset)? else { return Ok(Swept::Nothing) };
-            if is_live(&key, pointer)? {
-                return Ok(Swept::Nothing);
+            match read_key(&file, offset)? {
+                Some((header, key)) if !is_live(&key, Pointer { file: number, offset })? => {
+                    offset += header.record_bytes();
+                }
+                // A damaged header hides the records after it: keep the file for an examination.
+                _ => {
+                    swept = Swept::Nothing;
+                    break;
+                }
             }
-            sweeper.offset += header.record_bytes();
         }
-        Ok(Swept::More)
+        let sweeper = &mut lock(&self.writer).sweeper;
+        if !sweeper.files.contains_key(&number) {
+            return Ok(Swept::More);
+        }
+        sweeper.offset = sweeper.offset.max(offset);
+        if swept == Swept::Unused(number) {
+            sweeper.files.remove(&number);
+            sweeper.offset = 0;
+        }
+        Ok(swept)
     }
 
     pub fn disk_bytes(&self) -> u64 {
-        lock(&self.sweeper).files.values().sum::<u64>() + lock(&self.writer).next.offset
+        let writer = lock(&self.writer);
+        writer.sweeper.files.values().sum::<u64>() + writer.next.offset
     }
 }
 

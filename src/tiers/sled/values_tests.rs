@@ -1,5 +1,9 @@
 //! Tests of the value log: damage and truncation by a crash, and the deletion of unused files.
 
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
 use proptest::prelude::*;
 use tempfile::TempDir;
 
@@ -75,10 +79,7 @@ fn after_a_failed_sync_nothing_is_called_durable_until_the_log_is_opened_again()
     let dir = TempDir::new().unwrap();
     let log = ValueLog::open(dir.path(), NOTHING, 1).unwrap();
     let pointers = append(&log, 0..5);
-    // This file cannot be synced.
-    lock(&log.writer).unsynced.push(Arc::new(File::open("/dev/null").unwrap()));
-    assert!(log.sync().is_err());
-    lock(&log.writer).unsynced.pop();
+    assert!(log.sync_with(|_| Err(io::Error::other("broken"))).is_err());
     assert!(log.sync().is_err(), "it would succeed now, and prove nothing");
     assert!(log.append(&key(5), &value(5)).is_err());
     assert_eq!(prefix(&log, &pointers), 5, "what is there can be read");
@@ -106,6 +107,38 @@ fn a_file_goes_when_nothing_points_into_it_and_not_before() {
     assert_eq!(read(&log, pointers[0], 0), None);
     assert_eq!(sweep(400), Swept::Unused(2));
     assert_eq!(sweep(400), Swept::Nothing, "the file that is being written stays");
+}
+
+#[test]
+fn files_fill_while_the_disk_use_is_read() {
+    let dir = TempDir::new().unwrap();
+    let log = Arc::new(ValueLog::open(dir.path(), NOTHING, 1).unwrap());
+    let (filled, is_filled) = mpsc::channel();
+    let (writing, reading) = (log.clone(), Arc::downgrade(&log));
+    thread::spawn(move || while reading.upgrade().map(|log| log.disk_bytes()).is_some() {});
+    thread::spawn(move || {
+        (0..500).for_each(|_| _ = writing.append(b"k", &[7; FILE_BYTES as usize]).unwrap());
+        filled.send(()).unwrap();
+    });
+    is_filled.recv_timeout(Duration::from_secs(60)).expect("a deadlock");
+    assert!(log.disk_bytes() > 500 * FILE_BYTES);
+}
+
+#[test]
+fn a_file_that_fills_during_a_sync_is_synced_again() {
+    let dir = TempDir::new().unwrap();
+    let log = ValueLog::open(dir.path(), NOTHING, 1).unwrap();
+    append(&log, 0..1);
+    let unsynced_after = |meanwhile: usize| {
+        let mut synced = 0;
+        let sync = |_: &File| {
+            synced += 1;
+            (0..meanwhile).try_for_each(|_| log.append(b"k", &[7; FILE_BYTES as usize]).map(drop))
+        };
+        log.sync_with(sync).unwrap();
+        synced
+    };
+    assert_eq!([unsynced_after(2), unsynced_after(0), unsynced_after(0)], [1, 2, 0]);
 }
 
 proptest! {

@@ -29,7 +29,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
 use crate::tiers::cache::memory::MemoryCache;
 use crate::tiers::cold::parquet_store::ParquetStore;
-use crate::tiers::cold::{self, Cold, ColdQuery, ColdRead};
+use crate::tiers::cold::{self, Cold, ColdQuery, ColdRead, PartitionFiles};
 use crate::tiers::hot::memory::MemoryHot;
 use crate::tiers::{OwnerReads, Sink, SinkHead, SinkWrite, TierError, TierFuture};
 
@@ -151,7 +151,9 @@ impl Cold for SwitchedCold {
     fn read(&self, partition: PartitionId, query: ColdQuery) -> TierFuture<'_, ColdRead> {
         self.if_up(self.store.read(partition, query))
     }
+}
 
+impl PartitionFiles for SwitchedCold {
     fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()> {
         self.if_up(self.store.put_file(partition, name, bytes))
     }

@@ -39,7 +39,8 @@ use crate::{P0, P1, PARTITIONS, source, span, tip, wait};
 /// Runs the suite, with a new tier for each test.
 pub fn suite(fresh: &dyn Fn(&Catalog) -> Arc<dyn Cold>) {
     type Part = fn(Arc<dyn Cold>, &Catalog);
-    let parts: [Part; 7] = [
+    let parts: [Part; 8] = [
+        a_file_that_is_too_short_gives_the_bytes_that_it_has,
         files_are_there_until_they_are_removed,
         an_unused_partition_is_empty,
         a_write_on_another_tip_is_refused_and_changes_nothing,
@@ -78,6 +79,17 @@ fn files_are_there_until_they_are_removed(cold: Arc<dyn Cold>, _: &Catalog) {
     assert_eq!(wait(cold.file(P0, names[1].clone())), Ok(Some(content(&names[1]))));
     assert!(wait(cold.put_file(P0, "../secret".into(), content("x"))).is_err(), "it stays in its folder");
     assert_eq!(wait(cold.head(P0)).unwrap(), SinkHead::default(), "results do not mind");
+}
+
+fn a_file_that_is_too_short_gives_the_bytes_that_it_has(cold: Arc<dyn Cold>, _: &Catalog) {
+    wait(cold.put_file(P0, "digits".into(), "0123456789".into())).unwrap();
+    wait(cold.put_file(P0, "empty".into(), "".into())).unwrap();
+    let part = |name: &str, part| wait(cold.file_part(P0, name.into(), part));
+    for (bytes, expected) in [(2..5, "234"), (7..50, "789"), (10..12, ""), (40..50, ""), (3..3, "")] {
+        assert_eq!(part("digits", bytes.clone()), Ok(Some(expected.into())), "{bytes:?}");
+        assert_eq!(part("empty", bytes.clone()), Ok(Some("".into())), "{bytes:?}");
+        assert_eq!(part("absent", bytes.clone()), Ok(None), "{bytes:?}");
+    }
 }
 
 fn an_unused_partition_is_empty(cold: Arc<dyn Cold>, catalog: &Catalog) {

@@ -12,7 +12,7 @@ use crate::query::quality::ServedBy;
 use crate::query::read::blocks::{LocalBlocks, runs};
 use crate::query::read::permit::QuerySlots;
 use crate::query::read::reading::ReadBlocks;
-use crate::tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead};
+use crate::tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, PartitionFiles};
 use crate::tiers::{SinkHead, SinkWrite, TierFuture};
 
 const ANY: ReadRequirement = ReadRequirement {
@@ -140,7 +140,9 @@ impl Cold for Hanging {
     fn read(&self, _: PartitionId, _: ColdQuery) -> TierFuture<'_, ColdRead> {
         Box::pin(std::future::pending())
     }
+}
 
+impl PartitionFiles for Hanging {
     fn put_file(&self, _: PartitionId, _: Arc<str>, _: Bytes) -> TierFuture<'_, ()> {
         Box::pin(std::future::pending())
     }

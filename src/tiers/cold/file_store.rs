@@ -14,7 +14,7 @@ pub trait FileStore: Send + Sync {
     /// `None`: there is no such file.
     fn get<'a>(&'a self, path: &'a str) -> TierFuture<'a, Option<Bytes>>;
 
-    /// These bytes of a file. Stores that give only whole files read all of it.
+    /// These bytes of a file, as far as it has them. Stores that give only whole files read all of it.
     fn get_part<'a>(&'a self, path: &'a str, part: Range<u64>) -> TierFuture<'a, Option<Bytes>> {
         async move {
             let whole = self.get(path).await?;

@@ -47,8 +47,27 @@ pub const TIER: &str = "cold";
 /// A block's place within a metric table.
 pub type BlockPlace = (Day, Key);
 
+/// The files that partitions' owners keep in the cold tier's store: rows, key indexes, closed days and snapshots.
+///
+/// A file is absent only if the store answers and its folder, bucket, index or table is in service. Everything else is an error.
+pub trait PartitionFiles: Send + Sync {
+    /// `name`: such as `orders/4-17.parquet`.
+    fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()>;
+
+    /// `None`: there is no such file.
+    fn file(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>>;
+
+    /// These bytes of a file. A file that ends earlier gives those that it has, perhaps none. `None`: there is no such file.
+    fn file_part(&self, partition: PartitionId, name: Arc<str>, part: Range<u64>) -> TierFuture<'_, Option<Bytes>>;
+
+    fn remove_files(&self, partition: PartitionId, names: Vec<Arc<str>>) -> TierFuture<'_, ()>;
+
+    /// The names of all files in a folder, such as `orders`, in any order. An empty name: in all folders.
+    fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>>;
+}
+
 /// Holds the results of all days.
-pub trait Cold: Send + Sync {
+pub trait Cold: PartitionFiles {
     /// As `Sink::head`.
     fn head(&self, partition: PartitionId) -> TierFuture<'_, SinkHead>;
 
@@ -59,20 +78,6 @@ pub trait Cold: Send + Sync {
 
     /// As `Sink::define`.
     fn define(&self, _: &Catalog) {}
-
-    /// Stores a file of a partition's archive. `name`: such as `orders/4-17.parquet`.
-    fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()>;
-
-    /// `None`: there is no such file.
-    fn file(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>>;
-
-    /// These bytes of a file; `None`: there is no such file.
-    fn file_part(&self, partition: PartitionId, name: Arc<str>, part: Range<u64>) -> TierFuture<'_, Option<Bytes>>;
-
-    fn remove_files(&self, partition: PartitionId, names: Vec<Arc<str>>) -> TierFuture<'_, ()>;
-
-    /// The names of all files in a folder, such as `orders`, in any order. An empty name: in all folders.
-    fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>>;
 
     /// As `Sink::wait_for_recovery`.
     fn wait_for_recovery(&self, _seen: u64) -> BoxFuture<'static, u64> {

@@ -54,10 +54,19 @@ impl<S: ObjectStore> FileStore for ObjectFolder<S> {
 
     fn get_part<'a>(&'a self, path: &'a str, part: Range<u64>) -> TierFuture<'a, Option<Bytes>> {
         async move {
-            match self.request(self.store.get_range(&Path::from(path), part)).await? {
-                Ok(bytes) => Ok(Some(bytes)),
-                Err(StoreError::NotFound { .. }) => Ok(None),
-                Err(error) => Err(unavailable(error)),
+            let path = Path::from(path);
+            let error = match self.request(self.store.get_range(&path, part.clone())).await? {
+                Ok(bytes) => return Ok(Some(bytes)),
+                Err(StoreError::NotFound { .. }) => return Ok(None),
+                Err(error) => error,
+            };
+            // Stores refuse a range that has no byte of the file, each in its own words.
+            match self.request(self.store.head(&path)).await? {
+                Ok(found) if part.is_empty() || found.size <= part.start => Ok(Some(Bytes::new())),
+                Err(StoreError::NotFound { .. }) if part.is_empty() => {
+                    self.get(path.as_ref()).await.map(|found| found.map(|_| Bytes::new()))
+                }
+                _ => Err(unavailable(error)),
             }
         }
         .boxed()

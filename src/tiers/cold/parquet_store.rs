@@ -23,7 +23,7 @@ use super::parquet_objects::{
     FILE_ROWS, FileStoreOptions, NumberedRoot, Objects, READ_ATTEMPTS, REQUESTS, archive_path, file_path, unavailable,
 };
 use super::root::Root;
-use super::{Cold, ColdQuery, ColdRead, TIER};
+use super::{Cold, ColdQuery, ColdRead, PartitionFiles, TIER};
 use crate::model::block::MetricTableId;
 use crate::model::catalog::Catalog;
 use crate::model::codec::CodecError;
@@ -105,7 +105,7 @@ impl ParquetStore {
         self.tables.get(id).ok_or_else(|| unavailable("a metric is not defined here"))
     }
 
-    pub(super) async fn file(&self, partition: PartitionId, file: &FileEntry) -> Result<Bytes, ReadError> {
+    pub(super) async fn content(&self, partition: PartitionId, file: &FileEntry) -> Result<Bytes, ReadError> {
         let path = file_path(partition, &self.table(file.table)?.name, file);
         self.objects.file(path).await?.ok_or(ReadError::Gone)
     }
@@ -193,7 +193,7 @@ impl ParquetStore {
         if files.is_empty() {
             return Ok(Vec::new());
         }
-        let contents = stream::iter(files.clone()).map(|file| async move { self.file(partition, &file).await });
+        let contents = stream::iter(files.clone()).map(|file| async move { self.content(partition, &file).await });
         let contents: Vec<Bytes> = contents.buffered(REQUESTS).try_collect().await?;
         let (schema, calendar) = (self.table(blocks.table)?.schema.clone(), self.calendar.clone());
         let (columns, days) = (*columns, blocks.days.clone());
@@ -237,7 +237,28 @@ impl Cold for ParquetStore {
             documents.define(catalog);
         }
     }
+}
 
+/// For callers that hold the store itself and import only `Cold`.
+impl ParquetStore {
+    pub fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()> {
+        PartitionFiles::put_file(self, partition, name, bytes)
+    }
+
+    pub fn file(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>> {
+        PartitionFiles::file(self, partition, name)
+    }
+
+    pub fn remove_files(&self, partition: PartitionId, names: Vec<Arc<str>>) -> TierFuture<'_, ()> {
+        PartitionFiles::remove_files(self, partition, names)
+    }
+
+    pub fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>> {
+        PartitionFiles::files(self, partition, folder)
+    }
+}
+
+impl PartitionFiles for ParquetStore {
     fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()> {
         async move { self.objects.put(&archive_path(partition, &name)?, bytes).await }.boxed()
     }

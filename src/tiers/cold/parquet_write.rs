@@ -159,7 +159,7 @@ impl ParquetStore {
     }
 
     pub(super) async fn block_rows(&self, partition: PartitionId, file: &FileEntry) -> Result<SortedBlocks, ReadError> {
-        let (bytes, schema) = (self.file(partition, file).await?, self.table(file.table)?.schema.clone());
+        let (bytes, schema) = (self.content(partition, file).await?, self.table(file.table)?.schema.clone());
         let calendar = self.calendar.clone();
         let decode = move || SortedBlocks::new(ParquetFile::open(bytes, &schema)?.all()?, &calendar);
         Ok(self.compute(decode).await??)

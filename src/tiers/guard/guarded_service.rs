@@ -15,7 +15,7 @@ use crate::model::batch::Batch;
 use crate::model::block::MetricTableId;
 use crate::model::catalog::Catalog;
 use crate::model::id::{PartitionId, Tip};
-use crate::tiers::cold::{Cold, ColdQuery, ColdRead, Columns};
+use crate::tiers::cold::{Cold, ColdQuery, ColdRead, Columns, PartitionFiles};
 use crate::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot};
 use crate::tiers::mq::{Mq, MqRead, Offset};
 use crate::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierFuture};
@@ -189,6 +189,12 @@ impl Cold for Guarded<dyn Cold> {
         self.adapter.define(catalog);
     }
 
+    fn wait_for_recovery(&self, seen: u64) -> BoxFuture<'static, u64> {
+        self.guard.returned(seen)
+    }
+}
+
+impl PartitionFiles for Guarded<dyn Cold> {
     fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()> {
         self.guard.call(move || self.adapter.put_file(partition, name, bytes))
     }
@@ -208,9 +214,5 @@ impl Cold for Guarded<dyn Cold> {
     /// A new owner asks, which can do without.
     fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>> {
         self.guard.call_with_fallback(move || self.adapter.files(partition, folder))
-    }
-
-    fn wait_for_recovery(&self, seen: u64) -> BoxFuture<'static, u64> {
-        self.guard.returned(seen)
     }
 }

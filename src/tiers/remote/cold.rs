@@ -17,7 +17,7 @@ use crate::model::catalog::Catalog;
 use crate::model::id::PartitionId;
 use crate::model::rows::decode_rows;
 use crate::net::envelope::Message;
-use crate::tiers::cold::{Cold, ColdQuery, ColdRead, TIER, read_schema};
+use crate::tiers::cold::{Cold, ColdQuery, ColdRead, PartitionFiles, TIER, read_schema};
 use crate::tiers::metric_tables::MetricTables;
 use crate::tiers::{SinkHead, SinkName, SinkWrite, TierError, TierFuture};
 
@@ -72,7 +72,9 @@ impl Cold for RemoteCold {
     fn define(&self, catalog: &Catalog) {
         self.schemas.define(schemas(catalog));
     }
+}
 
+impl PartitionFiles for RemoteCold {
     fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()> {
         let call = TierCall::PutFile { name, bytes: bytes.len() as u64 };
         self.store.call(TIER, partition, call, vec![bytes]).boxed()

@@ -26,7 +26,6 @@ mod zombie_owner;
 use holdfast::model::id::PartitionId;
 use holdfast::slave::partition::Partition;
 use holdfast::slave::partition::phase::PartitionPhase;
-use holdfast::tiers::cold::Cold;
 
 use crate::assigner::{Kind, Task};
 use crate::calls::{ActorId, Tier};

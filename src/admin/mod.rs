@@ -21,6 +21,7 @@ pub mod format;
 mod health;
 pub mod hub_service;
 pub mod linux;
+pub mod lost_files_http;
 mod owner_colours;
 pub mod page;
 mod page_charts;

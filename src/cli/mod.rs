@@ -7,6 +7,7 @@ mod client;
 mod completions;
 mod config;
 mod cut;
+mod declare_lost;
 mod definitions;
 mod delete_key;
 mod demo;
@@ -65,6 +66,7 @@ enum Command {
     Drill(operate::Drill),
     NodeDrain(operate::NodeDrain),
     NodeForget(operate::NodeForget),
+    DeclareLost(declare_lost::DeclareLostArgs),
     DeleteKey(delete_key::DeleteKeyArgs),
     #[command(subcommand)]
     Definitions(definitions::DefinitionsArgs),
@@ -90,6 +92,7 @@ pub fn run() -> ExitCode {
         Command::Tier(tier) => client::block_on(tier.run()),
         Command::Drill(drill) => client::block_on(drill.run()),
         Command::NodeDrain(drain) => client::block_on(drain.run()),
+        Command::DeclareLost(declare) => client::block_on(declare.run()),
         Command::NodeForget(forget) => client::block_on(forget.run()),
         Command::Definitions(definitions) => client::block_on(definitions.run()),
         Command::DeleteKey(delete) => client::block_on(delete.run()),

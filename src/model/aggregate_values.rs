@@ -121,8 +121,11 @@ impl<T: Ord> Multiset<T> {
         let entry = size_of::<(T, i64)>();
         match &self.values {
             Values::Few(few) => few.capacity() * entry + few.iter().map(|(value, _)| payload(value)).sum::<usize>(),
-            // Nodes are two thirds full on average, and have a header.
-            Values::Many(many) => many.len() * entry * 5 / 3 + many.keys().map(payload).sum::<usize>(),
+            // Nodes are two thirds full on average, and have a header. A few values stand for all: this is asked every second.
+            Values::Many(many) => {
+                let payload = many.keys().take(FEW / 2).map(payload).sum::<usize>() / (FEW / 2);
+                many.len() * (entry * 5 / 3 + payload)
+            }
         }
     }
 }

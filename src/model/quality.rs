@@ -3,9 +3,10 @@
 //! Invariant: an answer is `exact` only where a record covers every block that was read (design §7).
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::id::{Epoch, SourceId, Tip};
-use super::position::Span;
+use super::id::{Epoch, Key, SourceId, Tip};
+use super::position::{Position, Span};
 
 /// The lower bits of a version's number count the emissions of one state; the upper bits count the owner's states.
 pub const EMISSION_BITS: u32 = 32;
@@ -27,6 +28,47 @@ pub struct Missing {
     /// How many changes, where that is known.
     pub changes: Option<u64>,
     pub reason: String,
+}
+
+/// Before the hashes of partition keys, in the place of a source's name. A record has no field for them, and earlier releases must be able to
+/// read it: they take the gap for one of all keys.
+const KEYS: &str = "/keys/";
+const KEY_DIGITS: usize = 8;
+/// A gap of more partition keys counts as one of all: the record is written with each emission.
+const MOST_KEYS: usize = 2_048;
+
+fn key_digits(key: &Key) -> String {
+    format!("{:08x}", xxh3_64(key.as_bytes()) >> 32)
+}
+
+impl Missing {
+    /// Changes of a table or a metric table that no span of a source names.
+    pub fn of_table(
+        table: &str,
+        hours_ms: Option<(i64, i64)>,
+        changes: Option<u64>,
+        reason: impl Into<String>,
+    ) -> Self {
+        let (source, span) = (SourceId::push(table, 0), Span::new(Position::ZERO, Position::ZERO));
+        Self { source, table: table.to_owned(), span, hours_ms, changes, reason: reason.into() }
+    }
+
+    /// The same, if all the changes are of these partition keys.
+    pub fn only_of<'a>(self, keys: impl IntoIterator<Item = &'a Key, IntoIter: ExactSizeIterator>) -> Self {
+        let keys = keys.into_iter();
+        if keys.len() > MOST_KEYS {
+            return self;
+        }
+        let name = KEYS.to_owned() + &keys.map(key_digits).collect::<String>();
+        Self { source: SourceId::Stream { name: name.into(), incarnation: 0 }, ..self }
+    }
+
+    /// May it have changes of these partition keys? `None`: of any.
+    pub fn concerns(&self, keys: Option<&[Key]>) -> bool {
+        let (SourceId::Stream { name, .. }, Some(keys)) = (&self.source, keys) else { return true };
+        let Some(digits) = name.strip_prefix(KEYS) else { return true };
+        keys.iter().map(key_digits).any(|asked| digits.as_bytes().chunks(KEY_DIGITS).any(|it| it == asked.as_bytes()))
+    }
 }
 
 /// Something for which there is no answer at present.

@@ -55,6 +55,10 @@ impl NodeDefinitions {
         Self { loaded, data, tiers, captures, in_force: Mutex::new(in_force), present, for_rows, newest_epoch }
     }
 
+    pub fn data(&self) -> &DataDir {
+        &self.data
+    }
+
     /// The highest epoch of any owner in the newest directory.
     pub fn newest_epoch(&self) -> Epoch {
         self.newest_epoch.load(Ordering::Acquire)

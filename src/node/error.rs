@@ -44,6 +44,8 @@ pub enum NodeError {
         folder.display()
     )]
     ForeignState { folder: PathBuf },
+    #[error("cannot use the slave's folders 'spool' and 'key-cache' in {}: {source}", folder.display())]
+    Spool { folder: PathBuf, source: io::Error },
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
     #[error("the system has no source of randomness: {0}")]

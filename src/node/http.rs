@@ -20,6 +20,7 @@ use crate::admin::admin_http::{self, AdminState};
 use crate::admin::auth_http::RequestAuthorizer;
 use crate::admin::control_http;
 use crate::admin::definitions_http::{self, DefinitionsState};
+use crate::admin::lost_files_http::{self, LostFilesState};
 use crate::config::HttpSettings;
 use crate::gate::serve::gate_http::{self, IngestState};
 use crate::gate::serve::visible_http;
@@ -54,6 +55,7 @@ use crate::runtime::problem::Problem;
         control_http::forget,
         control_http::order_source,
         control_http::delete_key,
+        lost_files_http::declare_lost,
         control_http::add_master,
         control_http::remove_master,
         definitions_http::definitions,
@@ -74,6 +76,7 @@ pub struct HttpParts {
     pub definitions: web::Data<DefinitionsState>,
     pub ingest: RoleRoutes<IngestState>,
     pub query: RoleRoutes<QueryService>,
+    pub lost_files: web::Data<LostFilesState>,
 }
 
 /// The state of a role's handlers, or the answer of a node that lacks the role.
@@ -120,6 +123,7 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
     let app = move || {
         let authorizer = parts.authorizer.clone();
         App::new()
+            .app_data(parts.lost_files.clone())
             .app_data(parts.admin.clone())
             .app_data(parts.definitions.clone())
             .app_data(document.clone())
@@ -141,6 +145,7 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
                     .clone()
                     .configure(gate_http::routes, &["/api/v1/ingest/{table}", "/api/v1/ingest/{table}/columns"]),
             )
+            .configure(lost_files_http::routes)
             .configure(admin_http::routes)
             .configure(definitions_http::routes)
             .route("/openapi.json", web::get().to(openapi))

@@ -160,7 +160,7 @@ impl RunningNode {
         };
         let definitions = Arc::new(NodeDefinitions::new(loaded, data.clone(), tiers.clone(), captures.clone()));
         let roles =
-            Roles::start(&config, definitions.clone(), &tiers, router.clone(), wanted.clone(), (&clock, &metrics));
+            Roles::start(&config, definitions.clone(), &tiers, router.clone(), wanted.clone(), (&clock, &metrics))?;
         let master = match identity.has(Role::Master) {
             true => Some(
                 RunningMaster::start(MasterParts {
@@ -295,6 +295,7 @@ impl RunningNode {
             masters: Arc::new(OperatorRequests(member.clone())),
         };
         let parts = HttpParts {
+            lost_files: wiring::lost_files(&config, &tiers, &clock),
             authorizer: Arc::new(RequestAuthorizer { access, readiness: readiness.clone() }),
             admin: Data::new(admin),
             definitions: Data::new(DefinitionsState {

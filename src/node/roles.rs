@@ -4,15 +4,18 @@
 //! the ones before it, in this process or another.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use actix::Addr;
 use futures::future::{BoxFuture, FutureExt};
 use tracing::{error, warn};
 
+use super::NodeError;
 use super::captures::Captures;
 use super::definitions::NodeDefinitions;
 use super::tiers::Tiers;
+use super::wiring::is_cold_configured;
 use crate::capture::capture_service::CaptureReport;
 use crate::config::Config;
 use crate::gate::serve::gate_actor::GateReport;
@@ -30,7 +33,9 @@ use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::supervisor_service::{Supervisor, TaskReports};
 use crate::slave;
+use crate::slave::files::spool_service::{Spool, SpoolLimits};
 use crate::slave::partition::events::PartitionReport;
+use crate::slave::serve::file_worker_service::FilePlaces;
 use crate::slave::serve::partitions_service::{ComputeTask, LocalPartitions, SlaveParts};
 use crate::tiers::stand_in::routes::KvRoutes;
 use crate::tiers::stand_in::store::StandInStore;
@@ -57,6 +62,14 @@ pub struct WantedRoles {
     pub captures: Option<Captures>,
 }
 
+fn file_places(config: &Config, tiers: &Tiers, data: &Path) -> Result<FilePlaces, NodeError> {
+    // A copy on the same disk would only double what is written.
+    let cached = if tiers.holds_cold() { 0 } else { config.slave.key_cache_bytes.0 };
+    let spool = Spool::open(data, SpoolLimits { waiting: config.slave.spool_bytes.0, cached });
+    let spool = Arc::new(spool.map_err(|source| NodeError::Spool { folder: data.to_owned(), source })?);
+    Ok(FilePlaces { cold: tiers.cold.clone(), spool, is_cold_configured: is_cold_configured(config) })
+}
+
 impl Roles {
     pub fn start(
         config: &Config,
@@ -65,7 +78,7 @@ impl Roles {
         router: TaskRouter,
         wanted: WantedRoles,
         (clock, metrics): (&Clock, &Metrics),
-    ) -> Self {
+    ) -> Result<Self, NodeError> {
         let threads = if config.slave.threads == 0 { super::cores() as u16 } else { config.slave.threads };
         let settings = Arc::new(config.gate.clone());
         let local = LocalPartitions::default();
@@ -89,12 +102,14 @@ impl Roles {
             settings: config.tiers.remote.clone(),
             body: config.net.body,
         };
-        let partitions = wanted.slave.then(|| {
+        let files = wanted.slave.then(|| file_places(config, tiers, definitions.data().path())).transpose()?;
+        let partitions = files.map(|files| {
             let parts = SlaveParts {
                 kv: kv_routes.for_slaves(),
                 hot: tiers.hot.clone(),
                 cache: tiers.cache.clone(),
-                cold: tiers.cold.clone(),
+                files,
+                partitions: config.cluster.partitions,
                 catalog: definitions.present.clone(),
                 settings: slave::settings::Settings { threads, ..config.slave.clone() },
                 clock: clock.clone(),
@@ -117,7 +132,7 @@ impl Roles {
             };
             GateTask::supervise(parts, local_gates.clone())
         });
-        Self { gates, partitions, captures: wanted.captures, local_gates, owners, states, kv_routes, definitions }
+        Ok(Self { gates, partitions, captures: wanted.captures, local_gates, owners, states, kv_routes, definitions })
     }
 
     /// Reports of all gates and of all partitions that are computed here.

@@ -161,13 +161,17 @@ fn compute_task(base: TaskReport, report: Option<&PartitionReport>, away: AwayTi
     };
     // Cold may be read well and take no writes: then nobody else notices.
     let written = used().copied().chain((!away.cold).then_some(&report.cold));
-    let trouble = [&report.lacks, &report.kv_trouble].into_iter().chain(written.map(|sink| &sink.trouble));
+    let trouble =
+        [&report.lacks, &report.trouble, &report.kv_trouble].into_iter().chain(written.map(|sink| &sink.trouble));
     let trouble = trouble.flatten().next();
     let (state, detail) = match &report.standing {
         PartitionPhase::Loading(_) => {
             (TaskState::Catching, trouble.cloned().unwrap_or_else(|| "loads its state".to_owned()))
         }
-        PartitionPhase::CatchingUp { until, .. } => (TaskState::Catching, format!("reads kv up to {until}")),
+        PartitionPhase::CatchingUp { until, .. } => match &report.trouble {
+            Some(trouble) => (TaskState::Catching, trouble.clone()),
+            None => (TaskState::Catching, format!("reads kv up to {until}")),
+        },
         PartitionPhase::Stalled { reason } => (TaskState::Failing, reason.clone()),
         PartitionPhase::Fenced { found } => (TaskState::Fenced, format!("a newer owner stands at {found}")),
         PartitionPhase::Stopping | PartitionPhase::Stopped => (TaskState::Stopping, String::new()),
@@ -219,6 +223,8 @@ mod tests {
             cold: EmissionReport::default(),
             last_snapshot_ms: None,
             kv_trouble: None,
+            trouble: None,
+            erased_keys: 0,
             lacks: None,
             inexact: None,
             is_saved: true,

@@ -172,6 +172,10 @@ impl Tiers {
         mq.is_some() || kv.is_some() || hot.is_some() || cache.is_some() || cold.is_some()
     }
 
+    pub fn holds_cold(&self) -> bool {
+        self.embedded.cold.is_some()
+    }
+
     /// Otherwise only a node with the role store has it.
     pub fn is_cold_a_service(&self) -> bool {
         self.services.cold.is_some()

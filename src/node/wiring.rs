@@ -17,6 +17,7 @@ use super::roles::Roles;
 use super::tiers::Tiers;
 use super::{NodeError, NodeIdentity};
 use crate::admin::access::{Access, KnownToken};
+use crate::admin::lost_files_http::LostFilesState;
 use crate::config::{Config, TierKind, TokenSettings};
 use crate::gate::serve::gate_http::IngestState;
 use crate::gate::serve::ingest_service::{self, IngestRouter};
@@ -165,16 +166,22 @@ pub fn query(
     })))
 }
 
+pub fn lost_files(config: &Config, tiers: &Tiers, clock: &Clock) -> Data<LostFilesState> {
+    Data::new(LostFilesState { cold: tiers.cold.clone(), partitions: config.cluster.partitions, clock: clock.clone() })
+}
+
+/// If services do all the rest, nobody need run a node for the embedded cold tier.
+pub fn is_cold_configured(config: &Config) -> bool {
+    config.tiers.kinds().into_iter().any(|(tier, kind)| (tier == "cold") != (kind == TierKind::Embedded))
+}
+
 pub fn configured_tables(config: &Config, catalog: &Catalog) -> ConfiguredTables {
-    // If services do all the rest, nobody need run a node for the embedded cold tier.
-    let mut kinds = config.tiers.kinds().into_iter();
-    let has_cold = kinds.any(|(tier, kind)| (tier == "cold") != (kind == TierKind::Embedded));
     let keyed = catalog.tables().iter().filter(|table| table.upsert_fingerprint.is_some());
     ConfiguredTables {
         fingerprint: catalog.fingerprint(),
         metric_tables: catalog.metric_tables().iter().map(|table| table.id).collect(),
         keyed_tables: keyed.map(|table| table.name.clone()).collect(),
-        can_replace: has_cold,
+        can_replace: is_cold_configured(config),
     }
 }
 

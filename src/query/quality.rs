@@ -12,7 +12,7 @@ use super::text::{day, rfc3339_ms};
 use super::unavailable_parts::UnavailableParts;
 use crate::model::block::Day;
 use crate::model::days::Days;
-use crate::model::id::PartitionId;
+use crate::model::id::{Key, PartitionId};
 use crate::model::metric::MetricTable;
 use crate::model::mode::Modes;
 use crate::model::quality::{Missing, Record};
@@ -112,6 +112,8 @@ pub struct QueryScope<'a> {
     pub metric_table: &'a str,
     /// The source table. Gaps of other tables do not matter.
     pub table: &'a str,
+    /// The partition keys asked for; `None`: all.
+    pub keys: Option<&'a [Key]>,
     /// The time range of the windows asked for (Unix milliseconds, end exclusive); `i64::MIN` and `MAX` if open.
     pub from_ms: i64,
     pub to_ms: i64,
@@ -344,6 +346,9 @@ impl Quality {
 
 /// Does the gap affect what was asked for?
 fn is_relevant(gap: &Missing, scope: QueryScope<'_>) -> bool {
+    if !gap.concerns(scope.keys) {
+        return false;
+    }
     // The table of missing changes may be unknown.
     if !gap.table.is_empty() && ![scope.table, scope.metric_table].contains(&&*gap.table) {
         return false;

@@ -446,6 +446,7 @@ impl QueryService {
         let scope = QueryScope {
             metric_table: &table.name,
             table: &table.metric.table.name,
+            keys: query.bound.scan.keys.as_deref(),
             from_ms: windows_us.start().div_euclid(1_000).saturating_sub(beside_ms),
             to_ms: end_us.div_euclid(1_000).saturating_add(1 + beside_ms),
         };

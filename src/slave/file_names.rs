@@ -9,6 +9,9 @@ use crate::model::id::Epoch;
 /// The folder for copies of snapshots. Tables cannot have this name.
 pub const SNAPSHOTS: &str = "saved-state";
 
+/// How the names of the key index's files end.
+pub const KEY_FILE: &str = ".latest";
+
 /// The owner that gave a file of a table its name. `None`: it is no such file.
 pub fn made_by(name: &str) -> Option<Epoch> {
     let (_, name) = name.split_once('/').filter(|(folder, _)| *folder != SNAPSHOTS)?;
@@ -33,12 +36,8 @@ impl FileNames {
     }
 
     /// Such as `orders/4-17`.
-    pub fn next(&mut self, table: &str) -> String {
+    pub fn next(&mut self, table: &str) -> Arc<str> {
         let number = self.next_number();
-        format!("{table}/{}-{number}", self.epoch)
-    }
-
-    pub fn next_run(&mut self, table: &str) -> Arc<str> {
-        self.next(table).into()
+        format!("{table}/{}-{number}", self.epoch).into()
     }
 }

@@ -1,4 +1,4 @@
-//! The slave: one task per partition that aggregates chunks into metrics and emits them to hot and cache.
+//! The slave: one task per partition that aggregates chunks into metrics and emits them to hot, cache and cold.
 //!
 //! In Kafka Streams' words: a stream task with its state store; `hot` and `cache` hold its materialised views.
 //!
@@ -8,13 +8,13 @@ pub mod archive;
 pub mod closed_days;
 pub mod emission;
 pub mod file_names;
+pub mod files;
 pub mod fold;
+pub mod key_index;
 pub mod partition;
 #[cfg(test)]
 mod push_tests;
-pub mod run_tree;
 #[cfg(test)]
 mod sample;
 pub mod serve;
 pub mod settings;
-pub mod upserts;

@@ -84,7 +84,8 @@ async fn chunks_pushed_from_another_node_are_counted_before_kv_is_polled() {
             kv: kv.clone(),
             hot: Arc::new(MemoryHot::new(1)),
             cache: Arc::new(MemoryCache::new(1, 1 << 20)),
-            cold: Arc::new(ParquetStore::in_memory(1, &sample::catalog())),
+            files: sample::file_places(Arc::new(ParquetStore::in_memory(1, &sample::catalog()))),
+            partitions: 1,
             catalog: sample::catalog().into(),
             // Only pushes can be as fast as this test.
             settings: Settings { kv_poll: Millis(3_600_000), ..Settings::for_tests() },

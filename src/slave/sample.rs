@@ -3,6 +3,7 @@
 //! Invariant: `truth` computes the expected results naively from all rows; it shares no code with the fold.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{
@@ -15,13 +16,23 @@ use futures::FutureExt;
 use crate::model::batch::{Batch, BatchHeader, BatchTime};
 use crate::model::block::BlockKey;
 use crate::model::catalog::Catalog;
-use crate::model::id::SourceId;
+use crate::model::id::{PartitionId, SourceId};
 use crate::model::metric::MetricConfig;
 use crate::model::position::{Position, Span};
 use crate::model::rows::{Compression, body_schema, decode_rows, encode_rows};
 use crate::model::schema::{Table, TableConfig};
 use crate::model::window::{Calendar, WindowKind};
+use crate::slave::files::access_service::FileAccess;
+use crate::slave::files::spool_service::{Spool, SpoolLimits};
+use crate::slave::partition::events::Input;
+use crate::slave::partition::file_tasks::FileTask;
+use crate::slave::serve::file_task_service;
+use crate::slave::serve::file_worker_service::FilePlaces;
+use crate::tiers::TierFuture;
 use crate::tiers::archive::file_service::Compute;
+use crate::tiers::cold::parquet_objects::unavailable;
+use crate::tiers::cold::parquet_store::ParquetStore;
+use crate::tiers::cold::{Cold, PartitionFiles};
 
 const TABLE: &str = r#"
 name = "orders"
@@ -228,4 +239,55 @@ pub fn read<'a>(
         }
     }
     found
+}
+
+/// Cold's store, which may be away.
+pub struct Store {
+    pub inner: ParquetStore,
+    pub is_away: bool,
+}
+
+impl Store {
+    pub fn new() -> Self {
+        Self { inner: ParquetStore::in_memory(8, &catalog()), is_away: false }
+    }
+
+    fn call<'a, T: Send + 'a>(&self, call: TierFuture<'a, T>) -> TierFuture<'a, T> {
+        if self.is_away { async { Err(unavailable("it is away")) }.boxed() } else { call }
+    }
+
+    pub fn access<'a>(&'a self, partition: PartitionId, catalog: &'a Catalog) -> FileAccess<'a, AtOnce> {
+        FileAccess { store: self, partition, catalog, compute: &AtOnce }
+    }
+
+    pub fn run(&self, partition: PartitionId, catalog: &Catalog, task: FileTask) -> Input {
+        Input::File(now(file_task_service::run(&self.access(partition, catalog), task)))
+    }
+}
+
+impl PartitionFiles for Store {
+    fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()> {
+        self.call(self.inner.put_file(partition, name, bytes))
+    }
+
+    fn file(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>> {
+        self.call(self.inner.file(partition, name))
+    }
+
+    fn file_part(&self, partition: PartitionId, name: Arc<str>, part: Range<u64>) -> TierFuture<'_, Option<Bytes>> {
+        self.call(self.inner.file_part(partition, name, part))
+    }
+
+    fn remove_files(&self, partition: PartitionId, names: Vec<Arc<str>>) -> TierFuture<'_, ()> {
+        self.call(self.inner.remove_files(partition, names))
+    }
+
+    fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>> {
+        self.call(self.inner.files(partition, folder))
+    }
+}
+
+pub fn file_places(cold: Arc<dyn Cold>) -> FilePlaces {
+    let spool = Arc::new(Spool::in_memory(SpoolLimits { waiting: 1 << 20, cached: 0 }));
+    FilePlaces { cold, spool, is_cold_configured: true }
 }

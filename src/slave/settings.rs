@@ -48,6 +48,12 @@ pub struct Settings {
     pub archive_memory: ByteSize,
     /// Files that were replaced stay this long: others may read them, and a kv that loses its last writes has an earlier snapshot.
     pub archive_grace: Millis,
+    /// Disk space for files that wait for the cold tier.
+    pub spool_bytes: ByteSize,
+    /// Disk space for copies of the key index's files.
+    pub key_cache_bytes: ByteSize,
+    /// Memory for the results of all partitions in this process. 0: half of what the process may use.
+    pub results_memory: ByteSize,
     /// Memory for chunks of all partitions in this process while kv is bypassed.
     pub hour_store: ByteSize,
     /// One read of chunks from kv gives about so many bytes.
@@ -102,6 +108,9 @@ impl Settings {
             open_days: 8,
             archive_memory: ByteSize(6_000),
             archive_grace: Millis(600_000),
+            spool_bytes: ByteSize(1 << 20),
+            key_cache_bytes: ByteSize(0),
+            results_memory: ByteSize(1 << 30),
             hour_store: ByteSize(1 << 20),
             kv_read_bytes: ByteSize(4_000),
             kv_read_memory: ByteSize(32_000),

@@ -4,15 +4,12 @@
 //! Invariant: a write that returned `Ok` builds on the tip that it named; a refused write changed nothing (I5).
 
 pub mod archive;
-pub mod block_states;
 pub mod cache;
 pub mod cold;
 mod error;
-pub mod file_run;
 pub mod guard;
 pub mod hot;
 pub mod kv;
-pub mod latest_rows;
 pub mod metric_tables;
 pub mod mq;
 pub mod mysql_pool;

@@ -26,6 +26,7 @@ mod lying_store;
 mod other_tools;
 mod query_log;
 mod random;
+mod rows_are_kept;
 mod sandbox;
 #[path = "../services/mod.rs"]
 mod services;

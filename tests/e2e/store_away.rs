@@ -89,10 +89,10 @@ fn i7_without_the_bucket_open_days_and_new_keys_go_on_and_all_else_waits_honestl
 
     send(&running, 7..8, &today);
     let moved_ms = now_ms();
-    let waiting: Answer = wait_for("answers get older", || {
-        Some(running.client.query(&sales(&today)).answer()).filter(|it| it.quality["age_ms"].as_i64() > Some(3_000))
+    let waiting: Answer = wait_for("answers go on", || {
+        Some(running.client.query(&sales(&today)).answer()).filter(|it| it.as_of_ms > Some(moved_ms))
     });
-    assert!(waiting.exact && waiting.as_of_ms < Some(moved_ms), "{waiting:?}");
+    assert!(!waiting.exact && waiting.quality.to_string().contains("updates wait"), "{waiting:?}");
     assert_eq!(number(&waiting.rows[0][0]), 3, "a row that may replace another is not counted beside it");
 
     bucket.start();

@@ -7,6 +7,7 @@ use holdfast::gate::partition;
 use holdfast::gate::partition::events::{Durability, IngestAck, IngestRequest};
 use holdfast::model::batch::{Batch, Chunk};
 use holdfast::slave::partition::events::{self, Input};
+use holdfast::slave::partition::file_tasks::FileTask;
 use holdfast::tiers::archive::{FileJob, JobRows};
 
 use crate::assigner::{Kind, Task};
@@ -226,35 +227,24 @@ impl World {
             }
             events::Effect::PutSnapshot(snapshot) => Operation::PutSnapshot(snapshot),
             events::Effect::CopySnapshot(copy) => Operation::CopySnapshot(copy),
-            events::Effect::ListFiles => Operation::ListFiles,
             events::Effect::Trim { through, before_ms } => Operation::TrimKv { through, before_ms },
-            events::Effect::MakeFile(FileJob { rows: JobRows::Files(inputs), .. })
+            events::Effect::File(FileTask::MakeFile(FileJob { rows: JobRows::Files(inputs), .. }))
                 if self.bug == Some(Bug::InputsRemovedEarly) =>
             {
-                Operation::RemoveFiles(inputs)
+                Operation::File(FileTask::Remove(inputs))
             }
-            events::Effect::MakeFile(mut job) => {
-                if let (Some(Bug::ArchiveLosesRows), JobRows::Waiting(rows)) = (self.bug, &mut job.rows) {
+            events::Effect::File(mut task) => {
+                if let (Some(Bug::ArchiveLosesRows), FileTask::MakeFile(job)) = (self.bug, &mut task)
+                    && let JobRows::Waiting(rows) = &mut job.rows
+                {
                     rows.pop();
                 }
-                Operation::MakeFile(job)
+                self.tally.late_blocks += u64::from(matches!(task, FileTask::FindStates(_)));
+                self.tally.closed_days += u64::from(matches!(task, FileTask::MakeStates(_)));
+                Operation::File(task)
             }
-            events::Effect::ReadFile { table, name } => Operation::ReadFile { table, name },
-            events::Effect::MakeRun(job) => Operation::MakeRun(job),
-            events::Effect::ReadLatestRows { number, wanted } => Operation::ReadLatestRows { number, wanted },
-            events::Effect::FindStates { number, wanted } => {
-                self.tally.late_blocks += 1;
-                Operation::FindStates { number, wanted }
-            }
-            events::Effect::ReadStates(reason, reader) => Operation::ReadStates(reason, reader),
-            events::Effect::MakeStates(job) => {
-                self.tally.closed_days += 1;
-                Operation::MakeStates(job)
-            }
-            events::Effect::RemoveFiles(names) => Operation::RemoveFiles(names),
-            events::Effect::RowsNotArchived(_) => return,
+            events::Effect::Warn(text) => return self.log(|| text),
             events::Effect::StandIn(head) => return self.stand_in(id, Some(head)),
-            events::Effect::RowsRejected(reason) => panic!("rows of the simulator can be counted: {reason}"),
             events::Effect::Visible { .. } => return,
             events::Effect::End => {
                 self.stand_in(id, None);

@@ -5,7 +5,6 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
 use holdfast::gate::partition;
 use holdfast::master::catalog::command::{CatalogChange, Command};
 use holdfast::model::applied::NewPart;
@@ -19,12 +18,13 @@ use holdfast::model::task::NodeStanding;
 use holdfast::net::control::{Directory, FromMaster};
 use holdfast::query::quality::ServedBy;
 use holdfast::query::read::reading::PartitionRead;
+use holdfast::slave::files::unreadable::FileHealth;
 use holdfast::slave::partition::events::Input;
+use holdfast::slave::partition::file_tasks::FileResult;
 use holdfast::slave::partition::snapshot;
 use holdfast::tiers::SinkName;
 use holdfast::tiers::SinkWrite;
 use holdfast::tiers::kv::ChunkRead;
-use holdfast::tiers::latest_rows::latest_schema;
 
 use crate::calls::{ActorId, Call, Operation, Reply, Tier};
 use crate::shop;
@@ -102,6 +102,14 @@ pub enum Bug {
     CountingWaitsForStore,
     /// A new owner does not begin with kv's snapshot alone. Only a story notices it, too.
     OwnerWaitsForStore,
+    /// The quality record does not name the partition keys whose updates are deferred.
+    DeferredRowsUnstated,
+    /// A whole chunk waits for the lookup of one key. Only stories notice this and the next two.
+    ChunkWaitsForStore,
+    /// Files that waited on a slave's disk do not reach the store.
+    SpooledFilesDropped,
+    /// A file that is missing for a while is given up.
+    UnreachableIsLost,
     // While kv is bypassed.
     /// A stand-in store that has dropped its oldest chunks looks complete.
     GapInStandIn,
@@ -219,6 +227,9 @@ impl World {
             (Bug::LateDaysUnstated, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
                 record.missing.retain(|missing| !missing.reason.contains("wait for earlier results"));
             }
+            (Bug::DeferredRowsUnstated, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
+                record.missing.retain(|missing| !missing.reason.contains("updates wait"));
+            }
             (Bug::RecordAsOfNow, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
                 record.as_of_ms = self.now_ms;
             }
@@ -282,13 +293,15 @@ impl World {
             (Bug::Recount, _, Reply::Slave(Input::ChunksRead(Ok(ChunkRead::Next(chunks))))) => {
                 chunks.iter_mut().for_each(|chunk| self.before_counting(call.from, chunk));
             }
-            (Bug::LatestRowsOverlooked, _, Reply::Slave(Input::LatestRows { rows: Ok(rows), .. })) => {
-                *rows = rows.slice(0, 0);
-            }
-            (Bug::ClosedDaysOverlooked, _, Reply::Slave(Input::StatesFound { states: Ok(states), .. })) => {
-                *states = None
-            }
-            (Bug::ClosedDaysLeftOut, _, Reply::Slave(Input::StatesRead(_, Ok(read)))) => read.next = None,
+            (bug, _, Reply::Slave(Input::File(result))) => match (bug, result) {
+                (Bug::LatestRowsOverlooked, FileResult::RowsFound(_, found)) => found.rows.clear(),
+                (Bug::ClosedDaysOverlooked, FileResult::StatesFound(_, Ok(states))) => *states = None,
+                (Bug::ClosedDaysLeftOut, FileResult::StatesRead(_, Ok(read))) => read.next = None,
+                (Bug::UnreachableIsLost, FileResult::Checked(_, health @ FileHealth::Unreadable)) => {
+                    *health = FileHealth::DeclaredLost;
+                }
+                _ => {}
+            },
             (Bug::AbsentIsEmpty, _, Reply::Query(_, Ok(read))) => read.absent = Days::default(),
             (Bug::AbsentWithoutHot, _, Reply::Query(_, Ok(read))) if !self.tiers.is_up(Tier::Hot) => {
                 read.absent = Days::default();
@@ -315,12 +328,17 @@ impl World {
     pub fn before_replying(&self, reply: &mut Reply) {
         let (Some(bug), Reply::Slave(input)) = (self.bug, &mut *reply) else { return };
         match (bug, input) {
-            (Bug::FailedPutIsDone, Input::FileMade(_, made @ Err(_))) => *made = Ok(None),
-            (Bug::UnreadKeysAreNew, Input::LatestRows { rows: rows @ Err(_), .. }) => {
-                *rows = Ok(RecordBatch::new_empty(latest_schema(&shop::table())));
+            (Bug::FailedPutIsDone, Input::File(FileResult::FileMade(_, made))) if made.stored.is_err() => {
+                (made.file, made.stored) = (None, Ok(()));
             }
-            (Bug::UnreadStatesAreEmpty, Input::StatesFound { states: states @ Err(_), .. }) => *states = Ok(None),
-            (Bug::CountingWaitsForStore, Input::FileMade(_, Err(_))) => *reply = Reply::Nothing,
+            (Bug::UnreadKeysAreNew, Input::File(FileResult::RowsFound(_, found))) => found.unknown.clear(),
+            (Bug::UnreadStatesAreEmpty, Input::File(FileResult::StatesFound(_, states @ Err(_)))) => *states = Ok(None),
+            (Bug::CountingWaitsForStore, Input::File(FileResult::FileMade(..))) if !self.tiers.is_up(Tier::Cold) => {
+                *reply = Reply::Nothing;
+            }
+            (Bug::ChunkWaitsForStore, Input::File(FileResult::RowsFound(_, found))) if !found.unknown.is_empty() => {
+                *reply = Reply::Nothing;
+            }
             (Bug::OwnerWaitsForStore, Input::SnapshotRead(read)) if !self.tiers.is_up(Tier::Cold) => {
                 *read = Err(Tier::Cold.failure("it is down"));
             }

@@ -2,20 +2,16 @@
 //!
 //! Invariant: every call gets exactly one reply, or none if its effect needs none. A lost reply becomes a failure.
 
-use std::sync::Arc;
-
 use holdfast::gate::partition;
 use holdfast::gate::partition::committer;
 use holdfast::gate::partition::sequencer::PublicationId;
 use holdfast::model::batch::Batch;
 use holdfast::model::id::{PartitionId, Tip};
 use holdfast::model::position::Span;
-use holdfast::slave::partition::events::{self, StatesFor};
-use holdfast::tiers::archive::{ArchiveError, FileJob};
-use holdfast::tiers::block_states::{StateReader, StateRunJob, WantedStates};
+use holdfast::slave::partition::events;
+use holdfast::slave::partition::file_tasks::FileTask;
 use holdfast::tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead};
 use holdfast::tiers::kv::{Append, Snapshot};
-use holdfast::tiers::latest_rows::{LatestRunJob, WantedRows};
 use holdfast::tiers::mq::Offset;
 use holdfast::tiers::{SinkName, SinkQuery, SinkRead, SinkWrite, TierError};
 
@@ -74,16 +70,8 @@ pub enum Operation {
     Write(SinkName, SinkWrite),
     PutSnapshot(Snapshot),
     CopySnapshot(events::SnapshotCopy),
-    ListFiles,
     TrimKv { through: Tip, before_ms: i64 },
-    MakeFile(FileJob),
-    ReadFile { table: Arc<str>, name: Arc<str> },
-    MakeRun(LatestRunJob),
-    ReadLatestRows { number: u64, wanted: Arc<WantedRows> },
-    FindStates { number: u64, wanted: Arc<WantedStates> },
-    ReadStates(StatesFor, StateReader),
-    MakeStates(StateRunJob),
-    RemoveFiles(Vec<Arc<str>>),
+    File(FileTask),
     // Of a query, by its number and the index of the partition.
     ReadSink { query: (u64, usize), name: SinkName, asked: SinkQuery },
     ReadCold { query: (u64, usize), asked: ColdQuery },
@@ -125,9 +113,7 @@ impl Operation {
             Self::ReadSnapshot | Self::ReadSlaveHead | Self::ReadChunks { .. } => Tier::Kv,
             Self::PutSnapshot(_) | Self::TrimKv { .. } => Tier::Kv,
             Self::ReadSinkHead(name) | Self::Write(name, _) | Self::ReadSink { name, .. } => sink_tier(*name),
-            Self::ReadCold { .. } | Self::MakeFile(_) | Self::ReadFile { .. } | Self::RemoveFiles(_) => Tier::Cold,
-            Self::MakeRun(_) | Self::ReadLatestRows { .. } | Self::CopySnapshot(_) | Self::ListFiles => Tier::Cold,
-            Self::FindStates { .. } | Self::ReadStates(..) | Self::MakeStates(_) => Tier::Cold,
+            Self::ReadCold { .. } | Self::CopySnapshot(_) | Self::File(_) => Tier::Cold,
         }
     }
 
@@ -171,35 +157,12 @@ impl Call {
             Operation::ReadSinkHead(name) => Reply::Slave(events::Input::SinkHead(*name, Err(error))),
             Operation::Write(name, _) => Reply::Slave(events::Input::Written(*name, Err(error))),
             Operation::PutSnapshot(_) => Reply::Slave(events::Input::SnapshotPut(Err(error))),
-            Operation::ListFiles => Reply::Slave(events::Input::FilesListed(Err(error))),
             Operation::CopySnapshot(_) => Reply::Slave(events::Input::SnapshotCopied(None)),
             Operation::ReadSink { query, .. } => Reply::Query(*query, Err(error)),
             Operation::ReadCold { query, asked } => Reply::Cold(*query, asked.clone(), Err(error)),
             Operation::Capture(span, _) => Reply::Capture(self.partition, *span, Err(error)),
-            Operation::MakeFile(job) => {
-                Reply::Slave(events::Input::FileMade(job.name.clone(), Err(ArchiveError::Tier(error))))
-            }
-            Operation::ReadFile { table, name } => Reply::Slave(events::Input::FileRead {
-                table: table.clone(),
-                name: name.clone(),
-                rows: Err(ArchiveError::Tier(error)),
-            }),
-            Operation::MakeRun(job) => {
-                Reply::Slave(events::Input::RunMade(job.name.clone(), Err(ArchiveError::Tier(error))))
-            }
-            Operation::ReadLatestRows { number, .. } => {
-                Reply::Slave(events::Input::LatestRows { number: *number, rows: Err(ArchiveError::Tier(error)) })
-            }
-            Operation::FindStates { number, .. } => {
-                Reply::Slave(events::Input::StatesFound { number: *number, states: Err(ArchiveError::Tier(error)) })
-            }
-            Operation::ReadStates(reason, _) => {
-                Reply::Slave(events::Input::StatesRead(*reason, Err(ArchiveError::Tier(error))))
-            }
-            Operation::MakeStates(job) => {
-                Reply::Slave(events::Input::StatesMade(job.name.clone(), Err(ArchiveError::Tier(error))))
-            }
-            Operation::TrimMq { .. } | Operation::TrimKv { .. } | Operation::RemoveFiles(_) => Reply::Nothing,
+            Operation::File(task) => Reply::Slave(events::Input::File(task.clone().failed(error))),
+            Operation::TrimMq { .. } | Operation::TrimKv { .. } => Reply::Nothing,
         }
     }
 }

@@ -19,10 +19,10 @@ use holdfast::model::quality::Record;
 use holdfast::model::rows::{WEIGHT, decode_rows};
 use holdfast::query::quality::ServedBy;
 use holdfast::query::read::comparison::{ComparisonOutcome, compare};
+use holdfast::slave::closed_days::state_runs::ReadStates;
 use holdfast::slave::fold::Fold;
 use holdfast::slave::partition::events::PartitionReport;
 use holdfast::slave::partition::snapshot;
-use holdfast::tiers::block_states::ReadStates;
 use holdfast::tiers::kv::{Append, Head, Kv, Snapshot};
 use holdfast::tiers::mq::MqRead;
 use holdfast::tiers::{SINKS, SinkName, SinkQuery, SinkRead, SinkWrite};
@@ -60,8 +60,10 @@ fn archive_is_whole(tiers: &Tiers, partition: PartitionId, saved: &Snapshot) -> 
     let catalog = shop::larger_catalog();
     let Ok((_, Ok(_), _, mut state)) = snapshot::decode(&catalog, &saved.state) else { return Ok(()) };
     let (table, mut fold) = (shop::table(), Fold::new(&catalog));
-    // Cold was emptied, or away too long; or a new metric lacks rows from before.
-    if state.archive.complete_from(&table.name) > i32::MIN || !state.backfill.is_complete() {
+    let is_complete = state.archive.complete_from(&table.name) == i32::MIN;
+    ensure(is_complete, "I9", || format!("partition {partition}: the archive has given rows up"))?;
+    // A new metric lacks rows from before.
+    if !state.backfill.is_complete() {
         return Ok(());
     }
     let waiting = state.archive.waiting().flat_map(|(_, rows)| rows);
@@ -92,7 +94,7 @@ fn archive_is_whole(tiers: &Tiers, partition: PartitionId, saved: &Snapshot) -> 
         reader = rest;
     }
     let (archived, counted) = (rows_of(&mut fold), rows_of(&mut state.fold));
-    ensure(archived == counted, "H1", || format!("partition {partition}: the archive has other rows than were counted"))
+    ensure(archived == counted, "I9", || format!("partition {partition}: the archive has other rows than were counted"))
 }
 
 /// No file is removed that the newest snapshot names.
@@ -101,8 +103,7 @@ pub fn are_unneeded(tiers: &Tiers, partition: PartitionId, removed: &[Arc<str>])
     let found =
         found.filter(|_| tiers.is_up(Tier::Cold)).map(|it| snapshot::decode(&shop::larger_catalog(), &it.state));
     let Some(Ok((.., state))) = found else { return Ok(()) };
-    let of_rows = state.archive.files().iter().map(|file| &file.name);
-    let needed = of_rows.chain(state.upserts.files()).chain(state.closed.files()).find(|name| removed.contains(name));
+    let needed = state.files().find(|name| removed.contains(name));
     ensure(needed.is_none(), "H2", || format!("partition {partition}: a snapshot names {needed:?}, which is removed"))
 }
 

@@ -7,7 +7,9 @@ use holdfast::gate::partition;
 use holdfast::gate::partition::committer;
 use holdfast::model::id::PartitionId;
 use holdfast::slave::partition::events::Input;
+use holdfast::slave::partition::file_tasks::FileTask;
 
+use crate::bugs::Bug;
 use crate::bypass::BYPASSED;
 use crate::calls::{ActorId, Call, Operation, Reply, Tier};
 use crate::checkers;
@@ -81,7 +83,13 @@ impl World {
     }
 
     fn fail(&mut self, call: &Call, after_ms: i64, reason: &str) {
-        let reply = call.failed(reason);
+        let reply = match &call.operation {
+            // What waits on the slave's disk can be read and written all the same.
+            Operation::File(task) if !matches!(task, FileTask::Remove(_)) => {
+                self.tiers.run_file_task(call.partition, task.clone(), false)
+            }
+            _ => call.failed(reason),
+        };
         self.after(after_ms, Event::Reply { to: call.from, reply: Box::new(reply), of_kv: None });
     }
 
@@ -141,7 +149,13 @@ impl World {
         {
             self.check_trim(partition, *before);
         }
-        if let Operation::RemoveFiles(names) = &call.operation {
+        if call.operation.tier() == Tier::Cold && self.tiers.is_up(Tier::Cold) {
+            match self.bug {
+                Some(Bug::SpooledFilesDropped) => self.tiers.move_files(&crate::tiers::empty_cold()),
+                _ => self.tiers.move_files(&self.tiers.cold),
+            }
+        }
+        if let Operation::File(FileTask::Remove(names)) = &call.operation {
             self.tally.removed_files += 1;
             self.check(checkers::are_unneeded(&self.tiers, partition, names));
         }

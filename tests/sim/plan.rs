@@ -80,6 +80,7 @@ impl Plan {
             emit_bytes: ByteSize(2_500),
             cold_interval: Millis(1_500),
             archive_memory: ByteSize(4_000),
+            spool_bytes: ByteSize(0),
             archive_grace: Millis(15_000),
             snapshot_interval: Millis(4_000),
             snapshot_pause_most: Millis(8_000),
@@ -151,6 +152,7 @@ impl Plan {
         // The same holds for results of days that have left memory.
         if !plan.faults.contains(&Fault::ColdEmptied) && random.percent(70) {
             (plan.slave.open_days, plan.slave.archive_memory) = (0, ByteSize(*random.pick(&[600, 1_500, 4_000])));
+            plan.slave.spool_bytes = ByteSize(*random.pick(&[0, 5_000, 1 << 20]));
         }
         if seed.is_multiple_of(SEEDS_PER_CONTROL) {
             plan.give_masters();

@@ -247,8 +247,13 @@ impl World {
         let reads: Vec<&PartitionRead> = question.parts.iter().filter_map(|part| part.done.as_ref()).collect();
         let evidence: Vec<PartitionEvidence> = reads.iter().map(|read| read.evidence.clone()).collect();
         let metric_table = shop::metric_table(question.window);
-        let asked =
-            QueryScope { metric_table: &metric_table.name, table: "orders", from_ms: i64::MIN, to_ms: i64::MAX };
+        let asked = QueryScope {
+            metric_table: &metric_table.name,
+            table: "orders",
+            keys: None,
+            from_ms: i64::MIN,
+            to_ms: i64::MAX,
+        };
         let quality = Quality::of(&evidence, asked, Modes::default(), self.clock_ms(QUERY_NODE));
         self.tally.answered(&quality);
         for part in &question.parts {

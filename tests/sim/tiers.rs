@@ -6,6 +6,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use bytes::Bytes;
 use futures::FutureExt;
 use holdfast::gate::partition;
 use holdfast::gate::partition::committer;
@@ -15,22 +16,26 @@ use holdfast::model::block::{BlockKey, StoredBlock};
 use holdfast::model::id::{PartitionId, Tip};
 use holdfast::model::rows::{Compression, encode_rows};
 use holdfast::model::window::Calendar;
+use holdfast::slave::closed_days::state_runs::{ReadStates, StateReader};
+use holdfast::slave::closed_days::state_service;
+use holdfast::slave::files::access_service::FileAccess;
+use holdfast::slave::files::spool_service::{Spool, SpoolLimits};
+use holdfast::slave::partition::file_tasks::FileTask;
 use holdfast::slave::partition::{events, snapshot};
-use holdfast::slave::serve::snapshot_service;
-use holdfast::tiers::archive::ArchiveError;
+use holdfast::slave::serve::{file_task_service, snapshot_service};
+use holdfast::tiers::archive::FileError;
 use holdfast::tiers::archive::file_service::{self, Compute};
-use holdfast::tiers::block_states::{ReadStates, StateReader, state_service};
 use holdfast::tiers::cache::memory::MemoryCache;
 use holdfast::tiers::cold::block_rows::find_runs;
 use holdfast::tiers::cold::parquet_store::ParquetStore;
-use holdfast::tiers::cold::{Cold, ColdQuery, ColdRead, Columns};
+use holdfast::tiers::cold::{Cold, ColdQuery, ColdRead, Columns, PartitionFiles};
 use holdfast::tiers::hot::memory::MemoryHot;
 use holdfast::tiers::kv::memory::MemoryKv;
 use holdfast::tiers::kv::{ChunkRead, Head, Kv, Snapshot};
-use holdfast::tiers::latest_rows::run_service;
 use holdfast::tiers::mq::memory::MemoryMq;
 use holdfast::tiers::mq::{Mq, MqRead};
-use holdfast::tiers::{Sink, SinkHead, SinkName, SinkQuery, SinkRead, TierError};
+use holdfast::tiers::{Sink, SinkHead, SinkName, SinkQuery, SinkRead, TierError, TierFuture};
+use std::ops::Range;
 
 use crate::calls::{Call, Operation, Reply, TIERS, Tier};
 use crate::shop::{self, PARTITIONS};
@@ -44,12 +49,43 @@ impl Compute for AtOnce {
     }
 }
 
+/// Cold, while it is down or no call reaches it.
+struct Unreached;
+
+fn unreached<'a, T: Send + 'a>() -> TierFuture<'a, T> {
+    async { Err(Tier::Cold.failure("it is down")) }.boxed()
+}
+
+impl PartitionFiles for Unreached {
+    fn put_file(&self, _: PartitionId, _: Arc<str>, _: Bytes) -> TierFuture<'_, ()> {
+        unreached()
+    }
+
+    fn file(&self, _: PartitionId, _: Arc<str>) -> TierFuture<'_, Option<Bytes>> {
+        unreached()
+    }
+
+    fn file_part(&self, _: PartitionId, _: Arc<str>, _: Range<u64>) -> TierFuture<'_, Option<Bytes>> {
+        unreached()
+    }
+
+    fn remove_files(&self, _: PartitionId, _: Vec<Arc<str>>) -> TierFuture<'_, ()> {
+        unreached()
+    }
+
+    fn files(&self, _: PartitionId, _: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>> {
+        unreached()
+    }
+}
+
 pub struct Tiers {
     pub mq: MemoryMq,
     pub kv: MemoryKv,
     pub hot: MemoryHot,
     pub cache: MemoryCache,
     pub cold: ParquetStore,
+    /// One for all slaves. That one slave cannot read what waits on another is like a file that is missing for a while.
+    spool: Spool,
     up: [bool; TIERS.len()],
     /// Factor on the usual duration of a call.
     pub slowness: [i64; TIERS.len()],
@@ -65,13 +101,14 @@ pub fn now<T>(future: impl Future<Output = T>) -> T {
 }
 
 impl Tiers {
-    pub fn new(cache_bytes: usize, read_bytes: usize, kv_read_bytes: usize) -> Self {
+    pub fn new(cache_bytes: usize, read_bytes: usize, kv_read_bytes: usize, spool_bytes: u64) -> Self {
         Self {
             mq: MemoryMq::new(PARTITIONS),
             kv: MemoryKv::new(PARTITIONS),
             hot: MemoryHot::new(PARTITIONS),
             cache: MemoryCache::new(PARTITIONS, cache_bytes),
             cold: empty_cold(),
+            spool: Spool::in_memory(SpoolLimits { waiting: spool_bytes, cached: 0 }),
             up: [true; TIERS.len()],
             slowness: [1; TIERS.len()],
             lives: [0; TIERS.len()],
@@ -192,13 +229,28 @@ impl Tiers {
         SinkRead { record, blocks: blocks.collect(), ..SinkRead::default() }
     }
 
-    /// The rows of a file in the archive, even while cold is down.
-    pub fn archived(&self, partition: PartitionId, table: &str, name: &Arc<str>) -> Result<RecordBatch, ArchiveError> {
-        now(file_service::read((&self.cold, partition), &shop::larger_catalog(), (table, name.clone()), &AtOnce))
+    /// As a slave does it. `is_reached`: cold answers.
+    pub fn run_file_task(&self, partition: PartitionId, task: FileTask, is_reached: bool) -> Reply {
+        let store: &dyn PartitionFiles = if is_reached { &self.cold } else { &Unreached };
+        let (store, catalog) = (&self.spool.before(store), &shop::larger_catalog());
+        let result = now(file_task_service::run(&FileAccess { store, partition, catalog, compute: &AtOnce }, task));
+        Reply::Slave(events::Input::File(result))
     }
 
-    pub fn closed_states(&self, partition: PartitionId, reader: StateReader) -> Result<ReadStates, ArchiveError> {
-        now(state_service::read_next((&self.cold, partition), &shop::larger_catalog(), reader, &AtOnce))
+    /// Cold gets the files that wait for it.
+    pub fn move_files(&self, to: &dyn PartitionFiles) {
+        while now(self.spool.move_some(to)).is_ok_and(|moved| moved > 0) {}
+    }
+
+    /// The rows of a file in the archive, even while cold is down.
+    pub fn archived(&self, partition: PartitionId, table: &str, name: &Arc<str>) -> Result<RecordBatch, FileError> {
+        let store = &self.spool.before(&self.cold);
+        now(file_service::read((store, partition), &shop::larger_catalog(), (table, name.clone()), &AtOnce))
+    }
+
+    pub fn closed_states(&self, partition: PartitionId, reader: StateReader) -> Result<ReadStates, FileError> {
+        let (store, catalog) = (&self.spool.before(&self.cold), &shop::larger_catalog());
+        now(state_service::read_next(&FileAccess { store, partition, catalog, compute: &AtOnce }, reader))
     }
 
     /// What kv has, or a newer copy in cold.
@@ -254,61 +306,7 @@ impl Tiers {
                 let read = now(self.kv.chunks(partition, after, self.kv_read_bytes));
                 Reply::Slave(events::Input::ChunksRead(read))
             }
-            Operation::MakeFile(job) => {
-                let (name, cold) = (job.name.clone(), (&self.cold as &dyn Cold, partition));
-                let made = match self.is_up(Tier::Cold) {
-                    true => now(file_service::make(cold, &shop::larger_catalog(), job, &AtOnce)),
-                    false => Err(ArchiveError::Tier(Tier::Cold.failure("it is down"))),
-                };
-                Reply::Slave(events::Input::FileMade(name, made))
-            }
-            Operation::ReadFile { table, name } => {
-                let rows = match self.is_up(Tier::Cold) {
-                    true => self.archived(partition, &table, &name),
-                    false => Err(ArchiveError::Tier(Tier::Cold.failure("it is down"))),
-                };
-                Reply::Slave(events::Input::FileRead { table, name, rows })
-            }
-            Operation::MakeRun(job) => {
-                let (name, cold) = (job.name.clone(), (&self.cold as &dyn Cold, partition));
-                let made = match self.is_up(Tier::Cold) {
-                    true => now(run_service::make(cold, &shop::larger_catalog(), job, &AtOnce)),
-                    false => Err(ArchiveError::Tier(Tier::Cold.failure("it is down"))),
-                };
-                Reply::Slave(events::Input::RunMade(name, made))
-            }
-            Operation::ReadLatestRows { number, wanted } => {
-                let rows = match self.is_up(Tier::Cold) {
-                    true => now(run_service::find((&self.cold, partition), &shop::larger_catalog(), &wanted, &AtOnce)),
-                    false => Err(ArchiveError::Tier(Tier::Cold.failure("it is down"))),
-                };
-                Reply::Slave(events::Input::LatestRows { number, rows })
-            }
-            Operation::FindStates { number, wanted } => {
-                let states = match self.is_up(Tier::Cold) {
-                    true => {
-                        now(state_service::find((&self.cold, partition), &shop::larger_catalog(), &wanted, &AtOnce))
-                    }
-                    false => Err(ArchiveError::Tier(Tier::Cold.failure("it is down"))),
-                };
-                Reply::Slave(events::Input::StatesFound { number, states })
-            }
-            Operation::ReadStates(reason, reader) => {
-                let read = match self.is_up(Tier::Cold) {
-                    true => self.closed_states(partition, reader),
-                    false => Err(ArchiveError::Tier(Tier::Cold.failure("it is down"))),
-                };
-                Reply::Slave(events::Input::StatesRead(reason, read))
-            }
-            Operation::MakeStates(job) => {
-                let name = job.name.clone();
-                let made = match self.is_up(Tier::Cold) {
-                    true => now(state_service::make((&self.cold, partition), &shop::larger_catalog(), job, &AtOnce)),
-                    false => Err(ArchiveError::Tier(Tier::Cold.failure("it is down"))),
-                };
-                Reply::Slave(events::Input::StatesMade(name, made))
-            }
-            Operation::RemoveFiles(names) => ignore(self.of_cold(self.cold.remove_files(partition, names))),
+            Operation::File(task) => self.run_file_task(partition, task, self.is_up(Tier::Cold)),
             Operation::ReadSinkHead(SinkName::Cold) => {
                 Reply::Slave(events::Input::SinkHead(SinkName::Cold, self.of_cold(self.cold.head(partition))))
             }
@@ -327,9 +325,6 @@ impl Tiers {
             Operation::PutSnapshot(snapshot) => {
                 Reply::Slave(events::Input::SnapshotPut(now(self.kv.put_snapshot(partition, snapshot))))
             }
-            Operation::ListFiles => {
-                Reply::Slave(events::Input::FilesListed(self.of_cold(self.cold.files(partition, "".into()))))
-            }
             Operation::CopySnapshot(copy) => {
                 let made_ms = copy.made_ms;
                 let copied = self.of_cold(snapshot_service::copy((&self.cold, partition), copy));
@@ -344,7 +339,7 @@ impl Tiers {
     }
 }
 
-fn empty_cold() -> ParquetStore {
+pub fn empty_cold() -> ParquetStore {
     ParquetStore::in_memory(PARTITIONS, &shop::larger_catalog())
 }
 

@@ -156,7 +156,12 @@ impl World {
             clock_off_ms: random.between(-plan.clock_off_ms, plan.clock_off_ms),
         };
         let nodes: Vec<Node> = kinds.into_iter().map(node).collect();
-        let tiers = Tiers::new(plan.cache_bytes, plan.gate.read_bytes.bytes(), plan.slave.kv_read_bytes.bytes());
+        let tiers = Tiers::new(
+            plan.cache_bytes,
+            plan.gate.read_bytes.bytes(),
+            plan.slave.kv_read_bytes.bytes(),
+            plan.slave.spool_bytes.0,
+        );
         tiers.kv.set_limit(plan.kv_bytes);
         let mut world = Self {
             bug: None,

@@ -23,7 +23,8 @@ use crate::query::QueryError;
 use crate::query::quality::{Caveat, PartitionEvidence, ServedBy};
 use crate::tiers::archive::file_service::{self, Compute, OffThread};
 use crate::tiers::archive::row_filter::RowFilter;
-use crate::tiers::archive::{ArchiveError, ArchivedRows, rows_file};
+use crate::tiers::archive::{ArchivedRows, FileError, rows_file};
+use crate::tiers::cold::PartitionFiles;
 use crate::tiers::{STATE, TierError};
 
 /// How often to begin anew because a file was merged into another meanwhile.
@@ -41,12 +42,12 @@ impl BlockReader {
         read_bytes: &AtomicUsize,
     ) -> Result<PartitionRead, QueryError> {
         let read = timeout_at(until.into(), self.rows_of(catalog, table, &key, read_bytes)).await;
-        let late = || ArchiveError::Tier(TierError::Unavailable { tier: STATE, reason: "no answer in time".into() });
+        let late = || FileError::Tier(TierError::Unavailable { tier: STATE, reason: "no answer in time".into() });
         let (record, rows, caveat) = match read.unwrap_or_else(|_| Err(late())) {
             Ok(None) => return Err(QueryError::ScanLimit(self.settings.scan_limit.bytes())),
             Ok(Some((record, rows))) => (Some(record), vec![rows], None),
-            Err(ArchiveError::Tier(error)) => (None, Vec::new(), Some(Caveat::from(error.to_string()))),
-            Err(ArchiveError::Lost { name, reason }) => {
+            Err(FileError::Tier(error)) => (None, Vec::new(), Some(Caveat::from(error.to_string()))),
+            Err(FileError::Unreadable { name, reason }) => {
                 (None, Vec::new(), Some(Caveat::from(format!("{name}: {reason}"))))
             }
         };
@@ -62,18 +63,18 @@ impl BlockReader {
         rows_table: &MetricTable,
         key: &ReadKey,
         read_bytes: &AtomicUsize,
-    ) -> Result<Option<(Arc<Record>, RecordBatch)>, ArchiveError> {
+    ) -> Result<Option<(Arc<Record>, RecordBatch)>, FileError> {
         let (table, partition) = (&rows_table.metric.table, key.partition);
         let filter = RowFilter::new(key.keys.clone(), &key.days, catalog.calendar());
         let mut attempt = 0;
         loop {
             attempt += 1;
-            let archived = self.owners.archive(partition, table.name.clone()).await.map_err(ArchiveError::Tier)?;
+            let archived = self.owners.archive(partition, table.name.clone()).await.map_err(FileError::Tier)?;
             let ArchivedRows { record, files, waiting, deleted_keys } = archived;
             let mut batches = Vec::with_capacity(files.len() + waiting.len());
             let mut is_replaced = false;
             for name in files {
-                let (from, file) = ((&*self.cold, partition), (&*table.name, name));
+                let (from, file) = ((&*self.cold as &dyn PartitionFiles, partition), (&*table.name, name));
                 match file_service::read_some(from, catalog, file, Some(filter.clone()), &OffThread).await {
                     Ok(rows) => {
                         let bytes = rows.get_array_memory_size();
@@ -82,7 +83,7 @@ impl BlockReader {
                         }
                         batches.push(rows);
                     }
-                    Err(ArchiveError::Lost { .. }) if attempt < ATTEMPTS => is_replaced = true,
+                    Err(FileError::Unreadable { .. }) if attempt < ATTEMPTS => is_replaced = true,
                     Err(error) => return Err(error),
                 }
             }
@@ -98,7 +99,7 @@ impl BlockReader {
                 let rows = rows_file::merge(&table, &batches, &deleted_keys).and_then(|rows| unweighted(&table, &rows));
                 rows.map_err(|error| error.to_string())
             };
-            let lost = |reason| ArchiveError::Lost { name: rows_table.name.clone(), reason };
+            let lost = |reason| FileError::Unreadable { name: rows_table.name.clone(), reason };
             return Ok(Some((record, OffThread.run(join).await.map_err(lost)?)));
         }
     }

@@ -23,7 +23,7 @@ pub struct MissingHistory {
     rows: u64,
     /// The archive may lack rows of earlier days.
     pub complete_from: Day,
-    /// Rows over which the metric cannot be computed, and why.
+    /// Rows that cannot be decoded, or over which an earlier release could not compute the metric, and why.
     pub rejected: Option<(u64, String)>,
 }
 
@@ -81,9 +81,9 @@ impl Backfill {
         self.missing(table).is_some_and(|missing| !missing.files.is_empty())
     }
 
-    /// A file to read.
-    pub fn next(&self) -> Option<&Arc<str>> {
-        self.0.values().find_map(|missing| missing.files.keys().next())
+    /// The files to read.
+    pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.0.values().flat_map(|missing| missing.files.keys())
     }
 
     /// Do all tables have all rows?
@@ -103,11 +103,11 @@ impl Backfill {
         lacked
     }
 
-    /// Rows of the archive up to this day cannot be had.
-    pub fn lost(&mut self, tables: &BTreeSet<MetricTableId>, latest: Day) {
+    /// Rows of the archive before this day cannot be had.
+    pub fn lack_before(&mut self, tables: &BTreeSet<MetricTableId>, day: Day) {
         for table in tables {
             let missing = self.0.entry(*table).or_default();
-            missing.complete_from = missing.complete_from.max(latest.saturating_add(1));
+            missing.complete_from = missing.complete_from.max(day);
         }
     }
 

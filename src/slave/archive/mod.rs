@@ -4,10 +4,11 @@
 //! Rows wait in memory, as their batches brought them, until there are enough for a file. When there is time, files of like size are merged
 //! and sorted; rows that cancel each other out vanish there.
 //!
-//! Invariant: files and waiting rows together are the rows in the aggregates. The snapshot of these names both, so all are of one moment.
-//! A file is removed only when no snapshot that may still be read names it.
+//! Invariant: files and waiting rows together are all rows that were counted, whatever metrics make of them (design I9). The snapshot names
+//! both, so all are of one moment.
 
 pub mod backfill;
+mod merge_choice;
 pub mod waiting_rows;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,28 +21,28 @@ use crate::model::catalog::Catalog;
 use crate::model::id::Key;
 use crate::model::schema::Table;
 use crate::model::units::Millis;
-use crate::runtime::backoff::{Backoff, Retry};
+use crate::runtime::backoff::Backoff;
 use crate::slave::file_names::FileNames;
+use crate::slave::files::attempts::Attempts;
+use crate::slave::files::replaced::{ReplacedFile, ReplacedFiles};
 use crate::tiers::archive::encoded_rows::EncodedRows;
-use crate::tiers::archive::{ArchiveError, FileContent, FileJob, FileKind, JobRows};
+use crate::tiers::archive::{FileContent, FileJob, FileOutcome, JobRows, MadeFile, RowDays, rows_file};
 use waiting_rows::WaitingRows;
 
-/// So many files of like size are merged into one.
-const MERGED: usize = 8;
-/// Larger files are not merged any more: the rows of a merge are in memory, and HBase takes no more than 10 MB at once.
-const MERGED_ROWS: u32 = 32_768;
-const MERGED_BYTES: u64 = 1 << 20;
-/// Rows that wait may need this many times their share of memory while the store is away. Then they are given up.
-const PATIENCE: usize = 3;
+/// Rows that wait may need this many times their share of memory. Then counting waits.
+const MEMORY_FACTOR: usize = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchivedFile {
-    /// Within the partition, such as `orders/4-17.parquet`.
+    /// Within the partition, such as `orders/4-17.crc0a1b2c3d.parquet`.
     pub name: Arc<str>,
     pub table: Arc<str>,
     pub content: FileContent,
     /// So many keys were deleted when it was made. It has no rows of them.
     deleted_keys: u32,
+    /// Snapshots have them in another place.
+    #[serde(skip)]
+    days: RowDays,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -59,14 +60,18 @@ pub struct Archive {
     /// When the first of the waiting rows was seen, Unix milliseconds.
     since_ms: Option<i64>,
     complete_from: CompleteFrom,
-    replaced: Vec<ReplacedFile>,
+    /// What is not kept: rows of these partition keys, and by table those before a day.
+    deleted_keys: Arc<BTreeSet<Key>>,
+    first_days: BTreeMap<Arc<str>, Day>,
     writing: Option<Writing>,
+    writes: Attempts,
     merging: Option<FileJob>,
-    /// After a failure to write rows, and after one to merge files.
-    retry: Option<Retry>,
-    merge_retry: Option<Retry>,
-    /// With so many deleted keys there was nothing to merge.
-    checked: Option<usize>,
+    merges: Attempts,
+    /// There was nothing to merge, and nothing has changed since.
+    is_tidy: bool,
+    /// A file is being read for metrics that lack its rows.
+    is_reading: bool,
+    reads: Attempts,
 }
 
 /// Rows of earlier days may not be in the archive.
@@ -83,19 +88,12 @@ impl Default for CompleteFrom {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct ReplacedFile {
-    name: Arc<str>,
-    /// Unix milliseconds; `None`: just now.
-    at_ms: Option<i64>,
-}
-
 /// Rows on their way into a file.
 #[derive(Debug)]
 struct Writing {
     name: Arc<str>,
     table: Arc<str>,
-    /// `None`: they count no more.
+    /// `None`: they count no more, or wait again.
     rows: Option<WaitingRows>,
 }
 
@@ -105,7 +103,14 @@ pub struct ArchiveSnapshot {
     files: Vec<ArchivedFile>,
     waiting: Vec<(Arc<str>, Vec<EncodedRows>)>,
     complete_from: CompleteFrom,
+    /// Of all kinds of files.
     replaced: Vec<ReplacedFile>,
+}
+
+impl ArchiveSnapshot {
+    pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.files.iter().map(|file| &file.name)
+    }
 }
 
 impl Archive {
@@ -118,9 +123,18 @@ impl Archive {
         &self.files
     }
 
+    pub fn file(&self, name: &str) -> Option<&ArchivedFile> {
+        self.files.iter().find(|file| *file.name == *name)
+    }
+
     /// Of earlier days some rows of the table may be missing.
     pub fn complete_from(&self, table: &str) -> Day {
         self.complete_from.by_table.get(table).copied().unwrap_or(self.complete_from.others)
+    }
+
+    /// Some rows of the table before this day are not here any more.
+    fn lacks_before(&mut self, table: &str, day: Day) {
+        self.complete_from.by_table.insert(table.into(), self.complete_from(table).max(day));
     }
 
     /// The rows that are in no file, by table.
@@ -135,47 +149,101 @@ impl Archive {
         self.waiting.values().chain(writing).map(WaitingRows::bytes).sum()
     }
 
-    /// Adds rows that were counted.
+    /// Adds rows that were counted. None is of a deleted key.
     pub fn add(&mut self, table: &Table, rows: EncodedRows) {
         if rows.count > 0 {
             self.waiting.entry(table.name.clone()).or_default().push(table, rows);
         }
     }
 
-    /// The table's rows are read again from its source: those here count no more.
-    pub fn clear(&mut self, table: &str) {
+    /// The table's rows are read again from its source: those here count no more. Gives their files.
+    pub fn clear(&mut self, table: &str) -> Vec<Arc<str>> {
         self.waiting.retain(|name, _| **name != *table);
-        let replaced = self.files.extract_if(.., |file| *file.table == *table);
-        let replaced: Vec<_> = replaced.map(|file| file.name).collect();
-        self.drop_files(replaced);
         if let Some(writing) = self.writing.as_mut().filter(|writing| *writing.table == *table) {
             writing.rows = None;
         }
         self.complete_from.by_table.insert(table.into(), Day::MIN);
+        self.files.extract_if(.., |file| *file.table == *table).map(|file| file.name).collect()
     }
 
-    /// Must counting wait until the rows are in a file? Not for a store that is away.
+    /// Must counting wait until the rows are in a file?
     pub fn is_full(&self, limits: Limits) -> bool {
-        self.writing.is_some() && self.retry.is_none() && self.bytes() > limits.bytes * 2
+        self.bytes() > limits.bytes * MEMORY_FACTOR
     }
 
-    /// Do rows need too much memory that wait for a store that is away?
-    pub fn has_too_much(&self, limits: Limits) -> bool {
-        self.retry.is_some() && self.bytes() > limits.bytes * PATIENCE
+    /// Did the last attempt to write rows fail?
+    pub fn is_failing(&self) -> bool {
+        self.writes.is_failing()
     }
 
-    /// Gives up the rows that wait. `latest`: the last day that the partition has rows of.
-    pub fn give_up(&mut self, latest: Day) {
-        let mut tables: Vec<Arc<str>> = std::mem::take(&mut self.waiting).into_keys().collect();
-        tables.extend(self.writing.as_mut().and_then(|writing| writing.rows.take().map(|_| writing.table.clone())));
-        tables.iter().for_each(|table| self.lost(table, latest));
+    /// The store works again, or a file is free for merges again.
+    pub fn retry_now(&mut self) {
+        self.is_tidy = false;
+        [&mut self.writes, &mut self.reads].into_iter().for_each(Attempts::retry_now);
     }
 
-    /// Some rows of the table up to this day are not here any more.
-    fn lost(&mut self, table: &str, latest: Day) {
-        let complete_from = self.complete_from(table).max(latest.saturating_add(1));
-        self.complete_from.by_table.insert(table.into(), complete_from);
+    // --- what is not kept ---
+
+    /// The file that is being written, if any, will count for nothing.
+    fn stop_writing(&mut self) {
+        if let Some(Writing { table, rows, .. }) = &mut self.writing
+            && let Some(rows) = rows.take()
+        {
+            self.waiting.entry(table.clone()).or_default().put_back(rows);
+        }
     }
+
+    /// Takes the rows of these partition keys out of memory now, and out of files soon.
+    pub fn erase(&mut self, catalog: &Catalog, keys: &Arc<BTreeSet<Key>>) {
+        (self.deleted_keys, self.is_tidy) = (keys.clone(), false);
+        self.stop_writing();
+        for table in catalog.tables() {
+            let Some(waiting) = self.waiting.remove(&table.name) else { continue };
+            for rows in waiting.batches() {
+                let kept = rows.decode(table).ok().and_then(|rows| rows_file::without_keys(table, &rows, keys).ok());
+                self.add(table, kept.map_or_else(|| rows.clone(), |kept| EncodedRows::encode(table, &kept)));
+            }
+        }
+    }
+
+    /// Is nothing of the deleted keys in files?
+    pub fn has_erased(&self) -> bool {
+        self.writing.as_ref().is_none_or(|writing| writing.rows.is_some())
+            && self.files.iter().all(|file| file.deleted_keys as usize >= self.deleted_keys.len())
+    }
+
+    /// It is not known of which deleted keys files have something.
+    pub fn doubt_erasure(&mut self) {
+        self.files.iter_mut().for_each(|file| file.deleted_keys = 0);
+    }
+
+    /// Rows of the table before this day leave the files soon.
+    pub fn expire_before(&mut self, table: &Arc<str>, first: Day) {
+        if self.first_days.get(table) != Some(&first) {
+            self.first_days.insert(table.clone(), first);
+            self.is_tidy = false;
+        }
+    }
+
+    /// For a cluster without a cold tier, which keeps no rows.
+    pub fn discard_waiting(&mut self, catalog: &Catalog) {
+        self.stop_writing();
+        for table in catalog.tables() {
+            for rows in self.waiting.remove(&table.name).iter().flat_map(WaitingRows::batches) {
+                let days = rows.decode(table).map(|rows| rows_file::days(table, &rows, catalog.calendar()));
+                self.lacks_before(&table.name, days.unwrap_or_default().last.saturating_add(1));
+            }
+        }
+    }
+
+    /// An operator has declared a file lost. Gives the day from which on the table's rows are complete.
+    pub fn lose(&mut self, name: &str) -> Option<Day> {
+        let gone = self.files.extract_if(.., |file| *file.name == *name).last()?;
+        self.lacks_before(&gone.table, gone.days.last.saturating_add(1));
+        Some(self.complete_from(&gone.table))
+    }
+
+    // --- files ---
 
     /// When waiting rows are to be written, Unix milliseconds.
     fn write_ms(&self, limits: Limits) -> Option<i64> {
@@ -184,13 +252,16 @@ impl Archive {
             Some(since_ms) if self.bytes() < limits.bytes => since_ms.saturating_add(limits.interval.as_i64()),
             _ => i64::MIN,
         };
-        Some(since_ms.max(not_before_ms(&self.retry)))
+        Some(since_ms.max(self.writes.due_ms()))
     }
 
-    /// When there may be something to do, Unix milliseconds.
-    pub fn wake_ms(&self, limits: Limits, deleted_keys: usize) -> Option<i64> {
-        let may_merge = self.merging.is_none() && self.checked != Some(deleted_keys);
-        self.write_ms(limits).into_iter().chain(may_merge.then(|| not_before_ms(&self.merge_retry))).min()
+    fn merge_ms(&self) -> Option<i64> {
+        (self.merging.is_none() && !self.is_tidy).then(|| self.merges.due_ms())
+    }
+
+    /// When a file may be due, Unix milliseconds.
+    pub fn wake_ms(&self, limits: Limits) -> Option<i64> {
+        self.write_ms(limits).into_iter().chain(self.merge_ms()).min()
     }
 
     /// The next file to write, if one is due.
@@ -206,170 +277,117 @@ impl Archive {
         if self.waiting.is_empty() {
             self.since_ms = None;
         }
-        let name: Arc<str> = (names.next(&table) + FileKind::Unsorted.suffix()).into();
-        let waiting = JobRows::Waiting(rows.batches().to_vec());
-        self.writing = Some(Writing { name: name.clone(), table: table.clone(), rows: Some(rows) });
-        Some(FileJob { name, table, rows: waiting, deleted_keys: Arc::default() })
-    }
-
-    /// The next merge. `is_needed`: somebody else has still to read this file.
-    pub fn next_merge(
-        &mut self,
-        now_ms: i64,
-        (names, deleted_keys): (&mut FileNames, &Arc<BTreeSet<Key>>),
-        is_needed: impl Fn(&str) -> bool,
-    ) -> Option<FileJob> {
-        let is_checked = self.checked == Some(deleted_keys.len());
-        if self.merging.is_some() || is_checked || now_ms < not_before_ms(&self.merge_retry) {
-            return None;
-        }
-        let Some((table, files)) = self.to_merge(deleted_keys.len(), is_needed) else {
-            self.checked = Some(deleted_keys.len());
-            return None;
-        };
-        let name = (names.next(&table) + FileKind::Merged.suffix()).into();
-        let job = FileJob { name, table, rows: JobRows::Files(files), deleted_keys: deleted_keys.clone() };
-        self.merging = Some(job.clone());
+        let job = self.job(names, table.clone(), JobRows::Waiting(rows.batches().to_vec()));
+        self.writing = Some(Writing { name: job.name.clone(), table, rows: Some(rows) });
         Some(job)
     }
 
-    /// Files that have rows of deleted keys, or else files of like size.
-    fn to_merge(&self, deleted_keys: usize, is_needed: impl Fn(&str) -> bool) -> Option<(Arc<str>, Vec<Arc<str>>)> {
-        let free = || self.files.iter().filter(|file| !is_needed(&file.name));
-        let has_deleted = |file: &&ArchivedFile| (file.deleted_keys as usize) < deleted_keys;
-        if let Some(first) = free().find(has_deleted) {
-            let same = free().filter(has_deleted).filter(|file| file.table == first.table);
-            return Some((first.table.clone(), same.take(MERGED).map(|file| file.name.clone()).collect()));
-        }
-        let is_small = |file: &&ArchivedFile| file.content.rows < MERGED_ROWS && file.content.bytes < MERGED_BYTES;
-        let is_written_again = |file: &&ArchivedFile| match FileKind::of(&file.name) {
-            // A large one is only sorted.
-            FileKind::Unsorted => !is_small(file),
-            FileKind::Merged => false,
-            // No other tool reads it.
-            FileKind::Batches => true,
-        };
-        if let Some(file) = free().find(is_written_again) {
-            return Some((file.table.clone(), vec![file.name.clone()]));
-        }
-        let mut alike: BTreeMap<(&Arc<str>, u32), Vec<Arc<str>>> = BTreeMap::new();
-        for file in free().filter(is_small) {
-            let size = file.content.rows.max(1).ilog(MERGED as u32);
-            let files = alike.entry((&file.table, size)).or_default();
-            files.push(file.name.clone());
-            if files.len() == MERGED {
-                return Some((file.table.clone(), std::mem::take(files)));
-            }
-        }
-        None
-    }
-
-    /// `latest`: as for `give_up`. Gives why rows were lost.
-    pub fn on_made(
+    /// The next merge. `is_held`: this file must stay as it is for now.
+    pub fn next_merge(
         &mut self,
         now_ms: i64,
-        name: &Arc<str>,
-        result: Result<Option<FileContent>, ArchiveError>,
-        (backoff, latest): (Backoff, Day),
-    ) -> Option<String> {
-        let writing = self.writing.take_if(|writing| writing.name == *name);
-        let merging = self.merging.take_if(|job| job.name == *name);
-        let content = match result {
-            Ok(content) => content,
-            Err(error) => {
-                // The file may be there all the same.
-                self.replace(now_ms, name.clone());
-                let retry = if merging.is_some() { &mut self.merge_retry } else { &mut self.retry };
-                retry.get_or_insert_with(|| Retry::new(backoff)).failed(now_ms);
-                if let Some(Writing { table, rows: Some(rows), .. }) = writing {
-                    self.waiting.entry(table).or_default().put_back(rows);
-                }
-                let ArchiveError::Lost { name, reason } = error else { return None };
-                self.forget(&name, latest);
-                return Some(format!("{name}: {reason}"));
-            }
+        names: &mut FileNames,
+        is_held: impl Fn(&str) -> bool,
+    ) -> Option<FileJob> {
+        self.merge_ms().filter(|due_ms| *due_ms <= now_ms)?;
+        let free: Vec<&ArchivedFile> = self.files.iter().filter(|file| !is_held(&file.name)).collect();
+        let has_too_much = |file: &ArchivedFile| {
+            (file.deleted_keys as usize) < self.deleted_keys.len() || file.days.first < self.first_day(&file.table)
         };
-        let retry = if merging.is_some() { &mut self.merge_retry } else { &mut self.retry };
-        *retry = None;
-        let (table, deleted_keys) = match (writing, merging) {
-            (Some(Writing { table, rows: Some(_), .. }), _) => (table, 0),
+        let chosen = merge_choice::to_merge(&free, has_too_much);
+        self.merging = chosen.map(|(table, files)| self.job(names, table, JobRows::Files(files)));
+        self.is_tidy = self.merging.is_none();
+        self.merging.clone()
+    }
+
+    fn first_day(&self, table: &str) -> Day {
+        self.first_days.get(table).copied().unwrap_or(Day::MIN)
+    }
+
+    fn job(&self, names: &mut FileNames, table: Arc<str>, rows: JobRows) -> FileJob {
+        let (deleted_keys, first_day) = (self.deleted_keys.clone(), self.first_day(&table));
+        FileJob { name: names.next(&table), table, rows, deleted_keys, first_day }
+    }
+
+    /// `name`: the job's. Gives the files that are not needed any more.
+    pub fn on_made(&mut self, now_ms: i64, name: &str, outcome: FileOutcome, backoff: Backoff) -> Vec<Arc<str>> {
+        let writing = self.writing.take_if(|writing| *writing.name == *name);
+        let merging = self.merging.take_if(|job| *job.name == *name);
+        let FileOutcome { file, stored, has_expired } = outcome;
+        let useless = || file.iter().map(|file| file.name.clone()).collect();
+        let attempts = if merging.is_some() { &mut self.merges } else { &mut self.writes };
+        if stored.is_err() {
+            attempts.failed(now_ms, backoff);
+            if let Some(Writing { table, rows: Some(rows), .. }) = writing {
+                self.waiting.entry(table).or_default().put_back(rows);
+            }
+            // It may be there all the same.
+            return useless();
+        }
+        attempts.succeeded();
+        let (table, deleted_keys, merged) = match (writing, merging) {
+            (Some(Writing { table, rows: Some(_), .. }), _) => (table, self.deleted_keys.len(), Vec::new()),
             (_, Some(FileJob { table, rows: JobRows::Files(merged), deleted_keys, .. }))
-                if merged.iter().all(|name| self.files.iter().any(|file| file.name == *name)) =>
+                if merged.iter().all(|name| self.file(name).is_some()) =>
             {
-                self.files.retain(|file| !merged.contains(&file.name));
-                merged.into_iter().for_each(|name| self.replace(now_ms, name));
-                (table, u32::try_from(deleted_keys.len()).unwrap_or(u32::MAX))
+                (table, deleted_keys.len(), merged)
             }
             // Its rows count no more, or the owner has begun again from another snapshot.
-            _ => {
-                self.replace(now_ms, name.clone());
-                return None;
-            }
+            _ => return useless(),
         };
-        self.checked = None;
-        self.files.extend(content.map(|content| ArchivedFile { name: name.clone(), table, content, deleted_keys }));
-        None
-    }
-
-    /// A file is not needed any more, as soon as no snapshot names it.
-    pub fn replace(&mut self, now_ms: i64, name: Arc<str>) {
-        self.replaced.push(ReplacedFile { name, at_ms: Some(now_ms) });
-    }
-
-    /// The files that count, and those that are to be removed.
-    pub fn known_files(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.files.iter().map(|file| &file.name).chain(self.replaced.iter().map(|file| &file.name))
-    }
-
-    /// The next snapshot does not name these files any more.
-    pub fn drop_files(&mut self, names: impl IntoIterator<Item = Arc<str>>) {
-        self.replaced.extend(names.into_iter().map(|name| ReplacedFile { name, at_ms: None }));
-    }
-
-    /// A file is gone.
-    pub fn forget(&mut self, name: &str, latest: Day) {
-        if let Some(gone) = self.files.iter().position(|file| *file.name == *name) {
-            let gone = self.files.remove(gone);
-            self.lost(&gone.table, latest);
+        if has_expired {
+            self.lacks_before(&table, self.first_day(&table));
         }
+        self.is_tidy = false;
+        self.files.retain(|file| !merged.contains(&file.name));
+        let deleted_keys = u32::try_from(deleted_keys).unwrap_or(u32::MAX);
+        let archived = |MadeFile { name, content, days }| ArchivedFile { name, table, content, deleted_keys, days };
+        self.files.extend(file.map(archived));
+        merged
     }
 
-    /// Files that no snapshot names any more. `saved_ms`: when the oldest one was made that an owner may start from.
-    pub fn unneeded(&mut self, now_ms: i64, saved_ms: Option<i64>, grace: Millis) -> Vec<Arc<str>> {
-        self.replaced.iter_mut().for_each(|file| file.at_ms = file.at_ms.or(Some(now_ms)));
-        let is_old = |file: &mut ReplacedFile| {
-            file.at_ms.is_some_and(|at_ms| {
-                now_ms - at_ms > grace.as_i64() && saved_ms.is_some_and(|saved_ms| saved_ms > at_ms)
-            })
-        };
-        self.replaced.extract_if(.., is_old).map(|file| file.name).collect()
+    // --- reads for new metrics ---
+
+    /// When the next file may be read, Unix milliseconds.
+    pub fn read_ms(&self) -> Option<i64> {
+        (!self.is_reading).then(|| self.reads.due_ms())
     }
 
-    pub fn snapshot(&self) -> ArchiveSnapshot {
-        ArchiveSnapshot {
+    pub fn begin_read(&mut self) {
+        self.is_reading = true;
+    }
+
+    /// `has_failed`: the store did not answer.
+    pub fn on_read(&mut self, now_ms: i64, has_failed: bool, backoff: Backoff) {
+        (self.is_reading, self.is_tidy) = (false, false);
+        if has_failed { self.reads.failed(now_ms, backoff) } else { self.reads.succeeded() }
+    }
+
+    // --- snapshots ---
+
+    /// Gives also the days of each file.
+    pub fn snapshot(&self, replaced: &ReplacedFiles) -> (ArchiveSnapshot, Vec<RowDays>) {
+        let snapshot = ArchiveSnapshot {
             files: self.files.clone(),
             waiting: self.waiting().map(|(table, rows)| (table.clone(), rows.to_vec())).collect(),
             complete_from: self.complete_from.clone(),
-            replaced: self.replaced.clone(),
-        }
+            replaced: replaced.snapshot(),
+        };
+        (snapshot, self.files.iter().map(|file| file.days).collect())
     }
 
     /// Rows of tables that are not defined any more are left out.
-    pub fn restore(catalog: &Catalog, snapshot: ArchiveSnapshot) -> Self {
-        let ArchiveSnapshot { files, waiting, complete_from, replaced } = snapshot;
-        let mut archive = Self { files, complete_from, replaced, ..Self::default() };
-        let dropped = archive.files.extract_if(.., |file| catalog.is_dropped(&file.table));
-        let dropped: Vec<_> = dropped.map(|file| file.name).collect();
-        archive.drop_files(dropped);
+    pub fn restore(catalog: &Catalog, (snapshot, days): (ArchiveSnapshot, Vec<RowDays>)) -> (Self, ReplacedFiles) {
+        let ArchiveSnapshot { mut files, waiting, complete_from, replaced } = snapshot;
+        files.iter_mut().zip(days).for_each(|(file, days)| file.days = days);
+        let mut replaced = ReplacedFiles::restore(replaced);
+        replaced.add(files.extract_if(.., |file| catalog.is_dropped(&file.table)).map(|file| file.name));
+        let mut archive = Self { files, complete_from, ..Self::default() };
         for (name, batches) in waiting {
             if let Some(table) = catalog.tables().iter().find(|table| table.name == name) {
                 batches.into_iter().for_each(|rows| archive.add(table, rows));
             }
         }
-        archive
+        (archive, replaced)
     }
-}
-
-fn not_before_ms(retry: &Option<Retry>) -> i64 {
-    retry.as_ref().map_or(i64::MIN, Retry::not_before_ms)
 }

@@ -5,6 +5,11 @@
 //!
 //! Invariant: a block in memory is whole, unless it is late. The latest file that has a block has its state as of when it left memory.
 
+pub mod state_file;
+pub mod state_merge;
+pub mod state_runs;
+pub mod state_service;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -12,25 +17,29 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::file_names::FileNames;
+use super::files::attempts::Attempts;
+use super::files::run::file_names;
+use super::files::run_tree::RunTree;
 use super::fold::ChangedBlock;
 use super::fold::removals::Removals;
-use super::run_tree::{RunOutcome, RunTree};
+use super::fold::states::BlockStates;
 use crate::model::block::{BlockKey, Day, MetricTableId};
 use crate::model::catalog::Catalog;
 use crate::model::id::Key;
+use crate::model::quality::Missing;
 use crate::runtime::backoff::Backoff;
-use crate::tiers::archive::ArchiveError;
-use crate::tiers::block_states::state_file::{StateFile, StatePage};
-use crate::tiers::block_states::state_merge::StateMerge;
-use crate::tiers::block_states::states::BlockStates;
-use crate::tiers::block_states::{StateReader, StateRun, StateRunJob, WantedStates};
+use crate::tiers::archive::FileError;
 use crate::tiers::cold::BlockPlace;
-use crate::tiers::file_run::file_names;
+use state_file::{StateFile, StatePage};
+use state_merge::StateMerge;
+use state_runs::{StateReader, StateRun, StateRunJob, WantedStates};
 
 /// Late blocks that are read at once.
 const WANTED_BLOCKS: usize = 256;
-/// While the store is away, so many blocks may be late. Then counting waits.
-const MOST_LATE: usize = 8_192;
+/// While their states cannot be read, so many blocks may be late. Then counting waits.
+const MOST_LATE: usize = 1 << 16;
+/// So long an emission waits for late blocks.
+const TIMEOUT_MS: i64 = 1_000;
 
 #[derive(Debug, Default)]
 pub struct ClosedDays {
@@ -42,6 +51,12 @@ pub struct ClosedDays {
     closing: BTreeSet<BlockKey>,
     /// By name: files that the store does not have, or not whole. It may get them back.
     lost: BTreeMap<Arc<str>, LostStates>,
+    /// The read of late blocks under way.
+    reading: Option<Arc<WantedStates>>,
+    reads: Attempts,
+    /// Since when emissions wait for late blocks, Unix milliseconds.
+    held_since_ms: Option<i64>,
+    holds_counting: bool,
 }
 
 /// A file that cannot be read, and the days whose results it has.
@@ -60,6 +75,12 @@ pub struct ClosedDaysSnapshot {
     late: BTreeSet<BlockKey>,
     emptied: BTreeSet<BlockKey>,
     lost: BTreeMap<Arc<str>, LostStates>,
+}
+
+impl ClosedDaysSnapshot {
+    pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.tables.iter().flat_map(|(_, runs)| file_names(runs))
+    }
 }
 
 fn place(name: &BlockKey) -> BlockPlace {
@@ -127,17 +148,37 @@ impl ClosedDays {
     }
 
     /// Does a change wait for a state that can be read?
-    pub fn is_waiting(&self) -> bool {
+    fn is_waiting(&self) -> bool {
         self.readable().next().is_some()
     }
 
     /// Must counting wait until late blocks were read?
     pub fn is_full(&self) -> bool {
-        self.late.len() > MOST_LATE && self.readable().nth(MOST_LATE).is_some()
+        self.late.len() > MOST_LATE
     }
 
-    /// Late blocks to read now.
-    pub fn wanted(&self) -> Option<WantedStates> {
+    /// Must the next emission wait for late blocks? Counting waits with it.
+    pub fn hold_emission(&mut self, now_ms: i64) -> bool {
+        self.held_since_ms = self.is_waiting().then(|| self.held_since_ms.unwrap_or(now_ms));
+        let is_worth_it = |since_ms: i64| !self.reads.is_failing() && now_ms < since_ms + TIMEOUT_MS;
+        self.holds_counting = self.held_since_ms.is_some_and(is_worth_it);
+        self.holds_counting
+    }
+
+    pub fn holds_counting(&self) -> bool {
+        self.holds_counting
+    }
+
+    /// The read of late blocks to begin now.
+    pub fn next_read(&mut self, now_ms: i64) -> Option<Arc<WantedStates>> {
+        if self.reading.is_some() || now_ms < self.reads.due_ms() {
+            return None;
+        }
+        self.reading = self.wanted().map(Arc::new);
+        self.reading.clone()
+    }
+
+    fn wanted(&self) -> Option<WantedStates> {
         let table = self.readable().next()?.table;
         let late = self.readable().take_while(|name| name.table == table).take(WANTED_BLOCKS);
         let blocks: BTreeSet<BlockPlace> = late.map(place).collect();
@@ -152,10 +193,59 @@ impl ClosedDays {
         Some(WantedStates { table, blocks, pages })
     }
 
-    /// The states of these blocks were read. Gives those that were still late: they are whole once their states are added.
-    pub fn read(&mut self, wanted: &WantedStates) -> BTreeSet<BlockKey> {
-        let name = |(day, key): &BlockPlace| BlockKey { table: wanted.table, day: *day, key: key.clone() };
-        wanted.blocks.iter().map(name).filter(|name| self.late.remove(name)).collect()
+    /// A read has ended. Gives the blocks that were still late: they are whole once their states are added.
+    pub fn on_read(
+        &mut self,
+        now_ms: i64,
+        wanted: &Arc<WantedStates>,
+        error: Option<&FileError>,
+        backoff: Backoff,
+    ) -> BTreeSet<BlockKey> {
+        let mut whole = BTreeSet::new();
+        if self.reading.take_if(|reading| Arc::ptr_eq(reading, wanted)).is_none() {
+            return whole;
+        }
+        match error {
+            // Other blocks need other files.
+            Some(FileError::Unreadable { name, .. }) if self.lost.contains_key(name) => {}
+            Some(_) => self.reads.failed(now_ms, backoff),
+            None => {
+                self.reads.succeeded();
+                let name = |(day, key): &BlockPlace| BlockKey { table: wanted.table, day: *day, key: key.clone() };
+                whole.extend(wanted.blocks.iter().map(name).filter(|name| self.late.remove(name)));
+            }
+        }
+        self.holds_counting &= self.is_waiting();
+        whole
+    }
+
+    /// The store works again, or has a file again.
+    pub fn retry_now(&mut self) {
+        self.reads.retry_now();
+        self.tables.values_mut().for_each(RunTree::retry_now);
+    }
+
+    /// What answers lack because states are not read yet, or cannot be.
+    pub fn missing(&self, catalog: &Catalog) -> Vec<Missing> {
+        let mut missing = Vec::new();
+        for table in catalog.metric_tables().iter().filter(|_| !self.late.is_empty() || !self.lost.is_empty()) {
+            let of_days = |first: Day, last: Day, reason: String| {
+                let ms = |day| catalog.calendar().day_start(day).div_euclid(1_000);
+                Missing::of_table(&table.name, Some((ms(first), ms(table.window.next_first_day(last)))), None, reason)
+            };
+            let late = || self.late.iter().filter(|name| name.table == table.id);
+            if let Some((first, last)) = late().map(|name| name.day).min().zip(late().map(|name| name.day).max()) {
+                let reason = "changes of these days wait for earlier results, which are in the cold tier's store";
+                let keys: BTreeSet<&Key> = late().map(|name| &name.key).collect();
+                missing.push(of_days(first, last, reason.into()).only_of(keys));
+            }
+            for (name, lost) in self.lost.iter().filter(|(_, lost)| lost.table == table.id) {
+                let way_out = "copy the folder 'archive' there from where cold was before, or from a backup";
+                let what = format!("earlier results are in {name}, which cold's store cannot give ({})", lost.reason);
+                missing.push(of_days(lost.first, lost.last, format!("{what}: {way_out}")));
+            }
+        }
+        missing
     }
 
     /// These blocks are not to be kept.
@@ -202,9 +292,11 @@ impl ClosedDays {
         jobs
     }
 
-    /// When there may be a job without new blocks, Unix milliseconds.
+    /// When there may be something to do without new blocks, Unix milliseconds.
     pub fn wake_ms(&self, deleted_keys: usize) -> Option<i64> {
-        self.tables.values().filter_map(|tree| tree.wake_ms(deleted_keys)).min()
+        let read_ms = (self.reading.is_none() && self.is_waiting()).then(|| self.reads.due_ms());
+        let timeout_ms = self.held_since_ms.filter(|_| self.holds_counting).map(|since_ms| since_ms + TIMEOUT_MS);
+        self.tables.values().filter_map(|tree| tree.wake_ms(deleted_keys)).chain(read_ms).chain(timeout_ms).min()
     }
 
     /// A run was made. Gives files that are not needed any more, and blocks that may leave memory.
@@ -212,27 +304,18 @@ impl ClosedDays {
         &mut self,
         now_ms: i64,
         name: &str,
-        result: Result<StateRun, ArchiveError>,
+        result: Result<StateRun, FileError>,
         backoff: Backoff,
     ) -> (Vec<Arc<str>>, BTreeSet<BlockKey>) {
-        let Some((table, tree)) = self.tables.iter_mut().find(|(_, tree)| tree.is_making(name)) else {
+        let Some(tree) = self.tables.values_mut().find(|tree| tree.is_making(name)) else {
             // Its table was cleared meanwhile.
             let files = result.into_iter().flat_map(|run| run.files);
             return (files.map(|file| file.name.clone()).collect(), BTreeSet::new());
         };
-        let (table, was_closing) = (*table, tree.writing().is_some());
-        match tree.on_made(now_ms, name, result, backoff) {
-            RunOutcome::Made { unneeded } => {
-                let is_closed = was_closing && self.tables[&table].writing().is_none();
-                let closed = if is_closed { std::mem::take(&mut self.closing) } else { BTreeSet::new() };
-                (unneeded, closed)
-            }
-            RunOutcome::Failed => Default::default(),
-            RunOutcome::Lost { name, reason } => {
-                self.lose(&name, &reason);
-                Default::default()
-            }
-        }
+        let was_closing = tree.writing().is_some();
+        let unneeded = tree.on_made(now_ms, name, result, backoff);
+        let is_closed = was_closing && tree.writing().is_none();
+        (unneeded, if is_closed { std::mem::take(&mut self.closing) } else { BTreeSet::new() })
     }
 
     /// These blocks have left memory.
@@ -240,17 +323,22 @@ impl ClosedDays {
         self.emptied.retain(|name| !names.contains(name));
     }
 
-    /// A file cannot be read. Changes of its blocks wait until the store has it again.
-    pub fn lose(&mut self, name: &str, reason: &str) {
-        for (table, tree) in &mut self.tables {
-            let file = tree.runs().iter().flat_map(|run| &run.files).find(|file| *file.name == *name);
-            if let Some(file) = file {
-                let (days, reason) = (file.days(), reason.to_owned());
-                let lost = LostStates { table: *table, first: days.start, last: days.end - 1, reason };
-                self.lost.insert(file.name.clone(), lost);
-                tree.stop_merging();
-            }
+    pub fn file(&self, name: &str) -> Option<&Arc<StateFile>> {
+        self.tables.values().find_map(|tree| tree.file(name))
+    }
+
+    /// Changes of this file's blocks wait until the store has it again.
+    pub fn cannot_read(&mut self, name: &str, reason: &str) {
+        if let Some(file) = self.file(name).cloned() {
+            let (days, reason) = (file.days(), reason.to_owned());
+            let lost = LostStates { table: file.table, first: days.start, last: days.end - 1, reason };
+            self.lost.insert(file.name.clone(), lost);
         }
+    }
+
+    /// The store has this file again. False: it is none of those that were missed here.
+    pub fn can_read(&mut self, name: &str) -> bool {
+        self.lost.remove(name).is_some()
     }
 
     /// By name.
@@ -258,21 +346,14 @@ impl ClosedDays {
         &self.lost
     }
 
-    /// Reads a part of a lost file, to see whether the store has it again.
-    pub fn probe(&self) -> Option<WantedStates> {
-        let (name, LostStates { table, .. }) = self.lost.first_key_value()?;
-        let files = self.tables.get(table)?.runs().iter().flat_map(|run| &run.files);
-        let (page, _) = files.filter(|file| file.name == *name).flat_map(|file| file.pages()).next()?;
-        Some(WantedStates { table: *table, blocks: BTreeSet::new(), pages: vec![page] })
+    /// Is nothing of so many deleted keys in runs, or on its way there?
+    pub fn has_erased(&self, deleted_keys: usize) -> bool {
+        self.tables.values().all(|tree| tree.has_erased(deleted_keys))
     }
 
-    /// The store has this file again.
-    pub fn found_again(&mut self, name: &str) {
-        let Some(LostStates { table, .. }) = self.lost.remove(name) else { return };
-        let is_whole = self.lost.values().all(|lost| lost.table != table);
-        if let Some(tree) = self.tables.get_mut(&table).filter(|_| is_whole) {
-            tree.resume_merging();
-        }
+    /// It is not known of which deleted keys runs have something.
+    pub fn doubt_erasure(&mut self) {
+        self.tables.values_mut().for_each(RunTree::doubt_erasure);
     }
 
     /// All rows of these tables come again. Gives their files.
@@ -298,7 +379,7 @@ impl ClosedDays {
                 let files = run.files.iter().filter(|file| !self.lost.contains_key(&file.name));
                 files
                     .flat_map(|file| file.pages())
-                    .filter(|(_, last)| is_wanted(*table, run, *last))
+                    .filter(|(_, first)| is_wanted(*table, run, *first))
                     .map(|(page, _)| page)
                     .collect()
             };
@@ -311,8 +392,8 @@ impl ClosedDays {
     /// Reads the blocks that may have something that is not kept any more.
     pub fn reader_of_removed(&self, removals: &Removals) -> StateReader {
         let deleted_keys = removals.keys().len();
-        self.reader_of(|table, run, last| {
-            (run.deleted_keys as usize) < deleted_keys || removals.first_day(table).is_some_and(|first| last < first)
+        self.reader_of(|table, run, day| {
+            (run.deleted_keys as usize) < deleted_keys || removals.first_day(table).is_some_and(|first| day < first)
         })
     }
 
@@ -350,11 +431,8 @@ impl ClosedDays {
     /// Gives also the files of tables that are not defined any more.
     pub fn restore(catalog: &Catalog, snapshot: ClosedDaysSnapshot) -> (Self, Vec<Arc<str>>) {
         let ClosedDaysSnapshot { tables, late, emptied, lost } = snapshot;
-        let mut tables: BTreeMap<_, _> = tables.into_iter().map(|(table, runs)| (table, RunTree::new(runs))).collect();
-        for LostStates { table, .. } in lost.values() {
-            tables.get_mut(table).into_iter().for_each(RunTree::stop_merging);
-        }
-        let mut closed = Self { tables, late, emptied, closing: BTreeSet::new(), lost };
+        let tables = tables.into_iter().map(|(table, runs)| (table, RunTree::new(runs))).collect();
+        let mut closed = Self { tables, late, emptied, lost, ..Self::default() };
         let gone: Vec<MetricTableId> =
             closed.tables.keys().filter(|table| !catalog.is_in_force(**table)).copied().collect();
         let files = closed.clear(&gone);

@@ -11,7 +11,7 @@ use super::{Fold, MetricFold, Scratch};
 use crate::model::aggregate::AggregateStates;
 use crate::model::block::{BlockKey, MetricTableId};
 use crate::model::window::Calendar;
-use crate::tiers::block_states::states::{BlockStates, state_schema};
+use crate::slave::fold::states::{BlockStates, state_schema};
 use crate::tiers::cold::BlockPlace;
 
 /// Memory is given back once less than this part of many slots is in use.

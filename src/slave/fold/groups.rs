@@ -301,11 +301,10 @@ impl GroupNumbers {
     }
 
     pub fn snapshot(&self) -> GroupNumbersSnapshot {
-        GroupNumbersSnapshot {
-            codes: self.codes.clone(),
-            references: self.references.clone(),
-            texts: self.texts.snapshot(),
-        }
+        // Free numbers still have the values of their last groups, which may be of deleted keys.
+        let mut codes = self.codes.clone();
+        self.free.iter().for_each(|number| codes[*number as usize * self.width()..][..self.width()].fill(0));
+        GroupNumbersSnapshot { codes, references: self.references.clone(), texts: self.texts.snapshot() }
     }
 
     /// `None`: the snapshot's parts do not fit together.

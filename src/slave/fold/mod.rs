@@ -3,49 +3,39 @@
 //! Rows are filtered. Each group gets a number (`groups`), and each group in a window a slot (`metric_rows`). Then each aggregate state
 //! adds its column in a tight loop over the slots.
 //!
-//! Invariant: the state is the sum over all weighted rows, in whatever order they came. So a batch that one metric cannot evaluate is
-//! subtracted again from the others.
+//! Invariant: the state is the sum over all weighted rows, in whatever order they came.
 
 mod block_states;
+pub mod counting;
 pub mod groups;
 pub mod metric_rows;
 pub mod plan;
 pub mod removals;
-pub mod row_isolation;
+pub mod states;
 pub mod string_interner;
+pub mod uncomputed;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, TimestampMicrosecondArray};
-use arrow::datatypes::{DataType, Int64Type};
+use arrow::array::{ArrayRef, Int64Array, RecordBatch, TimestampMicrosecondArray};
+use arrow::datatypes::DataType;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 use crate::model::aggregate::AggregateStates;
 use crate::model::block::{BlockKey, Day, MetricTableId};
 use crate::model::catalog::Catalog;
-use crate::model::expr::EvaluationError;
 use crate::model::id::Key;
 use crate::model::metric::{Metric, MetricTable};
-use crate::model::rows::{Compression, WEIGHT, encode_rows};
-use crate::model::schema::Table;
+use crate::model::rows::{Compression, encode_rows};
 use crate::model::window::{Calendar, WindowFinder};
 use crate::tiers::SinkQuery;
 use groups::{GroupNumbers, GroupNumbersSnapshot};
 use metric_rows::{MetricRows, MetricRowsSnapshot, SettledBlock};
 use plan::{FoldPlan, PreparedRows, ResultOrigin};
 use removals::Removals;
-
-/// A metric cannot be evaluated over some rows, so they cannot be counted.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("metric '{name}': {error}")]
-pub struct EvaluationFailure {
-    name: String,
-    metric: usize,
-    error: EvaluationError,
-}
+use uncomputed::UncomputedRows;
 
 /// The state of all metrics of one partition.
 #[derive(Debug)]
@@ -55,6 +45,7 @@ pub struct Fold {
     /// The indexes of metric and window, by metric table.
     windows: HashMap<MetricTableId, (usize, usize)>,
     pub removals: Removals,
+    pub uncomputed: UncomputedRows,
     scratch: Scratch,
 }
 
@@ -64,6 +55,7 @@ struct MetricFold {
     plan: FoldPlan,
     groups: GroupNumbers,
     windows: Vec<WindowFold>,
+    is_stopped: bool,
 }
 
 #[derive(Debug)]
@@ -84,8 +76,6 @@ pub struct ChangedBlock {
     pub is_empty: bool,
 }
 
-/// Each step goes over that many rows before the next step does: few enough that the results of one are still in the processor's cache.
-const ROWS_AT_ONCE: usize = 2_048;
 /// Rows of blocks that are encoded together. A text may have 1 MiB (`[gate] row_bytes`), and an Arrow column holds 2 GiB of text.
 const ENCODED_AT_ONCE: usize = if cfg!(test) { 7 } else { 1 << 10 };
 
@@ -114,82 +104,28 @@ impl Fold {
         for (metric, fold) in metrics.iter().enumerate() {
             windows.extend(fold.windows.iter().enumerate().map(|(window, fold)| (fold.table.id, (metric, window))));
         }
-        Self { calendar, metrics, windows, removals: Removals::default(), scratch: Scratch::default() }
+        let (removals, uncomputed, scratch) = Default::default();
+        Self { calendar, metrics, windows, removals, uncomputed, scratch }
     }
 
-    /// Counts rows of `table`; `rows` may have columns beyond the table's. `weights`: one for each row, `None`: +1.
-    pub fn apply(
-        &mut self,
-        table: &Table,
-        rows: &RecordBatch,
-        weights: Option<&[i64]>,
-    ) -> Result<(), EvaluationFailure> {
-        if rows.num_rows() == 0 {
-            return Ok(());
-        }
-        // One metric after the other, so that its evaluated columns are still in the processor's cache when they are counted.
-        for metric in 0..self.metrics.len() {
-            if let Err(error) = self.apply_to(metric, table, rows, weights, None) {
-                let opposite: Vec<i64> = match weights {
-                    Some(weights) => weights.iter().map(|weight| -weight).collect(),
-                    None => vec![-1; rows.num_rows()],
-                };
-                for metric in 0..metric {
-                    let undone = self.apply_to(metric, table, rows, Some(&opposite), None);
-                    undone.expect("the same rows were evaluated before");
-                }
-                return Err(EvaluationFailure { name: self.metrics[metric].metric.name.to_string(), metric, error });
-            }
-        }
-        Ok(())
+    /// Frees all that the metric with this table has; gives its tables. A stopped metric counts nothing, and snapshots leave it out.
+    pub fn reset(&mut self, table: MetricTableId, is_stopped: bool) -> Vec<MetricTableId> {
+        let Some(fold) = self.windows.get(&table).map(|(metric, _)| &mut self.metrics[*metric]) else {
+            return Vec::new();
+        };
+        let tables = fold.windows.iter().map(|window| window.table.clone());
+        *fold = MetricFold { is_stopped, ..MetricFold::new(fold.metric.clone(), tables, &self.calendar) };
+        let tables: Vec<MetricTableId> = fold.tables().collect();
+        self.uncomputed.clear(&tables);
+        tables
     }
 
-    /// Counts rows in these metric tables, which were defined after the others had counted them. Gives the rows over which a metric cannot
-    /// be computed.
-    pub fn apply_earlier(
-        &mut self,
-        table: &Table,
-        rows: &RecordBatch,
-        tables: &BTreeSet<MetricTableId>,
-    ) -> Vec<(MetricTableId, u64, String)> {
-        let mut rejected = Vec::new();
-        for metric in 0..self.metrics.len() {
-            let windows = self.metrics[metric].windows.iter().map(|window| window.table.id);
-            let wanted: Vec<MetricTableId> = windows.filter(|id| tables.contains(id)).collect();
-            let mut left = if wanted.is_empty() { Vec::new() } else { vec![rows.clone()] };
-            while let Some(rows) = left.pop() {
-                let weights = rows.column_by_name(WEIGHT).map(|column| column.as_primitive::<Int64Type>().values());
-                let Err(error) = self.apply_to(metric, table, &rows, weights.map(AsRef::as_ref), Some(tables)) else {
-                    continue;
-                };
-                match rows.num_rows() / 2 {
-                    0 => rejected.extend(wanted.iter().map(|table| (*table, 1, error.to_string()))),
-                    half => left.extend([rows.slice(0, half), rows.slice(half, rows.num_rows() - half)]),
-                }
-            }
-        }
-        rejected
+    pub fn is_stopped(&self, table: MetricTableId) -> bool {
+        self.windows.get(&table).is_some_and(|(metric, _)| self.metrics[*metric].is_stopped)
     }
 
-    /// `tables`: as for `MetricFold::count`.
-    fn apply_to(
-        &mut self,
-        metric: usize,
-        table: &Table,
-        rows: &RecordBatch,
-        weights: Option<&[i64]>,
-        tables: Option<&BTreeSet<MetricTableId>>,
-    ) -> Result<(), EvaluationError> {
-        let fold = &mut self.metrics[metric];
-        if fold.metric.table.name != table.name {
-            return Ok(());
-        }
-        let prepared = fold.plan.prepare(&fold.metric, rows, weights, &self.calendar)?;
-        for offset in (0..prepared.times.len()).step_by(ROWS_AT_ONCE) {
-            let length = ROWS_AT_ONCE.min(prepared.times.len() - offset);
-            fold.count(&prepared.slice(offset, length), &self.calendar, &mut self.scratch, tables);
-        }
-        Ok(())
+    fn running(&self) -> impl Iterator<Item = &MetricFold> {
+        self.metrics.iter().filter(|fold| !fold.is_stopped)
     }
 
     /// Takes back everything that was counted of `table`; gives its metric tables.
@@ -204,6 +140,7 @@ impl Fold {
                 cleared.push(window.table.id);
             }
         }
+        self.uncomputed.clear(&cleared);
         cleared
     }
 
@@ -213,6 +150,7 @@ impl Fold {
         if !self.removals.set(today, keys, tables) {
             return false;
         }
+        self.uncomputed.retain(|table, day, key| !self.removals.remove(table, day, key));
         let mut found = false;
         for window in self.metrics.iter_mut().flat_map(|fold| &mut fold.windows) {
             let (table, removals) = (window.table.id, &self.removals);
@@ -226,12 +164,6 @@ impl Fold {
         if let Some(&(metric, window)) = self.windows.get(&table) {
             self.metrics[metric].windows[window].rows.mark(|_, _| true);
         }
-    }
-
-    /// Can the metric that failed over other rows of its table be evaluated over these?
-    pub fn can_evaluate(&self, failure: &EvaluationFailure, rows: &RecordBatch) -> bool {
-        let fold = &self.metrics[failure.metric];
-        fold.plan.prepare(&fold.metric, rows, None, &self.calendar).is_ok()
     }
 
     /// Names the blocks that changed since the last call, and frees what became empty.
@@ -305,22 +237,29 @@ impl Fold {
 
     /// An estimate of the memory held.
     pub fn bytes(&self) -> usize {
-        let window =
-            |fold: &WindowFold| fold.rows.bytes() + fold.states.iter().map(AggregateStates::bytes).sum::<usize>();
-        let metric = |fold: &MetricFold| fold.groups.bytes() + fold.windows.iter().map(window).sum::<usize>();
-        self.metrics.iter().map(metric).sum()
+        self.metric_bytes().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// The same for each metric, which its first table stands for.
+    pub fn metric_bytes(&self) -> impl Iterator<Item = (MetricTableId, usize)> {
+        let window = |fold: &WindowFold| {
+            let states = fold.states.iter().map(AggregateStates::bytes).sum::<usize>();
+            fold.rows.bytes() + states + self.uncomputed.bytes(fold.table.id)
+        };
+        self.running().filter_map(move |fold| {
+            Some((fold.tables().next()?, fold.groups.bytes() + fold.windows.iter().map(window).sum::<usize>()))
+        })
     }
 
     pub fn snapshot(&self) -> FoldSnapshot {
         let window = |fold: &WindowFold| (fold.rows.snapshot(), fold.states.clone());
         let metric = |fold: &MetricFold| (fold.groups.snapshot(), fold.windows.iter().map(window).collect());
-        FoldSnapshot(self.metrics.iter().map(metric).collect())
+        FoldSnapshot(self.running().map(metric).collect())
     }
 
     /// The metric tables of each metric, in the order of the stored form.
     pub fn tables(&self) -> Vec<Vec<MetricTableId>> {
-        let tables = |fold: &MetricFold| fold.windows.iter().map(|window| window.table.id).collect();
-        self.metrics.iter().map(tables).collect()
+        self.running().map(|fold| fold.tables().collect()).collect()
     }
 
     /// `tables`: those of the snapshot; `gone`: those that do not go on. Gives also the ones that it does not have. `None`: its parts do not fit together.
@@ -361,7 +300,11 @@ impl MetricFold {
             states: plan.new_states(),
         };
         let windows = tables.map(window).collect();
-        Self { groups: GroupNumbers::new(group_types(&metric)), metric, windows, plan }
+        Self { groups: GroupNumbers::new(group_types(&metric)), metric, windows, plan, is_stopped: false }
+    }
+
+    fn tables(&self) -> impl Iterator<Item = MetricTableId> {
+        self.windows.iter().map(|window| window.table.id)
     }
 
     /// Gives the windows that the snapshot does not have. `None`: its parts do not fit together.

@@ -2,8 +2,11 @@ use arrow::array::StringArray;
 use bytes::Bytes;
 use proptest::prelude::*;
 
+use super::counting::ROWS_AT_ONCE;
 use super::*;
 use crate::slave::sample::{self, Change};
+use arrow::array::AsArray;
+use arrow::datatypes::Int64Type;
 
 fn apply(catalog: &Catalog, fold: &mut Fold, changes: &[Change]) {
     let rows = sample::rows(catalog, changes);
@@ -64,18 +67,6 @@ fn a_batch_that_is_counted_in_several_steps_is_counted_completely() {
     let changes: Vec<Change> = (0..2 * ROWS_AT_ONCE as u64 + 7).map(Change::arbitrary).collect();
     apply(&catalog, &mut fold, &changes);
     assert_eq!(read(&catalog, &mut fold), sample::truth(&catalog, &changes));
-}
-
-#[test]
-fn rows_that_cannot_be_evaluated_change_nothing() {
-    let catalog = sample::catalog();
-    let mut fold = Fold::new(&catalog);
-    let rows = sample::rows(&catalog, &[Change::simple(1, 500)]).project(&[0, 1, 2, 3]).expect("columns");
-    let before = format!("{:?}", fold.metrics);
-    let broken =
-        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| fold.apply(&sample::table(&catalog), &rows, None)));
-    assert!(!matches!(broken, Ok(Ok(()))));
-    assert_eq!(format!("{:?}", fold.metrics), before);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The aggregates of a partition, and `Applied`, which names the changes in them. Pure.
 //!
-//! Invariant: `applied` covers every change that is in the fold, and every rejected one, which the ledger names. So a replayed span counts
-//! once (design I3). A batch that cannot be decoded is an error, never skipped.
+//! Invariant: `applied` covers every change that is in the archive or deferred. So a replayed span counts once (design I3).
+//! A batch that cannot be decoded is an error, never skipped.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use arrow::array::{AsArray, BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
-use arrow::datatypes::Int64Type;
+use arrow::datatypes::{Decimal128Type, Int64Type};
 use thiserror::Error;
 
+use super::erasing::Erasure;
 use super::gap_ledger::GapLedger;
 use super::upserting::upsert_table;
 use crate::model::applied::{Applied, NewPart, Progress};
@@ -19,16 +20,18 @@ use crate::model::batch::{Batch, BatchHeader, Chunk};
 use crate::model::block::{BlockKey, MetricTableId};
 use crate::model::catalog::Catalog;
 use crate::model::codec::CodecError;
-use crate::model::id::SourceId;
+use crate::model::id::{Key, SourceId};
 use crate::model::position::{FULL_SPAN, Position, Span};
-use crate::model::rows::{WEIGHT, as_unreadable, body_schema, changes, decode_table_rows};
+use crate::model::rows::{POSITION, WEIGHT, as_unreadable, body_schema, changes, decode_table_rows};
 use crate::model::schema::Table;
 use crate::slave::archive::Archive;
 use crate::slave::archive::backfill::Backfill;
 use crate::slave::closed_days::ClosedDays;
-use crate::slave::fold::row_isolation::{self, RejectedRows};
+use crate::slave::files::replaced::ReplacedFiles;
+use crate::slave::files::unreadable::UnreadableFiles;
+use crate::slave::fold::counting::EvaluationFailure;
 use crate::slave::fold::{ChangedBlock, Fold};
-use crate::slave::upserts::{UpsertBatch, Upserts};
+use crate::slave::key_index::{KeyIndex, UpsertBatch};
 use crate::tiers::archive::encoded_rows::EncodedRows;
 
 /// Why a batch cannot be counted. A retry does not help.
@@ -40,14 +43,6 @@ pub enum CountError {
     OtherSchema { table: Arc<str> },
     #[error("a batch of table '{table}' is damaged: {error}")]
     Damaged { table: Arc<str>, error: CodecError },
-}
-
-/// The new rows of a batch.
-#[derive(Debug, Default, PartialEq)]
-pub struct CountedRows {
-    pub rows: u64,
-    /// Rows over which a metric cannot be computed: they are never counted.
-    pub rejected: Option<RejectedRows>,
 }
 
 /// Everything counted of one partition.
@@ -72,9 +67,19 @@ pub struct AggregateState {
     /// Metric tables whose blocks go to no sink yet: they are staged, or rows from before would change them again and again.
     pub unpublished: BTreeSet<MetricTableId>,
     /// The latest row of each key.
-    pub upserts: Upserts,
+    pub key_index: KeyIndex,
     /// Results that are not in the fold.
     pub closed: ClosedDays,
+    /// Files of these three that count no more, and those that cannot be read.
+    pub replaced: ReplacedFiles,
+    pub unreadable: UnreadableFiles,
+    /// Archive and key index get no rows of these.
+    pub deleted_keys: Arc<BTreeSet<Key>>,
+    pub erasure: Erasure,
+    /// Since the log was last told: why a metric cannot be computed over some rows.
+    pub failure: Option<EvaluationFailure>,
+    /// Rows that this owner has added to metrics. With them the memory of results may grow.
+    pub folded: u64,
     /// Since sinks were last told: blocks are gone whose names are not known.
     pub is_rewritten: bool,
 }
@@ -113,8 +118,14 @@ impl AggregateState {
             archive: Archive::default(),
             backfill: Backfill::default(),
             unpublished: catalog.counted_tables().map(|table| table.id).filter(|id| catalog.is_staged(*id)).collect(),
-            upserts: Upserts::default(),
+            key_index: KeyIndex::default(),
             closed: ClosedDays::default(),
+            replaced: ReplacedFiles::default(),
+            unreadable: UnreadableFiles::default(),
+            deleted_keys: Arc::default(),
+            erasure: Erasure::default(),
+            failure: None,
+            folded: 0,
             is_rewritten: false,
         }
     }
@@ -123,7 +134,8 @@ impl AggregateState {
     /// `are_ours`: as in `ClosedDays::changed`.
     pub fn settle(&mut self, catalog: &Catalog, are_ours: bool) -> Vec<BlockKey> {
         for table in catalog.metric_tables() {
-            if !self.backfill.is_building(table.id) && self.unpublished.remove(&table.id) {
+            let is_whole = !self.backfill.is_building(table.id) && !self.fold.is_stopped(table.id);
+            if is_whole && self.unpublished.remove(&table.id) {
                 self.fold.mark_changed(table.id);
             }
         }
@@ -137,7 +149,7 @@ impl AggregateState {
 
     /// An estimate of the memory held.
     pub fn bytes(&self) -> usize {
-        self.fold.bytes() + self.archive.bytes() + self.upserts.bytes() + self.closed.bytes()
+        self.fold.bytes() + self.archive.bytes() + self.key_index.bytes() + self.closed.bytes()
     }
 
     /// The names of all published blocks that are whole, and of those that were emptied. To be called after `settle`: what was counted since may have
@@ -148,13 +160,13 @@ impl AggregateState {
         whole.chain(self.closed.emptied().iter().cloned()).collect()
     }
 
-    /// Counts the new changes of `batch`; `upsert`: with its keys, if that was done. `None`: the whole span was counted before.
+    /// Counts the new changes of `batch`; `upsert`: with its keys, if that was done. Gives their number; `None`: the whole span was counted before.
     pub fn count(
         &mut self,
         catalog: &Catalog,
         (batch, upsert): (&Batch, Option<UpsertBatch>),
         replay: ReplayContext,
-    ) -> Result<Option<CountedRows>, CountError> {
+    ) -> Result<Option<u64>, CountError> {
         let header = &batch.header;
         match self.compare_generation(&header.source) {
             Ordering::Less => {
@@ -186,16 +198,21 @@ impl AggregateState {
         let new = match replaced {
             _ if header.rows == 0 || catalog.is_dropped(&header.table) => {
                 self.ledger.counted(&header.source, header.span, |_| Some(0));
-                CountedRows::default()
+                0
             }
-            Some(table) => self.replace_rows(table, batch, upsert)?,
+            Some(table) => {
+                let damaged = |error| CountError::Damaged { table: header.table.clone(), error };
+                self.replace_rows(upsert.map_or_else(|| UpsertBatch::new(table, batch), Ok).map_err(damaged)?);
+                self.ledger.counted(&header.source, header.span, |_| None);
+                header.rows.into()
+            }
             None => self.fold_rows(catalog, batch, &new_part)?,
         };
         if matches!(header.source, SourceId::Stream { .. }) && !self.tables.contains_key(&header.source) {
             self.tables.insert(header.source.clone(), header.table.clone());
         }
         self.applied.add(&header.source, header.span, header.seen_ms(replay.at_ms));
-        self.rows += new.rows;
+        self.rows += new;
         Ok(Some(new))
     }
 
@@ -210,10 +227,10 @@ impl AggregateState {
     fn begin_anew(&mut self, source: &SourceId, table: &str) {
         let cleared = self.fold.clear(table);
         self.backfill.begin_anew(&cleared);
-        self.archive.clear(table);
+        self.replaced.add(self.archive.clear(table));
         let files = self.closed.clear(&cleared);
         self.is_rewritten |= !files.is_empty();
-        self.archive.drop_files(files);
+        self.replaced.add(files);
         self.ledger.begin_anew(table);
         let stream = source.captured().map(|(stream, _)| stream);
         let is_old = |known: &&SourceId| known.captured().map(|(stream, _)| stream) == stream;
@@ -238,7 +255,7 @@ impl AggregateState {
         }
     }
 
-    fn fold_rows(&mut self, catalog: &Catalog, batch: &Batch, new_part: &NewPart) -> Result<CountedRows, CountError> {
+    fn fold_rows(&mut self, catalog: &Catalog, batch: &Batch, new_part: &NewPart) -> Result<u64, CountError> {
         let header = &batch.header;
         let table = (catalog.tables().iter()).find(|table| table.name == header.table);
         let table = table.ok_or_else(|| CountError::UnknownTable { table: header.table.clone() })?;
@@ -246,46 +263,26 @@ impl AggregateState {
             return Err(CountError::OtherSchema { table: header.table.clone() });
         }
         let rows = decode(table, batch).map_err(|error| CountError::Damaged { table: header.table.clone(), error })?;
-        let (rows, positions) = match new_part {
+        let rows = match new_part {
             NewPart::Some(spans) => pick(&rows, header.span.from, spans),
-            _ => (rows, None),
+            _ => rows,
         };
         self.ledger.counted(&header.source, header.span, |span| changes(&rows, span));
-        let (rows, positions) = self.set_unreadable_aside(header, rows, positions);
-        let all = rows.num_rows() as u64;
-        let positions = || positions.unwrap_or_else(|| row_isolation::positions(&rows, header.span.from));
-        let mut counted = Vec::new();
-        let count = |rows: &RecordBatch, _: &[Position]| counted.push(rows.clone());
-        let rejected = row_isolation::count(&mut self.fold, table, &rows, positions, count);
-        match rejected.is_none() && all == u64::from(header.rows) {
-            true => self.archive.add(table, EncodedRows::new(header, batch.body.clone())),
-            false => counted.iter().for_each(|rows| self.archive.add(table, EncodedRows::encode(table, rows))),
-        }
-        Ok(CountedRows { rows: all - rejected.as_ref().map_or(0, |rejected| rejected.rows), rejected })
+        let rows = self.set_unreadable_aside(header, rows);
+        self.keep_rows(table, &rows, Some(EncodedRows::new(header, batch.body.clone())));
+        Ok(rows.num_rows() as u64)
     }
 
     /// Rows with values that cannot be read count nowhere; the ledger has their number.
-    fn set_unreadable_aside(
-        &mut self,
-        header: &BatchHeader,
-        rows: RecordBatch,
-        positions: Option<Vec<Position>>,
-    ) -> (RecordBatch, Option<Vec<Position>>) {
-        let Some(weights) = rows.column_by_name(WEIGHT).map(|column| column.as_primitive::<Int64Type>().values())
-        else {
-            return (rows, positions);
+    fn set_unreadable_aside(&mut self, header: &BatchHeader, rows: RecordBatch) -> RecordBatch {
+        let weights = rows.column_by_name(WEIGHT).map(|column| column.as_primitive::<Int64Type>().values());
+        let Some(weights) = weights.filter(|all| all.iter().any(|weight| as_unreadable(*weight).is_some())) else {
+            return rows;
         };
-        if weights.iter().all(|weight| as_unreadable(*weight).is_none()) {
-            return (rows, positions);
-        }
         let sum = weights.iter().filter_map(|weight| as_unreadable(*weight)).sum();
         self.ledger.note_unreadable(&header.source, header.span, &header.table, sum);
         let mask: Vec<bool> = weights.iter().map(|weight| as_unreadable(*weight).is_none()).collect();
-        let kept = |positions: Vec<Position>| {
-            positions.into_iter().zip(&mask).filter(|(_, is_kept)| **is_kept).map(|(position, _)| position).collect()
-        };
-        let positions = positions.map(kept);
-        (filter_record_batch(&rows, &mask.into()).expect("the mask has one bit for each row"), positions)
+        filter_record_batch(&rows, &mask.into()).expect("the mask has one bit for each row")
     }
 
     /// Changes in `others` that are not counted here. Changes that are declared missing are left out, and so are requests whose keys may be
@@ -373,13 +370,13 @@ fn decode(table: &Table, batch: &Batch) -> Result<RecordBatch, CodecError> {
     Ok(rows)
 }
 
-/// The rows whose positions lie in `spans`, and their positions.
-fn pick(rows: &RecordBatch, from: Position, spans: &[Span]) -> (RecordBatch, Option<Vec<Position>>) {
-    let is_new = |position: &Position| spans.iter().any(|span| span.contains(*position));
-    let mut positions = row_isolation::positions(rows, from);
-    let mask: BooleanArray = positions.iter().map(|position| Some(is_new(position))).collect();
-    positions.retain(is_new);
-    (filter_record_batch(rows, &mask).expect("the mask has one bit for each row"), Some(positions))
+/// The rows whose positions lie in `spans`. Without a column for them, row `i` has the position `from + 1 + i`.
+fn pick(rows: &RecordBatch, from: Position, spans: &[Span]) -> RecordBatch {
+    let given = rows.column_by_name(POSITION).map(|column| column.as_primitive::<Decimal128Type>().values());
+    let position = |row: usize| given.map_or_else(|| from.plus(row as u64 + 1), |given| Position(given[row] as u128));
+    let is_new = |row: usize| Some(spans.iter().any(|span| span.contains(position(row))));
+    let mask: BooleanArray = (0..rows.num_rows()).map(is_new).collect();
+    filter_record_batch(rows, &mask).expect("the mask has one bit for each row")
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ fn what_cannot_be_counted_is_an_error_and_counts_nothing() {
         assert!(error.to_string().contains(text), "{error}");
         assert_eq!((state.rows, state.applied.len()), (0, 0));
     }
-    assert_eq!(state.count(&catalog, (&good, None), NEW_CHUNK), Ok(Some(CountedRows { rows: 1, rejected: None })));
+    assert_eq!(state.count(&catalog, (&good, None), NEW_CHUNK), Ok(Some(1)));
     assert_eq!(state.count(&catalog, (&good, None), NEW_CHUNK), Ok(None));
 }
 
@@ -64,87 +64,71 @@ fn a_request_replayed_after_its_key_may_be_forgotten_is_uncertain() {
     assert_eq!(state.count(&catalog, (&request("z"), None), again(10)), Ok(None), "perhaps forgotten");
     assert_eq!((state.uncertain_requests, state.rows), (1, 3));
     // Not replayed, or made after every forgotten request: certainly new.
-    let one = Ok(Some(CountedRows { rows: 1, rejected: None }));
+    let one = Ok(Some(1));
     assert_eq!(state.count(&catalog, (&request("d"), None), again(21)), one);
     assert_eq!(state.count(&catalog, (&request("e"), None), ReplayContext { is_replay: false, ..again(10) }), one);
 }
 
-#[test]
-fn rejected_rows_are_named_and_all_others_counted_once_however_often_they_come() {
-    let catalog = sample::catalog_of(
-        "name = \"twice\"\ntable = \"orders\"\nselect = [\"sum(buyer_id * 2) as twice\"]\nwindows = [\"day\"]",
-    );
-    let rejected = [7u64, 50, 51, 99];
-    let change =
-        |row: u64| Change { buyer: Some(if rejected.contains(&row) { i64::MAX } else { 1 }), ..Change::simple(1, 5) };
-    let changes: Vec<Change> = (0..100).map(change).collect();
-    let mut state = AggregateState::new(&catalog);
-    for (from, new, rejected_here) in [(0, 57, Some((3, 7, 52))), (40, 39, Some((1, 99, 100)))] {
-        let batch = sample::batch(&catalog, &source(), from, &changes[from as usize..(from as usize + 60).min(100)]);
-        let counted = state.count(&catalog, (&batch, None), NEW_CHUNK).expect("it counts").expect("something is left");
-        assert_eq!(counted.rows, new, "{from}");
-        let named =
-            counted.rejected.map(|rejected| (rejected.rows, rejected.span.from.0 as u64, rejected.span.to.0 as u64));
-        assert_eq!(named, rejected_here, "{from}");
-    }
-    assert_eq!(state.count(&catalog, (&sample::batch(&catalog, &source(), 0, &changes), None), NEW_CHUNK), Ok(None));
-    assert_eq!(state.rows, 96);
-    let names: Vec<_> = state.fold.blocks().collect();
-    let block = state.fold.encode(&names).remove(0).expect("it has rows");
-    let rows = decode_rows(&catalog.metric_tables()[0].schema, &block).expect("it is sound");
-    assert!(format!("{rows:?}").contains("192"), "{rows:?}");
+fn metric(name: &str, select: &str) -> String {
+    format!("name = \"{name}\"\ntable = \"orders\"\nselect = [{select}]\nwindows = [\"day\"]")
+}
+
+/// For each metric table: the rows that it says it lacks.
+fn uncomputed(catalog: &Catalog, state: &AggregateState) -> Vec<u64> {
+    let missing = catalog.metric_tables().iter().map(|table| state.fold.uncomputed.missing(table, catalog.calendar()));
+    missing.map(|gaps| gaps.iter().filter_map(|gap| gap.changes).sum()).collect()
+}
+
+/// The first aggregate of each metric table, which has one row.
+fn totals(catalog: &Catalog, state: &mut AggregateState) -> Vec<String> {
+    let total = |table: &Arc<crate::model::metric::MetricTable>| {
+        let names: Vec<BlockKey> = state.fold.blocks().filter(|name| name.table == table.id).collect();
+        let block: Bytes = state.fold.encode(&names).remove(0).expect("it has rows");
+        let rows = decode_rows(&table.schema, &block).expect("it is sound");
+        arrow::util::display::array_value_to_string(rows.column(2), 0).expect("a number")
+    };
+    catalog.metric_tables().iter().map(total).collect()
 }
 
 #[test]
-fn rows_that_several_metrics_reject_are_left_out_of_all_and_texts_too_long_together_are_counted_in_parts() {
-    let metric = |name: &str, select: &str| {
-        format!("name = \"{name}\"\ntable = \"orders\"\nselect = [\"{select}\"]\nwindows = [\"day\"]")
-    };
+fn i9_a_row_that_a_metric_cannot_compute_is_missing_there_alone_and_only_until_it_is_taken_back() {
     // The texts of all 100 rows together are too long for one column.
-    let long = metric("long", &format!("count(distinct channel || '{}') as channels", "x".repeat(1 << 14)));
-    let (buyers, orders) =
-        (metric("buyers", "sum(buyer_id * 2) as n"), metric("orders", "sum(order_id * 100000000000000000) as n"));
-    let catalog = sample::catalog_of_all(&[&long, &buyers, &orders]);
-    let change =
-        |row: u64| Change { buyer: Some(if row.is_multiple_of(3) { i64::MAX } else { 1 }), ..Change::simple(1, 5) };
+    let long = metric("long", &format!("\"count(channel || '{}') as n\"", "x".repeat(1 << 14)));
+    let catalog = sample::catalog_of_all(&[&long, &metric("twice", "'sum(buyer_id * 2) as n'")]);
+    let change = |row: u64| {
+        let buyer = Some(if [7, 50, 51, 99].contains(&row) { i64::MAX } else { 1 });
+        Change { buyer, channel: 0, ..Change::simple(1, 5) }
+    };
     let changes: Vec<Change> = (0..100).map(change).collect();
     let mut state = AggregateState::new(&catalog);
-    let batch = sample::batch(&catalog, &source(), 0, &changes);
-    let counted = state.count(&catalog, (&batch, None), NEW_CHUNK).expect("it counts").expect("it is new");
-    let rejected = counted.rejected.expect("some rows cannot be counted");
-    // Every third, and from 93 on all.
-    assert_eq!((counted.rows, rejected.rows), (62, 38));
-    assert!(rejected.reason.to_string().starts_with("metric 'buyers'"), "{}", rejected.reason);
-    let shown = |(name, rows): (&BlockKey, Option<Bytes>)| {
-        let table = catalog.metric_tables().iter().find(|table| table.id == name.table).expect("it is one of ours");
-        format!("{:?}", decode_rows(&table.schema, &rows.expect("it has rows")).expect("it is sound"))
-    };
-    let names: Vec<_> = state.fold.blocks().collect();
-    let blocks: Vec<String> = names.iter().zip(state.fold.encode(&names)).map(shown).collect();
-    // Twice 62; the numbers up to 92 without every third.
-    for sum in ["124", "288300000000000000000"] {
-        assert_eq!(blocks.iter().filter(|block| block.contains(sum)).count(), 1, "{blocks:?}");
+    for (from, to) in [(0, 60), (40, 100), (0, 100)] {
+        let batch = sample::batch(&catalog, &source(), from as u64, &changes[from..to]);
+        state.count(&catalog, (&batch, None), NEW_CHUNK).expect("it counts");
     }
-    assert_eq!(blocks.len(), 3);
+    assert_eq!(uncomputed(&catalog, &state), [0, 4]);
+    assert_eq!(totals(&catalog, &mut state), ["100", "192"]);
+    assert_eq!(state.archive.waiting().flat_map(|(_, rows)| rows).map(|rows| rows.count).sum::<u32>(), 100);
+    assert!(state.failure.take().is_some_and(|why| why.to_string().starts_with("metric 'twice'")));
+    let gap = state.fold.uncomputed.missing(&catalog.metric_tables()[1], catalog.calendar()).remove(0);
+    assert!(gap.concerns(Some(&[Key::int(1)])) && !gap.concerns(Some(&[Key::int(2)])) && gap.concerns(None));
+    let mended = vec![[Change { weight: -1, ..change(7) }, change(0)]; 4].concat();
+    state.count(&catalog, (&sample::batch(&catalog, &source(), 100, &mended), None), NEW_CHUNK).expect("it counts");
+    assert_eq!(uncomputed(&catalog, &state), [0, 0]);
+    assert_eq!(totals(&catalog, &mut state), ["100", "200"]);
 }
 
 #[test]
 fn rows_that_an_aggregate_leaves_out_cannot_spoil_it() {
-    let metric = |select: &str| format!("name = 'm'\ntable = 'orders'\nselect = [{select}]\nwindows = ['day']");
     let [buyer, other] = [i64::MAX, 1].map(|buyer| Change { buyer: Some(buyer), ..Change::simple(1, 5) });
-    for (select, rejected) in [
+    for (select, lacking) in [
         ("'sum(buyer_id * 2) filter (where buyer_id < 9) as n'", 0),
         ("'sum(buyer_id * 2) filter (where buyer_id < 9) as n', 'max(buyer_id * 2) as most'", 1),
     ] {
-        let catalog = sample::catalog_of_all(&[&metric(select)]);
+        let catalog = sample::catalog_of_all(&[&metric("m", select)]);
         let mut state = AggregateState::new(&catalog);
         let batch = sample::batch(&catalog, &source(), 0, &[buyer.clone(), other.clone()]);
-        let counted = state.count(&catalog, (&batch, None), NEW_CHUNK).expect("it counts").expect("it is new");
-        assert_eq!(
-            (counted.rows, counted.rejected.map_or(0, |rejected| rejected.rows)),
-            (2 - rejected, rejected),
-            "{select}"
-        );
+        state.count(&catalog, (&batch, None), NEW_CHUNK).expect("it counts");
+        assert_eq!(uncomputed(&catalog, &state), [lacking], "{select}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Keeps a partition's archive, and computes metrics that were defined later from it. The part of `partition` that deals with rows that
 //! were counted.
 //!
-//! Invariant: counting waits for the archive only while the store works.
+//! Invariant: a metric says what it lacks of the rows from before. A changed one is not done while it lacks what the earlier one has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,36 +10,22 @@ use arrow::array::RecordBatch;
 
 use super::Partition;
 use super::aggregate_state::AggregateState;
-use super::events::Effect;
+use super::file_tasks::FileTask;
 use crate::model::block::{Day, MetricTableId};
 use crate::model::catalog::Catalog;
-use crate::model::id::SourceId;
 use crate::model::metric::MetricTable;
-use crate::model::position::{Position, Span};
 use crate::model::quality::Missing;
-use crate::runtime::backoff::{Backoff, Retry};
+use crate::model::schema::Table;
 use crate::slave::archive::Limits;
 use crate::tiers::TierError;
-use crate::tiers::archive::{ArchiveError, ArchivedRows, FileContent};
-
-/// The read of a file for metrics that lack its rows.
-#[derive(Debug)]
-pub struct ArchiveRead {
-    is_under_way: bool,
-    retry: Retry,
-}
-
-impl ArchiveRead {
-    pub fn new(backoff: Backoff) -> Self {
-        Self { is_under_way: false, retry: Retry::new(backoff) }
-    }
-}
+use crate::tiers::archive::{ArchivedRows, FileError};
 
 impl AggregateState {
     /// These metric tables are new: they count what waits for the archive now, and its files later.
     pub fn begin_metrics(&mut self, catalog: &Catalog, new: &[MetricTableId]) {
         let goes_on = |id| !new.contains(&id) && catalog.counted_tables().any(|table| table.id == id);
         self.backfill.retain(goes_on);
+        self.fold.uncomputed.retain(|id, _, _| goes_on(id));
         self.unpublished.retain(|id| goes_on(*id));
         self.unpublished.extend(new);
         for metric_table in catalog.counted_tables().filter(|table| new.contains(&table.id)) {
@@ -47,126 +33,99 @@ impl AggregateState {
             let files = self.archive.files().iter().filter(|file| file.table == table.name);
             self.backfill.begin(id, files, self.archive.complete_from(&table.name));
             let waiting = self.archive.waiting().filter(|(name, _)| **name == table.name);
-            for rows in waiting.flat_map(|(_, batches)| batches) {
-                let rejected = match rows.decode(table) {
-                    Ok(rows) => self.fold.apply_earlier(table, &rows, &BTreeSet::from([id])),
-                    Err(error) => vec![(id, rows.count.into(), error.to_string())],
-                };
-                rejected.iter().for_each(|(id, rows, reason)| self.backfill.reject(*id, *rows, reason));
+            for rows in waiting.flat_map(|(_, batches)| batches).cloned().collect::<Vec<_>>() {
+                match rows.decode(table) {
+                    Ok(rows) => self.count_earlier(table, &rows, &BTreeSet::from([id])),
+                    Err(error) => self.backfill.reject(id, rows.count.into(), &error.to_string()),
+                }
             }
         }
+    }
+
+    fn count_earlier(&mut self, table: &Table, rows: &RecordBatch, tables: &BTreeSet<MetricTableId>) {
+        self.failure = self.fold.apply_weighted(table, rows, Some(tables)).err().or(self.failure.take());
+        self.folded += rows.num_rows() as u64;
+    }
+
+    /// Forgets all results of the metric that has this table; gives its tables.
+    fn forget_metric(&mut self, table: MetricTableId, is_stopped: bool) -> Vec<MetricTableId> {
+        let tables = self.fold.reset(table, is_stopped);
+        self.replaced.add(self.closed.clear(&tables));
+        self.is_rewritten = true;
+        tables
+    }
+
+    pub(super) fn compute_again(&mut self, catalog: &Catalog, table: MetricTableId) {
+        let tables = self.forget_metric(table, false);
+        self.begin_metrics(catalog, &tables);
+    }
+
+    /// Frees the memory of the metric that has this table. The next owner computes it again.
+    pub(super) fn stop_metric(&mut self, table: MetricTableId) {
+        let tables = self.forget_metric(table, true);
+        self.backfill.begin_anew(&tables);
+        self.unpublished.extend(tables);
     }
 }
 
 impl Partition {
-    /// The last day that there may be rows of. Not all of them have results in memory.
-    fn latest_day(&self, now_ms: i64) -> Day {
-        let today = self.catalog.calendar().day_of(now_ms.saturating_mul(1_000));
-        self.state.fold.blocks().map(|block| block.day).fold(today, Day::max)
-    }
-
-    fn archive_limits(&self) -> Limits {
+    pub(super) fn archive_limits(&self) -> Limits {
         Limits { bytes: self.settings.archive_memory.bytes(), interval: self.settings.cold_interval }
     }
 
-    /// Then counting waits: kv has the chunks.
-    pub(super) fn is_archive_full(&self) -> bool {
-        let limits = self.archive_limits();
-        let AggregateState { archive, upserts, closed, .. } = &self.state;
-        archive.is_full(limits) || upserts.is_full(limits.bytes) || closed.is_full()
+    /// A file that a new metric lacks, and that may be readable.
+    fn file_to_read(&self) -> Option<&Arc<str>> {
+        self.state.backfill.files().find(|name| !self.state.unreadable.contains(name))
     }
 
     pub(super) fn archive_wake_ms(&self) -> Option<i64> {
-        if !self.phase.counts() {
-            return None;
-        }
-        let may_read = !self.archive_read.is_under_way && self.state.backfill.next().is_some();
-        let read_ms = may_read.then(|| self.archive_read.retry.not_before_ms());
-        let limits = self.archive_limits();
-        let archive_ms = self.state.archive.wake_ms(limits, self.deleted_keys.len());
-        let run_ms = self.state.upserts.wake_ms(limits.bytes, self.deleted_keys.len());
-        read_ms.into_iter().chain(archive_ms).chain(run_ms).min()
+        let read_ms = self.state.archive.read_ms().filter(|_| self.file_to_read().is_some());
+        read_ms.into_iter().chain(self.state.archive.wake_ms(self.archive_limits())).min()
     }
 
-    /// Begins what is due: a new file, a merge, the read of a file for a new metric.
-    pub(super) fn keep_archive(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {
-        if !self.phase.counts() {
-            return;
-        }
+    /// Begins what is due: the read of a file for a new metric, a new file, a merge.
+    pub(super) fn keep_archive(&mut self, now_ms: i64, tasks: &mut Vec<FileTask>) {
         let limits = self.archive_limits();
-        if self.state.archive.has_too_much(limits) {
-            let latest = self.latest_day(now_ms);
-            self.state.archive.give_up(latest);
-            let reason = "the store was away too long: rows of earlier days are missing in the archive";
-            effects.push(Effect::RowsNotArchived(reason.into()));
+        if !self.has_cold && self.state.archive.is_failing() && self.state.archive.is_full(limits) {
+            self.state.archive.discard_waiting(&self.catalog);
         }
-        if !self.archive_read.is_under_way
-            && now_ms >= self.archive_read.retry.not_before_ms()
-            && let Some(name) = self.state.backfill.next().cloned()
+        if self.state.archive.read_ms().is_some_and(|read_ms| read_ms <= now_ms)
+            && let Some(name) = self.file_to_read().cloned()
         {
-            let file = self.state.archive.files().iter().find(|file| file.name == name);
-            let table = file.map(|file| file.table.clone());
-            match table {
+            match self.state.archive.file(&name).map(|file| file.table.clone()) {
                 Some(table) => {
-                    self.archive_read.is_under_way = true;
-                    effects.push(Effect::ReadFile { table, name });
+                    self.state.archive.begin_read();
+                    tasks.push(FileTask::ReadFile { table, name });
                 }
                 // Its table began anew: all rows came again.
                 None => self.uncollected |= !self.state.backfill.take(&name).is_empty(),
             }
         }
-        let AggregateState { archive, backfill, .. } = &mut self.state;
-        let is_needed = |file: &str| backfill.needs(file);
-        let jobs = [
-            archive.next_file(now_ms, limits, &mut self.file_names),
-            archive.next_merge(now_ms, (&mut self.file_names, &self.deleted_keys), is_needed),
-        ];
-        effects.extend(jobs.into_iter().flatten().map(Effect::MakeFile));
-        self.make_runs(now_ms, effects);
-        let unneeded = self.state.archive.unneeded(now_ms, self.snapshots.kept_ms(), self.settings.archive_grace);
-        if !unneeded.is_empty() {
-            effects.push(Effect::RemoveFiles(unneeded));
-        }
-    }
-
-    pub(super) fn on_file_made(
-        &mut self,
-        now_ms: i64,
-        name: &Arc<str>,
-        result: Result<Option<FileContent>, ArchiveError>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let latest = if matches!(result, Err(ArchiveError::Lost { .. })) { self.latest_day(now_ms) } else { Day::MIN };
-        let lost = self.state.archive.on_made(now_ms, name, result, (self.settings.retry, latest));
-        effects.extend(lost.map(Effect::RowsNotArchived));
-        self.snapshots.state_changed();
+        let AggregateState { archive, backfill, unreadable, .. } = &mut self.state;
+        let is_held = |file: &str| backfill.needs(file) || unreadable.contains(file);
+        tasks.extend(archive.next_file(now_ms, limits, &mut self.file_names).map(FileTask::MakeFile));
+        tasks.extend(archive.next_merge(now_ms, &mut self.file_names, is_held).map(FileTask::MakeFile));
     }
 
     pub(super) fn on_file_read(
         &mut self,
         now_ms: i64,
-        (table, name): (&str, &Arc<str>),
-        rows: Result<RecordBatch, ArchiveError>,
-        effects: &mut Vec<Effect>,
+        (table, name): (&str, &str),
+        rows: Result<RecordBatch, FileError>,
     ) {
-        (self.archive_read.is_under_way, self.uncollected) = (false, true);
-        let rows = match rows {
-            Ok(rows) => rows,
-            Err(ArchiveError::Tier(_)) => return self.archive_read.retry.failed(now_ms),
-            Err(ArchiveError::Lost { name: lost, reason }) => {
-                let (latest, lacking) = (self.latest_day(now_ms), self.state.backfill.take(name));
-                self.state.backfill.lost(&lacking, latest);
-                self.state.archive.forget(name, latest);
-                effects.push(Effect::RowsNotArchived(format!("{lost}: {reason}")));
-                return;
-            }
-        };
-        self.archive_read.retry.succeeded();
+        self.state.archive.on_read(now_ms, matches!(rows, Err(FileError::Tier(_))), self.settings.retry);
+        let Ok(rows) = rows else { return };
         let lacking = self.state.backfill.take(name);
-        let Some(table) = self.catalog.tables().iter().find(|known| *known.name == *table) else { return };
-        let rejected = self.state.fold.apply_earlier(table, &rows, &lacking);
-        rejected.iter().for_each(|(id, rows, reason)| self.state.backfill.reject(*id, *rows, reason));
+        if let Some(table) = self.catalog.tables().iter().find(|known| *known.name == *table) {
+            self.state.count_earlier(table, &rows, &lacking);
+        }
+        self.uncollected = true;
         self.snapshots.state_changed();
+    }
+
+    /// All hours before this day. `Day::MAX`: nobody knows which.
+    fn hours_before(&self, day: Day) -> Option<(i64, i64)> {
+        (day < Day::MAX).then(|| (0, self.catalog.calendar().day_start(day).div_euclid(1_000)))
     }
 
     /// Where the rows of a table are, as of this moment.
@@ -175,16 +134,8 @@ impl Partition {
         let archive = &self.state.archive;
         let complete_from = archive.complete_from(table);
         if complete_from > Day::MIN {
-            let until_ms = self.catalog.calendar().day_start(complete_from).div_euclid(1_000);
-            let reason = "some of these rows were counted before there was an archive, or while its store was away";
-            record.missing.push(Missing {
-                source: SourceId::push(table, 0),
-                table: table.to_owned(),
-                span: Span::new(Position::ZERO, Position::ZERO),
-                hours_ms: Some((0, until_ms)),
-                changes: None,
-                reason: reason.into(),
-            });
+            let reason = "the archive does not have all of these rows: they have expired, were declared lost, or came when it kept none";
+            record.missing.push(Missing::of_table(table, self.hours_before(complete_from), None, reason));
         }
         let files = archive.files().iter().filter(|file| *file.table == *table);
         let waiting = archive.waiting().filter(|(name, _)| ***name == *table);
@@ -196,45 +147,90 @@ impl Partition {
         })
     }
 
-    /// What metrics lack that were defined after rows had been counted.
+    // --- what metrics lack ---
+
+    /// What the metrics in force lack of the rows that the partition has counted.
     pub(super) fn missing_history(&self) -> impl Iterator<Item = Missing> {
         self.catalog.metric_tables().iter().flat_map(|table| self.missing_history_of(table))
     }
 
-    /// New metric tables that still lack rows from before: how many of those are counted, and all.
-    pub(super) fn building(&self) -> BTreeMap<String, (u64, u64)> {
-        let tables = self.catalog.counted_tables();
-        let building = |table: &Arc<MetricTable>| {
-            Some((table.name.to_string(), self.state.backfill.missing(table.id)?.progress()?))
-        };
-        tables.filter_map(building).collect()
+    /// The table has all rows of the days that it keeps from this one on.
+    fn complete_from(&self, table: &MetricTable) -> Day {
+        let from = self.state.backfill.missing(table.id).map_or(Day::MIN, |history| history.complete_from);
+        if self.state.fold.removals.first_day(table.id).is_some_and(|first| from <= first) { Day::MIN } else { from }
     }
 
-    fn missing_history_of(&self, table: &MetricTable) -> Vec<Missing> {
-        let Some(history) = self.state.backfill.missing(table.id) else { return Vec::new() };
-        let missing = |hours_ms, changes, reason| Missing {
-            source: SourceId::push(&table.metric.table.name, 0),
-            table: table.name.to_string(),
-            span: Span::new(Position::ZERO, Position::ZERO),
-            hours_ms,
-            changes,
-            reason,
+    pub(super) fn missing_history_of(&self, table: &MetricTable) -> Vec<Missing> {
+        let mut missing = self.state.fold.uncomputed.missing(table, self.catalog.calendar());
+        let mut add =
+            |hours, changes, reason: String| missing.push(Missing::of_table(&table.name, hours, changes, reason));
+        if self.state.fold.is_stopped(table.id) {
+            add(None, None, "the metric is stopped: it needs more memory than its slave has for results".into());
+        }
+        if self.complete_from(table) > Day::MIN {
+            let reason = "it is newer than these rows, and the archive does not have all of them";
+            add(self.hours_before(self.complete_from(table)), None, reason.into());
+        }
+        if let Some(history) = self.state.backfill.missing(table.id) {
+            if let Some(percent) = history.percent() {
+                add(None, None, format!("it is new: {percent} % of the rows from before are counted"));
+            }
+            if let Some((rows, reason)) = &history.rejected {
+                add(None, Some(*rows), format!("it cannot be computed over some rows from before: {reason}"));
+            }
+        }
+        missing
+    }
+
+    /// Why a table of a changed metric must not take the place of the earlier definition, though it has read all rows.
+    fn lacks_more(&self, staged: &MetricTable) -> Option<&'static str> {
+        let namesakes = self.catalog.metric_tables().iter().filter(|it| it.metric.name == staged.metric.name);
+        let earlier = namesakes.max_by_key(|it| it.window == staged.window);
+        match earlier.filter(|earlier| !self.state.fold.is_stopped(earlier.id))? {
+            _ if self.state.fold.is_stopped(staged.id) => Some("needs too much memory"),
+            earlier if self.complete_from(staged) > self.complete_from(earlier) => {
+                Some("lacks days whose rows the archive does not have")
+            }
+            earlier if self.state.fold.uncomputed.has_more_than(staged.id, Some(earlier.id)) => {
+                Some("cannot be computed over some rows; the slave's log says why")
+            }
+            _ => None,
+        }
+    }
+
+    fn staged_tables(&self) -> impl Iterator<Item = &Arc<MetricTable>> {
+        self.catalog.counted_tables().filter(|table| self.catalog.is_staged(table.id))
+    }
+
+    /// Metric tables that still lack rows from before: how many of those are counted, and all.
+    pub(super) fn building(&self) -> BTreeMap<String, (u64, u64)> {
+        let progress = |table: &Arc<MetricTable>| {
+            Some((table.name.to_string(), self.state.backfill.missing(table.id)?.progress()?))
         };
-        let building = history
-            .percent()
-            .map(|percent| missing(None, None, format!("it is new: {percent} % of the rows from before are counted")));
-        let unknown = (history.complete_from > Day::MIN).then(|| {
-            let until_ms = self.catalog.calendar().day_start(history.complete_from).div_euclid(1_000);
-            missing(
-                Some((0, until_ms)),
-                None,
-                "it is newer than these rows, and the archive does not have all of them".into(),
+        let held = self.staged_tables().filter(|table| self.lacks_more(table).is_some());
+        let held = held.map(|table| (table.name.to_string(), (0, 1)));
+        held.chain(self.catalog.counted_tables().filter_map(progress)).collect()
+    }
+
+    /// What an operator must know of the metrics.
+    pub(super) fn metric_trouble(&self) -> Option<String> {
+        let stopped = self.catalog.counted_tables().find(|table| self.state.fold.is_stopped(table.id)).map(|table| {
+            format!(
+                "metric '{}' is stopped: results need more memory than [slave] results_memory, and it needs the most. Give it fewer \
+                 groups or drop it, or raise the limit and restart the slave",
+                table.metric.name
             )
         });
-        let rejected = history.rejected.as_ref().map(|(rows, reason)| {
-            missing(None, Some(*rows), format!("it cannot be computed over some rows from before: {reason}"))
-        });
-        building.into_iter().chain(unknown).chain(rejected).collect()
+        let is_read = |table: &&Arc<MetricTable>| !self.state.backfill.is_building(table.id);
+        let held = |table: &Arc<MetricTable>| {
+            Some(format!(
+                "metric '{}' answers by its earlier definition, because the new one {}. Take the change back; or drop the metric and \
+                 define it again, to accept that",
+                table.metric.name,
+                self.lacks_more(table)?
+            ))
+        };
+        stopped.or_else(|| self.staged_tables().filter(is_read).find_map(held))
     }
 }
 

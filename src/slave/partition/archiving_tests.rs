@@ -6,15 +6,14 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::model::batch::Chunk;
-use crate::model::id::{PartitionId, Tip};
-use crate::slave::partition::events::Input;
-use crate::slave::sample::{self, AtOnce, Change, now};
+use crate::model::id::{PartitionId, SourceId, Tip};
+use crate::slave::partition::events::{Effect, Input};
+use crate::slave::sample::{self, AtOnce, Change, Store, now};
 use crate::slave::settings::Settings;
+use crate::tiers::SinkHead;
 use crate::tiers::archive::file_service;
-use crate::tiers::cold::Cold;
-use crate::tiers::cold::parquet_store::ParquetStore;
+use crate::tiers::cold::PartitionFiles;
 use crate::tiers::kv::{ChunkRead, Head, Snapshot};
-use crate::tiers::{SinkHead, TierError};
 
 const PARTITION: PartitionId = PartitionId(3);
 
@@ -31,23 +30,21 @@ windows = ["hour", "day"]
 
 /// kv and cold, and the owner of the moment.
 struct World {
-    store: ParquetStore,
+    store: Store,
     snapshot: Option<Snapshot>,
     chunks: Vec<Chunk>,
     catalog: Arc<Catalog>,
     owner: Partition,
     waiting: VecDeque<Effect>,
     now_ms: i64,
-    /// Cold refuses calls.
-    is_away: bool,
 }
 
 impl World {
     fn new(catalog: Arc<Catalog>) -> Self {
         let owner = Partition::new(PARTITION, 1, catalog.clone(), Settings::for_tests());
-        let store = ParquetStore::in_memory(8, &catalog);
+        let store = Store::new();
         let (chunks, waiting) = (Vec::new(), VecDeque::new());
-        let mut world = Self { store, snapshot: None, chunks, catalog, owner, waiting, now_ms: 1_000, is_away: false };
+        let mut world = Self { store, snapshot: None, chunks, catalog, owner, waiting, now_ms: 1_000 };
         world.step(Input::Tick);
         world
     }
@@ -66,9 +63,7 @@ impl World {
     }
 
     fn carry_out(&mut self, effect: Effect) -> Option<Input> {
-        let away = || ArchiveError::Tier(TierError::Unavailable { tier: "cold", reason: "away".into() });
         let tip = self.chunks.last().map_or(Tip::default(), |chunk| chunk.id);
-        let cold = (&self.store as &dyn Cold, PARTITION);
         Some(match effect {
             Effect::ReadSnapshot => Input::SnapshotRead(Ok(self.snapshot.clone())),
             Effect::ReadHead => Input::HeadRead(Ok(Head { tip, ..Head::default() })),
@@ -79,36 +74,17 @@ impl World {
             Effect::ReadSinkHead(name) => Input::SinkHead(name, Ok(SinkHead::default())),
             Effect::Write(name, _) => Input::Written(name, Ok(())),
             Effect::CopySnapshot(copy) => Input::SnapshotCopied(Some(copy.made_ms)),
-            Effect::ListFiles => Input::FilesListed(now(self.store.files(PARTITION, "".into()))),
             Effect::PutSnapshot(snapshot) => {
                 self.snapshot = Some(snapshot);
                 Input::SnapshotPut(Ok(()))
             }
-            Effect::MakeFile(job) => {
-                let name = job.name.clone();
-                let made =
-                    if self.is_away { Err(away()) } else { now(file_service::make(cold, &self.catalog, job, &AtOnce)) };
-                Input::FileMade(name, made)
-            }
-            Effect::ReadFile { table, name } => {
-                let rows = match self.is_away {
-                    true => Err(away()),
-                    false => now(file_service::read(cold, &self.catalog, (&table, name.clone()), &AtOnce)),
-                };
-                Input::FileRead { table, name, rows }
-            }
-            Effect::RemoveFiles(names) => {
-                now(self.store.remove_files(PARTITION, names)).expect("it is in memory");
-                return None;
-            }
+            Effect::File(task) => self.store.run(PARTITION, &self.catalog, task),
             _ => return None,
         })
     }
 
     /// One chunk with these changes comes.
     fn push(&mut self, changes: &[Change]) {
-        // No more than the archive can keep in memory.
-        self.is_away &= self.owner.state.archive.bytes() < self.owner.archive_limits().bytes / 2;
         let number = self.chunks.len() as u64 + 1;
         let before =
             self.chunks.iter().flat_map(|chunk| &chunk.batches).map(|batch| u64::from(batch.header.rows)).sum();
@@ -166,8 +142,6 @@ proptest! {
         world.run();
         let mut all = Vec::new();
         for (kind, seed) in steps {
-            // A new owner counts many chunks again, more than could wait for cold.
-            world.is_away &= ![7, 8].contains(&kind);
             match kind {
                 0..=5 => {
                     let changes: Vec<Change> = (0..seed % 40).map(|n| Change::arbitrary(seed.rotate_left(n as u32) ^ n)).collect();
@@ -177,13 +151,13 @@ proptest! {
                         world.run();
                     }
                 }
-                6 => world.is_away = !world.is_away && seed % 3 == 0,
+                6 => world.store.is_away = !world.store.is_away && seed % 3 == 0,
                 7 => world.restart(catalogs[(seed % 3) as usize].clone()),
                 8 => world.restart(world.catalog.clone()),
                 _ => world.pass((seed % 300) as i64),
             }
         }
-        world.is_away = false;
+        world.store.is_away = false;
         (0..60).for_each(|_| world.pass(50));
         prop_assert_eq!(world.missing(), Vec::new());
         let mut truth = World::new(world.catalog.clone());
@@ -204,7 +178,7 @@ fn a_new_metric_says_how_much_it_lacks_until_it_is_complete() {
         world.run();
     }
     world.pass(1_000);
-    world.is_away = true;
+    world.store.is_away = true;
     world.restart(new);
     let missing = world.missing();
     assert_eq!(missing.len(), 2, "hours and days: {missing:?}");
@@ -213,30 +187,55 @@ fn a_new_metric_says_how_much_it_lacks_until_it_is_complete() {
         "{missing:?}"
     );
     assert!(world.owner.quality_statement().missing == missing, "answers say so");
-    world.is_away = false;
+    world.store.is_away = false;
     (0..10).for_each(|_| world.pass(50));
     assert_eq!(world.missing(), []);
 }
 
-#[test]
-fn rows_that_were_given_up_while_the_store_was_away_are_missing_in_later_metrics_alone() {
-    let [old, new, _] = catalogs();
-    let mut world = World::new(old);
+/// Many more rows come than memory holds, and no file can be written. Gives them.
+fn count_without_files(world: &mut World) -> Vec<Change> {
     world.run();
-    for seed in 0..200 {
-        let changes: Vec<Change> = (0..40).map(|n| Change::arbitrary(seed * 977 + n)).collect();
-        world.push(&changes);
-        world.is_away = true;
+    world.store.is_away = true;
+    let changes: Vec<Change> = (0..4_000).map(|n| Change::arbitrary(n * 977)).collect();
+    for changes in changes.chunks(40) {
+        world.push(changes);
         world.pass(10);
     }
-    assert_eq!(world.missing(), []);
-    world.is_away = false;
-    world.pass(1_000);
-    world.restart(new);
+    assert!(world.owner.state.archive.bytes() < world.owner.archive_limits().bytes * 4, "memory is bounded");
+    changes
+}
+
+#[test]
+fn i9_without_room_for_files_counting_waits_and_no_row_is_given_up() {
+    let [old, new, _] = catalogs();
+    let mut world = World::new(old);
+    let all = count_without_files(&mut world);
+    assert!(world.owner.report().trouble.is_some_and(|trouble| trouble.contains("counting waits")));
+    world.store.is_away = false;
+    (0..10).for_each(|_| world.pass(100));
+    world.restart(new.clone());
     (0..10).for_each(|_| world.pass(50));
-    let missing = world.missing();
-    assert!(missing.iter().all(|missing| missing.reason.contains("does not have all of them")), "{missing:?}");
-    assert_eq!(missing.iter().map(|missing| &*missing.table).collect::<Vec<_>>(), ["returns_hour", "returns_day"]);
+    let mut truth = World::new(new);
+    truth.push(&all);
+    truth.run();
+    assert_eq!((world.missing(), world.blocks()), (Vec::new(), truth.blocks()));
+}
+
+#[test]
+fn i9_a_cluster_without_cold_goes_on_counting_and_keeps_a_metric_that_has_more_history_than_its_change() {
+    let mut world = World::new(sample::catalog());
+    world.owner.set_has_cold(false);
+    let all = count_without_files(&mut world);
+    assert_eq!(world.owner.rows_applied(), all.len() as u64);
+    world.pass(1_000);
+    world.store.is_away = false;
+    let mut changed = (*sample::catalog_of(&sample::METRIC.replace("'paid'", "'placed'"))).clone();
+    assert!(changed.keep_answering(&toml::from_str(sample::METRIC).expect("a metric")));
+    world.restart(changed.into());
+    (0..10).for_each(|_| world.pass(50));
+    let report = world.owner.report();
+    assert!(report.trouble.is_some_and(|trouble| trouble.contains("answers by its earlier definition")));
+    assert_eq!((report.building.len(), world.missing()), (2, Vec::new()), "it is not done, and nothing is lost");
 }
 
 #[test]
@@ -252,7 +251,7 @@ fn rows_of_deleted_keys_leave_the_archive() {
     let merchants = |world: &World| {
         let archive = &world.owner.state.archive;
         let files = archive.files().iter().map(|file| {
-            let cold = (&world.store as &dyn Cold, PARTITION);
+            let cold = (&world.store as &dyn PartitionFiles, PARTITION);
             now(file_service::read(cold, &world.catalog, (&file.table, file.name.clone()), &AtOnce))
                 .expect("it is there")
         });
@@ -265,7 +264,7 @@ fn rows_of_deleted_keys_leave_the_archive() {
         rows.iter().flat_map(keys).collect::<BTreeSet<i64>>()
     };
     assert!(merchants(&world).contains(&2));
-    world.owner.set_deleted_keys(Arc::new(BTreeSet::from([Key::int(2)])));
+    world.owner.deleted_keys = Arc::new(BTreeSet::from([Key::int(2)]));
     (0..50).for_each(|_| world.pass(4_000_000));
     assert_eq!(merchants(&world), BTreeSet::from([0, 1, 3]));
 }

@@ -7,17 +7,18 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::model::batch::Chunk;
+use crate::model::block::Day;
 use crate::model::catalog::Catalog;
 use crate::model::id::Epoch;
-use crate::model::id::{PartitionId, Tip};
+use crate::model::id::{PartitionId, SourceId, Tip};
 use crate::model::units::{ByteSize, Millis};
+use crate::slave::closed_days::state_service;
 use crate::slave::partition::events::Input;
-use crate::slave::sample::{self, AtOnce, Change, RowName, RowValues, now};
+use crate::slave::partition::file_tasks::FileResult;
+use crate::slave::sample::{self, Change, RowName, RowValues, Store, now};
 use crate::slave::settings::Settings;
-use crate::tiers::archive::file_service;
-use crate::tiers::block_states::state_service;
-use crate::tiers::cold::Cold;
-use crate::tiers::cold::parquet_store::ParquetStore;
+use crate::tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
+use crate::tiers::cold::PartitionFiles;
 use crate::tiers::hot::memory::MemoryHot;
 use crate::tiers::kv::{ChunkRead, Head, Snapshot};
 use crate::tiers::{Sink, SinkQuery};
@@ -29,15 +30,13 @@ const NOW_MS: i64 = 1_790_000_000_000;
 struct World {
     catalog: Arc<Catalog>,
     since: BTreeMap<MetricTableId, Epoch>,
-    store: ParquetStore,
+    store: Store,
     sinks: [MemoryHot; SINKS.len()],
     snapshot: Option<Snapshot>,
     chunks: Vec<Chunk>,
     owner: Partition,
     waiting: VecDeque<Effect>,
     now_ms: i64,
-    /// The store refuses calls.
-    is_away: bool,
     /// Blocks that left memory, and late ones that were read.
     closed: usize,
     found: usize,
@@ -52,14 +51,13 @@ impl World {
     fn new(catalog: Arc<Catalog>) -> Self {
         let mut world = Self {
             since: BTreeMap::new(),
-            store: ParquetStore::in_memory(8, &catalog),
+            store: Store::new(),
             sinks: SINKS.map(|_| MemoryHot::new(8)),
             snapshot: None,
             chunks: Vec::new(),
             owner: Partition::new(PARTITION, 1, catalog.clone(), settings()),
             waiting: VecDeque::new(),
             now_ms: NOW_MS,
-            is_away: false,
             closed: 0,
             found: 0,
             catalog,
@@ -71,7 +69,7 @@ impl World {
 
     fn step(&mut self, input: Input) {
         let rows = self.owner.state.fold.rows();
-        let is_made = matches!(input, Input::StatesMade(_, Ok(_)));
+        let is_made = matches!(input, Input::File(FileResult::StatesMade(_, Ok(_))));
         self.waiting.extend(self.owner.step(self.now_ms, input));
         self.closed += if is_made { rows.saturating_sub(self.owner.state.fold.rows()) } else { 0 };
     }
@@ -87,8 +85,6 @@ impl World {
     }
 
     fn carry_out(&mut self, effect: Effect) -> Option<Input> {
-        let away = || ArchiveError::Tier(TierError::Unavailable { tier: "cold", reason: "away".into() });
-        let (cold, catalog) = ((&self.store as &dyn Cold, PARTITION), &self.catalog);
         let tip = self.chunks.last().map_or(Tip::default(), |chunk| chunk.id);
         Some(match effect {
             Effect::ReadSnapshot => Input::SnapshotRead(Ok(self.snapshot.clone())),
@@ -100,37 +96,17 @@ impl World {
             Effect::ReadSinkHead(name) => Input::SinkHead(name, now(self.sinks[name as usize].head(PARTITION))),
             Effect::Write(name, write) => Input::Written(name, now(self.sinks[name as usize].write(PARTITION, write))),
             Effect::CopySnapshot(copy) => Input::SnapshotCopied(Some(copy.made_ms)),
-            Effect::ListFiles => Input::FilesListed(now(self.store.files(PARTITION, "".into()))),
             Effect::PutSnapshot(snapshot) => {
                 self.snapshot = Some(snapshot);
                 Input::SnapshotPut(Ok(()))
             }
-            Effect::MakeFile(job) if self.is_away => Input::FileMade(job.name, Err(away())),
-            Effect::MakeFile(job) => {
-                Input::FileMade(job.name.clone(), now(file_service::make(cold, catalog, job, &AtOnce)))
+            Effect::File(task) => {
+                if let FileTask::FindStates(wanted) = &task {
+                    self.found += wanted.blocks.len();
+                }
+                self.store.run(PARTITION, &self.catalog, task)
             }
-            Effect::ReadFile { table, name } if self.is_away => Input::FileRead { table, name, rows: Err(away()) },
-            Effect::ReadFile { table, name } => {
-                let rows = now(file_service::read(cold, catalog, (&table, name.clone()), &AtOnce));
-                Input::FileRead { table, name, rows }
-            }
-            Effect::FindStates { number, .. } if self.is_away => Input::StatesFound { number, states: Err(away()) },
-            Effect::FindStates { number, wanted } => {
-                self.found += wanted.blocks.len();
-                Input::StatesFound { number, states: now(state_service::find(cold, catalog, &wanted, &AtOnce)) }
-            }
-            Effect::ReadStates(reason, _) if self.is_away => Input::StatesRead(reason, Err(away())),
-            Effect::ReadStates(reason, reader) => {
-                Input::StatesRead(reason, now(state_service::read_next(cold, catalog, reader, &AtOnce)))
-            }
-            Effect::MakeStates(job) if self.is_away => Input::StatesMade(job.name, Err(away())),
-            Effect::MakeStates(job) => {
-                Input::StatesMade(job.name.clone(), now(state_service::make(cold, catalog, job, &AtOnce)))
-            }
-            Effect::RemoveFiles(names) => {
-                now(self.store.remove_files(PARTITION, names)).expect("it is in memory");
-                return None;
-            }
+            Effect::Trim { through, before_ms } => Input::Trimmed { through, before_ms },
             _ => return None,
         })
     }
@@ -212,7 +188,7 @@ proptest! {
                     truths.push(sample::truth(&world.catalog, &all));
                     world.run((seed >> 50) as usize % 30);
                 }
-                7 => world.is_away = !world.is_away && seed % 2 == 0,
+                7 => world.store.is_away = !world.store.is_away && seed % 2 == 0,
                 8 => world.restart(),
                 9 => world.sinks[(seed % 3) as usize].clear(PARTITION),
                 10 => world.sinks[(seed % 3) as usize].lose_last_writes(PARTITION, (seed >> 8) as usize % 4),
@@ -224,7 +200,7 @@ proptest! {
                 }
             }
         }
-        world.is_away = false;
+        world.store.is_away = false;
         // An owner learns that a sink has lost writes when it writes again.
         all.push(Change::simple(1, 1));
         world.push(&all[all.len() - 1..]);
@@ -303,7 +279,7 @@ fn i1_a_row_of_a_closed_day_that_an_owner_has_shown_goes_though_the_next_one_cou
 #[test]
 fn i7_without_the_store_new_days_are_counted_and_answers_over_old_ones_say_what_they_lack() {
     let (mut world, mut all) = with_closed_days();
-    world.is_away = true;
+    world.store.is_away = true;
     let late = all.iter().find(|change| change.paid && change.at_us.is_some()).expect("there is one").clone();
     let today = Change { at_us: Some(NOW_MS * 1_000), ..Change::simple(1, 700) };
     all.extend([late, today]);
@@ -320,7 +296,7 @@ fn i7_without_the_store_new_days_are_counted_and_answers_over_old_ones_say_what_
     assert_eq!(read.blocks.len(), 1, "the row of today is there");
     assert!(world.owner.read_state(&of_today, None).is_ok());
     assert!(world.owner.read_state(&SinkQuery { days: 0..=day, ..of_today }, None).is_err(), "not all is in memory");
-    world.is_away = false;
+    world.store.is_away = false;
     (0..5).for_each(|_| world.pass(50));
     assert_eq!(world.exact_rows(SinkName::Hot), Some(sample::truth(&world.catalog, &all)));
 }
@@ -328,7 +304,7 @@ fn i7_without_the_store_new_days_are_counted_and_answers_over_old_ones_say_what_
 #[test]
 fn i4_days_whose_files_are_lost_say_so_until_the_store_has_them_again() {
     let (mut world, mut all) = with_closed_days();
-    let elsewhere = std::mem::replace(&mut world.store, ParquetStore::in_memory(8, &world.catalog));
+    let elsewhere = std::mem::replace(&mut world.store, Store::new());
     let late = all.iter().find(|change| change.paid && change.at_us.is_some()).expect("there is one").clone();
     let today = Change { at_us: Some(NOW_MS * 1_000), ..Change::simple(1, 700) };
     all.extend([late, today.clone()]);
@@ -355,7 +331,7 @@ fn i4_days_whose_files_are_lost_say_so_until_the_store_has_them_again() {
 #[test]
 fn what_is_not_kept_leaves_sinks_and_files_though_its_day_has_left_memory() {
     let (mut world, mut all) = with_closed_days();
-    world.owner.set_deleted_keys(Arc::new(BTreeSet::from([Key::int(2)])));
+    world.owner.deleted_keys = Arc::new(BTreeSet::from([Key::int(2)]));
     assert!(world.owner.removed_keys().is_empty(), "files may forget a key only after the sinks");
     (0..20).for_each(|_| world.pass(50));
     all.retain(|change| change.merchant != 2);
@@ -364,9 +340,9 @@ fn what_is_not_kept_leaves_sinks_and_files_though_its_day_has_left_memory() {
     }
     let mut reader = world.owner.state.closed.reader();
     loop {
-        let cold = (&world.store as &dyn Cold, PARTITION);
+        let access = world.store.access(PARTITION, &world.catalog);
         let ReadStates { reader: rest, next } =
-            now(state_service::read_next(cold, &world.catalog, reader, &AtOnce)).expect("it is in memory");
+            now(state_service::read_next(&access, reader)).expect("it is in memory");
         let Some(states) = next else { break };
         assert!(states.blocks.iter().all(|((_, key), _)| *key != Key::int(2)));
         reader = rest;
@@ -390,18 +366,103 @@ fn files_that_a_killed_owner_left_behind_are_removed_and_no_others() {
     assert_eq!(stored(&world), named.chain(&others).cloned().collect());
 }
 
+/// All files of this folder leave the store. Gives them.
+fn take_files(world: &World, folder: &str) -> Vec<(Arc<str>, Bytes)> {
+    let names = now(world.store.files(PARTITION, folder.into())).expect("it is in memory");
+    let content = |name: &Arc<str>| now(world.store.file(PARTITION, name.clone())).expect("in memory").expect("listed");
+    let files: Vec<_> = names.iter().map(|name| (name.clone(), content(name))).collect();
+    now(world.store.remove_files(PARTITION, names)).expect("it is in memory");
+    files
+}
+
+fn declare_lost(world: &mut World, files: &[(Arc<str>, Bytes)]) {
+    let mut declared = DeclaredLosses::default();
+    files.iter().for_each(|(name, _)| declared.add(name, world.now_ms));
+    now(world.store.put_file(PARTITION, DECLARED_LOSSES.into(), declared.encode().into())).expect("it is in memory");
+    (0..60).for_each(|_| world.pass(50));
+}
+
 #[test]
-fn i1_a_new_metric_says_that_it_lacks_a_lost_file_also_for_days_that_are_not_in_memory() {
+fn i10_a_new_metric_waits_for_damaged_files_and_names_them_until_they_are_whole() {
+    let damages: [fn(&mut Vec<u8>); 3] = [|all| all[99] ^= 4, |all| all.truncate(all.len() / 2), |all| all.fill(0)];
+    for damage in damages {
+        let (mut world, _) = with_closed_days();
+        let files = take_files(&world, "orders");
+        for (name, whole) in &files {
+            let mut bytes = whole.to_vec();
+            damage(&mut bytes);
+            now(world.store.put_file(PARTITION, name.clone(), bytes.into())).expect("it is in memory");
+        }
+        world.define(&sample::other_catalog());
+        (0..40).for_each(|_| world.pass(50));
+        let trouble = world.owner.report().trouble.expect("a file is named");
+        assert!(files.iter().any(|(name, _)| trouble.contains(&**name)), "{trouble}");
+        assert!(!world.owner.quality_statement().missing.is_empty());
+        files.into_iter().for_each(|(name, all)| now(world.store.put_file(PARTITION, name, all)).expect("in memory"));
+        (0..10).for_each(|_| world.pass(50));
+        assert_eq!((world.owner.quality_statement().missing, world.owner.report().trouble), (Vec::new(), None));
+    }
+}
+
+#[test]
+fn i10_rows_that_are_declared_lost_are_stated_up_to_their_last_day() {
     let (mut world, all) = with_closed_days();
-    world.pass(1_000);
-    let rows = now(world.store.files(PARTITION, "orders".into())).expect("it is in memory");
-    now(world.store.remove_files(PARTITION, rows)).expect("it is in memory");
-    world.catalog = sample::other_catalog();
-    world.restart();
-    (0..5).for_each(|_| world.pass(50));
+    let files = take_files(&world, "orders");
+    world.define(&sample::other_catalog());
+    declare_lost(&mut world, &files);
     let last_ms = all.iter().filter_map(|change| change.at_us).max().expect("there are rows") / 1_000;
     let missing = world.owner.quality_statement().missing;
-    assert!(missing.iter().any(|gap| gap.hours_ms.is_some_and(|(_, until_ms)| until_ms > last_ms)), "{missing:?}");
+    let is_right = |gap: &crate::model::quality::Missing| {
+        gap.hours_ms.is_some_and(|(_, until_ms)| (last_ms..=last_ms + 86_400_000).contains(&until_ms))
+    };
+    assert!(!missing.is_empty() && missing.iter().all(is_right), "{missing:?}");
+    assert_eq!(world.owner.report().trouble, None);
+}
+
+#[test]
+fn i9_results_whose_files_are_declared_lost_are_computed_again_from_the_rows() {
+    let (mut world, mut all) = with_closed_days();
+    let files = take_files(&world, "gmv_day");
+    all.extend(all.iter().find(|change| change.paid && change.at_us.is_some()).cloned());
+    world.push(&all[all.len() - 1..]);
+    (0..10).for_each(|_| world.pass(50));
+    assert_eq!(world.exact_rows(SinkName::Hot), None);
+    declare_lost(&mut world, &files);
+    for sink in SINKS {
+        assert_eq!(world.exact_rows(sink), Some(sample::truth(&world.catalog, &all)), "{sink:?}");
+    }
+}
+
+#[test]
+fn i6_a_stopped_metric_frees_its_memory_says_so_and_is_computed_again_by_the_next_owner() {
+    let (mut world, mut all) = with_closed_days();
+    world.step(Input::StopMetric(world.catalog.metric_tables()[0].id));
+    all.push(Change::simple(1, 700));
+    world.push(&all[all.len() - 1..]);
+    (0..20).for_each(|_| world.pass(50));
+    let report = world.owner.report();
+    assert!(report.metric_rows == 0 && report.trouble.is_some_and(|text| text.contains("metric 'gmv' is stopped")));
+    assert_eq!(world.exact_rows(SinkName::Hot), None);
+    world.restart();
+    (0..40).for_each(|_| world.pass(50));
+    for sink in SINKS {
+        assert_eq!(world.exact_rows(sink), Some(sample::truth(&world.catalog, &all)), "{sink:?}");
+    }
+}
+
+#[test]
+fn a_key_is_erased_only_once_replaced_files_and_kv_have_nothing_of_it() {
+    let (mut world, _) = with_closed_days();
+    let before: BTreeSet<Arc<str>> = world.owner.state.files().cloned().collect();
+    (world.owner.deleted_keys, world.owner.known_deletions) = (Arc::new([Key::int(2)].into()), 1);
+    let erased_after = |world: &mut World, ms: i64| {
+        (0..40).for_each(|_| world.pass(ms / 40));
+        world.owner.report().erased_keys
+    };
+    assert_eq!(erased_after(&mut world, 100_000), 0, "files have their grace period");
+    assert_eq!(erased_after(&mut world, 1_000_000), 1);
+    let stored = now(world.store.files(PARTITION, "".into())).expect("it is in memory");
+    assert!(!stored.iter().any(|name| before.contains(name)), "{stored:?}");
 }
 
 /// A metric, its change under way, the changed one, and the change back under way. Both definitions have the same results.
@@ -422,16 +483,16 @@ fn a_changed_metric_is_in_no_sink_until_it_changes_over_and_then_needs_no_more_r
     let truth = Some(sample::truth(&changed, &all));
     let new = SinkQuery { table: changed.metric_tables()[0].id, keys: None, days: Day::MIN..=Day::MAX };
     world.pass(1_000);
-    world.is_away = true;
+    world.store.is_away = true;
     world.define(&staged);
     (0..5).for_each(|_| world.pass(50));
     assert_eq!(world.exact_rows(SinkName::Hot), truth, "the earlier one answers");
     assert!(!world.owner.report().building.is_empty() && world.owner.read_state(&new, None).is_err());
-    world.is_away = false;
+    world.store.is_away = false;
     (0..20).for_each(|_| world.pass(50));
     assert!(world.owner.read_state(&new, None).is_ok_and(|read| !read.blocks.is_empty()));
     assert_eq!(now(world.sinks[0].read(PARTITION, new)).expect("it is in memory").blocks, []);
-    world.is_away = true;
+    world.store.is_away = true;
     world.define(&changed);
     world.pass(1);
     assert_eq!(world.exact_rows(SinkName::Hot), truth);

@@ -11,14 +11,11 @@ use super::events::Effect;
 use super::gap_ledger::Gap;
 use super::phase::PartitionPhase;
 use super::{KvRead, Partition};
-use crate::model::batch::BatchHeader;
 use crate::model::block::BlockKey;
 use crate::model::gap_note::{GapNote, GapReason};
-use crate::model::id::{BatchKind, SourceId};
-use crate::model::position::{Position, Span};
+use crate::model::id::BatchKind;
 use crate::model::quality::{Missing, Unavailable};
 use crate::slave::emission::{EmissionInput, OwnerState, QualityStatement, SinkWriter, WriteOutcome};
-use crate::slave::fold::row_isolation::RejectedRows;
 use crate::tiers::{SINKS, SinkHead, SinkName, TierError};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -100,7 +97,7 @@ impl Partition {
             return Vec::new();
         }
         self.collect();
-        if self.waits_for_late(now_ms) {
+        if self.state.closed.hold_emission(now_ms) {
             return Vec::new();
         }
         let quality = self.quality_statement();
@@ -158,23 +155,12 @@ impl Partition {
                 .map(|gap| self.missing(gap))
                 .chain(self.removed_too_early())
                 .chain(self.missing_history())
-                .chain(self.lost_latest_rows())
-                .chain(self.missing_states())
+                .chain(self.state.key_index.missing())
+                .chain(self.state.closed.missing(&self.catalog))
                 .collect(),
             missing_more: more as u64 + self.state.uncertain_requests + deficits,
             unavailable: self.withheld_reason().into_iter().map(unavailable).collect(),
         }
-    }
-
-    /// Rows over which a metric cannot be computed stop no others. They are a gap, and the log says why.
-    pub(super) fn note_rejected(&mut self, header: &BatchHeader, rejected: Option<RejectedRows>) {
-        let Some(RejectedRows { rows, span, reason }) = rejected else { return };
-        self.rejected_rows = Some(format!("{rows} rows of table '{}' from {}: {reason}", header.table, header.source));
-        let (source, table) = (header.source.clone(), header.table.clone());
-        let reason = GapReason::Rejected;
-        let note = GapNote { source, span, table, hours: header.hours, changes: Some(rows), reason };
-        // Half of the gaps that a record can name are left to rows that may still come.
-        self.state.ledger.note_rejected(note, self.settings.missing_most / 2);
     }
 
     /// Days that a metric keeps now, but did not when they were removed.
@@ -182,14 +168,9 @@ impl Partition {
         let tables = self.catalog.metric_tables().iter();
         tables.filter_map(|table| {
             let before = self.state.fold.removals.removed_too_early(table)?;
-            Some(Missing {
-                source: SourceId::push(&table.metric.table.name, 0),
-                table: table.name.to_string(),
-                span: Span::new(Position::ZERO, Position::ZERO),
-                hours_ms: Some((0, self.catalog.calendar().day_start(before).div_euclid(1_000))),
-                changes: None,
-                reason: "the metric's keep_days was lower, and they were removed".into(),
-            })
+            let hours_ms = (0, self.catalog.calendar().day_start(before).div_euclid(1_000));
+            let reason = "the metric's keep_days was lower, and they were removed";
+            Some(Missing::of_table(&table.name, Some(hours_ms), None, reason))
         })
     }
 
@@ -205,7 +186,9 @@ impl Partition {
                 changes,
                 reason: match reason {
                     GapReason::LostByKv => "kv had let go of it before it was counted".into(),
-                    GapReason::Rejected => "a metric cannot be computed over it; the log of its slave says why".into(),
+                    GapReason::Rejected => {
+                        "an earlier release left it out: a metric could not be computed over it".into()
+                    }
                     GapReason::Unreadable => {
                         "its values cannot be read; mend them in the source, whose log names row and column".into()
                     }

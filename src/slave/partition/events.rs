@@ -5,18 +5,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
 use serde::{Deserialize, Serialize};
 
+use super::file_tasks::{FileResult, FileTask};
 use super::phase::PartitionPhase;
 use crate::model::batch::Chunk;
+use crate::model::block::MetricTableId;
 use crate::model::id::{Epoch, PartitionId, Tip};
 use crate::slave::emission::EmissionReport;
-use crate::tiers::archive::{ArchiveError, FileContent, FileJob};
-use crate::tiers::block_states::states::BlockStates;
-use crate::tiers::block_states::{ReadStates, StateReader, StateRun, StateRunJob, WantedStates};
 use crate::tiers::kv::{ChunkRead, Head, Snapshot};
-use crate::tiers::latest_rows::{LatestRun, LatestRunJob, WantedRows};
 use crate::tiers::{SinkHead, SinkName, SinkWrite, TierError};
 
 #[derive(Debug)]
@@ -37,31 +34,14 @@ pub enum Input {
     SnapshotPut(Result<(), TierError>),
     /// The cold tier's store has a copy of the snapshot that was made at this time, Unix milliseconds. `None`: it could not be put.
     SnapshotCopied(Option<i64>),
-    /// The names of all files that the store has of this partition.
-    FilesListed(Result<Vec<Arc<str>>, TierError>),
-    /// The archive's file of this name was made. `None`: no row was left.
-    FileMade(Arc<str>, Result<Option<FileContent>, ArchiveError>),
-    /// The rows of a table, from the archive's file of this name.
-    FileRead {
-        table: Arc<str>,
-        name: Arc<str>,
-        rows: Result<RecordBatch, ArchiveError>,
+    File(FileResult),
+    /// kv has carried out a `Trim`.
+    Trimmed {
+        through: Tip,
+        before_ms: i64,
     },
-    /// The latest rows of keys, as the read with this number asked for.
-    LatestRows {
-        number: u64,
-        rows: Result<RecordBatch, ArchiveError>,
-    },
-    /// The run of this name was made.
-    RunMade(Arc<str>, Result<LatestRun, ArchiveError>),
-    /// The states of blocks, as the read with this number asked for. `None`: no file has any.
-    StatesFound {
-        number: u64,
-        states: Result<Option<BlockStates>, ArchiveError>,
-    },
-    StatesRead(StatesFor, Result<ReadStates, ArchiveError>),
-    /// The run of block states of this name was made.
-    StatesMade(Arc<str>, Result<StateRun, ArchiveError>),
+    /// The metric that has this table needs too much memory.
+    StopMetric(MetricTableId),
     /// kv works again: failed calls are retried at once.
     KvIsBack,
     SinkIsBack(SinkName),
@@ -91,52 +71,22 @@ pub enum Effect {
     Write(SinkName, SinkWrite),
     PutSnapshot(Snapshot),
     CopySnapshot(SnapshotCopy),
-    ListFiles,
-    MakeFile(FileJob),
-    ReadFile {
-        table: Arc<str>,
-        name: Arc<str>,
-    },
-    ReadLatestRows {
-        number: u64,
-        wanted: Arc<WantedRows>,
-    },
-    MakeRun(LatestRunJob),
-    FindStates {
-        number: u64,
-        wanted: Arc<WantedStates>,
-    },
-    /// Reads the next blocks.
-    ReadStates(StatesFor, StateReader),
-    MakeStates(StateRunJob),
-    /// No result is awaited.
-    RemoveFiles(Vec<Arc<str>>),
-    /// Rows cannot be archived, or not be read again: the log tells operators why.
-    RowsNotArchived(String),
+    File(FileTask),
+    /// For the log.
+    Warn(String),
     /// Gives the hour store the head from which gates go on.
     StandIn(Head),
-    /// No result is awaited: the next trim covers this one.
+    /// A failure gives no input: the next trim covers this one.
     Trim {
         through: Tip,
         before_ms: i64,
     },
-    /// Rows were not counted, and never will be: the log tells operators why.
-    RowsRejected(String),
     /// Changes made at these times are in hot now, Unix milliseconds.
     Visible {
         at_ms: Vec<i64>,
     },
     /// The partition is over: stopped, or fenced.
     End,
-}
-
-/// Who needs the blocks that are not in memory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StatesFor {
-    /// It gets all blocks.
-    Sink(SinkName),
-    /// Sinks must remove what is not kept any more.
-    Removal,
 }
 
 /// A partition's state, for status pages and metrics.
@@ -165,6 +115,10 @@ pub struct PartitionReport {
     pub last_snapshot_ms: Option<i64>,
     /// kv's last error; `None` again once kv works.
     pub kv_trouble: Option<String>,
+    /// What an operator must mend: a file that cannot be read, no room for files, a metric that is stopped or cannot change over.
+    pub trouble: Option<String>,
+    /// Of the cluster's deleted keys, so many are known here, and nothing is left of them.
+    pub erased_keys: u32,
     /// Why the state is withheld: it lacks too much, for good or until that arrives.
     pub lacks: Option<String>,
     /// Why answers over the partition are not exact; `None`: they are exact.

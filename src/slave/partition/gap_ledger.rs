@@ -1,8 +1,8 @@
 //! The known gaps of a partition, with notes about them. Pure.
 //!
 //! Invariant: every gap in `Applied` is missing, with or without a note. A note adds the reason and the number of changes, and shows gaps
-//! behind the last change that was counted. The number covers only uncounted changes of the note's span, and is absent if unknown. Rejected
-//! rows are missing for good.
+//! behind the last change that was counted. The number covers only uncounted changes of the note's span, and is absent if unknown. Rows that
+//! an earlier release has rejected are missing for good.
 
 use std::sync::Arc;
 
@@ -118,17 +118,6 @@ impl GapLedger {
         });
     }
 
-    /// Adds rejected rows. Above `most` notes, those of one table are merged.
-    pub fn note_rejected(&mut self, new: GapNote, most: usize) {
-        let is_full = self.rejected.len() >= most;
-        let is_like = |note: &GapNote| note.table == new.table && note.reason == new.reason;
-        let of_table = |note: &&mut GapNote| is_like(note) && (is_full || note.hours == new.hours);
-        match self.rejected.iter_mut().rfind(of_table) {
-            Some(note) => note.add(&new),
-            None => self.rejected.push(new),
-        }
-    }
-
     /// Adds unreadable rows to those of their table. `weight` is the sum of their weights: of rows that were mended or
     /// taken away it is negative, and without any left the note is gone.
     pub fn note_unreadable(&mut self, source: &SourceId, span: Span, table: &Arc<str>, weight: i64) {
@@ -196,7 +185,6 @@ impl GapLedger {
 mod tests {
     use super::*;
     use crate::model::batch::BatchTime;
-    use crate::model::codec;
     use crate::model::position::Position;
 
     fn source(name: &str) -> SourceId {
@@ -298,27 +286,5 @@ mod tests {
         ledger.note(shed("a", 80, 90, 7), 2, &applied);
         assert!(ledger.is_gone(&source("a"), span(60, 70)), "there are too many, and both are one");
         assert!(!ledger.is_gone(&source("a"), span(60, 100)));
-    }
-
-    #[test]
-    fn rejected_rows_stay_missing_and_take_one_note_a_table_when_there_are_many() {
-        let (mut ledger, mut applied) = (GapLedger::default(), Applied::default());
-        let rejected = |at: u64, table: &str, hour| GapNote {
-            source: SourceId::Request(at.into()),
-            table: table.into(),
-            reason: GapReason::Rejected,
-            ..shed("", 3, 4, hour)
-        };
-        for at in 0..100 {
-            ledger.note_rejected(rejected(at, "t", at as i32 / 40), 2);
-            ledger.note_rejected(rejected(at, "u", 7), 2);
-        }
-        applied.add(&source("a"), span(0, 10), 0);
-        ledger.settle(&applied);
-        let again: GapLedger = codec::decode("ledger", &codec::encode(&ledger)).expect("it is whole");
-        assert_eq!(again, ledger);
-        let notes: Vec<GapNote> = again.gaps(&applied).into_iter().filter_map(|gap| gap.note).collect();
-        let noted: Vec<_> = notes.iter().map(|note| (&*note.table, note.hours, note.changes)).collect();
-        assert_eq!(noted, [("t", Some((0, 2)), Some(100)), ("u", Some((7, 7)), Some(100))]);
     }
 }

@@ -69,7 +69,7 @@ impl Partition {
 
     /// Others wait: kv has them.
     pub(super) fn may_read_chunks(&self) -> bool {
-        self.phase.counts() && !self.is_archive_full() && !self.closing.holds_counting && self.waiting.is_none()
+        self.phase.counts() && self.pause().is_none()
     }
 
     pub(super) fn read_kv(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {

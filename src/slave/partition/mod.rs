@@ -13,15 +13,19 @@ pub mod chunk_retention;
 mod closing;
 pub mod deficit;
 mod emitting;
+mod erasing;
 pub mod events;
+pub mod file_tasks;
 pub mod gap_ledger;
+mod keeping_files;
 mod loading;
 mod loss;
-mod orphans;
+mod pause;
 pub mod phase;
 mod reconciliation;
 mod report;
 pub mod snapshot;
+mod snapshot_forms;
 pub mod snapshot_schedule;
 mod snapshotting;
 mod stand_in;
@@ -46,13 +50,13 @@ use crate::model::units::Millis;
 use crate::tiers::kv::ChunkRead;
 use crate::tiers::mq::Offset;
 use crate::tiers::{SINKS, SinkName, TierError};
-use aggregate_state::{AggregateState, CountedRows, OffsetCoverage, ReplayContext};
-use archiving::ArchiveRead;
+use aggregate_state::{AggregateState, OffsetCoverage, ReplayContext};
 use chunk_cursor::{ChunkCursor, ChunkOrder};
 use chunk_retention::ChunkRetention;
 use closing::Closing;
 use events::{Effect, Input};
 use loss::Loss;
+use pause::PauseReason;
 use phase::PartitionPhase;
 use reconciliation::Reconciliation;
 use snapshot_schedule::SnapshotSchedule;
@@ -88,16 +92,13 @@ pub struct Partition {
     /// mq's offset up to which the highest chunk counted covers mq.
     mq_offset: Offset,
     waiting: Option<WaitingChunks>,
-    /// Reads of files: each has a number of its own.
-    reads: u64,
-    /// Why rows were rejected in this step.
-    rejected_rows: Option<String>,
 
     // What is emitted.
     sinks: [SinkWriter; SINKS.len()],
     share: CpuShare,
-    /// Nothing of them is kept.
+    /// Those of this partition; nothing of them is kept. And the number of all in the cluster.
     deleted_keys: Arc<BTreeSet<Key>>,
+    known_deletions: u32,
     /// Rows were counted since the sinks were last told which blocks changed.
     uncollected: bool,
     /// How often the sinks were told of changed blocks.
@@ -110,7 +111,8 @@ pub struct Partition {
     retention: ChunkRetention,
     /// When the first chunk was made that this owner counted and did not find in a snapshot, Unix milliseconds.
     unsaved_ms: Option<i64>,
-    archive_read: ArchiveRead,
+    /// False: the cluster has no cold tier, so it keeps no rows.
+    has_cold: bool,
     file_names: FileNames,
     knows_orphans: bool,
     closing: Closing,
@@ -147,24 +149,23 @@ impl Partition {
             watermarks: Watermarks::new(&catalog),
             mq_offset: 0,
             waiting: None,
-            reads: 0,
-            rejected_rows: None,
             sinks: SINKS.map(|name| {
                 let sink = SinkWriter::new(epoch, settings.interval(name), &settings);
                 if name == SinkName::Cold { sink.first_after(turn(id, settings.cold_interval)) } else { sink }
             }),
             share: CpuShare::default(),
             deleted_keys: Arc::default(),
+            known_deletions: 0,
             uncollected: false,
             blocks_version: 0,
             state_reads: 0,
             snapshots: SnapshotSchedule::new(settings.retry, settings.snapshot_pause_most),
             retention: ChunkRetention::new(settings.kv_keep),
             unsaved_ms: None,
-            archive_read: ArchiveRead::new(settings.retry),
+            has_cold: true,
             file_names: FileNames::new(epoch),
             knows_orphans: false,
-            closing: Closing::new(settings.retry),
+            closing: Closing::default(),
             catalog,
             tables_since: BTreeMap::new(),
             settings,
@@ -180,9 +181,27 @@ impl Partition {
         self.share = share;
     }
 
-    /// Sets the partition keys whose data an operator has deleted.
-    pub fn set_deleted_keys(&mut self, keys: Arc<BTreeSet<Key>>) {
-        self.deleted_keys = keys;
+    /// Sets the partition keys whose data an operator has deleted. Those of other partitions cost this one nothing.
+    pub fn set_deleted_keys(&mut self, keys: &BTreeSet<Key>, partitions: u16) {
+        // The set only grows.
+        if keys.len() != self.known_deletions as usize {
+            let own = keys.iter().filter(|key| key.partition(partitions) == self.id);
+            (self.deleted_keys, self.known_deletions) = (Arc::new(own.cloned().collect()), keys.len() as u32);
+        }
+    }
+
+    pub fn set_has_cold(&mut self, has_cold: bool) {
+        self.has_cold = has_cold;
+    }
+
+    /// The memory of each metric, which its first table stands for.
+    pub fn metric_bytes(&self) -> impl Iterator<Item = (MetricTableId, usize)> {
+        self.state.fold.metric_bytes()
+    }
+
+    /// Rows that were added to metrics since the state was loaded.
+    pub fn rows_folded(&self) -> u64 {
+        self.state.folded
     }
 
     /// Adds processor time that the emission in flight to this sink took, in microseconds.
@@ -214,6 +233,7 @@ impl Partition {
         if self.phase.is_over() {
             return effects;
         }
+        self.notice_deletions(now_ms);
         match input {
             Input::Tick => {}
             Input::Push(chunk) => self.on_push(now_ms, &chunk),
@@ -228,28 +248,38 @@ impl Partition {
             Input::Written(sink, result) => self.on_written(now_ms, sink, result, &mut effects),
             Input::SnapshotPut(result) => self.on_snapshot_put(now_ms, result, &mut effects),
             Input::SnapshotCopied(made_ms) => self.on_snapshot_copied(made_ms, &mut effects),
-            Input::FilesListed(listed) => self.on_files_listed(listed),
-            Input::FileMade(name, result) => self.on_file_made(now_ms, &name, result, &mut effects),
-            Input::FileRead { table, name, rows } => self.on_file_read(now_ms, (&table, &name), rows, &mut effects),
-            Input::LatestRows { number, rows } => self.on_latest_rows(now_ms, number, rows),
-            Input::RunMade(name, result) => self.on_run_made(now_ms, &name, result),
-            Input::StatesFound { number, states } => self.on_states_found(now_ms, number, states),
-            Input::StatesRead(reason, result) => self.on_states_read(now_ms, reason, result, &mut effects),
-            Input::StatesMade(name, result) => self.on_states_made(now_ms, &name, result),
+            Input::File(result) => self.on_file_result(now_ms, result, &mut effects),
+            Input::Trimmed { through, before_ms } if self.stand_in.is_none() => {
+                self.state.erasure.on_trimmed(through, before_ms);
+            }
+            Input::Trimmed { .. } => {}
+            Input::StopMetric(table) => {
+                self.state.stop_metric(table);
+                self.uncollected = true;
+                self.snapshots.state_changed();
+                effects.extend(self.metric_trouble().map(Effect::Warn));
+            }
             Input::KvIsBack => {
                 self.cursor.retry_now();
                 self.snapshots.retry_now();
             }
             Input::SinkIsBack(sink) => {
                 self.sinks[sink as usize].retry_now();
-                self.closing.retry_now();
+                self.state.retry_files_now();
             }
             Input::KvSwitched(is_bypassed) => self.on_kv_switched(now_ms, is_bypassed),
             Input::Stop => self.phase.stop(),
         }
-        self.read_latest_rows(now_ms, &mut effects);
-        self.lose_patience(now_ms);
-        effects.extend(self.rejected_rows.take().map(Effect::RowsRejected));
+        // The state may be another one now.
+        self.notice_deletions(now_ms);
+        self.look_up_keys(now_ms, &mut effects);
+        if self.state.closed.holds_counting() {
+            // Its timeout may have passed.
+            self.state.closed.hold_emission(now_ms);
+        }
+        let uncomputed =
+            |failure| Effect::Warn(format!("a metric lacks rows over which it cannot be computed: {failure}"));
+        effects.extend(self.state.failure.take().map(uncomputed));
         self.open_stand_in(&mut effects);
         self.read_kv(now_ms, &mut effects);
         let begun_us = thread_us();
@@ -257,9 +287,9 @@ impl Partition {
         for name in &emitted {
             self.add_emission_cost(*name, (thread_us() - begun_us) / emitted.len() as i64);
         }
+        self.keep_erasing(now_ms);
         self.save(now_ms, &mut effects);
-        self.keep_archive(now_ms, &mut effects);
-        self.keep_closed_days(now_ms, &mut effects);
+        self.keep_files(now_ms, &mut effects);
         self.end(&mut effects);
         effects
     }
@@ -284,19 +314,14 @@ impl Partition {
         let sinks = self.sinks.iter().filter(|sink| self.may_emit() && is_of_use(sink));
         let sinks = sinks.filter_map(|sink| sink.wake_ms(pending));
         let saving = self.saving_wake_ms().filter(|_| self.may_save());
-        kv.into_iter()
-            .chain(sinks)
-            .chain(saving)
-            .chain(self.archive_wake_ms())
-            .chain(self.waiting_wake_ms())
-            .chain(self.closing_wake_ms())
-            .min()
+        let erasing = self.state.erasure.wake_ms().filter(|_| self.phase.counts());
+        kv.into_iter().chain(sinks).chain(saving).chain(self.files_wake_ms()).chain(erasing).min()
     }
 
     // --- kv ---
 
     fn on_push(&mut self, now_ms: i64, chunk: &Chunk) {
-        if self.phase != PartitionPhase::Counting || self.is_archive_full() || self.closing.holds_counting {
+        if self.phase != PartitionPhase::Counting || self.pause().is_some_and(|it| it != PauseReason::LookingUpKeys) {
             self.cursor.observe_tip(now_ms, self.cursor.last().max(chunk.id));
             return;
         }
@@ -420,10 +445,8 @@ impl Partition {
                     return true;
                 }
                 Ok(None) => {}
-                Ok(Some(CountedRows { rows, rejected })) => {
-                    // Rejected rows may have left groups behind: the sinks' next round frees them.
-                    self.uncollected |= rows > 0 || rejected.is_some() || generation.is_gt();
-                    self.note_rejected(&batch.header, rejected);
+                Ok(Some(rows)) => {
+                    self.uncollected |= rows > 0 || generation.is_gt();
                     // Direct appends have no watermark, so it is unknown since when their rows wait.
                     let is_live = rows > 0 && self.phase == PartitionPhase::Counting;
                     let since_ms = batch.header.time.watermark_ms().filter(|_| is_live);

@@ -181,7 +181,8 @@ impl Partition {
         (self.blocks_version, self.state_reads, self.share) =
             (before.blocks_version + 1, before.state_reads, before.share);
         (self.sinks, self.retention) = (before.sinks.map(SinkWriter::restarted), before.retention);
-        (self.reads, self.file_names) = (before.reads, before.file_names);
+        (self.file_names, self.deleted_keys, self.has_cold) = (before.file_names, before.deleted_keys, before.has_cold);
+        self.known_deletions = before.known_deletions;
         // The snapshot's sink checkpoints are outdated: this owner has emitted since.
         let _ = self.restore(found);
         self.reconciliation = before.reconciliation;

@@ -4,6 +4,7 @@
 
 use super::Partition;
 use super::events::PartitionReport;
+use super::pause::PauseReason;
 use super::phase::PartitionPhase;
 
 impl Partition {
@@ -13,6 +14,7 @@ impl Partition {
         let mut quality = self.quality_statement();
         // That a metric is new is no trouble.
         quality.missing.retain(|missing| !building.contains_key(&missing.table));
+        let paused = self.pause().and_then(PauseReason::trouble).map(str::to_owned);
         PartitionReport {
             partition: self.id,
             epoch: self.epoch,
@@ -31,6 +33,8 @@ impl Partition {
             cold: cold.report(),
             last_snapshot_ms: self.snapshots.last_ms(),
             kv_trouble: self.kv_error.clone(),
+            trouble: self.unreadable_trouble().or(paused).or_else(|| self.metric_trouble()),
+            erased_keys: if self.has_erased() { self.known_deletions } else { 0 },
             lacks: self.withheld_reason().cloned(),
             inexact: quality.worst_gap(),
             is_saved: self.snapshots.saved().is_some(),

@@ -3,7 +3,7 @@
 //! Invariant: a snapshot is used only if it is whole. Metrics that it has and that are still defined go on with it; others begin with the
 //! archive's rows. One without an archive is used only with its own definitions; else the state is computed again from the chunks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,42 +11,24 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::aggregate_state::AggregateState;
-use super::gap_ledger::GapLedger;
+use super::snapshot_forms::{
+    Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, Publication, Rows,
+    SnapshotHeader,
+};
 use super::watermarks::Watermarks;
-use crate::model::applied::Applied;
 use crate::model::block::MetricTableId;
 use crate::model::catalog::Catalog;
 use crate::model::codec::{self, CodecError};
-use crate::model::id::{SourceId, Tip};
+use crate::model::id::Tip;
+use crate::slave::archive::Archive;
 use crate::slave::archive::backfill::Backfill;
-use crate::slave::archive::{Archive, ArchiveSnapshot};
-use crate::slave::closed_days::{ClosedDays, ClosedDaysSnapshot};
+use crate::slave::closed_days::ClosedDays;
 use crate::slave::emission::events::SinkCheckpoint;
-use crate::slave::fold::removals::{Removals, RemovedDays};
-use crate::slave::fold::{Fold, FoldSnapshot};
-use crate::slave::upserts::{Upserts, UpsertsSnapshot};
+use crate::slave::fold::Fold;
+use crate::slave::fold::removals::Removals;
+use crate::slave::key_index::KeyIndex;
 use crate::tiers::SINKS;
-
-/// Grows with every change of the form; frames have a version of their own. The snapshot's number, the sink checkpoints, the removed days,
-/// `Rows`, the latest rows of keys and the closed days stand before the body, and `Publication` behind it. All but the number is
-/// compressed by zstd.
-const FORM: u32 = 10;
-const FORM_UNCOMPRESSED: u32 = 9;
-/// Snapshots had no number, and no `Publication`.
-const FORM_WITHOUT_NUMBER: u32 = 8;
-/// All days were in memory.
-const FORM_WITHOUT_CLOSED: u32 = 7;
-/// No row replaced another.
-const FORM_WITHOUT_UPSERTS: u32 = 6;
-/// There was no archive.
-const FORM_WITHOUT_ROWS: u32 = 5;
-/// There was no cold tier, and nothing was removed.
-const FORM_TWO_SINKS: u32 = 4;
-/// The body alone: releases that wrote this form saved no sink checkpoints.
-const FORM_BARE: u32 = 2;
-/// The reason why the state is withheld for good stands before the body. A release that does not know this form rejects it, and so does not
-/// take the state for complete.
-const FORM_WITHHELD: u32 = 3;
+use crate::tiers::kv::Snapshot;
 
 /// A fast one: a partition counts no rows while its snapshot is compressed.
 const ZSTD_LEVEL: i32 = 1;
@@ -74,44 +56,6 @@ pub struct ChunkPosition {
     pub last: Tip,
     /// The highest chunk ever counted; above `last` after kv lost writes.
     pub highest_counted: Tip,
-}
-
-/// The rows that were counted, and the metric tables that have them.
-#[derive(Serialize, Deserialize)]
-struct Rows {
-    tables: Vec<Vec<MetricTableId>>,
-    archive: ArchiveSnapshot,
-    backfill: Backfill,
-}
-
-/// What sinks have not heard of changed definitions.
-#[derive(Default, Serialize, Deserialize)]
-struct Publication {
-    unpublished: BTreeSet<MetricTableId>,
-    /// Of each sink's checkpoint.
-    anew: [Vec<MetricTableId>; SINKS.len()],
-}
-
-/// Decoded first: only then is it known how to decode the body.
-#[derive(Serialize, Deserialize)]
-struct SnapshotHeader {
-    form: u32,
-    definitions: u64,
-    #[serde(with = "codec::byte_string")]
-    body: Bytes,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Body {
-    position: ChunkPosition,
-    watermarks: Watermarks,
-    applied: Applied,
-    ledger: GapLedger,
-    tables: BTreeMap<SourceId, Arc<str>>,
-    keys_pruned_ms: i64,
-    uncertain_requests: u64,
-    rows: u64,
-    fold: FoldSnapshot,
 }
 
 /// Where the number stands: behind the frame's version, the form, the definitions and the body's length.
@@ -162,13 +106,15 @@ pub fn encode(
     };
     let (form, body) = match checkpoints {
         Ok(checkpoints) => {
-            let (archive, backfill) = (state.archive.snapshot(), state.backfill.clone());
-            let rows = Rows { tables: state.fold.tables(), archive, backfill };
-            let upserts = state.upserts.snapshot(catalog);
+            let (archive, file_days) = state.archive.snapshot(&state.replaced);
+            let (key_index, deferred) = state.key_index.snapshot(catalog);
+            let rows = Rows { tables: state.fold.tables(), archive, backfill: state.backfill.clone() };
             let (removed, closed) = (state.fold.removals.removed(), state.closed.snapshot());
             let anew = checkpoints.each_ref().map(|sink| sink.iter().flat_map(|it| it.anew.clone()).collect());
             let publication = Publication { unpublished: state.unpublished.clone(), anew };
-            let parts = codec::to_bytes(&(checkpoints, removed, rows, upserts, closed, body, publication));
+            let (uncomputed, erasure) = (state.fold.uncomputed.clone(), state.erasure.clone());
+            let pending = Pending { file_days, deferred, uncomputed, erasure };
+            let parts = codec::to_bytes(&(checkpoints, removed, rows, key_index, closed, body, publication, pending));
             let parts = zstd::bulk::compress(&parts, ZSTD_LEVEL).expect("compressing in memory does not fail");
             (FORM, [number.to_le_bytes().as_slice(), &parts].concat())
         }
@@ -177,60 +123,26 @@ pub fn encode(
     codec::encode(&SnapshotHeader { form, definitions: catalog.fingerprint(), body: body.into() }).into()
 }
 
+/// All files of the archive, the key index and closed days that a snapshot needs.
+pub fn files_named(snapshot: &Snapshot) -> Result<Vec<Arc<str>>, SnapshotError> {
+    let Parts { rows, key_index, closed, .. } = Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?;
+    let of_rows = rows.iter().flat_map(|rows| rows.archive.files());
+    Ok(of_rows.chain(key_index.files()).chain(closed.files()).cloned().collect())
+}
+
 /// The arguments of `encode`.
 pub type DecodedSnapshot = (ChunkPosition, Result<SinkCheckpoints, String>, Watermarks, AggregateState);
 
 /// The inverse of `encode`.
 pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, SnapshotError> {
     let header: SnapshotHeader = codec::decode("snapshot", bytes)?;
-    let forms_with_rows = [FORM, FORM_UNCOMPRESSED, FORM_WITHOUT_NUMBER, FORM_WITHOUT_CLOSED, FORM_WITHOUT_UPSERTS];
-    let others = [FORM_WITHOUT_ROWS, FORM_TWO_SINKS, FORM_BARE, FORM_WITHHELD];
-    if !forms_with_rows.iter().chain(&others).any(|form| *form == header.form) {
-        return Err(SnapshotError::Form { found: header.form });
-    }
+    let Parts { mut checkpoints, removed, rows, key_index, closed, body, publication, pending } =
+        Parts::decode(&header)?;
     let is_changed = header.definitions != catalog.fingerprint();
-    if is_changed && !forms_with_rows.contains(&header.form) {
+    if is_changed && rows.is_none() {
         return Err(SnapshotError::OtherDefinitions);
     }
-    let (mut removed, mut rows, mut upserts) = (RemovedDays::new(), None, UpsertsSnapshot::default());
-    let (mut closed, mut publication) = (ClosedDaysSnapshot::default(), Publication::default());
-    let (mut checkpoints, body): (_, Body) = match header.form {
-        FORM_WITHHELD => codec::from_bytes("snapshot", &header.body).map(|(reason, body)| (Err(reason), body))?,
-        FORM_BARE => (Ok(SinkCheckpoints::default()), codec::from_bytes("snapshot", &header.body)?),
-        FORM_TWO_SINKS => {
-            let ([hot, cache], body) = codec::from_bytes("snapshot", &header.body)?;
-            (Ok([hot, cache, None]), body)
-        }
-        FORM_WITHOUT_ROWS => {
-            let (checkpoints, days, body) = codec::from_bytes("snapshot", &header.body)?;
-            removed = days;
-            (Ok(checkpoints), body)
-        }
-        FORM_WITHOUT_UPSERTS => {
-            let (checkpoints, days, found, body) = codec::from_bytes("snapshot", &header.body)?;
-            (removed, rows) = (days, Some(found));
-            (Ok(checkpoints), body)
-        }
-        FORM_WITHOUT_CLOSED => {
-            let (checkpoints, days, found, latest, body) = codec::from_bytes("snapshot", &header.body)?;
-            (removed, rows, upserts) = (days, Some(found), latest);
-            (Ok(checkpoints), body)
-        }
-        FORM_WITHOUT_NUMBER => {
-            let (checkpoints, days, found, latest, states, body) = codec::from_bytes("snapshot", &header.body)?;
-            (removed, rows, upserts, closed) = (days, Some(found), latest, states);
-            (Ok(checkpoints), body)
-        }
-        form => {
-            let mut parts = header.body.slice(size_of::<u64>().min(header.body.len())..);
-            if form == FORM {
-                parts = zstd::decode_all(&*parts).map_err(|error| CodecError::malformed("snapshot", error))?.into();
-            }
-            let (checkpoints, days, found, latest, states, body, last) = codec::from_bytes("snapshot", &parts)?;
-            (removed, rows, upserts, closed, publication) = (days, Some(found), latest, states, last);
-            (Ok(checkpoints), body)
-        }
-    };
+    let Pending { file_days, deferred, uncomputed, erasure } = pending;
     let Publication { unpublished, anew } = publication;
     let tables = rows.as_ref().map_or_else(|| Fold::new(catalog).tables(), |rows: &Rows| rows.tables.clone());
     let is_gone = |table: &MetricTableId| !catalog.is_in_force(*table) && !unpublished.contains(table);
@@ -243,18 +155,20 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         checkpoint.anew = come.chain(&gone).chain(&anew).copied().collect::<BTreeSet<_>>().into_iter().collect();
         checkpoint.dirty.retain(|block| !is_changed || catalog.is_in_force(block.table));
     }
-    fold.removals = Removals::after(removed);
-    let (mut archive, backfill) = match rows {
-        Some(rows) => (Archive::restore(catalog, rows.archive), rows.backfill),
+    (fold.removals, fold.uncomputed) = (Removals::after(removed), uncomputed);
+    let ((archive, mut replaced), backfill) = match rows {
+        Some(rows) => (Archive::restore(catalog, (rows.archive, file_days)), rows.backfill),
         None if body.rows == 0 => Default::default(),
         None => {
             let as_of_day = catalog.calendar().day_of(body.watermarks.as_of_ms().saturating_mul(1_000));
             let latest = fold.blocks().map(|block| block.day).max().unwrap_or(as_of_day).max(as_of_day);
-            (Archive::beginning(latest.saturating_add(1)), Backfill::default())
+            ((Archive::beginning(latest.saturating_add(1)), Default::default()), Backfill::default())
         }
     };
-    let (closed, unneeded) = ClosedDays::restore(catalog, closed);
-    archive.drop_files(unneeded);
+    let (closed, of_dropped_metrics) = ClosedDays::restore(catalog, closed);
+    let (key_index, of_dropped_tables) =
+        KeyIndex::restore(catalog, (key_index, deferred)).ok_or(SnapshotError::Contradiction)?;
+    replaced.add(of_dropped_metrics.into_iter().chain(of_dropped_tables));
     let mut state = AggregateState {
         fold,
         ledger: body.ledger.taken_over(&body.applied),
@@ -266,10 +180,21 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         archive,
         backfill,
         unpublished,
-        upserts: Upserts::restore(catalog, upserts).ok_or(SnapshotError::Contradiction)?,
+        key_index,
         closed,
-        is_rewritten: false,
+        replaced,
+        erasure,
+        ..AggregateState::new(catalog)
     };
+    for (name, lost) in state.closed.lost() {
+        state.unreadable.add(name.clone(), lost.reason.clone());
+    }
+    // Files of earlier forms count the deleted keys of all partitions.
+    if header.form <= FORM_WITHOUT_PENDING {
+        state.archive.doubt_erasure();
+        state.key_index.doubt_erasure();
+        state.closed.doubt_erasure();
+    }
     state.begin_metrics(catalog, &new);
     Ok((body.position, checkpoints, body.watermarks, state))
 }

@@ -12,6 +12,15 @@ use crate::runtime::backoff::{Backoff, Retry};
 /// A snapshot is due once new chunks have so many times the size of the last one.
 const GROWTH: u64 = 2;
 
+/// How far a state has come, Unix milliseconds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CountedUntil {
+    /// It has all rows that gates had acknowledged by then.
+    pub pushed_ms: i64,
+    /// The same, and all changes of captured tables.
+    pub as_of_ms: i64,
+}
+
 #[derive(Debug)]
 pub struct SnapshotSchedule {
     retry: Retry,
@@ -30,6 +39,11 @@ pub struct SnapshotSchedule {
     made_ms: i64,
     saved_ms: Option<i64>,
     copied_ms: Option<i64>,
+    /// What the last copy has that was begun, with the time of its snapshot; and what the last one has that is there.
+    copying: (i64, CountedUntil),
+    copied: Option<CountedUntil>,
+    /// A backup waits for the next snapshot and its copy.
+    is_urgent: bool,
     /// kv was switched since the write in flight began: it goes to a place that does not count any more.
     is_void: bool,
     /// The position of the last snapshot. `None`: kv may have none, or not the last one.
@@ -57,6 +71,9 @@ impl SnapshotSchedule {
             made_ms: i64::MIN,
             saved_ms: None,
             copied_ms: None,
+            copying: (i64::MIN, CountedUntil::default()),
+            copied: None,
+            is_urgent: false,
             is_void: false,
             saved: Some(ChunkPosition::default()),
             next_ms: None,
@@ -135,6 +152,26 @@ impl SnapshotSchedule {
 
     pub fn copied(&mut self, made_ms: Option<i64>) {
         (self.is_copying, self.copied_ms) = (false, self.copied_ms.max(made_ms));
+        if made_ms == Some(self.copying.0) {
+            self.copied = Some(self.copying.1);
+        }
+    }
+
+    /// What the copy has that was just begun.
+    pub fn copy_has(&mut self, counted: CountedUntil) {
+        self.copying = (self.made_ms, counted);
+    }
+
+    /// What this owner's last copy has.
+    pub fn in_copy(&self) -> Option<CountedUntil> {
+        self.copied
+    }
+
+    /// A snapshot and its copy are due now, unless a copy is under way.
+    pub fn hurry(&mut self) {
+        if !self.is_copying {
+            (self.is_urgent, self.next_copy_ms) = (true, Some(i64::MIN));
+        }
     }
 
     pub fn started(&mut self, now_ms: i64, position: ChunkPosition, bytes: usize, is_stopping: bool) {
@@ -142,7 +179,7 @@ impl SnapshotSchedule {
         assert!(self.in_flight.is_none(), "one snapshot at a time");
         self.in_flight = Some(position);
         self.is_final_begun |= is_stopping;
-        self.has_more = false;
+        (self.has_more, self.is_urgent) = (false, false);
     }
 
     /// Gives whether the snapshot is in the place that is in use.
@@ -174,7 +211,8 @@ impl SnapshotSchedule {
     /// When a snapshot at `position` will be due, Unix milliseconds.
     pub fn wake_ms(&self, position: ChunkPosition) -> Option<i64> {
         let for_kv = self.has_news(position).then(|| self.due_ms());
-        for_kv.into_iter().chain(self.copy_due_ms()).min().filter(|_| self.in_flight.is_none())
+        let for_backup = self.is_urgent.then(|| self.retry.not_before_ms());
+        for_kv.into_iter().chain(self.copy_due_ms()).chain(for_backup).min().filter(|_| self.in_flight.is_none())
     }
 
     /// The last snapshot needs its copy also if no more chunks come: mq forgets.
@@ -250,6 +288,23 @@ mod tests {
         assert!(save(&mut snapshots, 210));
         snapshots.copied(Some(210));
         assert_eq!(snapshots.wake_ms(position), None);
+    }
+
+    #[test]
+    fn a_backup_gets_one_snapshot_and_its_copy_at_once() {
+        let mut snapshots = SnapshotSchedule::new(Backoff { first: Millis(1), most: Millis(1) }, Millis(1_000));
+        let (position, counted) = (ChunkPosition::default(), CountedUntil { pushed_ms: 9, as_of_ms: 8 });
+        snapshots.schedule_first(0, 0, 30, 0);
+        assert!(!snapshots.is_due(10, position, false));
+        snapshots.hurry();
+        assert!(snapshots.is_due(10, position, false), "also without news");
+        snapshots.started(10, position, 1, false);
+        assert!(snapshots.begin_copy(10, Millis(100), false) && snapshots.succeeded(11, 30));
+        snapshots.copy_has(counted);
+        snapshots.hurry();
+        assert_eq!((snapshots.wake_ms(position), snapshots.in_copy()), (None, None), "it is under way");
+        snapshots.copied(Some(10));
+        assert_eq!((snapshots.wake_ms(position), snapshots.in_copy()), (None, Some(counted)));
     }
 
     #[test]

@@ -8,19 +8,20 @@ use crate::model::batch::BatchTime;
 use crate::model::block::{BlockKey, MetricTableId};
 use crate::model::gap_note::{GapNote, GapReason};
 use crate::model::id::Key;
+use crate::model::id::SourceId;
 use crate::model::position::{Position, Span};
 use crate::model::units::Millis;
 use crate::runtime::backoff::Backoff;
+use crate::slave::closed_days::state_file::StateFile;
 use crate::slave::file_names::FileNames;
+use crate::slave::files::run::Run;
 use crate::slave::fold::ChangedBlock;
+use crate::slave::key_index::UpsertBatch;
 use crate::slave::partition::aggregate_state::{OffsetCoverage, ReplayContext};
 use crate::slave::sample::{self, Change};
-use crate::slave::upserts::UpsertBatch;
-use crate::tiers::block_states::state_file::StateFile;
-use crate::tiers::file_run::Run;
 
 /// Snapshots as they were written in December 2026, in hexadecimal digits: a complete state, a withheld one, a complete one with a
-/// checkpoint of hot, one with its rows, one with the latest rows of keys, and three with closed days: without
+/// checkpoint of hot, one with cold's, too (put together from the one before), one with its rows, one with the latest rows of keys, and three with closed days: without
 /// a number, with one, and compressed.
 const SAMPLES: &str = include_str!("snapshot_samples.txt");
 
@@ -65,11 +66,11 @@ fn rows(aggregates: &mut AggregateState) -> Vec<(BlockKey, Option<Bytes>)> {
 }
 
 /// Some rows replaced others.
-fn upserts() -> Upserts {
-    let (catalog, mut upserts) = (sample::catalog(), Upserts::default());
+fn upserts() -> KeyIndex {
+    let (catalog, mut upserts) = (sample::catalog(), KeyIndex::default());
     let mut batch = sample::batch(&catalog, &source(), 0, &[Change::simple(1, 250), Change::simple(2, 99)]);
     batch.body = with_arrival(batch.body.into(), Some(1_700_000_000_000_000_000));
-    upserts.apply(&UpsertBatch::new(&catalog.tables()[0], &batch).expect("it is sound"));
+    upserts.apply(UpsertBatch::new(&catalog.tables()[0], &batch).expect("it is sound"));
     upserts
 }
 
@@ -97,15 +98,15 @@ fn i4_snapshots_of_earlier_releases_are_read() {
     let before =
         [Ok(SinkCheckpoints::default()), Err("its beginning".to_owned()), Ok([Some(checkpoint.clone()), None, None])];
     let with_cold = Ok([Some(checkpoint.clone()), None, Some(checkpoint)]);
-    let older = before.into_iter().chain([with_cold.clone()]);
-    let older = older.map(|checkpoints| (checkpoints, Upserts::default(), ClosedDays::default()));
+    let older = before.into_iter().chain([with_cold.clone(), with_cold.clone()]);
+    let older = older.map(|checkpoints| (checkpoints, KeyIndex::default(), ClosedDays::default()));
     let with_upserts = (with_cold.clone(), upserts(), ClosedDays::default());
     let with_closed = (0..3).map(|_| (with_cold.clone(), upserts(), closed_days(&state().2)));
     let all: Vec<_> = older.chain([with_upserts]).chain(with_closed).collect();
     assert_eq!(SAMPLES.lines().count(), all.len());
     for (sample, (checkpoints, upserts, closed)) in SAMPLES.lines().zip(all) {
         let (position, watermarks, mut aggregates) = state();
-        (aggregates.upserts, aggregates.closed) = (upserts, closed);
+        (aggregates.key_index, aggregates.closed) = (upserts, closed);
         let now = encode(&sample::catalog(), (3, position), checkpoints.clone(), &watermarks, &aggregates);
         assert_eq!(number(&now), if checkpoints.is_ok() { 3 } else { u64::MAX });
         let digits: String = now.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -120,7 +121,7 @@ fn i4_snapshots_of_earlier_releases_are_read() {
             (&found.applied, &found.ledger, &found.tables),
             (&aggregates.applied, &aggregates.ledger, &aggregates.tables)
         );
-        let latest_rows = |state: &AggregateState| codec::encode(&state.upserts.snapshot(&sample::catalog()));
+        let latest_rows = |state: &AggregateState| codec::encode(&state.key_index.snapshot(&sample::catalog()).0);
         assert_eq!(latest_rows(&found), latest_rows(&aggregates));
         assert_eq!(codec::encode(&found.closed.snapshot()), codec::encode(&aggregates.closed.snapshot()));
         assert_eq!(rows(&mut found), rows(&mut aggregates));

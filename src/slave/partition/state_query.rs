@@ -27,7 +27,8 @@ impl Partition {
     pub fn read_state(&mut self, query: &SinkQuery, after: Option<&RowPlace>) -> Result<SinkRead, TierError> {
         self.prepare_answer(after)?;
         // While a changed metric changes over, owners that have it staged answer. Their records say nothing of what it lacks.
-        let is_ready = self.catalog.is_staged(query.table) && self.state.backfill.missing(query.table).is_none();
+        let staged = self.catalog.counted_tables().find(|it| it.id == query.table && self.catalog.is_staged(it.id));
+        let is_ready = staged.is_some_and(|table| self.missing_history_of(table).is_empty());
         if !is_ready && !self.catalog.is_in_force(query.table) {
             return Err(unavailable("the partition's owner does not have this metric yet"));
         }

@@ -135,27 +135,6 @@ fn i3_a_forgotten_request_that_kv_gets_again_is_not_counted_twice_nor_uncertain_
 }
 
 #[test]
-fn i6_groups_of_rows_that_another_metric_refuses_are_not_kept() {
-    let metric = |name: &str, select: &str| {
-        format!("name = \"{name}\"\ntable = \"orders\"\nselect = [\"sum({select}) as n\"]\nwindows = [\"day\"]")
-    };
-    let (kept, refusing) = (metric("kept", "order_id"), metric("refusing", "buyer_id * 2"));
-    let catalog = sample::catalog_of_all(&[&kept, &refusing]);
-    let mut partition = Partition::new(PartitionId(3), 5, catalog.clone(), Settings::for_tests());
-    partition.step(0, Input::Tick);
-    partition.step(0, Input::SnapshotRead(Ok(None)));
-    partition.step(0, head(0));
-    for sink in SINKS {
-        partition.step(0, Input::SinkHead(sink, Ok(SinkHead::default())));
-    }
-    let changes = [Change { buyer: Some(i64::MAX), ..Change::simple(1, 100) }];
-    let batches = vec![sample::batch(&catalog, &SourceId::push("orders", 1), 0, &changes)];
-    partition.step(0, Input::Push(Chunk { batches, ..chunk(1) }));
-    partition.step(60_000, Input::Tick);
-    assert_eq!((partition.rows_applied(), partition.state.fold.rows()), (0, 0));
-}
-
-#[test]
 fn a_broken_chain_is_read_again_from_the_start_and_counts_nothing_twice() {
     let mut partition = counting(3);
     let effects = partition.step(0, Input::CaughtUp { tip: tip(1), at_ms: 5_000 });

@@ -1,30 +1,29 @@
-//! Counts rows that replace others. Chunks wait while the latest rows of their keys are read from the cold tier's store. The part of
-//! `partition` that deals with them.
+//! Counts rows that replace others. Chunks wait while the latest rows of their keys are looked up. The part of `partition` that deals with
+//! them.
 //!
-//! Invariant: a chunk is counted once all is known of its keys, and in the order of kv's chain. What waits is bounded; kv has the rest.
+//! Invariant: chunks are counted in the order of kv's chain. They wait for one lookup of each key: a row whose lookup fails is deferred, and
+//! its chunk goes on (design I12). What waits is bounded; kv has the rest.
 
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use arrow::compute::filter_record_batch;
 
 use super::Partition;
-use super::aggregate_state::{AggregateState, CountError, CountedRows};
+use super::aggregate_state::AggregateState;
 use super::events::Effect;
+use super::file_tasks::FileTask;
 use crate::model::applied::NewPart;
 use crate::model::batch::{Batch, BatchHeader, Chunk};
 use crate::model::catalog::Catalog;
-use crate::model::id::SourceId;
-use crate::model::position::{Position, Span};
-use crate::model::quality::Missing;
 use crate::model::schema::Table;
-use crate::runtime::backoff::{Backoff, Retry};
-use crate::slave::fold::row_isolation;
-use crate::slave::upserts::{Replaced, UpsertBatch};
+use crate::slave::emission::SinkWriter;
+use crate::slave::key_index::latest_rows::{FoundRows, WantedRows};
+use crate::slave::key_index::{LookupFor, Replaced, UpsertBatch};
 use crate::tiers::TierError;
-use crate::tiers::archive::ArchiveError;
 use crate::tiers::archive::encoded_rows::EncodedRows;
+use crate::tiers::archive::rows_file;
 use crate::tiers::kv::ChunkRead;
-use crate::tiers::latest_rows::{LatestRun, WantedRows};
 
 /// Keys that are looked up at once, approximately.
 const WANTED_KEYS: usize = 1 << 14;
@@ -35,16 +34,9 @@ pub struct WaitingChunks {
     chunks: Vec<Chunk>,
     /// They are the answer to a read of kv. It counts as under way until they are counted.
     were_read: bool,
-    /// The number of the read under way, and what it reads.
-    reading: Option<(u64, Arc<WantedRows>)>,
-    retry: Retry,
 }
 
 impl WaitingChunks {
-    fn new(chunks: Vec<Chunk>, were_read: bool, backoff: Backoff) -> Self {
-        Self { chunks, were_read, reading: None, retry: Retry::new(backoff) }
-    }
-
     /// Takes one more chunk if it follows the others.
     pub fn take(&mut self, chunk: &Chunk, most_bytes: usize) -> bool {
         let bytes: usize = self.chunks.iter().map(Chunk::size).sum();
@@ -57,53 +49,45 @@ impl WaitingChunks {
 }
 
 impl AggregateState {
-    /// The keys of a batch whose rows replace others; `None`: they do not, or are counted, or cannot be read.
-    fn upsert_batch(&self, catalog: &Catalog, batch: &Batch) -> Option<UpsertBatch> {
+    /// The keys of a batch whose rows replace others; `None`: they do not, or are counted, or cannot be read. Adds those to `wanted` that
+    /// must be looked up first.
+    fn upsert_batch(&self, catalog: &Catalog, batch: &Batch, wanted: &mut WantedRows) -> Option<UpsertBatch> {
         let header = &batch.header;
         let table = upsert_table(catalog, header).filter(|_| header.rows > 0)?;
-        let is_new = self.applied.admit(&header.source, header.span) != NewPart::None;
-        if is_new { UpsertBatch::new(table, batch).ok() } else { None }
+        if self.applied.admit(&header.source, header.span) == NewPart::None {
+            return None;
+        }
+        let mut upsert = UpsertBatch::new(table, batch).ok()?;
+        self.key_index.find_unread(&mut upsert, wanted);
+        Some(upsert)
     }
 
-    /// Counts the rows of a batch in place of those with their keys. If a part was counted before, that does no harm.
-    pub(super) fn replace_rows(
-        &mut self,
-        table: &Arc<Table>,
-        batch: &Batch,
-        upsert: Option<UpsertBatch>,
-    ) -> Result<CountedRows, CountError> {
-        let header = &batch.header;
-        let damaged = |error| CountError::Damaged { table: header.table.clone(), error };
-        let upsert = upsert.map_or_else(|| UpsertBatch::new(table, batch), Ok).map_err(damaged)?;
-        self.ledger.counted(&header.source, header.span, |_| None);
-        let (rows, taken_back, new) = match self.upserts.apply(&upsert) {
-            Replaced::Nothing => (upsert.rows.clone(), 0, None),
-            Replaced::Rows { rows, taken_back, new } => (rows, taken_back, Some(new)),
-        };
-        if rows.num_rows() == 0 {
-            return Ok(CountedRows { rows: header.rows.into(), rejected: None });
+    /// Counts rows in place of those with their keys. If a part was counted before, that does no harm.
+    pub(super) fn replace_rows(&mut self, mut upsert: UpsertBatch) {
+        let table = upsert.table.clone();
+        // An earlier owner may have shown what it made of these rows. So the fold must see their blocks, whatever becomes of them here.
+        if let Some(is_deleted) = rows_file::of_keys(&table, &upsert.rows, &self.deleted_keys) {
+            let deleted = filter_record_batch(&upsert.rows, &is_deleted).expect("the mask has one bit for each row");
+            self.keep_rows(&table, &deleted, None);
+            upsert = upsert.split(&is_deleted).0;
+            self.key_index.find_unread(&mut upsert, &mut WantedRows::default());
         }
-        // Each row has a position of its own, by which it is found again.
-        let positions = || (1..=rows.num_rows() as u128).map(Position).collect();
-        let (mut counted, mut places) = (Vec::new(), Vec::new());
-        let rejected = row_isolation::count(&mut self.fold, table, &rows, positions, |rows, positions| {
-            counted.push(rows.clone());
-            places.extend(positions.iter().map(|position| position.0 as usize - 1));
-        });
-        let Some(mut rejected) = rejected else {
-            match new {
-                None => self.archive.add(table, upsert.encoded),
-                Some(_) => self.archive.add(table, EncodedRows::encode(table, &rows)),
-            }
-            return Ok(CountedRows { rows: header.rows.into(), rejected: None });
-        };
-        counted.iter().for_each(|rows| self.archive.add(table, EncodedRows::encode(table, rows)));
-        places.sort_unstable();
-        let is_rejected = |row: &usize| places.binary_search(row).is_err();
-        let in_batch = |row: usize| new.as_ref().map_or(row, |new| new[row - taken_back] as usize);
-        self.upserts.rejected(&upsert, (taken_back..rows.num_rows()).filter(is_rejected).map(in_batch));
-        rejected.span = header.span;
-        Ok(CountedRows { rows: u64::from(header.rows).saturating_sub(rejected.rows), rejected: Some(rejected) })
+        match self.key_index.apply(upsert) {
+            (upsert, Replaced::Nothing) => self.keep_rows(&table, &upsert.rows, upsert.encoded),
+            (_, Replaced::Rows(rows)) => self.keep_rows(&table, &rows, None),
+        }
+    }
+
+    /// Adds rows to the metrics and to the archive. `encoded`: the same rows, if they came in that form.
+    pub(super) fn keep_rows(&mut self, table: &Table, rows: &RecordBatch, encoded: Option<EncodedRows>) {
+        // The fold takes the blocks of deleted keys away by itself.
+        self.failure = self.fold.apply_weighted(table, rows, None).err().or(self.failure.take());
+        self.folded += rows.num_rows() as u64;
+        let kept = rows_file::without_keys(table, rows, &self.deleted_keys).expect("it has the table's columns");
+        if kept.num_rows() > 0 {
+            let encoded = encoded.filter(|encoded| encoded.count as usize == kept.num_rows());
+            self.archive.add(table, encoded.unwrap_or_else(|| EncodedRows::encode(table, &kept)));
+        }
     }
 }
 
@@ -114,15 +98,10 @@ pub(super) fn upsert_table<'a>(catalog: &'a Catalog, header: &BatchHeader) -> Op
 }
 
 impl Partition {
-    /// For each batch of a chunk its keys, if its rows replace others; `None`: some of those must be read first.
+    /// For each batch of a chunk its keys, if its rows replace others; `None`: some of those must be looked up first.
     pub(super) fn prepare_upserts(&self, chunk: &Chunk) -> Option<Vec<Option<UpsertBatch>>> {
         let mut wanted = WantedRows::default();
-        let prepare = |batch| {
-            let upsert = self.state.upsert_batch(&self.catalog, batch);
-            upsert.iter().for_each(|upsert| self.state.upserts.find_unread(upsert, &mut wanted));
-            upsert
-        };
-        let prepared = chunk.batches.iter().map(prepare).collect();
+        let prepared = chunk.batches.iter().map(|it| self.state.upsert_batch(&self.catalog, it, &mut wanted)).collect();
         wanted.blocks.is_empty().then_some(prepared)
     }
 
@@ -133,75 +112,85 @@ impl Partition {
             if wanted.blocks.is_empty() {
                 wanted.table = batch.header.table.clone();
             }
-            let is_enough = wanted.blocks.values().map(|block| block.keys.len()).sum::<usize>() > WANTED_KEYS;
-            if is_enough {
+            if wanted.blocks.values().map(|block| block.keys.len()).sum::<usize>() > WANTED_KEYS {
                 break;
             }
-            if batch.header.table == wanted.table
-                && let Some(upsert) = self.state.upsert_batch(&self.catalog, batch)
-            {
-                self.state.upserts.find_unread(&upsert, &mut wanted);
+            if batch.header.table == wanted.table {
+                self.state.upsert_batch(&self.catalog, batch, &mut wanted);
             }
         }
         wanted
     }
 
     pub(super) fn wait_for_rows(&mut self, now_ms: i64, chunks: Vec<Chunk>, were_read: bool) {
-        let waiting = WaitingChunks::new(chunks, were_read, self.settings.retry);
-        if let Some(before) = self.waiting.replace(waiting) {
+        if let Some(before) = self.waiting.replace(WaitingChunks { chunks, were_read }) {
             // kv has them.
             before.chunks.last().into_iter().for_each(|last| self.cursor.observe_tip(now_ms, last.id));
         }
     }
 
-    pub(super) fn waiting_wake_ms(&self) -> Option<i64> {
-        let waiting = self.waiting.as_ref().filter(|waiting| waiting.reading.is_none())?;
-        Some(waiting.retry.not_before_ms())
+    pub(super) fn key_index_wake_ms(&self) -> Option<i64> {
+        let index = &self.state.key_index;
+        let runs_ms = index.wake_ms(self.settings.archive_memory.bytes(), self.deleted_keys.len());
+        runs_ms.into_iter().chain(index.deferred_wake_ms().filter(|_| self.has_room_for_rows())).min()
     }
 
-    /// Reads the rows that chunks wait for.
-    pub(super) fn read_latest_rows(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {
-        while self.waiting_wake_ms().is_some_and(|wake_ms| wake_ms <= now_ms) {
-            let wanted = self.waiting.as_ref().map(|waiting| self.unread_rows(&waiting.chunks)).unwrap_or_default();
-            if wanted.blocks.is_empty() {
-                self.count_waiting(now_ms);
-                continue;
+    /// Begins the next lookup: for chunks that wait, or else for deferred rows.
+    pub(super) fn look_up_keys(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {
+        while !self.state.key_index.is_looking_up() {
+            let (wanted, purpose) = match &self.waiting {
+                Some(waiting) => (self.unread_rows(&waiting.chunks), LookupFor::Chunks),
+                None => {
+                    self.state.key_index.forget_read();
+                    let is_due = self.state.key_index.deferred_wake_ms().is_some_and(|wake_ms| wake_ms <= now_ms);
+                    let is_due = is_due && self.phase.counts() && self.has_room_for_rows();
+                    match is_due.then(|| self.state.key_index.next_deferred(&self.catalog)).flatten() {
+                        Some(wanted) => (wanted, LookupFor::DeferredRows),
+                        None => break,
+                    }
+                }
+            };
+            match wanted.blocks.is_empty() {
+                true => self.go_on_upserting(now_ms, &wanted.table, purpose),
+                false => {
+                    effects.push(Effect::File(FileTask::FindRows(self.state.key_index.begin_lookup(wanted, purpose))))
+                }
             }
-            self.reads += 1;
-            let (number, wanted) = (self.reads, Arc::new(wanted));
-            if let Some(waiting) = &mut self.waiting {
-                waiting.reading = Some((number, wanted.clone()));
-            }
-            effects.push(Effect::ReadLatestRows { number, wanted });
         }
+        self.rewrite_after_deferring();
     }
 
-    pub(super) fn on_latest_rows(&mut self, now_ms: i64, number: u64, rows: Result<RecordBatch, ArchiveError>) {
-        let waiting = self.waiting.as_mut().filter(|waiting| waiting.reading.as_ref().is_some_and(|it| it.0 == number));
-        let Some(waiting) = waiting else { return };
-        let Some((_, wanted)) = waiting.reading.take() else { return };
+    pub(super) fn on_rows_found(&mut self, now_ms: i64, wanted: &Arc<WantedRows>, found: &FoundRows) {
         let Some(table) = self.catalog.tables().iter().find(|table| table.name == wanted.table) else { return };
-        match rows {
-            Ok(rows) => self.state.upserts.read(table, &wanted, Some(&rows)),
-            Err(ArchiveError::Tier(_)) => return waiting.retry.failed(now_ms),
-            Err(ArchiveError::Lost { name, reason }) => {
-                self.state.upserts.lost(&table.name, &format!("{name}: {reason}"));
-                self.state.upserts.read(table, &wanted, None);
-            }
+        if let Some(purpose) = self.state.key_index.on_found(table, wanted, found) {
+            self.go_on_upserting(now_ms, &wanted.table, purpose);
         }
-        self.count_waiting(now_ms);
     }
 
-    /// Goes on with the chunks that waited.
-    pub(super) fn count_waiting(&mut self, now_ms: i64) {
-        let Some(waiting) = self.waiting.take() else { return };
-        match waiting.were_read {
-            true => self.on_chunks(now_ms, Ok(ChunkRead::Next(waiting.chunks))),
-            false => waiting.chunks.iter().for_each(|chunk| self.on_push(now_ms, chunk)),
+    /// All is looked up that can be.
+    fn go_on_upserting(&mut self, now_ms: i64, table: &str, purpose: LookupFor) {
+        if purpose == LookupFor::Chunks {
+            return match self.waiting.take() {
+                Some(WaitingChunks { chunks, were_read: true }) => self.on_chunks(now_ms, Ok(ChunkRead::Next(chunks))),
+                Some(WaitingChunks { chunks, .. }) => chunks.iter().for_each(|chunk| self.on_push(now_ms, chunk)),
+                None => {}
+            };
         }
-        if self.waiting.is_none() {
-            self.state.upserts.forget_read();
+        let table = self.catalog.tables().iter().find(|known| *known.name == *table).filter(|_| self.phase.counts());
+        if let Some(upsert) = table.and_then(|it| self.state.key_index.take_deferred(now_ms, it, self.settings.retry)) {
+            if upsert.unread.len() < upsert.rows.num_rows() {
+                self.uncollected = true;
+                self.snapshots.state_changed();
+            }
+            self.state.replace_rows(upsert);
+            self.rewrite_after_deferring();
         }
+    }
+
+    /// An earlier owner may have counted rows one by one that were deferred here, and shown blocks that their sum does not change.
+    fn rewrite_after_deferring(&mut self) {
+        let are_sinks_ours = self.sinks.iter().all(SinkWriter::has_written);
+        self.state.is_rewritten |= self.state.key_index.has_ended_doubtful_deferral(are_sinks_ours);
     }
 
     /// Drops the chunks that wait, since kv's chain is another one now.
@@ -210,34 +199,5 @@ impl Partition {
             let reason = "it was switched".into();
             self.on_chunks(now_ms, Err(TierError::Unavailable { tier: "kv", reason }));
         }
-    }
-
-    pub(super) fn make_runs(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {
-        let most = self.settings.archive_memory.bytes();
-        let jobs = self.state.upserts.jobs(now_ms, most, (&mut self.file_names, &self.deleted_keys));
-        effects.extend(jobs.into_iter().map(Effect::MakeRun));
-    }
-
-    pub(super) fn on_run_made(&mut self, now_ms: i64, name: &str, result: Result<LatestRun, ArchiveError>) {
-        let replaced = self.state.upserts.on_made(now_ms, name, result, self.settings.retry);
-        replaced.into_iter().for_each(|name| self.state.archive.replace(now_ms, name));
-        self.snapshots.state_changed();
-        // Rows may have left memory: what was read before says nothing of them.
-        self.state.upserts.forget_read();
-        if let Some(waiting) = &mut self.waiting {
-            waiting.reading = None;
-        }
-    }
-
-    /// Tables of which earlier rows are gone.
-    pub(super) fn lost_latest_rows(&self) -> impl Iterator<Item = Missing> {
-        self.state.upserts.losses().map(|(table, reason)| Missing {
-            source: SourceId::push(table, 0),
-            table: table.to_string(),
-            span: Span::new(Position::ZERO, Position::ZERO),
-            hours_ms: None,
-            changes: None,
-            reason: format!("earlier rows are lost, and rows that replace them count beside them: {reason}"),
-        })
     }
 }

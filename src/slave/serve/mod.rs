@@ -2,8 +2,12 @@
 //!
 //! Invariant: `partition` decides; the code here carries out its effects.
 
+pub mod file_task_service;
+pub mod file_worker_service;
+mod linux_memory;
 pub mod linux_thread;
 mod merge_turns_service;
 pub mod partition_actor;
 pub mod partitions_service;
+pub mod result_memory;
 pub mod snapshot_service;

@@ -4,7 +4,7 @@
 //! never borrowed across an await.
 
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix::{
@@ -14,10 +14,11 @@ use actix::{
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::{Semaphore, oneshot};
-use tracing::{debug, error, info, warn};
+use tracing::{debug, info, warn};
 
+use super::file_worker_service::FileWorker;
 use super::linux_thread::SharedThread;
-use super::merge_turns_service::MergeTurns;
+use super::result_memory::ResultMemory;
 use super::snapshot_service::{self, SnapshotCopies};
 use crate::model::actor_epoch::ActorEpoch;
 use crate::model::catalog::Catalog;
@@ -25,24 +26,26 @@ use crate::model::id::{Epoch, PartitionId};
 use crate::net::peers::DirectoryWatch;
 use crate::rpc::message::{CaughtUp, PushChunk, ReadArchive, ReadChangesSinceCold, ReadState};
 use crate::runtime::clock::{self, Clock, timed};
+use crate::runtime::locks::lock;
 use crate::runtime::metrics::Metrics;
 use crate::slave::partition::Partition;
 use crate::slave::partition::events::{Effect, Input, PartitionReport};
 use crate::slave::partition::phase::PartitionPhase;
 use crate::slave::settings::Settings;
-use crate::tiers::archive::file_service::{self, OffThread};
-use crate::tiers::archive::{ArchivedRows, JobRows};
-use crate::tiers::block_states::state_service;
+use crate::tiers::archive::ArchivedRows;
 use crate::tiers::cold::{ChangesSinceCold, Cold};
-use crate::tiers::file_run::RunContent;
 use crate::tiers::kv::Kv;
-use crate::tiers::latest_rows::run_service;
 use crate::tiers::stand_in::active_kv::ActiveKv;
 use crate::tiers::{Sink, SinkName, SinkRead, TierError};
+
+/// The memory of results is measured after so many rows, and with each report.
+const MEASURED_ROWS: u64 = 1 << 14;
 
 #[derive(Clone)]
 pub struct PartitionParts {
     pub partition: PartitionId,
+    /// Of the cluster.
+    pub partitions: u16,
     pub epoch: Epoch,
     pub kv: Arc<dyn Kv>,
     pub hot: Arc<dyn Sink>,
@@ -57,9 +60,8 @@ pub struct PartitionParts {
     pub thread: Arc<SharedThread>,
     /// Limits concurrent reads of chunks over all partitions.
     pub reads: Arc<Semaphore>,
-    /// The same for work on files.
-    pub file_work: Arc<Semaphore>,
-    pub merges: MergeTurns,
+    pub files: FileWorker,
+    pub memory: Arc<Mutex<ResultMemory>>,
     pub copies: SnapshotCopies,
 }
 
@@ -85,6 +87,8 @@ pub struct PartitionActor {
     phase: PartitionPhase,
     /// The rows that the metrics have counted.
     rows: u64,
+    /// `rows_folded` when the memory of results was last measured.
+    measured_rows: u64,
     /// How often kv, hot, cache and cold came back, up to the last input about it.
     returns: [u64; 4],
 }
@@ -101,6 +105,7 @@ impl PartitionActor {
             stopping: Vec::new(),
             phase: PartitionPhase::default(),
             rows: 0,
+            measured_rows: 0,
             returns: [0; 4],
             parts,
         }
@@ -109,13 +114,17 @@ impl PartitionActor {
     fn step(&mut self, input: Input, context: &mut Context<Self>) {
         self.core.set_cpu_share(self.parts.thread.share());
         let deleted_keys = self.parts.directories.borrow().deleted_keys.clone();
-        self.core.set_deleted_keys(deleted_keys);
+        self.core.set_deleted_keys(&deleted_keys, self.parts.partitions);
+        self.core.set_has_cold(self.parts.files.has_cold());
         let thread_us = || clock::thread_time().as_micros() as i64;
         for effect in self.core.step_timed(self.parts.clock.now_ms(), input, thread_us) {
             self.run(effect, context);
         }
         self.publish_progress();
         self.set_timer(context);
+        if self.core.rows_folded().abs_diff(self.measured_rows) >= MEASURED_ROWS {
+            self.limit_memory(context);
+        }
     }
 
     fn run(&mut self, effect: Effect, context: &mut Context<Self>) {
@@ -178,90 +187,32 @@ impl PartitionActor {
                 let put = async move |kv: Arc<dyn Kv>| kv.put_snapshot(partition, snapshot).await;
                 self.call_kv(context, put, Input::SnapshotPut);
             }
+            // A copy is of no use without its files.
+            Effect::CopySnapshot(_) if self.parts.files.are_waiting(partition) => {
+                self.call(context, async { Input::SnapshotCopied(None) });
+            }
             Effect::CopySnapshot(copy) => {
                 let (made_ms, copied) = (copy.made_ms, self.parts.copies.make(partition, copy));
                 self.call(context, async move { Input::SnapshotCopied(copied.await.then_some(made_ms)) });
             }
-            Effect::ListFiles => {
-                let cold = self.parts.cold.clone();
-                self.call(context, async move { Input::FilesListed(cold.files(partition, "".into()).await) });
+            Effect::File(task) => {
+                context.spawn(self.parts.files.run(partition, &self.parts.catalog, task).into_actor(self).map(
+                    |(result, permit), actor, context| {
+                        actor.step(Input::File(result), context);
+                        // What was read is counted, and its memory is free, only now.
+                        drop(permit);
+                    },
+                ));
             }
-            Effect::MakeFile(job) => {
-                self.make(context, matches!(job.rows, JobRows::Files(_)), async move |cold, catalog| {
-                    Input::FileMade(job.name.clone(), file_service::make(cold, catalog, job, &OffThread).await)
-                });
-            }
-            Effect::ReadFile { table, name } => {
-                let PartitionParts { cold, catalog, file_work, .. } = self.parts.clone();
-                let read = async move {
-                    let permit = file_work.acquire_owned().await.ok();
-                    let file = (&*table, name.clone());
-                    let rows = file_service::read((&*cold, partition), &catalog, file, &OffThread).await;
-                    (Input::FileRead { table, name, rows }, permit)
-                };
-                context.spawn(read.into_actor(self).map(|(read, permit), actor, context| {
-                    actor.step(read, context);
-                    drop(permit);
-                }));
-            }
-            Effect::ReadLatestRows { number, wanted } => {
-                let PartitionParts { cold, catalog, .. } = self.parts.clone();
-                self.call(context, async move {
-                    let rows = run_service::find((&*cold, partition), &catalog, &wanted, &OffThread).await;
-                    Input::LatestRows { number, rows }
-                });
-            }
-            Effect::MakeRun(job) => {
-                self.make(context, matches!(job.content, RunContent::Runs { .. }), async move |cold, catalog| {
-                    Input::RunMade(job.name.clone(), run_service::make(cold, catalog, job, &OffThread).await)
-                });
-            }
-            Effect::FindStates { number, wanted } => {
-                let PartitionParts { cold, catalog, .. } = self.parts.clone();
-                self.call(context, async move {
-                    let states = state_service::find((&*cold, partition), &catalog, &wanted, &OffThread).await;
-                    Input::StatesFound { number, states }
-                });
-            }
-            Effect::ReadStates(reason, reader) => {
-                let PartitionParts { cold, catalog, file_work, .. } = self.parts.clone();
-                let read = async move {
-                    let permit = file_work.acquire_owned().await.ok();
-                    let read = state_service::read_next((&*cold, partition), &catalog, reader, &OffThread).await;
-                    (Input::StatesRead(reason, read), permit)
-                };
-                context.spawn(read.into_actor(self).map(|(read, permit), actor, context| {
-                    actor.step(read, context);
-                    drop(permit);
-                }));
-            }
-            Effect::MakeStates(job) => {
-                self.make(context, matches!(job.content, RunContent::Runs { .. }), async move |cold, catalog| {
-                    Input::StatesMade(job.name.clone(), state_service::make(cold, catalog, job, &OffThread).await)
-                });
-            }
-            Effect::RemoveFiles(names) => {
-                let cold = self.parts.cold.clone();
-                let remove = async move {
-                    if let Err(error) = cold.remove_files(partition, names).await {
-                        debug!(%partition, %error, "cannot remove files of the archive");
-                    }
-                };
-                context.spawn(remove.into_actor(self));
-            }
-            Effect::RowsNotArchived(reason) => warn!(%partition, reason, "the archive lacks rows"),
+            Effect::Warn(text) => warn!(%partition, "{text}"),
             Effect::StandIn(head) => self.parts.kv.set_stand_in_head(partition, self.parts.epoch, Some(head)),
             Effect::Trim { through, before_ms } => {
                 let (kv, _) = self.kv.current();
-                let trim = async move {
-                    if let Err(error) = kv.trim(partition, through, before_ms).await {
-                        debug!(%partition, %error, "cannot trim kv");
-                    }
-                };
-                context.spawn(trim.into_actor(self));
-            }
-            Effect::RowsRejected(reason) => {
-                error!(%partition, reason, "rows rejected: a metric cannot be computed over them")
+                let trim = async move { kv.trim(partition, through, before_ms).await };
+                context.spawn(trim.into_actor(self).map(move |trimmed, actor, context| match trimmed {
+                    Ok(()) => actor.step(Input::Trimmed { through, before_ms }, context),
+                    Err(error) => debug!(%partition, %error, "cannot trim kv"),
+                }));
             }
             Effect::Visible { at_ms } => {
                 let now_ms = self.parts.clock.now_ms();
@@ -270,6 +221,7 @@ impl PartitionActor {
                 }
             }
             Effect::End => {
+                self.parts.files.release(partition);
                 self.parts.kv.set_stand_in_head(partition, self.parts.epoch, None);
                 for caller in self.stopping.drain(..) {
                     // The caller may have given up; ignore the error.
@@ -284,18 +236,14 @@ impl PartitionActor {
         context.spawn(call.into_actor(self).map(|input, actor, context| actor.step(input, context)));
     }
 
-    /// Makes files when it is their turn.
-    fn make(
-        &self,
-        context: &mut Context<Self>,
-        is_merge: bool,
-        make: impl AsyncFnOnce((&dyn Cold, PartitionId), &Catalog) -> Input + 'static,
-    ) {
-        let PartitionParts { partition, cold, catalog, merges, file_work, .. } = self.parts.clone();
-        self.call(context, async move {
-            let _turn = if is_merge { (merges.turn().await, None) } else { (None, file_work.acquire().await.ok()) };
-            make((&*cold, partition), &catalog).await
-        });
+    /// Tells the others what this partition's results need, and stops a metric if all need too much.
+    fn limit_memory(&mut self, context: &mut Context<Self>) {
+        self.measured_rows = self.core.rows_folded();
+        let sizes = self.core.metric_bytes().collect();
+        let largest = lock(&self.parts.memory).report((self.parts.partition, self.parts.epoch), sizes);
+        if let Some(table) = largest {
+            self.step(Input::StopMetric(table), context);
+        }
     }
 
     /// Calls kv, or the stand-in that has taken its place. A result that arrives after a switch becomes an error.
@@ -402,6 +350,12 @@ impl Actor for PartitionActor {
     }
 }
 
+impl Drop for PartitionActor {
+    fn drop(&mut self) {
+        lock(&self.parts.memory).forget((self.parts.partition, self.parts.epoch));
+    }
+}
+
 impl Handler<PushChunk> for PartitionActor {
     type Result = ();
 
@@ -450,7 +404,8 @@ impl Handler<ReadArchive> for PartitionActor {
 impl Handler<ObservePartition> for PartitionActor {
     type Result = MessageResult<ObservePartition>;
 
-    fn handle(&mut self, _: ObservePartition, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, _: ObservePartition, context: &mut Context<Self>) -> Self::Result {
+        self.limit_memory(context);
         MessageResult(self.core.report())
     }
 }

@@ -52,7 +52,8 @@ impl Tiers {
             kv: self.kv.clone(),
             hot: self.hot.clone(),
             cache: self.cache.clone(),
-            cold: self.cold.clone(),
+            files: sample::file_places(self.cold.clone()),
+            partitions: 1,
             catalog: self.catalog.clone().into(),
             settings: Settings::for_tests(),
             clock: Clock::System,
@@ -187,7 +188,9 @@ async fn a_stopped_partition_has_emitted_and_saved_everything_and_the_next_owner
 async fn an_older_owner_is_fenced_and_the_newer_one_is_right() {
     let mut tiers = Tiers::new();
     let start = |epoch| -> Addr<PartitionActor> {
-        let SlaveParts { kv, hot, cache, cold, catalog, settings, clock, metrics, directories } = tiers.parts();
+        let SlaveParts { kv, hot, cache, files, partitions, catalog, settings, clock, metrics, directories } =
+            tiers.parts();
+        let (cold, files) = (files.cold.clone(), FileWorker::start(files, directories.clone(), 1));
         let copies = SnapshotCopies::new(cold.clone());
         let parts = PartitionParts {
             partition: PARTITION,
@@ -203,8 +206,9 @@ async fn an_older_owner_is_fenced_and_the_newer_one_is_right() {
             directories,
             thread: Arc::default(),
             reads: Arc::new(Semaphore::new(1)),
-            file_work: Arc::new(Semaphore::new(1)),
-            merges: MergeTurns::default(),
+            partitions,
+            files,
+            memory: Arc::new(Mutex::new(ResultMemory::new(usize::MAX))),
             copies,
         };
         PartitionActor::new(parts).start()

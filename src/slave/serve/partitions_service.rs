@@ -2,16 +2,18 @@
 //!
 //! Invariant: a partition has at most one actor here, and every message finds the one that is alive.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use actix::{Addr, MailboxError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
+use super::file_worker_service::{FilePlaces, FileWorker};
+use super::linux_memory;
 use super::linux_thread::SharedThread;
-use super::merge_turns_service::MergeTurns;
 use super::partition_actor::{ObservePartition, PartitionActor, PartitionParts, StopPartition};
+use super::result_memory::ResultMemory;
 use super::snapshot_service::SnapshotCopies;
 use crate::model::id::{Epoch, PartitionId};
 use crate::net::peers::DirectoryWatch;
@@ -22,7 +24,6 @@ use crate::runtime::supervisor_service::{LocalTasks, PartitionTask, Supervision,
 use crate::slave::partition::events::PartitionReport;
 use crate::slave::settings::Settings;
 use crate::tiers::Sink;
-use crate::tiers::cold::Cold;
 use crate::tiers::kv::Kv;
 
 /// What all partitions of a process work with.
@@ -31,7 +32,9 @@ pub struct SlaveParts {
     pub kv: Arc<dyn Kv>,
     pub hot: Arc<dyn Sink>,
     pub cache: Arc<dyn Sink>,
-    pub cold: Arc<dyn Cold>,
+    pub files: FilePlaces,
+    /// Of the cluster.
+    pub partitions: u16,
     pub catalog: PresentCatalog,
     pub settings: Settings,
     pub clock: Clock,
@@ -47,8 +50,8 @@ pub struct ComputeTask {
     threads: Vec<Arc<SharedThread>>,
     /// Permits to read chunks, so that reads of all partitions together take bounded memory.
     reads: Arc<Semaphore>,
-    file_work: Arc<Semaphore>,
-    merges: MergeTurns,
+    files: FileWorker,
+    memory: Arc<Mutex<ResultMemory>>,
     copies: SnapshotCopies,
 }
 
@@ -58,12 +61,16 @@ impl ComputeTask {
         let threads = (*threads).max(1);
         let permits = (kv_read_memory.0 / kv_read_bytes.0.max(1)).clamp(1, Semaphore::MAX_PERMITS as u64);
         let supervision = Supervision { threads, restart: *retry, metrics: parts.metrics.clone() };
+        let results_memory = match parts.settings.results_memory.bytes() {
+            0 => linux_memory::usable_bytes().and_then(|bytes| usize::try_from(bytes / 2).ok()).unwrap_or(usize::MAX),
+            bytes => bytes,
+        };
         let task = Self {
             threads: (0..threads).map(|_| Arc::default()).collect(),
             reads: Arc::new(Semaphore::new(permits as usize)),
-            file_work: Arc::new(Semaphore::new(threads.into())),
-            merges: MergeTurns::default(),
-            copies: SnapshotCopies::new(parts.cold.clone()),
+            files: FileWorker::start(parts.files.clone(), parts.directories.clone(), threads.into()),
+            memory: Arc::new(Mutex::new(ResultMemory::new(results_memory))),
+            copies: SnapshotCopies::new(parts.files.cold.clone()),
             parts,
         };
         Supervisor::start(task, supervision, partitions)
@@ -78,26 +85,26 @@ impl PartitionTask for ComputeTask {
     const IS_FOUND_WHILE_STOPPING: bool = false;
 
     fn actor(&self, partition: PartitionId, epoch: Epoch, thread: usize) -> PartitionActor {
-        let SlaveParts { kv, hot, cache, cold, catalog, settings, clock, metrics, directories } = self.parts.clone();
-        let (thread, merges, copies) = (self.threads[thread].clone(), self.merges.clone(), self.copies.clone());
-        let (reads, file_work) = (self.reads.clone(), self.file_work.clone());
+        let SlaveParts { kv, hot, cache, files, partitions, catalog, settings, clock, metrics, directories } =
+            self.parts.clone();
         PartitionActor::new(PartitionParts {
             partition,
+            partitions,
             epoch,
             kv,
             hot,
             cache,
-            cold,
+            cold: files.cold,
             catalog: catalog.now(),
             settings,
             clock,
             metrics,
             directories,
-            thread,
-            reads,
-            file_work,
-            merges,
-            copies,
+            thread: self.threads[thread].clone(),
+            reads: self.reads.clone(),
+            files: self.files.clone(),
+            memory: self.memory.clone(),
+            copies: self.copies.clone(),
         })
     }
 

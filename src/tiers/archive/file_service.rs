@@ -1,24 +1,28 @@
 //! Makes and reads an archive's files in the cold tier's store.
 //!
-//! Invariant: a file that was made is whole, and in the store.
+//! Invariant: a file that was made is whole, and in the store. No row is taken from a file that fails its checksum.
 
 use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, LazyLock};
 
 use arrow::array::{Array, BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, prep_null_mask_filter};
+use bytes::Bytes;
 use tokio::runtime::{Builder, Runtime};
 
 use super::encoded_rows::EncodedRows;
 use super::row_filter::RowFilter;
-use super::{ArchiveError, FileContent, FileJob, FileKind, JobRows, rows_file};
+use super::{
+    FileContent, FileError, FileJob, FileKind, FileOutcome, JobRows, MadeFile, checksum_in, file_name, rows_file,
+};
 use crate::model::catalog::Catalog;
 use crate::model::codec::{self, CodecError};
 use crate::model::id::PartitionId;
 use crate::model::rows::body_schema;
 use crate::model::schema::Table;
 use crate::tiers::cold::parquet_file::{self, Effort, ParquetFile};
-use crate::tiers::cold::{Cold, Columns};
+use crate::tiers::cold::{Columns, PartitionFiles};
 
 /// Runs work that takes long: away from the caller's thread, or, in a simulation, at once.
 pub trait Compute {
@@ -45,63 +49,83 @@ impl Compute for OffThread {
     }
 }
 
-/// `None`: no row was left.
 pub async fn make(
-    (cold, partition): (&dyn Cold, PartitionId),
+    (store, partition): (&dyn PartitionFiles, PartitionId),
     catalog: &Catalog,
     job: FileJob,
     compute: &impl Compute,
-) -> Result<Option<FileContent>, ArchiveError> {
-    let FileJob { name, table, rows, deleted_keys } = job;
+) -> FileOutcome {
+    match encode((store, partition), catalog, job, compute).await {
+        Err(error) => FileOutcome::failed(error),
+        Ok((None, has_expired)) => FileOutcome { file: None, stored: Ok(()), has_expired },
+        Ok((Some((file, bytes)), has_expired)) => {
+            let stored = store.put_file(partition, file.name.clone(), bytes).await.map_err(FileError::Tier);
+            FileOutcome { file: Some(file), stored, has_expired }
+        }
+    }
+}
+
+/// The file of a job, unless no row is left; and whether rows have expired.
+async fn encode(
+    from: (&dyn PartitionFiles, PartitionId),
+    catalog: &Catalog,
+    job: FileJob,
+    compute: &impl Compute,
+) -> Result<(Option<(MadeFile, Bytes)>, bool), FileError> {
+    let FileJob { name, table, rows, deleted_keys, first_day } = job;
     let mut merged = Vec::new();
     if let JobRows::Files(names) = &rows {
         for name in names {
-            merged.push(read((cold, partition), catalog, (&table, name.clone()), compute).await?);
+            merged.push(read(from, catalog, (&table, name.clone()), compute).await?);
         }
     }
-    let table = self::table(catalog, &table)?;
+    let (table, calendar, stem) = (find_table(catalog, &table)?, catalog.calendar().clone(), name.clone());
     let encode = move || {
-        let (rows, effort) = match rows {
-            JobRows::Waiting(batches) => (joined(&table, &batches)?, Effort::Quick),
-            JobRows::Files(_) => (rows_file::merge(&table, &merged, &deleted_keys).map_err(failed)?, Effort::Small),
+        let (all, kind, effort) = match rows {
+            JobRows::Waiting(batches) => (joined(&table, &batches)?, FileKind::Unsorted, Effort::Quick),
+            JobRows::Files(_) => {
+                (rows_file::merge(&table, &merged, &deleted_keys).map_err(failed)?, FileKind::Merged, Effort::Small)
+            }
         };
+        let rows = rows_file::from_day(&table, &all, first_day, &calendar).map_err(failed)?;
+        let has_expired = rows.num_rows() < all.num_rows();
+        if rows.num_rows() == 0 {
+            return Ok((None, has_expired));
+        }
+        let days = rows_file::days(&table, &rows, &calendar);
         let rows = rows_file::with_first_names(&table, &rows).map_err(failed)?;
         let bytes = parquet_file::encode_with(&rows, effort).map_err(failed)?;
-        Ok((FileContent { rows: rows.num_rows() as u32, bytes: bytes.len() as u64 }, bytes))
+        let content = FileContent { rows: rows.num_rows() as u32, bytes: bytes.len() as u64 };
+        Ok((Some((MadeFile { name: file_name(&stem, kind, &bytes), content, days }, bytes)), has_expired))
     };
-    let lost = |error: CodecError| ArchiveError::Lost { name: name.clone(), reason: error.to_string() };
-    let (content, bytes) = compute.run(encode).await.map_err(lost)?;
-    if content.rows == 0 {
-        return Ok(None);
-    }
-    cold.put_file(partition, name, bytes).await.map_err(ArchiveError::Tier)?;
-    Ok(Some(content))
+    compute.run(encode).await.map_err(|error: CodecError| FileError::unreadable(&name, error))
 }
 
 /// All rows of a file, with their weights.
 pub async fn read(
-    from: (&dyn Cold, PartitionId),
+    from: (&dyn PartitionFiles, PartitionId),
     catalog: &Catalog,
     file: (&str, Arc<str>),
     compute: &impl Compute,
-) -> Result<RecordBatch, ArchiveError> {
+) -> Result<RecordBatch, FileError> {
     read_some(from, catalog, file, None, compute).await
 }
 
 /// The rows of a file that are asked for, with their weights.
 pub async fn read_some(
-    (cold, partition): (&dyn Cold, PartitionId),
+    (store, partition): (&dyn PartitionFiles, PartitionId),
     catalog: &Catalog,
     (table, name): (&str, Arc<str>),
     filter: Option<RowFilter>,
     compute: &impl Compute,
-) -> Result<RecordBatch, ArchiveError> {
-    let table = self::table(catalog, table)?;
-    let found = cold.file(partition, name.clone()).await.map_err(ArchiveError::Tier)?;
-    let lost = |reason: String| ArchiveError::Lost { name: name.clone(), reason };
-    let bytes = found.ok_or_else(|| lost("the store does not have it any more".into()))?;
-    let kind = FileKind::of(&name);
+) -> Result<RecordBatch, FileError> {
+    let table = find_table(catalog, table)?;
+    let bytes = store.file(partition, name.clone()).await?.ok_or_else(|| FileError::missing(&name))?;
+    let (kind, checksum) = (FileKind::of(&name), checksum_in(&name));
     let decode = move || {
+        if checksum.is_some_and(|checksum| checksum != crc32fast::hash(&bytes)) {
+            return Err(CodecError::Checksum { what: "rows" });
+        }
         if kind != FileKind::Batches {
             let file = ParquetFile::open_rows(bytes, &table)?;
             let Some(filter) = filter else { return file.all() };
@@ -116,7 +140,9 @@ pub async fn read_some(
         let rows = joined(&table, &batches)?;
         filter.map_or(Ok(rows.clone()), |filter| filter.apply(&table, &rows)).map_err(failed)
     };
-    compute.run(decode).await.map_err(|error| lost(error.to_string()))
+    // The Parquet reader may panic over a damaged file that has no checksum.
+    let decode = move || catch_unwind(AssertUnwindSafe(decode)).unwrap_or_else(|_| Err(failed("it is damaged")));
+    compute.run(decode).await.map_err(|error| FileError::unreadable(&name, error))
 }
 
 fn joined(table: &Table, batches: &[EncodedRows]) -> Result<RecordBatch, CodecError> {
@@ -134,7 +160,8 @@ fn ranges(asked: &BooleanArray) -> Vec<Range<usize>> {
     asked.values().set_slices().map(|(from, to)| from..to).collect()
 }
 
-fn table(catalog: &Catalog, name: &str) -> Result<Arc<Table>, ArchiveError> {
+/// `name`: the table's first one.
+pub fn find_table(catalog: &Catalog, name: &str) -> Result<Arc<Table>, FileError> {
     let found = catalog.tables().iter().find(|table| *table.name == *name).cloned();
-    found.ok_or_else(|| ArchiveError::Lost { name: name.into(), reason: "its table is not defined any more".into() })
+    found.ok_or_else(|| FileError::unreadable(&name.into(), "its table is not defined any more"))
 }

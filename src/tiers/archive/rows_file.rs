@@ -6,19 +6,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, UInt32Array, new_null_array};
-use arrow::compute::{concat_batches, filter_record_batch, take};
-use arrow::datatypes::{DataType, Int64Type, Schema};
+use arrow::compute::{concat_batches, filter_record_batch, max, min, not, take};
+use arrow::datatypes::{DataType, Date32Type, Int64Type, Schema, TimestampMicrosecondType};
 use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
 
-use crate::model::id::Key;
+use super::RowDays;
+use crate::model::block::Day;
+use crate::model::id::{Key, KeyValue};
 use crate::model::rows::{WEIGHT, body_schema};
 use crate::model::schema::{Column, Table};
+use crate::model::window::Calendar;
 
 /// `batches`: the table's columns, and the weight.
 pub fn merge(table: &Table, batches: &[RecordBatch], deleted_keys: &BTreeSet<Key>) -> Result<RecordBatch, ArrowError> {
     let rows = concat_batches(&body_schema(table, true, false), batches)?;
-    let rows = if deleted_keys.is_empty() { rows } else { without(table, &rows, deleted_keys)? };
+    let rows = without_keys(table, &rows, deleted_keys)?;
     sorted_sums(table, &without_dropped_values(table, &rows)?)
 }
 
@@ -39,13 +42,66 @@ pub fn with_first_names(table: &Table, rows: &RecordBatch) -> Result<RecordBatch
     RecordBatch::try_new(Arc::new(Schema::new(fields.collect::<Vec<_>>())), rows.columns().to_vec())
 }
 
-fn without(table: &Table, rows: &RecordBatch, keys: &BTreeSet<Key>) -> Result<RecordBatch, ArrowError> {
+/// For each row: is it of one of these partition keys? `None`: no row is.
+pub fn of_keys(table: &Table, rows: &RecordBatch, keys: &BTreeSet<Key>) -> Option<BooleanArray> {
+    if keys.is_empty() {
+        return None;
+    }
+    let (mut ints, mut texts) = (BTreeSet::new(), BTreeSet::new());
+    for key in keys {
+        match key.value() {
+            KeyValue::Int(value) => ints.insert(value),
+            KeyValue::Text(value) => texts.insert(value),
+        };
+    }
     let column = rows.column(table.partition_by);
-    let is_kept: BooleanArray = match column.data_type() {
-        DataType::Int64 => {
-            column.as_primitive::<Int64Type>().iter().map(|key| Some(!keys.contains(&Key::int(key?)))).collect()
+    let found = match column.data_type() {
+        DataType::Int64 => BooleanArray::from_unary(column.as_primitive::<Int64Type>(), |key| ints.contains(&key)),
+        _ => BooleanArray::from_unary(column.as_string::<i32>(), |key| texts.contains(key)),
+    };
+    (found.true_count() > 0).then_some(found)
+}
+
+pub fn without_keys(table: &Table, rows: &RecordBatch, keys: &BTreeSet<Key>) -> Result<RecordBatch, ArrowError> {
+    match of_keys(table, rows, keys) {
+        Some(found) => filter_record_batch(rows, &not(&found)?),
+        None => Ok(rows.clone()),
+    }
+}
+
+/// The partition key of each row.
+pub fn partition_keys(table: &Table, rows: &RecordBatch) -> Vec<Key> {
+    let column = rows.column(table.partition_by);
+    match column.data_type() {
+        DataType::Int64 => column.as_primitive::<Int64Type>().iter().flatten().map(Key::int).collect(),
+        _ => column.as_string::<i32>().iter().flatten().map(Key::text).collect(),
+    }
+}
+
+pub fn days(table: &Table, rows: &RecordBatch, calendar: &Calendar) -> RowDays {
+    let column = rows.column(table.time);
+    let (first, last) = match column.as_primitive_opt::<Date32Type>() {
+        Some(days) => (min(days), max(days)),
+        None => {
+            let times = column.as_primitive::<TimestampMicrosecondType>();
+            (min(times).map(|time| calendar.day_of(time)), max(times).map(|time| calendar.day_of(time)))
         }
-        _ => column.as_string::<i32>().iter().map(|key| Some(!keys.contains(&Key::text(key?)))).collect(),
+    };
+    RowDays { first: first.unwrap_or(Day::MAX), last: last.unwrap_or(Day::MIN) }
+}
+
+/// Leaves out the rows of earlier days. Those without a time stay.
+pub fn from_day(table: &Table, rows: &RecordBatch, first: Day, calendar: &Calendar) -> Result<RecordBatch, ArrowError> {
+    if first == Day::MIN {
+        return Ok(rows.clone());
+    }
+    let (column, from_us) = (rows.column(table.time), calendar.day_start(first));
+    let is_kept: BooleanArray = match column.as_primitive_opt::<Date32Type>() {
+        Some(days) => days.iter().map(|day| Some(day.is_none_or(|day| day >= first))).collect(),
+        None => {
+            let times = column.as_primitive::<TimestampMicrosecondType>().iter();
+            times.map(|time| Some(time.is_none_or(|time| time >= from_us))).collect()
+        }
     };
     filter_record_batch(rows, &is_kept)
 }

@@ -1,15 +1,19 @@
 //! The cold tier's store is away for long. Open days and new keys are counted as ever, in bounded memory, also by a new owner. What needs the
-//! store's files waits, and answers stay honest (I1, I6, I7).
+//! store's files waits alone, and answers stay honest (I1, I6, I9, I10, I12).
 
 use holdfast::model::block::Day;
+use holdfast::model::id::Key;
 use holdfast::model::quality::Record;
 use holdfast::model::units::ByteSize;
+use holdfast::slave::partition::snapshot::files_named;
+use holdfast::tiers::kv::Kv;
 use holdfast::tiers::{SinkName, SinkQuery};
 
 use super::*;
 use crate::bugs::Bug;
 use crate::checkers::{Checked, ensure};
 use crate::shop::{self, Change, LAST_DAY, Order};
+use crate::tiers::now;
 
 const FRESH_MS: i64 = 4_000;
 /// Above what results need, and below what the rows of an outage would.
@@ -18,6 +22,7 @@ const MOST_STATE_BYTES: usize = 48 << 10;
 fn with_little_memory(plan: &mut Plan) {
     without_changes(plan);
     (plan.slave.open_days, plan.slave.archive_memory) = (0, ByteSize(2_000));
+    plan.slave.spool_bytes = ByteSize(1 << 20);
 }
 
 /// Sends an order of this day for each buyer, one after the other, and waits for a moment.
@@ -52,6 +57,20 @@ fn is_bounded(world: &World) -> Checked {
     ensure(bytes < MOST_STATE_BYTES, "memory is bounded", || format!("{bytes} bytes"))
 }
 
+fn named_files(world: &World) -> Vec<std::sync::Arc<str>> {
+    let saved = now(world.tiers.kv.snapshot(HERE)).expect("kv is up").expect("there is one");
+    files_named(&saved).expect("it is whole")
+}
+
+/// Results are fresh, and only answers about the merchant that has sent updates are not exact.
+fn updates_wait_alone(world: &World) -> Checked {
+    let (record, is_fresh) = record(world);
+    let lacks = |merchant: usize| {
+        record.missing.iter().any(|gap| gap.concerns(Some(&[Key::int(shop::merchants(HERE)[merchant])])))
+    };
+    ensure(is_fresh && lacks(0) && !lacks(1), "updates wait alone", || format!("{record:?}"))
+}
+
 fn days_without_the_store(world: &mut World) -> Checked {
     send(world, LAST_DAY - 1, same_buyer(30), false)?;
     world.run_for(10_000)?;
@@ -67,7 +86,10 @@ fn days_without_the_store(world: &mut World) -> Checked {
     let (record, is_fresh) = record(world);
     ensure(is_fresh && !record.is_complete(), "late changes are stated", || format!("{record:?}"))?;
     world.tiers.set_up(Tier::Cold, true);
-    Ok(())
+    world.run_for(10_000)?;
+    let stored = now(world.tiers.cold.files(HERE, "".into())).expect("it is in memory");
+    let lacking = named_files(world).into_iter().find(|name| !stored.contains(name));
+    ensure(lacking.is_none(), "no row is given up", || format!("{lacking:?} is not in the store"))
 }
 
 fn keys_without_the_store(world: &mut World) -> Checked {
@@ -76,11 +98,41 @@ fn keys_without_the_store(world: &mut World) -> Checked {
     send(world, LAST_DAY, 21..=23, true)?;
     goes_on(world, "new keys go on")?;
     send(world, LAST_DAY, (1..=3).chain(24..150), true)?;
-    let (record, is_fresh) = record(world);
-    ensure(!is_fresh && record.is_complete(), "known keys wait", || format!("{record:?}"))?;
+    updates_wait_alone(world)?;
     is_bounded(world)?;
+    world.kill(OWNER);
+    world.assign_to(OWNER, 3);
+    world.run_for(5_000)?;
+    updates_wait_alone(world)?;
     world.tiers.set_up(Tier::Cold, true);
     Ok(())
+}
+
+fn keys_without_their_files(world: &mut World) -> Checked {
+    send(world, LAST_DAY, 1..=20, true)?;
+    let read = |name: std::sync::Arc<str>| Some((name.clone(), now(world.tiers.cold.file(HERE, name)).ok()??));
+    let all = now(world.tiers.cold.files(HERE, "".into())).expect("it is in memory");
+    let files: Vec<_> = all.into_iter().filter(|name| name.ends_with(".latest")).filter_map(read).collect();
+    for (name, bytes) in &files {
+        now(world.tiers.cold.put_file(HERE, name.clone(), bytes.slice(..bytes.len() / 2))).expect("it is in memory");
+    }
+    send(world, LAST_DAY, 1..=3, true)?;
+    let trouble = world.slave(world.owner_now(OWNER)).report().trouble;
+    ensure(trouble.as_ref().is_some_and(|it| it.contains(".latest")), "the file is waited for", || {
+        format!("{trouble:?}")
+    })?;
+    updates_wait_alone(world)?;
+    files.into_iter().for_each(|(name, bytes)| now(world.tiers.cold.put_file(HERE, name, bytes)).expect("in memory"));
+    world.run_for(10_000)?;
+    goes_on(world, "I4")
+}
+
+#[test]
+fn i10_updates_wait_for_a_file_that_is_cut_until_it_is_whole_again() {
+    run_story(
+        |world| keys_without_their_files(world).unwrap_or_else(|broken| panic!("{broken:?}")),
+        with_little_memory,
+    );
 }
 
 #[test]
@@ -89,7 +141,7 @@ fn i7_without_the_store_open_days_go_on_and_closed_ones_say_what_they_lack() {
 }
 
 #[test]
-fn i1_without_the_store_new_keys_go_on_and_known_ones_wait() {
+fn i12_without_the_store_new_keys_go_on_and_updates_of_known_ones_wait_alone() {
     run_story(|world| keys_without_the_store(world).unwrap_or_else(|broken| panic!("{broken:?}")), with_little_memory);
 }
 
@@ -109,4 +161,8 @@ fn each_rule_that_is_left_out_while_the_store_is_away_is_noticed() {
     assert_eq!(broken(days_without_the_store, Some(Bug::LateDaysUnstated), 2_000), Some("I1"));
     assert_eq!(broken(days_without_the_store, Some(Bug::UnreadStatesAreEmpty), 2_000), Some("I1"));
     assert_eq!(broken(keys_without_the_store, Some(Bug::UnreadKeysAreNew), 2_000), Some("I1"));
+    assert_eq!(broken(keys_without_the_store, Some(Bug::DeferredRowsUnstated), 2_000), Some("I1"));
+    assert_eq!(broken(keys_without_the_store, Some(Bug::ChunkWaitsForStore), 2_000), Some("updates wait alone"));
+    assert_eq!(broken(days_without_the_store, Some(Bug::SpooledFilesDropped), 2_000), Some("no row is given up"));
+    assert_eq!(broken(keys_without_their_files, Some(Bug::UnreachableIsLost), 2_000), Some("the file is waited for"));
 }

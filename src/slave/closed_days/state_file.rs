@@ -11,14 +11,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::states::BlockStates;
 use crate::model::block::{Day, MetricTableId};
+use crate::slave::files::run::{Run, RunFile};
+use crate::slave::fold::states::BlockStates;
 use crate::tiers::cold::BlockPlace;
-use crate::tiers::file_run::{Run, RunFile};
 
 const PAGE_ROWS: usize = if cfg!(test) { 8 } else { 2_048 };
-/// How the names of these files end.
-pub const STATE_FILE: &str = ".states";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateFile {
@@ -40,6 +38,8 @@ pub struct StatePage {
 }
 
 impl RunFile for StateFile {
+    const SUFFIX: &str = ".states";
+
     fn name(&self) -> &Arc<str> {
         &self.name
     }
@@ -84,12 +84,9 @@ impl StateFile {
         StatePage { file: self.name.clone(), bytes: self.pages[number].1.into()..to.into() }
     }
 
-    /// All pages, each with the last day that it may have.
+    /// All pages, each with its first day.
     pub fn pages(&self) -> impl Iterator<Item = (StatePage, Day)> {
-        (0..self.pages.len()).map(|number| {
-            let next = self.pages.get(number + 1).map_or(&self.last, |(first, _)| first);
-            (self.page(number), next.0)
-        })
+        self.pages.iter().enumerate().map(|(number, ((first, _), _))| (self.page(number), *first))
     }
 
     pub fn days(&self) -> Range<Day> {

@@ -1,22 +1,16 @@
-//! States of blocks that are not in the memory of their partition's owner, in files in the cold tier's store. Owners keep them
-//! (`slave::closed_days`): a log-structured merge tree for each metric table.
+//! Runs of files with the states of blocks, and reads of them. Pure.
 //!
-//! Invariant: a file never changes. Of two runs the later one has the later state of a block, and all of it.
-
-pub mod state_file;
-pub mod state_merge;
-pub mod state_service;
-pub mod states;
+//! Invariant: of two runs the later one has the later state of a block, and all of it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::cold::BlockPlace;
-use super::file_run::{Run, RunJob};
+use super::state_file::{StateFile, StatePage};
+use super::state_merge::StateMerge;
 use crate::model::block::MetricTableId;
-use state_file::{StateFile, StatePage};
-use state_merge::StateMerge;
-use states::BlockStates;
+use crate::slave::files::run::{Run, RunJob};
+use crate::slave::fold::states::BlockStates;
+use crate::tiers::cold::BlockPlace;
 
 pub type StateRun = Run<StateFile>;
 pub type StateRunJob = RunJob<StateFile, Arc<BlockStates>>;

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::state_file::StatePage;
-use super::states::BlockStates;
 use crate::model::block::MetricTableId;
+use crate::slave::fold::states::BlockStates;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct StateMerge {

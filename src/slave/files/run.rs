@@ -11,6 +11,9 @@ use crate::model::id::Key;
 
 /// What the owner of a file knows of it.
 pub trait RunFile: Clone {
+    /// How the names of these files end.
+    const SUFFIX: &str;
+
     /// Within the partition.
     fn name(&self) -> &Arc<str>;
     fn rows(&self) -> u32;

@@ -12,32 +12,34 @@ use arrow::compute::kernels::cmp::not_distinct;
 use arrow::compute::{concat_batches, filter_record_batch, interleave_record_batch, take_record_batch};
 use arrow::row::{RowConverter, SortField};
 
+use super::deferred_rows::DeferredRows;
+use super::latest_file::LatestFile;
+use super::latest_rows::{FoundRows, LatestRun, LatestRunJob, RowState, WantedBlock, WantedRows};
+use super::recent_rows::{RecentRow, RecentRows};
+use super::row_key::KeyHash;
 use super::upsert_batch::{Replaced, UpsertBatch, rank, version};
 use crate::model::id::Key;
 use crate::model::rows::body_schema;
 use crate::model::schema::Table;
-use crate::runtime::backoff::Backoff;
 use crate::slave::file_names::FileNames;
-use crate::slave::run_tree::{RunOutcome, RunTree};
-use crate::tiers::archive::ArchiveError;
-use crate::tiers::latest_rows::latest_file::LatestFile;
-use crate::tiers::latest_rows::recent_rows::{RecentRow, RecentRows};
-use crate::tiers::latest_rows::row_key::KeyHash;
-use crate::tiers::latest_rows::{LatestRun, LatestRunJob, RowState, WantedBlock, WantedRows};
+use crate::slave::files::run_tree::RunTree;
+use crate::tiers::archive::rows_file;
 
-/// While the store is away, recent rows may need this many times their memory. Then counting waits. As long as the store works, it waits
-/// at half of that.
-const PATIENCE: usize = 4;
+/// While no file can be written, recent rows may need this many times their memory. Then counting waits. Otherwise it waits at half of that.
+const MEMORY_FACTOR: usize = 4;
 
 #[derive(Debug, Default)]
 pub struct KeyedTable {
     recent: RecentRows,
     /// All others.
-    tree: RunTree<LatestFile, Arc<RecentRows>>,
-    /// Rows that were read for batches that wait for them, and keys that no run has.
+    pub tree: RunTree<LatestFile, Arc<RecentRows>>,
+    pub deferred: DeferredRows,
+    /// What lookups have found for rows that wait: latest rows, keys that no run has, and keys whose runs cannot be read.
     read: RecentRows,
     absent: HashSet<KeyHash>,
-    lost: Option<String>,
+    unknown: HashSet<KeyHash>,
+    /// Why some rows are lost.
+    pub lost: Option<String>,
 }
 
 /// The places that have rows in memory.
@@ -49,16 +51,8 @@ enum Origin {
 }
 
 impl KeyedTable {
-    pub fn restore(recent: RecentRows, runs: Vec<LatestRun>, lost: Option<String>) -> Self {
-        let mut tree = RunTree::new(runs);
-        if lost.is_some() {
-            tree.stop_merging();
-        }
-        Self { recent, tree, lost, ..Self::default() }
-    }
-
-    pub fn runs(&self) -> &[LatestRun] {
-        self.tree.runs()
+    pub fn restore((recent, deferred): (RecentRows, DeferredRows), runs: Vec<LatestRun>, lost: Option<String>) -> Self {
+        Self { recent, tree: RunTree::new(runs), deferred, lost, ..Self::default() }
     }
 
     /// The rows that are in no run.
@@ -74,18 +68,15 @@ impl KeyedTable {
     }
 
     pub fn bytes(&self) -> usize {
-        let files = self.runs().iter().flat_map(|run| &run.files).map(|file| file.memory()).sum::<usize>();
+        let files = self.tree.runs().iter().flat_map(|run| &run.files).map(|file| file.memory()).sum::<usize>();
         let writing = self.tree.writing().map_or(0, |writing| writing.bytes());
-        self.recent.bytes() + writing + self.read.bytes() + files
+        self.recent.bytes() + writing + self.read.bytes() + self.deferred.bytes() + files
     }
 
-    pub fn lose(&mut self, reason: &str) {
-        self.lost.get_or_insert_with(|| reason.to_owned());
-        self.tree.stop_merging();
-    }
-
-    pub fn lost(&self) -> Option<&str> {
-        self.lost.as_deref()
+    pub fn erase(&mut self, table: &Table, keys: &BTreeSet<Key>) {
+        let kept = rows_file::without_keys(table, &self.recent.sorted(table), keys);
+        self.recent = RecentRows::of(table, &kept.expect("it has the table's columns"));
+        self.deferred.erase(table, keys);
     }
 
     // --- rows ---
@@ -106,15 +97,18 @@ impl KeyedTable {
         }
     }
 
-    pub fn find_unread(&self, batch: &UpsertBatch, wanted: &mut WantedRows) {
+    /// As `KeyIndex::find_unread`; gives the rows.
+    pub fn find_unread(&self, batch: &UpsertBatch, wanted: &mut WantedRows) -> Vec<u32> {
+        let mut unread = Vec::new();
         for (row, hash) in batch.hashes.iter().enumerate() {
             let key = batch.keys.get(row);
-            let runs = self.runs().iter().rev().enumerate();
+            let runs = self.tree.runs().iter().rev().enumerate();
             let mut found = runs.filter_map(|(age, run)| Some((age, run, run.find(key, *hash)?))).peekable();
             if found.peek().is_none() || self.absent.contains(hash) || self.known(*hash).is_some() {
                 continue;
             }
-            for (age, run, (file, bytes)) in found {
+            unread.push(row as u32);
+            for (age, run, (file, bytes)) in found.filter(|_| !self.unknown.contains(hash)) {
                 let block = wanted.blocks.entry((age, file, bytes.start)).or_insert_with(|| {
                     let file = run.files[file].name.clone();
                     WantedBlock { file, bytes, keys: Vec::new() }
@@ -122,17 +116,17 @@ impl KeyedTable {
                 block.keys.push((*hash, key.into()));
             }
         }
+        unread
     }
 
-    /// `found`: `None` if they are lost.
-    pub fn read(&mut self, table: &Table, wanted: &WantedRows, found: Option<&RecordBatch>) {
-        found.into_iter().for_each(|found| self.read.extend(&RecentRows::of(table, found)));
-        let asked = wanted.blocks.values().flat_map(|block| &block.keys).map(|(hash, _)| *hash);
-        self.absent.extend(asked.filter(|hash| self.read.get(*hash).is_none()));
+    pub fn read(&mut self, table: &Table, wanted: &WantedRows, found: &FoundRows) {
+        found.rows.iter().for_each(|rows| self.read.extend(&RecentRows::of(table, rows)));
+        self.unknown.extend(&found.unknown);
+        self.absent.extend(wanted.keys().filter(|key| self.read.get(*key).is_none() && !self.unknown.contains(key)));
     }
 
     pub fn forget_read(&mut self) {
-        (self.read, self.absent) = (RecentRows::default(), HashSet::new());
+        (self.read, self.absent, self.unknown) = Default::default();
     }
 
     pub fn apply(&mut self, batch: &UpsertBatch) -> Replaced {
@@ -141,7 +135,7 @@ impl KeyedTable {
         // Rows taken back, and those that take their place.
         let (mut before, mut after) = (Vec::new(), Vec::new());
         for (row, key) in batch.hashes.iter().enumerate() {
-            let (deleted, arrival) = (is_deleted(row), batch.arrival.saturating_add(row as i64));
+            let (deleted, arrival) = (is_deleted(row), batch.arrival(row));
             if let Some((origin, place)) = self.known(*key) {
                 let is_here = origin == Origin::Recent && place.batch == number;
                 let known = if is_here { &batch.rows } else { &self.rows(origin)[place.batch as usize] };
@@ -201,16 +195,14 @@ impl KeyedTable {
             let changed: BooleanArray = is_unchanged.iter().map(|is_unchanged| Some(!is_unchanged)).collect();
             taken_back = filter_record_batch(&old, &changed).expect("the mask has one bit for each row");
         }
-        let new: Vec<u32> = (0..counts.len() as u32).filter(|row| counts[*row as usize]).collect();
         let mask = BooleanArray::new(BooleanBuffer::from(counts), None);
         let added = filter_record_batch(&rows, &mask).expect("the mask has one bit for each row");
-        let taken_back_rows = taken_back.num_rows();
         let all = concat_batches(&table.schema, [&taken_back, &added]).expect("their texts fit one column");
-        let weights = std::iter::repeat_n(-1, taken_back_rows).chain(std::iter::repeat_n(1, new.len()));
+        let weights = std::iter::repeat_n(-1, taken_back.num_rows()).chain(std::iter::repeat_n(1, added.num_rows()));
         let weights: ArrayRef = Arc::new(Int64Array::from_iter_values(weights));
         let columns = all.columns().iter().cloned().chain([weights]).collect();
         let rows = RecordBatch::try_new(body_schema(table, true, false), columns).expect("one weight per row");
-        Replaced::Rows { rows, taken_back: taken_back_rows, new }
+        Replaced::Rows(rows)
     }
 
     /// The rows at these places.
@@ -228,18 +220,11 @@ impl KeyedTable {
         interleave_record_batch(&batches, &indexes).expect("all have the table's columns")
     }
 
-    pub fn reject(&mut self, batch: &UpsertBatch, row: usize) {
-        let (key, arrival) = (batch.hashes[row], batch.arrival.saturating_add(row as i64));
-        if let Some(place) = self.recent.get(key).filter(|place| place.arrival == arrival) {
-            self.recent.set(key, RecentRow { state: RowState::Uncounted, ..place });
-        }
-    }
-
     // --- runs ---
 
     pub fn is_full(&self, most: usize) -> bool {
-        let patience = if self.tree.is_failing() { PATIENCE } else { PATIENCE / 2 };
-        self.tree.writing().is_some() && self.recent.bytes() > most * patience
+        let factor = if self.tree.is_failing() { MEMORY_FACTOR } else { MEMORY_FACTOR / 2 };
+        self.tree.writing().is_some() && self.recent.bytes() > most * factor
     }
 
     pub fn jobs(
@@ -257,28 +242,6 @@ impl KeyedTable {
     pub fn wake_ms(&self, most: usize, deleted_keys: usize) -> Option<i64> {
         let is_due = self.tree.writing().is_none() && self.recent.bytes() >= most;
         self.tree.wake_ms(deleted_keys).into_iter().chain(is_due.then_some(i64::MIN)).min()
-    }
-
-    pub fn is_making(&self, name: &str) -> bool {
-        self.tree.is_making(name)
-    }
-
-    /// Gives the files that are not needed any more.
-    pub fn on_made(
-        &mut self,
-        now_ms: i64,
-        name: &str,
-        result: Result<LatestRun, ArchiveError>,
-        backoff: Backoff,
-    ) -> Vec<Arc<str>> {
-        match self.tree.on_made(now_ms, name, result, backoff) {
-            RunOutcome::Made { unneeded } => unneeded,
-            RunOutcome::Failed => Vec::new(),
-            RunOutcome::Lost { name, reason } => {
-                self.lose(&format!("{name}: {reason}"));
-                Vec::new()
-            }
-        }
     }
 }
 

@@ -13,16 +13,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::key_filter::KeyFilter;
-use super::latest_schema;
+use super::latest_rows::latest_schema;
 use super::row_key::{KeyColumns, KeyHash, hash};
 use crate::model::codec::{self, CodecError};
 use crate::model::rows::{Compression, decode_table_rows, encode_rows};
 use crate::model::schema::Table;
-use crate::tiers::file_run::{Run, RunFile};
+use crate::slave::file_names::KEY_FILE;
+use crate::slave::files::run::{Run, RunFile};
 
 const BLOCK_ROWS: usize = 512;
-/// How the names of these files end.
-pub const LATEST_FILE: &str = ".latest";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LatestFile {
@@ -37,6 +36,8 @@ pub struct LatestFile {
 }
 
 impl RunFile for LatestFile {
+    const SUFFIX: &str = KEY_FILE;
+
     fn name(&self) -> &Arc<str> {
         &self.name
     }

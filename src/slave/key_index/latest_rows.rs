@@ -1,15 +1,6 @@
-//! The latest row of each key, for tables whose rows replace one another: in memory (`recent_rows`), and in files in the cold tier's store
-//! (`latest_file`). A log-structured merge tree; owners keep it (`slave::upserts`).
+//! The latest row of each key, as memory (`recent_rows`) and files (`latest_file`) have it, and lookups of such rows. Pure.
 //!
-//! Invariant: a file never changes. Files that were made together, a run, have each key once, in order. Of two runs the later one has the
-//! later row of a key.
-
-pub mod key_filter;
-pub mod latest_file;
-pub mod recent_rows;
-pub mod row_key;
-pub mod run_merge;
-pub mod run_service;
+//! Invariant: files that were made together, a run, have each key once, in order. Of two runs the later one has the later row of a key.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,13 +9,14 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
 
-use super::file_run::{Run, RunJob};
+use super::latest_file::LatestFile;
+use super::recent_rows::RecentRows;
+use super::row_key::KeyHash;
 use crate::model::arrival::Arrival;
 use crate::model::rows::WEIGHT;
 use crate::model::schema::Table;
-use latest_file::LatestFile;
-use recent_rows::RecentRows;
-use row_key::KeyHash;
+use crate::slave::files::run::{Run, RunJob};
+use crate::tiers::archive::FileError;
 
 const ARRIVAL: &str = "_arrival";
 
@@ -32,7 +24,7 @@ const ARRIVAL: &str = "_arrival";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowState {
     Counted,
-    /// A metric cannot be computed over it.
+    /// An earlier release left it out of metrics and archive, since a metric could not be computed over it.
     Uncounted,
     /// The row was removed. It is remembered, so that an older one does not come back.
     Deleted,
@@ -63,7 +55,7 @@ pub fn latest_schema(table: &Table) -> SchemaRef {
 }
 
 /// Rows of the table with the states and arrivals of each.
-fn with_states(
+pub(super) fn with_states(
     table: &Table,
     rows: &[ArrayRef],
     states: impl Iterator<Item = RowState>,
@@ -76,7 +68,7 @@ fn with_states(
 }
 
 /// The last two columns of such rows.
-fn states_of(table: &Table, rows: &RecordBatch) -> impl Iterator<Item = (RowState, Arrival)> {
+pub(super) fn states_of(table: &Table, rows: &RecordBatch) -> impl Iterator<Item = (RowState, Arrival)> {
     let column = |index: usize| rows.column(table.columns.len() + index).as_primitive::<Int64Type>().values().clone();
     let (states, arrivals) = (column(0), column(1));
     (0..rows.num_rows()).map(move |row| (RowState::of_weight(states[row]), arrivals[row]))
@@ -99,4 +91,28 @@ pub struct WantedBlock {
     pub file: Arc<str>,
     pub bytes: Range<usize>,
     pub keys: Vec<(KeyHash, Box<[u8]>)>,
+}
+
+/// The result of a lookup. Keys that are neither among the rows nor unknown are in no file.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct FoundRows {
+    /// As `latest_schema` describes them.
+    pub rows: Vec<RecordBatch>,
+    /// Keys whose files cannot be read, and why not.
+    pub unknown: Vec<KeyHash>,
+    pub errors: Vec<FileError>,
+}
+
+impl FoundRows {
+    /// Nothing could be read.
+    pub fn none(wanted: &WantedRows, error: FileError) -> Self {
+        Self { rows: Vec::new(), unknown: wanted.keys().collect(), errors: vec![error] }
+    }
+}
+
+impl WantedRows {
+    /// A key that several runs may have comes several times.
+    pub fn keys(&self) -> impl Iterator<Item = KeyHash> {
+        self.blocks.values().flat_map(|block| &block.keys).map(|(hash, _)| *hash)
+    }
 }

@@ -4,16 +4,18 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, AsArray, RecordBatch};
+use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
 use arrow::datatypes::{DataType, Int64Type, TimestampMicrosecondType};
 
+use super::latest_rows::{RowState, states_of, with_states};
+use super::row_key::{KeyColumns, KeyHash, Keys, hash};
 use crate::model::arrival::{self, Arrival};
 use crate::model::batch::Batch;
 use crate::model::codec::CodecError;
 use crate::model::rows::{WEIGHT, body_schema, decode_table_rows};
 use crate::model::schema::Table;
 use crate::tiers::archive::encoded_rows::EncodedRows;
-use crate::tiers::latest_rows::row_key::{KeyColumns, KeyHash, Keys, hash};
 
 /// A batch with the keys of its rows.
 #[derive(Debug)]
@@ -21,12 +23,20 @@ pub struct UpsertBatch {
     pub table: Arc<Table>,
     /// The table's columns, and perhaps a weight.
     pub rows: RecordBatch,
-    /// As they came.
-    pub encoded: EncodedRows,
-    /// Of the first row. Each further one came one later.
-    pub arrival: Arrival,
+    /// As they came; `None`: they are not all the rows of one batch.
+    pub encoded: Option<EncodedRows>,
+    arrivals: Arrivals,
     pub keys: Keys,
     pub hashes: Vec<KeyHash>,
+    /// Rows whose earlier versions are not in memory, in order.
+    pub unread: Vec<u32>,
+}
+
+#[derive(Debug)]
+enum Arrivals {
+    /// Of the first row. Each further one came one later.
+    From(Arrival),
+    Each(Vec<Arrival>),
 }
 
 /// What to count for a batch.
@@ -35,12 +45,7 @@ pub enum Replaced {
     /// All its rows, since all their keys are new.
     Nothing,
     /// These: first the ones taken back, then the new ones, with their weights.
-    Rows {
-        rows: RecordBatch,
-        taken_back: usize,
-        /// The new ones by their places in the batch.
-        new: Vec<u32>,
-    },
+    Rows(RecordBatch),
 }
 
 /// Of two rows with one key the higher counts.
@@ -70,10 +75,48 @@ impl UpsertBatch {
         if rows.num_rows() != header.rows as usize {
             return Err(malformed("another number of rows than the header says"));
         }
+        Ok(Self::of(table, rows, Some(EncodedRows::new(header, body)), Arrivals::From(arrival)))
+    }
+
+    /// `rows`: as `latest_schema` describes them.
+    pub fn of_latest(table: &Arc<Table>, rows: RecordBatch) -> Self {
+        let arrivals = states_of(table, &rows).map(|(_, arrival)| arrival).collect();
+        Self::of(table, rows, None, Arrivals::Each(arrivals))
+    }
+
+    fn of(table: &Arc<Table>, rows: RecordBatch, encoded: Option<EncodedRows>, arrivals: Arrivals) -> Self {
         let keys = KeyColumns::of(table, &rows).all(rows.num_rows());
         let hashes = (0..rows.num_rows()).map(|row| hash(keys.get(row))).collect();
-        let encoded = EncodedRows::new(header, body);
-        Ok(Self { table: table.clone(), rows, encoded, arrival, keys, hashes })
+        Self { table: table.clone(), rows, encoded, arrivals, keys, hashes, unread: Vec::new() }
+    }
+
+    #[inline]
+    pub fn arrival(&self, row: usize) -> Arrival {
+        match &self.arrivals {
+            Arrivals::From(first) => first.saturating_add(row as i64),
+            Arrivals::Each(arrivals) => arrivals[row],
+        }
+    }
+
+    /// The same without these rows, and these rows as `latest_schema` describes them.
+    pub fn split(&self, is_taken: &BooleanArray) -> (Self, RecordBatch) {
+        let (rows, is_deleted) = (0..self.rows.num_rows(), self.deleted());
+        let states = rows.clone().map(|row| if is_deleted(row) { RowState::Deleted } else { RowState::Counted });
+        let all = with_states(&self.table, self.rows.columns(), states, rows.map(|row| self.arrival(row)));
+        let part = |mask: &BooleanArray| filter_record_batch(&all, mask).expect("the mask has one bit for each row");
+        let others = part(&BooleanArray::new(!is_taken.values(), None));
+        (Self::of_latest(&self.table, others), part(is_taken))
+    }
+
+    /// As `split`, for the unread rows. `None`: there are none.
+    pub fn without_unread(self) -> (Self, Option<RecordBatch>) {
+        if self.unread.is_empty() {
+            return (self, None);
+        }
+        let mut is_unread = vec![false; self.rows.num_rows()];
+        self.unread.iter().for_each(|row| is_unread[*row as usize] = true);
+        let (others, unread) = self.split(&is_unread.into());
+        (others, Some(unread))
     }
 
     /// Is each of these rows a removal?

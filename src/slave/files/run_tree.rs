@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::file_names::FileNames;
+use super::attempts::Attempts;
 use crate::model::id::Key;
-use crate::runtime::backoff::{Backoff, Retry};
-use crate::tiers::archive::ArchiveError;
-use crate::tiers::file_run::{Run, RunContent, RunFile, RunJob};
+use crate::runtime::backoff::Backoff;
+use crate::slave::file_names::FileNames;
+use crate::slave::files::run::{Run, RunContent, RunFile, RunJob};
+use crate::tiers::archive::FileError;
 
 /// So many runs of like size are merged into one.
 const MERGED: usize = 4;
@@ -22,7 +23,7 @@ pub struct RunTree<F, N> {
     writing: Option<Making<F, N>>,
     /// With the number of the first run that it merges.
     merging: Option<(usize, Making<F, N>)>,
-    /// A file is lost that merges would need.
+    /// A file cannot be read that merges would need.
     is_broken: bool,
 }
 
@@ -31,32 +32,21 @@ pub struct RunTree<F, N> {
 struct Making<F, N> {
     job: RunJob<F, N>,
     is_under_way: bool,
-    retry: Option<Retry>,
-}
-
-/// What follows when a run was made, or could not be.
-#[derive(Debug, PartialEq)]
-pub enum RunOutcome {
-    /// It takes the place of these files.
-    Made { unneeded: Vec<Arc<str>> },
-    /// It is made again later.
-    Failed,
-    /// A file that it needs is gone or damaged.
-    Lost { name: Arc<str>, reason: String },
+    attempts: Attempts,
 }
 
 impl<F, N> Making<F, N> {
     fn new(job: RunJob<F, N>) -> Self {
-        Self { job, is_under_way: false, retry: None }
+        Self { job, is_under_way: false, attempts: Attempts::default() }
     }
 
     fn due_ms(&self) -> Option<i64> {
-        (!self.is_under_way).then(|| self.retry.as_ref().map_or(i64::MIN, Retry::not_before_ms))
+        (!self.is_under_way).then(|| self.attempts.due_ms())
     }
 
     fn failed(&mut self, now_ms: i64, backoff: Backoff) {
         self.is_under_way = false;
-        self.retry.get_or_insert_with(|| Retry::new(backoff)).failed(now_ms);
+        self.attempts.failed(now_ms, backoff);
     }
 }
 
@@ -91,17 +81,23 @@ impl<F, N> RunTree<F, N> {
 
     /// Did the last attempt to write fail?
     pub fn is_failing(&self) -> bool {
-        self.writing.as_ref().is_some_and(|writing| writing.retry.is_some())
+        self.writing.as_ref().is_some_and(|writing| writing.attempts.is_failing())
     }
 
-    /// A file is lost: merges would fail for ever.
-    pub fn stop_merging(&mut self) {
-        (self.merging, self.is_broken) = (None, true);
-    }
-
-    /// The file is there again.
-    pub fn resume_merging(&mut self) {
+    /// The store works again, or has a file again.
+    pub fn retry_now(&mut self) {
         self.is_broken = false;
+        self.writing.iter_mut().for_each(|writing| writing.attempts.retry_now());
+    }
+
+    /// Is nothing of so many deleted keys in runs, or on its way there?
+    pub fn has_erased(&self, deleted_keys: usize) -> bool {
+        self.runs.iter().all(|run| run.deleted_keys as usize >= deleted_keys)
+            && self.writing.as_ref().is_none_or(|writing| writing.job.deleted_keys.len() >= deleted_keys)
+    }
+
+    pub fn doubt_erasure(&mut self) {
+        self.runs.iter_mut().for_each(|run| run.deleted_keys = 0);
     }
 
     pub fn is_making(&self, name: &str) -> bool {
@@ -111,6 +107,15 @@ impl<F, N> RunTree<F, N> {
 }
 
 impl<F: RunFile, N: Clone> RunTree<F, N> {
+    pub fn file(&self, name: &str) -> Option<&Arc<F>> {
+        self.runs.iter().flat_map(|run| &run.files).find(|file| **file.name() == *name)
+    }
+
+    /// Goes on without this file.
+    pub fn forget(&mut self, name: &str) {
+        self.runs.iter_mut().for_each(|run| run.files.retain(|file| **file.name() != *name));
+    }
+
     /// Runs to make now. `new`: what is to be written, if nothing else is on its way.
     pub fn jobs(
         &mut self,
@@ -120,7 +125,7 @@ impl<F: RunFile, N: Clone> RunTree<F, N> {
         deleted_keys: &Arc<BTreeSet<Key>>,
     ) -> Vec<RunJob<F, N>> {
         let mut making = |content| {
-            let (name, deleted_keys) = (names.next_run(table), deleted_keys.clone());
+            let (name, deleted_keys) = (names.next(table), deleted_keys.clone());
             Making::new(RunJob { name, table: table.clone(), content, deleted_keys })
         };
         if let Some(new) = new {
@@ -163,27 +168,27 @@ impl<F: RunFile, N: Clone> RunTree<F, N> {
         Some(first..first + MERGED)
     }
 
-    /// The run of this name was made; `is_making` is true of it.
+    /// The run of this name was made; `is_making` is true of it. Gives the files whose place it takes.
     pub fn on_made(
         &mut self,
         now_ms: i64,
         name: &str,
-        result: Result<Run<F>, ArchiveError>,
+        result: Result<Run<F>, FileError>,
         backoff: Backoff,
-    ) -> RunOutcome {
+    ) -> Vec<Arc<str>> {
         let is_it = |making: &Making<F, N>| *making.job.name == *name;
         let was_merged = self.merging.as_ref().is_some_and(|(_, making)| is_it(making));
         let run = match result {
             Ok(run) => run,
-            Err(ArchiveError::Lost { name, reason }) if was_merged => {
-                self.merging = None;
-                return RunOutcome::Lost { name, reason };
+            Err(FileError::Unreadable { .. }) if was_merged => {
+                (self.merging, self.is_broken) = (None, true);
+                return Vec::new();
             }
             Err(_) => {
                 let merging = self.merging.as_mut().map(|(_, making)| making);
                 let failed = self.writing.iter_mut().chain(merging).filter(|making| is_it(making));
                 failed.for_each(|making| making.failed(now_ms, backoff));
-                return RunOutcome::Failed;
+                return Vec::new();
             }
         };
         let new = Some(run).filter(|run| !run.files.is_empty());
@@ -197,7 +202,6 @@ impl<F: RunFile, N: Clone> RunTree<F, N> {
             }
         };
         let old: Vec<Run<F>> = self.runs.splice(merged, new).collect();
-        let unneeded = old.into_iter().flat_map(|run| run.files).map(|file| file.name().clone());
-        RunOutcome::Made { unneeded: unneeded.collect() }
+        old.into_iter().flat_map(|run| run.files).map(|file| file.name().clone()).collect()
     }
 }

@@ -1,8 +1,8 @@
-//! Rows come in any order, late and again, while runs are made, merged and read.
+//! Rows come in any order, late and again, while runs are made, merged and read, and while the store or a file is unavailable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use arrow::array::{ArrayRef, AsArray, Int64Array, StringArray, TimestampMicrosecondArray};
+use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
 use arrow::datatypes::Int64Type;
 use proptest::prelude::*;
 
@@ -15,11 +15,8 @@ use crate::model::rows::{WEIGHT, body_schema};
 use crate::model::schema::TableConfig;
 use crate::model::units::Millis;
 use crate::model::window::Calendar;
-use crate::slave::sample::{AtOnce, now};
-use crate::tiers::TierError;
-use crate::tiers::cold::Cold;
-use crate::tiers::cold::parquet_store::ParquetStore;
-use crate::tiers::latest_rows::run_service;
+use crate::slave::sample::{Store, now};
+use crate::tiers::cold::PartitionFiles;
 
 const PARTITION: PartitionId = PartitionId(1);
 const BACKOFF: Backoff = Backoff { first: Millis(1), most: Millis(1) };
@@ -62,8 +59,10 @@ fn batch(table: &Table, rows: &[Row], arrival: i64) -> Batch {
 
 struct World {
     catalog: Catalog,
-    store: ParquetStore,
-    upserts: Upserts,
+    store: Store,
+    /// A file that the store does not have for a while.
+    hidden: Option<(Arc<str>, Bytes)>,
+    key_index: KeyIndex,
     /// The sum of all rows to count.
     counted: BTreeMap<(String, i64, i64), i64>,
     now_ms: i64,
@@ -74,28 +73,53 @@ struct World {
 impl World {
     fn new() -> Self {
         let catalog = catalog();
-        let store = ParquetStore::in_memory(2, &catalog);
-        let (upserts, names) = (Upserts::default(), FileNames::new(1));
-        Self { catalog, store, upserts, counted: BTreeMap::new(), now_ms: 0, epoch: 1, names }
+        let store = Store::new();
+        let (key_index, names) = (KeyIndex::default(), FileNames::new(1));
+        Self { catalog, store, hidden: None, key_index, counted: BTreeMap::new(), now_ms: 0, epoch: 1, names }
     }
 
     fn table(&self) -> Arc<Table> {
         self.catalog.tables()[0].clone()
     }
 
-    fn count(&mut self, rows: &[Row], arrival: i64) {
+    fn look_up(&mut self, wanted: WantedRows, purpose: LookupFor) -> FoundRows {
+        let wanted = self.key_index.begin_lookup(wanted, purpose);
+        let found = now(run_service::find(&self.store.access(PARTITION, &self.catalog), &wanted));
+        assert_eq!(self.key_index.on_found(&self.table(), &wanted, &found), Some(purpose));
+        found
+    }
+
+    /// Gives the batch, and what was found for it.
+    fn prepare(&mut self, rows: &[Row], arrival: i64) -> (UpsertBatch, FoundRows) {
         let table = self.table();
-        let upsert = UpsertBatch::new(&table, &batch(&table, rows, arrival)).expect("it is whole");
+        let mut upsert = UpsertBatch::new(&table, &batch(&table, rows, arrival)).expect("it is whole");
         let mut wanted = WantedRows { table: table.name.clone(), ..WantedRows::default() };
-        self.upserts.find_unread(&upsert, &mut wanted);
-        let cold = (&self.store as &dyn Cold, PARTITION);
-        let found = now(run_service::find(cold, &self.catalog, &wanted, &AtOnce)).expect("it is in memory");
-        self.upserts.read(&table, &wanted, Some(&found));
-        let rows = match self.upserts.apply(&upsert) {
-            Replaced::Nothing => upsert.rows,
-            Replaced::Rows { rows, .. } => rows,
+        self.key_index.find_unread(&mut upsert, &mut wanted);
+        let found = self.look_up(wanted, LookupFor::Chunks);
+        self.key_index.find_unread(&mut upsert, &mut WantedRows::default());
+        (upsert, found)
+    }
+
+    fn count(&mut self, rows: &[Row], arrival: i64) {
+        let (upsert, _) = self.prepare(rows, arrival);
+        self.apply(upsert);
+    }
+
+    /// False: no row is deferred.
+    fn count_deferred(&mut self) -> bool {
+        let Some(wanted) = self.key_index.next_deferred(&self.catalog) else { return false };
+        self.look_up(wanted, LookupFor::DeferredRows);
+        let upsert = self.key_index.take_deferred(self.now_ms, &self.table(), BACKOFF).expect("there are some");
+        self.apply(upsert);
+        true
+    }
+
+    fn apply(&mut self, upsert: UpsertBatch) {
+        let rows = match self.key_index.apply(upsert) {
+            (upsert, Replaced::Nothing) => upsert.rows,
+            (_, Replaced::Rows(rows)) => rows,
         };
-        self.upserts.forget_read();
+        self.key_index.forget_read();
         let int = |column: usize, row: usize| rows.column(column).as_primitive::<Int64Type>().value(row);
         let weights = rows.column_by_name(WEIGHT).expect("a weight").as_primitive::<Int64Type>();
         for row in 0..rows.num_rows() {
@@ -105,25 +129,37 @@ impl World {
         self.counted.retain(|_, weight| *weight != 0);
     }
 
-    /// Makes what is due; `fails`: the store refuses.
-    fn make_runs(&mut self, fails: bool, deleted: &Arc<BTreeSet<Key>>) {
+    /// Makes what is due.
+    fn make_runs(&mut self, deleted: &Arc<BTreeSet<Key>>) {
         self.now_ms += 10;
-        for job in self.upserts.jobs(self.now_ms, 3_000, (&mut self.names, deleted)) {
-            let (name, cold) = (job.name.clone(), (&self.store as &dyn Cold, PARTITION));
-            let made = match fails {
-                true => Err(ArchiveError::Tier(TierError::Unavailable { tier: "cold", reason: "away".into() })),
-                false => now(run_service::make(cold, &self.catalog, job, &AtOnce)),
-            };
-            let unneeded = self.upserts.on_made(self.now_ms, &name, made, BACKOFF);
-            now(self.store.remove_files(PARTITION, unneeded)).expect("it is in memory");
+        self.key_index.retry_now();
+        for job in self.key_index.jobs(self.now_ms, 3_000, (&mut self.names, deleted)) {
+            let name = job.name.clone();
+            let made = now(run_service::make(&self.store.access(PARTITION, &self.catalog), job));
+            let unneeded = self.key_index.on_made(self.now_ms, &name, made, BACKOFF);
+            now(self.store.inner.remove_files(PARTITION, unneeded)).expect("it is in memory");
+        }
+    }
+
+    /// Takes one of the files out of the store, or puts back the one that was taken.
+    fn hide_or_return(&mut self, which: prop::sample::Index) {
+        let store = &self.store.inner;
+        if let Some((name, bytes)) = self.hidden.take() {
+            return now(store.put_file(PARTITION, name, bytes)).expect("it is in memory");
+        }
+        let files: Vec<Arc<str>> = self.key_index.files().cloned().collect();
+        if !files.is_empty() {
+            let name = which.get(&files).clone();
+            self.hidden = now(store.file(PARTITION, name.clone())).expect("in memory").map(|it| (name.clone(), it));
+            now(store.remove_files(PARTITION, vec![name])).expect("it is in memory");
         }
     }
 
     /// Another owner goes on from what this one has saved.
     fn restart(&mut self) {
-        let saved = crate::model::codec::encode(&self.upserts.snapshot(&self.catalog));
+        let saved = crate::model::codec::encode(&self.key_index.snapshot(&self.catalog));
         let saved = crate::model::codec::decode("upserts", &saved).expect("it was just written");
-        self.upserts = Upserts::restore(&self.catalog, saved).expect("it is whole");
+        self.key_index = KeyIndex::restore(&self.catalog, saved).expect("it is whole").0;
         self.epoch += 1;
         self.names = FileNames::new(self.epoch);
     }
@@ -155,7 +191,7 @@ proptest! {
     #[test]
     fn the_highest_row_of_each_key_counts_in_whatever_order_they_come(
         batches in prop::collection::vec((rows(), 0i64..60), 1..40),
-        steps in prop::collection::vec((0u8..8, any::<prop::sample::Index>()), 40..120),
+        steps in prop::collection::vec((0u8..12, any::<prop::sample::Index>()), 40..120),
     ) {
         // Two senders never say the same time here.
         let batches: Vec<_> = batches.into_iter().enumerate().map(|(number, (rows, at))| (rows, at * 100_000 + number as i64 * 1_000)).collect();
@@ -166,14 +202,23 @@ proptest! {
                     let (rows, arrival) = which.get(&batches);
                     world.count(rows, *arrival);
                 }
-                5 => world.make_runs(true, &none),
-                6 => world.make_runs(false, &none),
+                5 => world.store.is_away ^= true,
+                6 | 7 => world.make_runs(&none),
+                8 => world.hide_or_return(which),
+                9 | 10 => drop(world.count_deferred()),
                 _ => world.restart(),
             }
         }
         batches.iter().rev().for_each(|(rows, arrival)| world.count(rows, *arrival));
+        prop_assert!(world.key_index.missing().next().is_some() || world.counted == truth(&batches), "it says exact");
+        world.store.is_away = false;
+        if let Some((name, bytes)) = world.hidden.take() {
+            now(world.store.put_file(PARTITION, name, bytes)).expect("it is in memory");
+        }
+        while world.count_deferred() {}
+        prop_assert_eq!(world.key_index.missing().count(), 0);
         prop_assert_eq!(&world.counted, &truth(&batches));
-        (0..20).for_each(|_| world.make_runs(false, &none));
+        (0..20).for_each(|_| world.make_runs(&none));
         batches.iter().for_each(|(rows, arrival)| world.count(rows, *arrival));
         prop_assert_eq!(&world.counted, &truth(&batches), "all came again");
     }
@@ -185,23 +230,19 @@ fn memory_stays_small_and_deleted_keys_leave_the_files() {
     let row = |id: u8, amount: i64| (id, i64::from(id % 2), None, amount, true);
     for round in 0..40 {
         world.count(&(0..=255).map(|id| row(id, round)).collect::<Vec<_>>(), round * 1_000);
-        world.make_runs(false, &none);
+        world.make_runs(&none);
     }
-    (0..20).for_each(|_| world.make_runs(false, &none));
+    (0..20).for_each(|_| world.make_runs(&none));
     assert_eq!(world.counted.len(), 256);
-    let runs = |world: &World| world.upserts.tables["orders"].runs().to_vec();
+    let runs = |world: &World| world.key_index.tables["orders"].tree.runs().to_vec();
     assert!((1..8).contains(&runs(&world).len()), "{} runs", runs(&world).len());
-    assert!(world.upserts.bytes() < 40_000, "{} bytes", world.upserts.bytes());
+    assert!(world.key_index.bytes() < 40_000, "{} bytes", world.key_index.bytes());
     let deleted = Arc::new(BTreeSet::from([Key::int(1)]));
-    (0..40).for_each(|_| world.make_runs(false, &deleted));
+    (0..40).for_each(|_| world.make_runs(&deleted));
     assert!(runs(&world).iter().all(|run| run.deleted_keys == 1));
-    let read = |id: u8| {
-        let (table, rows) = (world.table(), [row(id, 0)]);
-        let upsert = UpsertBatch::new(&table, &batch(&table, &rows, 0)).expect("it is whole");
-        let mut wanted = WantedRows { table: table.name.clone(), ..WantedRows::default() };
-        world.upserts.find_unread(&upsert, &mut wanted);
-        let cold = (&world.store as &dyn Cold, PARTITION);
-        now(run_service::find(cold, &world.catalog, &wanted, &AtOnce)).expect("it is in memory").num_rows()
+    let mut read = |id: u8| {
+        world.key_index.forget_read();
+        world.prepare(&[row(id, 0)], 0).1.rows.iter().map(RecordBatch::num_rows).sum::<usize>()
     };
     assert!((0..100).all(|number| read(number * 2 + 1) == 0), "nothing is left of the deleted one");
     assert!((0..100).any(|number| read(number * 2) == 1));

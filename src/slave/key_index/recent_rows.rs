@@ -8,8 +8,8 @@ use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::compute::{concat_batches, interleave_record_batch};
 use hashbrown::HashMap;
 
+use super::latest_rows::{RowState, states_of, with_states};
 use super::row_key::{KeyColumns, KeyHash, Keys, hash};
-use super::{RowState, states_of, with_states};
 use crate::model::arrival::Arrival;
 use crate::model::schema::Table;
 

@@ -5,16 +5,16 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use arrow::array::{AsArray, BooleanArray, RecordBatch, UInt32Array};
-use arrow::compute::{concat_batches, filter_record_batch, take_record_batch};
-use arrow::datatypes::{DataType, Int64Type};
+use arrow::array::{RecordBatch, UInt32Array};
+use arrow::compute::{concat_batches, take_record_batch};
 use arrow::error::ArrowError;
 
 use super::latest_file::LatestFile;
+use super::latest_rows::{LatestRun, latest_schema};
 use super::row_key::{KeyColumns, Keys};
-use super::{LatestRun, latest_schema};
 use crate::model::id::Key;
 use crate::model::schema::Table;
+use crate::tiers::archive::rows_file;
 
 /// Rows of one file, at most.
 const FILE_ROWS: usize = if cfg!(test) { 50 } else { 32_768 };
@@ -99,7 +99,7 @@ impl RunMerge {
         let same = |one: &u32, other: &u32| keys.get(*one as usize) == keys.get(*other as usize);
         let latest = order.chunk_by(same).filter_map(|same| same.last().copied());
         let rows = take_record_batch(&rows, &latest.collect::<UInt32Array>())?;
-        without_deleted(&self.table, rows, &self.deleted_keys)
+        rows_file::without_keys(&self.table, &rows, &self.deleted_keys)
     }
 
     /// The rows of files that can be written. `is_last`: also the rest, which fills none.
@@ -120,19 +120,4 @@ impl RunMerge {
 pub fn files(rows: &RecordBatch) -> impl Iterator<Item = RecordBatch> {
     let length = rows.num_rows();
     (0..length).step_by(FILE_ROWS).map(move |from| rows.slice(from, FILE_ROWS.min(length - from)))
-}
-
-/// Leaves out the rows of deleted partition keys.
-pub fn without_deleted(table: &Table, rows: RecordBatch, deleted: &BTreeSet<Key>) -> Result<RecordBatch, ArrowError> {
-    if deleted.is_empty() {
-        return Ok(rows);
-    }
-    let column = rows.column(table.partition_by);
-    let is_kept: BooleanArray = match column.data_type() {
-        DataType::Int64 => {
-            column.as_primitive::<Int64Type>().iter().map(|key| Some(!deleted.contains(&Key::int(key?)))).collect()
-        }
-        _ => column.as_string::<i32>().iter().map(|key| Some(!deleted.contains(&Key::text(key?)))).collect(),
-    };
-    filter_record_batch(&rows, &is_kept)
 }

@@ -1,0 +1,330 @@
+//! The key index: which row of each key counts, in tables whose pushed rows replace one another. Pure.
+//!
+//! The latest row of each key is known: recent ones in memory, all others in runs of files. Of a new row and that one the later counts: the
+//! old one is taken back, and the new one is added. What comes after this, metrics and archive, only sees rows with weights.
+//!
+//! Invariant: of the rows with one key the highest counts, by version, removal, arrival. That is a maximum: neither order nor repetition
+//! matters. A row is decided only once all is known of its key; until then it is deferred.
+
+mod deferred_rows;
+pub mod key_filter;
+mod keyed_table;
+pub mod latest_file;
+pub mod latest_rows;
+pub mod recent_rows;
+pub mod row_key;
+pub mod run_merge;
+pub mod run_service;
+mod upsert_batch;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::model::catalog::Catalog;
+use crate::model::codec;
+use crate::model::id::Key;
+use crate::model::quality::Missing;
+use crate::model::rows::{Compression, decode_table_rows, encode_rows};
+use crate::model::schema::Table;
+use crate::runtime::backoff::Backoff;
+use crate::slave::file_names::FileNames;
+use crate::slave::files::attempts::Attempts;
+use crate::slave::files::run::file_names;
+use crate::tiers::archive::FileError;
+use deferred_rows::DeferredRows;
+use keyed_table::KeyedTable;
+use latest_file::LatestFile;
+use latest_rows::{FoundRows, LatestRun, LatestRunJob, WantedRows, latest_schema};
+use recent_rows::RecentRows;
+pub use upsert_batch::{Replaced, UpsertBatch};
+
+/// Deferred rows may need this many times `archive_memory`. Then counting waits.
+const DEFERRED_FACTOR: usize = 8;
+
+#[derive(Debug, Default)]
+pub struct KeyIndex {
+    tables: BTreeMap<Arc<str>, KeyedTable>,
+    lookup: Option<Lookup>,
+    /// To count deferred rows.
+    attempts: Attempts,
+    /// The table whose deferred rows were tried last: tables take turns.
+    tried: Option<Arc<str>>,
+    /// So many tables have deferred rows, some of which an earlier owner may have counted.
+    doubtful: usize,
+}
+
+/// The one that is under way.
+#[derive(Debug)]
+struct Lookup {
+    wanted: Arc<WantedRows>,
+    purpose: LookupFor,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LookupFor {
+    Chunks,
+    DeferredRows,
+}
+
+/// The stored form.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct KeyIndexSnapshot(Vec<TableSnapshot>);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct TableSnapshot {
+    table: Arc<str>,
+    /// The rows that are in no run, in the form of `rows`.
+    #[serde(with = "codec::byte_string")]
+    recent: Bytes,
+    runs: Vec<LatestRun>,
+    /// Why some rows are lost.
+    lost: Option<String>,
+}
+
+/// The stored form of deferred rows: by table, batches in the form of `rows`, and their partition keys.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct DeferredSnapshot(BTreeMap<Arc<str>, (Vec<Vec<u8>>, BTreeSet<Key>)>);
+
+impl KeyIndexSnapshot {
+    pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.0.iter().flat_map(|table| file_names(&table.runs))
+    }
+}
+
+impl KeyIndex {
+    // --- rows ---
+
+    /// Marks the rows of a batch whose earlier versions are not in memory. Adds their keys to `wanted`, unless a lookup has just failed.
+    pub fn find_unread(&self, batch: &mut UpsertBatch, wanted: &mut WantedRows) {
+        if let Some(table) = self.tables.get(&batch.table.name) {
+            batch.unread = table.find_unread(batch, wanted);
+        }
+    }
+
+    /// Defers the unread rows of a batch, and decides about the others. Gives those, and what to count for them.
+    pub fn apply(&mut self, batch: UpsertBatch) -> (UpsertBatch, Replaced) {
+        let keyed = self.tables.entry(batch.table.name.clone()).or_default();
+        let (batch, unread) = batch.without_unread();
+        unread.iter().for_each(|rows| keyed.deferred.push(&batch.table, rows));
+        keyed.deferred.settle();
+        let replaced = keyed.apply(&batch);
+        (batch, replaced)
+    }
+
+    // --- lookups ---
+
+    pub fn is_looking_up(&self) -> bool {
+        self.lookup.is_some()
+    }
+
+    pub fn begin_lookup(&mut self, wanted: WantedRows, purpose: LookupFor) -> Arc<WantedRows> {
+        self.lookup.insert(Lookup { wanted: Arc::new(wanted), purpose }).wanted.clone()
+    }
+
+    /// `None`: nobody waits for this lookup any more.
+    pub fn on_found(&mut self, table: &Table, wanted: &Arc<WantedRows>, found: &FoundRows) -> Option<LookupFor> {
+        let lookup = self.lookup.take_if(|lookup| Arc::ptr_eq(&lookup.wanted, wanted))?;
+        self.tables.entry(table.name.clone()).or_default().read(table, wanted, found);
+        Some(lookup.purpose)
+    }
+
+    /// No row waits for what was looked up.
+    pub fn forget_read(&mut self) {
+        self.tables.values_mut().for_each(KeyedTable::forget_read);
+    }
+
+    // --- deferred rows ---
+
+    fn tables_with_deferred(&self) -> usize {
+        self.tables.values().filter(|table| table.deferred.first().is_some()).count()
+    }
+
+    /// Has a table just counted its last deferred rows, of which an earlier owner may have counted some? `are_sinks_ours`: sinks show nothing
+    /// that this owner has not counted.
+    pub fn has_ended_doubtful_deferral(&mut self, are_sinks_ours: bool) -> bool {
+        let (before, now) = (self.doubtful, self.tables_with_deferred());
+        self.doubtful = if before > 0 || !are_sinks_ours { now } else { 0 };
+        now < before
+    }
+
+    /// When deferred rows are tried again, Unix milliseconds.
+    pub fn deferred_wake_ms(&self) -> Option<i64> {
+        (self.lookup.is_none() && self.tables_with_deferred() > 0).then(|| self.attempts.due_ms())
+    }
+
+    /// The keys that the deferred rows of the next attempt need.
+    pub fn next_deferred(&mut self, catalog: &Catalog) -> Option<WantedRows> {
+        let all = || catalog.tables().iter().filter_map(|it| Some((it, self.tables.get(&it.name)?.deferred.first()?)));
+        let after_last = all().skip_while(|(table, _)| Some(&table.name) != self.tried.as_ref()).nth(1);
+        let (table, rows) = after_last.or_else(|| all().next())?;
+        let mut wanted = WantedRows { table: table.name.clone(), ..WantedRows::default() };
+        self.find_unread(&mut UpsertBatch::of_latest(table, rows.clone()), &mut wanted);
+        self.tried = Some(table.name.clone());
+        Some(wanted)
+    }
+
+    /// Takes out the deferred rows that were tried, to `apply` them.
+    pub fn take_deferred(&mut self, now_ms: i64, table: &Arc<Table>, backoff: Backoff) -> Option<UpsertBatch> {
+        let mut batch = UpsertBatch::of_latest(table, self.tables.get_mut(&table.name)?.deferred.pop()?);
+        self.find_unread(&mut batch, &mut WantedRows::default());
+        match batch.unread.len() == batch.rows.num_rows() {
+            true => self.attempts.failed(now_ms, backoff),
+            false => self.attempts.succeeded(),
+        }
+        Some(batch)
+    }
+
+    /// The store works again, or has a file again.
+    pub fn retry_now(&mut self) {
+        self.attempts.retry_now();
+        self.tables.values_mut().for_each(|table| table.tree.retry_now());
+    }
+
+    /// What answers lack: rows that are deferred, and earlier rows that are lost.
+    pub fn missing(&self) -> impl Iterator<Item = Missing> {
+        self.tables.iter().flat_map(|(name, table)| {
+            let keys = table.deferred.keys();
+            let reason =
+                "updates wait for the earlier versions of their rows, which cannot be read from the cold tier now";
+            let deferred = (!keys.is_empty()).then(|| Missing::of_table(name, None, None, reason).only_of(keys));
+            let lost = table.lost.iter().map(|why| {
+                let reason = format!("part of the key index is lost, so updated rows may count twice: {why}");
+                Missing::of_table(name, None, None, reason)
+            });
+            deferred.into_iter().chain(lost)
+        })
+    }
+
+    // --- runs ---
+
+    pub fn bytes(&self) -> usize {
+        self.tables.values().map(KeyedTable::bytes).sum()
+    }
+
+    pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.tables.values().flat_map(|table| file_names(table.tree.runs()))
+    }
+
+    /// A file by its name, with its table.
+    pub fn file(&self, name: &str) -> Option<(&Arc<str>, &Arc<LatestFile>)> {
+        self.tables.iter().find_map(|(table, keyed)| Some((table, keyed.tree.file(name)?)))
+    }
+
+    /// Must counting wait until recent rows are in a run? `most`: memory for them.
+    pub fn is_full(&self, most: usize) -> bool {
+        self.tables.values().any(|table| table.is_full(most))
+    }
+
+    /// Did the last attempt to write recent rows fail?
+    pub fn is_failing(&self) -> bool {
+        self.tables.values().any(|table| table.tree.is_failing())
+    }
+
+    pub fn has_too_many_deferred(&self, most: usize) -> bool {
+        self.tables.values().map(|table| table.deferred.bytes()).sum::<usize>() > most.saturating_mul(DEFERRED_FACTOR)
+    }
+
+    /// Runs to make or to merge now.
+    pub fn jobs(
+        &mut self,
+        now_ms: i64,
+        most: usize,
+        (names, deleted_keys): (&mut FileNames, &Arc<BTreeSet<Key>>),
+    ) -> Vec<LatestRunJob> {
+        let tables = self.tables.iter_mut();
+        tables.flat_map(|(name, table)| table.jobs(now_ms, most, (name, names), deleted_keys)).collect()
+    }
+
+    /// When there may be a job, Unix milliseconds.
+    pub fn wake_ms(&self, most: usize, deleted_keys: usize) -> Option<i64> {
+        self.tables.values().filter_map(|table| table.wake_ms(most, deleted_keys)).min()
+    }
+
+    /// Gives the files that are not needed any more.
+    pub fn on_made(
+        &mut self,
+        now_ms: i64,
+        name: &str,
+        result: Result<LatestRun, FileError>,
+        backoff: Backoff,
+    ) -> Vec<Arc<str>> {
+        if result.is_ok() {
+            // Rows may have left memory: what was read before says nothing of them.
+            self.forget_read();
+            self.lookup = None;
+        }
+        let table = self.tables.values_mut().find(|table| table.tree.is_making(name));
+        table.map(|table| table.tree.on_made(now_ms, name, result, backoff)).unwrap_or_default()
+    }
+
+    /// An operator has declared a file lost. From now on rows may count beside others with their keys.
+    pub fn lose(&mut self, name: &str) {
+        for table in self.tables.values_mut().filter(|table| table.tree.file(name).is_some()) {
+            table.tree.forget(name);
+            table.lost.get_or_insert_with(|| format!("{name} was declared lost"));
+        }
+        self.lookup = None;
+    }
+
+    // --- deleted keys ---
+
+    /// Takes the rows of these partition keys out of memory.
+    pub fn erase(&mut self, catalog: &Catalog, keys: &BTreeSet<Key>) {
+        for table in catalog.tables() {
+            self.tables.get_mut(&table.name).into_iter().for_each(|keyed| keyed.erase(table, keys));
+        }
+    }
+
+    /// Is nothing of so many deleted keys in runs, or on its way there?
+    pub fn has_erased(&self, deleted_keys: usize) -> bool {
+        self.tables.values().all(|table| table.tree.has_erased(deleted_keys))
+    }
+
+    /// It is not known of which deleted keys runs have something.
+    pub fn doubt_erasure(&mut self) {
+        self.tables.values_mut().for_each(|table| table.tree.doubt_erasure());
+    }
+
+    // --- snapshots ---
+
+    pub fn snapshot(&self, catalog: &Catalog) -> (KeyIndexSnapshot, DeferredSnapshot) {
+        let (mut tables, mut all_deferred) = (Vec::new(), BTreeMap::new());
+        for table in catalog.tables() {
+            let Some(keyed) = self.tables.get(&table.name) else { continue };
+            let recent = encode_rows(&keyed.recent().sorted(table), Compression::Lz4);
+            let (runs, lost) = (keyed.tree.runs().to_vec(), keyed.lost.clone());
+            tables.push(TableSnapshot { table: table.name.clone(), recent: recent.into(), runs, lost });
+            let deferred = keyed.deferred.batches().map(|rows| encode_rows(rows, Compression::Lz4)).collect();
+            all_deferred.insert(table.name.clone(), (deferred, keyed.deferred.keys().clone()));
+        }
+        (KeyIndexSnapshot(tables), DeferredSnapshot(all_deferred))
+    }
+
+    /// Gives also the files of tables that are not defined any more. `None`: its rows cannot be read.
+    pub fn restore(
+        catalog: &Catalog,
+        (snapshot, mut deferred): (KeyIndexSnapshot, DeferredSnapshot),
+    ) -> Option<(Self, Vec<Arc<str>>)> {
+        let (mut tables, mut unneeded) = (BTreeMap::new(), Vec::new());
+        for TableSnapshot { table: name, recent, runs, lost } in snapshot.0 {
+            let Some(table) = catalog.tables().iter().find(|table| table.name == name) else {
+                unneeded.extend(file_names(&runs).filter(|_| catalog.is_dropped(&name)).cloned());
+                continue;
+            };
+            let decode = |bytes: Bytes| decode_table_rows(table, &latest_schema(table), &bytes).ok();
+            let (batches, keys) = deferred.0.remove(&name).unwrap_or_default();
+            let batches: Vec<_> = batches.into_iter().map(|rows| decode(rows.into())).collect::<Option<_>>()?;
+            let (recent, deferred) =
+                (RecentRows::of(table, &decode(recent)?), DeferredRows::restore(table, &batches, keys));
+            tables.insert(name, KeyedTable::restore((recent, deferred), runs, lost));
+        }
+        let index = Self { tables, ..Self::default() };
+        Some((Self { doubtful: index.tables_with_deferred(), ..index }, unneeded))
+    }
+}
+
+#[cfg(test)]
+mod tests;

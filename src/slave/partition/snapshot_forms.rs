@@ -1,0 +1,169 @@
+//! The parts of a snapshot, and the forms in which releases have stored them. Pure.
+//!
+//! Invariant: every form that was ever written is read. What a form does not have is empty.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::erasing::Erasure;
+use super::gap_ledger::GapLedger;
+use super::snapshot::{ChunkPosition, SinkCheckpoints, SnapshotError};
+use super::watermarks::Watermarks;
+use crate::model::applied::Applied;
+use crate::model::block::MetricTableId;
+use crate::model::codec::{self, CodecError};
+use crate::model::id::SourceId;
+use crate::slave::archive::ArchiveSnapshot;
+use crate::slave::archive::backfill::Backfill;
+use crate::slave::closed_days::ClosedDaysSnapshot;
+use crate::slave::fold::FoldSnapshot;
+use crate::slave::fold::removals::RemovedDays;
+use crate::slave::fold::uncomputed::UncomputedRows;
+use crate::slave::key_index::{DeferredSnapshot, KeyIndexSnapshot};
+use crate::tiers::SINKS;
+use crate::tiers::archive::RowDays;
+
+/// Grows with every change of the form; frames have a version of their own. The snapshot's number, then `Parts` in their order, compressed
+/// by zstd.
+pub(super) const FORM: u32 = 11;
+pub(super) const FORM_WITHOUT_PENDING: u32 = 10;
+pub(super) const FORM_UNCOMPRESSED: u32 = 9;
+/// Snapshots had no number, and no `Publication`.
+const FORM_WITHOUT_NUMBER: u32 = 8;
+/// All days were in memory.
+const FORM_WITHOUT_CLOSED: u32 = 7;
+/// No row replaced another.
+const FORM_WITHOUT_KEY_INDEX: u32 = 6;
+/// There was no archive.
+const FORM_WITHOUT_ROWS: u32 = 5;
+/// There was no cold tier, and nothing was removed.
+const FORM_TWO_SINKS: u32 = 4;
+/// The reason why the state is withheld for good stands before the body. A release that does not know this form rejects it, and so does not
+/// take the state for complete.
+pub(super) const FORM_WITHHELD: u32 = 3;
+/// The body alone: releases that wrote this form saved no sink checkpoints.
+const FORM_BARE: u32 = 2;
+
+/// Decoded first: only then is it known how to decode the rest.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SnapshotHeader {
+    pub form: u32,
+    pub definitions: u64,
+    #[serde(with = "codec::byte_string")]
+    pub body: Bytes,
+}
+
+pub(super) struct Parts {
+    /// An error is the reason why the state is withheld for good.
+    pub checkpoints: Result<SinkCheckpoints, String>,
+    pub removed: RemovedDays,
+    /// `None`: there was no archive.
+    pub rows: Option<Rows>,
+    pub key_index: KeyIndexSnapshot,
+    pub closed: ClosedDaysSnapshot,
+    pub body: Body,
+    pub publication: Publication,
+    pub pending: Pending,
+}
+
+/// The rows that were counted, and the metric tables that have them.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Rows {
+    pub tables: Vec<Vec<MetricTableId>>,
+    pub archive: ArchiveSnapshot,
+    pub backfill: Backfill,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Body {
+    pub position: ChunkPosition,
+    pub watermarks: Watermarks,
+    pub applied: Applied,
+    pub ledger: GapLedger,
+    pub tables: BTreeMap<SourceId, Arc<str>>,
+    pub keys_pruned_ms: i64,
+    pub uncertain_requests: u64,
+    pub rows: u64,
+    pub fold: FoldSnapshot,
+}
+
+/// What sinks have not heard of changed definitions.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Publication {
+    pub unpublished: BTreeSet<MetricTableId>,
+    /// Of each sink's checkpoint.
+    pub anew: [Vec<MetricTableId>; SINKS.len()],
+}
+
+/// What is still to be counted, or to be removed.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Pending {
+    /// Of each file of the archive: they tell when its rows expire.
+    pub file_days: Vec<RowDays>,
+    pub deferred: DeferredSnapshot,
+    pub uncomputed: UncomputedRows,
+    pub erasure: Erasure,
+}
+
+fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    codec::from_bytes("snapshot", bytes)
+}
+
+impl Parts {
+    fn of(checkpoints: Result<SinkCheckpoints, String>, body: Body) -> Self {
+        let (removed, key_index, closed, publication, pending) = Default::default();
+        Self { checkpoints, removed, rows: None, key_index, closed, body, publication, pending }
+    }
+
+    pub fn decode(header: &SnapshotHeader) -> Result<Self, SnapshotError> {
+        let stored = &header.body[..];
+        let numbered = stored.get(size_of::<u64>()..).unwrap_or_default();
+        let unpacked = || zstd::decode_all(numbered).map_err(|error| CodecError::malformed("snapshot", error));
+        Ok(match header.form {
+            FORM_BARE => Self::of(Ok(SinkCheckpoints::default()), read(stored)?),
+            FORM_WITHHELD => read(stored).map(|(reason, body)| Self::of(Err(reason), body))?,
+            FORM_TWO_SINKS => {
+                read(stored).map(|([hot, cache], body): ([_; 2], _)| Self::of(Ok([hot, cache, None]), body))?
+            }
+            FORM_WITHOUT_ROWS => {
+                let (checkpoints, removed, body) = read(stored)?;
+                Self { removed, ..Self::of(Ok(checkpoints), body) }
+            }
+            FORM_WITHOUT_KEY_INDEX => {
+                let (checkpoints, removed, rows, body) = read(stored)?;
+                Self { removed, rows: Some(rows), ..Self::of(Ok(checkpoints), body) }
+            }
+            FORM_WITHOUT_CLOSED => {
+                let (checkpoints, removed, rows, key_index, body) = read(stored)?;
+                Self { removed, rows: Some(rows), key_index, ..Self::of(Ok(checkpoints), body) }
+            }
+            FORM_WITHOUT_NUMBER => {
+                let (checkpoints, removed, rows, key_index, closed, body) = read(stored)?;
+                Self { removed, rows: Some(rows), key_index, closed, ..Self::of(Ok(checkpoints), body) }
+            }
+            FORM_UNCOMPRESSED | FORM_WITHOUT_PENDING => {
+                let (checkpoints, removed, rows, key_index, closed, body, publication) =
+                    if header.form == FORM_UNCOMPRESSED { read(numbered)? } else { read(&unpacked()?)? };
+                Self { removed, rows: Some(rows), key_index, closed, publication, ..Self::of(Ok(checkpoints), body) }
+            }
+            FORM => {
+                let (checkpoints, removed, rows, key_index, closed, body, publication, pending) = read(&unpacked()?)?;
+                Self {
+                    checkpoints: Ok(checkpoints),
+                    removed,
+                    rows: Some(rows),
+                    key_index,
+                    closed,
+                    body,
+                    publication,
+                    pending,
+                }
+            }
+            found => return Err(SnapshotError::Form { found }),
+        })
+    }
+}

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use thiserror::Error;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::block::MetricTableId;
+use super::block::{Day, MetricTableId};
 use super::metric::{Metric, MetricConfig, MetricError, MetricTable};
 use super::schema::{SchemaError, Table, TableConfig};
 use super::window::Calendar;
@@ -43,6 +43,9 @@ pub struct Catalog {
     streams: BTreeMap<Arc<str>, Arc<str>>,
     fingerprint: u64,
 }
+
+/// A row that goes by its own clocks is up to so many days beside its window.
+const OWN_CLOCKS_DAYS: Day = 2;
 
 fn find<'a, T>(all: &'a [Arc<T>], name: &str, name_of: impl Fn(&T) -> &str) -> Option<&'a Arc<T>> {
     all.iter().find(|one| name_of(one).eq_ignore_ascii_case(name))
@@ -212,6 +215,18 @@ impl Catalog {
     /// The rows of a table, as questions see them.
     pub fn row_table(&self, name: &str) -> Option<&Arc<MetricTable>> {
         self.row_tables.iter().find(|rows| rows.metric.table.is_named(name))
+    }
+
+    /// Rows of this table before this day may be removed; `None`: all are kept. No query reads them, and no metric needs them to be computed
+    /// again. Rows without a time stay.
+    pub fn first_row_day(&self, table: &str, today: Day) -> Option<Day> {
+        let rows = self.row_table(table)?;
+        let needed = |metric: &Arc<MetricTable>| {
+            let beside = if metric.metric.zone_by.is_some() { OWN_CLOCKS_DAYS } else { 0 };
+            Some(metric.first_stored_day(today)?.saturating_sub(beside))
+        };
+        let metrics = self.counted_tables().filter(|metric| metric.metric.table.name == rows.metric.table.name);
+        Some(metrics.filter_map(needed).fold(rows.first_stored_day(today)?, Day::min))
     }
 
     /// Changes with any change of a definition.

@@ -166,8 +166,7 @@ impl DefinitionSet {
         for metric in &now.metrics {
             let before = self.metrics.iter().find(|before| before.name == metric.name);
             if before.is_some_and(|before| before.keep_days != metric.keep_days) {
-                let kept = metric.keep_days.map_or("all days".to_owned(), |days| format!("{days} days"));
-                say(format!("metric '{}' keeps {kept}", metric.name));
+                say(format!("metric '{}' keeps {}", metric.name, kept(metric.keep_days)));
             }
         }
         for earlier in now.answering.iter().filter(|earlier| !self.answering.contains(earlier)) {
@@ -176,7 +175,8 @@ impl DefinitionSet {
         for table in &now.tables {
             let Some(before) = self.tables.iter().find(|it| it.first_name() == table.first_name()) else { continue };
             let renamed = renamed(before, table);
-            if renamed.is_empty() && before.stored() == table.stored() && before != table {
+            let reads_otherwise = *table != TableConfig { keep_days: table.keep_days, ..before.clone() };
+            if renamed.is_empty() && before.stored() == table.stored() && reads_otherwise {
                 say(format!("table '{}' reads rows in another way from now on", table.name));
             }
             renamed.into_iter().for_each(&mut say);
@@ -186,8 +186,23 @@ impl DefinitionSet {
                 say(format!("source '{}' captures {}", source.name, source.tables.join(", ")));
             }
         }
+        let retention = |table: &TableConfig| {
+            let before = self.tables.iter().find(|it| it.first_name() == table.first_name())?.keep_days;
+            let text = format!(
+                "table '{}' keeps {} of rows, and its metrics at most as many",
+                table.name,
+                kept(table.keep_days)
+            );
+            let drops = table.keep_days.is_some_and(|days| before.is_none_or(|before| days < before));
+            (before != table.keep_days).then_some(DescribedChange { text, drops })
+        };
+        changes.extend(now.tables.iter().filter_map(retention));
         Ok(changes)
     }
+}
+
+fn kept(keep_days: Option<u16>) -> String {
+    keep_days.map_or("all days".to_owned(), |days| format!("{days} days"))
 }
 
 /// Says which names of a table are new.
@@ -334,6 +349,26 @@ mod tests {
             assert!(changes.iter().any(|change| change.text.contains(text)), "{text}: {changes:?}");
         }
         assert_eq!(changes.len(), 4);
+    }
+
+    #[test]
+    fn a_table_that_keeps_fewer_days_loses_rows_and_limits_its_metrics() {
+        let all = set(&[metric("long", ""), metric("short", "keep_days = 3")].concat());
+        let mut month = all.clone();
+        month.tables[0].keep_days = Some(30);
+        let drops = |before: &DefinitionSet, now| {
+            before.changes(now, |_| false).expect("it may change").iter().map(|it| it.drops).collect::<Vec<_>>()
+        };
+        assert_eq!((drops(&all, &month), drops(&month, &all)), (vec![true], vec![false]));
+        let catalog = |set: &DefinitionSet| Catalog::new(&set.tables, &set.metrics, Calendar::utc()).expect("valid");
+        let kept: Vec<_> = catalog(&month).metrics().iter().map(|metric| metric.keep_days).collect();
+        assert_eq!(kept, [Some(30), Some(3)]);
+        // 2026-11-22, so the first day that is kept is 23 October.
+        let today = 20_779;
+        let first_row_day = |set: &DefinitionSet| catalog(set).first_row_day("orders", today);
+        assert_eq!((first_row_day(&all), first_row_day(&month)), (None, Some(today - 31)));
+        month.metrics[0].windows = vec![crate::model::window::WindowKind::Month];
+        assert_eq!(first_row_day(&month), Some(today - 53), "all of October can be computed again");
     }
 
     #[test]

@@ -13,9 +13,9 @@ use xxhash_rust::xxh3::Xxh3;
 
 pub use super::aggregate_call::Function;
 use super::aggregate_call::{AggregateCall, output_type};
-use super::block::MetricTableId;
+use super::block::{Day, MetricTableId};
 use super::expr::{Expr, NameScope, expect_end, parse_whole, parser, type_name};
-use super::schema::{ColumnType, MAX_COLUMN_PRECISION, Table, is_plain_name};
+use super::schema::{ColumnType, KEEP_A_DAY, MAX_COLUMN_PRECISION, Table, is_plain_name};
 use super::sql_error::SqlError;
 use super::window::WindowKind;
 
@@ -65,6 +65,7 @@ pub struct Metric {
     pub group: Vec<usize>,
     pub aggregates: Vec<Aggregate>,
     pub windows: Vec<WindowKind>,
+    /// No more than its table keeps: it could not be computed again for other days.
     pub keep_days: Option<u16>,
     /// The column with each row's zone.
     pub zone_by: Option<usize>,
@@ -92,7 +93,7 @@ impl MetricTable {
             group: vec![table.partition_by],
             aggregates: Vec::new(),
             windows: Vec::new(),
-            keep_days: None,
+            keep_days: table.keep_days,
             zone_by: None,
         };
         let schema = table.schema.project(&table.columns_of_rows()).expect("the columns are the schema's own");
@@ -103,6 +104,16 @@ impl MetricTable {
             window: WindowKind::Minute,
             schema: Arc::new(schema),
         }
+    }
+
+    /// The first day that answers have; `None`: all are kept. A week or month of which some days are kept is kept whole.
+    pub fn first_kept_day(&self, today: Day) -> Option<Day> {
+        Some(self.window.first_day(today.saturating_sub(self.metric.keep_days?.into())))
+    }
+
+    /// The first day that is stored. Queries count the days by their own clocks, so it is one more than they ask for.
+    pub fn first_stored_day(&self, today: Day) -> Option<Day> {
+        Some(self.first_kept_day(today)?.saturating_sub(1))
     }
 
     /// Does it have a table's rows, not results?
@@ -163,7 +174,7 @@ impl Metric {
             return Err(plain("windows", "one or more of minute, hour, day, week, month are needed, each once"));
         }
         if config.keep_days == Some(0) {
-            return Err(plain("keep_days", "at least one day before today must be kept; without keep_days all are"));
+            return Err(plain("keep_days", KEEP_A_DAY));
         }
         let zone = |name: &String| match table.column(name) {
             Some(column) if table.columns[column].kind == ColumnType::Text => Ok(column),
@@ -171,7 +182,8 @@ impl Metric {
             None => Err(plain("zone_by", format!("table '{}' has no column '{name}'", table.name))),
         };
         let zone_by = config.zone_by.as_ref().map(zone).transpose()?;
-        let (name, keep_days) = (config.name.as_str().into(), config.keep_days);
+        let (name, keep_days) =
+            (config.name.as_str().into(), config.keep_days.into_iter().chain(table.keep_days).min());
         Ok(Self { name, table: table.clone(), filter, group, aggregates, windows, keep_days, zone_by })
     }
 

@@ -30,6 +30,8 @@ pub struct Missing {
     pub reason: String,
 }
 
+const EXPIRED: &str = "they were older than the metric's keep_days, and were removed";
+
 /// Before the hashes of partition keys, in the place of a source's name. A record has no field for them, and earlier releases must be able to
 /// read it: they take the gap for one of all keys.
 const KEYS: &str = "/keys/";
@@ -69,6 +71,16 @@ impl Missing {
         let Some(digits) = name.strip_prefix(KEYS) else { return true };
         keys.iter().map(key_digits).any(|asked| digits.as_bytes().chunks(KEY_DIGITS).any(|it| it == asked.as_bytes()))
     }
+
+    /// A metric table has lost windows before this time, as its `keep_days` demands. That is no gap for queries that keep as few days. But
+    /// a record outlives its owner's definitions.
+    pub fn expired(metric_table: &str, before_ms: i64) -> Self {
+        Self::of_table(metric_table, Some((0, before_ms)), None, EXPIRED)
+    }
+
+    pub fn is_expired(&self) -> bool {
+        self.reason == EXPIRED
+    }
 }
 
 /// Something for which there is no answer at present.
@@ -105,6 +117,6 @@ impl Record {
 
     /// No gaps and nothing unavailable: blocks up to `version` are exact as of `as_of_ms`.
     pub fn is_complete(&self) -> bool {
-        self.missing.is_empty() && self.missing_more == 0 && self.unavailable.is_empty()
+        self.missing.iter().all(Missing::is_expired) && self.missing_more == 0 && self.unavailable.is_empty()
     }
 }

@@ -35,6 +35,8 @@ pub enum ColumnType {
     Date,
 }
 
+pub(super) const KEEP_A_DAY: &str = "at least one day before today must be kept; without keep_days all are";
+
 /// The largest precision of a decimal column.
 pub const MAX_COLUMN_PRECISION: u8 = 28;
 
@@ -115,8 +117,8 @@ impl<'de> Deserialize<'de> for ColumnType {
 #[error("table '{table}': {reason}")]
 pub struct SchemaError {
     pub table: String,
-    /// The key of the definition that is wrong: `name`, `key`, `version`, `partition_by`, `time`, `datetime_zone` or
-    /// `columns`.
+    /// The key of the definition that is wrong: `name`, `key`, `version`, `partition_by`, `time`, `datetime_zone`,
+    /// `keep_days` or `columns`.
     pub field: &'static str,
     pub reason: String,
 }
@@ -168,6 +170,7 @@ pub struct Table {
     pub time: usize,
     /// The zone of times that come without one.
     pub zone: Tz,
+    pub keep_days: Option<u16>,
     /// The columns as Arrow fields, without weight and position.
     pub schema: SchemaRef,
     /// Changes whenever a body encoded before could be misread.
@@ -246,6 +249,9 @@ impl Table {
         if let Some((name, other, shared)) = shared_name(&columns) {
             return Err(fail("columns", format!("column '{name}': '{shared}' in its 'from' also means '{other}'")));
         }
+        if config.keep_days == Some(0) {
+            return Err(fail("keep_days", KEEP_A_DAY.into()));
+        }
         let zone = config.datetime_zone.as_deref().unwrap_or("UTC");
         let zone = zone.parse().map_err(|_| fail("datetime_zone", UnknownZone(zone.to_owned()).to_string()))?;
         let find = |field, name: &String| {
@@ -310,6 +316,7 @@ impl Table {
             partition_by,
             time,
             zone,
+            keep_days: config.keep_days,
             schema,
             fingerprint,
             upsert_fingerprint,

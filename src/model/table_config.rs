@@ -27,6 +27,9 @@ pub struct TableConfig {
     /// IANA name of the zone of times that come without one. `None`: the cluster's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub datetime_zone: Option<String>,
+    /// The rows of so many days before today are kept, and no metric keeps more; `None`: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_days: Option<u16>,
     /// A column's type, or a table of its type, its other names, and whether it came later or was dropped.
     pub columns: toml::map::Map<String, toml::Value>,
 }
@@ -48,6 +51,8 @@ impl From<&Table> for TableConfig {
             partition_by: name(table.partition_by),
             time: name(table.time),
             datetime_zone: Some(table.zone.name().to_owned()),
+            // It says nothing about how rows are read, and senders of earlier releases refuse it.
+            keep_days: None,
             columns: table.columns.iter().map(column).collect(),
         }
     }
@@ -79,6 +84,7 @@ impl TableConfig {
             partition_by: first_name(&self.partition_by),
             time: first_name(&self.time),
             datetime_zone: None,
+            keep_days: None,
             columns: first.into_iter().chain(added).map(stored).collect(),
         }
     }

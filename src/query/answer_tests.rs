@@ -29,7 +29,8 @@ fn sample() -> RecordBatch {
 }
 
 fn quality() -> Quality {
-    let asked = QueryScope { metric_table: "gmv_hour", table: "orders", keys: None, from_ms: 0, to_ms: 1 };
+    let asked =
+        QueryScope { metric_table: "gmv_hour", table: "orders", keys: None, from_ms: 0, to_ms: 1, beside_ms: 0 };
     Quality::of(&[], asked, Modes::default(), 1_000)
 }
 

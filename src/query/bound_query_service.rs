@@ -10,9 +10,11 @@ use arrow::array::RecordBatch;
 use super::QueryError;
 use super::engine::block::Block;
 use super::engine::{BlocksNeeded, Execution};
+use super::quality::{Quality, QueryScope};
 use super::read::blocks::{BlockOrigin, ReadKey, runs};
 use super::read::reader_service::BlockReader;
 use super::read::reading::{PartitionRead, ReadBlocks};
+use super::retention::RetentionCut;
 use super::settings::Settings;
 use super::sql::plan::{BoundPlan, QueryPlan};
 use super::sql::plan_cache::PreparedQuery;
@@ -20,11 +22,14 @@ use super::sql::pruning::Scan;
 use crate::model::catalog::Catalog;
 use crate::model::expr::EvaluationContext;
 use crate::model::id::PartitionId;
+use crate::model::mode::Modes;
 use crate::runtime::clock::instant;
 
 /// Stored bytes of small blocks that are processed at once.
 const GROUPED_RUN_BYTES: usize = 4 << 20;
 const ROWS_RUN_BYTES: usize = 256 << 10;
+/// Two zones are never further apart.
+const OWN_CLOCKS_MS: i64 = 27 * 3_600_000;
 
 pub fn context<'a>(prepared: &'a PreparedQuery, catalog: &'a Catalog, now_us: i64) -> EvaluationContext<'a> {
     EvaluationContext { params: &prepared.params, now_us, calendar: catalog.calendar() }
@@ -57,6 +62,7 @@ pub struct NotedRows {
 pub struct BoundQuery {
     pub prepared: Arc<PreparedQuery>,
     pub bound: BoundPlan,
+    pub cut: Option<RetentionCut>,
     pub now_us: i64,
     pub deadline: Instant,
 }
@@ -67,6 +73,34 @@ impl BoundQuery {
         let days = &self.bound.scan.days;
         let count = i64::from(*days.end()) - i64::from(*days.start()) + 1;
         self.bound.scan.keys.is_none() && count > i64::from(settings.broad_days)
+    }
+
+    /// Only gaps in the days that the query can touch matter.
+    pub fn quality(&self, reads: &[PartitionRead], catalog: &Catalog, modes: Modes, now_ms: i64) -> Quality {
+        let (table, windows_us, calendar) =
+            (&self.prepared.plan.table, &self.bound.scan.windows_us, catalog.calendar());
+        let kept_us = self.cut.map_or(i64::MIN, |cut| calendar.day_start(cut.first_day));
+        let end_us = match *windows_us.end() {
+            i64::MAX => i64::MAX,
+            last => calendar.window_end(table.window, last),
+        };
+        let scope = QueryScope {
+            metric_table: &table.name,
+            table: &table.metric.table.name,
+            keys: self.bound.scan.keys.as_deref(),
+            from_ms: kept_us.max(*windows_us.start()).div_euclid(1_000),
+            to_ms: end_us.div_euclid(1_000).saturating_add(1),
+            beside_ms: if table.metric.zone_by.is_some() { OWN_CLOCKS_MS } else { 0 },
+        };
+        let mut quality = Quality::of(reads.iter().map(|read| &read.evidence), scope, modes, now_ms);
+        if let Some(cut) = &self.cut {
+            cut.state(&self.prepared.plan, &mut quality);
+        }
+        if !table.is_of_rows() && catalog.is_changing(&table.metric.name) {
+            let name = &table.metric.name;
+            quality.notes.push(format!("by the earlier definition of '{name}': the new one is still being computed"));
+        }
+        quality
     }
 
     pub fn rows(

@@ -195,9 +195,14 @@ impl World {
     }
 
     pub fn with_owners(owners: Arc<dyn OwnerReads>, change: impl FnOnce(&mut Settings)) -> Self {
+        Self::defined(DEFINITIONS, owners, change)
+    }
+
+    pub fn defined(definitions: &str, owners: Arc<dyn OwnerReads>, change: impl FnOnce(&mut Settings)) -> Self {
+        let catalog = Arc::new(catalog_of(definitions, Calendar::utc()));
         let mut settings = Settings::for_tests();
         change(&mut settings);
-        let (catalog, clock, metrics) = (catalog(), Clock::manual(NOW_MS), Metrics::default());
+        let (clock, metrics) = (Clock::manual(NOW_MS), Metrics::default());
         let cache = Arc::new(MemoryCache::new(PARTITIONS, 1 << 20));
         let hot = Arc::new(MemoryHot::new(PARTITIONS));
         let cold = Arc::new(SwitchedCold::new(&catalog));

@@ -19,6 +19,7 @@ pub mod formula;
 mod present_definitions_service;
 pub mod quality;
 pub mod query_log;
+pub mod retention;
 pub mod settings;
 pub mod text;
 pub mod unavailable_parts;

@@ -13,10 +13,8 @@ use super::unavailable_parts::UnavailableParts;
 use crate::model::block::Day;
 use crate::model::days::Days;
 use crate::model::id::{Key, PartitionId};
-use crate::model::metric::MetricTable;
 use crate::model::mode::Modes;
 use crate::model::quality::{Missing, Record};
-use crate::model::window::Calendar;
 
 /// The most gaps that an answer lists. The others are counted.
 const MAX_LISTED: usize = 256;
@@ -117,6 +115,8 @@ pub struct QueryScope<'a> {
     /// The time range of the windows asked for (Unix milliseconds, end exclusive); `i64::MIN` and `MAX` if open.
     pub from_ms: i64,
     pub to_ms: i64,
+    /// So far the times of rows may be from their windows.
+    pub beside_ms: i64,
 }
 
 /// Changes that an answer lacks.
@@ -233,22 +233,6 @@ impl Quality {
         quality
     }
 
-    /// Says which days the metric no longer keeps, if the answer is about them. `from_us`: the first window asked for.
-    pub fn leave_out_removed_days(&mut self, table: &MetricTable, calendar: &Calendar, (from_us, today): (i64, Day)) {
-        let Some(keep_days) = table.metric.keep_days else { return };
-        let first = table.window.first_day(today.saturating_sub(keep_days.into()));
-        if from_us >= calendar.day_start(first) {
-            return;
-        }
-        let (what, reason) = (format!("{} before {}", table.name, day(first)), format!("kept for {keep_days} days"));
-        if from_us == i64::MIN {
-            // Nobody asked for these days by name.
-            self.notes.push(format!("without {what}: {reason}"));
-        } else {
-            self.add_unavailable(&what, &reason);
-        }
-    }
-
     pub fn add_unavailable(&mut self, what: &str, reason: &str) {
         (self.exact, self.missing_unknown) = (false, true);
         self.unavailable.push(UnavailablePart { what: what.into(), reason: reason.into() });
@@ -354,7 +338,11 @@ fn is_relevant(gap: &Missing, scope: QueryScope<'_>) -> bool {
         return false;
     }
     match gap.hours_ms {
-        Some((from, to)) => from < scope.to_ms && to > scope.from_ms,
+        Some((from, to)) => {
+            // Days expire by their windows. Zero stands for the beginning of time.
+            let beside_ms = if gap.is_expired() { 0 } else { scope.beside_ms };
+            (from == 0 || from < scope.to_ms.saturating_add(beside_ms)) && to > scope.from_ms.saturating_sub(beside_ms)
+        }
         None => true,
     }
 }

@@ -21,7 +21,7 @@ use super::admission::{AdmissionLimits, ClientId};
 use super::ahead::ahead_service::Ahead;
 use super::asked_days::AskedDays;
 use super::bound_query_service::{BoundQuery, NotedRows, context, read_keys};
-use super::quality::{Quality, QualityRequirement, QueryScope, ServedBy};
+use super::quality::{Quality, QualityRequirement, ServedBy};
 use super::query_log::{AnsweredQuery, QueryLog};
 use super::read::blocks::{LocalBlocks, ReadKey};
 use super::read::compare_service::Comparer;
@@ -29,7 +29,9 @@ use super::read::differences::Differences;
 use super::read::permit::{LazyPermit, QuerySlots};
 use super::read::reader_service::BlockReader;
 use super::read::reading::{PartitionRead, ReadRequirement};
+use super::read::rows_service::AskedRows;
 use super::read::single_flight::SingleFlight;
+use super::retention::RetentionCut;
 use super::settings::Settings;
 use super::sql::catalog_listing;
 use super::sql::plan_cache::PlanCache;
@@ -131,8 +133,6 @@ pub(super) struct Started {
 
 /// This part of a query's deadline is left for the answer itself.
 const COMPUTING_PART: u32 = 10;
-/// Two zones are never further apart.
-const OWN_CLOCKS_MS: i64 = 27 * 3_600_000;
 /// The most partitions that a query reads in parallel.
 const MAX_PARALLEL_READS: usize = 16;
 /// The same for reads of rows, which hold whole files in memory.
@@ -286,12 +286,15 @@ impl QueryService {
         }
         let prepared = plans.prepare(request.sql)?;
         let now_us = started.now_ms.saturating_mul(1_000);
-        let mut bound = prepared.bind(&context(&prepared, catalog, now_us))?;
+        let context = context(&prepared, catalog, now_us);
+        let mut bound = prepared.bind(&context)?;
         if let Some(key) = &caller.only {
             bound.scan.keep_only(key);
         }
+        let days = AskedDays::of(&bound.scan.days, catalog.calendar().day_of(now_us));
+        let cut = RetentionCut::apply(&prepared.plan, &mut bound.scan, &context);
         let deadline = started.at + self.settings().deadline.duration();
-        let query = BoundQuery { prepared, bound, now_us, deadline };
+        let query = BoundQuery { prepared, bound, cut, now_us, deadline };
         // Waits for tiers and owners leave some time for the answer itself.
         let until = deadline - self.settings().deadline.duration() / COMPUTING_PART;
         let planned = instant();
@@ -318,7 +321,7 @@ impl QueryService {
             // The slot for hot is released before the rows are processed, which costs hot nothing.
             let to_hot = self.hot_slots.lazy_permit(request.client);
             let reads = match is_of_rows {
-                true => self.read_rows(&query, until).await,
+                true => self.read_rows(&query, (request.after, until)).await,
                 false => self.read_all(&query, read_requirement, (request.after, until), &to_hot).await,
             };
             let has_older = is_broad && !read_requirement.accepts_old_cold;
@@ -329,7 +332,7 @@ impl QueryService {
             let reads = reads.map_err(|error| self.blame_cold(&query, is_broad, error))?;
             drop(to_hot);
             let read = instant();
-            let mut quality = self.quality(&query, &reads);
+            let mut quality = query.quality(&reads, catalog, self.modes(), self.now_ms());
             if caller.only.is_some() {
                 quality.hide_counts();
             }
@@ -355,7 +358,7 @@ impl QueryService {
                 caller,
                 form: &query.prepared.form,
                 text: &query.prepared.text,
-                days: AskedDays::of(&query.bound.scan.days, catalog.calendar().day_of(now_us)),
+                days,
                 took: timing.total(),
                 read_bytes,
                 is_exact: quality.exact,
@@ -391,10 +394,16 @@ impl QueryService {
     }
 
     /// For a table of rows.
-    async fn read_rows(&self, query: &BoundQuery, until: Instant) -> Result<Vec<PartitionRead>, QueryError> {
-        let (table, bytes, catalog) = (&query.prepared.plan.table, AtomicUsize::new(0), &self.catalog());
+    async fn read_rows(
+        &self,
+        query: &BoundQuery,
+        (after, until): (Option<&IngestToken>, Instant),
+    ) -> Result<Vec<PartitionRead>, QueryError> {
+        let (table, first_day) = (&query.prepared.plan.table, query.cut.map(|cut| cut.first_day));
+        let asked =
+            AskedRows { catalog: &self.catalog(), table, first_day, after, until, read_bytes: AtomicUsize::new(0) };
         let keys = read_keys(&query.prepared.plan, &query.bound.scan, self.partitions);
-        let reads = keys.into_iter().map(|key| self.reader.read_rows(catalog, table, key, until, &bytes));
+        let reads = keys.into_iter().map(|key| self.reader.read_rows(&asked, key));
         stream::iter(reads).buffered(ROW_READS).try_collect().await
     }
 
@@ -433,33 +442,6 @@ impl QueryService {
             found.push(read);
         }
         Ok(found)
-    }
-
-    fn quality(&self, query: &BoundQuery, reads: &[PartitionRead]) -> Quality {
-        let (table, windows_us, catalog) = (&query.prepared.plan.table, &query.bound.scan.windows_us, self.catalog());
-        let end_us = match *windows_us.end() {
-            i64::MAX => i64::MAX,
-            last => catalog.calendar().window_end(table.window, last),
-        };
-        // Rows that go by their own clocks are up to 14 hours beside their windows.
-        let beside_ms = if table.metric.zone_by.is_some() { OWN_CLOCKS_MS } else { 0 };
-        let scope = QueryScope {
-            metric_table: &table.name,
-            table: &table.metric.table.name,
-            keys: query.bound.scan.keys.as_deref(),
-            from_ms: windows_us.start().div_euclid(1_000).saturating_sub(beside_ms),
-            to_ms: end_us.div_euclid(1_000).saturating_add(1 + beside_ms),
-        };
-        let evidence = reads.iter().map(|read| &read.evidence);
-        let now_ms = self.reader.clock.now_ms();
-        let mut quality = Quality::of(evidence, scope, (self.modes)(), now_ms);
-        let today = catalog.calendar().day_of(now_ms.saturating_mul(1_000));
-        quality.leave_out_removed_days(table, catalog.calendar(), (*windows_us.start(), today));
-        if !table.is_of_rows() && catalog.is_changing(&table.metric.name) {
-            let name = &table.metric.name;
-            quality.notes.push(format!("by the earlier definition of '{name}': the new one is still being computed"));
-        }
-        quality
     }
 }
 

@@ -438,20 +438,3 @@ proptest! {
         });
     }
 }
-
-#[actix_web::test]
-async fn an_answer_about_days_that_a_metric_no_longer_keeps_says_so() {
-    let calendar = crate::model::window::Calendar::utc();
-    let definitions = crate::query::fixture::DEFINITIONS.replace("name = \"gmv\"", "name = \"gmv\"\nkeep_days = 7");
-    let catalog = crate::query::fixture::catalog_of(&definitions, calendar);
-    let table = catalog.metric_table("gmv_hour").expect("it is defined");
-    let today = catalog.calendar().day_of(NOW_MS * 1_000);
-    let about = |from_us| {
-        let mut quality = Quality::current(Modes::default(), NOW_MS);
-        quality.leave_out_removed_days(table, catalog.calendar(), (from_us, today));
-        (quality.exact, quality.unavailable.len(), quality.notes.len())
-    };
-    let start = |days| catalog.calendar().day_start(today - days);
-    assert_eq!((about(start(7)), about(start(8))), ((true, 0, 0), (false, 1, 0)));
-    assert_eq!(about(i64::MIN), (true, 0, 1), "all that there is");
-}

@@ -253,6 +253,7 @@ impl World {
             keys: None,
             from_ms: i64::MIN,
             to_ms: i64::MAX,
+            beside_ms: 0,
         };
         let quality = Quality::of(&evidence, asked, Modes::default(), self.clock_ms(QUERY_NODE));
         self.tally.answered(&quality);

@@ -18,6 +18,8 @@ pub mod idempotency_keys;
 pub mod load_shedder;
 pub mod loss_marker;
 pub mod outbox;
+mod report;
+mod request_digests;
 pub mod retention;
 pub mod sequencer;
 pub mod truncation_check;
@@ -46,6 +48,7 @@ pub use events::{
 };
 use load_shedder::SharedLoadShedder;
 use outbox::{Outbox, UnreadBatch};
+use request_digests::{RequestDigest, RequestDigests};
 use retention::Retention;
 use sequencer::{Publication, PublicationId, Sequenced, Sequencer};
 
@@ -71,6 +74,7 @@ pub struct PartitionGate {
     settings: Arc<Settings>,
     sequencer: Sequencer,
     arrivals: ArrivalClock,
+    digests: RequestDigests,
     committer: ChunkCommitter,
     outbox: Outbox,
     shedder: SharedLoadShedder,
@@ -99,6 +103,7 @@ impl PartitionGate {
             epoch,
             sequencer: Sequencer::new(epoch, settings.sequencer_limits()),
             arrivals: ArrivalClock::default(),
+            digests: RequestDigests::new(settings.keys_remembered),
             committer: ChunkCommitter::new(epoch, settings.committer_limits()),
             outbox: Outbox::new(epoch, settings.direct_memory.bytes(), settings.keys_remembered / 2),
             shedder,
@@ -326,8 +331,12 @@ impl PartitionGate {
             RowPlace::in_request(&request.table.name, request.key.as_deref().expect("only keys are recognised"), rows)
         };
         let (schema, key) = (request.schema(), request.key.as_deref());
+        let digest = RequestDigest::of(&request);
+        let is_reused = digest.is_some_and(|digest| self.digests.has_other_rows(digest));
         match self.sequencer.sequence((&request.table, schema), key, rows, self.committer.applied()) {
+            Sequenced::Wait(_) | Sequenced::Duplicate if is_reused => Err(IngestError::KeyReused),
             Sequenced::Publish(publication) => {
+                digest.into_iter().for_each(|digest| self.digests.remember(digest));
                 let publication_id = publication.id;
                 let last = RowPlace { source: publication.source.clone(), position: publication.span.to };
                 self.add_pending(publication_id, PendingCaller { id, rows, joined: false, last });
@@ -450,41 +459,6 @@ impl PartitionGate {
             self.counted.duplicate_rows += u64::from(ack.rows);
         } else {
             self.counted.accepted_rows += u64::from(ack.rows);
-        }
-    }
-
-    // --- for the status page and the API ---
-
-    fn lag_batches(&self) -> u64 {
-        self.mq_end.saturating_sub(self.committer.committed_offset())
-    }
-
-    /// mq counts batches. The number of changes in them is estimated from the batches committed so far, and exact when none are left.
-    pub fn lag_changes(&self) -> u64 {
-        let batches = match self.committer.state() {
-            CommitterState::CaughtUp | CommitterState::VerifyingHead => 0,
-            _ => self.lag_batches(),
-        };
-        batches * self.counted.committed_rows.max(1) / self.counted.committed_batches.max(1)
-    }
-
-    pub fn report(&self) -> GateReport {
-        GateReport {
-            partition: self.partition,
-            epoch: self.epoch,
-            state: if self.stopping { "stopping" } else { self.committer.state().name() },
-            trouble: self.committer.kv_error().map(ToString::to_string),
-            is_mq_down: self.outbox.is_mq_down() || *self.committer.state() == CommitterState::MqDown,
-            takes_direct: self.takes_direct(),
-            tip: self.committer.tip(),
-            offset: self.committer.committed_offset(),
-            mq_lag_batches: self.lag_batches(),
-            mq_lag_changes: self.lag_changes(),
-            applied_sources: self.committer.applied().len(),
-            in_flight: self.sequencer.in_flight(),
-            holes: self.sequencer.failed_spans(),
-            counted: self.counted,
-            pushes_dropped: self.backpressure.dropped(),
         }
     }
 }

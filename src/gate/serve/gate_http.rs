@@ -178,7 +178,7 @@ async fn accept(
 ) -> Result<IngestReport, Problem> {
     let table = find_table(&state.catalog.now(), table)?;
     let wait = visible_http::wait(request)?;
-    let (format, (forms, as_of)) = (format(request)?, known_forms(request)?);
+    let (format, (forms, as_of)) = (format(request)?, known_forms(request, state.push_modes.clock.now_ms())?);
     let key = idempotency_key(request)?;
     let limit = state.settings.request_bytes.bytes();
     let length = request.headers().get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
@@ -363,6 +363,9 @@ fn answer(changes: u64, outcomes: Vec<Outcome>, has_key: bool) -> Result<(Ingest
         report.token = token.to_text();
         return Ok((report, token));
     }
+    if failures.iter().any(|failure| matches!(failure, IngestRpcError::Refused(IngestError::KeyReused))) {
+        return Err(key_reused(report.accepted));
+    }
     let is_refused = failures.len() == partitions && failures.iter().all(IngestRpcError::is_refusal);
     Err(if is_refused { refused(&failures) } else { partly_accepted(accepted, &failures, has_key) })
 }
@@ -371,14 +374,19 @@ fn is_shed(failure: &IngestRpcError) -> bool {
     matches!(failure, IngestRpcError::Refused(IngestError::Shed { .. }))
 }
 
+/// `taken`: changes of partitions that the earlier request had no rows for.
+fn key_reused(taken: u64) -> Problem {
+    let mut detail =
+        "this Idempotency-Key was used for a request with other rows; use a new key for each request".to_owned();
+    if taken > 0 {
+        detail += &format!(". {taken} changes were accepted, since their partitions did not know the key");
+    }
+    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "idempotency-key-reused", "Idempotency-Key reused", detail)
+        .with("taken", taken)
+}
+
 /// For a request of which no gate has accepted any row.
 fn refused(failures: &[IngestRpcError]) -> Problem {
-    let reused = failures.iter().any(|failure| matches!(failure, IngestRpcError::Refused(IngestError::KeyReused)));
-    if reused {
-        let detail = "this Idempotency-Key was used for a request with other rows; use a new key for each request";
-        let status = StatusCode::UNPROCESSABLE_ENTITY;
-        return Problem::new(status, "idempotency-key-reused", "Idempotency-Key reused", detail);
-    }
     let detail = format!("{}; no row was counted", failures[0]);
     match &failures[0] {
         IngestRpcError::Refused(IngestError::Busy | IngestError::Backlog { .. }) => busy(detail),

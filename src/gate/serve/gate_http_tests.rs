@@ -14,7 +14,7 @@ use super::super::ingest_service::GateLookup;
 use super::*;
 use crate::gate::partition::load_shedder::LoadShedder;
 use crate::model::catalog::Catalog;
-use crate::model::id::Tip;
+use crate::model::id::{Tip, partition_of_int};
 use crate::model::rows::{body_schema, decode_rows};
 use crate::model::schema::TableConfig;
 use crate::model::units::{ByteSize, Millis};
@@ -180,6 +180,41 @@ async fn ndjson_changes_count_once_each_and_a_retry_with_its_key_not_at_all() {
     assert_eq!((&again.body["accepted"], &again.body["duplicate"]), (&Value::from(0), &Value::from(3)));
     let other = stage.post("orders", &headers, body.lines().next().expect("a line").to_owned()).await;
     assert_eq!((other.status, &other.body["code"]), (422, &Value::from("idempotency-key-reused")), "{}", other.body);
+}
+
+#[actix_web::test]
+async fn i2_a_key_that_comes_again_with_as_many_other_rows_is_refused() {
+    for adding in [&[][..], &["orders"]] {
+        let stage = stage_of(Settings::for_tests(), None, adding);
+        let headers = [("content-type", "text/csv"), ("idempotency-key", "order-1")];
+        assert_eq!(stage.post("orders", &headers, csv(1..2)).await.status, 200);
+        let changed = csv(1..2).replace("1.50", "2.50");
+        let other = stage.post("orders", &headers, changed.clone()).await;
+        assert_eq!((other.status, &other.body["code"]), (422, &"idempotency-key-reused".into()), "{}", other.body);
+        let retry = stage.post("orders?as_of=2020-01-01T00:00:00Z", &headers, csv(1..2)).await;
+        assert_eq!(retry.body["duplicate"], 1, "the same rows, as of another time: {}", retry.body);
+        let elsewhere = (2..).find(|key| partition_of_int(*key, PARTITIONS) != partition_of_int(1, PARTITIONS));
+        let wider = format!("{changed}2,{},1.00,\n", elsewhere.expect("there are several"));
+        let wider = stage.post("orders", &headers, wider).await;
+        assert_eq!((wider.status, &wider.body["taken"]), (422, &1.into()), "no retry would help: {}", wider.body);
+    }
+}
+
+#[actix_web::test]
+async fn rows_as_of_the_future_are_refused_and_those_as_of_long_ago_are_the_oldest() {
+    let stage = stage_of(Settings::for_tests(), None, &[]);
+    let post = async |as_of: &str| {
+        stage.post(&format!("orders?as_of={as_of}"), &[("content-type", "text/csv")], csv(1..2)).await
+    };
+    let in_an_hour = chrono::DateTime::from_timestamp_millis(Clock::System.now_ms() + 3_600_000).expect("a time");
+    for as_of in [&*in_an_hour.to_rfc3339_opts(chrono::SecondsFormat::Secs, true), "9999-01-01T00:00:00Z"] {
+        let answer = post(as_of).await;
+        assert_eq!((answer.status, &answer.body["code"]), (400, &"bad-parameter".into()), "{}", answer.body);
+    }
+    assert_eq!(post("1970-01-01T00:00:00Z").await.status, 200);
+    let batches = stage.batches().await.into_iter().filter(|batch| batch.header.rows > 0);
+    let arrivals: Vec<_> = batches.filter_map(|batch| Some(crate::model::arrival::split(&batch.body)?.1)).collect();
+    assert_eq!(arrivals, [1]);
 }
 
 #[actix_web::test]

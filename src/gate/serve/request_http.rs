@@ -21,6 +21,8 @@ use crate::model::schema::Table;
 use crate::runtime::problem::Problem;
 
 const MAX_KEY_CHARS: usize = 128;
+/// A sender's clock may be so far ahead.
+const AHEAD_MS: i64 = 60_000;
 
 /// The table with this name, if it takes rows over HTTP. For an unknown name the problem lists the tables.
 pub fn find_table(catalog: &Catalog, name: &str) -> Result<Arc<Table>, Problem> {
@@ -87,13 +89,28 @@ pub struct FormParameters {
     pub numbers: Option<NumberForm>,
     /// The order of dates, where rows leave it open: `dmy`, `mdy` or `ymd`.
     pub dates: Option<DateOrder>,
-    /// As of when the rows are, such as `2026-11-22T10:03:04Z`: they do not replace rows that came later. Default: now.
+    /// As of when the rows are, such as `2026-11-22T10:03:04Z`: they do not replace rows that came later. Not in the future. Default: now.
     #[param(value_type = Option<String>)]
     pub as_of: Option<DateTime<FixedOffset>>,
 }
 
+fn arrival(as_of: DateTime<FixedOffset>, now_ms: i64) -> Result<Arrival, Problem> {
+    let ahead_ms = as_of.timestamp_millis().saturating_sub(now_ms);
+    if ahead_ms > AHEAD_MS {
+        let detail = format!(
+            "as_of {} is {} s ahead of the server's clock; until then no later row could replace these. Check the sender's clock and \
+             time zone; no row was counted",
+            as_of.to_rfc3339(),
+            ahead_ms / 1_000
+        );
+        return Err(Problem::new(StatusCode::BAD_REQUEST, "bad-parameter", "Bad parameter", detail));
+    }
+    // Zero would mean now.
+    Ok(as_of.timestamp_nanos_opt().unwrap_or(0).max(1))
+}
+
 /// What the request says of its body's form: the `charset` of its `Content-Type`, and its parameters. And as of when its rows are.
-pub fn known_forms(request: &HttpRequest) -> Result<(KnownForms, Option<Arrival>), Problem> {
+pub fn known_forms(request: &HttpRequest, now_ms: i64) -> Result<(KnownForms, Option<Arrival>), Problem> {
     let query = web::Query::<FormParameters>::from_query(request.query_string());
     let FormParameters { numbers, dates, as_of } = query.map(web::Query::into_inner).map_err(|error| {
         let detail = format!(
@@ -101,7 +118,7 @@ pub fn known_forms(request: &HttpRequest) -> Result<(KnownForms, Option<Arrival>
         );
         Problem::new(StatusCode::BAD_REQUEST, "bad-parameter", "Bad parameter", detail)
     })?;
-    let as_of = as_of.and_then(|as_of| as_of.timestamp_nanos_opt()).filter(|as_of| *as_of > 0);
+    let as_of = as_of.map(|as_of| arrival(as_of, now_ms)).transpose()?;
     let content_type = request.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let mut parameters = content_type.unwrap_or_default().split(';').skip(1).filter_map(|part| part.split_once('='));
     let charset = parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("charset"));

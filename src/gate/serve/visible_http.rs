@@ -82,10 +82,9 @@ pub async fn visible(
 
 pub async fn is_visible(state: &IngestState, table: &Table, token: &IngestToken, within: Duration) -> bool {
     let catalog = state.catalog.now();
-    let metric_tables = catalog.metric_tables();
-    // All metric tables of a partition have one record. The rows of a table without metrics are in no answer.
-    match metric_tables.iter().find(|metric_table| metric_table.metric.table.name == table.name) {
-        Some(metric_table) => state.visibility.wait(metric_table.id, token, within).await,
+    // All tables of a partition have one record. Without any metric, the rows themselves are still in answers.
+    match catalog.metric_tables().first().or(catalog.row_table(&table.name)) {
+        Some(any) => state.visibility.wait(any.id, token, within).await,
         None => true,
     }
 }

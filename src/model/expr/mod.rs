@@ -24,6 +24,7 @@ mod parser;
 mod text;
 mod time;
 mod time_format;
+mod time_span;
 mod types;
 mod unify;
 
@@ -42,6 +43,7 @@ use node::TypedExpr;
 pub use literal::literal_array;
 pub use node::CompareOperator;
 pub use parser::{expect_end, parse_whole, parser};
+pub use time_span::TimeSpan;
 pub use types::type_name;
 
 /// What names mean in an expression.

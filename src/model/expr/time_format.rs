@@ -175,6 +175,21 @@ impl TimeFormat {
         Ok(format)
     }
 
+    /// Are the texts of the years 0 to 9999 in the order of their times?
+    pub(super) fn sorts_as_times_do(&self) -> bool {
+        let after_year = [DatePart::Month, DatePart::Day, DatePart::Hour, DatePart::Minute, DatePart::Second];
+        let mut order =
+            std::iter::once(Piece::Number(DatePart::Year, 4)).chain(after_year.map(|it| Piece::Number(it, 2)));
+        self.0.iter().all(|piece| matches!(piece, Piece::Character(_)) || order.next() == Some(*piece))
+    }
+
+    pub(super) fn has_time_of_day(&self) -> bool {
+        self.0.iter().any(|piece| match piece {
+            Piece::Number(part, _) => matches!(part, DatePart::Hour | DatePart::Minute | DatePart::Second),
+            other => matches!(other, Piece::HourOfHalfDay(_) | Piece::HalfDay | Piece::Microsecond),
+        })
+    }
+
     /// `local_us`: what clocks in the zone show.
     pub(super) fn show(&self, local_us: i64) -> String {
         let mut out = String::new();

@@ -16,6 +16,7 @@ use crate::query::admission::ClientId;
 use crate::query::bound_query_service::context;
 use crate::query::quality::{Quality, QualityRequirement, ServedBy, UnavailablePart};
 use crate::query::query_service::{QueryRequest, QueryResult, QueryService, QueryTiming};
+use crate::query::retention::RetentionCut;
 use crate::query::settings::Settings;
 use crate::query::text;
 use crate::rpc::caller::Caller;
@@ -60,7 +61,9 @@ impl QueryService {
             return None;
         }
         let catalog = self.catalog();
-        let bound = prepared.bind(&context(&prepared, &catalog, now_ms.saturating_mul(1_000))).ok()?;
+        let context = context(&prepared, &catalog, now_ms.saturating_mul(1_000));
+        let mut bound = prepared.bind(&context).ok()?;
+        RetentionCut::apply(&prepared.plan, &mut bound.scan, &context);
         let (calendar, kind) = (catalog.calendar(), prepared.plan.table.window);
         let (from, to) = bound.scan.windows_us.into_inner();
         let first = match from {

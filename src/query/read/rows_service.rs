@@ -6,19 +6,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use arrow::array::{AsArray, RecordBatch, UInt32Array};
-use arrow::compute::take_record_batch;
-use arrow::datatypes::Int64Type;
+use arrow::array::{AsArray, BooleanArray, RecordBatch, UInt32Array};
+use arrow::compute::{filter_record_batch, take_record_batch};
+use arrow::datatypes::{Date32Type, Int64Type, TimestampMicrosecondType};
 use arrow::error::ArrowError;
+use futures::TryFutureExt;
 use tokio::time::timeout_at;
 
 use super::blocks::ReadKey;
 use super::reader_service::BlockReader;
 use super::reading::{PartitionRead, ReadBlocks};
+use crate::model::block::Day;
 use crate::model::catalog::Catalog;
 use crate::model::metric::MetricTable;
 use crate::model::quality::Record;
 use crate::model::schema::Table;
+use crate::model::token::IngestToken;
 use crate::query::QueryError;
 use crate::query::quality::{Caveat, PartitionEvidence, ServedBy};
 use crate::tiers::archive::file_service::{self, Compute, OffThread};
@@ -30,18 +33,38 @@ use crate::tiers::{STATE, TierError};
 /// How often to begin anew because a file was merged into another meanwhile.
 const ATTEMPTS: usize = 3;
 
+/// What one query asks of all partitions.
+pub struct AskedRows<'a> {
+    pub catalog: &'a Arc<Catalog>,
+    /// One of rows.
+    pub table: &'a MetricTable,
+    /// Rows of earlier days are not kept, though files may still have them.
+    pub first_day: Option<Day>,
+    pub after: Option<&'a IngestToken>,
+    pub until: Instant,
+    /// What the query has read so far. Above the limit it fails, before memory does.
+    pub read_bytes: AtomicUsize,
+}
+
 impl BlockReader {
-    /// `table`: one of rows. `read_bytes`: what the question has read so far, of all partitions; above the limit it fails before memory
-    /// does. A partition that cannot be read gives a caveat.
-    pub async fn read_rows(
-        &self,
-        catalog: &Arc<Catalog>,
-        table: &MetricTable,
-        key: ReadKey,
-        until: Instant,
-        read_bytes: &AtomicUsize,
-    ) -> Result<PartitionRead, QueryError> {
-        let read = timeout_at(until.into(), self.rows_of(catalog, table, &key, read_bytes)).await;
+    /// A partition that cannot be read gives a caveat; or an error, if it must show the rows of a request.
+    pub async fn read_rows(&self, asked: &AskedRows<'_>, key: ReadKey) -> Result<PartitionRead, QueryError> {
+        let Some(place) = asked.after.and_then(|token| token.place_in(key.partition)) else {
+            return self.read_rows_now(asked, key).await;
+        };
+        let showing = |state| {
+            self.read_rows_now(asked, key.clone()).map_ok(move |mut read| {
+                if read.evidence.record.as_ref().is_some_and(|record| !record.shows(state)) {
+                    read.evidence.caveat = Some("the partition has another owner by now".into());
+                }
+                read
+            })
+        };
+        self.once_counted(&key, (place, asked.until), showing).await
+    }
+
+    async fn read_rows_now(&self, asked: &AskedRows<'_>, key: ReadKey) -> Result<PartitionRead, QueryError> {
+        let read = timeout_at(asked.until.into(), self.rows_of(asked, &key)).await;
         let late = || FileError::Tier(TierError::Unavailable { tier: STATE, reason: "no answer in time".into() });
         let (record, rows, caveat) = match read.unwrap_or_else(|_| Err(late())) {
             Ok(None) => return Err(QueryError::ScanLimit(self.settings.scan_limit.bytes())),
@@ -59,11 +82,11 @@ impl BlockReader {
     /// `None`: the question reads too much.
     async fn rows_of(
         &self,
-        catalog: &Arc<Catalog>,
-        rows_table: &MetricTable,
+        asked: &AskedRows<'_>,
         key: &ReadKey,
-        read_bytes: &AtomicUsize,
     ) -> Result<Option<(Arc<Record>, RecordBatch)>, FileError> {
+        let AskedRows { catalog, table: rows_table, read_bytes, .. } = asked;
+        let kept = asked.first_day.map(|day| (day, catalog.calendar().day_start(day)));
         let (table, partition) = (&rows_table.metric.table, key.partition);
         let filter = RowFilter::new(key.keys.clone(), &key.days, catalog.calendar());
         let mut attempt = 0;
@@ -97,12 +120,25 @@ impl BlockReader {
                     batches.push(filter.apply(&table, &rows).map_err(|error| error.to_string())?);
                 }
                 let rows = rows_file::merge(&table, &batches, &deleted_keys).and_then(|rows| unweighted(&table, &rows));
-                rows.map_err(|error| error.to_string())
+                rows.and_then(|rows| without_expired(rows, kept)).map_err(|error| error.to_string())
             };
             let lost = |reason| FileError::Unreadable { name: rows_table.name.clone(), reason };
             return Ok(Some((record, OffThread.run(join).await.map_err(lost)?)));
         }
     }
+}
+
+/// `kept`: the first day, and its start. Rows without a time stay.
+fn without_expired(rows: RecordBatch, kept: Option<(Day, i64)>) -> Result<RecordBatch, ArrowError> {
+    let Some((first_day, first_us)) = kept else { return Ok(rows) };
+    let is_kept: BooleanArray = match rows.column(0).as_primitive_opt::<Date32Type>() {
+        Some(days) => days.iter().map(|day| Some(day.is_none_or(|day| day >= first_day))).collect(),
+        None => {
+            let times = rows.column(0).as_primitive::<TimestampMicrosecondType>();
+            times.iter().map(|at_us| Some(at_us.is_none_or(|at_us| at_us >= first_us))).collect()
+        }
+    };
+    filter_record_batch(&rows, &is_kept)
 }
 
 /// Each row as often as it is there, with the columns as questions see them.

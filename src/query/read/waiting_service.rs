@@ -6,12 +6,14 @@
 
 use std::time::Instant;
 
+use futures::TryFutureExt;
 use tokio::time::sleep;
 
 use super::blocks::ReadKey;
 use super::permit::LazyPermit;
 use super::reader_service::BlockReader;
 use super::reading::{PartitionRead, ReadRequirement};
+use crate::model::id::Epoch;
 use crate::model::quality::state_of;
 use crate::model::token::RowPlace;
 use crate::model::units::Millis;
@@ -51,14 +53,24 @@ impl BlockReader {
         (place, until): (RowPlace, Instant),
         to_hot: &LazyPermit<'_>,
     ) -> Result<PartitionRead, QueryError> {
+        let read = |shows| self.read(key.clone(), ReadRequirement { shows: Some(shows), ..requirement }, to_hot);
+        self.once_counted(&key, (place, until), |shows| read(shows).err_into()).await
+    }
+
+    /// `read`: gives a caveat unless what it has read shows this state of the owner.
+    pub(super) async fn once_counted<Read: Future<Output = Result<PartitionRead, QueryError>>>(
+        &self,
+        key: &ReadKey,
+        (place, until): (RowPlace, Instant),
+        read: impl Fn((Epoch, u64)) -> Read,
+    ) -> Result<PartitionRead, QueryError> {
         let mut attempts = 0;
         loop {
             // Asked each time: another owner numbers its states anew.
             let owner = self.owners.read(key.partition, SinkQuery::record_only(key.table), Some(place.clone())).await;
             let reason = match owner.map(|state| state.record) {
                 Ok(Some(record)) => {
-                    let shows = Some(state_of(record.version));
-                    let read = self.read(key.clone(), ReadRequirement { shows, ..requirement }, to_hot).await?;
+                    let read = read(state_of(record.version)).await?;
                     match &read.evidence.caveat {
                         None => return Ok(read),
                         Some(caveat) => caveat.reason.clone(),

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use arrow::array::{Int64Array, RecordBatch, TimestampMicrosecondArray, new_null_array};
 use tokio::time::sleep;
 
 use crate::model::block::StoredBlock;
@@ -13,10 +14,14 @@ use crate::model::rows::{Compression, encode_rows};
 use crate::model::token::{IngestToken, RowPlace};
 use crate::model::units::Millis;
 use crate::query::QueryError;
-use crate::query::fixture::{NOW_MS, PARTITIONS, Row, World, blocks, record, request, row};
+use crate::query::fixture::{
+    DAY_START_US, DEFINITIONS, HOUR_US, NOW_MS, PARTITIONS, Row, World, blocks, record, request, row,
+};
 use crate::query::quality::ServedBy;
 use crate::query::query_service::{QueryRequest, QueryResult};
 use crate::runtime::locks::lock;
+use crate::tiers::archive::ArchivedRows;
+use crate::tiers::archive::encoded_rows::EncodedRows;
 use crate::tiers::{OwnerReads, STATE, Sink, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture};
 
 const MERCHANT: i64 = 42;
@@ -45,6 +50,28 @@ impl OwnerReads for Owner {
             }
         };
         Box::pin(std::future::ready(answer))
+    }
+
+    /// Orders of today, of 7 and 8 days ago, and without a time; and one more, once it is counted.
+    fn archive(&self, _: PartitionId, table: Arc<str>) -> TierFuture<'_, ArchivedRows> {
+        let counted = *lock(&self.counted);
+        let ago = [Some(0), Some(7), Some(8), None].into_iter().chain(counted.map(|_| Some(0)));
+        let times: TimestampMicrosecondArray = ago.map(|ago| Some(DAY_START_US - ago? * 24 * HOUR_US)).collect();
+        let table = crate::query::fixture::catalog().table(&table).expect("it is defined").clone();
+        let fields = table.schema.fields().iter();
+        let mut columns: Vec<_> = fields.map(|field| new_null_array(field.data_type(), times.len())).collect();
+        columns[0] = Arc::new(Int64Array::from_iter_values(0..times.len() as i64));
+        columns[1] = Arc::new(Int64Array::from_value(MERCHANT, times.len()));
+        columns[table.time] = Arc::new(times);
+        let rows = RecordBatch::try_new(table.schema.clone(), columns).expect("its columns");
+        let record = Record { version: counted.unwrap_or(version(1, 1)), ..record(1, NOW_MS) }.into();
+        let waiting = vec![EncodedRows::encode(&table, &rows)];
+        Box::pin(std::future::ready(Ok(ArchivedRows {
+            record,
+            files: Vec::new(),
+            waiting,
+            deleted_keys: Arc::default(),
+        })))
     }
 }
 
@@ -157,4 +184,33 @@ async fn rows_that_do_not_come_in_time_are_an_error_and_other_partitions_do_not_
     let sql = format!("select orders from gmv_hour where merchant_id = {elsewhere}");
     let answer = stage.world.service.answer(QueryRequest { after: Some(&stage.token), ..request(&sql) }).await;
     assert!(answer.is_ok());
+}
+
+const ROWS_SQL: &str = "select count(*) as orders from orders where merchant_id = 42";
+
+#[actix_web::test]
+async fn a_query_of_rows_waits_for_those_of_the_request_too() {
+    let stage = Stage::new(300).await;
+    let asked = QueryRequest { after: Some(&stage.token), ..request(ROWS_SQL) };
+    assert!(matches!(stage.world.service.answer(asked).await, Err(QueryError::NotVisibleYet { .. })));
+    let stage = Stage::new(30_000).await;
+    let rows_come = async {
+        sleep(Duration::from_millis(30)).await;
+        *lock(&stage.owner.counted) = Some(version(1, 2));
+    };
+    let (answer, ()) = futures::join!(stage.world.service.answer(asked), rows_come);
+    assert_eq!(answer.map(shown), Ok((orders(5), vec![ServedBy::Archive])));
+}
+
+#[actix_web::test]
+async fn i1_rows_end_at_the_first_day_that_their_table_keeps_whatever_the_archive_has() {
+    let definitions = DEFINITIONS.replace("time = \"paid_at\"", "time = \"paid_at\"\nkeep_days = 7");
+    let world = World::defined(&definitions, Arc::new(Owner::default()), |_| {});
+    for (rest, count, is_exact) in
+        [("", 3, true), ("and date(paid_at) >= current_date - 7", 2, true), ("and paid_at < current_date", 1, false)]
+    {
+        let sql = format!("{ROWS_SQL} {rest}");
+        let answer = world.service.answer(request(&sql)).await.expect("an answer");
+        assert_eq!((answer.quality.exact, shown(answer).0), (is_exact, orders(count)), "{rest}");
+    }
 }

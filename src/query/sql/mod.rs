@@ -4,6 +4,7 @@
 
 pub mod catalog_listing;
 pub mod column_meaning;
+pub mod matching_days;
 pub mod normalised_sql;
 pub mod outputs;
 pub mod parse;

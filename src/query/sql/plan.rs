@@ -106,14 +106,14 @@ impl QueryPlan {
 
     /// Does the result of `bind` change with time?
     pub fn depends_on_now(&self) -> bool {
-        self.pruning.constants().chain(&self.limit).chain(&self.offset).any(Expr::depends_on_now)
+        self.pruning.expressions().chain(&self.limit).chain(&self.offset).any(Expr::depends_on_now)
     }
 
     /// Evaluates everything that does not depend on rows.
     pub fn bind(&self, context: &EvaluationContext<'_>) -> Result<BoundPlan, QueryError> {
         let offset = row_count(self.offset.as_ref(), "offset", context)?.unwrap_or(0);
         let limit = row_count(self.limit.as_ref(), "limit", context)?;
-        Ok(BoundPlan { scan: self.pruning.bind(context)?, slice: Slice { offset, limit } })
+        Ok(BoundPlan { scan: self.pruning.bind(self.table.schema.field(0), context)?, slice: Slice { offset, limit } })
     }
 }
 

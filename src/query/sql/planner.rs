@@ -201,6 +201,7 @@ impl Planner<'_> {
             };
             filter.push(self.condition(&condition, &self.table.schema)?);
         }
+        found.pruning.add_others(&found.filter);
         Ok(found)
     }
 

@@ -138,6 +138,7 @@ fn conditions_on_key_and_window_prune_blocks() {
     assert_eq!(keys("merchant_id in (3, -1, 3)"), (some(&["-1", "3"]), 0));
     assert_eq!(keys("merchant_id in (1, 2) and merchant_id in (2, 5) and merchant_id = 1 + 1"), (some(&["2"]), 0));
     assert_eq!(keys("merchant_id = 1 or channel = 'a'").0, None);
+    assert_eq!(keys("merchant_id = 1 or (merchant_id in (5, 2) or 7 = merchant_id)"), (some(&["1", "2", "5", "7"]), 0));
     assert_eq!(keys("merchant_id > 1").0, None);
     assert_eq!(keys("not (merchant_id = 1)").0, None);
     let days = |condition: &str| scan(condition).0.days;

@@ -2,18 +2,21 @@
 //! `window_start`, or the time of rows.
 //!
 //! Invariant: a block that is not read has no matching row. A condition that is not understood prunes nothing.
+//! Plain bounds are taken as they are; for all other conditions on time, `matching_days` searches.
 
 use std::ops::RangeInclusive;
 
 use arrow::array::{Array, AsArray};
-use arrow::datatypes::{DataType, Int64Type, Schema, TimeUnit, TimestampMicrosecondType};
+use arrow::datatypes::{DataType, Field, Int64Type, Schema, TimeUnit, TimestampMicrosecondType};
 use sqlparser::ast::{self, BinaryOperator};
 
+use super::matching_days::TimeConditions;
 use super::rewrite::without_parentheses;
 use crate::model::block::Day;
 use crate::model::expr::{EvaluationContext, Expr, NameScope};
 use crate::model::id::Key;
 use crate::model::metric::MetricTable;
+use crate::model::window::Calendar;
 use crate::query::QueryError;
 
 const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
@@ -24,6 +27,8 @@ pub struct Pruning {
     /// For each condition, the values that the key may have.
     keys: Vec<Vec<Expr>>,
     bounds: Vec<WindowBound>,
+    /// The other conditions that read the time.
+    on_time: Vec<Expr>,
 }
 
 #[derive(Debug)]
@@ -69,6 +74,19 @@ impl Scan {
         self.windows_us.is_empty() || self.keys.as_ref().is_some_and(Vec::is_empty)
     }
 
+    /// Leaves out all other days.
+    pub fn narrow(&mut self, days: &RangeInclusive<Day>, calendar: &Calendar) {
+        let (mut from_us, mut through_us) = self.windows_us.clone().into_inner();
+        if days.start() > self.days.start() {
+            from_us = calendar.day_start(*days.start());
+        }
+        if days.end() < self.days.end() {
+            through_us = calendar.day_start(days.end() + 1) - 1;
+        }
+        self.days = *days.start().max(self.days.start())..=*days.end().min(self.days.end());
+        self.windows_us = from_us..=through_us;
+    }
+
     /// Restricts the scan to one key, whatever the query asked for.
     pub fn keep_only(&mut self, key: &Key) {
         let asked = self.keys.as_ref().is_none_or(|keys| keys.contains(key));
@@ -87,6 +105,7 @@ impl ConditionFinder<'_> {
     /// Adds one of the conditions of `where`, if it can prune blocks.
     pub fn add_condition(&self, condition: &ast::Expr, pruning: &mut Pruning) -> PruningCoverage {
         match without_parentheses(condition) {
+            ast::Expr::BinaryOp { op: BinaryOperator::Or, .. } => self.one_of_keys(condition, pruning),
             ast::Expr::BinaryOp { left, op, right } => {
                 let turned = match op {
                     BinaryOperator::Gt => BinaryOperator::Lt,
@@ -112,6 +131,20 @@ impl ConditionFinder<'_> {
             }
             _ => PruningCoverage::Partial,
         }
+    }
+
+    /// Alternatives of which each names keys, and nothing else.
+    fn one_of_keys(&self, condition: &ast::Expr, pruning: &mut Pruning) -> PruningCoverage {
+        let (mut named, mut rest) = (Pruning::default(), vec![condition]);
+        while let Some(alternative) = rest.pop() {
+            match without_parentheses(alternative) {
+                ast::Expr::BinaryOp { left, op: BinaryOperator::Or, right } => rest.extend([&**left, &**right]),
+                other if self.add_condition(other, &mut named) == PruningCoverage::Full => {}
+                _ => return PruningCoverage::Partial,
+            }
+        }
+        pruning.keys.push(named.keys.concat());
+        PruningCoverage::Full
     }
 
     fn comparison(
@@ -191,11 +224,35 @@ pub fn conjuncts(condition: ast::Expr) -> Vec<ast::Expr> {
 }
 
 impl Pruning {
-    pub fn constants(&self) -> impl Iterator<Item = &Expr> {
-        self.keys.iter().flatten().chain(self.bounds.iter().map(|bound| &bound.value))
+    /// `conditions`: those that rows are checked for.
+    pub fn add_others(&mut self, conditions: &[Expr]) {
+        self.on_time.extend(conditions.iter().filter(|it| it.columns().first() == Some(&0)).cloned());
     }
 
-    pub fn bind(&self, context: &EvaluationContext<'_>) -> Result<Scan, QueryError> {
+    pub fn has_time_condition(&self) -> bool {
+        !self.bounds.is_empty() || !self.on_time.is_empty()
+    }
+
+    /// All that `bind` evaluates.
+    pub fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        self.keys.iter().flatten().chain(self.bounds.iter().map(|bound| &bound.value)).chain(&self.on_time)
+    }
+
+    /// `time`: the table's first column.
+    pub fn bind(&self, time: &Field, context: &EvaluationContext<'_>) -> Result<Scan, QueryError> {
+        let mut scan = self.bind_constants(context)?;
+        let conditions = TimeConditions { conditions: &self.on_time, kind: time.data_type(), context };
+        let has_untimed = || time.is_nullable() && self.bounds.is_empty() && conditions.may_match_without_time();
+        if !self.on_time.is_empty() && !scan.is_empty() && !has_untimed() {
+            match conditions.narrow(&scan.days) {
+                Some(days) => scan.narrow(&days, context.calendar),
+                None => scan.windows_us = RangeInclusive::new(1, 0),
+            }
+        }
+        Ok(scan)
+    }
+
+    fn bind_constants(&self, context: &EvaluationContext<'_>) -> Result<Scan, QueryError> {
         let mut keys: Option<Vec<Key>> = None;
         for values in &self.keys {
             let mut allowed = Vec::with_capacity(values.len());

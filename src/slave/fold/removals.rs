@@ -11,6 +11,8 @@ use std::sync::Arc;
 use crate::model::block::{Day, MetricTableId};
 use crate::model::id::Key;
 use crate::model::metric::MetricTable;
+use crate::model::quality::Missing;
+use crate::model::window::Calendar;
 
 /// By metric table: something of the days before this one was removed.
 pub type RemovedDays = BTreeMap<MetricTableId, Day>;
@@ -25,15 +27,6 @@ pub struct Removals {
     removed: RemovedDays,
     /// Grows whenever something else is not to be kept.
     version: u64,
-}
-
-/// Queries count the days by their own clocks, so one day more is kept than they ask for.
-const SPARE_DAYS: Day = 1;
-
-fn first_day(table: &MetricTable, today: Day) -> Option<Day> {
-    let day = today.saturating_sub(table.metric.keep_days?.into());
-    // Of a window in which only some days are kept, nothing is missing.
-    Some(table.window.first_day(day))
 }
 
 impl Removals {
@@ -59,7 +52,7 @@ impl Removals {
         }
         (self.today, self.keys) = (Some(today), keys.clone());
         self.version += 1;
-        let kept = tables.filter_map(|table| Some((table.id, first_day(table, today)?.saturating_sub(SPARE_DAYS))));
+        let kept = tables.filter_map(|table| Some((table.id, table.first_stored_day(today)?)));
         self.first_days = kept.collect();
         !self.is_empty()
     }
@@ -99,10 +92,20 @@ impl Removals {
         self.keys.contains(key)
     }
 
+    /// What a record says of the days that this table has lost.
+    pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Option<Missing> {
+        let before_ms = calendar.day_start(*self.removed.get(&table.id)?).div_euclid(1_000);
+        let mut missing = Missing::expired(&table.name, before_ms);
+        if self.removed_too_early(table).is_some() {
+            missing.reason = "the metric's keep_days was lower, and they were removed".into();
+        }
+        Some(missing)
+    }
+
     /// The day before which something was removed, if the table is to have it by now.
-    pub fn removed_too_early(&self, table: &MetricTable) -> Option<Day> {
+    fn removed_too_early(&self, table: &MetricTable) -> Option<Day> {
         let before = *self.removed.get(&table.id)?;
-        let first = first_day(table, self.today?).unwrap_or(Day::MIN);
+        let first = table.first_kept_day(self.today?).unwrap_or(Day::MIN);
         (before > first).then_some(before)
     }
 }

@@ -63,6 +63,9 @@ fn i1_a_metric_that_keeps_more_from_now_on_says_that_its_days_were_removed() {
     fold.settle();
     let table = &short.metric_tables()[0];
     assert_eq!(fold.removals.removed_too_early(table), None, "that is as it should be");
+    let stated = fold.removals.missing(table, short.calendar()).expect("a query node may keep more by now");
+    assert!(stated.is_expired());
+    assert_eq!(stated.hours_ms, Some((0, short.calendar().day_start(today(&short) - 11) / 1_000)));
     let removed = fold.removals.removed().clone();
     let tables = fold.tables();
     let (mut fold, _) =

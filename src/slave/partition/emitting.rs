@@ -153,7 +153,7 @@ impl Partition {
             missing: gaps
                 .into_iter()
                 .map(|gap| self.missing(gap))
-                .chain(self.removed_too_early())
+                .chain(self.removed_days())
                 .chain(self.missing_history())
                 .chain(self.state.key_index.missing())
                 .chain(self.state.closed.missing(&self.catalog))
@@ -163,15 +163,9 @@ impl Partition {
         }
     }
 
-    /// Days that a metric keeps now, but did not when they were removed.
-    fn removed_too_early(&self) -> impl Iterator<Item = Missing> {
+    fn removed_days(&self) -> impl Iterator<Item = Missing> {
         let tables = self.catalog.metric_tables().iter();
-        tables.filter_map(|table| {
-            let before = self.state.fold.removals.removed_too_early(table)?;
-            let hours_ms = (0, self.catalog.calendar().day_start(before).div_euclid(1_000));
-            let reason = "the metric's keep_days was lower, and they were removed";
-            Some(Missing::of_table(&table.name, Some(hours_ms), None, reason))
-        })
+        tables.filter_map(|table| self.state.fold.removals.missing(table, self.catalog.calendar()))
     }
 
     fn missing(&self, gap: Gap) -> Missing {

@@ -12,8 +12,8 @@ impl Partition {
         let [hot, cache, cold] = &self.sinks;
         let building = self.building();
         let mut quality = self.quality_statement();
-        // That a metric is new is no trouble.
-        quality.missing.retain(|missing| !building.contains_key(&missing.table));
+        // That a metric is new, or keeps only some days, is no trouble.
+        quality.missing.retain(|missing| !building.contains_key(&missing.table) && !missing.is_expired());
         let paused = self.pause().and_then(PauseReason::trouble).map(str::to_owned);
         PartitionReport {
             partition: self.id,

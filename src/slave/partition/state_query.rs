@@ -26,6 +26,10 @@ impl Partition {
     /// `after`: a change that the answer must have.
     pub fn read_state(&mut self, query: &SinkQuery, after: Option<&RowPlace>) -> Result<SinkRead, TierError> {
         self.prepare_answer(after)?;
+        if *query == SinkQuery::record_only(query.table) {
+            // All tables share the record, also those of rows.
+            return self.answer(&[]);
+        }
         // While a changed metric changes over, owners that have it staged answer. Their records say nothing of what it lacks.
         let staged = self.catalog.counted_tables().find(|it| it.id == query.table && self.catalog.is_staged(it.id));
         let is_ready = staged.is_some_and(|table| self.missing_history_of(table).is_empty());

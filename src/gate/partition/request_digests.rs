@@ -1,0 +1,73 @@
+//! Which rows the recent requests with a key have brought to a partition. Pure.
+//!
+//! Invariant: a request is called another one only if this gate has seen other rows under its key. The newest keys are remembered, up
+//! to a number.
+
+use std::collections::{HashMap, VecDeque};
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::events::IngestRequest;
+use crate::model::arrival;
+
+#[derive(Debug)]
+pub struct RequestDigests {
+    most: usize,
+    rows_by_key: HashMap<u64, u64>,
+    /// The oldest first.
+    keys: VecDeque<u64>,
+}
+
+/// The hashes of a request's key and of its rows.
+#[derive(Debug, Clone, Copy)]
+pub struct RequestDigest {
+    key: u64,
+    rows: u64,
+}
+
+impl RequestDigest {
+    /// `None`: it has no key.
+    pub fn of(request: &IngestRequest) -> Option<Self> {
+        // Once a table has another column, the same body gives other bytes. Then the key is not known here.
+        let table = xxh3_64_with_seed(request.table.name.as_bytes(), request.schema());
+        let key = xxh3_64_with_seed(request.key.as_ref()?.as_bytes(), table);
+        // A retry may be as of another time.
+        let rows = arrival::split(&request.body).filter(|_| request.replaces).map(|(rows, _)| rows);
+        Some(Self { key, rows: xxh3_64(rows.as_ref().unwrap_or(&request.body)) })
+    }
+}
+
+impl RequestDigests {
+    pub fn new(most: usize) -> Self {
+        Self { most, rows_by_key: HashMap::new(), keys: VecDeque::new() }
+    }
+
+    pub fn has_other_rows(&self, digest: RequestDigest) -> bool {
+        self.rows_by_key.get(&digest.key).is_some_and(|rows| *rows != digest.rows)
+    }
+
+    /// The request is published now.
+    pub fn remember(&mut self, digest: RequestDigest) {
+        if self.rows_by_key.insert(digest.key, digest.rows).is_none() {
+            self.keys.push_back(digest.key);
+        }
+        if self.keys.len() > self.most
+            && let Some(oldest) = self.keys.pop_front()
+        {
+            self.rows_by_key.remove(&oldest);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn i6_only_the_newest_keys_are_remembered() {
+        let mut digests = RequestDigests::new(2);
+        [1, 2, 2, 3].into_iter().for_each(|key| digests.remember(RequestDigest { key, rows: 0 }));
+        assert_eq!([1, 2, 3].map(|key| digests.has_other_rows(RequestDigest { key, rows: 1 })), [false, true, true]);
+        assert!(!digests.has_other_rows(RequestDigest { key: 3, rows: 0 }));
+    }
+}

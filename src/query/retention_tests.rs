@@ -1,0 +1,81 @@
+//! Whole queries over tiers that still hold days which are not kept.
+
+use std::sync::Arc;
+
+use arrow::array::AsArray;
+use arrow::datatypes::Decimal128Type;
+
+use crate::model::id::PartitionId;
+use crate::model::quality::{Missing, Record};
+use crate::query::fixture::{DAY_START_US, DEFINITIONS, NOW_MS, PARTITIONS, World, record, request, row};
+
+/// One order on each of the last 40 days, in all sinks. The owners state `missing`.
+async fn world(keep_days: &str, missing: Vec<Missing>) -> World {
+    let definitions = DEFINITIONS.replace("name = \"gmv\"", &format!("name = \"gmv\"\n{keep_days}"));
+    let world = World::defined(&definitions, Arc::new(()), |_| {});
+    let rows: Vec<_> = (0..40).map(|ago| row(-24 * ago, 7, "web", 1, 100)).collect();
+    for partition in (0..PARTITIONS).map(PartitionId) {
+        let record = Record { missing: missing.clone(), ..record(1, NOW_MS) };
+        world.emit(&*world.cache, partition, 0, &rows, Some(record.clone())).await;
+        world.emit(&*world.hot, partition, 0, &rows, Some(record)).await;
+    }
+    world
+}
+
+/// All orders of the answer, whether it is exact, and whether it has a note.
+async fn ask(world: &World, select: &str, rest: &str) -> (i128, bool, bool) {
+    let sql = format!("select {select} from gmv_hour where merchant_id = 7 {rest}");
+    let answer = world.service.answer(request(&sql)).await.expect(&sql);
+    let orders = answer.rows.column(0).as_primitive::<Decimal128Type>().iter().flatten().sum();
+    (orders, answer.quality.exact, !answer.quality.notes.is_empty())
+}
+
+#[actix_web::test]
+async fn i1_an_answer_ends_at_the_first_kept_day_and_is_exact_only_if_earlier_ones_were_not_asked_for() {
+    // Today is 2026-11-22, so 2026-11-15 is kept.
+    let world = world("keep_days = 7", Vec::new()).await;
+    for (rest, expected) in [
+        ("", (8, true, true)),
+        ("group by date(window_start)", (8, true, true)),
+        ("and window_start >= '2026-11-15'", (8, true, false)),
+        ("and date(window_start) >= current_date - 7", (8, true, false)),
+        ("and window_start in ('2026-11-15', '2026-11-20')", (2, true, false)),
+        ("and to_char(window_start, 'YYYY-MM-DD') = '2026-11-15'", (1, true, false)),
+        ("and window_start >= '2026-11-14'", (8, false, false)),
+        ("and date(window_start) = '2026-11-14'", (0, false, false)),
+        ("and window_start in ('2026-11-01', '2026-11-20')", (1, false, false)),
+        ("and window_start <= '2026-11-16'", (2, false, false)),
+        ("and to_char(window_start, 'YYYY-MM') = '2026-11'", (8, false, false)),
+        ("and (window_start >= '2026-11-20' or channel = 'app')", (3, false, false)),
+        ("and dayname(window_start) = 'Sunday'", (2, false, false)),
+        ("group by date_trunc('month', window_start)", (8, false, false)),
+        ("group by window_start having window_start < '2026-11-16'", (1, false, false)),
+    ] {
+        assert_eq!(ask(&world, "sum(orders)", rest).await, expected, "{rest}");
+    }
+    for select in [
+        "sum(orders) filter (where window_start < '2026-11-16')",
+        "sum(case when window_start < '2026-11-16' then orders end)",
+    ] {
+        assert_eq!(ask(&world, select, "").await, (1, false, false), "{select}");
+    }
+}
+
+#[actix_web::test]
+async fn i1_days_that_an_owner_has_removed_are_missing_once_more_are_kept() {
+    let before_ms = DAY_START_US / 1_000 - 8 * 86_400_000;
+    let removed = || vec![Missing::expired("gmv_hour", before_ms)];
+    assert_eq!(ask(&world("keep_days = 7", removed()).await, "sum(orders)", "").await, (8, true, true));
+    // The sinks still have the record of an owner that kept 7 days.
+    for keep_days in ["keep_days = 30", ""] {
+        let world = world(keep_days, removed()).await;
+        for (rest, is_exact) in [
+            ("", false),
+            ("and date(window_start) = '2026-11-13'", false),
+            ("and date(window_start) = '1965-11-13'", false),
+            ("and date(window_start) >= '2026-11-14'", true),
+        ] {
+            assert_eq!(ask(&world, "sum(orders)", rest).await.1, is_exact, "{keep_days} {rest}");
+        }
+    }
+}

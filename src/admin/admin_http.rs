@@ -1,10 +1,10 @@
 //! Routes of the probes, the metrics, the cluster's state, live events and the status page.
 //!
-//! Invariant: `/livez` is 200 if the process answers, `/readyz` if every partition is served and the node is not
+//! Invariant: `/livez` is 200 if no part of the process hangs, `/readyz` if every partition is served and the node is not
 //! stopping. Neither waits for another process.
 
 use std::convert::Infallible;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -13,12 +13,14 @@ use futures::StreamExt;
 use serde::Deserialize;
 
 use super::hub_service::{Hub, WatchForm};
-use super::page;
 use super::ports::{MasterControl, ViewSource};
 use super::readiness::Readiness;
 use super::view::ClusterView;
+use super::{gauges_http, page};
+use crate::runtime::locks::lock;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::problem::{Problem, ProblemDocument};
+use crate::runtime::watchdog_service;
 
 /// Shared by all handlers.
 #[derive(Clone)]
@@ -57,18 +59,22 @@ pub fn routes(config: &mut web::ServiceConfig) {
 
 /// The process is alive.
 #[utoipa::path(get, path = "/livez", tag = "node", responses(
-    (status = 200, description = "The process answers", body = String),
+    (status = 200, description = "The process answers, and no part of it hangs", body = String),
+    (status = 503, description = "A part of the process hangs; start it again", body = ProblemDocument),
 ))]
-pub async fn livez() -> &'static str {
-    "ok\n"
+pub async fn livez() -> Result<&'static str, Problem> {
+    let Some(stuck) = watchdog_service::stuck() else { return Ok("ok\n") };
+    let detail = format!("no progress for [node] hang_timeout: {stuck}; start the process again");
+    Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "hung", "The process hangs", detail))
 }
 
 /// Every partition is served.
 #[utoipa::path(get, path = "/readyz", tag = "node", responses(
     (status = 200, description = "Every partition is served", body = String),
-    (status = 503, description = "Starting or stopping", body = ProblemDocument),
+    (status = 503, description = "Starting, stopping or hung", body = ProblemDocument),
 ))]
 pub async fn readyz(state: web::Data<AdminState>) -> Result<&'static str, Problem> {
+    livez().await?;
     if state.readiness.is_ready() {
         return Ok("ok\n");
     }
@@ -82,6 +88,11 @@ pub async fn readyz(state: web::Data<AdminState>) -> Result<&'static str, Proble
 ))]
 pub async fn metrics(state: web::Data<AdminState>) -> HttpResponse {
     let media = (CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8");
+    // One request at a time sets and reads them: another one would find them half set.
+    static GAUGES: Mutex<()> = Mutex::new(());
+    let view = (state.view)().await;
+    let _turn = lock(&GAUGES);
+    gauges_http::set(&state.metrics, &view);
     HttpResponse::Ok().insert_header(media).body(state.metrics.encode())
 }
 

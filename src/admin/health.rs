@@ -3,19 +3,21 @@
 //! Invariant: a healthy cluster has no complaints. Their number does not grow with the number of nodes or partitions. One
 //! is bad only if users notice it. What operators do on purpose is a note, as long as users notice nothing.
 
-use super::format::{capital, clock, count, duration, list};
+use std::collections::BTreeMap;
+
+use super::format::{capital, count, duration, list};
 use super::root_cause::{self, Subject};
-use super::user_view::late;
+use super::user_view::{of_unknown_age, old};
 use super::view::{
     ClusterView, Complaint, Level, NodeState, NodeView, Rates, TaskKind, TaskView, TierView, to_rfc3339,
 };
-use crate::model::incident::IncidentKind;
-use crate::model::mode::{Mode, Tier};
+use crate::model::incident::{IncidentKind, NO_MASTER, NO_STORE, OLD_ANSWERS};
+use crate::model::mode::Mode;
 use crate::model::report::TaskState;
 use crate::tiers::is_error_of;
 
 /// A sentence lists this many names, and the number of the others.
-const NAMES_MOST: usize = 5;
+pub(super) const NAMES_MOST: usize = 5;
 /// Incidents with a complaint of their own.
 const INCIDENTS_MOST: usize = 5;
 /// Nodes report once a second. For so long, a new node or a new owner is no cause for a complaint.
@@ -39,41 +41,50 @@ pub struct Findings {
 
 /// Needs the view's `answers` and `intake`.
 pub fn findings(view: &ClusterView) -> Findings {
-    let is_noticed = view.answers.level(view).max(view.intake.level()) == Level::Bad;
+    let is_noticed = view.answers.level(view).max(view.intake.level(view)) == Level::Bad;
     let mut found = Found { view, is_noticed, complaints: Vec::new(), notes: Vec::new() };
     found.masters();
-    view.tiers.iter().for_each(|tier| found.tier(tier));
+    found.store();
+    view.tiers.iter().filter(|tier| !tier.absent).for_each(|tier| found.tier(tier));
     found.owners();
     found.nodes();
     found.tasks();
     found.gaps();
     found.inexact_answers();
     found.refused_rows();
-    found.slow_stages();
+    found.backlog();
+    found.old_answers();
     found.incidents();
     found.own_phase();
     Findings { complaints: root_cause::in_order(found.complaints), notes: found.notes }
 }
 
-struct Found<'a> {
-    view: &'a ClusterView,
-    /// Users notice: answers are not exact, or rows are refused.
-    is_noticed: bool,
+pub(super) struct Found<'a> {
+    pub view: &'a ClusterView,
+    /// Users notice: answers are not exact or old, or rows are refused.
+    pub is_noticed: bool,
     complaints: Vec<(Subject, Complaint)>,
     notes: Vec<Complaint>,
 }
 
 impl Found<'_> {
-    fn add(&mut self, subject: Subject, level: Level, what: String, since: Option<String>, advice: impl Into<String>) {
+    pub fn add(
+        &mut self,
+        subject: Subject,
+        level: Level,
+        what: String,
+        since: Option<String>,
+        advice: impl Into<String>,
+    ) {
         self.complaints.push((subject, Complaint { level, what, since, advice: advice.into(), follows_from: None }));
     }
 
-    fn note(&mut self, what: String, since: Option<String>, advice: impl Into<String>) {
+    pub fn note(&mut self, what: String, since: Option<String>, advice: impl Into<String>) {
         self.notes.push(Complaint { level: Level::Good, what, since, advice: advice.into(), follows_from: None });
     }
 
     /// When an open incident began.
-    fn opened(&self, kind: IncidentKind, subject: &str) -> Option<String> {
+    pub fn opened(&self, kind: IncidentKind, subject: &str) -> Option<String> {
         let mut open = self.view.incidents.iter().filter(|incident| incident.closed.is_none());
         let found = open.find(|incident| incident.kind == kind && incident.subject == subject);
         found.map(|incident| incident.opened.clone())
@@ -138,59 +149,6 @@ impl Found<'_> {
         }
     }
 
-    fn tier(&mut self, tier: &TierView) {
-        let name = &tier.tier;
-        let since = Some(tier.since.clone());
-        let subject = if tier.kind == "embedded" { Subject::EmbeddedTier } else { Subject::Service };
-        let reason = tier.reason.as_ref().or(tier.trouble.as_ref());
-        let reason = reason.map(|why| format!("Reason: {why}. ")).unwrap_or_default();
-        if tier.mode == Mode::Normal {
-            if tier.policy == "hold" {
-                let until = tier.until.as_deref().map(|until| clock(until, &self.view.now));
-                let end = until.map_or_else(
-                    || format!("To end this: holdfast tier {name} auto"),
-                    |until| format!("It ends by itself at {until}."),
-                );
-                let risk = match name.as_str() {
-                    "kv" => "If kv fails now, slaves' memory does not stand in for it.",
-                    _ => "If it fails now, each node works without it, but this page does not show that.",
-                };
-                let advice = format!("{reason}{risk} {end}");
-                let since = self.opened(IncidentKind::TierHeld, name);
-                self.add(Subject::Apart, Level::Warn, format!("{name} is held normal"), since, advice);
-            }
-            if !tier.troubled_nodes.is_empty() {
-                let nodes = list(&tier.troubled_nodes, NAMES_MOST);
-                let why = tier.trouble.as_deref().unwrap_or("no reason given");
-                let mut open = self.view.incidents.iter().filter(|incident| incident.closed.is_none());
-                let incident = open.find(|it| it.kind == IncidentKind::TierFails && it.subject == *name);
-                let advice = match incident {
-                    // It says what operators have to decide.
-                    Some(incident) => incident.text.clone(),
-                    None => format!("Error: {why}. The nodes try again by themselves; check {name} if it goes on."),
-                };
-                let since = incident.map(|incident| incident.opened.clone());
-                self.add(subject, Level::Warn, format!("{name} fails for {nodes}"), since, advice);
-            }
-            return;
-        }
-        let end = match tier.policy.as_str() {
-            "hold" => format!("An operator holds it in this mode. To end this: holdfast tier {name} auto."),
-            "drill" => {
-                let until = tier.until.as_deref().map(|until| clock(until, &self.view.now)).unwrap_or_default();
-                format!("A drill: it ends by itself at {until}.")
-            }
-            _ if tier.mode == Mode::Recovering => "It is back and catching up; there is nothing to do.".to_owned(),
-            _ => format!("Bring {name} back; the nodes notice it by themselves."),
-        };
-        let what = format!("{name} is {}", tier.mode.as_str());
-        if is_expected(tier) && !self.is_noticed {
-            return self.note(what, since, end);
-        }
-        let without = if tier.mode == Mode::Degraded { without(name) } else { "" };
-        self.add(subject, Level::Warn, what, since, format!("{reason}{end} {without}").trim_end().to_owned());
-    }
-
     fn nodes(&mut self) {
         let of = |is_it: &dyn Fn(&NodeView) -> bool| -> Vec<&NodeView> {
             self.view.nodes.iter().filter(|node| is_it(node)).collect()
@@ -229,7 +187,8 @@ impl Found<'_> {
             };
             let works =
                 |node: &&NodeView| node.roles.iter().any(|role| ["gate", "slave", "capture"].contains(&role.as_str()));
-            let others = if lost.iter().any(works) { "Other nodes do its work. " } else { "" };
+            let is_taken_over = self.view.tasks.iter().all(|task| task.owner.is_some());
+            let others = if is_taken_over && lost.iter().any(works) { "Other nodes do its work. " } else { "" };
             self.add(Subject::Node, Level::Warn, what, Some(since), format!("{others}{again}"));
         }
         for (nodes, words, advice) in notes {
@@ -262,7 +221,6 @@ impl Found<'_> {
             let of: Vec<&TaskView> = self.view.tasks.iter().filter(is_it).collect();
             let Some(first) = of.first() else { continue };
             let subjects: Vec<String> = of.iter().map(|task| subject(task)).collect();
-            let detail = if first.detail.is_empty() { String::new() } else { format!("Reason: {}. ", first.detail) };
             let what = format!("{} is {} {}", capital(kind.name()), state.name(), affected(kind, &subjects));
             let node = first.owner.as_deref().unwrap_or("its node");
             let advice = match state {
@@ -281,8 +239,8 @@ impl Found<'_> {
                 }
                 _ => format!("It is busy or about to move; if it goes on, check the log of {node}."),
             };
-            let about = if state == TaskState::Failing { Subject::Symptom } else { Subject::Moving };
-            self.add(about, Level::Warn, what, since(&of), detail + &advice);
+            let about = if state == TaskState::Failing { Subject::Failing } else { Subject::Moving };
+            self.add(about, Level::Warn, what, since(&of), reasons(kind, &of) + &advice);
         }
     }
 
@@ -346,8 +304,7 @@ impl Found<'_> {
         }
     }
 
-    /// Slow stages.
-    fn slow_stages(&mut self) {
+    fn backlog(&mut self) {
         let lag = self.view.freshness.lag;
         if let Some(seconds) = seconds_behind(lag, self.view.rates) {
             let samples = self.view.history.iter().rev();
@@ -359,19 +316,29 @@ impl Found<'_> {
                 format!("That is about {work} of work. More nodes with the roles gate and slave help at once.");
             self.add(Subject::Symptom, Level::Warn, what, since, advice);
         }
-        let late = late(self.view);
+    }
+
+    fn old_answers(&mut self) {
+        let among = |tasks: &[&TaskView]| {
+            affected(TaskKind::Compute, &tasks.iter().map(|task| subject(task)).collect::<Vec<_>>())
+        };
+        let (old, unknown) = (old(self.view), of_unknown_age(self.view));
         let age = |task: &TaskView| self.view.age_ms(task.as_of.as_deref()?);
-        if let Some(oldest) = late.iter().max_by_key(|task| age(task)) {
-            let subjects: Vec<String> = late.iter().map(|task| subject(task)).collect();
+        if let Some(oldest) = old.iter().max_by_key(|task| age(task)) {
             let by = duration(age(oldest).unwrap_or_default() as f64);
-            let what = format!("{RESULTS_LATE} {by} old {}", affected(TaskKind::Compute, &subjects));
-            let since = oldest.as_of.clone();
-            if self.view.tiers.iter().any(is_expected) {
-                return self.note(what, since, "They get newer again when the tier is back in use.");
-            }
+            let what = format!("{RESULTS_LATE} {by} old {}", among(&old));
             let owner = oldest.owner.as_deref().unwrap_or("nobody");
-            let advice = format!("Partition {} is the oldest; check the load of its owner {owner}.", subject(oldest));
-            self.add(Subject::Symptom, Level::Warn, what, since, advice);
+            let advice = format!(
+                "Partition {} is the oldest. Check the load of its owner {owner}, and whether sources are behind.",
+                subject(oldest)
+            );
+            self.add(Subject::Symptom, Level::Bad, what, oldest.as_of.clone(), advice);
+        }
+        if !unknown.is_empty() {
+            let what = format!("The age of results is not known {}", among(&unknown));
+            let advice =
+                "It is known once a partition has an owner, and has heard from its gate and from every source.";
+            self.add(Subject::Symptom, Level::Bad, what, since(&unknown), advice);
         }
     }
 
@@ -384,7 +351,7 @@ impl Found<'_> {
         let own: Vec<_> = open
             .filter(|incident| match (incident.kind, incident.subject.as_str()) {
                 (IncidentKind::Gap, _) => !has_gaps,
-                (IncidentKind::Other, "masters") => false,
+                (IncidentKind::Other, "masters" | NO_MASTER | NO_STORE | OLD_ANSWERS) => false,
                 (IncidentKind::Other, "failing tasks") => !fails,
                 (IncidentKind::Unavailable | IncidentKind::Other, _) => true,
                 _ => false,
@@ -418,9 +385,19 @@ impl Found<'_> {
     }
 }
 
-/// An operator has taken the tier out of use for a while, or it is back and catching up.
-fn is_expected(tier: &TierView) -> bool {
-    tier.mode == Mode::Recovering || tier.mode == Mode::Degraded && tier.policy == "drill"
+/// What these tasks say of themselves, each reason once.
+fn reasons(kind: TaskKind, tasks: &[&TaskView]) -> String {
+    let mut by_reason: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for task in tasks.iter().filter(|task| !task.detail.is_empty()) {
+        by_reason.entry(&task.detail).or_default().push(subject(task));
+    }
+    let said = |(reason, subjects): (&&str, &Vec<String>)| match by_reason.len() {
+        1 => format!("Reason: {reason}. "),
+        _ => format!("Reason {}: {reason}. ", affected(kind, subjects)),
+    };
+    let more = by_reason.len().checked_sub(NAMES_MOST).filter(|more| *more > 0);
+    let more = more.map(|more| format!("{more} more reasons: holdfast status --partitions. "));
+    by_reason.iter().take(NAMES_MOST).map(said).chain(more).collect()
 }
 
 /// Since when the first of these tasks has been in its state.
@@ -432,11 +409,6 @@ fn since(tasks: &[&TaskView]) -> Option<String> {
 fn seconds_behind(lag: u64, rates: Rates) -> Option<f64> {
     let seconds = lag as f64 / rates.changes_applied.max(1.0);
     (lag >= BEHIND_CHANGES && seconds > BEHIND_SECONDS).then_some(seconds)
-}
-
-/// How the cluster works while a tier is away.
-fn without(tier: &str) -> &'static str {
-    Tier::ALL.into_iter().find(|it| it.name() == tier).map_or("", Tier::without)
 }
 
 fn names(nodes: &[&NodeView]) -> String {

@@ -18,7 +18,9 @@ pub mod definitions_http;
 #[cfg(test)]
 pub mod fixture_tests;
 pub mod format;
+mod gauges_http;
 mod health;
+mod health_of_tiers;
 pub mod hub_service;
 pub mod linux;
 pub mod lost_files_http;

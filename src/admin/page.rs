@@ -123,7 +123,7 @@ fn headline(view: &ClusterView) -> Markup {
                 h1 { (user_view::headline(view)) }
                 ul.facts {
                     (fact("Answers:", view.answers.level(view), view.answers.words(view)))
-                    (fact("Rows:", view.intake.level(), view.intake.words(view)))
+                    (fact("Rows:", view.intake.level(view), view.intake.words(view)))
                 }
                 @if let Some(cause) = view.complaints.first() {
                     p.cause { strong { (cause.what) } (since(cause, view)) ". " (cause.advice) }

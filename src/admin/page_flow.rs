@@ -78,7 +78,7 @@ fn intake(view: &ClusterView) -> Station {
         (_, TaskState::Catching) => "a source is catching up".to_owned(),
         (_, state) => format!("a source is {}", state.name()),
     });
-    let (rows, of_source) = (view.intake.level(), task_level(worst).min(Level::Bad));
+    let (rows, of_source) = (view.intake.level(view), task_level(worst).min(Level::Bad));
     let of_source = if worst.is_some() { of_source } else { Level::Good };
     Station {
         name: "intake",
@@ -86,8 +86,9 @@ fn intake(view: &ClusterView) -> Station {
         job: "capture and push",
         level: rows.max(of_source),
         state: match source {
-            _ if rows != Level::Good => "refuses rows".to_owned(),
+            _ if rows == Level::Bad => "refuses rows".to_owned(),
             Some(source) if of_source != Level::Good => source,
+            _ if view.intake.taken.is_none() => "known in part".to_owned(),
             _ => "takes rows".to_owned(),
         },
         figure: Some((count(view.rates.changes_ingested), "rows/s in")),
@@ -169,6 +170,7 @@ fn query(view: &ClusterView) -> Station {
 
 fn tier_station(tier: &TierView, job: &'static str) -> Station {
     let level = match tier.mode {
+        _ if tier.absent => Level::Bad,
         Mode::Degraded => Level::Bad,
         Mode::Recovering => Level::Warn,
         Mode::Normal if tier.troubled_nodes.is_empty() => Level::Good,
@@ -194,5 +196,5 @@ fn tier_station(tier: &TierView, job: &'static str) -> Station {
         "cache" => "cache",
         _ => "cold",
     };
-    Station { name, is_tier: true, job, level, state: tier.mode.as_str().to_owned(), figure, notes }
+    Station { name, is_tier: true, job, level, state: tier.state().to_owned(), figure, notes }
 }

@@ -46,10 +46,13 @@ function table({ columns, rows }) {
   return result;
 }
 
+// As OLD_MS in model/report.rs.
+const OLD_MS = 15000;
+
 function judged({ quality: it, rows, took_us }) {
   const age = it.age_ms === null ? "of unknown age" : `${(it.age_ms / 1000).toFixed(1)} s old`;
   const reason = [...it.unavailable, ...it.missing].map((part) => part.reason)[0];
-  const exact = it.exact ? "✓ exact" : `▲ not exact${reason ? ` (${reason})` : ""}`;
+  const exact = it.exact ? (it.age_ms > OLD_MS ? "✖ exact as of then" : "✓ exact") : `▲ not exact${reason ? ` (${reason})` : ""}`;
   const count = rows.length === 1 ? "1 row" : rows.length > 200 ? `${rows.length} rows, the first 200 shown` : `${rows.length} rows`;
   return `${exact}, ${age}; ${count}, in ${(took_us / 1000).toFixed(1)} ms${it.served_by.length ? `, from ${it.served_by.join(" and ")}` : ""}`;
 }

@@ -3,11 +3,9 @@
 //! Invariant: every partition is listed once, with or without an owner.
 
 use super::format;
+use super::user_view::is_age_unknown;
 use super::view::{ClusterView, Level, TaskKind, TaskView};
-use crate::model::report::TaskState;
-
-/// Older results are late: heartbeats renew them every second.
-pub const LATE_MS: i64 = 15_000;
+use crate::model::report::{OLD_MS, TaskState};
 
 /// A partition with its two tasks.
 #[derive(Debug, Clone)]
@@ -99,9 +97,13 @@ fn row<'a>(
         level = Level::Bad;
         troubles.push(format!("answers are not exact: {why}"));
     }
-    if let Some(late) = age_ms.filter(|age_ms| *age_ms > LATE_MS) {
-        level = level.max(Level::Warn);
+    if let Some(late) = age_ms.filter(|age_ms| *age_ms > OLD_MS) {
+        level = Level::Bad;
         troubles.push(format!("results {} old", format::duration(late as f64)));
+    }
+    if compute.is_some_and(|task| is_age_unknown(view, task)) {
+        level = Level::Bad;
+        troubles.push("results of unknown age".to_owned());
     }
     let level = view.shown(level);
     PartitionRow { partition, gate, compute, age_ms, level, trouble: troubles.join("; ") }

@@ -14,7 +14,9 @@ pub enum Subject {
     Node,
     /// Tasks without an owner, or whose owner has not begun.
     Moving,
-    /// Tasks that fail, results that are late, rows that are refused.
+    /// Tasks that fail for a reason of their own, such as a file.
+    Failing,
+    /// Results that are late, rows that are refused.
     Symptom,
     /// It has a reason of its own.
     Apart,
@@ -26,7 +28,7 @@ impl Subject {
             Self::Store => matches!(other, Self::EmbeddedTier | Self::Symptom),
             Self::EmbeddedTier | Self::Service => other == Self::Symptom,
             Self::Node => matches!(other, Self::Moving | Self::Symptom),
-            Self::Moving => other == Self::Symptom,
+            Self::Moving | Self::Failing => other == Self::Symptom,
             Self::Symptom | Self::Apart => false,
         }
     }

@@ -1,23 +1,23 @@
 //! What users get from the cluster now: whether answers are exact and how old they are, and whether rows are taken and
 //! where they are kept. Pure.
 //!
-//! Invariant: it follows from what the partitions' owners and gates say of their own answers and rows, never from the
-//! modes of tiers.
+//! Invariant: answers are as good as those of the worst partition, and what nobody knows is never called well. Exactness, age
+//! and intake follow from what owners and gates say, never from the modes of tiers.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::format::{self, clock, duration};
-use super::health::SETTLING_MS;
-use super::partitions::LATE_MS;
-use super::view::{ClusterView, Level, TaskKind, TaskView};
+use super::format::{self, clock, duration, list};
+use super::view::{ClusterView, Level, TaskKind, TaskView, TierView};
+use crate::model::mode::{Mode, Tier};
+use crate::model::report::{OLD_MS, TaskState};
 
 /// Answers over all partitions.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct AnswersView {
-    /// Whether answers have every change up to `as_of`. Null if this node knows only a part of the cluster.
+    /// Whether answers have every change up to `as_of`. Null if that is not known of every partition.
     pub exact: Option<bool>,
-    /// RFC 3339, UTC: the oldest partition's answers have all changes up to then. Null before the first.
+    /// RFC 3339, UTC: the oldest partition's answers have all changes up to then. Null if that is not known.
     pub as_of: Option<String>,
     /// RFC 3339, UTC: since when they have not been exact.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -49,74 +49,129 @@ fn is_partly_known(view: &ClusterView) -> bool {
     view.active_master.is_none() && view.nodes.len() != 1
 }
 
-/// Partitions whose answers should be newer. A new owner has a moment to catch up.
-pub fn late(view: &ClusterView) -> Vec<&TaskView> {
-    let is_settled = |since: &String| view.age_ms(since).is_some_and(|age_ms| age_ms > SETTLING_MS);
-    let is_old = |as_of: &String| view.age_ms(as_of).is_some_and(|age_ms| age_ms > LATE_MS);
-    let is_late = |task: &&TaskView| {
-        task.kind == TaskKind::Compute
-            && task.as_of.as_ref().is_some_and(is_old)
-            && task.since.as_ref().is_none_or(is_settled)
+/// A sentence lists this many sources, and the number of the others.
+const SOURCES_MOST: usize = 3;
+
+fn computations(view: &ClusterView) -> impl Iterator<Item = &TaskView> {
+    view.tasks.iter().filter(|task| task.kind == TaskKind::Compute)
+}
+
+/// Partitions whose answers are old.
+pub fn old(view: &ClusterView) -> Vec<&TaskView> {
+    let is_old = |as_of: &String| view.age_ms(as_of).is_some_and(|age_ms| age_ms > OLD_MS);
+    computations(view).filter(|task| task.as_of.as_ref().is_some_and(is_old)).collect()
+}
+
+/// Does nobody say how old this partition's answers are, although somebody should by now?
+pub fn is_age_unknown(view: &ClusterView, task: &TaskView) -> bool {
+    let is_due = match &task.since {
+        Some(since) => view.age_ms(since).is_none_or(|age_ms| age_ms > OLD_MS),
+        // Without an active master no reports arrive here. That has a complaint of its own.
+        None => !view.is_moving(task) && !is_partly_known(view),
     };
-    view.tasks.iter().filter(is_late).collect()
+    task.as_of.is_none() && is_due
+}
+
+pub fn of_unknown_age(view: &ClusterView) -> Vec<&TaskView> {
+    computations(view).filter(|task| is_age_unknown(view, task)).collect()
+}
+
+/// Does the task do nothing, for longer than a move takes?
+fn is_unowned(view: &ClusterView, task: &TaskView) -> bool {
+    task.owner.is_none() && !view.is_moving(task)
+}
+
+/// Sources whose changes are not read now.
+fn stopped_sources(view: &ClusterView) -> Vec<String> {
+    let sources = view.tasks.iter().filter(|task| task.kind == TaskKind::Capture);
+    let stopped = sources.filter(|task| task.state == TaskState::Failing || is_unowned(view, task));
+    stopped.filter_map(|task| task.subject.clone()).collect()
+}
+
+/// No other tier can stand in for cold: it alone has old days and rows.
+pub fn lacks_cold(view: &ClusterView) -> bool {
+    let is_away = |tier: &TierView| tier.absent || tier.mode == Mode::Degraded;
+    view.tiers.iter().any(|tier| tier.tier == Tier::Cold.name() && is_away(tier))
 }
 
 impl AnswersView {
     pub fn of(view: &ClusterView) -> Self {
-        let tasks = || view.tasks.iter().filter(|task| task.kind == TaskKind::Compute);
-        let inexact: Vec<&TaskView> = tasks().filter(|task| task.gaps > 0 || task.inexact.is_some()).collect();
-        let is_known = !inexact.is_empty() || !is_partly_known(view);
+        let inexact: Vec<&TaskView> = computations(view).filter(|it| it.gaps > 0 || it.inexact.is_some()).collect();
+        let unknown = of_unknown_age(view);
+        let are_all_heard = !is_partly_known(view) && unknown.iter().all(|task| task.since.is_some());
         Self {
-            exact: is_known.then_some(inexact.is_empty()),
+            exact: (are_all_heard || !inexact.is_empty()).then_some(inexact.is_empty()),
             // All times have the same form, so the least text is the oldest.
-            as_of: tasks().filter_map(|task| task.as_of.clone()).min(),
+            as_of: computations(view).filter_map(|task| task.as_of.clone()).min().filter(|_| unknown.is_empty()),
             since: inexact.iter().filter_map(|task| task.since.clone()).min(),
             inexact_partitions: inexact.len(),
             reason: inexact.iter().find_map(|task| task.inexact.clone()),
         }
     }
 
-    pub fn level(&self, view: &ClusterView) -> Level {
-        match self.exact {
-            Some(false) => Level::Bad,
-            _ if !late(view).is_empty() => Level::Warn,
-            _ => Level::Good,
+    /// The worst that users notice of answers, or are about to.
+    fn trouble(&self, view: &ClusterView) -> Option<(Level, &'static str)> {
+        let stand_still = || computations(view).any(|it| is_unowned(view, it)) || !stopped_sources(view).is_empty();
+        match () {
+            () if self.exact == Some(false) => Some((Level::Bad, "answers are not exact")),
+            () if !old(view).is_empty() => Some((Level::Bad, "answers are old")),
+            () if !of_unknown_age(view).is_empty() => Some((Level::Bad, "answers may be old")),
+            () if view.rates.without_cold > 0.0 && lacks_cold(view) => Some((Level::Bad, NEED_COLD)),
+            () if stand_still() => Some((Level::Warn, "answers get old")),
+            () if lacks_cold(view) => Some((Level::Warn, NEED_COLD)),
+            () => None,
         }
+    }
+
+    pub fn level(&self, view: &ClusterView) -> Level {
+        let known = if self.exact.is_some() { Level::Good } else { Level::Warn };
+        self.trouble(view).map_or(known, |(level, _)| level)
+    }
+
+    /// The age of the oldest partition's answers; `None`: it is not known.
+    pub fn age_ms(&self, view: &ClusterView) -> Option<i64> {
+        view.age_ms(self.as_of.as_ref().filter(|_| !is_partly_known(view))?)
     }
 
     /// For people. It changes only when something does, and not with every second.
     pub fn words(&self, view: &ClusterView) -> String {
-        let age_ms = self.as_of.as_ref().and_then(|as_of| view.age_ms(as_of));
-        let age = match (&self.as_of, age_ms) {
-            (Some(as_of), Some(age_ms)) if age_ms > LATE_MS => {
-                format!("as of {}; later rows may be missing", clock(as_of, &view.now))
-            }
-            (_, Some(age_ms)) => format!("less than {} old", format::within(age_ms)),
-            _ => "nothing is counted yet".to_owned(),
-        };
-        match self.exact {
-            None => format!("known in part: {age}; each answer states its own quality"),
-            Some(true) => format!("exact, {age}"),
-            Some(false) => {
-                let since = self.since.as_ref().map(|since| format!(" since {}", clock(since, &view.now)));
-                let place = match self.inexact_partitions {
-                    all if all == usize::from(view.partitions) => String::new(),
-                    some => format!(" in {some} of {} partitions", view.partitions),
-                };
-                format!("not exact{place}{}; {age}", since.unwrap_or_default())
-            }
-        }
+        self.words_with(view, |age_ms| format!("less than {} old", format::within(age_ms)))
     }
 
     /// The same with the age as it is, for a single look.
     pub fn words_now(&self, view: &ClusterView) -> String {
-        let age_ms = self.as_of.as_ref().and_then(|as_of| view.age_ms(as_of));
-        match age_ms.filter(|age_ms| self.exact == Some(true) && *age_ms <= LATE_MS) {
-            Some(age_ms) => format!("exact, {} old", duration(age_ms as f64)),
-            None => self.words(view),
-        }
+        self.words_with(view, |age_ms| format!("{} old", duration(age_ms as f64)))
+    }
+
+    fn words_with(&self, view: &ClusterView, fresh: impl Fn(i64) -> String) -> String {
+        let place = |count: usize| match count {
+            all if all == usize::from(view.partitions) => String::new(),
+            some => format!(" in {some} of {} partitions", view.partitions),
+        };
+        let age = match (&self.as_of, self.as_of.as_ref().and_then(|as_of| view.age_ms(as_of))) {
+            (Some(as_of), Some(age_ms)) if age_ms > OLD_MS => {
+                format!("as of {}; later rows may be missing", clock(as_of, &view.now))
+            }
+            (_, Some(age_ms)) => fresh(age_ms),
+            _ => match of_unknown_age(view).len() {
+                0 => "no age is reported yet".to_owned(),
+                some => format!("of unknown age{}", place(some)),
+            },
+        };
+        let words = match self.exact {
+            None if is_partly_known(view) => format!("known in part: {age}; each answer states its own quality"),
+            None => format!("{age}; each answer states its own quality"),
+            Some(true) => format!("exact, {age}"),
+            Some(false) => {
+                let since = self.since.as_ref().map(|since| format!(" since {}", clock(since, &view.now)));
+                format!("not exact{}{}; {age}", place(self.inexact_partitions), since.unwrap_or_default())
+            }
+        };
+        if lacks_cold(view) { format!("{words}; {NEED_COLD}") } else { words }
     }
 }
+
+const NEED_COLD: &str = "queries that need cold fail";
 
 impl IntakeView {
     pub fn of(view: &ClusterView) -> Self {
@@ -134,13 +189,17 @@ impl IntakeView {
         }
     }
 
-    pub fn level(&self) -> Level {
-        if self.taken == Some(false) { Level::Bad } else { Level::Good }
+    pub fn level(&self, view: &ClusterView) -> Level {
+        match self.taken {
+            Some(false) => Level::Bad,
+            Some(true) if stopped_sources(view).is_empty() => Level::Good,
+            _ => Level::Warn,
+        }
     }
 
     pub fn words(&self, view: &ClusterView) -> String {
         let since = self.since.as_ref().map(|since| format!(" since {}", clock(since, &view.now))).unwrap_or_default();
-        match (self.taken, self.kept_in.as_deref()) {
+        let pushed = match (self.taken, self.kept_in.as_deref()) {
             (None, _) => "known in part: each request is answered for itself".to_owned(),
             (Some(false), _) if self.refusing_partitions < usize::from(view.partitions) => {
                 format!("refused in {} of {} partitions{since}", self.refusing_partitions, view.partitions)
@@ -148,30 +207,31 @@ impl IntakeView {
             (Some(false), _) => format!("refused{since}"),
             (Some(true), Some("kv")) => format!("taken, kept in kv{since}"),
             (Some(true), _) => "taken, kept in mq".to_owned(),
-        }
+        };
+        not_read(view).map_or_else(|| pushed.clone(), |sources| format!("{sources}; other rows: {pushed}"))
     }
+}
+
+fn not_read(view: &ClusterView) -> Option<String> {
+    let sources = stopped_sources(view);
+    (!sources.is_empty()).then(|| format!("changes of {} are not read", list(&sources, SOURCES_MOST)))
 }
 
 /// The state of the cluster in one sentence, as users feel it.
 pub fn headline(view: &ClusterView) -> String {
-    if view.complaints.is_empty() {
-        return "All is well".to_owned();
-    }
-    let answers = match view.answers.level(view) {
-        Level::Bad => Some("answers are not exact"),
-        Level::Warn => Some("answers get old"),
-        Level::Good => None,
-    };
+    let Some(cause) = view.complaints.first() else { return "All is well".to_owned() };
+    let answers = view.answers.trouble(view).map(|(_, words)| words.to_owned());
     let rows = match view.intake.refusing_partitions {
-        0 => None,
-        all if all == usize::from(view.partitions) => Some("rows are refused"),
-        _ => Some("some rows are refused"),
+        0 => not_read(view),
+        all if all == usize::from(view.partitions) => Some("rows are refused".to_owned()),
+        _ => Some("some rows are refused".to_owned()),
     };
-    let text = match (answers, rows) {
-        (None, None) if view.answers.exact.is_none() => return view.complaints[0].what.clone(),
-        (None, None) => "answers are exact, rows are taken".to_owned(),
-        (Some(one), None) | (None, Some(one)) => one.to_owned(),
-        (Some(answers), Some(rows)) => format!("{answers}, {rows}"),
-    };
-    format::capital(&text)
+    let is_known = view.answers.exact.is_some() && view.answers.as_of.is_some() && view.intake.taken.is_some();
+    let troubles: Vec<String> = answers.into_iter().chain(rows).collect();
+    match troubles.is_empty() {
+        false => format::capital(&troubles.join(", ")),
+        // Something is red that neither line shows, or too little is known to reassure.
+        true if !is_known || view.level() == Level::Bad => cause.what.clone(),
+        true => "Answers are exact, rows are taken".to_owned(),
+    }
 }

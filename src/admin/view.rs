@@ -74,7 +74,7 @@ pub enum Level {
     Good,
     /// It passes by itself, or an operator has to act before more fails.
     Warn,
-    /// Users notice: answers are not exact, rows are refused, or nobody knows.
+    /// Users notice: answers are not exact or old, rows are refused, or nobody knows.
     Bad,
 }
 
@@ -193,6 +193,16 @@ pub struct TierView {
     /// The error of one of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
+    /// It is embedded, and the cluster has no node with the role store.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub absent: bool,
+}
+
+impl TierView {
+    /// Its mode for people.
+    pub fn state(&self) -> &'static str {
+        if self.absent { "absent" } else { self.mode.as_str() }
+    }
 }
 
 /// Per second, over the last second.

@@ -1,7 +1,8 @@
 //! Builds the `ClusterView` from the active master's state. Pure.
 //!
 //! Invariant: every node and task that the masters know is in the document, with or without a report. A report is used
-//! only while its node sends heartbeats, and only for the epoch that it was made under.
+//! only for the epoch that it was made under. Once its node sends no heartbeats, it only tells how old and how exact the answers
+//! were left.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -12,9 +13,10 @@ use super::view::{
     ClusterView, Complaint, FreshnessView, IncidentView, Level, MasterView, Memory, NodeState, NodeView, Rates,
     SampleView, TaskKind, TaskView, TierView, to_rfc3339,
 };
+use crate::model::id::Epoch;
 use crate::model::incident::{Incident, IncidentKind};
 use crate::model::mode::{Mode, Policy, Tier, TierStanding};
-use crate::model::report::{NodeReport, TaskReport, TaskState, TierReport};
+use crate::model::report::{EMBEDDED, NodeReport, TaskReport, TaskState, TierReport};
 use crate::model::task::{self, Assignment, NodeName, Role, Task};
 use crate::net::control::{ClusterState, MasterStatus, NodeStatus, Sample};
 
@@ -45,6 +47,8 @@ pub struct ViewContext {
 struct CurrentReports<'a> {
     reports: HashMap<&'a NodeName, &'a NodeReport>,
     tasks: HashMap<(&'a NodeName, &'a Task), &'a TaskReport>,
+    /// What any node has said last of a task under an epoch, however long ago.
+    last: HashMap<(&'a Task, Epoch), &'a TaskReport>,
 }
 
 impl ClusterView {
@@ -112,7 +116,8 @@ impl<'a> CurrentReports<'a> {
             report.tasks.iter().map(move |task| ((name, &task.task), task))
         };
         let tasks = reports.iter().flat_map(of_node).collect();
-        Self { reports, tasks }
+        let said = state.nodes.iter().filter_map(|node| node.report.as_deref()).flat_map(|report| &report.tasks);
+        Self { reports, tasks, last: said.map(|task| ((&task.task, task.epoch), task)).collect() }
     }
 }
 
@@ -270,13 +275,12 @@ fn tier_view(
     };
     let first_start = || state.nodes.iter().filter_map(|node| Some(node.report.as_ref()?.started_ms)).min();
     let since_ms = if standing.since_ms > 0 { standing.since_ms } else { first_start().unwrap_or(state.at_ms) };
+    let kind = holders().next().or(reports().map(|(_, report)| report).next()).map_or("unknown", |it| &it.kind);
+    let has_store = state.nodes.iter().any(|node| node.profile.roles.contains(&Role::Store));
     Some(TierView {
         tier: tier.name().to_owned(),
-        kind: holders()
-            .next()
-            .or(reports().map(|(_, report)| report).next())
-            .map_or("unknown", |it| &it.kind)
-            .to_owned(),
+        kind: kind.to_owned(),
+        absent: kind == EMBEDDED && !has_store && !state.nodes.is_empty(),
         mode: standing.mode,
         policy: policy.to_owned(),
         until,
@@ -298,6 +302,7 @@ fn task_view(state: &ClusterState, current: &CurrentReports<'_>, task: &Task, wh
         Task::Archive(day) => (TaskKind::Archive, None, Some(day.to_string())),
         Task::AnalyseQueries(day) => (TaskKind::Analyse, None, Some(day.to_string())),
     };
+    let last = current.last.get(&(task, who.epoch));
     let silent = |detail: &str| TaskView {
         kind,
         partition,
@@ -309,10 +314,10 @@ fn task_view(state: &ClusterState, current: &CurrentReports<'_>, task: &Task, wh
         since: None,
         detail: detail.to_owned(),
         lag: None,
-        as_of: None,
+        as_of: last.and_then(|last| last.as_of_ms).filter(|as_of_ms| *as_of_ms > 0).map(to_rfc3339),
         kept_in: None,
-        gaps: 0,
-        inexact: None,
+        gaps: last.map_or(0, |last| last.gaps),
+        inexact: last.and_then(|last| last.inexact.clone()),
     };
     let Some(owner) = &who.owner else { return silent("has no owner") };
     let report = current.tasks.get(&(owner, task)).filter(|report| report.epoch == who.epoch);
@@ -332,10 +337,7 @@ fn task_view(state: &ClusterState, current: &CurrentReports<'_>, task: &Task, wh
         state: report.state,
         since: Some(to_rfc3339(report.since_ms)),
         lag: report.lag,
-        as_of: report.as_of_ms.filter(|as_of_ms| *as_of_ms > 0).map(to_rfc3339),
         kept_in: report.kept_in.map(|tier| tier.name().to_owned()),
-        gaps: report.gaps,
-        inexact: report.inexact.clone(),
         ..silent(&report.detail)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::admin::fixture_tests::{NOW_MS, about, broken, change_report, change_task, healthy};
+use crate::admin::user_view::headline;
 use crate::admin::view::{ClusterView, Level};
 use crate::model::id::PartitionId;
 
@@ -261,4 +262,106 @@ fn an_empty_state_makes_a_document() {
     let view = ClusterView::of(&ClusterState::default(), about(64, NOW_MS));
     assert_eq!(complaints_of(&view), ["No active master"]);
     assert!(view.freshness.oldest_ms.is_none() && view.tasks.is_empty());
+}
+
+/// All slaves were killed `ago_ms` ago. `is_remembered`: the active master has their last reports.
+fn without_slaves(ago_ms: i64, is_remembered: bool) -> ClusterState {
+    let mut state = healthy(2, 64, NOW_MS);
+    for partition in 0..64 {
+        change_task(&mut state, &Task::Compute(PartitionId(partition)), |task| task.as_of_ms = Some(NOW_MS - ago_ms));
+    }
+    ["slave-1", "slave-2"].into_iter().for_each(|name| lose(&mut state, name, true));
+    let lost = state.nodes.iter_mut().filter(|node| node.state == task::NodeStanding::Lost && !is_remembered);
+    lost.for_each(|node| node.report = None);
+    state.tasks.iter_mut().filter(|(task, _)| matches!(task, Task::Compute(_))).for_each(|(_, who)| who.owner = None);
+    state
+}
+
+/// The lines of `/metrics` that tell of the whole cluster.
+fn gauges(view: &ClusterView) -> Vec<String> {
+    let metrics = crate::runtime::metrics::Metrics::default();
+    crate::admin::gauges_http::set(&metrics, view);
+    let names = ["status_level", "answers_age", "source_lag"];
+    let is_wanted = |line: &&str| names.iter().any(|name| line.starts_with(name));
+    let text = metrics.encode();
+    text.lines().filter_map(|line| line.strip_prefix("holdfast_")).filter(is_wanted).map(str::to_owned).collect()
+}
+
+#[test]
+fn without_slaves_the_headline_follows_the_age_of_the_answers() {
+    for (state, said, words, level, age) in [
+        (without_slaves(5_000, true), "Answers get old", "exact, 5.0 s old", 1, "5.0"),
+        (without_slaves(36_000, true), "Answers are old", "exact, as of 10:02:31 UTC; later rows", 2, "36.0"),
+        (without_slaves(36_000, false), "Answers may be old", "of unknown age; each answer", 2, "inf"),
+    ] {
+        let view = of(&state);
+        assert_eq!(headline(&view), said);
+        assert!(view.answers.words_now(&view).starts_with(words), "{}", view.answers.words_now(&view));
+        assert_eq!(gauges(&view), [format!("status_level {level}"), format!("answers_age_seconds {age}")]);
+        let cause = &view.complaints[0];
+        assert!(cause.what.starts_with("2 nodes are lost") && !cause.advice.contains("Other nodes do"), "{cause:?}");
+    }
+}
+
+#[test]
+fn the_death_of_its_owner_does_not_make_a_partition_exact() {
+    let mut state = without_slaves(1_000, true);
+    change_task(&mut state, &Task::Compute(PartitionId(3)), |task| task.gaps = 1);
+    assert_eq!(headline(&of(&state)), "Answers are not exact");
+}
+
+#[test]
+fn a_stopped_source_is_in_the_headline_and_its_lag_in_a_gauge() {
+    let mut state = healthy(4, 64, NOW_MS);
+    let (task, owner) = (Task::Capture("shop".into()), state.nodes[0].profile.name.clone());
+    state.tasks.push((task.clone(), Assignment { owner: Some(owner), standby: None, epoch: 999 }));
+    change_report(&mut state.nodes[0], |report| {
+        let (state, as_of_ms) = (TaskState::Failing, Some(NOW_MS - 2_000));
+        report.tasks.push(TaskReport { task, epoch: 999, state, as_of_ms, ..report.tasks[0].clone() });
+    });
+    let view = of(&state);
+    assert_eq!(headline(&view), "Answers get old, changes of shop are not read");
+    assert!(gauges(&view).contains(&r#"source_lag_seconds{source="shop"} 2.0"#.to_owned()), "{:?}", gauges(&view));
+    // A table was added, of which nothing was ever read.
+    change_task(&mut state, &Task::Compute(PartitionId(3)), |task| task.as_of_ms = None);
+    let view = of(&state);
+    assert_eq!(
+        (headline(&view).as_str(), view.level()),
+        ("Answers may be old, changes of shop are not read", Level::Bad)
+    );
+    assert_eq!(view.answers.as_of, None);
+}
+
+#[test]
+fn cold_is_missed_whether_it_is_drilled_or_on_no_node() {
+    let mut state = healthy(4, 64, NOW_MS);
+    for node in &mut state.nodes {
+        change_report(node, |report| {
+            report.tiers.push(TierReport { tier: Tier::Cold, ..report.tiers[0].clone() });
+            report.tiers[..4].iter_mut().for_each(|tier| tier.kind = "a service".to_owned());
+        });
+    }
+    assert_eq!(headline(&of(&state)), "All is well");
+    let mut drilled = state.clone();
+    (drilled.tiers[4].1.mode, drilled.tiers[4].1.policy) = (Mode::Degraded, Policy::DrillUntil(NOW_MS + 1));
+    state.nodes.retain(|node| !node.profile.roles.contains(&Role::Store));
+    for (state, cause) in [(drilled, "cold is degraded"), (state, "No node has cold")] {
+        let view = of(&state);
+        assert_eq!((headline(&view), complaints_of(&view)), ("Queries that need cold fail".into(), vec![cause.into()]));
+    }
+}
+
+#[test]
+fn every_reason_of_failing_tasks_is_a_cause_of_its_own_even_beside_a_lost_node() {
+    let mut state = healthy(4, 64, NOW_MS);
+    lose(&mut state, "query-2", true);
+    let reasons = ["orders/4-17.parquet is missing", "the metric buyers needs too much memory"];
+    for (partition, reason) in (0..).zip(reasons) {
+        change_task(&mut state, &Task::Compute(PartitionId(partition)), |task| {
+            (task.state, task.detail) = (TaskState::Failing, reason.to_owned());
+        });
+    }
+    let view = of(&state);
+    let failing = view.complaints.iter().find(|it| it.what.starts_with("Compute is failing")).expect("a complaint");
+    assert!(failing.follows_from.is_none() && reasons.iter().all(|it| failing.advice.contains(it)), "{failing:?}");
 }

@@ -1,7 +1,7 @@
 //! An HTTP client for a running holdfast: address, token, errors.
 //!
 //! Invariant: an unreachable server, a refusal and an error give different exit codes. The message is the server's own,
-//! if it sent one.
+//! if it sent one. No request waits without a timeout.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -15,6 +15,7 @@ use serde::Deserialize;
 
 use super::Outcome;
 use super::failure::{CommandFailure, Exit};
+use crate::model::units::Millis;
 use crate::runtime::locks::lock;
 
 /// The server's address, and the token to use.
@@ -26,7 +27,13 @@ pub struct ServerAddress {
     /// A file with the bearer token [default: the variable HOLDFAST_TOKEN].
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    /// How long the server may stay silent after a request [default: 60s; for status 10s].
+    #[arg(long, env = "HOLDFAST_TIMEOUT", value_name = "DURATION")]
+    timeout: Option<Millis>,
 }
+
+/// Longer than a server with the default settings takes for anything.
+const TIMEOUT: Millis = Millis(60_000);
 
 /// The fields of a problem document that commands use.
 #[derive(Debug, Default, Deserialize)]
@@ -71,6 +78,7 @@ pub struct Client {
     http: reqwest::Client,
     target: Arc<Mutex<Target>>,
     token: Option<HeaderValue>,
+    timeout: Millis,
 }
 
 #[derive(Debug)]
@@ -90,6 +98,11 @@ pub fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
 
 impl ServerAddress {
     pub fn connect(&self) -> Result<Client, CommandFailure> {
+        self.connect_with(TIMEOUT)
+    }
+
+    /// `timeout`: unless the user has given one.
+    pub fn connect_with(&self, timeout: Millis) -> Result<Client, CommandFailure> {
         let token = match &self.token_file {
             Some(file) => {
                 let read = std::fs::read_to_string(file);
@@ -97,12 +110,16 @@ impl ServerAddress {
             }
             None => std::env::var("HOLDFAST_TOKEN").ok().filter(|token| !token.is_empty()),
         };
-        Client::new(&self.server, token.as_deref())
+        Client::with_timeout(&self.server, token.as_deref(), self.timeout.unwrap_or(timeout))
     }
 }
 
 impl Client {
     pub fn new(server: &str, token: Option<&str>) -> Result<Self, CommandFailure> {
+        Self::with_timeout(server, token, TIMEOUT)
+    }
+
+    fn with_timeout(server: &str, token: Option<&str>, timeout: Millis) -> Result<Self, CommandFailure> {
         let token = token
             .map(|token| HeaderValue::try_from(format!("Bearer {}", token.trim())))
             .transpose()
@@ -118,9 +135,10 @@ impl Client {
                 "holdfast serves plain HTTP; use the http:// address, or a proxy that adds TLS",
             ));
         }
-        let http = reqwest::Client::builder().connect_timeout(Duration::from_secs(5)).build();
+        let http =
+            reqwest::Client::builder().connect_timeout(Duration::from_secs(5)).read_timeout(timeout.duration()).build();
         let http = http.map_err(|error| CommandFailure::failed(chain(&error)))?;
-        Ok(Self { http, target: Arc::new(Mutex::new(Target { server, is_redirected: false })), token })
+        Ok(Self { http, target: Arc::new(Mutex::new(Target { server, is_redirected: false })), token, timeout })
     }
 
     fn server(&self) -> String {
@@ -184,6 +202,13 @@ impl Client {
     }
 
     pub fn unreachable(&self, error: &reqwest::Error) -> CommandFailure {
+        if error.is_timeout() && !error.is_connect() {
+            let (server, timeout) = (self.server(), self.timeout);
+            let reason = format!(
+                "{server} has not answered for {timeout}; its log says if it hangs. To wait longer use --timeout"
+            );
+            return CommandFailure::new(Exit::Unreachable, reason);
+        }
         let (server, error) = (self.server(), chain(error));
         let reason =
             format!("cannot reach {server}: {error}; is it running (`holdfast up`)? For another address use --server");
@@ -202,7 +227,8 @@ pub async fn read_problem(response: Response) -> ServerProblem {
 }
 
 /// Codes of problems that mean a limit or a required quality.
-const REFUSALS: [&str; 8] = [
+const REFUSALS: [&str; 9] = [
+    "cold-unavailable",
     "quality-not-met",
     "answers-unread",
     "rows-not-visible-yet",

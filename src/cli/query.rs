@@ -1,6 +1,6 @@
 //! `holdfast query "SQL"`: sends a query, and prints the answer as a table, JSON or CSV.
 //!
-//! Invariant: if an answer is not exact, stderr says so, and what is missing.
+//! Invariant: if an answer is old or not exact, stderr says so, and what is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,10 @@ use super::failure::CommandFailure;
 use super::output::visible;
 use super::table::{Align, render};
 use super::{Outcome, output};
+use crate::admin::format::duration;
+use crate::admin::view::parse_rfc3339;
 use crate::model::mode::Mode;
+use crate::model::report::OLD_MS;
 use crate::model::units::Millis;
 
 /// Query metrics, e.g. `holdfast query "select * from gmv_hour where merchant_id = 42"`.
@@ -174,15 +177,12 @@ fn note(quality: &Quality) {
         eprintln!("{how}{}; answered from {from}", away.join(", "));
     }
     if quality.exact {
+        if quality.age_ms.is_some_and(|age_ms| age_ms > OLD_MS as u64) {
+            eprintln!("old: exact{}; later rows may be missing. `holdfast status` says why", age(quality));
+        }
         return;
     }
-    let mut note = "not exact".to_owned();
-    if let Some(as_of) = &quality.as_of {
-        note.push_str(&format!(", as of {as_of}"));
-    }
-    if let Some(age_ms) = quality.age_ms {
-        note.push_str(&format!(" ({age_ms} ms ago)"));
-    }
+    let mut note = format!("not exact{}", age(quality));
     if let Some(changes) = quality.missing_changes.filter(|changes| *changes > 0) {
         note.push_str(&format!(", {changes} changes missing"));
     }
@@ -192,6 +192,16 @@ fn note(quality: &Quality) {
     }
     for unavailable in &quality.unavailable {
         eprintln!("  unavailable: {}: {}", visible(&unavailable.what), visible(&unavailable.reason));
+    }
+}
+
+/// Such as `, as of 2026-11-22T10:03:04.120Z (38 s ago)`.
+fn age(quality: &Quality) -> String {
+    match (&quality.as_of, quality.age_ms) {
+        // A partition that has not heard from every source has its time at zero.
+        (Some(as_of), _) if parse_rfc3339(as_of) == Some(0) => ", of unknown age".to_owned(),
+        (Some(as_of), Some(age_ms)) => format!(", as of {as_of} ({} ago)", duration(age_ms as f64)),
+        _ => String::new(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs a node until a signal stops it.
 //!
-//! Invariant: the first signal stops the node cleanly, the second one at once.
+//! Invariant: the first signal stops the node cleanly, the second one at once. A process that hangs ends on the first.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,10 +12,13 @@ use super::Outcome;
 use super::failure::{CommandFailure, Exit};
 use crate::config::Loaded;
 use crate::node::{NodeError, NodeIdentity, RunningNode};
-use crate::runtime::clock;
+use crate::runtime::{clock, watchdog_service};
 
 /// A node that is not ready after this time says why.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+/// So many steps of a stop may take `stop_timeout` each.
+const STOP_STEPS: u32 = 4;
 
 /// Calls `ready` once the node is ready, with the seconds that it took.
 pub fn run(
@@ -36,6 +39,10 @@ async fn serve(
     let cannot = |error| CommandFailure::failed(format!("cannot listen for signals: {error}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(cannot)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot)?;
+    let settings = &loaded.config.node;
+    let longest_stop = settings.stop_timeout.duration() * STOP_STEPS + loaded.config.http.shutdown_timeout.duration();
+    watchdog_service::start(settings.hang_timeout.duration(), longest_stop).map_err(cannot)?;
+    actix_web::rt::spawn(watchdog_service::watch_thread("the main thread".to_owned()));
     let started = clock::instant();
     let name = identity.name.clone();
     let node = RunningNode::start(loaded, identity, data).await.map_err(failure)?;
@@ -47,10 +54,10 @@ async fn serve(
         }
         () = say_why_not_ready(&node) => {}
         () = node.master_failed() => return Err(master_failed()),
-        code = either(&mut terminate, &mut interrupt) => return end(node, code, terminate, interrupt).await,
+        code = either(&mut terminate, &mut interrupt) => return end(node, code).await,
     }
     tokio::select! {
-        code = either(&mut terminate, &mut interrupt) => end(node, code, terminate, interrupt).await,
+        code = either(&mut terminate, &mut interrupt) => end(node, code).await,
         () = node.displaced() => {
             let reason = format!("another process joined the cluster as '{name}'; every node needs a name of its own");
             Err(CommandFailure::failed(reason))
@@ -80,13 +87,11 @@ fn master_failed() -> CommandFailure {
     CommandFailure::failed("the master in this process has failed; the log says why. Start the process again")
 }
 
-/// Stops the node cleanly; a second signal ends the process at once.
-async fn end(node: RunningNode, code: i32, mut terminate: Signal, mut interrupt: Signal) -> Outcome {
+/// Stops the node cleanly. The watchdog hears a second signal.
+async fn end(node: RunningNode, code: i32) -> Outcome {
     info!(code, "signal received, stopping; a second signal ends the process at once");
-    tokio::select! {
-        () = node.stop() => Ok(()),
-        code = either(&mut terminate, &mut interrupt) => std::process::exit(code),
-    }
+    node.stop().await;
+    Ok(())
 }
 
 /// Waits for a signal, and returns its usual exit code.

@@ -12,6 +12,7 @@ use super::client::{Client, ServerAddress};
 use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output, status_table};
 use crate::admin::view::ClusterView;
+use crate::model::units::Millis;
 
 /// Show nodes, masters, tiers, the worst partitions and incidents; exit code 10 if anything is wrong.
 #[derive(Debug, Args)]
@@ -34,6 +35,8 @@ enum Output {
     Json,
 }
 
+/// A node answers within seconds, with or without masters.
+const TIMEOUT: Millis = Millis(10_000);
 const PAUSE: Duration = Duration::from_secs(1);
 /// For files and pipes.
 const WIDTH: usize = 80;
@@ -44,7 +47,7 @@ const CLEAR_REST_OF_LINE: &str = "\x1b[K\n";
 
 impl Status {
     pub async fn run(self) -> Outcome {
-        let client = self.server.connect()?;
+        let client = self.server.connect_with(TIMEOUT)?;
         if !self.watch {
             let (text, view) = self.fetch(&client).await?;
             output::print(text)?;

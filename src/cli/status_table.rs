@@ -63,7 +63,8 @@ fn headline(view: &ClusterView, width: usize) -> String {
 
 fn lowercase(text: &str) -> String {
     // Names of nodes and tiers stay as they are.
-    let is_sentence = ["All ", "Answers ", "Rows ", "Some "].iter().any(|start| text.starts_with(start));
+    let is_sentence =
+        ["All ", "Answers ", "Changes ", "Queries ", "Rows ", "Some "].iter().any(|start| text.starts_with(start));
     if is_sentence { text[..1].to_lowercase() + &text[1..] } else { text.to_owned() }
 }
 
@@ -191,7 +192,7 @@ fn tiers(view: &ClusterView, width: usize) -> String {
         vec![
             tier.tier.clone(),
             tier.kind.clone(),
-            tier.mode.as_str().to_owned(),
+            tier.state().to_owned(),
             tier.policy.clone(),
             count(tier.calls),
             bytes(tier.used_bytes),

@@ -131,6 +131,8 @@ pub struct NodeSettings {
     pub weight: u32,
     /// For partitions to write their state at shutdown.
     pub stop_timeout: Millis,
+    /// Without progress for so long, a thread or a store hangs.
+    pub hang_timeout: Millis,
     /// Pauses before a crashed gate starts again.
     pub restart: Backoff,
 }

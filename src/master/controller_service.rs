@@ -200,7 +200,6 @@ impl GroupLoop {
         let metrics = &self.parts.metrics;
         metrics.raft_term.set(report.term as i64);
         metrics.raft_is_active.set(i64::from(report.is_active));
-        metrics.incidents_open.set(report.incidents_open as i64);
         self.parts.report.send_if_modified(|now| {
             let is_new = *now != report;
             *now = report;

@@ -187,6 +187,11 @@ impl Member {
         timeout(deadline, left).await.unwrap_or(false)
     }
 
+    /// Is a master connected that says it is active?
+    pub fn has_active_master(&self) -> bool {
+        self.updates.borrow().active.is_some()
+    }
+
     /// Why no master can be reached, if none can.
     pub fn not_connected(&self) -> Option<String> {
         let links = lock(&self.links);

@@ -4,6 +4,13 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The subject of the incident about partitions whose answers are old.
+pub const OLD_ANSWERS: &str = "old answers";
+/// The subject of the incident about embedded tiers that no node has.
+pub const NO_STORE: &str = "no store";
+/// The subject of the incident that nodes keep for themselves while no master can.
+pub const NO_MASTER: &str = "no active master";
+
 /// What happened. Decides how urgently it is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -26,7 +33,7 @@ pub enum IncidentKind {
 /// One condition, from its start to its end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
-    /// Grows, and is never reused.
+    /// Grows, and is never reused. Zero: no master could number it.
     pub id: u64,
     pub kind: IncidentKind,
     /// What it is about: `kv`, a node's name, a partition.

@@ -10,6 +10,9 @@ use super::id::Epoch;
 use super::mode::Tier;
 use super::task::Task;
 
+/// Answers of a higher age are old: heartbeats renew them every second.
+pub const OLD_MS: i64 = 15_000;
+
 /// The state of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -67,6 +70,9 @@ pub struct TaskReport {
     /// New metric tables: of the rows from before, how many are counted, and all.
     pub building: BTreeMap<String, (u64, u64)>,
 }
+
+/// The `kind` of a tier that the node with the role store has.
+pub const EMBEDDED: &str = "embedded";
 
 /// A tier, as a node sees it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

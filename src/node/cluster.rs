@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
+use tracing::{info, warn};
 
 use super::observe::Observer;
 use crate::admin::ports::MasterControl;
@@ -14,6 +15,8 @@ use crate::admin::readiness::Readiness;
 use crate::admin::view::ClusterView;
 use crate::admin::view_builder::ViewContext;
 use crate::config::Config;
+use crate::master::alerts::no_master::{MasterContact, NoMasterAlarm, is_reporter};
+use crate::master::alerts::webhook_service::Webhook;
 use crate::member::member_service::Member;
 use crate::model::mode::TierStanding;
 use crate::model::task::NodeName;
@@ -23,6 +26,7 @@ use crate::runtime::locks::lock;
 
 /// For the active master's answer. An election takes less.
 const STATE_TIMEOUT: Duration = Duration::from_millis(1_500);
+const MASTER_CHECK: Duration = Duration::from_secs(1);
 /// For an operator's request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -66,9 +70,31 @@ pub struct ClusterKnowledge {
     /// Since when no active master has answered, Unix milliseconds.
     pub alone_since_ms: Mutex<Option<i64>>,
     pub past: Mutex<Past>,
+    pub no_master: Mutex<NoMasterAlarm>,
 }
 
 impl ClusterKnowledge {
+    /// Reports that no master is active, for as long as the node runs.
+    pub async fn watch_masters(self: Arc<Self>, is_master: bool) {
+        let webhook = Webhook::start(&self.config.alerts, &self.config.cluster.name);
+        loop {
+            tokio::time::sleep(MASTER_CHECK).await;
+            let contact = match (self.member.has_active_master(), self.member.not_connected()) {
+                (true, _) => MasterContact::Active,
+                (false, None) => MasterContact::Standbys,
+                (false, Some(_)) => MasterContact::None,
+            };
+            let is_reporter = is_reporter(&self.me, is_master, contact, &self.member.directory().borrow());
+            let due = lock(&self.no_master).check(self.clock.now_ms(), &self.me, contact, is_reporter);
+            let Some(incident) = due else { continue };
+            match incident.closed_ms {
+                None => warn!(subject = incident.subject, text = incident.text, "incident opened"),
+                Some(_) => info!(subject = incident.subject, "incident closed"),
+            }
+            webhook.notify(&incident);
+        }
+    }
+
     pub async fn view(&self) -> ClusterView {
         let history_after_ms = lock(&self.past).known_ms(self.clock.now_ms());
         let mut state = match self.member.ask(&MasterRequest::State { history_after_ms }, STATE_TIMEOUT).await {
@@ -80,7 +106,8 @@ impl ClusterKnowledge {
         };
         state.history = lock(&self.past).with(&state.history);
         let now_ms = self.clock.now_ms();
-        let no_master_since_ms = state.active.is_none().then(|| *lock(&self.alone_since_ms).get_or_insert(now_ms));
+        let alone_since_ms = state.active.is_none().then(|| *lock(&self.alone_since_ms).get_or_insert(now_ms));
+        let no_master_since_ms = lock(&self.no_master).open().map(|open| open.opened_ms).or(alone_since_ms);
         let about = ViewContext {
             name: self.config.cluster.name.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -134,7 +161,7 @@ impl ClusterKnowledge {
             tasks: directory.tasks.clone(),
             tiers: directory.modes.iter().map(tier).collect(),
             masters: directory.masters.iter().zip(1..).map(master).collect(),
-            incidents: Vec::new(),
+            incidents: lock(&self.no_master).open().cloned().into_iter().collect(),
             history: Vec::new(),
         }
     }

@@ -29,6 +29,7 @@ use crate::query::query_log_http;
 use crate::query::query_service::QueryService;
 use crate::runtime::misdirected_http::Misdirected;
 use crate::runtime::problem::Problem;
+use crate::runtime::watchdog_service;
 
 /// The public API.
 #[derive(OpenApi)]
@@ -121,6 +122,8 @@ const BACKLOG: u32 = 1_024;
 pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> std::io::Result<Server> {
     let document = web::Data::new(Documentation::openapi());
     let app = move || {
+        // This runs once on each worker's thread.
+        actix_web::rt::spawn(watchdog_service::watch_thread("an HTTP worker".to_owned()));
         let authorizer = parts.authorizer.clone();
         App::new()
             .app_data(parts.lost_files.clone())

@@ -281,7 +281,9 @@ impl RunningNode {
             clock: clock.clone(),
             alone_since_ms: Mutex::default(),
             past: Mutex::default(),
+            no_master: Mutex::default(),
         });
+        tasks.push(actix_web::rt::spawn(cluster.clone().watch_masters(master.is_some())));
         let view = Arc::new(move || {
             let cluster = cluster.clone();
             Box::pin(async move { cluster.view().await }) as futures::future::BoxFuture<'static, _>

@@ -19,6 +19,7 @@ use crate::model::id::{PartitionId, Tip};
 use crate::model::mode::Tier;
 use crate::model::report::TierReport;
 use crate::model::task::Role;
+use crate::runtime::watchdog_service;
 use crate::slave::file_names::SNAPSHOTS;
 use crate::tiers::cache::memory::MemoryCache;
 use crate::tiers::cold::parquet_store::ParquetStore;
@@ -201,9 +202,15 @@ impl Tiers {
         embedded.into_iter().map(service).collect()
     }
 
-    /// Keeps the reports of the services up to date, for as long as the node runs.
+    /// Keeps the reports of the services up to date, and shows the watchdog that the embedded stores work, for as long as the node
+    /// runs. A store that fails does not hang.
     pub async fn watch(self) {
-        self.services.watch().await;
+        let stores = async {
+            if self.holds_any() {
+                watchdog_service::watch("the flush of the embedded stores".to_owned(), || self.flush()).await;
+            }
+        };
+        futures::join!(self.services.clone().watch(), stores);
     }
 
     /// Do the disks of the embedded tiers work, and have room?

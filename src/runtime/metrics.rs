@@ -63,6 +63,10 @@ pub struct Metrics {
     pub raft_term: Gauge,
     pub raft_is_active: Gauge,
     pub incidents_open: Gauge,
+    pub status_level: Gauge,
+    pub has_active_master: Gauge,
+    pub answers_age_seconds: Gauge<f64, AtomicU64>,
+    pub source_lag_seconds: Family<SourceLabel, Gauge<f64, AtomicU64>>,
 }
 
 fn query_buckets() -> Histogram {
@@ -98,6 +102,10 @@ impl Default for Metrics {
             raft_term: Gauge::default(),
             raft_is_active: Gauge::default(),
             incidents_open: Gauge::default(),
+            status_level: Gauge::default(),
+            has_active_master: Gauge::default(),
+            answers_age_seconds: Gauge::default(),
+            source_lag_seconds: Family::default(),
         };
         // The library appends `_total` to counters.
         let m = &metrics;
@@ -155,7 +163,15 @@ impl Default for Metrics {
         registry.register("state_bytes", help, m.state_bytes.clone());
         registry.register("raft_term", "Term of the masters' group, as this master knows it", m.raft_term.clone());
         registry.register("raft_is_active", "1 on the active master, else 0", m.raft_is_active.clone());
-        registry.register("incidents_open", "Open incidents, as this master knows them", m.incidents_open.clone());
+        registry.register("incidents_open", "Open incidents, as this node knows them", m.incidents_open.clone());
+        let help = "The colour of the status page: 0 all is well, 1 something is wrong, 2 users notice";
+        registry.register("status_level", help, m.status_level.clone());
+        let help = "1 if an active master answers this node, else 0";
+        registry.register("has_active_master", help, m.has_active_master.clone());
+        let help = "Age of the oldest partition's answers; infinite if it is not known";
+        registry.register("answers_age_seconds", help, m.answers_age_seconds.clone());
+        let help = "How far the reading of a source's log is behind; infinite if it is not known";
+        registry.register("source_lag_seconds", help, m.source_lag_seconds.clone());
         metrics.registry = Arc::new(registry);
         metrics
     }

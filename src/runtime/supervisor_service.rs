@@ -131,7 +131,10 @@ impl<T: PartitionTask> Supervisor<T> {
     /// `tasks` finds the actors that this supervisor starts.
     pub fn start(task: T, supervision: Supervision, tasks: LocalTasks<T::Actor>) -> Arc<Self> {
         let Supervision { threads, restart, metrics } = supervision;
-        let threads = (0..threads.max(1)).map(|_| Arbiter::new()).collect();
+        let threads: Vec<Arbiter> = (0..threads.max(1)).map(|_| Arbiter::new()).collect();
+        for (number, thread) in threads.iter().enumerate() {
+            thread.spawn(super::watchdog_service::watch_thread(format!("{} thread {number}", T::NAME)));
+        }
         Arc::new(Self { task: Arc::new(task), threads, restart, metrics, tasks })
     }
 

@@ -20,3 +20,4 @@ mod scripts;
 mod slaves;
 mod truth;
 mod upgrade;
+mod worst_days;

@@ -19,6 +19,7 @@ mod flights;
 mod flood;
 mod fuzz;
 mod history;
+mod hung;
 mod killed;
 mod long_lines;
 mod lost_folders;

@@ -10,10 +10,10 @@ use crate::master::catalog::incidents::bounded;
 use crate::master::scheduler::events::GroupView;
 use crate::master::scheduler::node_sessions::{FRESH_MS, NodeSessions};
 use crate::model::id::Epoch;
-use crate::model::incident::IncidentKind;
+use crate::model::incident::{IncidentKind, NO_STORE, OLD_ANSWERS};
 use crate::model::mode::{Mode, Tier};
-use crate::model::report::{TaskReport, TaskState};
-use crate::model::task::Task;
+use crate::model::report::{EMBEDDED, OLD_MS, TaskReport, TaskState};
+use crate::model::task::{Role, Task};
 use crate::tiers::is_error_of;
 
 /// A text lists so many items of several, and counts the others.
@@ -165,7 +165,7 @@ pub fn conditions(
 ) -> Vec<Condition> {
     let mut conditions = unowned(group, required);
     conditions.extend(from_reports(now_ms, group, sessions));
-    conditions.push(masters(group));
+    conditions.extend([old_answers(now_ms, group, sessions), no_store(now_ms, group, sessions), masters(group)]);
     conditions
 }
 
@@ -227,7 +227,8 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
             }
         }
     }
-    let failing: Vec<String> = failing.iter().map(|(reason, tasks)| format!("{}: {reason}", listed(tasks))).collect();
+    // The reason first: an incident's text is cut off at its limit.
+    let failing: Vec<String> = failing.iter().map(|(reason, tasks)| format!("{reason} ({})", listed(tasks))).collect();
     let gaps: Vec<u16> = gaps.into_iter().collect();
     let differences: Vec<&String> = differences.into_iter().collect();
     let difference = || {
@@ -263,6 +264,53 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
             closes_after_ms: 5_000,
         },
     ]
+}
+
+/// Whatever the cause: it may have no incident of its own.
+fn old_answers(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> Condition {
+    let (mut old, mut reported, mut detail) = (BTreeSet::new(), 0, None);
+    for (node, report, _) in sessions.reports(now_ms, group.catalog) {
+        for said in &report.tasks {
+            let now = group.catalog.task(&said.task);
+            let is_own = now.is_some_and(|now| now.owner.as_ref() == Some(node) && now.epoch == said.epoch);
+            let (Task::Compute(partition), true) = (&said.task, is_own) else { continue };
+            // Both times are by the node's clock.
+            if report.at_ms - said.as_of_ms.unwrap_or(said.since_ms) > OLD_MS {
+                old.insert(partition.0);
+                detail = detail.or(Some(&said.detail).filter(|detail| !detail.is_empty()));
+            }
+            reported += usize::from(said.as_of_ms.is_some());
+        }
+    }
+    let all = group.catalog.tasks().filter(|(task, _)| matches!(task, Task::Compute(_))).count();
+    let open = group.catalog.incidents().find(IncidentKind::Other, OLD_ANSWERS);
+    let text = match old.is_empty() {
+        // Silence does not end it.
+        true => open.filter(|_| reported < all).map(|open| open.text.clone()),
+        false => Some(format!(
+            "answers are more than {} s old in partitions {}: {}",
+            OLD_MS / 1_000,
+            listed(&Vec::from_iter(old)),
+            detail.map_or("`holdfast status` says why", String::as_str)
+        )),
+    };
+    let subject = OLD_ANSWERS.to_owned();
+    Condition { kind: IncidentKind::Other, subject, text, opens_after_ms: 5_000, closes_after_ms: 5_000 }
+}
+
+/// A store that is lost has an incident as a node. This one was never there, or was forgotten.
+fn no_store(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> Condition {
+    let has_store = group.catalog.nodes().any(|node| node.profile.roles.contains(&Role::Store));
+    let tiers = sessions.reports(now_ms, group.catalog).flat_map(|(_, report, _)| &report.tiers);
+    let absent: BTreeSet<&str> =
+        tiers.filter(|it| !has_store && it.kind == EMBEDDED).map(|it| it.tier.name()).collect();
+    let text = (!absent.is_empty()).then(|| {
+        let tiers = listed(&Vec::from_iter(absent));
+        format!("no node has {tiers}; start one with the role store, or name a service in the tier's `kind`")
+    });
+    // The nodes of a new cluster start in any order.
+    let (opens_after_ms, closes_after_ms) = (OLD_MS, FRESH_MS);
+    Condition { kind: IncidentKind::Other, subject: NO_STORE.to_owned(), text, opens_after_ms, closes_after_ms }
 }
 
 fn masters(group: &GroupView<'_>) -> Condition {

@@ -4,6 +4,7 @@
 
 pub mod alarms;
 pub mod history;
+pub mod no_master;
 pub mod scale_out_service;
 pub mod tier_health;
 pub mod webhook_service;

@@ -285,13 +285,17 @@ fn slaves_are_wanted_for_kv_until_they_have_come_though_one_is_away_for_a_moment
 #[test]
 fn what_owners_say_of_their_tasks_and_answers_becomes_incidents() {
     type Says = fn(&mut NodeReport);
-    let told: [(IncidentKind, &str, Says); 6] = [
+    let told: [(IncidentKind, &str, Says); 8] = [
         (IncidentKind::Other, "gate 0 by n0", |_| {}),
         (IncidentKind::Other, "another cluster", |it| it.tasks[0].state = TaskState::Fenced),
         (IncidentKind::Other, "it broke", |it| it.tasks[0].state = TaskState::Failing),
         (IncidentKind::Unavailable, "answers leave out compute 0: it broke", |it| {
             (it.tasks[0].state, it.tasks[0].is_withheld) = (TaskState::Failing, true);
         }),
+        (IncidentKind::Other, "15 s old in partitions 0: it broke", |it| {
+            it.tasks[0].as_of_ms = Some(it.at_ms - 16_000)
+        }),
+        (IncidentKind::Other, "15 s old in partitions 0", |it| it.tasks[0].since_ms = it.at_ms - 16_000),
         (IncidentKind::Gap, "changes are missing in 0", |it| it.tasks[0].gaps = 2),
         (IncidentKind::Other, "drain the node", |it| it.differences = vec!["cache and hot differ".to_owned()]),
     ];

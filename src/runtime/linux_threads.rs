@@ -1,0 +1,30 @@
+//! What the threads of this process do, from Linux's /proc. On other systems nothing is known.
+//!
+//! Invariant: it takes no lock of the process, so it works while others are stuck.
+
+use std::fs;
+
+/// The number of the calling thread.
+pub fn current() -> Option<u32> {
+    fs::read_link("/proc/thread-self").ok()?.file_name()?.to_str()?.parse().ok()
+}
+
+/// Does it run, or wait for a core?
+pub fn is_busy(thread: u32) -> bool {
+    // The state follows the name in parentheses, which may contain anything.
+    let stat = read(thread, "stat").unwrap_or_default();
+    stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('R'))
+}
+
+/// Such as `thread 4711 waits in futex_wait`.
+pub fn describe(thread: u32) -> String {
+    match read(thread, "wchan").filter(|place| place != "0") {
+        _ if is_busy(thread) => format!("thread {thread} computes"),
+        Some(place) => format!("thread {thread} waits in {place}"),
+        None => format!("thread {thread} waits"),
+    }
+}
+
+fn read(thread: u32, file: &str) -> Option<String> {
+    fs::read_to_string(format!("/proc/self/task/{thread}/{file}")).ok()
+}

@@ -134,7 +134,11 @@ impl World {
             None => {
                 if let Operation::AwaitMq { from: offset } = call.operation {
                     let waiting = self.awaiting.entry(call.partition).or_default();
-                    waiting.retain(|(actor, _)| *actor != from);
+                    // A gate's wait takes the place of its earlier one.
+                    let ended = waiting.extract_if(.., |(actor, _)| *actor == from).count();
+                    if let Some(actor) = self.actors.get_mut(&from) {
+                        actor.under_way = actor.under_way.saturating_sub(ended);
+                    }
                     waiting.push((from, offset));
                 }
             }

@@ -121,8 +121,11 @@ impl KeyedTable {
 
     pub fn read(&mut self, table: &Table, wanted: &WantedRows, found: &FoundRows) {
         found.rows.iter().for_each(|rows| self.read.extend(&RecentRows::of(table, rows)));
-        self.unknown.extend(&found.unknown);
-        self.absent.extend(wanted.keys().filter(|key| self.read.get(*key).is_none() && !self.unknown.contains(key)));
+        let unknown: HashSet<KeyHash> = found.unknown.iter().copied().collect();
+        self.absent.extend(wanted.keys().filter(|key| self.read.get(*key).is_none() && !unknown.contains(key)));
+        if !found.was_busy() {
+            self.unknown.extend(unknown);
+        }
     }
 
     pub fn forget_read(&mut self) {

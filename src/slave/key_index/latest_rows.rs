@@ -16,6 +16,7 @@ use crate::model::arrival::Arrival;
 use crate::model::rows::WEIGHT;
 use crate::model::schema::Table;
 use crate::slave::files::run::{Run, RunJob};
+use crate::tiers::TierError;
 use crate::tiers::archive::FileError;
 
 const ARRIVAL: &str = "_arrival";
@@ -104,6 +105,12 @@ pub struct FoundRows {
 }
 
 impl FoundRows {
+    /// Did the store only lack room for some reads? Then it works, and no row need be deferred.
+    pub fn was_busy(&self) -> bool {
+        let is_busy = |error: &FileError| matches!(error, FileError::Tier(TierError::Busy { .. }));
+        !self.errors.is_empty() && self.errors.iter().all(is_busy)
+    }
+
     /// Nothing could be read.
     pub fn none(wanted: &WantedRows, error: FileError) -> Self {
         Self { rows: Vec::new(), unknown: wanted.keys().collect(), errors: vec![error] }

@@ -48,6 +48,8 @@ const DEFERRED_FACTOR: usize = 8;
 pub struct KeyIndex {
     tables: BTreeMap<Arc<str>, KeyedTable>,
     lookup: Option<Lookup>,
+    /// After the store had no room for one.
+    lookups: Attempts,
     /// To count deferred rows.
     attempts: Attempts,
     /// The table whose deferred rows were tried last: tables take turns.
@@ -116,8 +118,9 @@ impl KeyIndex {
 
     // --- lookups ---
 
-    pub fn is_looking_up(&self) -> bool {
-        self.lookup.is_some()
+    /// When the next lookup may begin, Unix milliseconds. `None`: one is under way.
+    pub fn lookup_ms(&self) -> Option<i64> {
+        self.lookup.is_none().then(|| self.lookups.due_ms())
     }
 
     pub fn begin_lookup(&mut self, wanted: WantedRows, purpose: LookupFor) -> Arc<WantedRows> {
@@ -125,8 +128,19 @@ impl KeyIndex {
     }
 
     /// `None`: nobody waits for this lookup any more.
-    pub fn on_found(&mut self, table: &Table, wanted: &Arc<WantedRows>, found: &FoundRows) -> Option<LookupFor> {
+    pub fn on_found(
+        &mut self,
+        now_ms: i64,
+        table: &Table,
+        (wanted, found): (&Arc<WantedRows>, &FoundRows),
+        backoff: Backoff,
+    ) -> Option<LookupFor> {
         let lookup = self.lookup.take_if(|lookup| Arc::ptr_eq(&lookup.wanted, wanted))?;
+        if found.was_busy() {
+            self.lookups.failed(now_ms, backoff)
+        } else {
+            self.lookups.succeeded()
+        }
         self.tables.entry(table.name.clone()).or_default().read(table, wanted, found);
         Some(lookup.purpose)
     }
@@ -152,7 +166,9 @@ impl KeyIndex {
 
     /// When deferred rows are tried again, Unix milliseconds.
     pub fn deferred_wake_ms(&self) -> Option<i64> {
-        (self.lookup.is_none() && self.tables_with_deferred() > 0).then(|| self.attempts.due_ms())
+        self.lookup_ms()
+            .filter(|_| self.tables_with_deferred() > 0)
+            .map(|lookup_ms| lookup_ms.max(self.attempts.due_ms()))
     }
 
     /// The keys that the deferred rows of the next attempt need.

@@ -85,7 +85,7 @@ impl World {
     fn look_up(&mut self, wanted: WantedRows, purpose: LookupFor) -> FoundRows {
         let wanted = self.key_index.begin_lookup(wanted, purpose);
         let found = now(run_service::find(&self.store.access(PARTITION, &self.catalog), &wanted));
-        assert_eq!(self.key_index.on_found(&self.table(), &wanted, &found), Some(purpose));
+        assert_eq!(self.key_index.on_found(self.now_ms, &self.table(), (&wanted, &found), BACKOFF), Some(purpose));
         found
     }
 
@@ -222,6 +222,25 @@ proptest! {
         batches.iter().for_each(|(rows, arrival)| world.count(rows, *arrival));
         prop_assert_eq!(&world.counted, &truth(&batches), "all came again");
     }
+}
+
+#[test]
+fn a_store_that_is_only_busy_defers_no_row() {
+    let (mut world, rows) = (World::new(), Vec::from_iter((0..=255).map(|id| (id, 0, None, 1, true))));
+    world.count(&rows, 0);
+    world.make_runs(&Arc::default());
+    let table = world.table();
+    let mut upsert = UpsertBatch::new(&table, &batch(&table, &rows, 1_000)).expect("it is whole");
+    let mut wanted = |index: &KeyIndex| {
+        let mut wanted = WantedRows::default();
+        index.find_unread(&mut upsert, &mut wanted);
+        wanted
+    };
+    let first = wanted(&world.key_index);
+    let first = world.key_index.begin_lookup(first, LookupFor::Chunks);
+    let busy = crate::tiers::TierError::Busy { tier: "cold", reason: "no room".into() };
+    world.key_index.on_found(50, &table, (&first, &FoundRows::none(&first, busy.into())), BACKOFF);
+    assert_eq!((wanted(&world.key_index).keys().count(), world.key_index.lookup_ms()), (256, Some(51)));
 }
 
 #[test]

@@ -132,12 +132,13 @@ impl Partition {
     pub(super) fn key_index_wake_ms(&self) -> Option<i64> {
         let index = &self.state.key_index;
         let runs_ms = index.wake_ms(self.settings.archive_memory.bytes(), self.deleted_keys.len());
-        runs_ms.into_iter().chain(index.deferred_wake_ms().filter(|_| self.has_room_for_rows())).min()
+        let chunks_ms = index.lookup_ms().filter(|_| self.waiting.is_some());
+        runs_ms.into_iter().chain(chunks_ms).chain(index.deferred_wake_ms().filter(|_| self.has_room_for_rows())).min()
     }
 
     /// Begins the next lookup: for chunks that wait, or else for deferred rows.
     pub(super) fn look_up_keys(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {
-        while !self.state.key_index.is_looking_up() {
+        while self.state.key_index.lookup_ms().is_some_and(|lookup_ms| lookup_ms <= now_ms) {
             let (wanted, purpose) = match &self.waiting {
                 Some(waiting) => (self.unread_rows(&waiting.chunks), LookupFor::Chunks),
                 None => {
@@ -162,7 +163,7 @@ impl Partition {
 
     pub(super) fn on_rows_found(&mut self, now_ms: i64, wanted: &Arc<WantedRows>, found: &FoundRows) {
         let Some(table) = self.catalog.tables().iter().find(|table| table.name == wanted.table) else { return };
-        if let Some(purpose) = self.state.key_index.on_found(table, wanted, found) {
+        if let Some(purpose) = self.state.key_index.on_found(now_ms, table, (wanted, found), self.settings.retry) {
             self.go_on_upserting(now_ms, &wanted.table, purpose);
         }
     }

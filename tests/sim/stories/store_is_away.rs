@@ -150,7 +150,10 @@ fn each_rule_that_is_left_out_while_the_store_is_away_is_noticed() {
     let broken = |story: fn(&mut World) -> Checked, bug, memory| {
         let mut plan = Plan::calm();
         with_little_memory(&mut plan);
-        plan.slave.archive_memory = ByteSize(memory);
+        if memory > 2_000 {
+            // Rows wait in memory alone.
+            (plan.slave.archive_memory, plan.slave.spool_bytes) = (ByteSize(memory), ByteSize(0));
+        }
         let mut world = World::with_plan(0, plan);
         world.bug = bug;
         story(&mut world).err().map(|violation| violation.rule)

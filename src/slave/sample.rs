@@ -66,7 +66,12 @@ pub fn catalog_of(metric: &str) -> Arc<Catalog> {
 }
 
 pub fn catalog_of_all(metrics: &[&str]) -> Arc<Catalog> {
-    let table: TableConfig = toml::from_str(TABLE).expect("a table");
+    catalog_with("", metrics)
+}
+
+/// `more`: further keys of the table.
+pub fn catalog_with(more: &str, metrics: &[&str]) -> Arc<Catalog> {
+    let table: TableConfig = toml::from_str(&format!("{TABLE}{more}")).expect("a table");
     let metrics: Vec<MetricConfig> = metrics.iter().map(|it| toml::from_str(it).expect("a metric")).collect();
     let calendar = Calendar::new("Europe/Berlin").expect("a zone");
     Arc::new(Catalog::new(&[table], &metrics, calendar).expect("checked definitions"))

@@ -350,6 +350,29 @@ fn what_is_not_kept_leaves_sinks_and_files_though_its_day_has_left_memory() {
 }
 
 #[test]
+fn i13_expired_days_leave_sinks_and_the_archive_also_where_they_share_a_file_with_kept_ones() {
+    let (mut world, all) = with_closed_days();
+    let calendar = world.catalog.calendar().clone();
+    let last = all.iter().filter_map(|change| change.at_us).map(|at_us| calendar.day_of(at_us)).max().expect("rows");
+    // One day more is stored than is kept.
+    let keep = format!("keep_days = {}", calendar.day_of(NOW_MS * 1_000) - last - 1);
+    world.define(&sample::catalog_with(&keep, &[&format!("{}{keep}", sample::METRIC)]));
+    (0..20).for_each(|_| world.pass(50));
+    let kept = all.iter().filter(|change| change.at_us.is_some_and(|at_us| calendar.day_of(at_us) == last));
+    for sink in SINKS {
+        assert_eq!(world.exact_rows(sink), Some(sample::truth(&world.catalog, kept.clone())), "{sink:?}");
+    }
+    let archive = &world.owner.state.archive;
+    assert_eq!(archive.complete_from("orders"), last);
+    for file in archive.files() {
+        let task = FileTask::ReadFile { table: file.table.clone(), name: file.name.clone() };
+        let read = world.store.run(PARTITION, &world.catalog, task);
+        let Input::File(FileResult::FileRead { rows: Ok(rows), .. }) = read else { panic!("{read:?}") };
+        assert!(crate::tiers::archive::rows_file::days(&sample::table(&world.catalog), &rows, &calendar).first >= last);
+    }
+}
+
+#[test]
 fn files_that_a_killed_owner_left_behind_are_removed_and_no_others() {
     let (mut world, _) = with_closed_days();
     let stored = |world: &World| BTreeSet::from_iter(now(world.store.files(PARTITION, "".into())).expect("in memory"));

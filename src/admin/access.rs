@@ -71,6 +71,8 @@ impl TokenScope {
             // Operators see all queries, others their own.
             "/api/v1/queries" => &[Self::Query, Self::Rows, Self::Operate],
             _ if path == "/docs" || path.starts_with("/docs/") => &[Self::Query],
+            // A backup has all rows.
+            _ if path.starts_with("/api/v1/backup") => &[Self::Admin],
             _ if method == "GET" => &[Self::Operate],
             _ if ["/api/v1/tiers/", "/api/v1/nodes/", "/api/v1/sources/", "/api/v1/queries/"]
                 .iter()
@@ -162,6 +164,15 @@ mod tests {
             token("shop", TokenScope::Query, Some(KeySetting::Int(42))),
             token("operator", TokenScope::Operate, None),
         ])
+    }
+
+    #[test]
+    fn only_an_admin_reads_a_backup() {
+        for (method, path) in
+            [("GET", "/api/v1/backup"), ("POST", "/api/v1/backup/3"), ("GET", "/api/v1/backup/3/file")]
+        {
+            assert_eq!(TokenScope::needed(method, path), [TokenScope::Admin]);
+        }
     }
 
     #[test]

@@ -23,7 +23,8 @@ pub struct RequestAuthorizer {
 impl RequestAuthorizer {
     /// An error is the response to send.
     pub fn check(&self, request: &ServiceRequest) -> Result<(), Problem> {
-        let needs = TokenScope::needed(request.method().as_str(), request.path());
+        // The path as the router reads it: `%62` is a `b` there.
+        let needs = TokenScope::needed(request.method().as_str(), request.match_info().as_str());
         let authorization = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         match self.access.decide(authorization, needs) {
             Decision::Allowed(None) => {}
@@ -89,6 +90,18 @@ mod tests {
         assert_eq!(authorizer().check(&asked), Ok(()));
         let caller = asked.extensions().get::<Arc<Caller>>().cloned().expect("it was attached");
         assert_eq!((&*caller.name, &caller.only), ("shop", &Some(Key::int(42))));
+    }
+
+    #[test]
+    fn a_path_needs_its_scope_however_it_is_spelled() {
+        let scopes = vec![TokenScope::Operate];
+        let token = KnownToken { name: "operator".into(), secret: "operator".into(), scopes, key: None };
+        let authorizer = RequestAuthorizer { access: Access::new(vec![token]), readiness: Readiness::default() };
+        let get =
+            |path| TestRequest::get().uri(path).insert_header((AUTHORIZATION, "Bearer operator")).to_srv_request();
+        let code = |path| authorizer.check(&get(path)).map_err(|problem| problem.code);
+        assert_eq!(code("/api/v1/cluster"), Ok(()));
+        assert_eq!([code("/api/v1/backup"), code("/api/v1/%62ackup/0/file")], [Err("forbidden"); 2]);
     }
 
     #[test]

@@ -269,7 +269,7 @@ fn caller(request: &HttpRequest) -> String {
 /// The masters' reply as an HTTP response.
 pub(super) fn done(reply: MasterReply) -> Result<HttpResponse, Problem> {
     match reply {
-        MasterReply::Done | MasterReply::State(_) | MasterReply::Checkpoint { .. } => {
+        MasterReply::Done | MasterReply::State(_) | MasterReply::Checkpoint { .. } | MasterReply::Decisions { .. } => {
             Ok(HttpResponse::Ok().json(Done { done: true }))
         }
         MasterReply::Refused { reason } => {

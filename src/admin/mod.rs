@@ -12,6 +12,7 @@
 pub mod access;
 pub mod admin_http;
 pub mod auth_http;
+pub mod backup_http;
 mod chart;
 pub mod control_http;
 pub mod definitions_http;

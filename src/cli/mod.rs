@@ -2,6 +2,8 @@
 //!
 //! Invariant: results go to stdout, everything else to stderr. The exit code tells the kind of failure.
 
+mod backup;
+mod backup_store;
 mod bench;
 mod client;
 mod completions;
@@ -28,6 +30,7 @@ mod output;
 mod queries;
 mod queries_ahead;
 mod query;
+mod restore;
 mod serve;
 mod shop;
 mod status;
@@ -70,6 +73,8 @@ enum Command {
     DeleteKey(delete_key::DeleteKeyArgs),
     #[command(subcommand)]
     Definitions(definitions::DefinitionsArgs),
+    Backup(backup::BackupArgs),
+    Restore(restore::RestoreArgs),
     Source(operate::SourceArgs),
     Master(operate::MasterArgs),
     #[command(subcommand)]
@@ -96,6 +101,8 @@ pub fn run() -> ExitCode {
         Command::NodeForget(forget) => client::block_on(forget.run()),
         Command::Definitions(definitions) => client::block_on(definitions.run()),
         Command::DeleteKey(delete) => client::block_on(delete.run()),
+        Command::Backup(backup) => client::block_on(backup.run()),
+        Command::Restore(restore) => client::block_on(restore.run()),
         Command::Master(master) => client::block_on(master.run()),
         Command::Source(source) => client::block_on(source.run()),
         Command::Config(config) => config.run(),

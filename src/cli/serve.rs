@@ -53,11 +53,13 @@ async fn serve(
             node.waits_for().iter().for_each(|reason| eprintln!("note: {reason}"));
         }
         () = say_why_not_ready(&node) => {}
+        reason = node.refused() => return Err(CommandFailure::new(Exit::InvalidConfig, reason)),
         () = node.master_failed() => return Err(master_failed()),
         code = either(&mut terminate, &mut interrupt) => return end(node, code).await,
     }
     tokio::select! {
         code = either(&mut terminate, &mut interrupt) => end(node, code).await,
+        reason = node.refused() => Err(CommandFailure::new(Exit::InvalidConfig, reason)),
         () = node.displaced() => {
             let reason = format!("another process joined the cluster as '{name}'; every node needs a name of its own");
             Err(CommandFailure::failed(reason))

@@ -2,11 +2,8 @@
 //!
 //! Invariant: there is a controller only while this master is active. When it ends, all pending requests are answered.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use tokio::task::AbortHandle;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::group_service::{GroupLoop, MasterEvent};
 use super::master_service::{Invitation, MasterReport, invite};
@@ -19,75 +16,23 @@ use crate::model::codec;
 use crate::net::control::{FromMaster, MasterReply};
 use crate::net::service;
 
-/// Between attempts to find out whether a new cluster's services are empty.
-const CHECK_RETRY: Duration = Duration::from_secs(1);
-/// After so many failed attempts another master tries.
-const ATTEMPTS: u32 = 4;
-
 impl GroupLoop {
     pub(super) fn become_active(&mut self, term: u64) {
         info!(term, master = self.me, "this master is active");
         self.active = (Some(self.me), term);
-        match self.catalog.last_epoch() {
-            0 => self.check_foreign_state(term),
-            _ => self.start_controller(),
-        }
-    }
-
-    /// To be done before the first epoch of a cluster is given out.
-    fn check_foreign_state(&mut self, term: u64) {
-        let (has_foreign_state, events) = (self.parts.has_foreign_state.clone(), self.parts.events.clone());
-        let check = tokio::spawn(async move {
-            for attempt in 1_u32.. {
-                let error = match has_foreign_state().await {
-                    Ok(found) => {
-                        // Fails only if the master has ended.
-                        let _ = events.send(MasterEvent::ForeignStateChecked { term, found }).await;
-                        return;
-                    }
-                    Err(error) => error,
-                };
-                if attempt.is_multiple_of(ATTEMPTS) {
-                    warn!(%error, "cannot start a new cluster: its services do not tell whether they hold another cluster's state");
-                    // Another master may reach them.
-                    let _ = events.send(MasterEvent::StepAside).await;
-                }
-                tokio::time::sleep(CHECK_RETRY).await;
-            }
-        });
-        self.foreign_state_check = Some(check.abort_handle());
-    }
-
-    /// Starts the controller of a new cluster, or stops this master. The result of an earlier term's check is ignored.
-    pub(super) fn foreign_state_checked(&mut self, term: u64, found: bool) {
-        let is_active = self.consensus.as_ref().is_some_and(Consensus::is_active) && self.active.1 == term;
-        if !is_active || self.controller.is_some() {
-            return;
-        }
-        if found {
-            error!(
-                "the services hold another cluster's state, and these masters are new: changes would be taken for ones that were \
-                 counted before. Start the masters with their former --data folders; or, for a new cluster, name another \
-                 [tiers.kv.redis] prefix, [tiers.cache.redis] prefix, [tiers.mq] topic and database of [tiers.hot]"
-            );
-            (self.is_over, self.has_foreign_state) = (true, true);
-            return;
-        }
-        self.start_controller();
-    }
-
-    fn start_controller(&mut self) {
         let config = self.parts.config.clone();
         let now_ms = self.parts.clock.now_ms();
         let Some(consensus) = &self.consensus else { return };
         let group = self.group(consensus);
-        self.controller = Some(Controller::new(config, now_ms, &group));
+        let controller = Controller::new(config, now_ms, &group);
+        // A group that was at work a moment ago has its log.
+        let is_start = self.parts.compares_with_tiers && (self.catalog.last_epoch() == 0 || !self.was_at_work);
+        self.controller = Some(if is_start { controller.awaiting_tiers() } else { controller });
         self.announce_standing();
         self.step_controller(events::Input::Tick);
     }
 
     pub(super) fn step_down(&mut self) {
-        self.foreign_state_check.take().inspect(AbortHandle::abort);
         if let Some(controller) = self.controller.take() {
             let effects = controller.end();
             self.carry_out(effects);
@@ -114,6 +59,7 @@ impl GroupLoop {
             Some(consensus) => controller.step(now_ms, &self.group(consensus), input),
             None => Vec::new(),
         };
+        self.was_at_work |= !controller.awaits_tiers();
         self.controller = Some(controller);
         self.carry_out(effects);
     }
@@ -195,7 +141,6 @@ impl GroupLoop {
             voters: self.consensus.as_ref().map_or(0, |it| it.masters().voters.len()),
             index: self.index,
             is_over: self.is_over,
-            has_foreign_state: self.has_foreign_state,
         };
         let metrics = &self.parts.metrics;
         metrics.raft_term.set(report.term as i64);

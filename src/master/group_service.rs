@@ -18,7 +18,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::AbortHandle;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{debug, error, info};
 
@@ -26,7 +25,7 @@ use super::alerts::scale_out_service::ScaleOut;
 use super::alerts::webhook_service::Webhook;
 use super::catalog::ClusterCatalog;
 use super::catalog::command::Command;
-use super::master_service::{ForeignStateCheck, Invitation, MasterReport};
+use super::master_service::{Invitation, MasterReport};
 use super::peers_service::PeerMasters;
 use super::raft::consensus::Consensus;
 use super::raft::events::{Effect, Input};
@@ -84,11 +83,6 @@ pub enum MasterEvent {
         address: String,
         outcome: Result<MasterId, String>,
     },
-    /// Do the services of a new cluster hold another cluster's state?
-    ForeignStateChecked {
-        term: u64,
-        found: bool,
-    },
     StepAside,
 }
 
@@ -102,7 +96,7 @@ pub struct GroupParts {
     pub lost_state_file: PathBuf,
     /// Random, another one at each start.
     pub life: u64,
-    pub has_foreign_state: ForeignStateCheck,
+    pub compares_with_tiers: bool,
     pub net: Arc<dyn Net>,
     pub sessions: Arc<SessionLinks>,
     pub events: mpsc::Sender<MasterEvent>,
@@ -134,9 +128,9 @@ pub struct GroupLoop {
     pub(super) standing: Option<FromMaster>,
     pub(super) inputs: VecDeque<Input>,
     pub(super) unwritten: Vec<(u64, JournalRecord)>,
-    pub(super) foreign_state_check: Option<AbortHandle>,
+    /// This process has assigned tasks, or has followed another master.
+    pub(super) was_at_work: bool,
     pub(super) is_over: bool,
-    pub(super) has_foreign_state: bool,
 }
 
 impl GroupLoop {
@@ -157,9 +151,8 @@ impl GroupLoop {
             standing: None,
             inputs: VecDeque::new(),
             unwritten: Vec::new(),
-            foreign_state_check: None,
+            was_at_work: false,
             is_over: false,
-            has_foreign_state: false,
         }
     }
 
@@ -261,7 +254,6 @@ impl GroupLoop {
             MasterEvent::Invited { token, address, outcome } => {
                 self.step_controller(events::Input::Invited { token, address, outcome });
             }
-            MasterEvent::ForeignStateChecked { term, found } => self.foreign_state_checked(term, found),
             MasterEvent::StepAside => self.step(Input::StepAside),
         }
     }
@@ -352,6 +344,7 @@ impl GroupLoop {
                 }
                 Effect::ActiveIs { active, term } => {
                     self.active = (active, term);
+                    self.was_at_work |= active.is_some_and(|active| active != self.me);
                     self.announce_standing();
                 }
                 Effect::MastersAre(masters) => {

@@ -81,15 +81,12 @@ pub struct MasterParts {
     pub manual: BTreeSet<Tier>,
     pub definitions: NewDefinitions,
     pub is_file_edited: bool,
-    pub has_foreign_state: ForeignStateCheck,
+    /// The node compares the catalog with the tiers when the group starts, and then sends `MasterRequest::Recover`.
+    pub compares_with_tiers: bool,
     pub net: Arc<dyn Net>,
     pub clock: Clock,
     pub metrics: Metrics,
 }
-
-/// Do the services hold another cluster's state? Asked before a new cluster's first decision: its epochs would start at
-/// 1 again, and the services would take new writes for old ones. An error means that it is not known yet.
-pub type ForeignStateCheck = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, TierError>> + Send + Sync>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MasterReport {
@@ -105,8 +102,6 @@ pub struct MasterReport {
     pub index: u64,
     /// This master has stopped, or is about to.
     pub is_over: bool,
-    /// It stopped because its services hold another cluster's state.
-    pub has_foreign_state: bool,
 }
 
 /// A call from the active master to a node that is to become one, on service RAFT. The answer is the id that the node
@@ -130,11 +125,35 @@ struct Endpoints {
     events: mpsc::Sender<MasterEvent>,
 }
 
+/// For other tasks of the master's node.
+#[derive(Clone)]
+pub struct MasterHandle {
+    endpoints: Endpoints,
+    report: watch::Receiver<MasterReport>,
+}
+
+impl MasterHandle {
+    /// Asks this master, whether or not it is active.
+    pub async fn ask(&self, request: MasterRequest) -> MasterReply {
+        ask(&self.endpoints, request).await.unwrap_or(MasterReply::Unknown)
+    }
+
+    pub fn report(&self) -> watch::Receiver<MasterReport> {
+        self.report.clone()
+    }
+
+    /// Lets another master become active, if there is one.
+    pub async fn step_aside(&self) {
+        // Fails only if the master has ended.
+        let _ = self.endpoints.events.send(MasterEvent::StepAside).await;
+    }
+}
+
 impl RunningMaster {
     /// Opens the folder and joins the group. The handlers must be registered before this node listens.
     pub async fn start(parts: MasterParts) -> Result<Self, MasterError> {
         let MasterParts { settings, alerts, cluster, folder, name, me, masters, partitions, .. } = parts;
-        let MasterParts { sources, manual, definitions, is_file_edited, has_foreign_state, .. } = parts;
+        let MasterParts { sources, manual, definitions, is_file_edited, compares_with_tiers, .. } = parts;
         let MasterParts { net, clock, metrics, scale_out, .. } = parts;
         let life = getrandom::u64().map_err(MasterError::Random)?;
         let cache_bytes = settings.page_cache.bytes();
@@ -167,7 +186,7 @@ impl RunningMaster {
             stored,
             lost_state_file,
             life,
-            has_foreign_state,
+            compares_with_tiers,
             net,
             sessions,
             events,
@@ -192,9 +211,8 @@ impl RunningMaster {
         self.report.clone()
     }
 
-    /// As a node would ask over the network.
-    pub async fn ask(&self, request: MasterRequest) -> MasterReply {
-        ask(&self.endpoints, request).await.unwrap_or(MasterReply::Unknown)
+    pub fn handle(&self) -> MasterHandle {
+        MasterHandle { endpoints: self.endpoints.clone(), report: self.report.clone() }
     }
 
     /// Lets another master become active first, if there is one. Everything is written when this resolves.

@@ -1,11 +1,10 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures::FutureExt;
 use tempfile::TempDir;
 
 use super::*;
+use crate::model::cluster_record::MasterDecisions;
 use crate::model::task::{NodeProfile, NodeStanding, Role};
 use crate::model::units::Millis;
 use crate::net::control::{ClusterState, Directory, FromMaster};
@@ -49,19 +48,18 @@ struct Test {
     folders: BTreeMap<u8, TempDir>,
     first: Vec<String>,
     running: BTreeMap<u8, Running>,
-    /// Do the services hold another cluster's state?
-    predecessors: Arc<AtomicBool>,
+    compares_with_tiers: bool,
 }
 
 impl Test {
     async fn new(count: u8) -> Self {
-        Self::on_services(count, false).await
+        Self::with(count, false).await
     }
 
-    async fn on_services(count: u8, hold_state: bool) -> Self {
+    async fn with(count: u8, compares_with_tiers: bool) -> Self {
         let first = (1..=count).map(address).collect();
         let (net, folders, running) = (MemoryNet::default(), BTreeMap::new(), BTreeMap::new());
-        let mut test = Self { net, folders, first, running, predecessors: Arc::new(hold_state.into()) };
+        let mut test = Self { net, folders, first, running, compares_with_tiers };
         for number in 1..=count {
             test.start(number).await;
         }
@@ -89,10 +87,7 @@ impl Test {
             sources: vec![],
             definitions: NewDefinitions::default(),
             is_file_edited: false,
-            has_foreign_state: {
-                let found = self.predecessors.clone();
-                Arc::new(move || std::future::ready(Ok(found.load(Ordering::Relaxed))).boxed())
-            },
+            compares_with_tiers: self.compares_with_tiers,
             net: net.clone(),
             clock: Clock::System,
             metrics: Metrics::default(),
@@ -132,7 +127,7 @@ impl Test {
     }
 
     async fn ask(&self, number: u8, what: MasterRequest) -> MasterReply {
-        self.running[&number].master.as_ref().expect("it runs").ask(what).await
+        self.running[&number].master.as_ref().expect("it runs").handle().ask(what).await
     }
 
     async fn state(&self) -> ClusterState {
@@ -356,8 +351,21 @@ async fn a_master_whose_disk_was_lost_is_removed_started_again_and_added() {
 }
 
 #[tokio::test]
-async fn new_masters_on_services_that_hold_what_others_gave_out_decide_nothing() {
-    let test = Test::on_services(1, true).await;
-    eventually("it has stopped", || test.view(1).is_over).await;
-    assert!(!test.view(1).is_active);
+async fn i5_masters_that_start_assign_nothing_until_they_know_the_tiers_and_then_go_on_behind_them() {
+    let test = Test::with(1, true).await;
+    let active = test.until_active().await;
+    let node = Node::start(&test, "n1", 1).await;
+    // It has outlived masters with a longer log.
+    lock(&node.newest).version = 1_000_000;
+    while test.state().await.nodes.is_empty() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let MasterReply::Decisions { decisions, awaits_tiers } = test.ask(active, MasterRequest::Decisions).await else {
+        panic!("it is active");
+    };
+    assert!(awaits_tiers && *decisions == MasterDecisions::default(), "{decisions:?}");
+    let found = Box::new(MasterDecisions { last_epoch: 77, ..MasterDecisions::default() });
+    assert_eq!(test.ask(active, MasterRequest::Recover(Some(found))).await, MasterReply::Done);
+    eventually("it has all tasks", || node.owned() == 2 * usize::from(PARTITIONS)).await;
+    assert!(node.directory().tasks.iter().all(|(_, now)| now.epoch > 77) && node.directory().definitions.is_some());
 }

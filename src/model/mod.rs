@@ -12,6 +12,7 @@ pub mod arrival;
 pub mod batch;
 pub mod block;
 pub mod catalog;
+pub mod cluster_record;
 pub mod codec;
 pub mod column_name;
 pub mod days;

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::model::block::MetricTableId;
+use crate::model::cluster_record::MasterDecisions;
 use crate::model::codec;
 use crate::model::definition_set::NewDefinitions;
 use crate::model::id::{Epoch, Key};
@@ -74,7 +75,8 @@ pub enum FromMaster {
 /// The cluster as the masters last decided it: nodes, assignments, tier modes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Directory {
-    /// The Raft log index of the last command that it includes; zero before the first one.
+    /// The Raft log index of the last command that it includes; zero before the first one. The highest bits have the era of its
+    /// epochs, since the index begins again when masters have lost their log.
     pub version: u64,
     pub term: u64,
     /// Sorted by name.
@@ -157,6 +159,10 @@ pub enum MasterRequest {
     DeleteKeys(Vec<Key>),
     /// Puts other tables and metrics in force.
     Define(Box<NewDefinitions>),
+    /// Reads what only the masters know.
+    Decisions,
+    /// The catalog was compared with the tiers, so tasks may be assigned. With what they show, if the catalog has lost some of it.
+    Recover(Option<Box<MasterDecisions>>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -178,6 +184,11 @@ pub enum MasterReply {
     },
     /// The outcome is unknown. Repeating the request is safe.
     Unknown,
+    /// `awaits_tiers`: no task is assigned before a request `Recover`.
+    Decisions {
+        decisions: Box<MasterDecisions>,
+        awaits_tiers: bool,
+    },
 }
 
 /// The active master's view of the cluster, for the status page and the command line.

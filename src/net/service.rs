@@ -36,6 +36,9 @@ pub const CHANGES_SINCE_COLD: u16 = 10;
 /// Queries over rows ask a partition's owner where they are.
 pub const ARCHIVE: u16 = 11;
 
+/// A backup asks a partition's owner for a copy of its state.
+pub const COPY_STATE: u16 = 20;
+
 /// Finds the link to the node that serves something now; `None` while that node is unknown.
 pub type FindLink = Arc<dyn Fn() -> Option<Arc<dyn Link>> + Send + Sync>;
 

@@ -12,6 +12,7 @@ use std::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::record_store;
 use crate::config::Config;
 use crate::model::definition_set::{ChangeRefusal, DefinitionSet, StoredMeaning, changes};
 use crate::model::id::Epoch;
@@ -23,7 +24,10 @@ const FORMAT: u32 = 5;
 /// Its stores had no write-ahead log. They open as they are.
 const FIRST_RELEASED_FORMAT: u32 = 4;
 const STATE_FILE: &str = "node.json";
-const LOCK_FILE: &str = "lock";
+pub const LOCK_FILE: &str = "lock";
+/// Of the embedded cold tier. It may be all that is left of a data folder.
+pub const COLD_FOLDER: &str = "cold";
+const OWN_FOLDERS: [&str; 7] = ["mq", "kv", "hot", COLD_FOLDER, "master", "spool", "key-cache"];
 
 /// Why a folder cannot be used.
 #[derive(Debug, Error)]
@@ -39,6 +43,8 @@ pub enum DataDirError {
     Foreign { folder: PathBuf },
     #[error("{} cannot be read: {reason}", file.display())]
     Damaged { file: PathBuf, reason: String },
+    #[error("cannot start on {}: {reason}", folder.display())]
+    OtherCold { folder: PathBuf, reason: String },
     #[error(
         "{}: {refusal}. Results that were computed with one definition cannot be continued with another. Restore it, or give another \
          --data folder and load the rows again",
@@ -69,6 +75,9 @@ struct State {
     /// The definitions that were in force last. Operators may have changed them since that start.
     #[serde(default)]
     definitions: Option<DefinitionSet>,
+    /// The id of the cluster's record, as this node's master has last written it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster_id: Option<u64>,
 }
 
 /// A folder that belongs to this process until this is dropped.
@@ -92,7 +101,7 @@ impl DataDir {
     /// Locks the folder, checks that it was created with this configuration, and counts the start.
     pub fn open(folder: &Path, config: &Config) -> Result<Self, DataDirError> {
         let io = |source| DataDirError::Io { folder: folder.to_owned(), source };
-        fs::create_dir_all(folder).map_err(io)?;
+        create_durably(folder).map_err(io)?;
         let state_file = folder.join(STATE_FILE);
         if !state_file.exists() && !folder.join(LOCK_FILE).exists() && is_foreign(folder).map_err(io)? {
             return Err(DataDirError::Foreign { folder: folder.to_owned() });
@@ -105,6 +114,12 @@ impl DataDir {
         let file = config.definitions();
         let file_fingerprint = file.fingerprint();
         let known = read(&state_file)?;
+        // Before the folder is made with settings that it could never be used with.
+        let (cold, cluster) = (folder.join(COLD_FOLDER), &config.cluster);
+        let record = record_store::read_in_folder(&cold).filter(|_| known.is_none());
+        if let Some(reason) = record.and_then(|record| record.refusal(cluster.partitions, &cluster.timezone)) {
+            return Err(DataDirError::OtherCold { folder: cold, reason });
+        }
         let is_file_edited = known.as_ref().is_some_and(|state| state.file != Some(file_fingerprint));
         let in_force = known.as_ref().filter(|_| !is_file_edited).and_then(|state| state.definitions.clone());
         let before = known.as_ref().and_then(|state| state.definitions.as_ref());
@@ -118,6 +133,7 @@ impl DataDir {
             keeps_rows: true,
             file: None,
             definitions: None,
+            cluster_id: None,
         });
         let refused = |refusal| DataDirError::Changed { folder: folder.to_owned(), refusal };
         let changes = changes(&state.made_with, &made_with, |table| config.captures(table)).map_err(refused)?;
@@ -150,16 +166,55 @@ impl DataDir {
         write(&self.folder, &state)
     }
 
+    pub fn cluster_id(&self) -> Option<u64> {
+        lock(&self.state).cluster_id
+    }
+
+    /// Remembers whose master this node is, so that it may take back what its log loses.
+    pub fn belongs_to(&self, cluster_id: u64) -> io::Result<()> {
+        let mut state = lock(&self.state);
+        if state.cluster_id.replace(cluster_id) == Some(cluster_id) { Ok(()) } else { write(&self.folder, &state) }
+    }
+
+    /// Makes the names of the folders in it durable. A loss of power could take one away with all that was synced in it.
+    pub fn sync(&self) -> Result<(), DataDirError> {
+        let sync = || {
+            for entry in fs::read_dir(&self.folder)? {
+                let entry = entry?;
+                // Others, such as `lost+found`, may not be ours to open.
+                if OWN_FOLDERS.iter().any(|own| entry.file_name() == *own) {
+                    File::open(entry.path())?.sync_all()?;
+                }
+            }
+            File::open(&self.folder)?.sync_all()
+        };
+        sync().map_err(|source| DataDirError::Io { folder: self.folder.clone(), source })
+    }
+
     pub fn path(&self) -> &Path {
         &self.folder
     }
 }
 
-/// Does the folder hold anything but nodes' data folders? Those are allowed, since the default folder of a single
-/// process is also the parent of a cluster's folders.
+/// Makes a folder and those above it, so that they outlast a loss of power.
+pub fn create_durably(folder: &Path) -> io::Result<()> {
+    if folder.is_dir() {
+        return Ok(());
+    }
+    let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    create_durably(parent)?;
+    fs::create_dir_all(folder)?;
+    File::open(parent)?.sync_all()
+}
+
+/// Does the folder hold anything but what is left of a data folder, or nodes' data folders? Those are allowed, since the default folder
+/// of a single process is also the parent of a cluster's folders.
 fn is_foreign(folder: &Path) -> io::Result<bool> {
+    let has_archive = folder.join(COLD_FOLDER).join("archive").is_dir();
     for entry in fs::read_dir(folder)? {
-        if !entry?.path().join(STATE_FILE).exists() {
+        let entry = entry?;
+        let is_left = has_archive && OWN_FOLDERS.iter().any(|own| entry.file_name() == *own);
+        if !is_left && entry.file_name() != "lost+found" && !entry.path().join(STATE_FILE).exists() {
             return Ok(true);
         }
     }
@@ -181,12 +236,16 @@ fn made_with(config: &Config, definitions: &DefinitionSet) -> StoredMeaning {
 
 fn read(file: &Path) -> Result<Option<State>, DataDirError> {
     let damaged = |reason: String| DataDirError::Damaged { file: file.to_owned(), reason };
-    let text = match fs::read_to_string(file) {
+    let text = match fs::read(file) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(damaged(error.to_string())),
     };
-    let state: State = serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
+    let state: State = serde_json::from_slice(&text).map_err(|error| {
+        damaged(format!(
+            "{error}. Move this file away, and start with the configuration of the last start: the masters have the definitions"
+        ))
+    })?;
     if !(FIRST_RELEASED_FORMAT..=FORMAT).contains(&state.format) {
         return Err(damaged(format!(
             "it has format {}, and this build reads formats {FIRST_RELEASED_FORMAT} to {FORMAT}; use the release that wrote \
@@ -326,6 +385,18 @@ mod tests {
         assert!(message.contains("for a minute with the definition as it was"), "{message}");
         drop(DataDir::open(folder.path(), &config(&[])).expect("as it was"));
         drop(DataDir::open(folder.path(), &other).expect("rows are kept by now"));
+    }
+
+    #[test]
+    fn a_damaged_state_file_names_a_way_out_that_works() {
+        let folder = tempfile::tempdir().expect("a folder");
+        drop(DataDir::open(folder.path(), &config(&[])).expect("an empty folder"));
+        let file = folder.path().join(STATE_FILE);
+        fs::write(&file, [0xff; 100]).expect("it is ours");
+        let message = DataDir::open(folder.path(), &config(&[])).expect_err("damaged").to_string();
+        assert!(message.contains("node.json") && message.contains("Move this file away"), "{message}");
+        fs::rename(&file, folder.path().join("node.json.damaged")).expect("it is ours");
+        DataDir::open(folder.path(), &config(&[])).expect("it is made again");
     }
 
     #[test]

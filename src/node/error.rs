@@ -37,13 +37,6 @@ pub enum NodeError {
     Tier(#[from] TierError),
     #[error(transparent)]
     External(#[from] ExternalError),
-    #[error(
-        "the services hold another cluster's state, and {} is a new data folder: changes would be taken for ones that were counted \
-         before. Start with the former --data folder; or, for a new cluster, name another [tiers.kv.redis] prefix, \
-         [tiers.cache.redis] prefix, [tiers.mq] topic, database of [tiers.hot] and place of [tiers.cold]",
-        folder.display()
-    )]
-    ForeignState { folder: PathBuf },
     #[error("cannot use the slave's folders 'spool' and 'key-cache' in {}: {source}", folder.display())]
     Spool { folder: PathBuf, source: io::Error },
     #[error("cannot start a thread: {0}")]
@@ -69,7 +62,7 @@ impl NodeError {
             matches!(error, NetError::Insecure { .. } | NetError::Name { .. } | NetError::Tls { .. })
         };
         match self {
-            Self::Token { .. } | Self::Secret(_) | Self::Source { .. } | Self::ForeignState { .. } => true,
+            Self::Token { .. } | Self::Secret(_) | Self::Source { .. } => true,
             Self::Net(error) => of_net(error),
             Self::External(error) => error.is_config(),
             _ => false,

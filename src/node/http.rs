@@ -18,6 +18,7 @@ use utoipa_swagger_ui::{Config as SwaggerConfig, SwaggerUi};
 use super::idle_connections_service::OpenConnections;
 use crate::admin::admin_http::{self, AdminState};
 use crate::admin::auth_http::RequestAuthorizer;
+use crate::admin::backup_http::{self, BackupSource};
 use crate::admin::control_http;
 use crate::admin::definitions_http::{self, DefinitionsState};
 use crate::admin::lost_files_http::{self, LostFilesState};
@@ -61,6 +62,9 @@ use crate::runtime::watchdog_service;
         control_http::remove_master,
         definitions_http::definitions,
         definitions_http::define,
+        backup_http::begin,
+        backup_http::partition,
+        backup_http::file,
         admin_http::livez,
         admin_http::readyz,
         admin_http::metrics,
@@ -74,6 +78,7 @@ struct Documentation;
 pub struct HttpParts {
     pub authorizer: Arc<RequestAuthorizer>,
     pub admin: web::Data<AdminState>,
+    pub backups: web::Data<dyn BackupSource>,
     pub definitions: web::Data<DefinitionsState>,
     pub ingest: RoleRoutes<IngestState>,
     pub query: RoleRoutes<QueryService>,
@@ -129,6 +134,7 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
             .app_data(parts.lost_files.clone())
             .app_data(parts.admin.clone())
             .app_data(parts.definitions.clone())
+            .app_data(parts.backups.clone())
             .app_data(document.clone())
             .wrap_fn(move |request, routes| {
                 let is_last = OpenConnections::asked(&request);
@@ -151,6 +157,7 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
             .configure(lost_files_http::routes)
             .configure(admin_http::routes)
             .configure(definitions_http::routes)
+            .configure(backup_http::routes)
             .route("/openapi.json", web::get().to(openapi))
             .service(web::redirect("/docs", "/docs/"))
             .service(docs())

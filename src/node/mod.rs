@@ -3,6 +3,7 @@
 //! Invariant: a node that is ready runs all of its tasks. A node that has stopped has lost nothing that it
 //! acknowledged. `main` and tests build nodes in the same way, one or several in a process.
 
+mod backups;
 mod captures;
 mod cluster;
 mod data_dir;
@@ -13,6 +14,8 @@ mod http;
 mod identity;
 mod idle_connections_service;
 mod observe;
+pub mod record_store;
+mod recovery;
 mod roles;
 mod task_reports;
 mod tier_guards;
@@ -51,19 +54,20 @@ use crate::net::tcp::TcpNet;
 use crate::query::read::differences::Differences;
 use crate::rpc::direct_append_service::{self, ClusterGates};
 use crate::rpc::push_service::PushService;
-use crate::rpc::state_service;
+use crate::rpc::{copy_service, state_service};
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
 use crate::tiers::remote::client::RemoteStore;
 use crate::tiers::remote::server::server_service::{LocalTiers, TierServer};
 use cluster::{ClusterKnowledge, OperatorRequests};
-pub use data_dir::{DataDir, DataDirError};
+pub use data_dir::{COLD_FOLDER, DataDir, DataDirError, LOCK_FILE, create_durably};
 use definitions::NodeDefinitions;
 pub use error::NodeError;
 use external::AdapterDeps;
 use http::{HttpParts, RoleRoutes};
 pub use identity::NodeIdentity;
 use observe::{Observed, Observer};
+use recovery::{RecordKeeper, RunningKeeper};
 use roles::{Roles, WantedRoles};
 
 /// A running node.
@@ -78,6 +82,7 @@ pub struct RunningNode {
     boot: BootId,
     member: Arc<Member>,
     master: Option<RunningMaster>,
+    keeper: Option<RunningKeeper>,
     roles: Roles,
     tiers: Tiers,
     server: ServerHandle,
@@ -143,12 +148,6 @@ impl RunningNode {
             }
         };
         let tiers = Tiers::open(store, deps, &identity.roles).await?;
-        let master_folder = data.path().join("master");
-        // Only the masters of a new cluster would give out epochs from the start again.
-        let is_only_master = identity.has(Role::Master) && masters == [own_address.as_str()];
-        if is_only_master && !master_folder.exists() && matches!(tiers.hold_state().await, Ok(true)) {
-            return Err(NodeError::ForeignState { folder: data.path().to_owned() });
-        }
         let captures = match identity.has(Role::Capture) {
             true => Some(wiring::captures(&config, &catalog, &secrets, &tiers, (&clock, &metrics))?),
             false => None,
@@ -168,7 +167,7 @@ impl RunningNode {
                     alerts: config.alerts.clone(),
                     scale_out: config.tiers.kv.scale_out.clone(),
                     cluster: config.cluster.name.clone(),
-                    folder: master_folder,
+                    folder: data.path().join("master"),
                     name: identity.name.clone(),
                     me: own_address,
                     masters: masters.clone(),
@@ -177,13 +176,7 @@ impl RunningNode {
                     manual: config.tiers.manual(),
                     definitions: wiring::first_definitions(&config, &catalog, &data),
                     is_file_edited: data.is_file_edited,
-                    has_foreign_state: {
-                        let tiers = tiers.clone();
-                        Arc::new(move || {
-                            let tiers = tiers.clone();
-                            Box::pin(async move { tiers.hold_state().await })
-                        })
-                    },
+                    compares_with_tiers: true,
                     net: net.clone(),
                     clock: clock.clone(),
                     metrics: metrics.clone(),
@@ -192,6 +185,7 @@ impl RunningNode {
             ),
             false => None,
         };
+        data.sync()?;
 
         let mut handlers: BTreeMap<u16, Arc<dyn Handler>> = BTreeMap::new();
         handlers.insert(service::NODE, mailbox.clone());
@@ -206,6 +200,7 @@ impl RunningNode {
             handlers.insert(service::OWNER_READS, state_service::handler(roles.states.clone()));
             handlers.insert(service::CHANGES_SINCE_COLD, state_service::changes_handler(roles.states.clone()));
             handlers.insert(service::ARCHIVE, state_service::archive_handler(roles.states.clone()));
+            handlers.insert(service::COPY_STATE, copy_service::handler(roles.copies.clone()));
             let stand_in = LocalTiers { kv: roles.kv_routes.store.clone(), ..tiers.local() };
             let server =
                 TierServer::start(stand_in, config.store.clone(), config.net.body).map_err(NodeError::Thread)?;
@@ -271,6 +266,15 @@ impl RunningNode {
         if master.is_some() {
             tasks.push(actix_web::rt::spawn(definitions.clone().change_over(OperatorRequests(member.clone()))));
         }
+        let keeper = master.as_ref().map(|master| {
+            RecordKeeper::start(
+                master.handle(),
+                &config,
+                (tiers.local(), &definitions),
+                data.clone(),
+                directories.clone(),
+            )
+        });
 
         let cluster = Arc::new(ClusterKnowledge {
             me: identity.name.clone(),
@@ -300,6 +304,7 @@ impl RunningNode {
             lost_files: wiring::lost_files(&config, &tiers, &clock),
             authorizer: Arc::new(RequestAuthorizer { access, readiness: readiness.clone() }),
             admin: Data::new(admin),
+            backups: backups::source(&config, (&tiers, &roles), router.clone(), member.clone(), &clock),
             definitions: Data::new(DefinitionsState {
                 definitions,
                 masters: Arc::new(OperatorRequests(member.clone())),
@@ -335,6 +340,7 @@ impl RunningNode {
             boot,
             member,
             master,
+            keeper,
             roles,
             tiers,
             server,
@@ -382,7 +388,7 @@ impl RunningNode {
                  --listen or --advertise that is in the list, or add it: holdfast master add {me}"
             ));
         }
-        self.member.not_connected()
+        self.keeper.as_ref().and_then(RunningKeeper::waits_for).or_else(|| self.member.not_connected())
     }
 
     /// Do the masters know this process, and does every task of its roles have an owner?
@@ -403,12 +409,18 @@ impl RunningNode {
     /// exit: it has no other role, or there is no other master for its other roles.
     pub async fn master_failed(&self) {
         let Some(master) = &self.master else { return std::future::pending().await };
-        let must_exit = |report: &MasterReport| report.voters <= 1 || report.has_foreign_state;
+        let must_exit = |report: &MasterReport| report.voters <= 1;
         // An error means that the master's loop is gone.
         let must_exit = master.report().wait_for(|report| report.is_over).await.map_or(true, |last| must_exit(&last));
         if !must_exit && self.identity.roles.len() > 1 {
             std::future::pending().await
         }
+    }
+
+    /// Resolves with the reason if this process's master must not use the tiers, and the process should exit.
+    pub async fn refused(&self) -> String {
+        let Some(keeper) = &self.keeper else { return std::future::pending().await };
+        keeper.refused().await
     }
 
     /// Stops in order: no new rows, tasks move to other nodes if there are any, gates finish, slaves publish and save,
@@ -442,6 +454,9 @@ impl RunningNode {
         self.tasks.iter().for_each(JoinHandle::abort);
         if tokio::time::timeout(timeout, self.roles.stop_gates()).await.is_err() {
             warn!("not all gates stopped in time");
+        }
+        if let Some(keeper) = self.keeper {
+            keeper.stop().await;
         }
         if let Some(master) = self.master {
             master.stop().await;

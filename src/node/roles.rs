@@ -26,7 +26,8 @@ use crate::model::id::Epoch;
 use crate::model::task::{SourceOrder, Task};
 use crate::net::control::Directory;
 use crate::net::peers::TaskRouter;
-use crate::rpc::push_service::{ClusterOwners, LocalOwners};
+use crate::rpc::message::CopyState;
+use crate::rpc::push_service::{ClusterOwners, LocalOwners, LocalPartition};
 use crate::rpc::state_service::LocalStates;
 use crate::runtime::byte_budget::ByteBudget;
 use crate::runtime::clock::Clock;
@@ -46,6 +47,7 @@ pub struct Roles {
     pub local_gates: LocalGates,
     pub owners: LocalOwners,
     pub states: LocalStates,
+    pub copies: LocalPartition<CopyState>,
     /// To kv, or to its stand-in while kv is bypassed.
     pub kv_routes: KvRoutes,
     pub definitions: Arc<NodeDefinitions>,
@@ -83,7 +85,8 @@ impl Roles {
         let settings = Arc::new(config.gate.clone());
         let local = LocalPartitions::default();
         let (pushes, idles, states) = (local.clone(), local.clone(), local.clone());
-        let (changes, archives) = (local.clone(), local.clone());
+        let (changes, archives, copies) = (local.clone(), local.clone(), local.clone());
+        let copies = Arc::new(move |partition| copies.find(partition).map(Addr::recipient));
         let states = LocalStates::new(
             Arc::new(move |partition| states.find(partition).map(Addr::recipient)),
             Arc::new(move |partition| changes.find(partition).map(Addr::recipient)),
@@ -132,7 +135,17 @@ impl Roles {
             };
             GateTask::supervise(parts, local_gates.clone())
         });
-        Ok(Self { gates, partitions, captures: wanted.captures, local_gates, owners, states, kv_routes, definitions })
+        Ok(Self {
+            gates,
+            partitions,
+            captures: wanted.captures,
+            local_gates,
+            owners,
+            states,
+            copies,
+            kv_routes,
+            definitions,
+        })
     }
 
     /// Reports of all gates and of all partitions that are computed here.

@@ -8,19 +8,16 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use futures::future::try_join_all;
 use tokio::task::spawn_blocking;
 
 use super::NodeError;
 use super::external::{AdapterDeps, Externals};
 use super::tier_guards::{TierGuards, probe_scope};
 use crate::model::block::MetricTableId;
-use crate::model::id::{PartitionId, Tip};
 use crate::model::mode::Tier;
 use crate::model::report::TierReport;
 use crate::model::task::Role;
 use crate::runtime::watchdog_service;
-use crate::slave::file_names::SNAPSHOTS;
 use crate::tiers::cache::memory::MemoryCache;
 use crate::tiers::cold::parquet_store::ParquetStore;
 use crate::tiers::cold::{self, Cold};
@@ -28,8 +25,8 @@ use crate::tiers::guard::guarded_service;
 use crate::tiers::hot::embedded::EmbeddedHot;
 use crate::tiers::kv::Kv;
 use crate::tiers::kv::embedded::EmbeddedKv;
+use crate::tiers::mq::Mq;
 use crate::tiers::mq::embedded::EmbeddedMq;
-use crate::tiers::mq::{Mq, Offset};
 use crate::tiers::remote::client::RemoteStore;
 use crate::tiers::remote::cold::RemoteCold;
 use crate::tiers::remote::kv::RemoteKv;
@@ -138,28 +135,6 @@ impl Tiers {
             embedded,
             services,
         })
-    }
-
-    /// Do kv, mq or cold, as services, hold any chunks, batches or snapshots? An error means that it is not known.
-    pub async fn hold_state(&self) -> Result<bool, TierError> {
-        let partitions = || (0..self.local.partitions).map(PartitionId);
-        if let Some(kv) = &self.services.kv {
-            let heads = try_join_all(partitions().map(|partition| kv.head(partition))).await?;
-            if heads.iter().any(|head| head.tip != Tip::default()) {
-                return Ok(true);
-            }
-        }
-        if let Some(cold) = &self.services.cold {
-            // A cluster may begin while cold is away.
-            let copies = try_join_all(partitions().map(|partition| cold.files(partition, SNAPSHOTS.into()))).await;
-            if copies.is_ok_and(|copies| copies.iter().any(|names| !names.is_empty())) {
-                return Ok(true);
-            }
-        }
-        let Some(mq) = &self.services.mq else { return Ok(false) };
-        // From an offset beyond any end, so that nothing is read but the end itself.
-        let reads = try_join_all(partitions().map(|partition| mq.read(partition, Offset::MAX, 0))).await?;
-        Ok(reads.iter().any(|read| read.end > 0))
     }
 
     /// The tiers as this process serves them to other nodes.

@@ -63,6 +63,16 @@ pub struct ReadArchive {
     pub table: Arc<str>,
 }
 
+/// A backup asks a partition's owner for a copy of its state in the cold tier's store, until it is there. The answer is the copy's `as_of`,
+/// or what is waited for.
+#[derive(Debug, Clone, Copy, Message, Serialize, Deserialize)]
+#[rtype(result = "Result<i64, String>")]
+pub struct CopyState {
+    pub partition: PartitionId,
+    /// The copy must have all rows that were acknowledged by then, Unix milliseconds.
+    pub after_ms: i64,
+}
+
 /// A capture gives a gate a batch that mq refuses.
 #[derive(Debug, Clone, PartialEq, Eq, Message)]
 #[rtype(result = "DirectAppendOutcome")]

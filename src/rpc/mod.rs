@@ -12,6 +12,7 @@
 //! Invariant: a role knows the message, never its receiver.
 
 pub mod caller;
+pub mod copy_service;
 pub mod direct_append;
 pub mod direct_append_service;
 pub mod message;

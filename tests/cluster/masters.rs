@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, addresses};
 
 const GATES: [&str; 2] = ["gate-0", "gate-1"];
 const QUERIES: [&str; 2] = ["query-0", "query-1"];
@@ -101,4 +101,26 @@ fn without_a_majority_of_masters_data_flow_and_no_task_moves() {
     cluster.ingest("gate-0", 2);
     cluster.assert_truth(&QUERIES);
     assert_eq!(cluster.owners("gate-0"), Ok(owners));
+}
+
+#[test]
+fn i5_new_masters_go_on_behind_the_lost_ones_while_all_other_nodes_run_on() {
+    let mut cluster = Cluster::full();
+    cluster.ingest("gate-0", 5);
+    cluster.assert_truth(&QUERIES);
+    let before = cluster.owners("gate-0").expect("a gate answers");
+    let highest = before.values().map(|(_, epoch)| *epoch).max().expect("there are tasks");
+    (0..3).for_each(|index| cluster.remove(&format!("master-{index}")));
+    for index in 0..3 {
+        let (name, listen) = (format!("master-new-{index}"), addresses(&[cluster.masters[index]]));
+        cluster.add(&name, &["--listen", &listen]);
+    }
+    cluster.wait("all tasks have later epochs", |cluster| {
+        let owners = cluster.owners("gate-0")?;
+        let is_later = owners.values().all(|(owner, epoch)| owner.is_some() && *epoch > highest);
+        if is_later { Ok(()) } else { Err(format!("{owners:?}")) }
+    });
+    cluster.wait_balanced();
+    cluster.ingest("gate-1", 5);
+    cluster.assert_truth(&QUERIES);
 }

@@ -38,6 +38,10 @@ impl StoredCheckpoints {
         self.0.get(source)
     }
 
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &StoredCheckpoint)> {
+        self.0.iter()
+    }
+
     /// Replaces the source's checkpoint. An error is the reason why not.
     pub fn save(&mut self, source: Arc<str>, checkpoint: StoredCheckpoint) -> Result<(), &'static str> {
         if checkpoint.state.len() > BYTES_MAX {

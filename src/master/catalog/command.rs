@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::model::block::MetricTableId;
+use crate::model::cluster_record::MasterDecisions;
 use crate::model::codec::{self, CodecError};
 use crate::model::definition_set::{ConfiguredTables, NewDefinitions};
 use crate::model::id::{Epoch, Key};
@@ -114,6 +115,8 @@ pub enum CatalogChange {
     DefineAll(ConfiguredTables),
     /// As `DefineAll`, with the definitions themselves.
     Redefine(NewDefinitions),
+    /// The tiers show decisions that the catalog has lost.
+    Recover(Box<MasterDecisions>),
 }
 
 /// Gives a task another owner or standby.

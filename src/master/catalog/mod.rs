@@ -8,6 +8,7 @@ pub mod checkpoints;
 pub mod command;
 mod definitions;
 pub mod incidents;
+mod recovery;
 mod tier_modes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -209,6 +210,7 @@ impl ClusterCatalog {
             }
             CatalogChange::DefineAll(tables) => self.define_all(tables, &mut effects),
             CatalogChange::Redefine(new) => self.redefine(new, &mut effects),
+            CatalogChange::Recover(found) => self.recover(*found, &mut effects),
         }
         effects
     }

@@ -49,11 +49,16 @@ fn refuse<T>(reason: impl Into<String>) -> Result<T, String> {
     Err(reason.into())
 }
 
-/// The action for a request, or the reason for a refusal. The controller answers `State`, `Checkpoint` and
-/// `OrderSource` itself.
+/// The action for a request, or the reason for a refusal. The controller answers `State`, `Decisions`,
+/// `Checkpoint` and `OrderSource` itself.
 pub fn action_for(now_ms: i64, group: &GroupView<'_>, request: MasterRequest) -> Result<AdminAction, String> {
     match request {
-        MasterRequest::State { .. } => Ok(AdminAction::Nothing),
+        MasterRequest::State { .. } | MasterRequest::Decisions => Ok(AdminAction::Nothing),
+        MasterRequest::Recover(Some(found)) if group.catalog.decisions().lack(&found) => {
+            Ok(AdminAction::Propose(CatalogChange::Recover(found)))
+        }
+        // Nodes follow only a directory with a new version, and that takes a command.
+        MasterRequest::Recover(_) => Ok(AdminAction::Propose(CatalogChange::PassTime)),
         MasterRequest::HoldTier { tier, mode, for_ms, by } => {
             if let (Some(_), Some(for_ms)) = (mode, for_ms) {
                 check_not_held(group, tier, now_ms.saturating_add_unsigned(for_ms))?;
@@ -77,9 +82,10 @@ pub fn action_for(now_ms: i64, group: &GroupView<'_>, request: MasterRequest) ->
         MasterRequest::RemoveMaster { address } => remove_master(group, &address),
         MasterRequest::DeleteKeys(keys) => Ok(AdminAction::Propose(CatalogChange::DeleteKeys(keys))),
         // Owners know one definition before the present one.
-        MasterRequest::Define(_) if outdated(group).next().is_some() => {
-            refuse("an earlier change is still on its way to all slaves; try again in a moment")
-        }
+        MasterRequest::Define(_) if outdated(group).next().is_some() => match group.catalog.tier(Tier::Kv).mode {
+            Mode::Normal => refuse("an earlier change is still on its way to all slaves; try again in a moment"),
+            _ => refuse("an earlier change reaches the slaves only once kv is back in use; try again then"),
+        },
         MasterRequest::Define(definitions) => Ok(AdminAction::Propose(CatalogChange::Redefine(*definitions))),
     }
 }

@@ -16,7 +16,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::admin_requests::{self, AdminAction, RejectedCommand};
+use super::admin_requests::{self, RejectedCommand};
+use super::answers::refused;
 use super::drained::Drained;
 use super::events::{AdminCallerId, Effect, GroupView, Input, SessionId};
 use super::failure_detector::{self, FailureDetector, LivenessVerdict};
@@ -38,7 +39,7 @@ use crate::model::definition_set::NewDefinitions;
 use crate::model::mode::Tier;
 use crate::model::report::NodeReport;
 use crate::model::task::{BootId, NodeName, NodeProfile, NodeStanding, Task};
-use crate::net::control::{Directory, FromMaster, FromNode, MasterReply, MasterRequest};
+use crate::net::control::{Directory, FromMaster, FromNode, MasterReply};
 
 /// Between two checks of conditions that last for seconds.
 const CHECK_INTERVAL_MS: i64 = 250;
@@ -63,8 +64,17 @@ pub struct ControllerConfig {
     pub slave_factor: u32,
 }
 
+/// Masters that start may have lost the end of their log, or all of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    /// No epoch is given out and nothing is defined before a request `Recover` is committed. With its caller, once there is one.
+    AwaitsTiers(Option<AdminCallerId>),
+    Done,
+}
+
 #[derive(Debug)]
 pub struct Controller {
+    pub(super) start: Start,
     pub(super) config: ControllerConfig,
     /// The tasks that must exist, by the configuration.
     pub(super) required_tasks: BTreeSet<Task>,
@@ -88,7 +98,7 @@ pub struct Controller {
     pub(super) is_owner_away: bool,
     pub(super) alarms: Alarms,
     health: TierHealth,
-    history: History,
+    pub(super) history: History,
     checked_ms: i64,
     is_directory_due: bool,
     directory: Arc<Directory>,
@@ -108,6 +118,7 @@ impl Controller {
             requests: settings.requests,
         };
         let mut controller = Self {
+            start: Start::Done,
             detector: FailureDetector::new(settings.detector(), now_ms, nodes),
             sessions: NodeSessions::default(),
             proposals: Proposals::new(group.term, limits),
@@ -133,6 +144,15 @@ impl Controller {
         // A new active master moves tasks only if some have no owner, never for a better balance alone.
         controller.is_plan_due = controller.has_unowned_tasks(group) || outdated(group).next().is_some();
         controller
+    }
+
+    /// For masters that start: their catalog is still to be compared with the tiers.
+    pub fn awaiting_tiers(self) -> Self {
+        Self { start: Start::AwaitsTiers(None), is_directory_due: true, ..self }
+    }
+
+    pub fn awaits_tiers(&self) -> bool {
+        self.start != Start::Done
     }
 
     /// This master is not active any more. Callers learn that the outcome of their requests is unknown, and may ask
@@ -244,6 +264,10 @@ impl Controller {
         let Some(purpose) = self.proposals.responded(now_ms, token, &outcome) else { return };
         match purpose {
             Purpose::Request(caller) => {
+                if self.start == Start::AwaitsTiers(Some(caller)) && matches!(outcome, RequestOutcome::Committed { .. })
+                {
+                    (self.start, self.is_plan_due, self.is_directory_due) = (Start::Done, true, true);
+                }
                 effects.push(Effect::Answer { caller, reply: admin_requests::reply_for(outcome, rejected) });
             }
             // If the plan was rejected, another one is needed; if not, the next one is empty.
@@ -360,66 +384,6 @@ impl Controller {
         }
     }
 
-    // Requests of operators and captures.
-
-    fn asked(
-        &mut self,
-        now_ms: i64,
-        group: &GroupView<'_>,
-        caller: AdminCallerId,
-        request: MasterRequest,
-        effects: &mut Vec<Effect>,
-    ) {
-        if let MasterRequest::State { history_after_ms } = request {
-            let (me, sessions, history) = (&self.config.me, &self.sessions, &self.history);
-            let state = overview::state(now_ms, me, group, sessions, history, &self.required_tasks, history_after_ms);
-            return effects.push(Effect::Answer { caller, reply: MasterReply::State(Box::new(state)) });
-        }
-        if let MasterRequest::Checkpoint { source, epoch } = &request {
-            let reply = match admin_requests::checkpoint(group, source, *epoch) {
-                Ok(state) => MasterReply::Checkpoint { state },
-                Err(reason) => MasterReply::Refused { reason },
-            };
-            return effects.push(Effect::Answer { caller, reply });
-        }
-        if let MasterRequest::OrderSource { source, order } = &request {
-            return match admin_requests::source_command(group, &self.sessions, source, *order) {
-                Ok((session, message)) => {
-                    effects.push(Effect::Send { to: vec![session], message });
-                    effects.push(Effect::Answer { caller, reply: MasterReply::Done });
-                }
-                Err(reason) => effects.push(refused(caller, reason)),
-            };
-        }
-        if !self.proposals.has_room_for_request() {
-            return effects.push(refused(caller, "too many requests are pending; try again in a moment"));
-        }
-        match admin_requests::action_for(now_ms, group, request) {
-            Err(reason) => effects.push(refused(caller, reason)),
-            Ok(action) => self.act(now_ms, caller, action, effects),
-        }
-    }
-
-    fn act(&mut self, now_ms: i64, caller: AdminCallerId, action: AdminAction, effects: &mut Vec<Effect>) {
-        match action {
-            AdminAction::Nothing => effects.push(Effect::Answer { caller, reply: MasterReply::Done }),
-            AdminAction::Propose(change) => {
-                if !self.propose(now_ms, Purpose::Request(caller), false, change, effects) {
-                    effects.push(refused(caller, "too many changes are pending; try again in a moment"));
-                }
-            }
-            AdminAction::Invite { address, id } => {
-                let token = self.proposals.begin(now_ms, Purpose::Request(caller), false);
-                effects.push(Effect::Invite { token, address, id });
-            }
-            AdminAction::ChangeMasters(change) => {
-                let token = self.proposals.begin(now_ms, Purpose::Request(caller), false);
-                effects.push(Effect::ChangeMasters { token, change });
-            }
-            AdminAction::StepAside { reason } => effects.extend([refused(caller, reason), Effect::StepAside]),
-        }
-    }
-
     // Periodic work.
 
     fn tick(&mut self, now_ms: i64, group: &GroupView<'_>, effects: &mut Vec<Effect>) {
@@ -465,6 +429,9 @@ impl Controller {
     fn check_conditions(&mut self, now_ms: i64, group: &GroupView<'_>, effects: &mut Vec<Effect>) {
         self.history.update(now_ms, group, &self.sessions);
         self.judge_tiers(now_ms, group, effects);
+        if self.awaits_tiers() {
+            return;
+        }
         let mut conditions = alarms::conditions(now_ms, group, &self.sessions, &self.required_tasks);
         conditions.extend(self.config.manual.iter().map(|tier| self.health.alarm(*tier, group)));
         conditions.push(self.alarms.slaves(group, self.config.slave_factor));
@@ -487,17 +454,16 @@ impl Controller {
 
     fn publish(&mut self, now_ms: i64, group: &GroupView<'_>, effects: &mut Vec<Effect>) {
         if std::mem::take(&mut self.is_directory_due) {
-            self.directory = Arc::new(overview::directory(group));
+            let mut directory = overview::directory(group);
+            // Nodes would give up what later ones had brought.
+            directory.definitions.take_if(|_| self.awaits_tiers());
+            self.directory = Arc::new(directory);
         }
         let to = self.sessions.behind(now_ms, self.directory.version);
         if !to.is_empty() {
             effects.push(Effect::Send { to, message: FromMaster::Directory(self.directory.clone()) });
         }
     }
-}
-
-fn refused(caller: AdminCallerId, reason: impl Into<String>) -> Effect {
-    Effect::Answer { caller, reply: MasterReply::Refused { reason: reason.into() } }
 }
 
 #[cfg(test)]

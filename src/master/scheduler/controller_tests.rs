@@ -9,6 +9,7 @@ use crate::model::incident::IncidentKind;
 use crate::model::mode::{Mode, Tier};
 use crate::model::report::{TaskReport, TaskState};
 use crate::model::task::SourceOrder;
+use crate::net::control::MasterRequest;
 
 const ALL: usize = 2 * PARTITIONS as usize;
 

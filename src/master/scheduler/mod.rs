@@ -3,6 +3,7 @@
 //! Invariant: it exists only while this master is active, and every decision is a command to the catalog.
 
 pub mod admin_requests;
+mod answers;
 pub mod controller;
 #[cfg(test)]
 mod controller_world;

@@ -8,13 +8,17 @@ use super::events::GroupView;
 use super::node_sessions::NodeSessions;
 use crate::master::alerts::history::History;
 use crate::master::catalog::PushedRows;
+use crate::model::cluster_record::era;
 use crate::model::mode::Tier;
 use crate::model::task::{Assignment, NodeName, Task};
 use crate::net::control::{ClusterState, Directory, DirectoryDefinitions, MasterStatus, NodeStatus};
 
+/// The part of a directory's version that is the index in the log.
+const INDEX_BITS: u32 = 40;
+
 pub fn directory(group: &GroupView<'_>) -> Directory {
     Directory {
-        version: group.index,
+        version: era(group.catalog.last_epoch()) << INDEX_BITS | group.index,
         term: group.term,
         nodes: group.catalog.nodes().map(|node| (node.profile.clone(), node.state)).collect(),
         tasks: group.catalog.tasks().map(|(task, assignment)| (task.clone(), assignment.clone())).collect(),

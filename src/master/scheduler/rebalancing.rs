@@ -61,7 +61,8 @@ impl Controller {
     /// Adds a node to the catalog that is new, has restarted, or is back after it was lost.
     pub(super) fn join(&mut self, now_ms: i64, group: &GroupView<'_>, profile: NodeProfile, effects: &mut Vec<Effect>) {
         // Its tasks need epochs by which queries know that their owners have the present definitions.
-        if !self.define(now_ms, group, effects) {
+        // It gets none while the masters wait for the tiers, which may be on this node.
+        if !self.awaits_tiers() && !self.define(now_ms, group, effects) {
             self.early_nodes.insert(profile.name.clone(), profile);
             return;
         }
@@ -81,7 +82,7 @@ impl Controller {
         }
         self.drained.forget(&node);
         // While a command that moves tasks is pending, the node joins without tasks. The next plan gives it its share.
-        let moves = match self.proposals.may_move(now_ms) {
+        let moves = match self.proposals.may_move(now_ms) && !self.awaits_tiers() {
             true => self.plan(group, Some(&profile)),
             false => Vec::new(),
         };
@@ -161,6 +162,10 @@ impl Controller {
 
     /// Moves the tasks of lost nodes, carries out the plan if one is due, and completes handovers.
     pub(super) fn rebalance(&mut self, now_ms: i64, group: &GroupView<'_>, effects: &mut Vec<Effect>) {
+        // Nodes that have joined meanwhile must not get tasks before there are definitions.
+        if self.awaits_tiers() || self.is_plan_due && !self.define(now_ms, group, effects) {
+            return;
+        }
         if self.proposals.may_move(now_ms) {
             self.pending_lost.retain(|node, (boot, _)| {
                 let known = group.catalog.node(node);

@@ -9,13 +9,41 @@ use super::loss::Loss;
 use super::phase::PartitionPhase;
 use super::reconciliation::Reconciliation;
 use super::snapshot::{self, ChunkPosition, SinkCheckpoints};
+use super::snapshot_schedule::CountedUntil;
 use crate::model::id::{Epoch, SourceId, Tip};
 use crate::slave::emission::SinkWriter;
 use crate::tiers::TierError;
 use crate::tiers::kv::Snapshot;
 use crate::tiers::mq::Offset;
 
+/// So long a backup waits for captured tables. A source that stands still must not keep other rows from it.
+const SOURCES_WAIT_MS: i64 = 10_000;
+
 impl Partition {
+    /// Gives the `as_of` of this owner's copy in the cold tier's store, if that has all rows that were acknowledged by `after_ms`. Otherwise
+    /// the next step begins such a copy if it can, and the error says what is waited for.
+    pub fn copy_for_backup(&mut self, now_ms: i64, after_ms: i64) -> Result<i64, String> {
+        let has_all = |counted: &CountedUntil| {
+            counted.as_of_ms >= after_ms
+                || counted.pushed_ms >= after_ms && now_ms >= after_ms.saturating_add(SOURCES_WAIT_MS)
+        };
+        if let Some(reason) = self.withheld_reason() {
+            return Err(format!("its state lacks too much: {reason}"));
+        }
+        if let Some(copy) = self.snapshots.in_copy().filter(has_all) {
+            return Ok(copy.as_of_ms);
+        }
+        if !self.may_save() || !has_all(&self.counted_until()) {
+            return Err("its owner has not counted all rows that were acknowledged".into());
+        }
+        self.snapshots.hurry();
+        Err("the cold tier's store has not taken its state and files".into())
+    }
+
+    fn counted_until(&self) -> CountedUntil {
+        CountedUntil { pushed_ms: self.watermarks.pushed_until_ms(), as_of_ms: self.watermarks.as_of_ms() }
+    }
+
     pub(super) fn save(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {
         let is_stopping = self.phase == PartitionPhase::Stopping;
         let position = self.chunk_position();
@@ -43,6 +71,7 @@ impl Partition {
         let snapshot = Snapshot { epoch: self.epoch, state };
         // A copy of an earlier state is better than one of a state that lacks too much.
         if !self.has_permanent_loss() && self.snapshots.begin_copy(now_ms, self.settings.cold_interval, is_stopping) {
+            self.snapshots.copy_has(self.counted_until());
             let row_files = self.state.archive.files().iter().map(|file| file.name.clone()).collect();
             effects.push(Effect::CopySnapshot(SnapshotCopy { made_ms: now_ms, snapshot: snapshot.clone(), row_files }));
         }

@@ -56,6 +56,11 @@ impl Watermarks {
         }
     }
 
+    /// As `as_of_ms`, for pushed rows alone.
+    pub fn pushed_until_ms(&self) -> i64 {
+        self.pushed_ms.map_or(i64::MAX, |before_ms| before_ms - 1)
+    }
+
     /// Every change that the sources had up to then is counted, except for gaps, Unix milliseconds; 0: not known yet. A watermark excludes
     /// its own millisecond, in which more changes may follow.
     pub fn as_of_ms(&self) -> i64 {

@@ -24,7 +24,7 @@ use crate::model::actor_epoch::ActorEpoch;
 use crate::model::catalog::Catalog;
 use crate::model::id::{Epoch, PartitionId};
 use crate::net::peers::DirectoryWatch;
-use crate::rpc::message::{CaughtUp, PushChunk, ReadArchive, ReadChangesSinceCold, ReadState};
+use crate::rpc::message::{CaughtUp, CopyState, PushChunk, ReadArchive, ReadChangesSinceCold, ReadState};
 use crate::runtime::clock::{self, Clock, timed};
 use crate::runtime::locks::lock;
 use crate::runtime::metrics::Metrics;
@@ -398,6 +398,16 @@ impl Handler<ReadArchive> for PartitionActor {
     fn handle(&mut self, read: ReadArchive, _: &mut Context<Self>) -> Self::Result {
         assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
         self.core.archived_rows(&read.table)
+    }
+}
+
+impl Handler<CopyState> for PartitionActor {
+    type Result = Result<i64, String>;
+
+    fn handle(&mut self, copy: CopyState, context: &mut Context<Self>) -> Self::Result {
+        let copied = self.core.copy_for_backup(self.parts.clock.now_ms(), copy.after_ms);
+        self.step(Input::Tick, context);
+        copied
     }
 }
 

@@ -59,6 +59,11 @@ async fn copies(cold: &dyn Cold, partition: PartitionId) -> Result<BTreeMap<Vers
     Ok(copies)
 }
 
+/// Of all owners that have made a copy; 0: there is none.
+pub async fn highest_epoch((cold, partition): (&dyn Cold, PartitionId)) -> Result<Epoch, TierError> {
+    Ok(copies(cold, partition).await?.keys().next_back().map_or(0, |(epoch, _)| *epoch))
+}
+
 /// Puts a copy in place of earlier ones.
 pub async fn copy((cold, partition): (&dyn Cold, PartitionId), copy: SnapshotCopy) -> Result<(), TierError> {
     let SnapshotCopy { snapshot, row_files, .. } = copy;

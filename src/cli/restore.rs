@@ -1,0 +1,209 @@
+//! `holdfast restore`: puts a backup into an empty cold tier, from which new masters then start the cluster.
+//!
+//! Invariant: nothing is written over a cluster's data. No cluster starts on a store before all files are in it.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use futures::stream::{self, StreamExt, TryStreamExt};
+
+use super::backup_store::{BackupManifest, BackupStore, SavedPartition, TRANSFERS};
+use super::config::File;
+use super::failure::{CommandFailure, Exit};
+use super::{Outcome, output};
+use crate::config::Loaded;
+use crate::model::cluster_record::{ClusterRecord, MasterDecisions, StoreState};
+use crate::model::id::{PartitionId, Tip};
+use crate::node::external::{AdapterDeps, Externals};
+use crate::node::{COLD_FOLDER, LOCK_FILE, create_durably, record_store};
+use crate::runtime::clock::Clock;
+use crate::slave::partition::events::SnapshotCopy;
+use crate::slave::serve::snapshot_service;
+use crate::tiers::cold::{self, Cold};
+use crate::tiers::kv::{Kv, Snapshot};
+use crate::tiers::mq::{Mq, Offset};
+use crate::tiers::{Sink, TierError};
+
+/// Put a backup into a new data folder, or into the empty store of [tiers.cold]. Then start holdfast on it.
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    /// Where the backups are: a folder, or s3://bucket/folder.
+    #[arg(required_unless_present = "from_cold")]
+    source: Option<String>,
+    /// Its name, as `holdfast backup list` shows it [default: the newest].
+    #[arg(long, value_name = "NAME")]
+    backup: Option<String>,
+    /// Copy nothing: let new masters take over the store of [tiers.cold] as it is. All former nodes must be stopped.
+    #[arg(long, conflicts_with_all = ["source", "backup"])]
+    from_cold: bool,
+    /// The data folder of `up`, or of the node with the role store. Not used if cold is a service.
+    #[arg(long, default_value = "holdfast-data", env = "HOLDFAST_DATA", value_name = "DIR")]
+    data: PathBuf,
+    #[command(flatten)]
+    file: File,
+}
+
+fn failed(error: impl ToString) -> CommandFailure {
+    CommandFailure::failed(error.to_string())
+}
+
+fn partitions(loaded: &Loaded) -> impl Iterator<Item = PartitionId> + use<> {
+    (0..loaded.config.cluster.partitions).map(PartitionId)
+}
+
+fn check_settings(record: &ClusterRecord, loaded: &Loaded) -> Outcome {
+    let cluster = &loaded.config.cluster;
+    let reason = record.other_settings(cluster.partitions, &cluster.timezone);
+    reason.map_or(Ok(()), |reason| Err(CommandFailure::new(Exit::InvalidConfig, reason)))
+}
+
+impl RestoreArgs {
+    pub async fn run(self) -> Outcome {
+        let loaded = self.file.load()?;
+        let Loaded { config, catalog, folder } = &loaded;
+        let deps = AdapterDeps { config, catalog, secrets: folder, clock: &Clock::System };
+        let services = Externals::open(&deps).map_err(failed)?;
+        let Some(source) = &self.source else {
+            if services.cold.is_none() && !self.data.join(COLD_FOLDER).is_dir() {
+                return Err(failed(format!("there is no {}", self.data.join(COLD_FOLDER).display())));
+            }
+            release(&*self.open_cold(&loaded, &services)?, &loaded).await?;
+            return output::print("the next masters that start take the store over; give them new data folders\n");
+        };
+        let store = BackupStore::open(source, &self.file, false)?;
+        let (name, manifest, record) = self.choose(&store).await?;
+        check_settings(&record, &loaded)?;
+        self.check_empty(&loaded, &services).await?;
+        let cold = self.open_cold(&loaded, &services)?;
+        prepare(&*cold, &loaded, &record).await?;
+        let restored = stream::iter(manifest.numbered()).map(|(id, saved)| restore(&store, (&*cold, id), saved));
+        restored.buffer_unordered(TRANSFERS).try_collect::<()>().await?;
+        record_store::write(&*cold, &ClusterRecord { state: StoreState::Released, ..record }).await.map_err(failed)?;
+        let next = match services.cold {
+            Some(_) => "start all nodes with new data folders".to_owned(),
+            None => format!("start holdfast with --data {}", self.data.display()),
+        };
+        output::print(format!("backup {name} is restored: {} files; {next}\n", manifest.files().count()))
+    }
+
+    /// The backup's record gets the deleted keys of all later ones: who was erased stays so.
+    async fn choose(&self, store: &BackupStore) -> Result<(String, BackupManifest, ClusterRecord), CommandFailure> {
+        let all = store.some_backups().await?;
+        let chosen = all.iter().rposition(|backup| self.backup.as_ref().is_none_or(|name| *name == backup.name));
+        let unknown = || failed(format!("there is no such backup; see `holdfast backup list {}`", store.place));
+        let chosen = chosen.ok_or_else(unknown)?;
+        let manifest = store.manifest(&all[chosen]).await?;
+        let mut record = manifest.record()?;
+        for later in &all[chosen + 1..] {
+            match store.manifest(later).await.and_then(|later| later.record()) {
+                Ok(later) if later.name != record.name => {}
+                Ok(later) => {
+                    let keys = later.decisions.deleted_keys.iter().cloned();
+                    Arc::make_mut(&mut record.decisions.deleted_keys).extend(keys);
+                }
+                Err(failure) => eprintln!("note: {}; delete again the keys that only it knew", failure.message),
+            }
+        }
+        Ok((all[chosen].name.clone(), manifest, record))
+    }
+
+    /// What other tiers have would count beside the backup, or instead of it.
+    async fn check_empty(&self, loaded: &Loaded, services: &Externals) -> Outcome {
+        let mut entries = std::fs::read_dir(&self.data).into_iter().flatten().flatten().map(|entry| entry.file_name());
+        // A restore that has not ended leaves cold, and a start that was refused there leaves its lock.
+        let harmless = [COLD_FOLDER, LOCK_FILE, "lost+found"];
+        if services.cold.is_none() && entries.any(|name| !harmless.iter().any(|it| name == *it)) {
+            return Err(failed(format!("{} is not empty; give another --data folder", self.data.display())));
+        }
+        services.check().await.map_err(failed)?;
+        for partition in partitions(loaded) {
+            let used = async {
+                Ok::<_, TierError>(match (&services.mq, &services.kv, &services.hot, &services.cache) {
+                    (Some(mq), ..) if mq.read(partition, Offset::MAX, 0).await?.end > 0 => Some("[tiers.mq] topic"),
+                    (_, Some(kv), ..) if kv.tip(partition).await? != Tip::default() => Some("[tiers.kv.redis] prefix"),
+                    (.., Some(hot), _) if hot.head(partition).await?.record.is_some() => {
+                        Some("database of [tiers.hot]")
+                    }
+                    (.., Some(cache)) if cache.head(partition).await?.record.is_some() => {
+                        Some("[tiers.cache.redis] prefix")
+                    }
+                    _ => None,
+                })
+            };
+            if let Some(what) = used.await.map_err(failed)? {
+                return Err(failed(format!(
+                    "the {what} has a cluster's data; name another one for the restored cluster"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn open_cold(&self, loaded: &Loaded, services: &Externals) -> Result<Arc<dyn Cold>, CommandFailure> {
+        if let Some(cold) = &services.cold {
+            return Ok(cold.clone());
+        }
+        let folder = self.data.join(COLD_FOLDER);
+        create_durably(&folder).map_err(|error| failed(format!("cannot use {}: {error}", folder.display())))?;
+        let cold = cold::embedded::open(&folder, loaded.config.cluster.partitions, &loaded.catalog, (0, 1));
+        Ok(Arc::new(cold.map_err(failed)?))
+    }
+}
+
+/// Marks an empty store as being restored. What a restore that has not ended left in it is removed.
+async fn prepare(cold: &dyn Cold, loaded: &Loaded, record: &ClusterRecord) -> Outcome {
+    let found = record_store::read(cold).await.map_err(failed)?;
+    let is_unfinished = found.is_some_and(|found| found.state == StoreState::Restoring);
+    for partition in partitions(loaded) {
+        let mut names = cold.files(partition, "".into()).await.map_err(failed)?;
+        if !is_unfinished && !names.is_empty() {
+            return Err(failed(
+                "the cold tier's store has a cluster's data; give another --data folder, or place of [tiers.cold]",
+            ));
+        }
+        names.retain(|name| name.contains('/'));
+        cold.remove_files(partition, names).await.map_err(failed)?;
+    }
+    record_store::write(cold, &ClusterRecord { state: StoreState::Restoring, ..record.clone() }).await.map_err(failed)
+}
+
+async fn restore(store: &BackupStore, (cold, id): (&dyn Cold, PartitionId), saved: &SavedPartition) -> Outcome {
+    let damaged = |failure: CommandFailure| {
+        failed(format!(
+            "{}; `holdfast backup check` says which backups are whole, and --backup chooses one",
+            failure.message
+        ))
+    };
+    for file in &saved.files {
+        let bytes = store.file(&file.path(id)).await.map_err(damaged)?;
+        cold.put_file(id, file.name.clone(), bytes).await.map_err(failed)?;
+    }
+    let snapshot = Snapshot { epoch: saved.epoch, state: store.file(&saved.snapshot.path(id)).await.map_err(damaged)? };
+    let row_files =
+        saved.files.iter().map(|file| file.name.clone()).filter(|name| name.ends_with(".parquet")).collect();
+    snapshot_service::copy((cold, id), SnapshotCopy { made_ms: saved.as_of_ms, snapshot, row_files })
+        .await
+        .map_err(failed)
+}
+
+/// Says in the store that its masters are gone.
+async fn release(cold: &dyn Cold, loaded: &Loaded) -> Outcome {
+    let cluster = &loaded.config.cluster;
+    let found = match record_store::read(cold).await {
+        Err(TierError::Damaged { .. }) => None,
+        found => found.map_err(failed)?,
+    };
+    if let Some(reason) = found.as_ref().and_then(|found| found.refusal(cluster.partitions, &cluster.timezone)) {
+        return Err(CommandFailure::new(Exit::InvalidConfig, reason));
+    }
+    let record = found.unwrap_or_else(|| {
+        eprintln!(
+            "note: the store has no record of the masters that can be read. The configuration's settings and definitions will be \
+             in force; delete again the keys that were deleted"
+        );
+        let (name, partitions, timezone) = (cluster.name.clone(), cluster.partitions, cluster.timezone.clone());
+        ClusterRecord { id: 0, name, partitions, timezone, state: StoreState::InUse, decisions: MasterDecisions::default() }
+    });
+    record_store::write(cold, &ClusterRecord { state: StoreState::Released, ..record }).await.map_err(failed)
+}

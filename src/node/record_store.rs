@@ -1,0 +1,82 @@
+//! The cluster's record in cold's store, and the epochs that the tiers show.
+//!
+//! Invariant: the record is there twice, so that one damaged file loses nothing. A tier that does not answer is not taken for an empty one.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::stream::{self, StreamExt, TryStreamExt};
+
+use crate::model::actor_epoch::ActorEpoch;
+use crate::model::block::MetricTableId;
+use crate::model::cluster_record::ClusterRecord;
+use crate::model::id::{Epoch, PartitionId};
+use crate::model::mode::Tier;
+use crate::slave::serve::snapshot_service;
+use crate::tiers::cold::parquet_objects::archive_path;
+use crate::tiers::cold::{Cold, ColdQuery, Columns, TIER};
+use crate::tiers::mq::Offset;
+use crate::tiers::remote::server::server_service::LocalTiers;
+use crate::tiers::{SinkQuery, TierError};
+
+/// Every cluster has this partition.
+const HOME: PartitionId = PartitionId(0);
+/// Written in this order, so the first is never the older one.
+const NAMES: [&str; 2] = ["cluster.record", "cluster.spare.record"];
+/// Partitions that are looked at at a time.
+const REQUESTS: usize = 16;
+
+/// `None`: the store has none. `Damaged`: it has one that cannot be read.
+pub async fn read(cold: &dyn Cold) -> Result<Option<ClusterRecord>, TierError> {
+    let mut found = Ok(None);
+    for name in NAMES {
+        let Some(bytes) = cold.file(HOME, name.into()).await? else { continue };
+        match ClusterRecord::decode(&bytes) {
+            Ok(record) => return Ok(Some(record)),
+            Err(source) => found = Err(TierError::Damaged { tier: TIER, place: archive_path(HOME, name)?, source }),
+        }
+    }
+    found
+}
+
+/// The record in the folder of an embedded cold tier that is not open yet.
+pub fn read_in_folder(cold: &Path) -> Option<ClusterRecord> {
+    let read = |name| ClusterRecord::decode(&std::fs::read(cold.join(archive_path(HOME, name).ok()?)).ok()?).ok();
+    NAMES.into_iter().find_map(read)
+}
+
+pub async fn write(cold: &dyn Cold, record: &ClusterRecord) -> Result<(), TierError> {
+    let bytes = record.encode();
+    for name in NAMES {
+        cold.put_file(HOME, Arc::from(name), bytes.clone()).await?;
+    }
+    Ok(())
+}
+
+/// The highest of the masters' epochs that a tier shows; 0: it is empty. mq shows only that there was one. `table`: any that is defined.
+pub async fn highest_epoch(tiers: &LocalTiers, tier: Tier, table: MetricTableId) -> Result<Epoch, TierError> {
+    let of_partition = |partition| async move {
+        let nothing = SinkQuery::record_only(table);
+        let found = async {
+            Ok(match tier {
+                // From an offset beyond any end, so that nothing is read but the end itself.
+                Tier::Mq => ActorEpoch::new(tiers.mq.read(partition, Offset::MAX, 0).await?.end.min(1), 0).number(),
+                Tier::Kv => tiers.kv.tip(partition).await?.epoch,
+                Tier::Hot => tiers.hot.read(partition, nothing).await?.record.map_or(0, |it| it.version.epoch),
+                Tier::Cache => tiers.cache.read(partition, nothing).await?.record.map_or(0, |it| it.version.epoch),
+                Tier::Cold => {
+                    let copied = snapshot_service::highest_epoch((&*tiers.cold, partition)).await?;
+                    let query = ColdQuery { blocks: nothing, columns: Columns::ALL, newer: None };
+                    copied.max(tiers.cold.read(partition, query).await?.record.map_or(0, |it| it.version.epoch))
+                }
+            })
+        };
+        match found.await {
+            // To ask again would not help, and the other partitions tell as much.
+            Err(TierError::Damaged { .. }) => Ok(0),
+            found => found.map(|number| ActorEpoch::from_number(number).assignment),
+        }
+    };
+    let epochs = stream::iter(0..tiers.partitions).map(|partition| of_partition(PartitionId(partition)));
+    epochs.buffer_unordered(REQUESTS).try_fold(0, |highest, epoch| async move { Ok(epoch.max(highest)) }).await
+}

@@ -69,7 +69,16 @@ async fn tiers(loaded: &Loaded) -> Result<Vec<Finding>, CommandFailure> {
         };
         Finding { name: format!("tier {name}"), kind: kind.name().to_owned(), address, state, advice }
     };
-    Ok(config.tiers.kinds().into_iter().map(finding).collect())
+    let mut findings: Vec<Finding> = config.tiers.kinds().into_iter().map(finding).collect();
+    if let Some((documents, address)) = &services.documents {
+        let (state, advice) = match documents.examine().await {
+            Ok(advice) => (Ok("ok".to_owned()), advice),
+            Err(error) => (Err(error.to_string()), vec![]),
+        };
+        let (name, kind) = ("documents".to_owned(), TierKind::Elasticsearch.name().to_owned());
+        findings.push(Finding { name, kind, address: address.clone(), state, advice });
+    }
+    Ok(findings)
 }
 
 async fn sources(loaded: &Loaded) -> Vec<Finding> {

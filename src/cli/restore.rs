@@ -112,7 +112,7 @@ impl RestoreArgs {
     async fn check_empty(&self, loaded: &Loaded, services: &Externals) -> Outcome {
         let mut entries = std::fs::read_dir(&self.data).into_iter().flatten().flatten().map(|entry| entry.file_name());
         // A restore that has not ended leaves cold, and a start that was refused there leaves its lock.
-        let harmless = [COLD_FOLDER, LOCK_FILE, "lost+found"];
+        let harmless = [COLD_FOLDER, cold::embedded::WAS_MARKED, LOCK_FILE, "lost+found"];
         if services.cold.is_none() && entries.any(|name| !harmless.iter().any(|it| name == *it)) {
             return Err(failed(format!("{} is not empty; give another --data folder", self.data.display())));
         }

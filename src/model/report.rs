@@ -73,6 +73,8 @@ pub struct TaskReport {
 
 /// The `kind` of a tier that the node with the role store has.
 pub const EMBEDDED: &str = "embedded";
+/// The `kind` of a further report on cold, behind those of the tiers: its documents cannot be written. The tier itself works.
+pub const DOCUMENTS: &str = "documents";
 
 /// A tier, as a node sees it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -17,6 +17,7 @@ use crate::config::Config;
 use crate::model::definition_set::{ChangeRefusal, DefinitionSet, StoredMeaning, changes};
 use crate::model::id::Epoch;
 use crate::runtime::locks::lock;
+use crate::tiers::cold::embedded::WAS_MARKED;
 
 /// Stored in the state file; a build with a lower number refuses the folder. To be raised when the format or the
 /// meaning of stored data changes.
@@ -27,7 +28,7 @@ const STATE_FILE: &str = "node.json";
 pub const LOCK_FILE: &str = "lock";
 /// Of the embedded cold tier. It may be all that is left of a data folder.
 pub const COLD_FOLDER: &str = "cold";
-const OWN_FOLDERS: [&str; 7] = ["mq", "kv", "hot", COLD_FOLDER, "master", "spool", "key-cache"];
+const OWN_FOLDERS: [&str; 8] = ["mq", "kv", "hot", COLD_FOLDER, WAS_MARKED, "master", "spool", "key-cache"];
 
 /// Why a folder cannot be used.
 #[derive(Debug, Error)]

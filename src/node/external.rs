@@ -15,16 +15,17 @@ use tracing::{info, warn};
 use crate::config::{Config, SecretError, TierKind};
 use crate::model::catalog::Catalog;
 use crate::model::mode::Tier;
-use crate::model::report::TierReport;
+use crate::model::report::{DOCUMENTS, TierReport};
 use crate::runtime::clock::Clock;
 use crate::runtime::locks::lock;
 use crate::tiers::TierError;
 use crate::tiers::cache::redis::RedisCache;
-use crate::tiers::cold::Cold;
+use crate::tiers::cold::cut_files::CutFiles;
 use crate::tiers::cold::elasticsearch::{Elasticsearch, ElasticsearchError};
 use crate::tiers::cold::elasticsearch_documents::ElasticsearchDocuments;
 use crate::tiers::cold::file_store::FileStore;
 use crate::tiers::cold::hbase::{Hbase, HbaseError};
+use crate::tiers::cold::parquet_documents::DOCUMENTS_WAIT;
 use crate::tiers::cold::parquet_store::ParquetStore;
 use crate::tiers::cold::s3::{S3Bucket, S3Error};
 use crate::tiers::hot::mysql::MysqlHot;
@@ -113,7 +114,9 @@ pub struct Externals {
     pub kv: Option<Arc<RedisKv>>,
     pub hot: Option<Arc<MysqlHot>>,
     pub cache: Option<Arc<RedisCache>>,
-    pub cold: Option<Arc<dyn Cold>>,
+    pub cold: Option<Arc<ParquetStore>>,
+    /// Cold's rows as documents, and their server's address. No tier needs them, so they keep no node from starting.
+    pub documents: Option<(ElasticsearchDocuments, String)>,
     pub all: Vec<Arc<External>>,
 }
 
@@ -132,8 +135,8 @@ enum Adapter {
     RedisCache(Arc<RedisCache>),
     Mysql(Arc<MysqlHot>),
     S3(S3Bucket),
-    Elasticsearch(Elasticsearch, ElasticsearchDocuments),
-    Hbase(Hbase, Option<ElasticsearchDocuments>),
+    Elasticsearch(Elasticsearch),
+    Hbase(Hbase),
 }
 
 /// As of the last check.
@@ -194,11 +197,11 @@ impl Externals {
             let address = urls(&tiers.cache.urls);
             services.all.push(service(Tier::Cache, TierKind::Redis, address, Adapter::RedisCache(cache)));
         }
-        let cold = |files: Arc<dyn FileStore>, documents: Option<&ElasticsearchDocuments>| -> Arc<dyn Cold> {
+        let cold = |files: Arc<dyn FileStore>, documents: Option<&ElasticsearchDocuments>| {
             let limits = (tiers.cold.memory.bytes(), super::cores());
             let store = ParquetStore::shared(files, partitions, catalog, limits);
             Arc::new(match documents {
-                Some(documents) => store.with_documents(Arc::new(documents.clone())),
+                Some(documents) => store.with_documents(Arc::new(documents.clone()), DOCUMENTS_WAIT),
                 None => store,
             })
         };
@@ -210,8 +213,10 @@ impl Externals {
         if tiers.cold.kind == TierKind::Elasticsearch {
             let engine = Elasticsearch::new(&tiers.cold.for_elasticsearch(), secrets, (*clock).clone())?;
             let documents = ElasticsearchDocuments::new(engine.clone(), catalog);
-            services.cold = Some(cold(Arc::new(engine.clone()), Some(&documents)));
-            let (address, adapter) = (tiers.cold.url.clone(), Adapter::Elasticsearch(engine, documents));
+            let files = CutFiles::new(engine.clone(), tiers.cold.elasticsearch.cut_above.bytes());
+            services.cold = Some(cold(Arc::new(files), Some(&documents)));
+            services.documents = Some((documents, tiers.cold.url.clone()));
+            let (address, adapter) = (tiers.cold.url.clone(), Adapter::Elasticsearch(engine));
             services.all.push(service(Tier::Cold, TierKind::Elasticsearch, address, adapter));
         }
         if tiers.cold.kind == TierKind::Hbase {
@@ -219,8 +224,10 @@ impl Externals {
             let index = tiers.cold.for_index().map(|index| Elasticsearch::new(&index, secrets, (*clock).clone()));
             let index = index.transpose().map_err(|error| error.at("url", "index"))?;
             let documents = index.map(|index| ElasticsearchDocuments::new(index, catalog));
-            services.cold = Some(cold(Arc::new(hbase.clone()), documents.as_ref()));
-            let (address, adapter) = (tiers.cold.url.clone(), Adapter::Hbase(hbase, documents));
+            let files = CutFiles::new(hbase.clone(), tiers.cold.hbase.cut_above.bytes());
+            services.cold = Some(cold(Arc::new(files), documents.as_ref()));
+            services.documents = documents.map(|documents| (documents, tiers.cold.index.clone()));
+            let (address, adapter) = (tiers.cold.url.clone(), Adapter::Hbase(hbase));
             services.all.push(service(Tier::Cold, TierKind::Hbase, address, adapter));
         }
         Ok(services)
@@ -229,6 +236,20 @@ impl Externals {
     /// Fails if the setup of a service is wrong. A service that cannot be reached is no error: it may come back.
     pub async fn check(&self) -> Result<(), ExternalError> {
         try_join_all(self.all.iter().map(|service| service.check_at_start())).await.map(drop)
+    }
+
+    /// `None`: documents are written, or there are none.
+    pub fn documents_report(&self) -> Option<TierReport> {
+        let (kind, trouble) = (DOCUMENTS.to_owned(), Some(self.cold.as_ref()?.documents_trouble()?));
+        Some(TierReport {
+            tier: Tier::Cold,
+            kind,
+            holds: false,
+            used_bytes: None,
+            limit_bytes: None,
+            calls: 0.0,
+            trouble,
+        })
     }
 
     /// Keeps the state of the services up to date, for as long as the node runs.
@@ -267,18 +288,9 @@ impl External {
             Adapter::RedisKv(kv) => kv.check(self.partitions).await.map_err(ExternalError::from),
             Adapter::RedisCache(cache) => cache.check(self.partitions).await.map_err(ExternalError::from),
             Adapter::Mysql(hot) => hot.check().await.map(|()| Vec::new()).map_err(ExternalError::from),
-            Adapter::S3(bucket) => bucket.check().await.map(|()| Vec::new()).map_err(ExternalError::from),
-            Adapter::Elasticsearch(engine, documents) => {
-                let checked = async {
-                    engine.check().await?;
-                    documents.check().await
-                };
-                checked.await.map_err(ExternalError::from)
-            }
-            Adapter::Hbase(hbase, documents) => match (hbase.check().await, documents) {
-                (Ok(_), Some(documents)) => documents.check().await.map_err(ExternalError::from),
-                (checked, _) => checked.map_err(ExternalError::from),
-            },
+            Adapter::S3(bucket) => bucket.check().await.map_err(ExternalError::from),
+            Adapter::Elasticsearch(engine) => engine.check().await.map_err(ExternalError::from),
+            Adapter::Hbase(hbase) => hbase.check().await.map_err(ExternalError::from),
         };
         let mut state = lock(&self.state);
         match &checked {
@@ -349,8 +361,8 @@ impl External {
                 Adapter::Mysql(hot) => Ok((Some(hot.usage().await?.disk_bytes), None)),
                 // To list all files only for their size would cost money.
                 Adapter::S3(_) => Ok((None, None)),
-                Adapter::Elasticsearch(engine, _) => Ok((Some(engine.used_bytes().await?), None)),
-                Adapter::Hbase(hbase, _) => {
+                Adapter::Elasticsearch(engine) => Ok((Some(engine.used_bytes().await?), None)),
+                Adapter::Hbase(hbase) => {
                     hbase.check().await?;
                     Ok((None, None))
                 }

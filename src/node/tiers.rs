@@ -116,7 +116,7 @@ impl Tiers {
             (None, Store::At(store)) => Arc::new(RemoteCold::new(store, deps.catalog)),
             (None, Store::Here(folder)) => {
                 let files = (tiers.cold.memory.bytes(), super::cores());
-                let cold = cold::embedded::open(&folder.join("cold"), partitions, deps.catalog, files)?;
+                let cold = cold::embedded::open_in(folder, partitions, deps.catalog, files)?;
                 embedded.cold.insert(Arc::new(cold)).clone()
             }
         };
@@ -174,7 +174,7 @@ impl Tiers {
             let trouble = self.guards.trouble(report.tier).or(report.trouble);
             TierReport { trouble, ..report }
         };
-        embedded.into_iter().map(service).collect()
+        embedded.into_iter().map(service).chain(self.services.documents_report()).collect()
     }
 
     /// Keeps the reports of the services up to date, and shows the watchdog that the embedded stores work, for as long as the node

@@ -36,6 +36,11 @@ impl<T: Clone> MetricTables<T> {
         read(&self.0).all.get(&id).cloned()
     }
 
+    /// Without those of the definitions before.
+    pub fn present(&self) -> Vec<T> {
+        read(&self.0).present.values().cloned().collect()
+    }
+
     pub fn all(&self) -> Arc<ById<T>> {
         read(&self.0).all.clone()
     }

@@ -12,15 +12,14 @@ use holdfast::model::block::Day;
 use holdfast::model::catalog::Catalog;
 use holdfast::model::id::Tip;
 use holdfast::model::quality::Record;
-use holdfast::model::units::Millis;
-use holdfast::runtime::secret::Secret;
+use holdfast::tiers::cold::cut_files::{CutFiles, PIECE_BYTES};
 use holdfast::tiers::cold::elasticsearch_documents::ElasticsearchDocuments;
 use holdfast::tiers::cold::file_store::FileStore;
-use holdfast::tiers::cold::hbase::{self, Hbase};
+use holdfast::tiers::cold::parquet_documents::DOCUMENTS_WAIT;
 use holdfast::tiers::cold::parquet_folder::ObjectFolder;
 use holdfast::tiers::cold::parquet_objects::FileStoreOptions;
 use holdfast::tiers::cold::parquet_store::ParquetStore;
-use holdfast::tiers::cold::s3::{self, S3Bucket};
+use holdfast::tiers::cold::s3::S3Bucket;
 use holdfast::tiers::cold::{Cold, ColdQuery, ColdRead, NewerBlocks, embedded};
 use holdfast::tiers::remote::cold::RemoteCold;
 use holdfast::tiers::remote::server::server_service::LocalTiers;
@@ -28,13 +27,14 @@ use holdfast::tiers::{SinkHead, SinkWrite, TierError};
 use object_store::memory::InMemory;
 use tempfile::TempDir;
 
+use crate::cold_hbase::hbase;
 use crate::cold_owner::{Owner, Random, expected, metrics, query, read, shown};
 use crate::documents::engine;
 use crate::metric_rows::{GMV, gmv, rows};
 use crate::remote_nodes::{RemoteStoreNodes, in_memory};
 use crate::services::scripted::Scripted;
 use crate::sink::record;
-use crate::{P0, P1, PARTITIONS, source, span, tip, wait};
+use crate::{P0, P1, PARTITIONS, cold_s3, source, span, tip, wait};
 
 /// Runs the suite, with a new tier for each test.
 pub fn suite(fresh: &dyn Fn(&Catalog) -> Arc<dyn Cold>) {
@@ -219,17 +219,7 @@ fn a_remote_cold_tier_passes_the_suite() {
 }
 
 fn bucket(server: &Scripted, url: &str) -> S3Bucket {
-    let settings = s3::Settings {
-        url: url.to_owned(),
-        endpoint: server.url.clone(),
-        region: "us-east-1".into(),
-        access_key: "holdfast".into(),
-        secret_key: Some(Secret::Text("holdfast-secret".into())),
-        instance_role: false,
-        authority: None,
-        deadline: Millis(10_000),
-    };
-    S3Bucket::new(&settings, ".".as_ref()).unwrap()
+    S3Bucket::new(&cold_s3::settings(&server.url, url), ".".as_ref()).unwrap()
 }
 
 /// The suite on a store that several processes use.
@@ -249,6 +239,8 @@ fn shared(files: Arc<dyn FileStore>, catalog: &Catalog) -> ParquetStore {
 fn a_bucket_passes_the_suite() {
     let Some(server) = Scripted::start_if_installed("s3") else { return };
     wait(bucket(&server, "s3://holdfast/suite").check()).unwrap();
+    let absent = wait(bucket(&server, "s3://absent/suite").files().get("file"));
+    assert!(absent.is_err(), "without its bucket no file is known to be absent: {absent:?}");
     shared_suite(|count| bucket(&server, &format!("s3://holdfast/suite-{count}")).files());
 }
 
@@ -258,10 +250,11 @@ fn a_search_engine_passes_the_suite() {
     let count = Cell::new(0);
     suite(&|catalog| {
         count.set(count.get() + 1);
-        let engine = engine(&server, &format!("suite{}", count.get()));
+        let engine = engine(&server.url, &format!("suite{}", count.get()));
         assert_eq!(wait(engine.used_bytes()), Ok(0));
         let documents = ElasticsearchDocuments::new(engine.clone(), catalog);
-        Arc::new(shared(Arc::new(engine), catalog).with_documents(Arc::new(documents)))
+        let files = Arc::new(CutFiles::new(engine, PIECE_BYTES));
+        Arc::new(shared(files, catalog).with_documents(Arc::new(documents), DOCUMENTS_WAIT))
     });
 }
 
@@ -269,12 +262,14 @@ fn a_search_engine_passes_the_suite() {
 fn hbase_passes_the_suite() {
     let Some(server) = Scripted::start_if_installed("hbase") else { return };
     shared_suite(|count| {
-        let (url, table) = (server.url.clone(), format!("suite{count}"));
-        let settings = hbase::Settings { url, table, authority: None, deadline: Millis(20_000) };
-        let hbase = Hbase::new(&settings, ".".as_ref()).unwrap();
+        let hbase = hbase(&server.url, &format!("suite{count}"));
         wait(hbase.check()).unwrap();
-        Arc::new(hbase)
+        Arc::new(CutFiles::new(hbase, PIECE_BYTES))
     });
+    // More than a cell takes.
+    let (files, large) = (CutFiles::new(hbase(&server.url, "suite1"), 9 << 20), bytes::Bytes::from(vec![7; 11 << 20]));
+    wait(files.put("archive/partition=0/large", large.clone())).unwrap();
+    assert!(wait(files.get("archive/partition=0/large")) == Ok(Some(large)));
 }
 
 #[test]
@@ -293,23 +288,4 @@ fn everything_is_there_after_reopening_and_nothing_else_is_left() {
     assert_eq!(files("partition=0/roots"), 1, "old roots are removed");
     let named = files("partition=0/gmv_day");
     assert_eq!(named, 1, "what writes left on their way is removed");
-}
-
-#[test]
-fn i4_a_partition_with_lost_or_damaged_files_begins_anew() {
-    let (catalog, dir) = (gmv(&GMV), TempDir::new().unwrap());
-    for damage in [
-        |path: &std::path::Path| fs::remove_file(path).unwrap(),
-        |path: &std::path::Path| fs::write(path, "?").unwrap(),
-    ] {
-        let mut owner = Owner::new(Arc::new(open(&dir, &catalog)), &catalog, 9, [((1, 1), 5)].into());
-        owner.tip = wait(owner.cold.head(P0)).unwrap().tip;
-        owner.version = owner.tip.max(Tip::new(9, 0));
-        owner.emit(1, true);
-        owner.cold = Arc::new(open(&dir, &catalog));
-        let file = fs::read_dir(dir.path().join("partition=0/gmv_day")).unwrap().next().unwrap().unwrap();
-        damage(&file.path());
-        assert!(wait(owner.cold.read(P0, query(&catalog, None, 0..=9))).is_err(), "no rows are made up");
-        assert_eq!(wait(owner.cold.head(P0)).unwrap(), SinkHead::default(), "its owner writes everything again");
-    }
 }

@@ -117,6 +117,12 @@ impl<'a> Owner<'a> {
         Self { cold, catalog, tip, version, base: Tip::default(), truth, dirty, used: 0 }
     }
 
+    /// Becomes its own successor.
+    pub fn take_over(&mut self) {
+        let epoch = self.version.epoch.max(self.tip.epoch) + 1;
+        *self = Self::new(self.cold.clone(), self.catalog, epoch, std::mem::take(&mut self.truth));
+    }
+
     /// The first emission of this owner, on which its records build.
     pub fn base(&self) -> Tip {
         self.base

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use chrono::DateTime;
 use futures::FutureExt;
@@ -12,7 +13,7 @@ use holdfast::model::block::{Day, MetricTableId};
 use holdfast::model::catalog::Catalog;
 use holdfast::model::id::{PartitionId, Tip};
 use holdfast::model::quality::Record;
-use holdfast::model::units::Millis;
+use holdfast::model::units::{ByteSize, Millis};
 use holdfast::runtime::clock::Clock;
 use holdfast::tiers::cold::Cold;
 use holdfast::tiers::cold::bulk_actions::BulkActions;
@@ -35,7 +36,7 @@ use crate::cold_owner::{Owner, Place, Random, Row, expected, query, read, shown}
 use crate::metric_rows::{DAY_US, GMV, Metric, gmv, rows};
 use crate::services::scripted::Scripted;
 use crate::sink::record;
-use crate::{P0, PARTITIONS, wait};
+use crate::{P0, PARTITIONS, cold_search, wait};
 
 #[derive(Deserialize)]
 struct Document {
@@ -61,7 +62,7 @@ impl Document {
 }
 
 /// The owner's rows as documents show them: JSON has no NaN.
-fn truth(owner: &Owner<'_>) -> Vec<Row> {
+pub fn truth(owner: &Owner<'_>) -> Vec<Row> {
     let mut rows = expected(&owner.truth);
     rows.iter_mut().for_each(|row| row.6 = row.6.filter(|bits| f64::from_bits(*bits).is_finite()));
     rows.sort();
@@ -201,9 +202,23 @@ impl DocumentStore for LateDocuments {
 }
 
 /// Small files, so that blocks spread over many.
-fn cold(files: &Arc<dyn FileStore>, catalog: &Catalog, documents: Arc<dyn DocumentStore>) -> Arc<ParquetStore> {
+pub fn cold(files: &Arc<dyn FileStore>, catalog: &Catalog, documents: Arc<dyn DocumentStore>) -> Arc<ParquetStore> {
+    Arc::new(store(files, catalog).with_documents(documents, Duration::from_secs(240)))
+}
+
+fn store(files: &Arc<dyn FileStore>, catalog: &Catalog) -> ParquetStore {
     let options = FileStoreOptions { is_shared: true, memory_bytes: 9_000, workers: 0, file_rows: 40 };
-    Arc::new(ParquetStore::new(files.clone(), options, PARTITIONS, catalog).with_documents(documents))
+    ParquetStore::new(files.clone(), options, PARTITIONS, catalog)
+}
+
+/// Emits until no attempt from before is under way any more, and once again.
+pub fn catch_up(owner: &mut Owner<'_>, store: &ParquetStore) {
+    let end = Instant::now() + Duration::from_secs(120);
+    while let Some(trouble) = store.documents_trouble() {
+        assert!(Instant::now() < end, "{trouble}");
+        owner.emit(1, true);
+    }
+    owner.emit(1, true);
 }
 
 fn files() -> Arc<dyn FileStore> {
@@ -218,11 +233,6 @@ fn change(owner: &mut Owner<'_>, random: &mut Random, round: u64) {
     }
 }
 
-/// After an error owners read where the tier stands.
-fn read_head(owner: &mut Owner<'_>) {
-    owner.tip = wait(owner.cold.head(P0)).unwrap().tip;
-}
-
 #[test]
 fn documents_are_the_rows_after_every_emission() {
     let catalog = gmv(&GMV);
@@ -235,17 +245,13 @@ fn documents_are_the_rows_after_every_emission() {
             if random.below(6) == 0 {
                 owner.emit(1 + random.below(4) as usize, false);
             }
-            if random.below(4) == 0 {
-                let before = shown(&read(&*owner.cold, query(&catalog, None, Day::MIN..=Day::MAX)).rows);
+            while random.below(4) == 0 {
                 documents.fail_after(Some(random.below(20) as usize));
-                let emitted = owner.try_emit(1 + random.below(3) as usize, true);
+                owner.emit(1 + random.below(3) as usize, true);
                 documents.fail_after(None);
-                if emitted.is_err() {
-                    let after = shown(&read(&*owner.cold, query(&catalog, None, Day::MIN..=Day::MAX)).rows);
-                    assert_eq!(after, before, "readers see the emission with its documents or not at all");
-                    read_head(&mut owner);
-                    change(&mut owner, &mut random, round);
-                }
+                let rows = shown(&read(&*owner.cold, query(&catalog, None, Day::MIN..=Day::MAX)).rows);
+                assert_eq!(rows, expected(&owner.truth), "readers see the emission without its documents");
+                change(&mut owner, &mut random, round);
             }
             if random.below(6) == 0 {
                 // A new owner, in a new process. It may have lost some blocks.
@@ -314,24 +320,44 @@ fn a_metric_that_is_defined_anew_leaves_no_documents_of_its_old_form() {
 }
 
 #[test]
-fn i6_a_search_engine_that_is_away_for_long_does_not_fill_the_store() {
+fn i6_a_search_engine_that_is_away_for_long_holds_up_no_file_and_does_not_fill_the_store() {
     let (catalog, files) = (gmv(&GMV), files());
     let documents = Arc::new(MemoryDocuments::new(&catalog));
-    let mut owner = Owner::new(cold(&files, &catalog, documents.clone()), &catalog, 1, [((1, 1), 6)].into());
+    let store = cold(&files, &catalog, documents.clone());
+    let mut owner = Owner::new(store.clone(), &catalog, 1, [((1, 1), 6)].into());
     owner.emit(1, true);
+    let stored = || wait(files.list("partition=0")).unwrap().len();
+    let (usual, mut random) = (stored(), Random(1));
     documents.fail_after(Some(0));
-    let mut count = || {
-        owner.change((1, 1), Some(7));
+    let mut count = |content| {
+        owner.change((1, 1), Some(content));
         owner.change((2, 2), Some(8));
-        owner.try_emit(2, true).unwrap_err();
-        read_head(&mut owner);
-        wait(files.list("partition=0")).unwrap().len()
+        owner.emit(2, true);
+        owner.check(&mut random);
+        assert_eq!(store.documents_trouble().as_deref(), Some("the search engine is away"));
+        stored()
     };
-    let once = count();
-    assert_eq!([count(), count(), count()], [once; 3]);
+    count(7);
+    assert_eq!([count(8), count(9), count(10)], [usual + 2; 3]);
     documents.fail_after(None);
-    owner.emit(2, true);
-    assert_eq!(documents.rows(), truth(&owner));
+    catch_up(&mut owner, &store);
+    assert_eq!((documents.rows(), stored()), (truth(&owner), usual));
+}
+
+#[test]
+fn a_search_engine_that_hangs_holds_up_no_file() {
+    let catalog = gmv(&GMV);
+    // It takes connections, and never answers.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let documents = documents(&engine(&format!("http://{}", silent.local_addr().unwrap()), "silent"), &catalog);
+    let store = Arc::new(store(&files(), &catalog).with_documents(documents, Duration::from_millis(20)));
+    let mut owner = Owner::new(store.clone(), &catalog, 1, [((1, 1), 6)].into());
+    for content in 0..3 {
+        owner.change((2, 2), Some(content));
+        owner.emit(1, true);
+        owner.check(&mut Random(1));
+    }
+    assert_eq!(store.documents_trouble(), None, "the first request has not even timed out");
 }
 
 /// What an owner sent before it lost its partition arrives after its successor has written.
@@ -345,7 +371,7 @@ fn late_changes_change_nothing(catalog: &Catalog, documents: Arc<dyn DocumentSto
     for (place, content) in [((1, 1), Some(9)), ((1, 2), None), ((1, 3), Some(7)), ((1, 4), Some(7))] {
         first.change(place, content);
     }
-    first.try_emit(1, true).unwrap_err();
+    first.emit(1, true);
     let blocks = [((1, 1), 5), ((1, 2), 8), ((1, 4), 3)].into();
     let mut second = Owner::new(cold(&files, catalog, documents.clone()), catalog, 2, blocks);
     second.emit(2, true);
@@ -363,14 +389,15 @@ fn i5_documents_of_a_fenced_owner_do_not_replace_newer_ones() {
     late_changes_change_nothing(&catalog, documents.clone(), &|| documents.rows());
 }
 
-pub fn engine(server: &Scripted, prefix: &str) -> Elasticsearch {
+pub fn engine(url: &str, prefix: &str) -> Elasticsearch {
     let settings = elasticsearch::Settings {
-        url: server.url.clone(),
+        url: url.to_owned(),
         prefix: prefix.to_owned(),
         user: String::new(),
         password: None,
         authority: None,
-        deadline: Millis(20_000),
+        deadline: Millis(60_000),
+        cut_above: ByteSize(32 << 20),
     };
     Elasticsearch::new(&settings, ".".as_ref(), Clock::System).unwrap()
 }
@@ -390,15 +417,15 @@ struct Hit {
     _source: Document,
 }
 
-fn ask(engine: &Elasticsearch, method: Method, path: &str, body: Value) -> Vec<u8> {
+pub fn ask(engine: &Elasticsearch, method: Method, path: &str, body: Value) -> Vec<u8> {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let answer = wait(engine.ask(method, path, body.into())).unwrap();
     assert!(answer.status.is_success(), "{path}: {}", String::from_utf8_lossy(&answer.body));
     answer.body.to_vec()
 }
 
-/// By the alias of all months, as people find them.
-fn found(engine: &Elasticsearch) -> Vec<Row> {
+/// By the alias of all years, as people find them.
+pub fn found(engine: &Elasticsearch) -> Vec<Row> {
     let alias = format!("{}-gmv_day", engine.prefix);
     ask(engine, Method::POST, &format!("/{alias}/_refresh"), Value::Null);
     let found = ask(engine, Method::POST, &format!("/{alias}/_search?size=10000"), Value::Null);
@@ -412,11 +439,14 @@ fn found(engine: &Elasticsearch) -> Vec<Row> {
 fn documents_in_a_search_engine_are_the_rows_in_the_end() {
     let Some(server) = Scripted::start_if_installed("opensearch") else { return };
     let catalog = gmv(&GMV);
-    let late = engine(&server, "late");
+    let late = engine(&server.url, "late");
     late_changes_change_nothing(&catalog, documents(&late, &catalog), &|| found(&late));
-    random_emissions_and_a_blocked_index(&engine(&server, "random"), &catalog);
-    a_document_that_its_index_refuses(&engine(&server, "odd"), &catalog);
-    values_that_are_easily_damaged(&engine(&server, "edge"), &catalog);
+    random_emissions_and_a_blocked_index(&engine(&server.url, "random"), &catalog);
+    a_document_that_its_index_refuses(&engine(&server.url, "odd"), &catalog);
+    values_that_are_easily_damaged(&engine(&server.url, "edge"), &catalog);
+    cold_search::an_index_that_is_closed_or_gone_is_unavailable_and_not_empty(&server.url);
+    cold_search::at_the_limit_of_shards_files_are_written_and_documents_follow(&server.url, &catalog);
+    cold_search::indices_that_stay_empty_or_whose_metric_is_gone_are_removed(&server.url, &catalog);
 }
 
 fn documents(search: &Elasticsearch, catalog: &Catalog) -> Arc<dyn DocumentStore> {
@@ -442,18 +472,20 @@ fn random_emissions_and_a_blocked_index(search: &Elasticsearch, catalog: &Catalo
     // An index that takes no documents.
     let blocked = |is_blocked: bool| {
         let settings = json!({ "index.blocks.write": is_blocked });
-        ask(search, Method::PUT, "/random-gmv_day-1970.01/_settings", settings);
+        ask(search, Method::PUT, "/random-gmv_day-1970/_settings", settings);
     };
     blocked(true);
+    let store = cold(&files, catalog, documents(search, catalog));
+    owner.cold = store.clone();
     owner.change((3, 3), Some(77));
     owner.change((40, 4), Some(78));
     for _ in 0..2 {
-        let error = owner.try_emit(1, true).unwrap_err().to_string();
-        assert!(error.contains("random-gmv_day-1970.01/") && error.contains("index write"), "{error}");
-        read_head(&mut owner);
+        owner.emit(1, true);
+        let error = store.documents_trouble().unwrap();
+        assert!(error.contains("random-gmv_day-1970/") && error.contains("index write"), "{error}");
     }
     blocked(false);
-    owner.emit(1, true);
+    catch_up(&mut owner, &store);
     assert_eq!(found(search), truth(&owner));
 
     // Sums and searches, as Kibana makes them.
@@ -469,14 +501,14 @@ fn random_emissions_and_a_blocked_index(search: &Elasticsearch, catalog: &Catalo
 /// Somebody else has made the index.
 fn a_document_that_its_index_refuses(search: &Elasticsearch, catalog: &Catalog) {
     let mappings = json!({ "mappings": { "properties": { "note": { "type": "date" } } } });
-    ask(search, Method::PUT, "/odd-gmv_day-1970.01", mappings);
-    let mut owner =
-        Owner::new(cold(&files(), catalog, documents(search, catalog)), catalog, 1, [((1, 1), 5), ((2, 1), 3)].into());
-    let error = owner.try_emit(1, true).unwrap_err().to_string();
-    assert!(error.contains("odd-gmv_day-1970.01/86400-") && error.contains("[note]"), "{error}");
-    ask(search, Method::DELETE, "/odd-gmv_day-1970.01", Value::Null);
-    read_head(&mut owner);
+    ask(search, Method::PUT, "/odd-gmv_day-1970", mappings);
+    let store = cold(&files(), catalog, documents(search, catalog));
+    let mut owner = Owner::new(store.clone(), catalog, 1, [((1, 1), 5), ((2, 1), 3)].into());
     owner.emit(1, true);
+    let error = store.documents_trouble().unwrap();
+    assert!(error.contains("odd-gmv_day-1970/86400-") && error.contains("[note]"), "{error}");
+    ask(search, Method::DELETE, "/odd-gmv_day-1970", Value::Null);
+    catch_up(&mut owner, &store);
     assert_eq!(found(search), truth(&owner));
 }
 

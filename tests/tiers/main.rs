@@ -8,11 +8,16 @@
 mod cache;
 mod cache_redis;
 mod cold;
+mod cold_damage;
+mod cold_hbase;
 mod cold_owner;
+mod cold_s3;
+mod cold_search;
 mod damage;
 mod documents;
 mod hot;
 mod hot_mysql;
+mod http_mock;
 mod kv;
 mod kv_redis;
 mod metric_rows;

@@ -3,6 +3,7 @@
 //! Invariant: incidents open and close without an operator, once each.
 
 pub mod alarms;
+mod documents;
 pub mod history;
 pub mod no_master;
 pub mod scale_out_service;

@@ -29,4 +29,12 @@ pub trait DocumentStore: Send + Sync {
 
     /// Removes the partition's documents of earlier versions.
     fn remove_older(&self, than: DocumentVersion) -> TierFuture<'_, ()>;
+
+    /// The same, only where earlier releases kept them: in an index for each month. Otherwise rows would be there twice for a while.
+    fn remove_monthly(&self, _than: DocumentVersion) -> TierFuture<'_, ()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Begins to remove indices that are of no use any more, if that is due.
+    fn remove_unused_indices(&self) {}
 }

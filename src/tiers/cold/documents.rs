@@ -2,7 +2,7 @@
 //!
 //! | | |
 //! |---|---|
-//! | index | `holdfast-gmv_day-2026.11`: the month of `window_start`, UTC |
+//! | index | `holdfast-gmv_day-2026`: the year of `window_start`, UTC |
 //! | alias | `holdfast-gmv_day` |
 //! | id | from what names the row: a row that is written again takes its document's place |
 //! | fields | the columns that have a value; and `@partition`, `@version`, by which leftovers are found |
@@ -45,6 +45,7 @@ pub struct DocumentVersion {
 pub struct DocumentTable {
     /// `holdfast-gmv_day`: the alias, and the beginning of all indices.
     pub alias: String,
+    prefix: String,
     /// The number of columns at the beginning that name a row.
     pub identity: usize,
     /// `,"gmv":` of each column.
@@ -80,27 +81,36 @@ impl DocumentTable {
         Self {
             // Names of indices have no capitals. Metrics do not differ by them alone.
             alias: format!("{prefix}-{}", table.name.to_lowercase()),
+            prefix: prefix.to_owned(),
             identity: 1 + table.metric.group.len(),
             fields: names().map(|(name, _)| format!(",\"{name}\":").into_bytes()).collect(),
             mappings,
         }
     }
 
-    /// Of all months.
+    /// Those of earlier releases: `holdfast-gmv_day-2026.11`.
+    pub fn monthly_indices(&self) -> String {
+        format!("{}-*.*", self.alias)
+    }
+
+    /// Of all years.
     pub fn indices(&self) -> String {
         format!("{}-*", self.alias)
     }
 
+    /// `_meta` tells our indices from others, also when the metric is not defined any more.
     pub fn mappings(&self) -> Value {
-        json!({ "dynamic": false, "properties": self.mappings })
+        let meta = json!({ "holdfast": { "prefix": self.prefix, "alias": self.alias } });
+        json!({ "_meta": meta, "dynamic": false, "properties": self.mappings })
     }
 
     /// What new indices are made from.
-    pub fn template(&self) -> Value {
-        let settings = json!({ "number_of_shards": 1, "gc_deletes": REMOVED_VERSIONS });
+    pub fn template(&self, priority: u32, replicas: &str) -> Value {
+        let settings =
+            json!({ "number_of_shards": 1, "auto_expand_replicas": replicas, "gc_deletes": REMOVED_VERSIONS });
         json!({
             "index_patterns": [self.indices()],
-            "priority": 100,
+            "priority": priority,
             "template": { "settings": { "index": settings }, "mappings": self.mappings(), "aliases": { &self.alias: {} } }
         })
     }
@@ -157,7 +167,7 @@ impl Requests<'_> {
             let start_us = starts.value(*row);
             if last != Some(start_us) {
                 last = Some(start_us);
-                index = format!("{}-{}", self.alias, month(start_us));
+                index = format!("{}-{}", self.alias, year(start_us));
             }
             // Documents of one time have ids that stand together, which Elasticsearch finds faster.
             id.clear();
@@ -187,11 +197,10 @@ fn date_time(us: i64) -> Option<NaiveDateTime> {
     DateTime::from_timestamp_micros(us).map(|time| time.naive_utc())
 }
 
-/// `2026.11`.
-fn month(us: i64) -> String {
+/// An index for each month would use up a small cluster's shards in two years.
+fn year(us: i64) -> String {
     let far = if us < 0 { NaiveDateTime::MIN } else { NaiveDateTime::MAX };
-    let time = date_time(us).unwrap_or(far);
-    format!("{:04}.{:02}", time.year(), time.month())
+    format!("{:04}", date_time(us).unwrap_or(far).year())
 }
 
 /// Writes a value as JSON. `false`: there is none.

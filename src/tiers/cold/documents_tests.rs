@@ -52,7 +52,7 @@ fn a_document_has_all_values_of_its_row_in_full() {
     let table = table(&["window_start", "merchant", "channel", "gmv", "rate", "is_new", "last", "day"]);
     let lines = lines(&table.changes(&written(rows), VERSION).expect("known types"));
     assert_eq!(lines.len(), 4);
-    let action = r#"{"index":{"_index":"holdfast-gmv_day-2026.11","_id":"1795305600-"#;
+    let action = r#"{"index":{"_index":"holdfast-gmv_day-2026","_id":"1795305600-"#;
     assert!(lines[0].starts_with(action) && lines[0].ends_with(r#","version":12,"version_type":"external_gte"}}"#));
     let first =
         r#"{"@partition":3,"@version":12,"window_start":"2026-11-22T00:00:00Z","merchant":-9223372036854775808,"#;
@@ -66,10 +66,10 @@ fn a_document_has_all_values_of_its_row_in_full() {
 }
 
 #[test]
-fn documents_go_to_the_month_of_their_window() {
-    let expected = [(0, "1970.01"), (-1, "1969.12"), (1_795_305_600_000_000, "2026.11"), (i64::MIN, "-262143.01")];
+fn documents_go_to_the_year_of_their_window() {
+    let expected = [(0, "1970"), (-1, "1969"), (1_795_305_600_000_000, "2026"), (i64::MIN, "-262143")];
     for (us, name) in expected {
-        assert_eq!(month(us), name);
+        assert_eq!(year(us), name);
     }
 }
 

@@ -3,11 +3,13 @@
 //! | index | documents |
 //! |---|---|
 //! | `holdfast-roots` | the roots |
-//! | `holdfast-files-2026.11` | files that begin in that month |
+//! | `holdfast-files-2026.11` | files of results that begin in that month |
+//! | `holdfast-files-archive` | the archive; and files of results whose month's index cannot be made, as at the limit of shards |
 //!
 //! Documents are read by id, which shows every write at once and needs no search. Only lists are searches, after a refresh.
 //!
-//! Invariant: a search that some shards did not answer is an error, never a shorter list.
+//! Invariant: a search that some shards did not answer is an error, never a shorter list. So is an index that is closed. The indices of
+//! roots and archive are made once, when a process starts: one that goes later is unavailable, not empty.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +29,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::TIER;
 use super::file_store::{FileStore, ListedFile};
 use super::parquet_objects::unavailable;
-use crate::model::units::Millis;
+use crate::model::units::{ByteSize, Millis};
 use crate::runtime::clock::Clock;
 use crate::runtime::http_client::{HttpClient, HttpFailure, Trust};
 use crate::runtime::secret::Secret;
@@ -37,6 +39,12 @@ use crate::tiers::{TierError, TierFuture};
 const ANSWER_BYTES: usize = 256 << 20;
 /// Files in one answer of a search; its server allows 10,000.
 const LISTED: usize = 5_000;
+/// Of our templates. Overlapping ones must differ in it: the server's own for `logs-*-*` and `metrics-*-*` have 100, Fleet's 200.
+pub const TEMPLATE_PRIORITY: u32 = 500;
+/// One copy of each shard, but none on a single node, where it would only count towards the limit.
+pub const REPLICAS: &str = "0-1";
+/// A pattern may match nothing, but no index that it matches is left out.
+const ALL_INDICES: &str = "allow_no_indices=true&expand_wildcards=open,closed";
 
 /// The `[tiers.cold.elasticsearch]` section.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +61,8 @@ pub struct Settings {
     pub authority: Option<PathBuf>,
     /// For one request.
     pub deadline: Millis,
+    /// Larger files are stored in pieces.
+    pub cut_above: ByteSize,
 }
 
 /// Why a search engine cannot be used.
@@ -98,10 +108,12 @@ pub struct Elasticsearch {
     base: String,
     authorization: Option<String>,
     pub prefix: String,
-    clock: Clock,
+    pub clock: Clock,
     /// Without a template, the first file would decide how all can be searched.
-    has_template: Arc<OnceCell<()>>,
+    is_set_up: Arc<OnceCell<()>>,
 }
+
+const NO_INDEX: &str = "index_not_found_exception";
 
 /// An answer that was read whole.
 pub struct Answer {
@@ -114,11 +126,24 @@ impl Answer {
         serde_json::from_slice(&self.body).map_err(|error| unavailable(format!("its answer is no JSON: {error}")))
     }
 
+    /// The type of the error, such as `index_not_found_exception`.
+    pub fn error_type(&self) -> String {
+        let found = self.json().ok().and_then(|answer| answer.pointer("/error/type")?.as_str().map(str::to_owned));
+        found.unwrap_or_default()
+    }
+
     /// What the server says of the failure.
     pub fn failure(&self) -> TierError {
         let reason = self.json().ok().and_then(|answer| answer.pointer("/error/reason")?.as_str().map(str::to_owned));
         let reason = reason.unwrap_or_else(|| String::from_utf8_lossy(&self.body).chars().take(200).collect());
-        let reason = format!("{}: {reason}", self.status);
+        let reason = match self.error_type().as_str() {
+            "index_closed_exception" => {
+                let index = self.json().ok().and_then(|answer| answer.pointer("/error/index").cloned());
+                format!("the index {} is closed; open it", index.unwrap_or_default())
+            }
+            NO_INDEX => format!("{reason}; restore it, or run `holdfast doctor` to go on with an empty one"),
+            _ => format!("{}: {reason}", self.status),
+        };
         match self.status {
             StatusCode::TOO_MANY_REQUESTS => TierError::Busy { tier: TIER, reason },
             _ => unavailable(reason),
@@ -148,7 +173,7 @@ impl Elasticsearch {
             authorization,
             prefix: settings.prefix.clone(),
             clock,
-            has_template: Arc::default(),
+            is_set_up: Arc::default(),
         })
     }
 
@@ -171,44 +196,83 @@ impl Elasticsearch {
         Ok(Answer { status: answer.status(), body: answer.into_body() })
     }
 
+    /// A request without a body that has to succeed.
+    pub async fn ask_json(&self, method: Method, path: &str) -> Result<Value, TierError> {
+        let answer = self.ask(method, path, Bytes::new()).await?;
+        if answer.status.is_success() { answer.json() } else { Err(answer.failure()) }
+    }
+
     /// Searches, and fails unless all shards have answered.
     pub async fn search(&self, indices: &str, query: &Value) -> Result<Value, TierError> {
-        let path = format!("/{indices}/_search?ignore_unavailable=true&allow_no_indices=true");
+        let path = format!("/{indices}/_search?{ALL_INDICES}&allow_partial_search_results=false");
         let answer = self.ask(Method::POST, &path, query.to_string().into()).await?;
         if !answer.status.is_success() {
             return Err(answer.failure());
         }
         let found = answer.json()?;
         let is_late = found.get("timed_out").and_then(Value::as_bool).unwrap_or(true);
-        let failed = found.pointer("/_shards/failed").and_then(Value::as_u64).unwrap_or(1);
-        if is_late || failed > 0 {
-            return Err(unavailable(format!("a search is incomplete: {failed} shards failed, timed out: {is_late}")));
+        // A shard that no node holds does not count as failed.
+        let shards = |name: &str| found.get("_shards").and_then(|shards| shards.get(name)?.as_u64());
+        let (answered, all) = (shards("successful").unwrap_or(0), shards("total").unwrap_or(1));
+        if is_late || answered < all {
+            let reason = format!(
+                "a search of {indices} is incomplete: {answered} of {all} shards answered, timed out: {is_late}"
+            );
+            return Err(unavailable(reason));
         }
         Ok(found)
     }
 
-    /// Makes the template of its indices: documents are found by id and path, and their content is not searched.
+    /// Makes the template of the files' indices, and the two that are always needed. Does nothing once that has succeeded.
     pub async fn check(&self) -> Result<Vec<String>, ElasticsearchError> {
+        self.is_set_up.get_or_try_init(|| self.make_indices()).await.map(|()| Vec::new())
+    }
+
+    async fn make_indices(&self) -> Result<(), ElasticsearchError> {
+        // Documents are found by id and path, and their content is not searched.
         let template = json!({
-            "index_patterns": [format!("{}-files-*", self.prefix), format!("{}-roots", self.prefix)],
-            "priority": 100,
+            "index_patterns": [format!("{}-files-*", self.prefix), self.roots()],
+            "priority": TEMPLATE_PRIORITY,
             "template": {
-                "settings": { "number_of_shards": 1 },
+                "settings": { "number_of_shards": 1, "auto_expand_replicas": REPLICAS },
                 "mappings": { "dynamic": false, "properties": {
                     "path": { "type": "keyword" }, "written_ms": { "type": "long", "index": false }
                 } }
             }
         });
-        self.set_up(&format!("/_index_template/{}-files", self.prefix), &template).await?;
-        Ok(Vec::new())
+        self.put_template(&format!("{}-files", self.prefix), &template).await?;
+        for index in [self.roots(), self.archive()] {
+            let path = format!("/{index}");
+            // At the limit of shards, the server refuses to make an index before it sees that there is one.
+            let found = self.ask(Method::HEAD, &path, Bytes::new()).await;
+            if !found.is_ok_and(|found| found.status.is_success()) {
+                self.set_up(&path, &json!({})).await?;
+            }
+        }
+        Ok(())
     }
 
-    /// Puts a template or a mapping.
+    /// If it is refused, also says whether the server is too old.
+    pub async fn put_template(&self, name: &str, template: &Value) -> Result<(), ElasticsearchError> {
+        let put = self.set_up(&format!("/_index_template/{name}"), template).await;
+        if matches!(put, Err(ElasticsearchError::Refused(_)))
+            && let Ok(server) = self.ask_json(Method::GET, "/").await
+            && server.pointer("/version/distribution").is_none()
+            && let Some(version) = server.pointer("/version/number").and_then(Value::as_str)
+            && version.split('.').map_while(|part| part.parse::<u32>().ok()).lt([7, 8])
+        {
+            return Err(ElasticsearchError::Refused(format!("its version is {version}; 7.8 or later is needed")));
+        }
+        put
+    }
+
+    /// Puts a template, a mapping or an index.
     pub async fn set_up(&self, path: &str, body: &Value) -> Result<(), ElasticsearchError> {
         let away = |error: TierError| ElasticsearchError::Away(error.to_string());
         let answer = self.ask(Method::PUT, path, body.to_string().into()).await.map_err(away)?;
         match answer.status {
             status if status.is_success() => Ok(()),
+            _ if answer.error_type() == "resource_already_exists_exception" => Ok(()),
             status if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => {
                 Err(away(answer.failure()))
             }
@@ -218,14 +282,16 @@ impl Elasticsearch {
 
     /// Lets searches see all that was written.
     pub async fn refresh(&self, indices: &str) -> Result<(), TierError> {
-        let path = format!("/{indices}/_refresh?ignore_unavailable=true&allow_no_indices=true");
-        let refreshed = self.ask(Method::POST, &path, Bytes::new()).await?;
-        if refreshed.status.is_success() { Ok(()) } else { Err(refreshed.failure()) }
+        let refreshed = self.ask_json(Method::POST, &format!("/{indices}/_refresh?{ALL_INDICES}")).await?;
+        match refreshed.pointer("/_shards/failed").and_then(Value::as_u64) {
+            Some(0) => Ok(()),
+            _ => Err(unavailable(format!("some shards of {indices} cannot be refreshed"))),
+        }
     }
 
-    /// Differs for indices elsewhere.
+    /// Differs for documents elsewhere, and from that of releases that kept them by month.
     pub fn fingerprint(&self) -> u64 {
-        xxh3_64(format!("{}/{}", self.base, self.prefix).as_bytes())
+        xxh3_64(format!("{}/{}/years", self.base, self.prefix).as_bytes())
     }
 
     pub async fn used_bytes(&self) -> Result<u64, TierError> {
@@ -237,25 +303,42 @@ impl Elasticsearch {
         Ok(answer.json()?.pointer("/_all/total/store/size_in_bytes").and_then(Value::as_u64).unwrap_or(0))
     }
 
-    /// Index and id of a file.
-    fn place(&self, path: &str) -> (String, String) {
-        let id = path.replace('/', "!");
-        let name = path.rsplit('/').next().unwrap_or(path);
-        let index = match path {
-            _ if path.contains("/roots/") => format!("{}-roots", self.prefix),
-            _ if path.starts_with("archive/") => format!("{}-files-archive", self.prefix),
-            // The name begins with a date.
-            _ => format!("{}-files-{}", self.prefix, name.get(..7).unwrap_or(name).replace('-', ".")),
-        };
-        (index, id)
+    fn roots(&self) -> String {
+        format!("{}-roots", self.prefix)
     }
 
-    async fn write(&self, action: &str, path: &str, bytes: &Bytes) -> Result<Answer, TierError> {
-        let template = || async { self.check().await.map(drop).map_err(unavailable) };
-        self.has_template.get_or_try_init(template).await?;
-        let (index, id) = self.place(path);
-        let document = json!({ "path": path, "written_ms": self.clock.now_ms(), "data": BASE64.encode(bytes) });
-        self.ask(Method::PUT, &format!("/{index}/{action}/{id}"), document.to_string().into()).await
+    fn archive(&self) -> String {
+        format!("{}-files-archive", self.prefix)
+    }
+
+    /// The indices that may have a file: that of its month, for results; and one that is always there.
+    fn indices(&self, path: &str) -> (Option<String>, String) {
+        let name = path.rsplit('/').next().unwrap_or(path);
+        match path {
+            _ if path.contains("/roots/") => (None, self.roots()),
+            _ if path.starts_with("archive/") => (None, self.archive()),
+            // The name begins with a date.
+            _ => {
+                let month = name.get(..7).unwrap_or(name).replace('-', ".");
+                (Some(format!("{}-files-{month}", self.prefix)), self.archive())
+            }
+        }
+    }
+
+    /// A request about a file's document.
+    async fn ask_file(
+        &self,
+        method: Method,
+        (index, action): (&str, &str),
+        path: &str,
+        body: Bytes,
+    ) -> Result<Answer, TierError> {
+        self.check().await.map_err(unavailable)?;
+        self.ask(method, &format!("/{index}/{action}/{}", path.replace('/', "!")), body).await
+    }
+
+    fn document(&self, path: &str, bytes: &Bytes) -> Bytes {
+        json!({ "path": path, "written_ms": self.clock.now_ms(), "data": BASE64.encode(bytes) }).to_string().into()
     }
 }
 
@@ -267,23 +350,38 @@ struct StoredFile {
 impl FileStore for Elasticsearch {
     fn get<'a>(&'a self, path: &'a str) -> TierFuture<'a, Option<Bytes>> {
         async move {
-            let (index, id) = self.place(path);
-            let answer = self.ask(Method::GET, &format!("/{index}/_source/{id}"), Bytes::new()).await?;
-            match answer.status {
-                StatusCode::NOT_FOUND => Ok(None),
-                status if status.is_success() => {
+            let (month, always) = self.indices(path);
+            for index in month.iter().chain([&always]) {
+                let answer = self.ask_file(Method::GET, (index, "_source"), path, Bytes::new()).await?;
+                if answer.status.is_success() {
                     let file: StoredFile = serde_json::from_slice(&answer.body).map_err(unavailable)?;
-                    BASE64.decode(file.data).map(|bytes| Some(bytes.into())).map_err(unavailable)
+                    // What is no text of ours is damaged. The caller finds a file without bytes, and names it.
+                    return Ok(Some(BASE64.decode(file.data).unwrap_or_default().into()));
                 }
-                _ => Err(answer.failure()),
+                match answer.error_type().as_str() {
+                    "resource_not_found_exception" => {}
+                    NO_INDEX if *index != always => {}
+                    _ => return Err(answer.failure()),
+                }
             }
+            Ok(None)
         }
         .boxed()
     }
 
     fn put<'a>(&'a self, path: &'a str, bytes: Bytes) -> TierFuture<'a, ()> {
         async move {
-            let answer = self.write("_doc", path, &bytes).await?;
+            let ((month, always), document) = (self.indices(path), self.document(path, &bytes));
+            if let Some(month) = month {
+                let answer = self.ask_file(Method::PUT, (&month, "_doc"), path, document.clone()).await?;
+                match answer.status {
+                    status if status.is_success() => return Ok(()),
+                    // The index cannot be made, or is being removed.
+                    StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN => {}
+                    _ => return Err(answer.failure()),
+                }
+            }
+            let answer = self.ask_file(Method::PUT, (&always, "_doc"), path, document).await?;
             if answer.status.is_success() { Ok(()) } else { Err(answer.failure()) }
         }
         .boxed()
@@ -291,7 +389,8 @@ impl FileStore for Elasticsearch {
 
     fn create<'a>(&'a self, path: &'a str, bytes: Bytes) -> TierFuture<'a, bool> {
         async move {
-            let answer = self.write("_create", path, &bytes).await?;
+            let (index, document) = (self.indices(path).1, self.document(path, &bytes));
+            let answer = self.ask_file(Method::PUT, (&index, "_create"), path, document).await?;
             match answer.status {
                 StatusCode::CONFLICT => Ok(false),
                 status if status.is_success() => Ok(true),
@@ -303,18 +402,27 @@ impl FileStore for Elasticsearch {
 
     fn remove<'a>(&'a self, path: &'a str) -> TierFuture<'a, ()> {
         async move {
-            let (index, id) = self.place(path);
-            let answer = self.ask(Method::DELETE, &format!("/{index}/_doc/{id}"), Bytes::new()).await?;
-            let is_gone = answer.status.is_success() || answer.status == StatusCode::NOT_FOUND;
-            if is_gone { Ok(()) } else { Err(answer.failure()) }
+            let (month, always) = self.indices(path);
+            for index in month.iter().chain([&always]) {
+                let answer = self.ask_file(Method::DELETE, (index, "_doc"), path, Bytes::new()).await?;
+                let is_gone = answer.json().is_ok_and(|answer| answer.get("result").is_some());
+                if !is_gone && (answer.error_type() != NO_INDEX || *index == always) {
+                    return Err(answer.failure());
+                }
+            }
+            Ok(())
         }
         .boxed()
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> TierFuture<'a, Vec<ListedFile>> {
         async move {
-            let roots = format!("{}-roots", self.prefix);
-            let indices = if folder.ends_with("/roots") { roots } else { format!("{roots},{}-files-*", self.prefix) };
+            self.check().await.map_err(unavailable)?;
+            let indices = match folder {
+                _ if folder.ends_with("/roots") => self.roots(),
+                _ if folder.starts_with("archive/") => self.archive(),
+                _ => format!("{},{},{}-files-*", self.roots(), self.archive(), self.prefix),
+            };
             self.refresh(&indices).await?;
             let (mut files, mut after) = (Vec::new(), Value::Null);
             loop {

@@ -2,6 +2,7 @@
 //!
 //! Invariant: no document is written before its index has a template, which would leave the types of its fields to guesses.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,11 +12,13 @@ use hyper::Method;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::sleep;
+use tracing::warn;
 
 use super::bulk_actions::{ANSWERED, BulkActions, BulkOutcome};
 use super::document_store::DocumentStore;
 use super::documents::{DocumentTable, DocumentVersion};
-use super::elasticsearch::{Answer, Elasticsearch, ElasticsearchError};
+use super::elasticsearch::{Answer, Elasticsearch, ElasticsearchError, REPLICAS, TEMPLATE_PRIORITY};
+use super::elasticsearch_indices::{self, LOOK_INTERVAL_MS};
 use super::parquet_objects::unavailable;
 use crate::model::block::MetricTableId;
 use crate::model::catalog::Catalog;
@@ -43,6 +46,14 @@ struct Shared {
     requests: Semaphore,
     /// Are the templates of all tables made?
     has_templates: Mutex<bool>,
+    unused: Arc<Mutex<UnusedIndices>>,
+}
+
+/// As of the last look.
+#[derive(Default)]
+struct UnusedIndices {
+    names: BTreeSet<String>,
+    at_ms: Option<i64>,
 }
 
 fn defined(engine: &Elasticsearch, catalog: &Catalog) -> Vec<(MetricTableId, Arc<DocumentTable>)> {
@@ -54,15 +65,22 @@ impl ElasticsearchDocuments {
     pub fn new(engine: Elasticsearch, catalog: &Catalog) -> Self {
         let tables = MetricTables::new(defined(&engine, catalog));
         let (requests, has_templates) = (Semaphore::new(REQUESTS), Mutex::default());
-        Self { shared: Arc::new(Shared { engine, tables, requests, has_templates }) }
+        Self { shared: Arc::new(Shared { engine, tables, requests, has_templates, unused: Arc::default() }) }
+    }
+
+    /// As `check`; also fails if the server has no room for documents.
+    pub async fn examine(&self) -> Result<Vec<String>, ElasticsearchError> {
+        let advice = self.check().await?;
+        elasticsearch_indices::obstacle(&self.shared.engine)
+            .await
+            .map_or(Ok(advice), |why| Err(ElasticsearchError::Refused(why)))
     }
 
     /// Makes the templates of all indices. Gives advice on indices that are there and do not fit.
-    pub async fn check(&self) -> Result<Vec<String>, ElasticsearchError> {
+    async fn check(&self) -> Result<Vec<String>, ElasticsearchError> {
         let mut advice = Vec::new();
         for table in self.shared.tables.all().values() {
-            let path = format!("/_index_template/{}", table.alias);
-            self.shared.engine.set_up(&path, &table.template()).await?;
+            self.shared.engine.put_template(&table.alias, &table.template(TEMPLATE_PRIORITY, REPLICAS)).await?;
             // A metric may have got columns since the indices were made.
             let path = format!("/{}/_mapping?ignore_unavailable=true&allow_no_indices=true", table.indices());
             match self.shared.engine.set_up(&path, &table.mappings()).await {
@@ -80,7 +98,7 @@ impl ElasticsearchDocuments {
     async fn prepare(&self) -> Result<(), TierError> {
         let mut has_templates = self.shared.has_templates.lock().await;
         if !*has_templates {
-            self.check().await.map_err(unavailable)?;
+            self.check().await.map_err(unavailable)?.iter().for_each(|advice| warn!("{advice}"));
             *has_templates = true;
         }
         Ok(())
@@ -116,12 +134,35 @@ impl ElasticsearchDocuments {
         Ok(())
     }
 
-    /// Searches the documents of one table.
-    async fn find(&self, table: &DocumentTable, query: &Value) -> Result<Vec<Value>, TierError> {
+    async fn find(&self, indices: &str, query: &Value) -> Result<Vec<Value>, TierError> {
         let engine = &self.shared.engine;
-        engine.refresh(&table.indices()).await?;
-        let found = engine.search(&table.indices(), query).await?;
+        engine.refresh(indices).await?;
+        let found = engine.search(indices, query).await?;
         Ok(found.pointer("/hits/hits").and_then(Value::as_array).cloned().unwrap_or_default())
+    }
+
+    /// Removes a partition's documents of earlier versions from these indices of each table.
+    async fn remove(&self, than: DocumentVersion, indices: fn(&DocumentTable) -> String) -> Result<(), TierError> {
+        let is_theirs = json!({ "term": { "@partition": than.partition.0 } });
+        let is_older = json!({ "range": { "@version": { "lt": than.number } } });
+        let query =
+            json!({ "size": REMOVED, "_source": false, "query": { "bool": { "filter": [is_theirs, is_older] } } });
+        for table in self.shared.tables.all().values() {
+            loop {
+                let found = self.find(&indices(table), &query).await?;
+                if found.is_empty() {
+                    break;
+                }
+                let mut changes = BulkActions::default();
+                for hit in &found {
+                    let part = |name| hit.get(name).and_then(Value::as_str).unwrap_or_default();
+                    changes.begin("delete", (part("_index"), part("_id")), than.number);
+                    changes.end();
+                }
+                self.send(changes).await?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -166,7 +207,7 @@ impl DocumentStore for ElasticsearchDocuments {
                     "size": 1, "_source": ["@version"], "query": { "term": { "@partition": partition.0 } },
                     "sort": [{ "@version": { "order": "desc", "unmapped_type": "long" } }]
                 });
-                let found = self.find(table, &query).await?;
+                let found = self.find(&table.indices(), &query).await?;
                 let version = found.first().and_then(|hit| hit.pointer("/_source/@version")?.as_u64());
                 newest = newest.max(version.unwrap_or(0));
             }
@@ -176,29 +217,32 @@ impl DocumentStore for ElasticsearchDocuments {
     }
 
     fn remove_older(&self, than: DocumentVersion) -> TierFuture<'_, ()> {
+        self.remove(than, DocumentTable::indices).boxed()
+    }
+
+    fn remove_monthly(&self, than: DocumentVersion) -> TierFuture<'_, ()> {
         async move {
-            for table in self.shared.tables.all().values() {
-                let is_theirs = json!({ "term": { "@partition": than.partition.0 } });
-                let is_older = json!({ "range": { "@version": { "lt": than.number } } });
-                let query = json!({
-                    "size": REMOVED, "_source": false, "query": { "bool": { "filter": [is_theirs, is_older] } }
-                });
-                loop {
-                    let found = self.find(table, &query).await?;
-                    if found.is_empty() {
-                        break;
-                    }
-                    let mut changes = BulkActions::default();
-                    for hit in &found {
-                        let part = |name| hit.get(name).and_then(Value::as_str).unwrap_or_default();
-                        changes.begin("delete", (part("_index"), part("_id")), than.number);
-                        changes.end();
-                    }
-                    self.send(changes).await?;
-                }
-            }
-            Ok(())
+            // It marks them as ours, so that they go once they are empty.
+            self.prepare().await?;
+            self.remove(than, DocumentTable::monthly_indices).await
         }
         .boxed()
+    }
+
+    fn remove_unused_indices(&self) {
+        let Ok(mut unused) = self.shared.unused.clone().try_lock_owned() else { return };
+        let (shared, now_ms) = (self.shared.clone(), self.shared.engine.clock.now_ms());
+        if unused.at_ms.is_some_and(|at_ms| (0..LOOK_INTERVAL_MS).contains(&(now_ms - at_ms))) {
+            return;
+        }
+        // After a longer pause another process has had the partition, and may have removed and made them again.
+        let is_recent = unused.at_ms.is_some_and(|at_ms| (0..2 * LOOK_INTERVAL_MS).contains(&(now_ms - at_ms)));
+        let before = if is_recent { std::mem::take(&mut unused.names) } else { BTreeSet::new() };
+        unused.at_ms = Some(now_ms);
+        tokio::spawn(async move {
+            let aliases = shared.tables.present().iter().map(|table| table.alias.clone()).collect();
+            let names = elasticsearch_indices::remove_unused(&shared.engine, &aliases, &before).await;
+            unused.names = names.inspect_err(|error| warn!(%error, "cannot remove unused indices")).unwrap_or_default();
+        });
     }
 }

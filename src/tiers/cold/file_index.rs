@@ -8,9 +8,11 @@ use std::collections::{BTreeSet, HashSet};
 use std::ops::{Range, RangeInclusive};
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::BlockPlace;
 use crate::model::block::{Day, MetricTableId};
+use crate::model::codec::CodecError;
 use crate::model::id::Tip;
 
 /// A file with rows of one metric table and partition.
@@ -21,8 +23,38 @@ pub struct FileEntry {
     pub last: BlockPlace,
     pub rows: u32,
     pub bytes: u32,
-    /// The write that made the file, and its number among the files of that write.
+    /// The write that made the file, and the file's checksum. Both are in its name. Earlier releases numbered the files of a write
+    /// instead, and take a checksum for such a number: so they read these roots, too.
     pub made_by: (Tip, u32),
+}
+
+/// Set in a checksum, and in no number of a file.
+const IS_CHECKSUM: u32 = 1 << 31;
+
+/// Differs for equal files of two tables, which one write may make.
+pub fn checksum(table: MetricTableId, content: &[u8]) -> u32 {
+    xxh3_64_with_seed(content, table.0.into()) as u32 | IS_CHECKSUM
+}
+
+impl FileEntry {
+    pub fn has_checksum(&self) -> bool {
+        self.made_by.1 & IS_CHECKSUM != 0
+    }
+
+    /// Are these the bytes that were written?
+    pub fn verify(&self, content: &[u8]) -> Result<(), CodecError> {
+        let what = "Parquet file";
+        if u32::try_from(content.len()).unwrap_or(u32::MAX) != self.bytes {
+            return Err(CodecError::malformed(
+                what,
+                format!("it has {} bytes instead of {}", content.len(), self.bytes),
+            ));
+        }
+        if self.has_checksum() && checksum(self.table, content) != self.made_by.1 {
+            return Err(CodecError::Checksum { what });
+        }
+        Ok(())
+    }
 }
 
 /// The files of one table, as a range of all.

@@ -1,6 +1,7 @@
 //! What the cold tier needs of a store for its files.
 //!
-//! Invariant: a file is there whole or not at all, and `create` lets exactly one caller win.
+//! Invariant: a file is there whole or not at all, and `create` lets exactly one caller win. A file is absent only if the store answers
+//! and its folder, bucket, index or table is in service.
 
 use std::ops::Range;
 
@@ -16,15 +17,7 @@ pub trait FileStore: Send + Sync {
 
     /// These bytes of a file, as far as it has them. Stores that give only whole files read all of it.
     fn get_part<'a>(&'a self, path: &'a str, part: Range<u64>) -> TierFuture<'a, Option<Bytes>> {
-        async move {
-            let whole = self.get(path).await?;
-            let within = |whole: &Bytes, at: u64| usize::try_from(at).unwrap_or(usize::MAX).min(whole.len());
-            Ok(whole.map(|whole| {
-                let to = within(&whole, part.end);
-                whole.slice(within(&whole, part.start).min(to)..to)
-            }))
-        }
-        .boxed()
+        async move { Ok(self.get(path).await?.map(|whole| part_of(&whole, part))) }.boxed()
     }
 
     fn put<'a>(&'a self, path: &'a str, bytes: Bytes) -> TierFuture<'a, ()>;
@@ -37,6 +30,12 @@ pub trait FileStore: Send + Sync {
 
     /// All files of a folder and the folders in it, in any order.
     fn list<'a>(&'a self, folder: &'a str) -> TierFuture<'a, Vec<ListedFile>>;
+}
+
+/// As far as there are such bytes.
+pub fn part_of(whole: &Bytes, part: Range<u64>) -> Bytes {
+    let within = |at: u64| usize::try_from(at).unwrap_or(usize::MAX).min(whole.len());
+    whole.slice(within(part.start).min(within(part.end))..within(part.end))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

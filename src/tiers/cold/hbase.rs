@@ -2,9 +2,12 @@
 //!
 //! Row keys begin with two digits that depend on the partition, so that partitions spread over the regions.
 //!
-//! Invariant: a new root is put on condition that its row has none, which HBase checks and does in one step.
+//! Invariant: a new root is put on condition that its row has none, which HBase checks and does in one step. The gateway says "not found"
+//! of every row of a disabled table, so only a scan that succeeds shows that a file is absent.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -19,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::file_store::{FileStore, ListedFile};
 use super::parquet_objects::unavailable;
-use crate::model::units::Millis;
+use crate::model::units::{ByteSize, Millis};
 use crate::runtime::http_client::{HttpClient, Trust};
 use crate::tiers::{TierError, TierFuture};
 
@@ -43,6 +46,8 @@ pub struct Settings {
     pub authority: Option<PathBuf>,
     /// For one request.
     pub deadline: Millis,
+    /// Larger files are stored in pieces.
+    pub cut_above: ByteSize,
 }
 
 /// Why HBase cannot be used.
@@ -76,6 +81,9 @@ pub struct Hbase {
     client: HttpClient,
     /// Of the table.
     base: String,
+    table: String,
+    /// A table that goes later is not made again: it may be in the middle of a restore.
+    was_there: Arc<AtomicBool>,
 }
 
 /// Rows as the gateway sends them.
@@ -125,7 +133,8 @@ impl Hbase {
         let trust = authority.as_deref().map_or(Trust::in_system(scheme), Trust::Authority);
         let tls = trust.tls().map_err(|error| wrong("hbase.authority", error))?;
         let client = HttpClient::new(tls, settings.deadline.duration(), ANSWER_BYTES);
-        Ok(Self { client, base: format!("{}/{}", settings.url.trim_end_matches('/'), settings.table) })
+        let base = format!("{}/{}", settings.url.trim_end_matches('/'), settings.table);
+        Ok(Self { client, base, table: settings.table.clone(), was_there: Arc::default() })
     }
 
     /// `path`: below the table. `kind`: of the body, and of the answer.
@@ -135,16 +144,52 @@ impl Hbase {
         self.client.request(request).await.map_err(unavailable)
     }
 
-    /// Makes the table, if it is missing.
+    /// Fails unless the table is in service. Makes it, if it was never there.
     pub async fn check(&self) -> Result<Vec<String>, HbaseError> {
-        let away = |error: TierError| HbaseError::Away(error.to_string());
-        let found = self.ask(Method::GET, "schema", JSON, Bytes::new()).await.map_err(away)?;
+        let checked = async {
+            if !self.was_there.load(Ordering::Relaxed) {
+                self.make_table().await?;
+                self.was_there.store(true, Ordering::Relaxed);
+            }
+            self.scan(&row_key("check"), "&limit=1").await
+        };
+        checked.await.map(|_| Vec::new()).map_err(|error| HbaseError::Away(error.to_string()))
+    }
+
+    async fn make_table(&self) -> Result<(), TierError> {
+        let found = self.ask(Method::GET, "schema", JSON, Bytes::new()).await?;
         if found.status().is_success() {
-            return Ok(Vec::new());
+            return Ok(());
+        }
+        // To put the schema of a table that exists disables it, and replaces what its operator has set.
+        let says_so = String::from_utf8_lossy(found.body()).contains("TableNotFoundException");
+        if found.status() != StatusCode::NOT_FOUND || !says_so {
+            return Err(failure(&found));
         }
         let schema = json!({ "ColumnSchema": [{ "name": "f", "VERSIONS": "1" }] }).to_string();
-        let made = self.ask(Method::PUT, "schema", JSON, schema.into()).await.map_err(away)?;
-        if made.status().is_success() { Ok(Vec::new()) } else { Err(away(failure(&made))) }
+        let made = self.ask(Method::PUT, "schema", JSON, schema.into()).await?;
+        if made.status().is_success() { Ok(()) } else { Err(failure(&made)) }
+    }
+
+    /// The files whose rows begin so, in order. `options`: further parameters.
+    async fn scan(&self, prefix: &str, options: &str) -> Result<Vec<ListedFile>, TierError> {
+        let answer = self.ask(Method::GET, &format!("{prefix}*?column={MARK}{options}"), JSON, Bytes::new()).await?;
+        if !answer.status().is_success() {
+            let (table, status) = (&self.table, answer.status());
+            return Err(unavailable(format!(
+                "cannot scan the table {table} ({status}); if it is disabled, enable it; if it is gone, restore it, or run `holdfast doctor` \
+                 to go on with an empty one"
+            )));
+        }
+        let found: Rows = serde_json::from_slice(answer.body()).map_err(unavailable)?;
+        let file = |row: Row| {
+            let key = BASE64.decode(&row.key).ok().and_then(|key| String::from_utf8(key).ok());
+            let path = key.as_ref().and_then(|key| key.split_once('!')).map(|(_, path)| path.replace('!', "/"));
+            let path = path.ok_or_else(|| unavailable("a row is not a file of holdfast"))?;
+            let written_ms = row.cells.iter().map(|cell| cell.timestamp).max().unwrap_or(0);
+            Ok(ListedFile { path, written_ms })
+        };
+        found.rows.into_iter().map(file).collect()
     }
 
     /// Puts both cells of a file. `is_new`: only if it has none.
@@ -170,12 +215,20 @@ impl Hbase {
 impl FileStore for Hbase {
     fn get<'a>(&'a self, path: &'a str) -> TierFuture<'a, Option<Bytes>> {
         async move {
-            let answer = self.ask(Method::GET, &format!("{}/{DATA}", row_key(path)), BYTES, Bytes::new()).await?;
-            match answer.status() {
-                StatusCode::NOT_FOUND => Ok(None),
-                status if status.is_success() => Ok(Some(answer.into_body())),
-                _ => Err(failure(&answer)),
+            let row = row_key(path);
+            // The table may come back between the two requests.
+            for _ in 0..2 {
+                let answer = self.ask(Method::GET, &format!("{row}/{DATA}"), BYTES, Bytes::new()).await?;
+                match answer.status() {
+                    StatusCode::NOT_FOUND => {}
+                    status if status.is_success() => return Ok(Some(answer.into_body())),
+                    _ => return Err(failure(&answer)),
+                }
+                if self.scan(&row, "&limit=1").await?.iter().all(|file| file.path != path) {
+                    return Ok(None);
+                }
             }
+            Err(unavailable(format!("the table {} lists {path}, but does not give it", self.table)))
         }
         .boxed()
     }
@@ -191,32 +244,14 @@ impl FileStore for Hbase {
     fn remove<'a>(&'a self, path: &'a str) -> TierFuture<'a, ()> {
         async move {
             let answer = self.ask(Method::DELETE, &row_key(path), JSON, Bytes::new()).await?;
-            let is_gone = answer.status().is_success() || answer.status() == StatusCode::NOT_FOUND;
-            if is_gone { Ok(()) } else { Err(failure(&answer)) }
+            // It succeeds also for a row that is not there.
+            if answer.status().is_success() { Ok(()) } else { Err(failure(&answer)) }
         }
         .boxed()
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> TierFuture<'a, Vec<ListedFile>> {
-        async move {
-            let prefix = row_key(&format!("{folder}/"));
-            let answer = self.ask(Method::GET, &format!("{prefix}*?column={MARK}"), JSON, Bytes::new()).await?;
-            match answer.status() {
-                StatusCode::NOT_FOUND => return Ok(Vec::new()),
-                status if status.is_success() => {}
-                _ => return Err(failure(&answer)),
-            }
-            let found: Rows = serde_json::from_slice(answer.body()).map_err(unavailable)?;
-            let file = |row: Row| {
-                let key = BASE64.decode(&row.key).ok().and_then(|key| String::from_utf8(key).ok());
-                let path = key.as_ref().and_then(|key| key.split_once('!')).map(|(_, path)| path.replace('!', "/"));
-                let path = path.ok_or_else(|| unavailable("a row is not a file of holdfast"))?;
-                let written_ms = row.cells.iter().map(|cell| cell.timestamp).max().unwrap_or(0);
-                Ok(ListedFile { path, written_ms })
-            };
-            found.rows.into_iter().map(file).collect()
-        }
-        .boxed()
+        async move { self.scan(&row_key(&format!("{folder}/")), "").await }.boxed()
     }
 }
 

@@ -8,15 +8,18 @@
 
 pub mod block_rows;
 pub mod bulk_actions;
+pub mod cut_files;
 pub mod document_store;
 pub mod documents;
 pub mod elasticsearch;
 pub mod elasticsearch_documents;
+pub mod elasticsearch_indices;
 pub mod embedded;
+pub mod embedded_files;
 pub mod file_index;
 pub mod file_store;
 pub mod hbase;
-mod parquet_documents;
+pub mod parquet_documents;
 pub mod parquet_file;
 pub mod parquet_folder;
 pub mod parquet_objects;
@@ -25,6 +28,8 @@ mod parquet_write;
 pub mod root;
 pub mod row_difference;
 pub mod s3;
+mod s3_check;
+pub mod s3_role;
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -2,120 +2,252 @@
 //!
 //! ```text
 //!  root 41   files A      documents: as the files
-//!  root 42   files A      documents: on their way from A to B, version 7     then they are written
-//!  root 43   files B      documents: as the files
+//!  root 42   files B      documents: on their way from A to B, version 7     a task writes them
+//!  root 43   files C      documents: on their way from A to B, version 7     it has failed, and tries again
+//!  root 44   files C      documents: on their way from B to C, version 8
+//!  root 45   files C      documents: as the files
 //! ```
 //!
-//! What has to be written is the difference between two lists of files. So whoever comes after a failure or a crash finds in the root
-//! what may be half done, and finishes it first. Until then readers of the tier see the files of before.
+//! What has to be written is the difference between two lists of files, which the root keeps until then. So whoever comes after a failure
+//! or a crash finds in the root what may be half done, and finishes it first. Only writes put roots; tasks only write documents.
 //!
 //! Each such step has a higher version than the one before, which the order of roots decides. An owner that wakes up late has lost the
 //! race for the next root, and its documents are older than those of its successor.
 //!
-//! Invariant: a root with new files is put only after their documents are there.
+//! Invariant: no write fails because of documents, and none waits for them beyond a limit. A partition has one task at most.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use arrow::array::RecordBatch;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tracing::{info, warn};
 
 use super::block_rows::SortedBlocks;
 use super::document_store::DocumentStore;
 use super::documents::DocumentVersion;
 use super::file_index::{DifferentPiece, FileEntry, different_pieces};
-use super::parquet_objects::{NumberedRoot, unavailable};
-use super::parquet_store::{ParquetStore, ReadError};
+use super::parquet_objects::{Committed, NumberedRoot, ReadError, unavailable};
+use super::parquet_store::ParquetStore;
 use super::root::{DocumentState, DocumentsNote, Root};
 use super::row_difference::RowDifference;
+use crate::model::block::MetricTableId;
 use crate::model::id::PartitionId;
-use crate::tiers::SinkWrite;
+use crate::runtime::locks::lock;
+use crate::tiers::TierError;
+
+/// An emission waits so long for its documents, and half as long for each further step. Mostly they are there by then, and the files of before can go at once.
+pub const DOCUMENTS_WAIT: Duration = Duration::from_secs(2);
+/// Between the attempts of a task. The pause doubles.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// Of one emission: a step that was under way, the search for the newest version, and the step to its own files.
+const STEPS: usize = 3;
 
 /// A file's rows, which the next piece may need, too.
 type LastFile = Option<(FileEntry, SortedBlocks)>;
 
+pub(super) struct DocumentMirror {
+    pub documents: Arc<dyn DocumentStore>,
+    wait: Duration,
+    steps: Mutex<BTreeMap<PartitionId, Step>>,
+}
+
+/// The task that does what a root's note asks for.
+struct Step {
+    note: DocumentsNote,
+    progress: watch::Sender<Progress>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Step {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+#[derive(Clone)]
+enum Progress {
+    /// With the failure of the attempt before.
+    Working(Option<TierError>),
+    /// Between two attempts.
+    Failed(TierError),
+    /// With the highest version that a document may have.
+    Done(u64),
+    /// A file is damaged or missing.
+    Unreadable(TierError),
+    /// The newest root has another note.
+    Overtaken,
+}
+
+impl Progress {
+    fn failure(&self) -> Option<TierError> {
+        match self {
+            Self::Working(failure) => failure.clone(),
+            Self::Failed(failure) => Some(failure.clone()),
+            Self::Done(_) | Self::Unreadable(_) | Self::Overtaken => None,
+        }
+    }
+}
+
 impl ParquetStore {
-    /// Also writes all rows as documents.
-    pub fn with_documents(mut self, documents: Arc<dyn DocumentStore>) -> Self {
-        self.documents = Some(documents);
+    /// Also writes all rows as documents. `wait`: how long an emission waits for them.
+    pub fn with_documents(mut self, documents: Arc<dyn DocumentStore>, wait: Duration) -> Self {
+        self.mirror = Some(Arc::new(DocumentMirror { documents, wait, steps: Mutex::default() }));
         self
     }
 
-    /// Finishes what an earlier write has left half done, and says what documents there are now. Comes first, so that a write makes
-    /// no files while documents cannot be written.
-    pub(super) async fn finish_documents(
-        &self,
-        partition: PartitionId,
-        before: &NumberedRoot,
-    ) -> Result<DocumentsNote, ReadError> {
-        let note = before.root.documents.clone();
-        let Some(documents) = &self.documents else { return Ok(note) };
-        // Rows of a metric that is not defined any more cannot be read.
-        let is_known = |file: &FileEntry| documents.table(file.table).is_some();
-        let state = match note.state {
-            _ if note.place != documents.place() || !before.root.all_files().all(is_known) => DocumentState::Unknown,
-            DocumentState::Changing { from, to } => {
-                self.change_documents(partition, before, (from.as_deref(), &to), note.version).await?;
-                DocumentState::Changing { from: Some(to.clone()), to }
-            }
-            state => state,
-        };
-        Ok(DocumentsNote { place: documents.place(), version: note.version, state })
+    /// Why documents are behind the files, if writing them fails.
+    pub fn documents_trouble(&self) -> Option<String> {
+        let steps = lock(&self.mirror.as_ref()?.steps);
+        let failure = steps.values().find_map(|step| step.progress.borrow().failure())?;
+        Some(match failure {
+            TierError::Unavailable { reason, .. } | TierError::Busy { reason, .. } => reason,
+            other => other.to_string(),
+        })
     }
 
-    /// Writes the documents that `root` needs, before it is put. `before`: the root that it follows, which is another one afterwards.
-    /// `note`: what `finish_documents` said.
-    pub(super) async fn write_documents(
-        &self,
-        partition: PartitionId,
-        (before, root): (&mut Arc<NumberedRoot>, &mut Root),
-        note: DocumentsNote,
-        (sink_write, made): (&SinkWrite, &[FileEntry]),
-    ) -> Result<(), ReadError> {
-        let Some(documents) = &self.documents else {
+    /// The note of a root with these files. `anew`: metric tables that begin anew.
+    pub(super) fn documents_note(&self, before: &Root, files: &[FileEntry], anew: &[MetricTableId]) -> DocumentsNote {
+        let Some(mirror) = &self.mirror else {
             // They stay as they are.
-            root.documents = if root.files == before.root.files { note } else { DocumentsNote::default() };
-            return Ok(());
+            return if files == before.files { before.documents.clone() } else { DocumentsNote::default() };
         };
-        if sink_write.record.is_none() {
-            // Readers see nothing of this write yet.
-            root.documents = note;
-            return Ok(());
-        }
-        let from = match note.state {
-            DocumentState::Unknown => None,
-            DocumentState::AsFiles => Some(before.root.files.clone()),
-            DocumentState::Changing { to, .. } => Some(to),
-        };
-        // Two definitions of a metric have the same documents, so the removals of one would hit the other.
-        let from = from.filter(|files| !files.iter().any(|file| sink_write.anew.contains(&file.table)));
-        let (place, mut version) = (note.place, note.version);
-        if from.as_ref() != Some(&root.files) {
-            if from.is_none() {
-                version = version.max(documents.newest(partition).await?);
-            }
-            version += 1;
-            let state = DocumentState::Changing { from: from.clone(), to: root.files.clone() };
-            let announced = Root { documents: DocumentsNote { place, version, state }, ..before.root.clone() };
-            *before = self.replace_root(partition, before, announced, (sink_write, made)).await?;
-            self.change_documents(partition, before, (from.as_deref(), &root.files), version).await?;
-        }
-        root.documents = DocumentsNote { place, version, state: DocumentState::AsFiles };
-        Ok(())
+        // Rows of a metric that is not defined any more cannot be read. Two definitions of a metric have the same documents, so the
+        // removals of one would hit the other.
+        let is_lost = |file: &FileEntry| mirror.documents.table(file.table).is_none() || anew.contains(&file.table);
+        before.documents.following(mirror.documents.place(), (&before.files, files), is_lost)
     }
 
-    /// Makes documents of the rows of `from` those of `to`. `None`: nobody knows what documents there are.
-    async fn change_documents(
+    /// Brings the documents towards the files of this root, as far as that is done soon. The next emission goes on from there.
+    pub(super) async fn advance_documents(&self, partition: PartitionId, mut root: Arc<NumberedRoot>) {
+        let Some(mirror) = &self.mirror else { return };
+        // One process of the cluster is enough.
+        if partition == PartitionId(0) {
+            mirror.documents.remove_unused_indices();
+        }
+        let mut wait = mirror.wait;
+        for _ in 0..STEPS {
+            let (note, files) = (&root.root.documents, &root.root.files);
+            let shown = match &note.state {
+                DocumentState::AsFiles => break,
+                DocumentState::Unknown => None,
+                DocumentState::Changing { to, .. } => Some(to.as_slice()),
+            };
+            let (mut progress, has_begun) = self.start_step(mirror, partition, note);
+            if has_begun {
+                let _ = timeout(wait, progress.wait_for(|now| !matches!(now, Progress::Working(_)))).await;
+                wait /= 2;
+            }
+            let progress = progress.borrow().clone();
+            let version = match progress {
+                Progress::Done(version) => version,
+                Progress::Unreadable(cause) => {
+                    lock(&mirror.steps).remove(&partition);
+                    // If this fails, the next emission finds the same damage.
+                    let _ = self.begin_anew(partition, &root, &cause).await;
+                    return;
+                }
+                Progress::Working(_) | Progress::Failed(_) | Progress::Overtaken => return,
+            };
+            let documents = DocumentsNote { version, ..note.clone() }.on_to(shown, files);
+            let next = Root { documents, ..root.root.clone() };
+            let Ok(Committed::Yes(next)) = self.objects.commit(partition, &root, next).await else { return };
+            self.discard_unnamed(partition, (&root, &next), &[]).await;
+            root = next;
+        }
+        match root.root.documents.state {
+            DocumentState::AsFiles => drop(lock(&mirror.steps).remove(&partition)),
+            _ => drop(self.start_step(mirror, partition, &root.root.documents)),
+        }
+    }
+
+    /// Has a task work on this note. Also says whether an attempt has begun now.
+    fn start_step(
         &self,
+        mirror: &DocumentMirror,
         partition: PartitionId,
-        root: &NumberedRoot,
-        (from, to): (Option<&[FileEntry]>, &[FileEntry]),
-        number: u64,
-    ) -> Result<(), ReadError> {
-        let Some(documents) = &self.documents else { return Ok(()) };
-        let version = DocumentVersion { partition, number };
+        note: &DocumentsNote,
+    ) -> (watch::Receiver<Progress>, bool) {
+        let mut steps = lock(&mirror.steps);
+        let mut failure = None;
+        if let Some(step) = steps.get(&partition) {
+            let progress = step.progress.borrow().clone();
+            let is_at_work = matches!(progress, Progress::Working(_)) && !step.task.is_finished();
+            if step.note == *note && (is_at_work || matches!(progress, Progress::Done(_) | Progress::Unreadable(_))) {
+                return (step.progress.subscribe(), false);
+            }
+            failure = progress.failure();
+        }
+        let (progress, watched) = watch::channel(Progress::Working(failure));
+        // Without the mirror, so that tasks end with the store.
+        let mut files = self.clone();
+        files.mirror = None;
+        let task = files.run_step(mirror.documents.clone(), partition, note.clone(), progress.clone());
+        steps.insert(partition, Step { note: note.clone(), progress, task: tokio::spawn(task) });
+        (watched, true)
+    }
+
+    /// Tries until it is done, or the newest root asks for something else.
+    async fn run_step(
+        self,
+        documents: Arc<dyn DocumentStore>,
+        partition: PartitionId,
+        note: DocumentsNote,
+        progress: watch::Sender<Progress>,
+    ) {
+        let mut pause = FIRST_PAUSE;
+        let end = loop {
+            let was_failing = progress.borrow().failure().is_some();
+            let failure = match self.attempt_step(&*documents, partition, &note).await {
+                Ok(version) => {
+                    if was_failing {
+                        info!(%partition, "documents are written again");
+                    }
+                    break Progress::Done(version);
+                }
+                Err(ReadError::Tier(failure)) => failure,
+                Err(damage) => break Progress::Unreadable(damage.of_tier()),
+            };
+            if !was_failing {
+                warn!(%partition, %failure, "cannot write documents; files are written without them, and they follow later");
+            }
+            progress.send_replace(Progress::Failed(failure.clone()));
+            tokio::time::sleep(pause).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+            if self.is_overtaken(partition, &note).await.unwrap_or(false) {
+                break Progress::Overtaken;
+            }
+            progress.send_replace(Progress::Working(Some(failure)));
+        };
+        progress.send_replace(end);
+    }
+
+    async fn is_overtaken(&self, partition: PartitionId, note: &DocumentsNote) -> Result<bool, TierError> {
+        Ok(self.objects.fetch(partition).await?.root.documents != *note)
+    }
+
+    /// Does what the note asks for. Gives the highest version that a document may have then.
+    async fn attempt_step(
+        &self,
+        documents: &dyn DocumentStore,
+        partition: PartitionId,
+        note: &DocumentsNote,
+    ) -> Result<u64, ReadError> {
+        let DocumentState::Changing { from, to } = &note.state else {
+            return Ok(note.version.max(documents.newest(partition).await?));
+        };
+        let version = DocumentVersion { partition, number: note.version };
+        if from.is_none() {
+            documents.remove_monthly(version).await?;
+        }
         let (mut last_old, mut last_new) = (None, None);
-        for (done, piece) in different_pieces(from.unwrap_or_default(), to).into_iter().enumerate() {
+        for (done, piece) in different_pieces(from.as_deref().unwrap_or_default(), to).into_iter().enumerate() {
             // Versions of removed documents are not remembered for ever. An owner that was asleep for longer must not go on.
-            if done > 0 && self.objects.newest_root(partition, root.number).await?.is_some() {
+            if done > 0 && self.is_overtaken(partition, note).await? {
                 return Err(unavailable("another owner writes the documents").into());
             }
             let table = documents.table(piece.table).ok_or_else(|| unavailable("a metric is not defined here"))?;
@@ -132,7 +264,7 @@ impl ParquetStore {
         if from.is_none() {
             documents.remove_older(version).await?;
         }
-        Ok(())
+        Ok(note.version)
     }
 
     async fn piece_rows(

@@ -1,4 +1,4 @@
-//! Files in a folder or a bucket, by the crate `object_store`.
+//! Files in a bucket or in memory, by the crate `object_store`.
 //!
 //! Invariant: see `FileStore`.
 
@@ -19,11 +19,22 @@ pub struct ObjectFolder<S> {
     store: S,
     /// For one request; `None`: as long as it takes.
     deadline: Option<Duration>,
+    /// What "not found" says if it is about a file, and not about a bucket or an address.
+    absence: &'static str,
 }
 
 impl<S: ObjectStore> ObjectFolder<S> {
     pub fn new(store: S, deadline: Option<Duration>) -> Self {
-        Self { store, deadline }
+        Self { store, deadline, absence: "" }
+    }
+
+    /// A file is absent only if the store's answer has this code.
+    pub fn absent_by(self, absence: &'static str) -> Self {
+        Self { absence, ..self }
+    }
+
+    fn is_absence(&self, error: &StoreError) -> bool {
+        matches!(error, StoreError::NotFound { source, .. } if source.to_string().contains(self.absence))
     }
 
     async fn request<T>(
@@ -45,7 +56,7 @@ impl<S: ObjectStore> FileStore for ObjectFolder<S> {
             let path = Path::from(path);
             match self.request(self.store.get(&path).and_then(|found| found.bytes())).await? {
                 Ok(bytes) => Ok(Some(bytes)),
-                Err(StoreError::NotFound { .. }) => Ok(None),
+                Err(error) if self.is_absence(&error) => Ok(None),
                 Err(error) => Err(unavailable(error)),
             }
         }
@@ -55,17 +66,16 @@ impl<S: ObjectStore> FileStore for ObjectFolder<S> {
     fn get_part<'a>(&'a self, path: &'a str, part: Range<u64>) -> TierFuture<'a, Option<Bytes>> {
         async move {
             let path = Path::from(path);
-            let error = match self.request(self.store.get_range(&path, part.clone())).await? {
-                Ok(bytes) => return Ok(Some(bytes)),
-                Err(StoreError::NotFound { .. }) => return Ok(None),
+            // Stores refuse an empty range.
+            let asked = part.start..part.end.max(part.start.saturating_add(1));
+            let error = match self.request(self.store.get_range(&path, asked)).await? {
+                Ok(bytes) => return Ok(Some(if part.is_empty() { Bytes::new() } else { bytes })),
+                Err(error) if self.is_absence(&error) => return Ok(None),
                 Err(error) => error,
             };
-            // Stores refuse a range that has no byte of the file, each in its own words.
+            // They also refuse one beyond the end, each in its own words.
             match self.request(self.store.head(&path)).await? {
-                Ok(found) if part.is_empty() || found.size <= part.start => Ok(Some(Bytes::new())),
-                Err(StoreError::NotFound { .. }) if part.is_empty() => {
-                    self.get(path.as_ref()).await.map(|found| found.map(|_| Bytes::new()))
-                }
+                Ok(found) if found.size <= part.start => Ok(Some(Bytes::new())),
                 _ => Err(unavailable(error)),
             }
         }
@@ -92,8 +102,8 @@ impl<S: ObjectStore> FileStore for ObjectFolder<S> {
     fn remove<'a>(&'a self, path: &'a str) -> TierFuture<'a, ()> {
         async move {
             match self.request(self.store.delete(&Path::from(path))).await? {
-                Ok(()) | Err(StoreError::NotFound { .. }) => Ok(()),
-                Err(error) => Err(unavailable(error)),
+                Err(error) if !self.is_absence(&error) => Err(unavailable(error)),
+                _ => Ok(()),
             }
         }
         .boxed()

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  partition=7/roots/00000000000000000012            names all files of the partition; the highest number counts
-//!  partition=7/gmv_day/2026-11-22.4-38654705665-0.parquet   first day, write, number within the write
+//!  partition=7/gmv_day/2026-11-22.4-38654705665-2873419206.parquet   first day, write, checksum
 //!  archive/partition=7/orders/4-17.parquet           rows of a table; the partition's snapshot names them
 //! ```
 //!
@@ -22,7 +22,7 @@ use super::file_index::FileEntry;
 use super::file_store::{FileStore, ListedFile};
 use super::root::Root;
 use crate::model::block::Day;
-use crate::model::codec;
+use crate::model::codec::{self, CodecError};
 use crate::model::id::PartitionId;
 use crate::runtime::locks::{read, write};
 use crate::tiers::TierError;
@@ -78,6 +78,34 @@ pub enum Committed {
     No(Arc<NumberedRoot>),
 }
 
+/// Why files of results cannot be read.
+#[derive(Debug, Clone)]
+pub enum ReadError {
+    /// The file of this path is not there. Mostly a newer root has replaced it.
+    Gone(String),
+    /// With the file's path.
+    Damaged(String, CodecError),
+    Tier(TierError),
+}
+
+impl From<TierError> for ReadError {
+    fn from(error: TierError) -> Self {
+        Self::Tier(error)
+    }
+}
+
+impl ReadError {
+    pub fn of_tier(self) -> TierError {
+        match self {
+            ReadError::Gone(place) => {
+                TierError::Damaged { tier: TIER, place, source: CodecError::malformed("Parquet file", "it is missing") }
+            }
+            ReadError::Damaged(place, source) => TierError::Damaged { tier: TIER, place, source },
+            ReadError::Tier(error) => error,
+        }
+    }
+}
+
 pub fn unavailable(reason: impl ToString) -> TierError {
     TierError::Unavailable { tier: TIER, reason: reason.to_string() }
 }
@@ -106,15 +134,17 @@ impl Objects {
         &self.partitions[usize::from(id.0)]
     }
 
-    /// `None`: it was removed.
-    pub async fn file(&self, path: String) -> Result<Option<Bytes>, TierError> {
+    /// A file of results, if it is as it was written.
+    pub async fn file(&self, path: &str, file: &FileEntry) -> Result<Bytes, ReadError> {
+        let path = path.to_owned();
         if let Some(bytes) = self.recent.get(&path) {
-            return Ok(Some(bytes));
+            return Ok(bytes);
         }
-        let bytes = self.store.get(&path).await?;
-        if let Some(bytes) = &bytes {
-            self.recent.insert(path, bytes.clone(), bytes.len());
+        let Some(bytes) = self.store.get(&path).await? else { return Err(ReadError::Gone(path)) };
+        if let Err(error) = file.verify(&bytes) {
+            return Err(ReadError::Damaged(path, error));
         }
+        self.recent.insert(path, bytes.clone(), bytes.len());
         Ok(bytes)
     }
 
@@ -146,31 +176,47 @@ impl Objects {
         Ok(listed.iter().filter_map(name).collect())
     }
 
-    pub async fn remove(&self, paths: Vec<String>) {
-        let removals = stream::iter(paths).map(|path| async move {
-            if let Err(error) = self.store.remove(&path).await {
-                // It is found again when the partition has a new owner.
-                debug!(path, %error, "cannot remove a file of the cold tier");
-            }
-        });
-        removals.buffer_unordered(REQUESTS).collect::<()>().await;
+    /// Tries all, and gives the first failure.
+    pub async fn remove(&self, paths: Vec<String>) -> Result<(), TierError> {
+        let removals = stream::iter(paths).map(|path| async move { self.store.remove(&path).await });
+        removals.buffer_unordered(REQUESTS).collect::<Vec<_>>().await.into_iter().collect()
     }
 
-    /// Reads the newest root.
+    /// Removes files of results. One that stays is found again when the partition has a new owner.
+    pub async fn discard(&self, paths: Vec<String>) {
+        if let Err(error) = self.remove(paths).await {
+            debug!(%error, "cannot remove a file of the cold tier");
+        }
+    }
+
+    /// Reads the newest root, and remembers it.
     pub async fn load(&self, partition: PartitionId) -> Result<Arc<NumberedRoot>, TierError> {
+        let number = |known: &Option<Arc<NumberedRoot>>| known.as_ref().map(|known| known.number);
+        let before = number(&read(&self.partition(partition).known));
+        let found = Arc::new(self.fetch(partition).await?);
+        let mut known = write(&self.partition(partition).known);
+        // A write may have put a newer one meanwhile. Otherwise a lower number means that the store has lost roots.
+        if number(&known) == before || number(&known) < Some(found.number) {
+            *known = Some(found.clone());
+        }
+        Ok(found)
+    }
+
+    /// Reads the newest root. A damaged one names no files.
+    pub async fn fetch(&self, partition: PartitionId) -> Result<NumberedRoot, TierError> {
+        let mut path = String::new();
         for _ in 0..READ_ATTEMPTS {
-            let Some(number) = self.newest_root(partition, 0).await? else { return Ok(Arc::default()) };
+            let Some(number) = self.newest_root(partition, 0).await? else { return Ok(NumberedRoot::default()) };
+            path = root_path(partition, number);
             // Without it there is a newer one by now.
-            let Some(bytes) = self.store.get(&root_path(partition, number)).await? else { continue };
+            let Some(bytes) = self.store.get(&path).await? else { continue };
             let root = codec::decode("root", &bytes).unwrap_or_else(|error| {
-                warn!(%partition, %error, "the cold tier's files of a partition are lost; its owner writes them again");
+                warn!(file = path, %error, "a root of the cold tier is damaged; the partition's owner writes its results again");
                 Root::default()
             });
-            let found = Arc::new(NumberedRoot { number, root });
-            *write(&self.partition(partition).known) = Some(found.clone());
-            return Ok(found);
+            return Ok(NumberedRoot { number, root });
         }
-        Err(unavailable("its files change too fast to be read"))
+        Err(unavailable(format!("{path} is listed, but cannot be read: its roots change too fast")))
     }
 
     /// The highest number above `after`.
@@ -252,7 +298,7 @@ pub fn archive_path(partition: PartitionId, name: &str) -> Result<String, TierEr
 
 /// `table`: the metric table's name.
 pub fn file_path(partition: PartitionId, table: &str, file: &FileEntry) -> String {
-    let (tip, number) = file.made_by;
-    let name = format!("{}.{}-{}-{number}.parquet", day_name(file.first.0), tip.epoch, tip.number);
+    let (tip, checksum) = file.made_by;
+    let name = format!("{}.{}-{}-{checksum}.parquet", day_name(file.first.0), tip.epoch, tip.number);
     format!("{}/{table}/{name}", partition_folder(partition))
 }

@@ -1,9 +1,10 @@
 //! The cold tier as Parquet files in a folder, a bucket or another store. Reads are here, writes in `parquet_write`.
 //!
-//! Invariant: a read is of one root. If a file is gone, there is a newer root, and the read begins anew. Damaged files cost no answer
-//! its truth: the partition begins anew, and its owner writes everything again.
+//! Invariant: a read is of one root. If a file is gone, there is a newer root, and the read begins anew. No file is decoded before its
+//! checksum is checked. If one is damaged or missing, the error names it, the partition begins anew, and its owner writes everything again.
 
 use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
@@ -14,16 +15,17 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
-use super::document_store::DocumentStore;
 use super::file_index::{self, FileEntry};
 use super::file_store::FileStore;
+use super::parquet_documents::DocumentMirror;
 use super::parquet_file::{ParquetFile, Wanted};
 use super::parquet_folder::ObjectFolder;
 use super::parquet_objects::{
-    FILE_ROWS, FileStoreOptions, NumberedRoot, Objects, READ_ATTEMPTS, REQUESTS, archive_path, file_path, unavailable,
+    Committed, FILE_ROWS, FileStoreOptions, NumberedRoot, Objects, READ_ATTEMPTS, REQUESTS, ReadError, archive_path,
+    file_path, unavailable,
 };
-use super::root::Root;
-use super::{Cold, ColdQuery, ColdRead, PartitionFiles, TIER};
+use super::root::{DocumentState, DocumentsNote, Root};
+use super::{Cold, ColdQuery, ColdRead, PartitionFiles};
 use crate::model::block::MetricTableId;
 use crate::model::catalog::Catalog;
 use crate::model::codec::CodecError;
@@ -33,33 +35,21 @@ use crate::model::window::Calendar;
 use crate::tiers::metric_tables::MetricTables;
 use crate::tiers::{SinkHead, SinkWrite, TierError, TierFuture, TierUsage};
 
+#[derive(Clone)]
 pub struct ParquetStore {
-    pub(super) objects: Objects,
+    pub(super) objects: Arc<Objects>,
     pub(super) calendar: Calendar,
-    tables: MetricTables<Arc<MetricTable>>,
+    tables: Arc<MetricTables<Arc<MetricTable>>>,
     workers: Arc<Semaphore>,
     /// Shows all rows to people, too.
-    pub(super) documents: Option<Arc<dyn DocumentStore>>,
+    pub(super) mirror: Option<Arc<DocumentMirror>>,
 }
 
-/// Why files cannot be read.
-pub(super) enum ReadError {
-    /// A newer root has replaced them.
-    Gone,
-    Damaged(CodecError),
-    Tier(TierError),
-}
-
-impl From<TierError> for ReadError {
-    fn from(error: TierError) -> Self {
-        Self::Tier(error)
-    }
-}
-
-impl From<CodecError> for ReadError {
-    fn from(error: CodecError) -> Self {
-        Self::Damaged(error)
-    }
+/// Decodes a file. Those of earlier releases have no checksum, and Parquet's reader panics at some kinds of damage.
+pub(super) fn decoded<T>(path: String, decode: impl FnOnce() -> Result<T, CodecError>) -> Result<T, ReadError> {
+    let decoded = catch_unwind(AssertUnwindSafe(decode));
+    let decoded = decoded.unwrap_or_else(|_| Err(CodecError::malformed("Parquet file", "it cannot be decoded")));
+    decoded.map_err(|error| ReadError::Damaged(path, error))
 }
 
 fn defined(catalog: &Catalog) -> impl Iterator<Item = (MetricTableId, Arc<MetricTable>)> {
@@ -80,11 +70,11 @@ impl ParquetStore {
 
     pub fn new(store: Arc<dyn FileStore>, options: FileStoreOptions, partitions: u16, catalog: &Catalog) -> Self {
         Self {
-            objects: Objects::new(store, options, partitions),
+            objects: Arc::new(Objects::new(store, options, partitions)),
             calendar: catalog.calendar().clone(),
-            tables: MetricTables::new(defined(catalog)),
+            tables: Arc::new(MetricTables::new(defined(catalog))),
             workers: Arc::new(Semaphore::new(options.workers.max(1))),
-            documents: None,
+            mirror: None,
         }
     }
 
@@ -105,9 +95,11 @@ impl ParquetStore {
         self.tables.get(id).ok_or_else(|| unavailable("a metric is not defined here"))
     }
 
-    pub(super) async fn content(&self, partition: PartitionId, file: &FileEntry) -> Result<Bytes, ReadError> {
+    /// A file's path and its checked bytes.
+    pub(super) async fn content(&self, partition: PartitionId, file: &FileEntry) -> Result<(String, Bytes), ReadError> {
         let path = file_path(partition, &self.table(file.table)?.name, file);
-        self.objects.file(path).await?.ok_or(ReadError::Gone)
+        let bytes = self.objects.file(&path, file).await?;
+        Ok((path, bytes))
     }
 
     /// Runs work on files away from the caller's thread, which has others to serve.
@@ -122,19 +114,24 @@ impl ParquetStore {
         spawn_blocking(work).await.map_err(unavailable)
     }
 
-    /// Forgets a partition's files. Its owner finds that its writes are lost, and writes everything again.
+    /// Forgets a partition's files, because one of them cannot be read. Its owner finds that its writes are lost, and writes everything
+    /// again.
     pub(super) async fn begin_anew(
         &self,
         partition: PartitionId,
         before: &NumberedRoot,
-        reason: impl ToString,
-    ) -> TierError {
-        let reason = reason.to_string();
-        warn!(%partition, reason, "the cold tier lost files of a partition; its owner writes them again");
-        match self.objects.commit(partition, before, Root::default()).await {
-            Ok(_) => TierError::Moved { tier: TIER, found: Root::default().state.tip },
-            Err(error) => error,
+        cause: &TierError,
+    ) -> Result<(), TierError> {
+        // Documents must not go back to earlier versions.
+        let documents = DocumentsNote { state: DocumentState::Unknown, ..before.root.documents };
+        // Otherwise a newer root has replaced the file.
+        if let Committed::Yes(after) =
+            self.objects.commit(partition, before, Root { documents, ..Root::default() }).await?
+        {
+            warn!(%partition, %cause, "the cold tier lost a file of results; the partition's owner writes them again");
+            self.discard_unnamed(partition, (before, &after), &[]).await;
         }
+        Ok(())
     }
 
     async fn read_now(&self, partition: PartitionId, query: ColdQuery) -> Result<ColdRead, TierError> {
@@ -150,21 +147,18 @@ impl ParquetStore {
             if record.is_none() || expected.is_some_and(|expected| version(&known) != Some(expected)) {
                 return Ok(ColdRead { record, rows: Vec::new() });
             }
-            match self.read_files(partition, &known.root, &query).await {
+            let error = match self.read_files(partition, &known.root, &query).await {
                 Ok(rows) => return Ok(ColdRead { record, rows }),
                 Err(ReadError::Tier(error)) => return Err(error),
-                Err(ReadError::Gone) => {
-                    let newest = self.objects.load(partition).await?;
-                    if newest.number == known.number {
-                        return Err(self.begin_anew(partition, &known, "a file is missing").await);
-                    }
-                    known = newest;
-                }
-                Err(ReadError::Damaged(source)) => {
-                    let _ = self.begin_anew(partition, &known, &source).await;
-                    return Err(TierError::Damaged { tier: TIER, place: format!("partition {partition}"), source });
-                }
+                Err(error) => error.of_tier(),
+            };
+            let newest = self.objects.load(partition).await?;
+            if newest.number == known.number {
+                // If this fails, the next read finds the same damage.
+                let _ = self.begin_anew(partition, &known, &error).await;
+                return Err(error);
             }
+            known = newest;
         }
         Err(unavailable("its files change too fast to be read"))
     }
@@ -194,12 +188,12 @@ impl ParquetStore {
             return Ok(Vec::new());
         }
         let contents = stream::iter(files.clone()).map(|file| async move { self.content(partition, &file).await });
-        let contents: Vec<Bytes> = contents.buffered(REQUESTS).try_collect().await?;
+        let contents: Vec<(String, Bytes)> = contents.buffered(REQUESTS).try_collect().await?;
         let (schema, calendar) = (self.table(blocks.table)?.schema.clone(), self.calendar.clone());
         let (columns, days) = (*columns, blocks.days.clone());
         let left_out = newer.as_ref().map(|newer| newer.places.clone()).unwrap_or_default();
         let decode = move || {
-            let decode_one = |(file, bytes): (FileEntry, Bytes)| {
+            let decode_one = |file: FileEntry, bytes: Bytes| {
                 let opened = ParquetFile::open(bytes, &schema)?;
                 let first_left_out = left_out.partition_point(|place| *place < file.first);
                 let has_left_out = left_out.get(first_left_out).is_some_and(|place| *place <= file.last);
@@ -210,7 +204,8 @@ impl ParquetStore {
                 let wanted = Wanted { days: &days, keys: keys.as_deref(), left_out: &left_out };
                 opened.rows(columns, wanted, &calendar)
             };
-            files.into_iter().zip(contents).map(decode_one).collect::<Result<Vec<_>, CodecError>>()
+            let files = files.into_iter().zip(contents);
+            files.map(|(file, (path, bytes))| decoded(path, || decode_one(file, bytes))).collect::<Result<Vec<_>, _>>()
         };
         let mut rows = self.compute(decode).await??;
         rows.retain(|rows| rows.num_rows() > 0);
@@ -233,8 +228,8 @@ impl Cold for ParquetStore {
 
     fn define(&self, catalog: &Catalog) {
         self.tables.define(defined(catalog));
-        if let Some(documents) = &self.documents {
-            documents.define(catalog);
+        if let Some(mirror) = &self.mirror {
+            mirror.documents.define(catalog);
         }
     }
 }
@@ -274,8 +269,7 @@ impl PartitionFiles for ParquetStore {
     fn remove_files(&self, partition: PartitionId, names: Vec<Arc<str>>) -> TierFuture<'_, ()> {
         async move {
             let paths = names.iter().map(|name| archive_path(partition, name)).collect::<Result<_, _>>()?;
-            self.objects.remove(paths).await;
-            Ok(())
+            self.objects.remove(paths).await
         }
         .boxed()
     }

@@ -4,7 +4,6 @@
 //! never named only once it is old: its write may still be under way.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -13,17 +12,22 @@ use super::block_rows::SortedBlocks;
 use super::file_index::{self, FileEntry};
 use super::file_store::ListedFile;
 use super::parquet_file::{self, ParquetFile};
-use super::parquet_objects::{Committed, NumberedRoot, REQUESTS, file_path, root_number, root_path, unavailable};
-use super::parquet_store::{ParquetStore, ReadError};
+use super::parquet_objects::{
+    Committed, NumberedRoot, REQUESTS, ReadError, file_path, root_number, root_path, unavailable,
+};
+use super::parquet_store::{ParquetStore, decoded};
 use super::root::{Commit, Root, Staged};
 use super::{BlockPlace, TIER};
 use crate::model::block::{BlockKey, MetricTableId, StoredBlock};
-use crate::model::id::PartitionId;
+use crate::model::id::{PartitionId, Tip};
 use crate::model::joined_rows::decode_joined;
 use crate::tiers::{SinkHead, SinkWrite, TierError, check_chain};
 
 /// Files that no root names are removed once they are this much older than the newest.
 const GRACE_MS: i64 = 3_600_000;
+
+/// Files of earlier releases that one emission stores again, with a checksum.
+const SEALED_AT_ONCE: usize = 8;
 
 /// Changes of one table: blocks with rows, and places that have none any more.
 struct TableChanges {
@@ -38,43 +42,27 @@ impl ParquetStore {
     pub(super) async fn head_now(&self, partition: PartitionId) -> Result<SinkHead, TierError> {
         let _turn = self.objects.turn(partition).await;
         let found = self.objects.load(partition).await?;
-        if found.number > 0 {
-            self.sweep(partition, &found.root).await?;
+        if found.number > 0 || !self.objects.options.is_shared {
+            self.sweep(partition, &found).await?;
         }
         Ok(found.root.state.head())
     }
 
     pub(super) async fn write_now(&self, partition: PartitionId, sink_write: SinkWrite) -> Result<(), TierError> {
         let _turn = self.objects.turn(partition).await;
-        let mut before = self.objects.known(partition).await?;
+        let before = self.objects.known(partition).await?;
         before.root.state.check(TIER, &sink_write)?;
         let mut made = Vec::new();
-        let written = async {
-            let documents = self.finish_documents(partition, &before).await?;
-            let mut root = self.next_root(partition, &before.root, &sink_write, &mut made).await?;
-            let roots = (&mut before, &mut root);
-            self.write_documents(partition, roots, documents, (&sink_write, &made)).await?;
-            self.replace_root(partition, &before, root, (&sink_write, &made)).await?;
-            Ok(())
-        };
-        let reason = match written.await {
-            Ok(()) => return Ok(()),
+        let mut root = match self.next_root(partition, &before.root, &sink_write, &mut made).await {
+            Ok(root) => root,
             Err(ReadError::Tier(error)) => return Err(error),
-            Err(ReadError::Gone) => "a file is missing".to_owned(),
-            Err(ReadError::Damaged(error)) => error.to_string(),
+            Err(damage) => {
+                self.begin_anew(partition, &before, &damage.of_tier()).await?;
+                return Err(TierError::Moved { tier: TIER, found: Tip::default() });
+            }
         };
-        Err(self.begin_anew(partition, &before, reason).await)
-    }
-
-    /// Puts the root that follows `before`, and removes the files that it does not name.
-    pub(super) async fn replace_root(
-        &self,
-        partition: PartitionId,
-        before: &NumberedRoot,
-        root: Root,
-        (sink_write, made): (&SinkWrite, &[FileEntry]),
-    ) -> Result<Arc<NumberedRoot>, TierError> {
-        let after = match self.objects.commit(partition, before, root).await? {
+        root.documents = self.documents_note(&before.root, &root.files, &sink_write.anew);
+        let after = match self.objects.commit(partition, &before, root).await? {
             Committed::Yes(after) => after,
             Committed::No(found) => {
                 let found = found.root.state.tip;
@@ -83,15 +71,27 @@ impl ParquetStore {
                 return Err(TierError::Moved { tier: TIER, found });
             }
         };
-        let named: HashSet<_> = after.root.all_files().map(|file| file.made_by).collect();
-        let mut unneeded = BTreeSet::new();
-        for file in before.root.all_files().chain(made).filter(|file| !named.contains(&file.made_by)) {
-            // Files of a metric that is not defined any more are removed by `sweep`.
-            unneeded.extend(self.table(file.table).map(|table| file_path(partition, &table.name, file)));
+        self.discard_unnamed(partition, (&before, &after), &made).await;
+        if sink_write.record.is_some() {
+            self.advance_documents(partition, after).await;
         }
+        Ok(())
+    }
+
+    /// Removes the root `before`, and those of its files and of `made` that the next root does not name.
+    pub(super) async fn discard_unnamed(
+        &self,
+        partition: PartitionId,
+        (before, after): (&NumberedRoot, &NumberedRoot),
+        made: &[FileEntry],
+    ) {
+        // Files of a metric that is not defined any more are removed by `sweep`.
+        let path = |file: &FileEntry| Some(file_path(partition, &self.table(file.table).ok()?.name, file));
+        let named: HashSet<_> = after.root.all_files().map(|file| file.made_by).collect();
+        let unnamed = before.root.all_files().chain(made).filter(|file| !named.contains(&file.made_by));
+        let mut unneeded: BTreeSet<String> = unnamed.filter_map(path).collect();
         unneeded.extend((before.number > 0).then(|| root_path(partition, before.number)));
-        self.objects.remove(unneeded.into_iter().collect()).await;
-        Ok(after)
+        self.objects.discard(unneeded.into_iter().collect()).await;
     }
 
     /// Makes the files of a write, and the root that names them.
@@ -123,6 +123,12 @@ impl ParquetStore {
         for (table, changes) in self.changes(sink_write).await? {
             files = self.apply(partition, files, table, changes, (sink_write, made)).await?;
         }
+        if commit == Commit::Merge {
+            for file in files.iter_mut().filter(|file| !file.has_checksum()).take(SEALED_AT_ONCE) {
+                *file = self.seal(partition, file, sink_write.tip).await?;
+                made.push(file.clone());
+            }
+        }
         let mut root = Root { state: before.state.clone(), base: before.base, ..Root::default() };
         match commit {
             Commit::Stage => (root.files, root.staged) = (before.files.clone(), Staged { version, files }),
@@ -135,6 +141,15 @@ impl ParquetStore {
         root.state.announce(&sink_write.announce);
         root.state.accept(sink_write.tip, sink_write.record.clone(), &sink_write.forget);
         Ok(root)
+    }
+
+    /// Stores a file of an earlier release again, with a checksum.
+    async fn seal(&self, partition: PartitionId, file: &FileEntry, tip: Tip) -> Result<FileEntry, ReadError> {
+        let (path, bytes) = self.content(partition, file).await?;
+        self.decode_blocks(file, (path, bytes.clone())).await?;
+        let sealed = FileEntry { made_by: (tip, file_index::checksum(file.table, &bytes)), ..file.clone() };
+        self.objects.put(&file_path(partition, &self.table(file.table)?.name, &sealed), bytes).await?;
+        Ok(sealed)
     }
 
     /// The write's blocks by table, decoded.
@@ -153,16 +168,20 @@ impl ParquetStore {
             let (schema, calendar) = (self.table(id)?.schema.clone(), self.calendar.clone());
             let encoded: Vec<Bytes> = blocks.iter().map(|(_, block)| block.rows.clone()).collect();
             let decode = move || SortedBlocks::new(decode_joined(&schema, encoded.iter())?, &calendar);
-            changes.push((id, TableChanges { rows: self.compute(decode).await??, removed }));
+            let damaged = |source| TierError::Damaged { tier: TIER, place: "the blocks of a write".into(), source };
+            changes.push((id, TableChanges { rows: self.compute(decode).await?.map_err(damaged)?, removed }));
         }
         Ok(changes)
     }
 
     pub(super) async fn block_rows(&self, partition: PartitionId, file: &FileEntry) -> Result<SortedBlocks, ReadError> {
-        let (bytes, schema) = (self.content(partition, file).await?, self.table(file.table)?.schema.clone());
-        let calendar = self.calendar.clone();
+        self.decode_blocks(file, self.content(partition, file).await?).await
+    }
+
+    async fn decode_blocks(&self, file: &FileEntry, (path, bytes): (String, Bytes)) -> Result<SortedBlocks, ReadError> {
+        let (schema, calendar) = (self.table(file.table)?.schema.clone(), self.calendar.clone());
         let decode = move || SortedBlocks::new(ParquetFile::open(bytes, &schema)?.all()?, &calendar);
-        Ok(self.compute(decode).await??)
+        self.compute(move || decoded(path, decode)).await?
     }
 
     /// Writes the files of a table that change, and gives the new list of files.
@@ -208,7 +227,7 @@ impl ParquetStore {
                     last: last.clone(),
                     rows: u32::try_from(part.rows.num_rows()).unwrap_or(u32::MAX),
                     bytes: u32::try_from(bytes.len()).unwrap_or(u32::MAX),
-                    made_by: (sink_write.tip, made.len() as u32),
+                    made_by: (sink_write.tip, file_index::checksum(table, &bytes)),
                 };
                 made.push(entry.clone());
                 entries.push((entry, bytes));
@@ -232,20 +251,22 @@ impl ParquetStore {
     }
 
     /// Removes what writes have left that were never completed.
-    async fn sweep(&self, partition: PartitionId, root: &Root) -> Result<(), TierError> {
+    async fn sweep(&self, partition: PartitionId, newest: &NumberedRoot) -> Result<(), TierError> {
         let listed = self.objects.list(partition).await?;
         let mut named: HashSet<String> = HashSet::new();
-        for file in root.all_files() {
+        for file in newest.root.all_files() {
             // Nobody reads the files of a metric that is not defined any more.
             named.extend(self.table(file.table).map(|table| file_path(partition, &table.name, file)));
         }
         let Some(newest_ms) = listed.iter().map(|file| file.written_ms).max() else { return Ok(()) };
+        // After a lost root, other tools would count the files of before beside the new ones. No other process writes here.
+        let is_lost = !self.objects.options.is_shared && newest.root.all_files().next().is_none();
         let is_left = |file: &ListedFile| {
-            let is_old = newest_ms - file.written_ms > GRACE_MS;
-            is_old && root_number(&file.path).is_none() && !named.contains(&file.path)
+            let is_old = is_lost || newest_ms - file.written_ms > GRACE_MS;
+            is_old && root_number(&file.path).is_none_or(|number| number < newest.number) && !named.contains(&file.path)
         };
         let left = listed.into_iter().filter(is_left).map(|file| file.path).collect();
-        self.objects.remove(left).await;
+        self.objects.discard(left).await;
         Ok(())
     }
 }

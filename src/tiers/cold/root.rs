@@ -43,6 +43,35 @@ pub enum DocumentState {
     Changing { from: Option<Vec<FileEntry>>, to: Vec<FileEntry> },
 }
 
+impl DocumentsNote {
+    /// The note for a root with the files `after`, which follows one with this note and the files `before`. A change that is under way
+    /// goes on. `is_lost`: the documents of such a file cannot be removed one by one.
+    pub fn following(
+        &self,
+        place: u64,
+        (before, after): (&[FileEntry], &[FileEntry]),
+        is_lost: impl Fn(&FileEntry) -> bool,
+    ) -> Self {
+        let unknown = Self { place, version: self.version, state: DocumentState::Unknown };
+        match &self.state {
+            _ if self.place != place => unknown,
+            DocumentState::AsFiles if before.iter().any(&is_lost) => unknown,
+            DocumentState::AsFiles => self.on_to(Some(before), after),
+            DocumentState::Changing { from, to } if from.iter().flatten().chain(to).any(&is_lost) => unknown,
+            DocumentState::Changing { .. } | DocumentState::Unknown => self.clone(),
+        }
+    }
+
+    /// The next step, once documents show the rows of `shown`. `None`: nobody knows what they show.
+    pub fn on_to(&self, shown: Option<&[FileEntry]>, files: &[FileEntry]) -> Self {
+        if shown == Some(files) {
+            return Self { state: DocumentState::AsFiles, ..*self };
+        }
+        let state = DocumentState::Changing { from: shown.map(<[_]>::to_vec), to: files.to_vec() };
+        Self { place: self.place, version: self.version + 1, state }
+    }
+}
+
 /// Blocks of an emission that is not complete.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staged {

@@ -2,26 +2,26 @@
 //!
 //! Invariant: a store that ignores conditions on writes is refused, because nothing would fence an old owner there.
 
+use std::net::Ipv4Addr;
 use std::path::{Path as FilePath, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use http_body_util::BodyExt;
-use hyper::http::uri::Scheme;
 use hyper::{Request, Uri};
-use object_store::aws::{AmazonS3, AmazonS3Builder, S3ConditionalPut};
+use object_store::RetryConfig;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, S3ConditionalPut};
 use object_store::client::{
     ClientOptions, HttpClient as StoreClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpService,
 };
-use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{Error as StoreError, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::file_store::FileStore;
 use super::parquet_folder::ObjectFolder;
+use super::s3_check::{self, ABSENCE};
+use super::s3_role::RoleSource;
 use crate::model::units::Millis;
 use crate::runtime::http_client::{HttpClient, HttpFailure, Trust};
 use crate::runtime::secret::Secret;
@@ -41,8 +41,12 @@ pub struct Settings {
     pub region: String,
     pub access_key: String,
     pub secret_key: Option<Secret>,
-    /// The machine's role gives the keys.
+    /// Of temporary keys.
+    pub session_token: Option<Secret>,
+    /// The role of the pod, task or machine gives the keys.
     pub instance_role: bool,
+    /// The bucket's name is a part of the host, and not of the path.
+    pub virtual_hosted: bool,
     /// PEM file with the authority that signed the endpoint's certificate. Without it: the system's.
     pub authority: Option<PathBuf>,
     /// For one request.
@@ -60,10 +64,14 @@ pub enum S3Error {
     #[error("[tiers.cold] cannot reach the bucket: {0}")]
     Away(String),
     #[error(
-        "[tiers.cold] the store ignores conditions on writes (If-None-Match), so two writers could destroy each other's files; use a \
+        "[tiers.cold] the store ignores conditions on writes (If-None-Match: *) or refuses them, so two writers could destroy each other's files; use a \
          store or a version that honours them"
     )]
     Unconditional,
+    #[error(
+        "[tiers.cold] the store {0}, so files could be taken for lost; use a store with the consistency of Amazon S3"
+    )]
+    Unfit(&'static str),
 }
 
 fn wrong(key: &'static str, reason: impl Into<String>) -> S3Error {
@@ -79,6 +87,45 @@ fn parts(url: &str) -> Result<(String, String), S3Error> {
         return Err(bad());
     }
     Ok((bucket.to_owned(), folder.trim_matches('/').to_owned()))
+}
+
+/// `None`: Amazon's.
+fn endpoint(settings: &Settings, bucket: &str) -> Result<Option<String>, S3Error> {
+    if settings.endpoint.is_empty() {
+        return Ok(None);
+    }
+    let bad = || wrong("s3.endpoint", "an address like https://host:9000 is needed");
+    let address: Uri = settings.endpoint.parse().map_err(|_| bad())?;
+    let (Some(scheme @ ("http" | "https")), Some(host)) = (address.scheme_str(), address.host()) else {
+        return Err(bad());
+    };
+    let text = settings.endpoint.trim_end_matches('/');
+    if !settings.virtual_hosted {
+        return Ok(Some(text.to_owned()));
+    }
+    if host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok() {
+        return Err(wrong("s3.virtual_hosted", "needs an endpoint with a host's name, not an IP address"));
+    }
+    Ok(Some(format!("{scheme}://{bucket}.{}", &text[scheme.len() + "://".len()..])))
+}
+
+fn with_role(builder: AmazonS3Builder, source: RoleSource) -> AmazonS3Builder {
+    let given = match source {
+        RoleSource::WebIdentity { token_file, role, session, sts } => vec![
+            (Key::WebIdentityTokenFile, Some(token_file)),
+            (Key::RoleArn, Some(role)),
+            (Key::RoleSessionName, Some(session)),
+            (Key::StsEndpoint, sts),
+        ],
+        RoleSource::Task { path } => vec![(Key::ContainerCredentialsRelativeUri, Some(path))],
+        RoleSource::Pod { url, token_file } => vec![
+            (Key::ContainerCredentialsFullUri, Some(url)),
+            (Key::ContainerAuthorizationTokenFile, Some(token_file)),
+        ],
+        RoleSource::Machine { metadata } => vec![(Key::MetadataEndpoint, metadata)],
+    };
+    let given = given.into_iter().filter_map(|(key, value)| Some((key, value?)));
+    given.fold(builder, |builder, (key, value)| builder.with_config(key, value))
 }
 
 /// Connections to a bucket.
@@ -102,24 +149,43 @@ impl S3Error {
 impl S3Bucket {
     /// Opens no connection. `secrets`: the folder that relative file names start from.
     pub fn new(settings: &Settings, secrets: &FilePath) -> Result<Self, S3Error> {
-        let secret_key = settings.secret_key.as_ref().map(|secret| secret.reveal(secrets)).transpose();
-        let secret_key = secret_key.map_err(|error| wrong("s3.secret_key", error.to_string()))?;
-        let (bucket, folder) = parts(&settings.url)?;
-        let endpoint: Option<Uri> = match settings.endpoint.as_str() {
-            "" => None,
-            text => {
-                Some(text.parse().map_err(|_| wrong("s3.endpoint", "an address like https://host:9000 is needed"))?)
-            }
+        let role = settings.instance_role.then(|| RoleSource::of(&|name| std::env::var(name).ok()));
+        let role = role.transpose().map_err(|reason| wrong("s3.instance_role", reason))?;
+        let client = |trust: Trust<'_>| {
+            let tls = trust.tls().map_err(|error| wrong("s3.authority", error.to_string()))?;
+            Ok(HttpClient::new(tls, settings.deadline.duration(), ANSWER_BYTES))
         };
-        let uses_tls = endpoint.as_ref().is_none_or(|endpoint| endpoint.scheme() == Some(&Scheme::HTTPS));
+        let uses_tls = !settings.endpoint.starts_with("http://");
         let authority = settings.authority.as_ref().map(|file| secrets.join(file));
-        let trust = match &authority {
+        let bucket = client(match &authority {
             Some(file) if uses_tls => Trust::Authority(file),
             _ if uses_tls => Trust::System,
             _ => Trust::Nobody,
+        })?;
+        let tokens = match &role {
+            Some(RoleSource::WebIdentity { sts, .. }) if sts.as_ref().is_none_or(|sts| sts.starts_with("https://")) => {
+                client(Trust::System)?
+            }
+            _ => bucket.clone(),
         };
-        let tls = trust.tls().map_err(|error| wrong("s3.authority", error.to_string()))?;
-        let client = HttpClient::new(tls, settings.deadline.duration(), ANSWER_BYTES);
+        Self::through(settings, secrets, role, Connector { bucket, tokens })
+    }
+
+    /// With the role that the environment names, and something that carries all requests.
+    pub fn through(
+        settings: &Settings,
+        secrets: &FilePath,
+        role: Option<RoleSource>,
+        connector: impl HttpConnector,
+    ) -> Result<Self, S3Error> {
+        let reveal = |key, secret: &Option<Secret>| {
+            let text = secret.as_ref().map(|secret| secret.reveal(secrets)).transpose();
+            text.map_err(|error| wrong(key, error.to_string()))
+        };
+        let secret_key = reveal("s3.secret_key", &settings.secret_key)?;
+        let session_token = reveal("s3.session_token", &settings.session_token)?;
+        let (bucket, folder) = parts(&settings.url)?;
+        let endpoint = endpoint(settings, &bucket)?;
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(bucket)
             .with_region(&settings.region)
@@ -131,15 +197,17 @@ impl S3Bucket {
                 retry_timeout: settings.deadline.duration(),
                 ..RetryConfig::default()
             })
-            .with_http_connector(Connector(client));
-        if endpoint.is_some() {
-            builder = builder.with_endpoint(&settings.endpoint);
+            .with_virtual_hosted_style_request(settings.virtual_hosted)
+            .with_http_connector(connector);
+        if let Some(endpoint) = endpoint {
+            builder = builder.with_endpoint(endpoint);
         }
-        builder = match (settings.access_key.as_str(), secret_key, settings.instance_role) {
-            (key, Some(secret), false) if !key.is_empty() => {
-                builder.with_access_key_id(key).with_secret_access_key(secret)
+        builder = match (settings.access_key.as_str(), secret_key, role) {
+            (key, Some(secret), None) if !key.is_empty() => {
+                let builder = builder.with_access_key_id(key).with_secret_access_key(secret);
+                session_token.into_iter().fold(builder, AmazonS3Builder::with_token)
             }
-            ("", None, true) => builder,
+            ("", None, Some(role)) if session_token.is_none() => with_role(builder, role),
             _ => return Err(wrong("s3.access_key", "access_key and secret_key are needed, or instance_role = true")),
         };
         let store = builder.build().map_err(|error| S3Error::Store(error.to_string()))?;
@@ -147,36 +215,26 @@ impl S3Bucket {
     }
 
     pub fn files(&self) -> Arc<dyn FileStore> {
-        Arc::new(ObjectFolder::new(self.store.clone(), Some(self.deadline.duration())))
+        Arc::new(ObjectFolder::new(self.store.clone(), Some(self.deadline.duration())).absent_by(ABSENCE))
     }
 
-    /// Writes an object twice: the second time must fail.
-    pub async fn check(&self) -> Result<(), S3Error> {
-        let failed = |error: StoreError| match error {
-            StoreError::Generic { .. } => S3Error::Away(error.to_string()),
-            other => S3Error::Store(other.to_string()),
-        };
-        let name = getrandom::u64().map_err(|error| S3Error::Store(error.to_string()))?;
-        let path = Path::from(format!("condition-{name:016x}"));
-        let put = || self.store.put_opts(&path, Bytes::from_static(b"?").into(), PutMode::Create.into());
-        put().await.map_err(failed)?;
-        let again = put().await;
-        self.store.delete(&path).await.map_err(failed)?;
-        match again {
-            Err(StoreError::AlreadyExists { .. } | StoreError::Precondition { .. }) => Ok(()),
-            Ok(_) => Err(S3Error::Unconditional),
-            Err(error) => Err(failed(error)),
-        }
+    /// Refuses a store that lacks what the tier relies on. Gives advice.
+    pub async fn check(&self) -> Result<Vec<String>, S3Error> {
+        s3_check::check(&*self.store).await
     }
 }
 
-/// Brings the store's requests to our client.
-#[derive(Debug)]
-struct Connector(HttpClient);
+/// Brings the store's requests to our clients.
+#[derive(Debug, Clone)]
+struct Connector {
+    bucket: HttpClient,
+    /// For the token service, whose certificate is not of the endpoint's authority.
+    tokens: HttpClient,
+}
 
 impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<StoreClient> {
-        Ok(StoreClient::new(Self(self.0.clone())))
+        Ok(StoreClient::new(self.clone()))
     }
 }
 
@@ -185,7 +243,9 @@ impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
-        let answer = self.0.request(Request::from_parts(head, body)).await.map_err(|failure| {
+        let is_for_token = head.uri.query().is_some_and(|query| query.contains("Action=AssumeRoleWithWebIdentity"));
+        let client = if is_for_token { &self.tokens } else { &self.bucket };
+        let answer = client.request(Request::from_parts(head, body)).await.map_err(|failure| {
             let kind = match failure {
                 HttpFailure::Late(_) => HttpErrorKind::Timeout,
                 HttpFailure::TooLong(_) => HttpErrorKind::Decode,

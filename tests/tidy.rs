@@ -43,8 +43,8 @@ const ADAPTERS: [&str; 13] = [
     "hbase",
 ];
 const BANNED_NAMES: [&str; 6] = ["util", "utils", "common", "helper", "helpers", "manager"];
-/// A store is opened before any arbiter runs; waiting for its lock may block.
-const ALLOWED: [(&str, &str); 1] = [("tiers/sled/open.rs", "thread::sleep")];
+/// No arbiter opens a database; waiting for its lock may block.
+const ALLOWED: [(&str, &str); 1] = [("tiers/sled/database.rs", "thread::sleep")];
 const MOST_LINES: usize = 450;
 
 /// A source file with its code, tests and comments taken out.

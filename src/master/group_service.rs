@@ -42,6 +42,7 @@ use crate::net::link::{Net, Peer};
 use crate::net::service;
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
+use crate::tiers::sled::durable;
 
 /// Limit of events that are handled before a tick that is due.
 const EVENTS_BEFORE_TICK: usize = 256;
@@ -297,11 +298,8 @@ impl GroupLoop {
         // Durable before the answer: once the group counts on this id, no other disk may use it.
         let written = self.parts.journal.write(&JournalRecord::Whole(stored.clone())).await;
         written.map_err(|error| error.to_string())?;
-        if let Err(error) = std::fs::remove_file(&self.parts.lost_state_file)
-            && error.kind() != std::io::ErrorKind::NotFound
-        {
-            return Err(error.to_string());
-        }
+        // If a loss of power brought the file back, the next start would delete the journal.
+        durable::remove(&self.parts.lost_state_file).map_err(|error| error.to_string())?;
         self.begin(&stored);
         Ok(id)
     }
@@ -403,7 +401,7 @@ impl GroupLoop {
 
     /// From its next start on this master waits to be added.
     fn leave_group(&mut self) {
-        if let Err(error) = std::fs::write(&self.parts.lost_state_file, self.me.to_string()) {
+        if let Err(error) = durable::replace(&self.parts.lost_state_file, self.me.to_string().as_bytes()) {
             error!(%error, file = %self.parts.lost_state_file.display(), "cannot note that this master has left its group; empty its folder by hand");
         }
         self.is_over = true;

@@ -38,6 +38,7 @@ use crate::net::service;
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
 use crate::tiers::TierError;
+use crate::tiers::sled::durable;
 
 /// Events that may wait for the master. Beyond that flow control slows the senders down.
 const QUEUE: usize = 1_024;
@@ -254,7 +255,7 @@ fn open(
     if has_lost_state && log.exists() {
         std::fs::remove_dir_all(&log).map_err(unusable)?;
     }
-    std::fs::create_dir_all(&log).map_err(unusable)?;
+    durable::create_dir(folder).map_err(unusable)?;
     let journal = SledJournal::open(&log, partitions, cache_bytes)?;
     if let Some(mut stored) = journal.load()? {
         let damaged = |source| TierError::Damaged { tier: "master", place: log.display().to_string(), source };

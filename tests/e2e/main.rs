@@ -24,6 +24,7 @@ mod hung;
 mod killed;
 mod long_lines;
 mod lost_folders;
+mod lost_values;
 mod lying_store;
 mod other_tools;
 mod query_log;

@@ -129,6 +129,7 @@ mod tests {
 
     use super::*;
     use crate::master::raft::wire::{EntryKind, HardState, LogEntry};
+    use crate::tiers::sled::simulated_disk::{DiskFault, SimulatedDisk, with_seeds};
 
     fn open(dir: &Path) -> SledJournal {
         SledJournal::open(dir, 64, 1 << 20).expect("opens")
@@ -177,25 +178,55 @@ mod tests {
     }
 
     #[test]
-    fn a_file_cut_anywhere_leaves_a_prefix() {
+    fn i5_no_vote_and_no_entry_is_lost_with_the_power_or_after_a_failed_sync() {
+        with_seeds(3, |mut dice| {
+            let mut disk = SimulatedDisk::new(dice.another());
+            // What was called durable, and the same with the record that was being written.
+            let mut possible = [None, None];
+            for _ in 0..6 {
+                disk.plan(dice.below(120), [DiskFault::Cut, DiskFault::FailedSync][dice.below(2)]);
+                let error = match SledJournal::open(&disk.path().join("master/log"), 64, 0) {
+                    Ok(journal) => {
+                        let mut stored = load(&journal);
+                        assert!(possible.contains(&stored));
+                        loop {
+                            let record = match &stored {
+                                None => beginning(),
+                                Some(stored) if dice.below(10) == 0 => JournalRecord::Whole(stored.clone()),
+                                Some(stored) => step(stored.entries.len() as u64 + 2),
+                            };
+                            let records = stored.clone().map(JournalRecord::Whole).into_iter().chain([record.clone()]);
+                            possible = [stored, Stored::replay(records).expect("well formed")];
+                            match block_on(journal.write(&record)) {
+                                Ok(()) => stored = possible[1].clone(),
+                                Err(error) => break error,
+                            }
+                        }
+                    }
+                    Err(error) => error,
+                };
+                assert!(error.is_retryable(), "{error}");
+                if disk.is_cut() {
+                    disk = disk.restart();
+                }
+            }
+            let disk = disk.restart();
+            assert!(possible.contains(&load(&open(&disk.path().join("master/log")))));
+        });
+    }
+
+    #[test]
+    fn i5_a_log_that_was_cut_after_a_stop_is_named() {
         let dir = tempfile::tempdir().expect("a folder");
         let journal = open(dir.path());
-        let mut records = vec![beginning()];
-        records.extend((2..=40).map(step));
-        records.iter().for_each(|record| write(&journal, record));
-        let wal = "wal/0000000000000000.wal";
-        let file = fs::read(dir.path().join(wal)).expect("the store's log");
-        let prefixes: Vec<Option<Stored>> =
-            (0..=records.len()).map(|len| Stored::replay(records[..len].to_vec()).expect("well formed")).collect();
-        let mut lengths = std::collections::BTreeSet::new();
-        for cut in (0..file.len()).step_by(file.len() / 23) {
-            let copy = tempfile::tempdir().expect("a folder");
-            fs::create_dir(copy.path().join("wal")).expect("a folder");
-            fs::write(copy.path().join(wal), &file[..cut]).expect("a copy");
-            let stored = load(&open(copy.path()));
-            let prefix = prefixes.iter().position(|prefix| *prefix == stored);
-            lengths.insert(prefix.expect("what is left is a prefix"));
-        }
-        assert!(lengths.len() > 1, "cuts leave more and less: {lengths:?}");
+        [beginning(), step(2), step(3)].iter().for_each(|record| write(&journal, record));
+        drop(journal);
+        let wal = dir.path().join("wal/0000000000000000.wal");
+        let whole = fs::read(&wal).expect("the store's log");
+        fs::write(&wal, &whole[..whole.len() / 2]).expect("it is ours");
+        let error = SledJournal::open(dir.path(), 64, 0).expect_err("epochs would go back").to_string();
+        assert!(error.contains(wal.to_str().expect("text")) && error.contains("backup"), "{error}");
+        fs::write(&wal, whole).expect("it is ours");
+        assert_eq!(load(&open(dir.path())).map(|stored| stored.hard.commit), Some(2));
     }
 }

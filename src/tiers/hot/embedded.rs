@@ -59,6 +59,12 @@ struct CommitEntry {
     remove: Vec<BlockKey>,
 }
 
+impl AsRef<SledStore> for EmbeddedHot {
+    fn as_ref(&self) -> &SledStore {
+        &self.store
+    }
+}
+
 impl EmbeddedHot {
     pub fn open(dir: &Path, partitions: u16, cache_bytes: usize) -> Result<Self, TierError> {
         let options = StoreOptions { tier: TIER, dir, partitions, cache_bytes, flush_every_ms: FLUSH_EVERY_MS };
@@ -68,13 +74,9 @@ impl EmbeddedHot {
         Ok(Self { store, partitions })
     }
 
-    pub fn store(&self) -> &SledStore {
-        &self.store
-    }
-
-    /// Resolves once everything written so far is durable.
+    /// Resolves once everything written so far is durable. For a process that stops.
     pub async fn flush(&self) -> Result<(), TierError> {
-        self.store.flush().await
+        self.store.flush_to_stop().await
     }
 
     /// Reads the sizes from the file system.

@@ -1,7 +1,8 @@
 //! The KV tier in an embedded store, with the heads in memory.
 //!
 //! Invariant: writing a chunk's link commits it; the link contains all of the chunk's changes to the head. So after a
-//! crash the head is rebuilt up to the last link, whatever else was lost.
+//! crash the head is rebuilt up to the last link, whatever else was lost. A partition that needs a chunk or a link which a damaged file
+//! has lost begins anew, but for its snapshot: as after any lost writes, its gate appends again what mq has.
 //!
 //! | key | value |
 //! |---|---|
@@ -10,6 +11,7 @@
 //! | `a`, partition, source (bincode) | progress of the source, as of the checkpoint or later |
 //! | `h`, partition | `Checkpoint`: tip and offset; links after it are replayed when the store is opened |
 //! | `s`, partition | epoch (u64 le), snapshot, CRC-32 |
+//! | `x`, partition | empty; there while the partition's other entries are being removed |
 
 use std::ops::Bound;
 use std::path::Path;
@@ -17,7 +19,7 @@ use std::sync::{Mutex, RwLock};
 
 use futures::FutureExt;
 
-use super::embedded_head::{HeadChange, StoredHead, chunk_key, partition_key, snapshot_epoch, tip_of};
+use super::embedded_head::{HeadChange, StoredHead, chunk_key, partition_key, read_snapshot, tip_of};
 use super::{Append, ChunkRead, Head, Kv, Snapshot};
 use crate::model::batch::Chunk;
 use crate::model::codec::{self, CodecError};
@@ -46,6 +48,12 @@ struct Partition {
     sweep: RwLock<()>,
 }
 
+impl AsRef<SledStore> for EmbeddedKv {
+    fn as_ref(&self) -> &SledStore {
+        &self.store
+    }
+}
+
 impl EmbeddedKv {
     pub fn open(dir: &Path, partitions: u16, cache_bytes: usize) -> Result<Self, TierError> {
         let options = StoreOptions { tier: TIER, dir, partitions, cache_bytes, flush_every_ms: FLUSH_EVERY_MS };
@@ -58,13 +66,9 @@ impl EmbeddedKv {
         Ok(Self { store, partitions })
     }
 
-    pub fn store(&self) -> &SledStore {
-        &self.store
-    }
-
-    /// Resolves once everything written so far is durable.
+    /// Resolves once everything written so far is durable. For a process that stops.
     pub async fn flush(&self) -> Result<(), TierError> {
-        self.store.flush().await
+        self.store.flush_to_stop().await
     }
 
     /// Reads the sizes from the file system.
@@ -91,6 +95,20 @@ impl EmbeddedKv {
     }
 
     fn chunks_now(&self, id: PartitionId, after: Tip, max_bytes: usize) -> Result<ChunkRead, TierError> {
+        match self.read_chunks(id, after, max_bytes)? {
+            Some(read) => Ok(read),
+            None => self.begin_anew(id).map(|()| ChunkRead::Broken),
+        }
+    }
+
+    fn begin_anew(&self, id: PartitionId) -> Result<(), TierError> {
+        let partition = self.partition(id);
+        let _sweeping = write(&partition.sweep);
+        lock(&partition.state).clear(&self.store, id)
+    }
+
+    /// `None`: the next chunk is lost.
+    fn read_chunks(&self, id: PartitionId, after: Tip, max_bytes: usize) -> Result<Option<ChunkRead>, TierError> {
         let partition = self.partition(id);
         let _no_sweep = read(&partition.sweep);
         let (tip, oldest_previous) = {
@@ -99,21 +117,21 @@ impl EmbeddedKv {
         };
         let mut previous = if after == Tip::default() { oldest_previous } else { after };
         if previous == tip {
-            return Ok(ChunkRead::Next(Vec::new()));
+            return Ok(Some(ChunkRead::Next(Vec::new())));
         }
         if previous > tip || previous < oldest_previous {
-            return Ok(ChunkRead::Broken);
+            return Ok(Some(ChunkRead::Broken));
         }
         let keys = (Bound::Excluded(chunk_key(b'c', id, previous)), Bound::Included(chunk_key(b'c', id, tip)));
         let mut chunks: Vec<Chunk> = Vec::new();
         let mut bytes = 0;
-        for found in self.store.scan(keys) {
-            let (_, value) = found?;
+        for found in self.store.scan_appended(keys) {
+            let (_, Some(value)) = found? else { return Ok((!chunks.is_empty()).then_some(ChunkRead::Next(chunks))) };
             let place = || format!("partition {id} chunk after {previous}");
             let chunk = self.store.decoded(place(), Chunk::decode(&value))?;
             if chunk.previous != previous {
                 return match chunks.is_empty() {
-                    true => Ok(ChunkRead::Broken),
+                    true => Ok(Some(ChunkRead::Broken)),
                     false => Err(self.store.damaged(place(), CodecError::malformed("chain", "a chunk is missing"))),
                 };
             }
@@ -129,7 +147,7 @@ impl EmbeddedKv {
                 let place = format!("partition {id} chunk after {previous}");
                 Err(self.store.damaged(place, CodecError::malformed("chain", "the tip's chunk is missing")))
             }
-            false => Ok(ChunkRead::Next(chunks)),
+            false => Ok(Some(ChunkRead::Next(chunks))),
         }
     }
 
@@ -139,7 +157,7 @@ impl EmbeddedKv {
         let _sweeping = write(&partition.sweep);
         let mut stored = lock(&partition.state);
         let is_there = through > stored.head.oldest_previous && through <= stored.head.tip;
-        if !is_there || self.store.get(&chunk_key(b'l', id, through))?.is_none() {
+        if !is_there || !self.store.contains(&chunk_key(b'l', id, through))? {
             return Ok(false);
         }
         let keys = (
@@ -147,8 +165,13 @@ impl EmbeddedKv {
             Bound::Included(chunk_key(b'l', id, through)),
         );
         let mut old = Vec::new();
-        for found in self.store.scan(keys).take(TRIM_STEP) {
+        for found in self.store.scan_appended(keys).take(TRIM_STEP) {
             let (key, value) = found?;
+            // A lost link does not tell its age. Its chunk is counted, and may go.
+            let Some(value) = value else {
+                old.push(tip_of(&key));
+                continue;
+            };
             let link: HeadChange = self.store.decoded(format!("partition {id} link"), codec::decode("link", &value))?;
             if link.at_ms >= before_ms {
                 break;
@@ -187,14 +210,7 @@ impl EmbeddedKv {
     fn snapshot_now(&self, id: PartitionId) -> Result<Option<Snapshot>, TierError> {
         // Take the lock: a snapshot that is being replaced would look damaged.
         let _stored = lock(&self.partition(id).state);
-        let Some(value) = self.store.get(&partition_key(b's', id))? else {
-            return Ok(None);
-        };
-        let place = || format!("partition {id} snapshot");
-        let len = self.store.decoded(place(), codec::unseal("snapshot", &value))?.len();
-        let epoch = self.store.decoded(place(), snapshot_epoch(&value))?;
-        let state = value.slice(8..len.max(8));
-        Ok(Some(Snapshot { epoch, state }))
+        read_snapshot(&self.store, id)
     }
 }
 

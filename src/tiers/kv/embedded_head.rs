@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
-use super::Head;
+use super::{Head, Snapshot};
 use crate::model::applied::{AppliedDelta, Progress};
-use crate::model::codec::{self, CodecError};
+use crate::model::codec;
 use crate::model::id::{Epoch, PartitionId, SourceId, Tip};
 use crate::tiers::TierError;
 use crate::tiers::mq::Offset;
@@ -50,6 +50,20 @@ struct Checkpoint {
 
 impl StoredHead {
     pub fn open(store: &SledStore, id: PartitionId) -> Result<Self, TierError> {
+        let rebuilt = if store.contains(&partition_key(b'x', id))? { None } else { Self::rebuild(store, id)? };
+        let is_whole = rebuilt.is_some();
+        let mut stored = rebuilt.unwrap_or_default();
+        // Whoever reads a damaged snapshot is told, and takes its copy. Its epoch may be any number, and must not fence anyone.
+        stored.snapshot_epoch = match read_snapshot(store, id) {
+            Err(TierError::Damaged { .. }) => None,
+            read => read?.map(|snapshot| snapshot.epoch),
+        };
+        if is_whole { stored.remove_unlinked(store, id) } else { stored.clear(store, id) }?;
+        Ok(stored)
+    }
+
+    /// `None`: a link that it needs is lost.
+    fn rebuild(store: &SledStore, id: PartitionId) -> Result<Option<Self>, TierError> {
         let mut stored = Self::default();
         let named = |what: &str| format!("partition {id} {what}");
         for found in store.scan(prefixed(&partition_key(b'a', id))) {
@@ -63,30 +77,43 @@ impl StoredHead {
             (stored.head.tip, stored.head.offset) = (checkpoint.tip, checkpoint.offset);
         }
         let links = prefixed(&partition_key(b'l', id));
-        stored.head.oldest_previous = match store.scan(links.clone()).next().transpose()? {
-            Some((_, value)) => store.decoded(named("link"), codec::decode::<HeadChange>("link", &value))?.previous,
+        let decode = |value: &[u8]| store.decoded(named("link"), codec::decode::<HeadChange>("link", value));
+        stored.head.oldest_previous = match store.scan_appended(links.clone()).next().transpose()? {
+            Some((_, Some(value))) => decode(&value)?.previous,
+            // The chain then begins behind it.
+            Some((key, None)) => tip_of(&key),
             None => stored.checkpoint,
         };
-        for found in store.scan((Bound::Excluded(chunk_key(b'l', id, stored.checkpoint)), links.1)) {
+        for found in store.scan_appended((Bound::Excluded(chunk_key(b'l', id, stored.checkpoint)), links.1)) {
             let (key, value) = found?;
             let tip = tip_of(&key);
             if store.is_lost(&chunk_key(b'c', id, tip))? {
                 break;
             }
-            stored.apply(tip, &store.decoded(named("link"), codec::decode("link", &value))?);
+            let Some(value) = value else { return Ok(None) };
+            stored.apply(tip, &decode(&value)?);
         }
-        // Whoever reads a damaged snapshot is told, and takes its copy.
-        stored.snapshot_epoch = store.get_first(&partition_key(b's', id))?.and_then(|it| snapshot_epoch(&it).ok());
-        stored.remove_unlinked(store, id)?;
-        Ok(stored)
+        Ok(Some(stored))
+    }
+
+    /// Removes the head and all chunks. If a crash interrupts that, the next start does it again.
+    pub fn clear(&mut self, store: &SledStore, id: PartitionId) -> Result<(), TierError> {
+        warn!(partition = id.0, "kv has lost chunks of this partition; its gate reads them again from mq");
+        let keys = b"halc".iter().flat_map(|kind| store.keys(prefixed(&partition_key(*kind, id))));
+        let keys = keys.collect::<Result<Vec<_>, _>>()?;
+        store.put(&partition_key(b'x', id), Vec::new());
+        keys.iter().for_each(|key| store.remove(key));
+        store.remove(&partition_key(b'x', id));
+        *self = Self { snapshot_epoch: self.snapshot_epoch, ..Self::default() };
+        Ok(())
     }
 
     /// Removes the remains of a crash: links without a chunk, and chunks that were being appended or trimmed.
     fn remove_unlinked(&self, store: &SledStore, id: PartitionId) -> Result<(), TierError> {
         let after = |kind| (Bound::Excluded(chunk_key(kind, id, self.head.tip)), prefixed(&partition_key(kind, id)).1);
-        let (first, _) = prefixed(&partition_key(b'c', id));
-        let trimmed = (first, Bound::Included(chunk_key(b'c', id, self.head.oldest_previous)));
-        let keys = store.keys(after(b'l')).chain(store.keys(trimmed)).chain(store.keys(after(b'c')));
+        let trimmed = |kind| partition_key(kind, id)..=chunk_key(kind, id, self.head.oldest_previous);
+        let keys = store.keys(after(b'l')).chain(store.keys(trimmed(b'l'))).chain(store.keys(trimmed(b'c')));
+        let keys = keys.chain(store.keys(after(b'c')));
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
         keys.iter().for_each(|key| store.remove(key));
         Ok(())
@@ -149,7 +176,10 @@ fn source_key(partition: PartitionId, source: &SourceId) -> Vec<u8> {
     key
 }
 
-pub fn snapshot_epoch(value: &Bytes) -> Result<Epoch, CodecError> {
-    let epoch = value.first_chunk::<8>().ok_or(CodecError::Truncated { what: "snapshot", len: value.len() })?;
-    Ok(u64::from_le_bytes(*epoch))
+pub fn read_snapshot(store: &SledStore, id: PartitionId) -> Result<Option<Snapshot>, TierError> {
+    let key = partition_key(b's', id);
+    let Some(value) = store.get(&key)? else { return Ok(None) };
+    let sealed = codec::unseal("snapshot", &value).map_err(|error| store.damaged_value(&key, error))?;
+    let epoch = sealed.first_chunk().ok_or_else(|| store.damaged_value(&key, "the snapshot is cut off"))?;
+    Ok(Some(Snapshot { epoch: u64::from_le_bytes(*epoch), state: value.slice(8..sealed.len()) }))
 }

@@ -1,6 +1,7 @@
 //! The message queue in an embedded store, with the newest batches of each partition in memory.
 //!
-//! Invariant: a batch can be read once it is durable, never before; offsets are dense, even after a crash.
+//! Invariant: a batch can be read once it is durable, never before; offsets are dense, even after a crash. To a reader, batches that a
+//! damaged file has lost look trimmed, so that they are stated as missing (I2).
 //!
 //! | key | value |
 //! |---|---|
@@ -8,7 +9,7 @@
 //! | `l`, partition | the log start offset (u64 be); batches before it may not have been removed yet |
 
 use std::collections::VecDeque;
-use std::ops::Bound;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
@@ -17,9 +18,10 @@ use futures::FutureExt;
 use tokio::sync::{oneshot, watch};
 
 use super::{Mq, MqRead, Offset};
-use crate::model::batch::Batch;
+use crate::model::batch::{Batch, BatchTime};
 use crate::model::codec::CodecError;
-use crate::model::id::PartitionId;
+use crate::model::id::{PartitionId, SourceId};
+use crate::model::position::{Position, Span};
 use crate::runtime::locks::{lock, read, write};
 use crate::tiers::sled::store::{SledStore, StoreOptions, prefixed};
 use crate::tiers::{TierError, TierFuture, TierUsage};
@@ -62,6 +64,12 @@ struct Log {
     tail_bytes: usize,
 }
 
+impl AsRef<SledStore> for EmbeddedMq {
+    fn as_ref(&self) -> &SledStore {
+        &self.store
+    }
+}
+
 impl EmbeddedMq {
     pub fn open(dir: &Path, partitions: u16, cache_bytes: usize) -> Result<Self, TierError> {
         // Readers follow closely behind, so the tail serves nearly all reads and gets most of the memory.
@@ -73,13 +81,9 @@ impl EmbeddedMq {
         Ok(Self { store, partitions, tail_bytes: AtomicUsize::new(0), tail_limit })
     }
 
-    pub fn store(&self) -> &SledStore {
-        &self.store
-    }
-
-    /// Resolves once everything published so far is durable.
+    /// Resolves once everything published so far is durable. For a process that stops.
     pub async fn flush(&self) -> Result<(), TierError> {
-        self.store.flush().await
+        self.store.flush_to_stop().await
     }
 
     /// Reads the sizes from the file system.
@@ -133,37 +137,68 @@ impl EmbeddedMq {
     fn read_now(&self, id: PartitionId, from: Offset, max_bytes: usize) -> Result<MqRead, TierError> {
         let partition = self.partition(id);
         let _no_sweep = read(&partition.sweep);
-        let (low, tail_start, end) = {
-            let log = lock(&partition.log);
-            let end = *partition.durable.borrow();
-            let from = from.max(log.low);
-            if from >= end || from >= log.tail_start() {
-                return Ok(MqRead { batches: log.tail_from(from, end, max_bytes), low: log.low, end });
+        // The offset behind the lost batches at `from`, if there are any.
+        let mut behind_lost = 0;
+        loop {
+            let (from, low, stored_end, end) = {
+                let log = lock(&partition.log);
+                let (low, end) = (log.low.max(behind_lost), *partition.durable.borrow());
+                let from = from.max(low);
+                if behind_lost > log.low && behind_lost == end {
+                    let is_last = log.end == end;
+                    drop(log);
+                    return Err(self.append_behind_lost(id, end, is_last));
+                }
+                if from >= end || from >= log.tail_start() {
+                    return Ok(MqRead { batches: log.tail_from(from, end, max_bytes), low, end });
+                }
+                (from, low, end.min(log.tail_start()), end)
+            };
+            let (first, batches) = self.read_stored(id, from..stored_end, max_bytes)?;
+            if !batches.is_empty() {
+                return Ok(MqRead { batches, low: if first > from { first } else { low }, end });
             }
-            (log.low, log.tail_start(), end)
-        };
-        let from = from.max(low);
-        let keys = (Bound::Included(batch_key(id, from)), Bound::Excluded(batch_key(id, end.min(tail_start))));
-        let mut batches = Vec::new();
-        let mut bytes = 0;
-        for (found, expected) in self.store.scan(keys).zip(from..) {
-            let place = || format!("partition {id} offset {expected}");
-            let (key, value) = found?;
-            if key != batch_key(id, expected) {
+            behind_lost = first;
+        }
+    }
+
+    /// Skips lost batches at the beginning, and ends before later ones. Gives the offset behind those that it has skipped, too.
+    fn read_stored(
+        &self,
+        id: PartitionId,
+        offsets: Range<Offset>,
+        max_bytes: usize,
+    ) -> Result<(Offset, Vec<(Offset, Batch)>), TierError> {
+        let mut stored = self.store.scan_appended(batch_key(id, offsets.start)..batch_key(id, offsets.end));
+        let (mut first, mut batches, mut bytes) = (offsets.start, Vec::new(), 0);
+        for offset in offsets {
+            let place = || format!("partition {id} offset {offset}");
+            let Some((_, value)) = stored.next().transpose()?.filter(|(key, _)| offset_of(key) == offset) else {
                 return Err(self.store.damaged(place(), CodecError::malformed("log", "the batch is missing")));
-            }
-            let batch = self.store.decoded(place(), Batch::decode(&value))?;
-            bytes += batch.size();
-            batches.push((expected, batch));
-            if bytes >= max_bytes {
-                break;
+            };
+            match value {
+                Some(value) => {
+                    let batch = self.store.decoded(place(), Batch::decode(&value))?;
+                    bytes += batch.size();
+                    batches.push((offset, batch));
+                    if bytes >= max_bytes {
+                        break;
+                    }
+                }
+                None if batches.is_empty() => first = offset + 1,
+                None => break,
             }
         }
-        if batches.is_empty() {
-            let place = format!("partition {id} offset {from}");
-            return Err(self.store.damaged(place, CodecError::malformed("log", "the batch is missing")));
-        }
-        Ok(MqRead { batches, low, end })
+        Ok((first, batches))
+    }
+
+    /// A gap shows only below something that is counted. So if the last batches are lost, one without rows follows them, and readers wait
+    /// for it. Like a chunk's own batch of offsets, it says that the offset behind the lost ones has been read.
+    fn append_behind_lost(&self, id: PartitionId, end: Offset, is_last: bool) -> TierError {
+        let span = Span::new(Position(end.into()), Position((end + 1).into()));
+        let appended = is_last.then(|| self.append(id, Batch::without_rows(SourceId::mq(), span, BatchTime::Unknown)));
+        let wait = || TierError::Busy { tier: TIER, reason: format!("partition {id} goes on behind lost batches") };
+        appended.and_then(Result::err).unwrap_or_else(wait)
     }
 
     /// Removes the next batches before `low`. Returns whether there are more.

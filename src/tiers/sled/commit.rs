@@ -5,25 +5,25 @@
 //! Invariant: a file of the write-ahead log goes once sled has its changes durably. One memtable is spilled at a time; if the next is full,
 //! flushes wait, and with them the writers. After a failure nothing is called durable any more.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use super::layers::StoreLayers;
 use super::memtable::{Change, Memtable};
+use super::open::WAL_DIR;
 use super::wal::{self, Wal};
-use crate::runtime::locks::{read, write};
+use crate::runtime::locks::{lock, read, write};
 use crate::tiers::TierError;
 
 /// Under this name sled keeps the number of the first log file that a start must replay.
 pub const FIRST_WAL: &str = "wal";
 /// A start reads the whole log. So a memtable is spilled, too, when changes of so many times its size have replaced each other in it.
 const MOST_LOGGED: usize = 8;
+const LEAST_MEMTABLE_BYTES: usize = 64 << 10;
 
 pub struct StoreWriter {
     layers: Arc<StoreLayers>,
     wal: Wal,
-    wal_dir: PathBuf,
     memtable_bytes: usize,
     /// Bytes of changes since the last spill began.
     logged: usize,
@@ -32,10 +32,11 @@ pub struct StoreWriter {
 }
 
 impl StoreWriter {
-    pub fn new(layers: Arc<StoreLayers>, (wal, wal_dir): (Wal, PathBuf), memtable_bytes: usize) -> Self {
+    pub fn new(layers: Arc<StoreLayers>, wal: Wal) -> Self {
+        let memtable_bytes = (layers.cache_bytes / 4).max(LEAST_MEMTABLE_BYTES);
         // Each start begins a file. So that they do not pile up, what was replayed is spilled with the first flush.
         let logged = if read(&layers.memtables).active.changes().is_empty() { 0 } else { memtable_bytes * MOST_LOGGED };
-        Self { layers, wal, wal_dir, memtable_bytes, logged, spill: None, failure: None }
+        Self { layers, wal, memtable_bytes, logged, spill: None, failure: None }
     }
 
     /// Makes everything durable that was written so far.
@@ -49,8 +50,13 @@ impl StoreWriter {
     fn try_flush(&mut self) -> Result<(), TierError> {
         let layers = self.layers.clone();
         let failed = |error| layers.disk.failed(&error);
-        let is_full = read(&layers.memtables).active.bytes() >= self.memtable_bytes
-            || self.logged >= self.memtable_bytes * MOST_LOGGED;
+        layers.disk.check()?;
+        let (wanted, is_stopping, bytes) = {
+            let mut memtables = write(&layers.memtables);
+            (memtables.spill_wanted.take(), std::mem::take(&mut memtables.is_stopping), memtables.active.bytes())
+        };
+        let is_full =
+            wanted.is_some() || bytes >= self.memtable_bytes || self.logged >= self.memtable_bytes * MOST_LOGGED;
         if let Some(spill) = self.spill.take_if(|spill| is_full || spill.is_finished()) {
             spill.join().unwrap_or_else(|_| Err(failed(std::io::Error::other("sled has panicked"))))?;
         }
@@ -58,6 +64,7 @@ impl StoreWriter {
             let mut memtables = write(&layers.memtables);
             let full = is_full.then(|| Arc::new(std::mem::take(&mut memtables.active)));
             memtables.spilling = full.clone().or(memtables.spilling.take());
+            memtables.spills += u64::from(is_full);
             memtables.unlogged_bytes = 0;
             (std::mem::take(&mut memtables.unlogged), full)
         };
@@ -70,11 +77,25 @@ impl StoreWriter {
             self.wal.commit(&changes).map_err(failed)?;
             self.logged += changes.iter().map(|(key, change)| change.bytes(key)).sum::<usize>();
         }
-        if let Some(full) = full {
-            let next = (self.wal_dir.clone(), self.wal.rotate().map_err(failed)?);
+        let logged = self.wal.durable_bytes();
+        if let Some(memtable) = full {
+            let next_wal = self.wal.rotate().map_err(failed)?;
+            let noted = layers.manifest.change(|manifest| {
+                manifest.set_logged(logged);
+                manifest.wal_bytes.push(0);
+                manifest.digest = None;
+            });
+            noted.map_err(failed)?;
             let layers = layers.clone();
-            let spill = thread::Builder::new().name("spill".into()).spawn(move || spill(&layers, &full, next));
+            let spill = thread::Builder::new().name("spill".into()).spawn(move || {
+                let result = spill(&layers, &memtable, next_wal);
+                // Whoever has asked may have stopped waiting.
+                drop(wanted.map(|wanted| wanted.send(result.clone())));
+                result
+            });
             (self.spill, self.logged) = (Some(spill.map_err(failed)?), 0);
+        } else if is_stopping {
+            layers.manifest.change(|manifest| manifest.set_logged(logged)).map_err(failed)?;
         }
         Ok(())
     }
@@ -87,10 +108,16 @@ impl Drop for StoreWriter {
     }
 }
 
-/// `next`: the first file of the log with later changes.
-fn spill(layers: &StoreLayers, memtable: &Memtable, (wal_dir, next): (PathBuf, u64)) -> Result<(), TierError> {
-    layers.tree.write(memtable, &layers.values)?;
-    layers.tree.set_control(FIRST_WAL, &next)?;
+/// `next_wal`: the first file of the log with later changes.
+fn spill(layers: &StoreLayers, memtable: &Memtable, next_wal: u64) -> Result<(), TierError> {
+    let (_writing, disk) = (lock(&layers.writing), &layers.disk);
+    let tree = layers.tree();
+    let _pins = tree.write(memtable, &layers.values, disk)?;
+    tree.set_control(FIRST_WAL, &next_wal)?;
     write(&layers.memtables).spilling = None;
-    wal::remove_before(&wal_dir, next).map_err(|error| layers.disk.failed(&error))
+    let noted = layers.manifest.change(|manifest| {
+        manifest.wal_bytes.drain(..(next_wal - manifest.first_wal) as usize);
+        (manifest.first_wal, manifest.digest) = (next_wal, Some(tree.db.digest()));
+    });
+    noted.and_then(|()| wal::remove_before(&disk.dir().join(WAL_DIR), next_wal)).map_err(|error| disk.failed(&error))
 }

@@ -4,18 +4,21 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
-use std::sync::{Arc, RwLock};
+use std::path::PathBuf;
+use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, Mutex, RwLock};
 
 use bytes::Bytes;
 use sled::IVec;
 
 use super::blobs::Blobs;
-use super::disk::Disk;
+use super::disk::{Disk, MISSING, damage};
+use super::manifest::ManifestFile;
 use super::memtable::{Change, Memtable};
 use super::pack::{self, Unpacked};
+use super::sweep::{FILE_MISSING, is_swept};
 use super::tree::{KeyRange, Tree, ValuePlace};
 use super::values::{Pointer, ValueLog};
-use crate::model::codec::CodecError;
 use crate::runtime::locks::read;
 use crate::tiers::TierError;
 
@@ -26,10 +29,15 @@ const MOST_STEP: usize = 256;
 #[derive(Debug)]
 pub struct StoreLayers {
     pub memtables: RwLock<Memtables>,
-    pub tree: Tree,
+    /// A purge replaces it by a copy.
+    pub tree: RwLock<Arc<Tree>>,
+    /// Held by whoever writes to sled: a spill, or a step of a copy.
+    pub writing: Mutex<()>,
     pub values: ValueLog,
     pub blobs: Blobs,
+    pub manifest: ManifestFile,
     pub disk: Disk,
+    pub cache_bytes: usize,
 }
 
 #[derive(Debug, Default)]
@@ -41,9 +49,27 @@ pub struct Memtables {
     pub unlogged_bytes: usize,
     /// On its way into sled.
     pub spilling: Option<Arc<Memtable>>,
+    /// How many have begun.
+    pub spills: u64,
+    /// The next flush is to spill, however little there is, and to tell the result here.
+    pub spill_wanted: Option<SyncSender<Result<(), TierError>>>,
+    /// The next flush is to write the length of the log into the manifest.
+    pub is_stopping: bool,
 }
 
 impl Memtables {
+    /// `elsewhere`: bytes of it that were written to another file.
+    pub fn insert(&mut self, key: IVec, change: Change, elsewhere: usize) {
+        self.unlogged_bytes += change.bytes(&key) + elsewhere;
+        self.unlogged.push((key.clone(), change.clone()));
+        self.active.insert(key, change);
+    }
+
+    /// `None`: `active` does not know the key.
+    pub fn active_place(&self, key: &[u8]) -> Option<Option<ValuePlace>> {
+        self.active.changes().get(key).map(place_of)
+    }
+
     fn oldest_first(&self) -> impl DoubleEndedIterator<Item = &BTreeMap<IVec, Change>> {
         self.spilling.as_deref().into_iter().chain([&self.active]).map(Memtable::changes)
     }
@@ -71,9 +97,13 @@ fn is_empty(range: KeyRange<'_>) -> bool {
 }
 
 impl StoreLayers {
+    pub fn tree(&self) -> Arc<Tree> {
+        read(&self.tree).clone()
+    }
+
     pub fn place(&self, key: &[u8]) -> Result<Option<ValuePlace>, TierError> {
         let changed = read(&self.memtables).oldest_first().rev().find_map(|changes| changes.get(key).map(place_of));
-        changed.map_or_else(|| self.tree.place(key), Ok)
+        changed.map_or_else(|| self.tree().place(key), Ok)
     }
 
     /// The keys of a range in order. Read while the iterator advances, so not a consistent view.
@@ -106,7 +136,8 @@ impl StoreLayers {
             changes.range::<[u8], _>(range).take(count).map(|(key, change)| (key.clone(), place_of(change))).collect()
         };
         let mut layers: Vec<Vec<_>> = read(&self.memtables).oldest_first().map(first).collect();
-        layers.insert(0, self.tree.places(range, count)?.into_iter().map(|(key, place)| (key, Some(place))).collect());
+        layers
+            .insert(0, self.tree().places(range, count)?.into_iter().map(|(key, place)| (key, Some(place))).collect());
         let cut = layers.iter().filter(|layer| layer.len() >= count);
         let until = cut.filter_map(|layer| layer.iter().map(|(key, _)| key).max()).min().cloned();
         let mut newest = BTreeMap::new();
@@ -124,28 +155,55 @@ impl StoreLayers {
             }
             let last = |changes: &BTreeMap<IVec, Change>| Some(changes.range::<[u8], _>(range).next_back()?.0.clone());
             let changed = read(&self.memtables).oldest_first().filter_map(last).max();
-            match changed.max(self.tree.last_key(range)?) {
+            match changed.max(self.tree().last_key(range)?) {
                 Some(removed) if self.place(&removed)?.is_none() => end = Bound::Excluded(removed),
                 last => return Ok(last),
             }
         }
     }
 
-    pub fn value(&self, key: &[u8], place: ValuePlace, last: &mut LastPack) -> Result<Bytes, TierError> {
-        let record = |pointer| self.values.read(pointer).map_err(|error| self.disk.error(&error));
-        let value = match place {
-            ValuePlace::Here(value) => Some(value),
-            ValuePlace::Pieces { first, len, generation } => Some(self.tree.join(key, &first, len, generation)?),
-            ValuePlace::Logged(pointer) => record(pointer)?.filter(|(name, _)| name == key).map(|(_, value)| value),
-            ValuePlace::Packed(pointer) => {
-                if last.as_ref().is_none_or(|(known, _)| *known != pointer) {
-                    *last = record(pointer)?.and_then(|(_, record)| Some((pointer, Unpacked::new(&record)?)));
-                }
-                last.as_ref().and_then(|(_, pack)| pack.get(key))
+    /// `None`: its record in the value log is damaged or cut off.
+    pub fn value(&self, key: &[u8], place: ValuePlace, last: &mut LastPack) -> Result<Option<Bytes>, TierError> {
+        let failed = |error| self.disk.error(&error);
+        let pointer = match place {
+            ValuePlace::Here(value) => return Ok(Some(value)),
+            ValuePlace::Pieces { first, len, generation } => {
+                return self.tree().join(key, &first, len, generation).map(Some);
             }
-            ValuePlace::Blob(number) => self.blobs.read(key, number, u64::MAX).map_err(|it| self.disk.error(&it))?,
+            ValuePlace::Blob(number) => {
+                let missing = || failed(damage(&self.blobs.path(key, number), MISSING));
+                return self.blobs.read(key, number).map_err(failed)?.ok_or_else(missing).map(Some);
+            }
+            ValuePlace::Logged(pointer) | ValuePlace::Packed(pointer) => pointer,
         };
-        value.ok_or_else(|| self.disk.damaged(CodecError::malformed("stored value", "its file does not have it")))
+        if let Some((_, pack)) = last.as_ref().filter(|(known, _)| *known == pointer) {
+            return Ok(pack.get(key));
+        }
+        let Some(file) = self.values.file(pointer.file).map_err(failed)? else {
+            return match self.place(key)? {
+                // A purge has moved it.
+                Some(now) if now != place => self.value(key, now, last),
+                Some(_) if !is_swept(self, pointer.file)? => {
+                    Err(failed(damage(&self.values.path(pointer.file), FILE_MISSING)))
+                }
+                _ => Ok(None),
+            };
+        };
+        let Some((name, record)) = file.read(pointer.offset).map_err(failed)? else { return Ok(None) };
+        if place == ValuePlace::Logged(pointer) {
+            return Ok((name == key).then_some(record));
+        }
+        *last = Unpacked::new(&record).map(|pack| (pointer, pack));
+        Ok(last.as_ref().and_then(|(_, pack)| pack.get(key)))
+    }
+
+    /// The file that has this value, or else the store's folder.
+    pub fn file_of(&self, key: &[u8], place: &ValuePlace) -> PathBuf {
+        match (place, place.pointer()) {
+            (ValuePlace::Blob(number), _) => self.blobs.path(key, *number),
+            (_, Some(pointer)) if pointer != Pointer::NOWHERE => self.values.path(pointer.file),
+            _ => self.disk.dir().into(),
+        }
     }
 
     /// Does a key still have its value in this record of the value log?
@@ -153,10 +211,6 @@ impl StoreLayers {
         let Some((first, last)) = pack::first_and_last(name) else {
             return Ok(self.place(name)? == Some(ValuePlace::Logged(pointer)));
         };
-        // The keys of a pack that was just written are still found in the memtable, so it would look unused.
-        if read(&self.memtables).spilling.is_some() {
-            return Ok(true);
-        }
         for found in self.places((Bound::Included(first), Bound::Included(last))) {
             if found?.1 == ValuePlace::Packed(pointer) {
                 return Ok(true);

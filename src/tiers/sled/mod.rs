@@ -5,20 +5,35 @@
 //!             ╰─────── spill ──▶ tree     sled, when the memtable is full
 //!                                 ├─▶ values   what comes and goes in order: large values as they are, small ones in packs
 //!                                 ╰─▶ blobs    large values that replace each other
+//! manifest                                     what the others must have
 //! ```
 //!
-//! Invariant: everything that was flushed survives a crash.
+//! Locks are taken in this order: an adapter's own, `purging`, `writing`, then `syncing` of the value log or `packs` of the tree. While any other lock
+//! of the store is held, none is taken.
+//!
+//! Invariant: everything that was flushed survives a loss of power. Damage is named, and never read as a value.
 
 mod blobs;
 mod commit;
+#[cfg(test)]
+mod damage_tests;
+mod database;
 pub mod disk;
+pub mod durable;
 pub mod flush;
 mod layers;
+mod manifest;
 mod memtable;
 mod open;
 mod pack;
+#[cfg(test)]
+mod power_tests;
+mod purge;
 pub mod reopening_service;
+#[cfg(test)]
+pub(crate) mod simulated_disk;
 pub mod store;
+mod sweep;
 mod tree;
 mod values;
 mod wal;

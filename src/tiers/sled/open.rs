@@ -1,104 +1,105 @@
-//! Opens a sled database despite the leftovers of a previous process.
+//! Opens the files of a store, and holds them against its manifest.
 //!
-//! Invariant: removes only files that sled had not finished writing, and never reports an unfinished file as damage.
-//!
-//! - The file lock may outlive the last handle by a moment, so opening is retried.
-//! - At each start sled writes a snapshot of its log to a file, which it renames when it is complete. If the process is killed
-//!   before that, sled 0.34 takes the unfinished file for the newest snapshot (`Config::get_snapshot_files`), and does not
-//!   truncate it before writing it again. So such files are removed first; the log that they summarise is still there.
+//! Invariant: a store that lacks what was durable is refused, with the name of the file, and opens once that file is back. Only values in
+//! the value log and blobs are checked later, when they are read.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::collections::BTreeSet;
+use std::io;
 use std::path::Path;
-use std::time::Duration;
-use std::{fs, io, thread};
+use std::sync::{Arc, Mutex, RwLock};
 
-use sled::Db;
-
+use super::blobs::Blobs;
+use super::commit::FIRST_WAL;
+use super::database::{self, DB_FILE, SledDatabase};
+use super::disk::{Disk, MISSING, damage};
+use super::durable;
+use super::layers::{Memtables, StoreLayers};
+use super::manifest::{MANIFEST, ManifestFile, StoreManifest};
+use super::memtable::Change;
 use super::store::StoreOptions;
-use crate::model::codec::CodecError;
+use super::sweep;
+use super::tree::{self, Tree};
+use super::values::{Pointer, ValueLog};
+use super::wal::{self, Wal};
 use crate::tiers::TierError;
 
-const MAX_ATTEMPTS: u32 = 100;
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// The segment size of sled's log, fixed when a store is created.
-const SEGMENT_BYTES: usize = 2 << 20;
-/// Stores whose content comes back from the files of the cold tier.
-const REMADE: [&str; 3] = ["mq", "kv", "hot"];
-/// For people whose store cannot be opened.
-const WAY_OUT: &str = "it is damaged. Move its folder away and start again: the content comes back from the tier 'cold', if this release \
-    has run for some minutes. Then send the last rows again. Else restore the data folder from a copy";
-const WITHOUT_COPY: &str = "it is damaged. Restore the data folder from a copy. Without one, move the whole data folder away, start anew, \
-    and load the rows again";
-/// Prefix and suffix of unfinished snapshots.
-const UNFINISHED: (&str, &str) = ("snap.", ".generating");
+pub const VALUES_DIR: &str = "values";
+pub const WAL_DIR: &str = "wal";
+/// sled has a folder `blobs` of its own.
+pub const BLOBS_DIR: &str = "large";
 
-/// The folder must not be in use by another process.
-#[expect(clippy::disallowed_methods, reason = "a store is opened before any arbiter runs")]
-pub fn open_with_retries(options: StoreOptions<'_>) -> Result<Db, TierError> {
-    let tier = options.tier;
-    let unusable =
-        |error: String| TierError::Unavailable { tier, reason: format!("{}: {error}", options.dir.display()) };
-    remove_unfinished(options.dir).map_err(|error| unusable(error.to_string()))?;
-    let config = sled::Config::new()
-        .path(options.dir)
-        .segment_size(SEGMENT_BYTES)
-        .cache_capacity(options.cache_bytes.max(1 << 20) as u64)
-        // Each spill does that.
-        .flush_every_ms(None);
-    let mut attempts = 1;
-    loop {
-        // sled panics over some kinds of damage, such as a page of zeros.
-        let opened = catch_unwind(AssertUnwindSafe(|| config.open()));
-        match opened.unwrap_or_else(|_| Err(sled::Error::Corruption { at: None, bt: () })) {
-            Ok(db) => return Ok(db),
-            Err(sled::Error::Io(error)) if attempts < MAX_ATTEMPTS && error.to_string().contains("lock") => {
-                attempts += 1;
-                thread::sleep(RETRY_PAUSE);
-            }
-            Err(sled::Error::Corruption { .. }) => return Err(damaged(options)),
-            Err(error) => return Err(unusable(error.to_string())),
-        }
+pub fn open(options: StoreOptions<'_>) -> Result<(StoreLayers, Wal), TierError> {
+    let StoreOptions { tier, dir, cache_bytes, .. } = options;
+    let disk = Disk::new(tier, dir);
+    let failed = |error| disk.error(&error);
+    durable::create_dir(dir).map_err(failed)?;
+    let manifest = StoreManifest::read(dir).map_err(failed)?;
+    let number = find_database(dir, manifest.as_ref()).map_err(failed)?;
+    let mut value_files = BTreeSet::new();
+    let db = SledDatabase::open(&database::folder(dir, number), cache_bytes / 2, &disk, |key, entry| {
+        value_files.extend(tree::pointer_in(key, entry).map(|pointer| pointer.file));
+    })?;
+    let (digest, spilled) = (db.digest(), tree::control(&db, FIRST_WAL)?.unwrap_or(0));
+    if manifest.as_ref().is_some_and(|it| it.digest.is_some_and(|it| it != digest) || spilled < it.first_wal) {
+        return Err(db.damaged("its entries are not those that were written"));
     }
-}
 
-/// The store's files have lost what cannot be found again.
-pub fn damaged(options: StoreOptions<'_>) -> TierError {
-    let place = options.dir.display().to_string();
-    let way_out = if REMADE.contains(&options.tier) { WAY_OUT } else { WITHOUT_COPY };
-    TierError::Damaged { tier: options.tier, place, source: CodecError::malformed("store", way_out) }
-}
+    // sled hears of the end of a spill before the manifest does. If it has, the log's files are replayed once more.
+    let (first_wal, least_bytes) = manifest.as_ref().map_or((spilled, &[][..]), |it| (it.first_wal, &it.wal_bytes));
+    let mut memtables = Memtables::default();
+    let replayed = wal::replay(&dir.join(WAL_DIR), first_wal, least_bytes, |key, change| {
+        if let Change::Logged(pointer) = change {
+            value_files.insert(pointer.file);
+        }
+        memtables.active.insert(key, change);
+    });
+    let mut wal_bytes = replayed.map_err(failed)?;
+    let next_wal = first_wal + wal_bytes.len() as u64;
 
-fn remove_unfinished(dir: &Path) -> io::Result<()> {
-    let entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
+    // Each start begins a file of the log, so these 2^32 numbers are its own. Earlier releases counted starts in sled.
+    let generation = (u64::from(tree::control::<u32>(&db, "opened")?.unwrap_or(0)) + next_wal + 1) << 32;
+    // Releases without a write-ahead log named values before they were durable.
+    let synced = tree::control(&db, "synced")?.unwrap_or(Pointer::NOWHERE);
+    let values =
+        ValueLog::open(&dir.join(VALUES_DIR), (next_wal == 0).then_some(synced), generation).map_err(failed)?;
+    let blobs = Blobs::open(&dir.join(BLOBS_DIR), generation).map_err(failed)?;
+    wal_bytes.push(0);
+    let layers = StoreLayers {
+        memtables: RwLock::new(memtables),
+        tree: RwLock::new(Arc::new(Tree::new(db, number, generation))),
+        writing: Mutex::default(),
+        values,
+        blobs,
+        manifest: ManifestFile::new(dir, StoreManifest { sled: number, digest: Some(digest), first_wal, wal_bytes }),
+        disk: disk.clone(),
+        cache_bytes,
     };
-    for entry in entries {
-        let entry = entry?;
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        if name.starts_with(UNFINISHED.0) && name.ends_with(UNFINISHED.1) {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
+    sweep::check_files(&layers, value_files)?;
+
+    let wal = Wal::begin(&dir.join(WAL_DIR), next_wal).map_err(failed)?;
+    layers.manifest.write().map_err(failed)?;
+    database::remove_others(dir, number)
+        .and_then(|()| wal::remove_before(&dir.join(WAL_DIR), first_wal))
+        .map_err(failed)?;
+    Ok((layers, wal))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_summary_that_a_killed_process_left_unfinished_damages_nothing() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let dir = folder.path().join("kv");
-        let options = StoreOptions { tier: "kv", dir: &dir, partitions: 1, cache_bytes: 1 << 20, flush_every_ms: 10 };
-        let db = open_with_retries(options).expect("a new one");
-        db.insert(b"a", b"1").expect("room");
-        db.flush().expect("room");
-        drop(db);
-        fs::write(dir.join("snap.00000000FFFFFFFF.generating"), [7; 100]).expect("room");
-        let db = open_with_retries(options).expect("what was finished is whole");
-        assert_eq!(db.get(b"a").expect("it is read").as_deref(), Some(&b"1"[..]));
+/// The number of sled's folder. That of a new store is made.
+fn find_database(dir: &Path, manifest: Option<&StoreManifest>) -> io::Result<u32> {
+    let number = manifest.map_or(0, |manifest| manifest.sled);
+    let file = database::folder(dir, number).join(DB_FILE);
+    if file.try_exists()? {
+        durable::reload(&file)?;
+        return Ok(number);
     }
+    if manifest.is_some() || dir.join("conf").try_exists()? {
+        return Err(damage(&file, MISSING));
+    }
+    if wal::was_used(&dir.join(WAL_DIR))? {
+        return Err(damage(&dir.join(MANIFEST), MISSING));
+    }
+    // A crash during the first start may have left anything of it.
+    database::remove_others(dir, 0)?;
+    durable::create_dir(&database::folder(dir, 1))?;
+    Ok(1)
 }

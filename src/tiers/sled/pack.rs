@@ -72,6 +72,10 @@ impl Unpacked {
         Change::read_all(&zstd::decode_all(record).ok()?).map(Self)
     }
 
+    pub fn into_keys(self) -> Vec<IVec> {
+        self.0.into_iter().map(|(key, _)| key).collect()
+    }
+
     pub fn get(&self, key: &[u8]) -> Option<Bytes> {
         match &self.0[self.0.binary_search_by(|(known, _)| (**known).cmp(key)).ok()?] {
             (_, Change::Appended(value)) => Some(value.clone()),

@@ -11,12 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::disk::Disk;
+use super::store::SledStore;
 use crate::model::batch::Batch;
 use crate::model::id::{PartitionId, Tip};
 use crate::model::units::Millis;
@@ -105,6 +106,18 @@ impl<T: Embedded> Reopening<T> {
     }
 }
 
+impl<T: Embedded + AsRef<SledStore>> Reopening<T> {
+    /// Resolves once no file of the tier has anything that was trimmed, removed or replaced before the call. It goes on if the future is
+    /// dropped. After an error, call it again.
+    pub async fn purge(&self) -> Result<(), TierError> {
+        let (tier, (done, purged)) = (self.now()?, oneshot::channel());
+        // Not a thread of the runtime, for which a process that stops would wait.
+        let purge = move || drop(done.send(AsRef::<SledStore>::as_ref(&*tier).purge()));
+        std::thread::Builder::new().name("purge".into()).spawn(purge).map_err(|it| self.closed(&it.to_string()))?;
+        purged.await.unwrap_or_else(|_| Err(self.closed("the purge has panicked")))
+    }
+}
+
 async fn reopen_after_failures<T: Embedded>(tier: &'static str, current: watch::Sender<Current<T>>, open: Open<T>) {
     loop {
         let failure = match &*current.borrow() {
@@ -165,19 +178,19 @@ fn has_room(dir: &Path) -> std::io::Result<()> {
 
 impl Embedded for EmbeddedMq {
     fn disk(&self) -> &Disk {
-        self.store().disk()
+        self.as_ref().disk()
     }
 }
 
 impl Embedded for EmbeddedKv {
     fn disk(&self) -> &Disk {
-        self.store().disk()
+        self.as_ref().disk()
     }
 }
 
 impl Embedded for EmbeddedHot {
     fn disk(&self) -> &Disk {
-        self.store().disk()
+        self.as_ref().disk()
     }
 }
 

@@ -3,53 +3,50 @@
 //! Invariant: after a crash the store contains a prefix of its writes in their order, including everything that a flush
 //! reported as durable. A value is there completely or not at all.
 
-use std::fs::{self, File};
-use std::io;
+use std::fs;
 use std::ops::{Bound, RangeBounds};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use sled::IVec;
 use tokio::sync::oneshot;
-use tracing::warn;
+use tracing::{error, warn};
 
-use super::blobs::Blobs;
-use super::commit::{FIRST_WAL, StoreWriter};
-use super::disk::Disk;
+use super::commit::StoreWriter;
+use super::disk::{Disk, damage};
+use super::durable;
 use super::flush::{FlushCallback, Flusher};
-use super::layers::{Memtables, StoreLayers};
+use super::layers::{LastPack, StoreLayers};
 use super::memtable::Change;
-use super::open::{damaged, open_with_retries};
-use super::tree::{KeyRange, PIECE_BYTES, Tree, ValuePlace};
-use super::values::{self, Pointer, Swept, ValueLog};
-use super::wal::Wal;
+use super::open::{self, BLOBS_DIR, WAL_DIR};
+use super::sweep::{SWEPT_KEY, SweepCursor, Swept};
+use super::tree::{KeyRange, ValuePlace};
+use super::values::FilePin;
 use crate::model::codec::{self, CodecError};
-use crate::runtime::locks::{read, write};
+use crate::runtime::locks::{lock, read, write};
 use crate::tiers::TierError;
 
 /// The layout that the store was created with.
 const LAYOUT_KEY: &[u8] = b"!layout";
-const VALUES_DIR: &str = "values";
-const WAL_DIR: &str = "wal";
-/// sled has a folder `blobs` of its own.
-const BLOBS_DIR: &str = "large";
 /// Writers wait if so many bytes wait for a flush. One with as many may be under way.
 const MAX_UNLOGGED_BYTES: usize = 16 << 20;
-const LEAST_MEMTABLE_BYTES: usize = 64 << 10;
 /// From this size on, an appended value gains too little in a pack to be written twice.
 const LARGE_BYTES: usize = 4 << 10;
-/// The position before anything is durable.
-const LOG_START: Pointer = Pointer { file: 0, offset: 0 };
+const VALUE_LOST: &str = "a value in it is cut off, or its checksum does not match";
 
 /// The store of one tier.
 #[derive(Debug)]
 pub struct SledStore {
     tier: &'static str,
     flusher: Flusher,
-    layers: Arc<StoreLayers>,
-    dir: PathBuf,
+    pub(super) layers: Arc<StoreLayers>,
+    /// `None` while a thread sweeps.
+    cursor: Mutex<Option<SweepCursor>>,
+    pub(super) purging: Mutex<()>,
+    /// The file whose lost values were logged last.
+    logged_loss: Mutex<PathBuf>,
 }
 
 /// How to open a store.
@@ -66,35 +63,16 @@ pub struct StoreOptions<'a> {
 
 impl SledStore {
     pub fn open(options: StoreOptions<'_>) -> Result<Self, TierError> {
-        let StoreOptions { tier, dir, .. } = options;
-        let disk = Disk::new(tier, dir);
-        let failed = |error: io::Error| match error.kind() {
-            // Also if sled has forgotten what the files beside it show.
-            io::ErrorKind::InvalidData => damaged(options),
-            _ => disk.error(&error),
-        };
-        let db = open_with_retries(StoreOptions { cache_bytes: options.cache_bytes / 2, ..options })?;
-        let tree = Tree::new(db, File::open(dir.join("db")).map_err(failed)?, disk.clone());
-        let generation = tree.count_start()?;
-        let mut memtables = Memtables::default();
-        let mut synced = tree.control("synced")?.unwrap_or(LOG_START);
-        let wal = Wal::open(&dir.join(WAL_DIR), tree.control(FIRST_WAL)?.unwrap_or(0), |key, change| {
-            if let Change::Logged(pointer) = change {
-                synced = synced.max(pointer);
-            }
-            memtables.active.insert(key, change);
-        });
-        let wal = (wal.map_err(failed)?, dir.join(WAL_DIR));
-        let values = ValueLog::open(&dir.join(VALUES_DIR), synced, generation).map_err(failed)?;
-        let blobs = Blobs::open(&dir.join(BLOBS_DIR)).map_err(failed)?;
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
-        let layers = Arc::new(StoreLayers { memtables: RwLock::new(memtables), tree, values, blobs, disk });
-        let mut writer = StoreWriter::new(layers.clone(), wal, (options.cache_bytes / 4).max(LEAST_MEMTABLE_BYTES));
+        let (layers, wal) = open::open(options)?;
+        let (tier, layers) = (options.tier, Arc::new(layers));
+        let mut writer = StoreWriter::new(layers.clone(), wal);
         let every = Duration::from_millis(options.flush_every_ms);
         let flusher = Flusher::start(tier, every, move || writer.flush())?;
-        let store = Self { tier, flusher, layers, dir: dir.into() };
+        let cursor = Mutex::new(Some(SweepCursor::default()));
+        let store = Self { tier, flusher, layers, cursor, purging: Mutex::default(), logged_loss: Mutex::default() };
         store.check_layout(options.partitions)?;
-        store.remove_unnamed_blobs()?;
+        // A crash leaves them.
+        store.unnamed_blobs()?.iter().try_for_each(fs::remove_file).map_err(|error| store.disk().error(&error))?;
         Ok(store)
     }
 
@@ -112,23 +90,19 @@ impl SledStore {
         }
     }
 
-    /// A crash leaves them.
-    fn remove_unnamed_blobs(&self) -> Result<(), TierError> {
-        let failed = |error| self.disk().error(&error);
-        for (key, number) in self.layers.blobs.list().map_err(failed)? {
+    pub(super) fn unnamed_blobs(&self) -> Result<Vec<PathBuf>, TierError> {
+        let mut unnamed = Vec::new();
+        for (key, number) in self.layers.blobs.list().map_err(|error| self.disk().error(&error))? {
             if self.layers.place(&key)? != Some(ValuePlace::Blob(number)) {
-                fs::remove_file(self.layers.blobs.path(&key, number)).map_err(failed)?;
+                unnamed.push(self.layers.blobs.path(&key, number));
             }
         }
-        Ok(())
+        Ok(unnamed)
     }
 
     /// `elsewhere`: bytes of it that were written to another file.
     fn change(&self, key: &[u8], change: Change, elsewhere: usize) {
-        let (key, mut memtables) = (IVec::from(key), write(&self.layers.memtables));
-        memtables.unlogged_bytes += change.bytes(&key) + elsewhere;
-        memtables.unlogged.push((key.clone(), change.clone()));
-        memtables.active.insert(key, change);
+        write(&self.layers.memtables).insert(key.into(), change, elsewhere);
     }
 
     /// Sets `key` to `value`.
@@ -138,20 +112,25 @@ impl SledStore {
 
     /// Like `put`, for values that come in order, are never replaced, and are removed in about the same order.
     pub fn append(&self, key: &[u8], value: Vec<u8>) -> Result<(), TierError> {
-        if value.len() < LARGE_BYTES {
-            self.change(key, Change::Appended(value.into_boxed_slice().into()), 0);
-        } else {
-            let pointer = self.layers.values.append(key, &value).map_err(|error| self.disk().error(&error))?;
-            self.change(key, Change::Logged(pointer), value.len());
-        }
+        let (change, elsewhere, _pin) = self.appended(key, value)?;
+        self.change(key, change, elsewhere);
         Ok(())
     }
 
-    /// Like `put`, for a few keys with large values. Nobody else may read or write the key meanwhile.
+    /// The change that appends a value, and how many bytes were written to the value log for it.
+    pub(super) fn appended(&self, key: &[u8], value: Vec<u8>) -> Result<(Change, usize, Option<FilePin>), TierError> {
+        if value.len() < LARGE_BYTES {
+            return Ok((Change::Appended(value.into_boxed_slice().into()), 0, None));
+        }
+        let (pointer, pin) = self.layers.values.append(key, &value).map_err(|error| self.disk().error(&error))?;
+        Ok((Change::Logged(pointer), value.len(), Some(pin)))
+    }
+
+    /// Like `put`, for a few keys with large values, which have a checksum of their own. Nobody else may read or write the key meanwhile.
     pub fn put_large(&self, key: &[u8], value: &[u8]) -> Result<(), TierError> {
-        let (before, number) = (self.layers.place(key)?, self.layers.tree.next_generation());
-        self.layers.blobs.write(key, number, value).map_err(|error| self.disk().error(&error))?;
-        self.change(key, Change::Blob(number), value.len());
+        let before = self.layers.place(key)?;
+        let name = |number| self.change(key, Change::Blob(number), value.len());
+        self.layers.blobs.write(key, value, name).map_err(|error| self.disk().error(&error))?;
         if let Some(ValuePlace::Blob(before)) = before {
             self.delete_after_flush(self.layers.blobs.path(key, before));
         }
@@ -171,48 +150,71 @@ impl SledStore {
 
     /// Does one step of freeing the disk space of removed values. Returns whether more steps are needed.
     pub fn sweep(&self) -> Result<bool, TierError> {
-        let is_live = |name: &[u8], pointer| self.layers.is_live(name, pointer).map_err(SweepError::Tier);
-        let swept = self.layers.values.sweep(is_live).map_err(|error| match error {
-            SweepError::Tier(error) => error,
-            SweepError::Io(error) => self.disk().error(&error),
-        })?;
-        if let Swept::Unused(file) = swept {
-            self.delete_after_flush(values::path(&self.dir.join(VALUES_DIR), file));
+        let Some(mut cursor) = lock(&self.cursor).take() else { return Ok(false) };
+        let swept = cursor.step(&self.layers);
+        if let Ok(Swept::Unused(file)) = swept {
+            self.layers.values.forget(file);
+            self.put(SWEPT_KEY, codec::encode(&file));
+            self.delete_after_flush(self.layers.values.path(file));
         }
-        Ok(swept != Swept::Nothing)
+        *lock(&self.cursor) = Some(cursor);
+        Ok(swept? != Swept::Nothing)
     }
 
     /// Only then it is durable that nothing names the file. If it stays, it is found again after the next start.
     fn delete_after_flush(&self, file: PathBuf) {
         let tier = self.tier;
         self.after_flush(Box::new(move |result| {
-            if let Err(error) = result.clone().map_or(Ok(()), |()| fs::remove_file(&file)) {
+            if let Err(error) =
+                result.clone().map_or(Ok(()), |()| durable::unless_missing(fs::remove_file(&file)).map(drop))
+            {
                 warn!(tier, file = %file.display(), %error, "cannot delete an unused file");
             }
         }));
     }
 
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, TierError> {
-        self.layers.place(key)?.map(|place| self.layers.value(key, place, &mut None)).transpose()
+        let value = |place| self.value(key, place, &mut None)?.ok_or_else(|| self.damaged_value(key, VALUE_LOST));
+        self.layers.place(key)?.map(value).transpose()
     }
 
-    /// The first bytes of a value. They are there also if the rest is damaged.
-    pub fn get_first(&self, key: &[u8]) -> Result<Option<Bytes>, TierError> {
-        match self.layers.place(key)? {
-            Some(ValuePlace::Pieces { first, .. }) => Ok(Some(first)),
-            Some(ValuePlace::Blob(number)) => {
-                self.layers.blobs.read(key, number, PIECE_BYTES as u64).map_err(|error| self.disk().error(&error))
+    fn value(&self, key: &[u8], place: ValuePlace, last_pack: &mut LastPack) -> Result<Option<Bytes>, TierError> {
+        let value = self.layers.value(key, place.clone(), last_pack)?;
+        if value.is_none() {
+            let file = self.layers.file_of(key, &place);
+            if std::mem::replace(&mut *lock(&self.logged_loss), file.clone()) != file {
+                error!(
+                    tier = self.tier,
+                    file = %file.display(),
+                    "the file is damaged: {VALUE_LOST}. The tier goes on without it. If answers say that changes are missing, send those again"
+                );
             }
-            _ => self.get(key),
         }
+        Ok(value)
+    }
+
+    pub fn contains(&self, key: &[u8]) -> Result<bool, TierError> {
+        Ok(self.layers.place(key)?.is_some())
     }
 
     /// The keys and values of a range, in order. Read while the iterator advances, so not a consistent view.
     pub fn scan(&self, range: impl RangeBounds<Vec<u8>>) -> impl Iterator<Item = Result<(IVec, Bytes), TierError>> {
+        self.scan_appended(range).map(|found| {
+            let (key, value) = found?;
+            let value = value.ok_or_else(|| self.damaged_value(&key, VALUE_LOST))?;
+            Ok((key, value))
+        })
+    }
+
+    /// Like `scan`, for a caller that can go on without an appended value. `None`: damage to its file has lost it, which is logged.
+    pub fn scan_appended(
+        &self,
+        range: impl RangeBounds<Vec<u8>>,
+    ) -> impl Iterator<Item = Result<(IVec, Option<Bytes>), TierError>> {
         let mut last_pack = None;
         self.layers.places(key_range(&range)).map(move |found| {
             let (key, place) = found?;
-            let value = self.layers.value(&key, place, &mut last_pack)?;
+            let value = self.value(&key, place, &mut last_pack)?;
             Ok((key, value))
         })
     }
@@ -255,11 +257,18 @@ impl SledStore {
         flushed.await.unwrap_or_else(|_| Err(closed()))
     }
 
+    /// Like `flush`, for a process that stops. The next start then tells a log that was cut from one that a crash has ended.
+    pub async fn flush_to_stop(&self) -> Result<(), TierError> {
+        write(&self.layers.memtables).is_stopping = true;
+        self.flush().await
+    }
+
     /// The size of the store's files, read from the file system.
     pub fn disk_bytes(&self) -> u64 {
-        let files = [WAL_DIR, BLOBS_DIR].into_iter().flat_map(|dir| fs::read_dir(self.dir.join(dir))).flatten();
+        let files =
+            [WAL_DIR, BLOBS_DIR].into_iter().flat_map(|dir| fs::read_dir(self.disk().dir().join(dir))).flatten();
         let sizes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
-        self.layers.tree.disk_bytes() + self.layers.values.disk_bytes() + sizes.sum::<u64>()
+        self.layers.tree().db.disk_bytes() + self.layers.values.disk_bytes() + sizes.sum::<u64>()
     }
 
     pub fn disk(&self) -> &Disk {
@@ -272,18 +281,26 @@ impl SledStore {
     }
 
     pub fn damaged(&self, place: impl ToString, source: CodecError) -> TierError {
-        TierError::Damaged { tier: self.tier, place: place.to_string(), source }
+        let place = format!("{}: {}", self.disk().dir().display(), place.to_string());
+        TierError::Damaged { tier: self.tier, place, source }
+    }
+
+    /// Names the file with the value of `key`.
+    pub fn damaged_value(&self, key: &[u8], how: impl ToString) -> TierError {
+        match self.layers.place(key) {
+            Ok(Some(place)) => self.disk().error(&damage(&self.layers.file_of(key, &place), how)),
+            Ok(None) => self.disk().error(&damage(self.disk().dir(), how)),
+            Err(error) => error,
+        }
     }
 }
 
-enum SweepError {
-    Io(io::Error),
-    Tier(TierError),
-}
-
-impl From<io::Error> for SweepError {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
+impl Drop for SledStore {
+    /// The flush thread flushes once more when it ends.
+    fn drop(&mut self) {
+        if let Ok(mut memtables) = self.layers.memtables.write() {
+            memtables.is_stopping = true;
+        }
     }
 }
 

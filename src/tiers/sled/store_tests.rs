@@ -1,4 +1,4 @@
-//! Tests of the store against a map: through spills, restarts and crashes. And what it writes and keeps on disk.
+//! Tests of the store against a map: through spills, restarts and purges. And what it writes and keeps on disk.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,8 @@ use proptest::prelude::*;
 use tempfile::TempDir;
 
 use super::*;
+use crate::tiers::sled::open::VALUES_DIR;
+use crate::tiers::sled::simulated_disk::{Dice, SimulatedDisk};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -18,13 +20,8 @@ fn key(number: u32) -> Vec<u8> {
     [b"k".as_slice(), &number.to_be_bytes()].concat()
 }
 
-/// Fills the memtable, and waits until sled has everything.
 fn spill(store: &SledStore) {
-    store.put(b"z", vec![0; LEAST_MEMTABLE_BYTES]);
-    block_on(store.flush()).unwrap();
-    while read(&store.layers.memtables).spilling.is_some() {
-        std::thread::yield_now();
-    }
+    store.spill().unwrap();
 }
 
 fn files(dir: &Path) -> Vec<PathBuf> {
@@ -51,8 +48,7 @@ enum Step {
     Remove(u32, u32),
     Spill,
     Restart,
-    /// sled has the changes, and does not know yet that the log's files may go.
-    CrashInSpill,
+    Purge,
 }
 
 fn steps() -> impl Strategy<Value = Step> {
@@ -66,7 +62,7 @@ fn steps() -> impl Strategy<Value = Step> {
         2 => (key, count).prop_map(|(key, count)| Step::Remove(key, count)),
         3 => Just(Step::Spill),
         1 => Just(Step::Restart),
-        1 => Just(Step::CrashInSpill),
+        1 => Just(Step::Purge),
     ]
 }
 
@@ -98,12 +94,7 @@ proptest! {
                     drop(store);
                     store = open(dir.path());
                 }
-                Step::CrashInSpill => {
-                    drop(store);
-                    store = open(dir.path());
-                    let layers = store.layers.clone();
-                    layers.tree.write(&read(&layers.memtables).active, &layers.values).unwrap();
-                }
+                Step::Purge => store.purge().unwrap(),
             }
             assert_same(&store, &model, (from, to));
         }
@@ -152,7 +143,7 @@ fn a_large_value_has_one_file_whatever_came_before() {
     block_on(store.flush()).unwrap();
     assert_eq!(files(&dir.path().join(BLOBS_DIR)).len(), 1);
     // As a crash before the next flush leaves it.
-    store.layers.blobs.write(b"s", store.layers.tree.next_generation(), &[4]).unwrap();
+    store.layers.blobs.write(b"s", &[4], drop).unwrap();
     drop(store);
     let store = open(dir.path());
     assert_eq!(files(&dir.path().join(BLOBS_DIR)).len(), 1);
@@ -168,4 +159,97 @@ fn after_a_failed_flush_nothing_is_called_durable() {
     assert!(block_on(store.flush()).is_err());
     store.put(b"a", vec![1]);
     assert!(block_on(store.flush()).is_err(), "the log would have a hole");
+}
+
+/// The files with this text, as it is or within a zstd stream.
+fn files_with(dir: &Path, text: &str) -> Vec<PathBuf> {
+    let has = |bytes: &[u8]| memchr::memmem::find(bytes, text.as_bytes()).is_some();
+    let is_in = |file: &Path| {
+        let bytes = fs::read(file).unwrap();
+        let mut unpacked = Vec::new();
+        if file.extension().is_some_and(|it| it == "wal") {
+            let first = file.file_stem().unwrap().to_str().unwrap().parse().unwrap();
+            super::super::wal::replay(dir, first, &[], |key, change| change.write(&key, &mut unpacked)).unwrap();
+        }
+        for at in memchr::memmem::find_iter(&bytes, &[0x28, 0xb5, 0x2f, 0xfd]) {
+            let _ = std::io::copy(&mut zstd::Decoder::new(&bytes[at..]).unwrap().single_frame(), &mut unpacked);
+        }
+        has(&bytes) || has(&unpacked)
+    };
+    let within = |file: PathBuf| {
+        if file.is_dir() { files_with(&file, text) } else { Vec::from_iter(is_in(&file).then_some(file)) }
+    };
+    files(dir).into_iter().flat_map(within).collect()
+}
+
+#[test]
+fn after_a_purge_no_file_has_what_was_removed_or_replaced() {
+    let disk = SimulatedDisk::new(Dice(0));
+    let dir = &disk.path().join("kv");
+    let (mut store, mut model) = (open(dir), Model::new());
+    let name = |number: u32| if number % 3 == 1 { "erased" } else { "staying" };
+    let key_of =
+        |number: u32| [key(number).as_slice(), if number % 4 == 3 { name(number).as_bytes() } else { b"" }].concat();
+    for number in 0..240 {
+        let value = name(number).repeat([10, 1_000, 4_000, 10][number as usize % 4]).into_bytes();
+        match number % 4 {
+            0 | 1 => store.append(&key_of(number), value.clone()).unwrap(),
+            2 if number % 40 == 2 => store.put_large(&key_of(number), &value).unwrap(),
+            _ => store.put(&key_of(number), value.clone()),
+        }
+        model.insert(key_of(number), value);
+        if number % 100 == 99 {
+            spill(&store);
+            drop(store);
+            store = open(dir);
+        }
+    }
+    for number in (1..240).step_by(3) {
+        if number % 8 == 6 {
+            store.put(&key_of(number), vec![1]);
+            model.insert(key_of(number), vec![1]);
+        } else {
+            store.remove(&key_of(number));
+            model.remove(&key_of(number));
+        }
+    }
+    block_on(store.flush()).unwrap();
+    let folders = |dir| {
+        let folder = |file: PathBuf| file.parent().unwrap().file_name().unwrap().to_str().unwrap().to_owned();
+        files_with(dir, "erased").into_iter().map(folder).collect::<std::collections::BTreeSet<_>>()
+    };
+    assert_eq!(Vec::from_iter(folders(dir)), ["large", "sled.1", "values", "wal"], "the search finds it");
+
+    store.purge().unwrap();
+    assert_eq!(files_with(dir, "erased"), [] as [PathBuf; 0]);
+    assert_same(&store, &model, (0, 0));
+    let kept = files(&dir.join(VALUES_DIR));
+    let after_cut = disk.restart();
+    let dir = &after_cut.path().join("kv");
+    assert_eq!(files_with(dir, "erased"), [] as [PathBuf; 0], "nothing comes back with a loss of power");
+    let store = open(dir);
+    assert_same(&store, &model, (0, 0));
+    store.purge().unwrap();
+    let names = |files: Vec<PathBuf>| files.iter().map(|it| it.file_name().unwrap().to_owned()).min();
+    assert_eq!(names(files(&dir.join(VALUES_DIR))), names(kept), "a file without removed values is not written again");
+}
+
+#[test]
+fn a_purge_brings_back_nothing_that_is_removed_meanwhile_and_readers_do_not_notice_it() {
+    let dir = TempDir::new().unwrap();
+    let store = open(dir.path());
+    let value = |number: u32| vec![number as u8; if number.is_multiple_of(2) { LARGE_BYTES } else { 50 }];
+    (0..600).for_each(|number| store.append(&key(number), value(number)).unwrap());
+    let mut removed = 0;
+    std::thread::scope(|scope| {
+        let purges = scope.spawn(|| (0..3).for_each(|_| store.purge().unwrap()));
+        while !purges.is_finished() && removed < 600 {
+            // All over the files, so that each purge moves them.
+            store.remove(&key(removed * 37 % 600));
+            removed += 1;
+            assert_eq!(store.scan(prefixed(b"k")).map(Result::unwrap).count() as u32, 600 - removed);
+        }
+    });
+    let model = (removed..600).map(|index| index * 37 % 600).map(|number| (key(number), value(number))).collect();
+    assert_same(&store, &model, (0, 0));
 }

@@ -3,19 +3,16 @@
 //! An entry begins with the value's length (u32 le) and a generation (u64 le). The first piece of the value follows; further pieces
 //! have keys of their own, with that generation. The highest generations say that the value is elsewhere.
 //!
-//! Invariant: one thread writes. Writing a memtable is idempotent, so a spill that a crash has cut is simply repeated. Keys that it does not
+//! Invariant: one thread writes at a time. Writing a memtable is idempotent, so a spill that a crash has cut is simply repeated. Keys that it does not
 //! change can be read at every moment.
 //!
 //! Peculiarities of sled 0.34, each found in its source, and what is done about them:
 //!
 //! - `apply_batch` uses a lock over *all* databases of the process, which each `flush` holds until the disk has answered. So there are no
 //!   batches here.
-//! - `flush` is `sync_file_range`, which covers neither the file's new length nor the disk's own cache. So `sync_data` follows.
 //! - Entries above a quarter of a segment, and leaves that grow that large (from 16 entries on), are moved to separate files,
 //!   which sled's cache limit does not count. The cache also evicts late, by pages. So entries are at most `PIECE_BYTES` long.
-//! - After the first IO error every later write fails, too, until the database is opened again (`reopening_service`).
 
-use std::fs::File;
 use std::ops::{Bound, RangeBounds};
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,20 +20,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sled::{Db, IVec};
+use sled::IVec;
 
+use super::database::SledDatabase;
 use super::disk::Disk;
 use super::memtable::{Change, Memtable};
 use super::pack::{self, PackEntry};
-use super::values::{Pointer, ValueLog};
-use crate::model::codec::{self, CodecError};
+use super::values::{FilePin, Pointer, ValueLog};
+use crate::model::codec;
 use crate::runtime::locks::{read, write};
 use crate::tiers::TierError;
 
 /// The longest entry. A leaf of sled's tree holds up to about 20 entries, and must stay below a quarter of a segment.
 /// Measured with values of 2 to 100 KB: shorter entries cost time, longer ones memory, because the cache evicts late by
 /// a number of leaves.
-pub const PIECE_BYTES: usize = 16 << 10;
+const PIECE_BYTES: usize = 16 << 10;
+/// A spill waits for so much of a copy at most. Tests take many steps.
+const COPY_STEP_BYTES: usize = if cfg!(test) { 32 << 10 } else { 1 << 20 };
 const HEADER_BYTES: usize = 12;
 const IN_VALUE_LOG: u64 = u64::MAX;
 const IN_PACK: u64 = u64::MAX - 1;
@@ -45,6 +45,8 @@ const IN_BLOB: u64 = u64::MAX - 2;
 const PIECE_PREFIX: &[u8] = b"~";
 
 pub type KeyRange<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+/// All keys of the adapters.
+pub const ALL_KEYS: KeyRange<'static> = (Bound::Included(b"\""), Bound::Excluded(PIECE_PREFIX));
 
 /// Where a value is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,69 +63,47 @@ pub enum ValuePlace {
     Blob(u64),
 }
 
+impl ValuePlace {
+    /// Its record in the value log.
+    pub fn pointer(&self) -> Option<Pointer> {
+        match self {
+            Self::Logged(pointer) | Self::Packed(pointer) => Some(*pointer),
+            Self::Here(_) | Self::Pieces { .. } | Self::Blob(_) => None,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct Tree {
-    db: Db,
-    file: File,
-    disk: Disk,
+    pub db: SledDatabase,
+    /// Of the database's folder.
+    pub number: u32,
+    /// The next number for pieces. None is given twice.
     generation: AtomicU64,
     /// Held exclusively while a pack's keys move to other entries: a search could pass them by.
     packs: RwLock<()>,
 }
 
 impl Tree {
-    /// `file`: that of the database.
-    pub fn new(db: Db, file: File, disk: Disk) -> Self {
-        Self { db, file, disk, generation: AtomicU64::new(0), packs: RwLock::default() }
+    pub fn new(db: SledDatabase, number: u32, generation: u64) -> Self {
+        Self { db, number, generation: AtomicU64::new(generation), packs: RwLock::default() }
     }
 
-    /// Counts a start. Gives the first of 2^32 numbers that no earlier start had, not even one that crashed.
-    pub fn count_start(&self) -> Result<u64, TierError> {
-        let opened = self.control::<u32>("opened")?.unwrap_or(0) + 1;
-        self.set_control("opened", &opened)?;
-        self.generation.store(u64::from(opened) << 32, Ordering::Relaxed);
-        Ok(u64::from(opened) << 32)
-    }
-
-    /// A number that is never given again.
-    pub fn next_generation(&self) -> u64 {
-        self.generation.fetch_add(1, Ordering::Relaxed)
-    }
-
-    /// One of the store's own values.
-    pub fn control<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, TierError> {
-        let found = self.checked(self.db.get(format!("!{name}")))?;
-        found.map(|bytes| codec::decode(name, &bytes).map_err(|source| self.disk.damaged(source))).transpose()
-    }
-
-    /// Sets it, and makes it durable with everything before.
+    /// Sets one of the store's own values, and makes it durable with everything before.
     pub fn set_control(&self, name: &'static str, value: &impl Serialize) -> Result<(), TierError> {
-        self.checked(self.db.insert(format!("!{name}").as_bytes(), codec::encode(value)))?;
-        self.flush()
+        self.db.set(format!("!{name}").as_bytes(), Some(&codec::encode(value)))?;
+        self.db.sync()
     }
 
-    fn flush(&self) -> Result<(), TierError> {
-        self.checked(self.db.flush())?;
-        self.file.sync_data().map_err(|error| self.disk.failed(&error))
-    }
-
-    pub fn disk_bytes(&self) -> u64 {
-        self.db.size_on_disk().unwrap_or(0)
-    }
-
-    fn checked<T>(&self, result: sled::Result<T>) -> Result<T, TierError> {
-        result.map_err(|error| self.disk.sled_failed(error))
-    }
-
-    fn damaged(&self, reason: &str) -> TierError {
-        self.disk.damaged(CodecError::malformed("stored value", reason))
+    pub fn damaged(&self, how: impl ToString) -> TierError {
+        self.db.damaged(how)
     }
 
     // --- reading ---
 
     pub fn place(&self, key: &[u8]) -> Result<Option<ValuePlace>, TierError> {
         let _steady = read(&self.packs);
-        if let Some(entry) = self.checked(self.db.get(key))? {
+        if let Some(entry) = self.db.get(key)? {
             return self.place_in(&entry).map(Some);
         }
         let Some((last, entry)) = self.entries(Bound::Excluded(key)).next().transpose()? else { return Ok(None) };
@@ -162,25 +142,30 @@ impl Tree {
         {
             return Ok(Some(key));
         }
-        self.checked(self.db.range::<&[u8], _>(range).keys().next_back().transpose())
+        Ok(self.db.range(range).next_back().transpose()?.map(|(key, _)| key))
     }
 
     /// A value that is in pieces.
     pub fn join(&self, key: &[u8], first: &[u8], len: usize, generation: u64) -> Result<Bytes, TierError> {
         let mut value = first.to_vec();
         for index in 0..further_pieces(len) {
-            let piece = self.checked(self.db.get(piece_key(key, generation, index)))?;
-            value.extend_from_slice(&piece.ok_or_else(|| self.damaged("a piece is missing"))?);
+            let piece = self.db.get(&piece_key(key, generation, index))?;
+            value.extend_from_slice(&piece.ok_or_else(|| self.damaged("a piece of a value is missing"))?);
         }
-        if value.len() == len { Ok(value.into()) } else { Err(self.damaged("its length differs from the header's")) }
+        if value.len() == len {
+            Ok(value.into())
+        } else {
+            Err(self.damaged("a value has another length than its header says"))
+        }
     }
 
     fn entries(&self, from: Bound<&[u8]>) -> impl Iterator<Item = Result<(IVec, IVec), TierError>> {
-        self.db.range::<&[u8], _>((from, Bound::Excluded(PIECE_PREFIX))).map(|found| self.checked(found))
+        self.db.range((from, Bound::Excluded(PIECE_PREFIX)))
     }
 
     fn place_in(&self, entry: &IVec) -> Result<ValuePlace, TierError> {
-        let (len, generation, rest) = split(entry).ok_or_else(|| self.damaged("shorter than its header"))?;
+        let (len, generation, rest) =
+            split(entry).ok_or_else(|| self.damaged("an entry is shorter than its header"))?;
         let first = || Bytes::from_owner(entry.clone()).slice(HEADER_BYTES..);
         let place = match generation {
             IN_VALUE_LOG => codec::from_bytes("pointer", rest).map(ValuePlace::Logged),
@@ -189,18 +174,18 @@ impl Tree {
             _ if rest.len() == len => Ok(ValuePlace::Here(first())),
             _ => Ok(ValuePlace::Pieces { first: first(), len, generation }),
         };
-        place.map_err(|source| self.disk.damaged(source))
+        place.map_err(|source| self.damaged(source))
     }
 
     fn pack_in(&self, entry: &[u8]) -> Result<Option<PackEntry>, TierError> {
         let Some((_, IN_PACK, rest)) = split(entry) else { return Ok(None) };
-        codec::from_bytes("pack", rest).map(Some).map_err(|source| self.disk.damaged(source))
+        codec::from_bytes("pack", rest).map(Some).map_err(|source| self.damaged(source))
     }
 
     // --- writing ---
 
-    /// Makes the changes, durably.
-    pub fn write(&self, memtable: &Memtable, values: &ValueLog) -> Result<(), TierError> {
+    /// Makes the changes; `set_control` makes them durable. Keep the pins until keys are looked up here, and no longer in the memtable.
+    pub fn write(&self, memtable: &Memtable, values: &ValueLog, disk: &Disk) -> Result<Vec<FilePin>, TierError> {
         self.take_out_of_packs(memtable)?;
         for (key, change) in memtable.changes() {
             match change {
@@ -210,12 +195,43 @@ impl Tree {
                 Change::Removed => self.set(key, None)?,
                 Change::Appended(_) => {}
             }
+            self.db.pace()?;
         }
-        let packs = self.write_packs(memtable, values)?;
+        let packs = self.write_packs(memtable, values, disk)?;
         // An entry must never point to a value that a crash can lose.
-        let synced = values.sync().map_err(|error| self.disk.failed(&error))?;
-        packs.iter().try_for_each(|(pointer, keys)| self.set_pack(*pointer, keys))?;
-        self.set_control("synced", &synced)
+        values.sync().map_err(|error| disk.failed(&error))?;
+        for pack in &packs {
+            self.set_pack(pack.pointer, &pack.keys)?;
+            self.db.pace()?;
+        }
+        Ok(packs.into_iter().map(|pack| pack.pin).collect())
+    }
+
+    /// Copies some entries with their pieces, and so no pieces that a crash has left. Gives the last key; `None`: there are no more.
+    pub fn copy_some(&self, from: Bound<&[u8]>, copy: &SledDatabase) -> Result<Option<IVec>, TierError> {
+        let mut bytes = 0;
+        for found in self.entries(from) {
+            let (key, entry) = found?;
+            copy.set(&key, Some(&entry))?;
+            bytes += key.len() + entry.len();
+            if contains(ALL_KEYS, &key)
+                && let ValuePlace::Pieces { len, generation, .. } = self.place_in(&entry)?
+            {
+                for key in (0..further_pieces(len)).map(|index| piece_key(&key, generation, index)) {
+                    copy.set(&key, self.db.get(&key)?.as_deref())?;
+                }
+                bytes += len;
+            }
+            if bytes >= COPY_STEP_BYTES {
+                return Ok(Some(key));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The tree that goes on in a complete copy.
+    pub fn successor(&self, copy: SledDatabase) -> Self {
+        Self::new(copy, self.number + 1, self.generation.load(Ordering::Relaxed))
     }
 
     /// Cuts packs where a changed key lies within them.
@@ -226,6 +242,7 @@ impl Tree {
             next = changes.range::<IVec, _>((Bound::Excluded(&last), Bound::Unbounded)).next().map(|(key, _)| key);
             let Some(pack) = self.pack_in(&entry)? else { continue };
             let kept: Vec<IVec> = pack.keys(&last).filter(|key| !changes.contains_key(key)).collect();
+            self.db.pace()?;
             let _moving = write(&self.packs);
             for keys in kept.chunk_by(|one, other| changes.range::<IVec, _>(one..other).next().is_none()) {
                 self.set_pack(pack.pointer, keys)?;
@@ -237,8 +254,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Writes the appended values to the value log; gives the keys of each pack.
-    fn write_packs(&self, memtable: &Memtable, values: &ValueLog) -> Result<Vec<(Pointer, Vec<IVec>)>, TierError> {
+    /// Writes the appended values to the value log.
+    fn write_packs(&self, memtable: &Memtable, values: &ValueLog, disk: &Disk) -> Result<Vec<WrittenPack>, TierError> {
         let mut appended = memtable.changes().iter().filter(|(_, it)| matches!(it, Change::Appended(_))).peekable();
         let mut packs = Vec::new();
         while let Some((first, change)) = appended.next() {
@@ -254,8 +271,9 @@ impl Tree {
                 changes.push((key, change));
             }
             let keys: Vec<IVec> = changes.iter().map(|(key, _)| (*key).clone()).collect();
-            let pointer = values.append(&pack::name(first, &keys[keys.len() - 1]), &pack::encode(&changes));
-            packs.push((pointer.map_err(|error| self.disk.failed(&error))?, keys));
+            let appended = values.append(&pack::name(first, &keys[keys.len() - 1]), &pack::encode(&changes));
+            let (pointer, pin) = appended.map_err(|error| disk.failed(&error))?;
+            packs.push(WrittenPack { pointer, pin, keys });
         }
         Ok(packs)
     }
@@ -266,23 +284,45 @@ impl Tree {
 
     fn put(&self, key: &[u8], value: &[u8]) -> Result<(), TierError> {
         let (first, further) = value.split_at(value.len().min(PIECE_BYTES));
-        let generation = if further.is_empty() { 0 } else { self.next_generation() };
+        let generation = if further.is_empty() { 0 } else { self.generation.fetch_add(1, Ordering::Relaxed) };
         for (index, piece) in further.chunks(PIECE_BYTES).enumerate() {
-            self.checked(self.db.insert(piece_key(key, generation, index), piece))?;
+            self.db.set(&piece_key(key, generation, index), Some(piece))?;
+            self.db.pace()?;
         }
         self.set(key, Some(entry(value.len(), generation, first)))
     }
 
     /// Replaces or removes an entry, and removes the pieces that it had.
     fn set(&self, key: &[u8], entry: Option<Vec<u8>>) -> Result<(), TierError> {
-        let before = self.checked(entry.map_or_else(|| self.db.remove(key), |entry| self.db.insert(key, entry)))?;
+        let before = self.db.set(key, entry.as_deref())?;
         let Some((len, generation @ ..IN_BLOB, _)) = before.as_deref().and_then(split) else { return Ok(()) };
-        let remove = |index| self.checked(self.db.remove(piece_key(key, generation, index))).map(drop);
+        let remove = |index| self.db.set(&piece_key(key, generation, index), None).map(drop);
         (0..further_pieces(len)).try_for_each(remove)
     }
 }
 
-pub fn contains(range: KeyRange<'_>, key: &[u8]) -> bool {
+struct WrittenPack {
+    pointer: Pointer,
+    pin: FilePin,
+    keys: Vec<IVec>,
+}
+
+/// One of the store's own values.
+pub fn control<T: DeserializeOwned>(db: &SledDatabase, name: &'static str) -> Result<Option<T>, TierError> {
+    let found = db.get(format!("!{name}").as_bytes())?;
+    found.map(|bytes| codec::decode(name, &bytes).map_err(|source| db.damaged(source))).transpose()
+}
+
+/// The record of the value log that an entry names.
+pub fn pointer_in(key: &[u8], entry: &[u8]) -> Option<Pointer> {
+    match split(entry).filter(|_| contains(ALL_KEYS, key))? {
+        (_, IN_VALUE_LOG, rest) => codec::from_bytes("pointer", rest).ok(),
+        (_, IN_PACK, rest) => codec::from_bytes("pack", rest).ok().map(|pack: PackEntry| pack.pointer),
+        _ => None,
+    }
+}
+
+fn contains(range: KeyRange<'_>, key: &[u8]) -> bool {
     RangeBounds::<[u8]>::contains(&range, key)
 }
 

@@ -7,7 +7,7 @@
 //! A file is a sequence of records: length of the value (u32 le), length of the key (u16 le), CRC-32 of lengths, key
 //! and value (u32 le), key, value. A record without key and value marks the end of a complete file.
 //!
-//! Invariant: after a crash the log contains a prefix of its records. A position is never used twice. A file is deleted
+//! Invariant: a sync covers every record that was written before it began. A position is never used twice. A file is deleted
 //! only when no entry points into it any more, and that is durable.
 
 use std::collections::BTreeMap;
@@ -15,18 +15,19 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::disk::damage;
+use super::durable;
 use crate::runtime::locks::lock;
 
 /// A new file begins after so many bytes. Files are deleted as a whole. Tests fill many.
 const FILE_BYTES: u64 = if cfg!(test) { 64 << 10 } else { 16 << 20 };
 const HEADER_BYTES: usize = 10;
-/// Records that one step of sweeping examines.
-const SWEEP_STEP: usize = 256;
+const SUFFIX: &str = ".values";
 
 /// The position of a record. Positions grow in the order of writing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,6 +35,14 @@ pub struct Pointer {
     pub file: u64,
     pub offset: u64,
 }
+
+impl Pointer {
+    /// Before all records. A key that points here has lost its value.
+    pub const NOWHERE: Self = Self { file: 0, offset: 0 };
+}
+
+/// Keeps a file from being taken for unused while its latest records have no key yet.
+pub type FilePin = Arc<()>;
 
 #[derive(Debug)]
 pub struct ValueLog {
@@ -50,6 +59,7 @@ pub struct ValueLog {
 struct Writer {
     next: Pointer,
     file: Option<Arc<File>>,
+    pin: FilePin,
     /// Files that were written to since the last sync began.
     unsynced: BTreeMap<u64, Arc<File>>,
     created: bool,
@@ -57,7 +67,8 @@ struct Writer {
     /// reports such an error only once. As with sled, the store must be opened again.
     failed: bool,
     record: Vec<u8>,
-    sweeper: Sweeper,
+    /// The other files, with their sizes.
+    complete: BTreeMap<u64, (u64, Weak<()>)>,
 }
 
 impl Writer {
@@ -71,23 +82,60 @@ impl Writer {
     }
 }
 
-/// Finds files that no entry points into any more.
-#[derive(Debug)]
-struct Sweeper {
-    /// Complete files, and where their records end.
-    files: BTreeMap<u64, u64>,
-    /// How far the oldest file has been examined: everything before is unused.
-    offset: u64,
+/// A file of the log, for reading.
+pub struct ValueFile {
+    file: Arc<File>,
+    len: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Swept {
-    /// Nothing can be freed for now.
-    Nothing,
-    /// There are more records to examine.
-    More,
-    /// This file is unused. There may be more such files.
-    Unused(u64),
+/// What a file has at an offset. No checksum is verified for it.
+pub enum NextRecord {
+    Named {
+        name: Vec<u8>,
+        /// The offset behind it.
+        next: u64,
+    },
+    End,
+    /// A crash or damage. There may be sound records behind it.
+    Broken,
+}
+
+impl ValueFile {
+    pub fn record_at(&self, offset: u64) -> io::Result<NextRecord> {
+        let Some((header, name)) = self.header_at(offset)? else {
+            return Ok(if offset == self.len { NextRecord::End } else { NextRecord::Broken });
+        };
+        let next = offset + header.record_bytes();
+        Ok(match name.is_empty() {
+            false => NextRecord::Named { name, next },
+            true if header.value == 0 && next == self.len => NextRecord::End,
+            true => NextRecord::Broken,
+        })
+    }
+
+    /// The key and the value at `offset`; `None` if there is no valid record.
+    pub fn read(&self, offset: u64) -> io::Result<Option<(Vec<u8>, Bytes)>> {
+        let Some((header, key)) = self.header_at(offset)? else { return Ok(None) };
+        let mut value = vec![0; header.value];
+        self.file.read_exact_at(&mut value, offset + (HEADER_BYTES + header.key) as u64)?;
+        Ok(has_valid_checksum(&header, &key, &value).then(|| (key, value.into())))
+    }
+
+    /// Header and key of the record at `offset`; `None` if the file ends within the record.
+    fn header_at(&self, offset: u64) -> io::Result<Option<(Header, Vec<u8>)>> {
+        if offset + HEADER_BYTES as u64 > self.len {
+            return Ok(None);
+        }
+        let mut bytes = [0; HEADER_BYTES];
+        self.file.read_exact_at(&mut bytes, offset)?;
+        let header = Header::read(&bytes);
+        if offset + header.record_bytes() > self.len {
+            return Ok(None);
+        }
+        let mut key = vec![0; header.key];
+        self.file.read_exact_at(&mut key, offset + HEADER_BYTES as u64)?;
+        Ok(Some((header, key)))
+    }
 }
 
 struct Header {
@@ -112,26 +160,29 @@ impl Header {
 }
 
 impl ValueLog {
-    /// Opens the log in a folder. Everything up to `synced` is durable. After it a crash may have left anything, and
-    /// the first incomplete record ends the log. `generation` must be greater than in any earlier run; `InvalidData` says that it
-    /// is not.
-    pub fn open(dir: &Path, synced: Pointer, generation: u64) -> io::Result<Self> {
-        fs::create_dir_all(dir)?;
-        let mut files = BTreeMap::new();
-        for entry in fs::read_dir(dir)? {
-            let entry = entry?;
-            let number = entry.file_name().to_str().and_then(|name| name.strip_suffix(".values")?.parse().ok());
-            if let Some(number) = number {
-                files.insert(number, entry.metadata()?.len().saturating_sub(HEADER_BYTES as u64));
-            }
+    /// Opens the log in a folder. `generation` must be greater than in any earlier run.
+    ///
+    /// `synced` is for a store that has named records before they were durable. Behind that position a crash may have left anything, and the
+    /// first incomplete record ends the log.
+    pub fn open(dir: &Path, synced: Option<Pointer>, generation: u64) -> io::Result<Self> {
+        durable::create_dir(dir)?;
+        let numbers = durable::numbers(dir, SUFFIX)?;
+        if let Some(last) = numbers.last().filter(|last| **last >= generation) {
+            return Err(damage(&path(dir, *last), "it is newer than the other files of its store"));
         }
-        let end = recover(dir, &mut files, synced)?;
         let next = Pointer { file: generation, offset: 0 };
-        if files.keys().any(|number| *number >= generation) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "positions are never used twice"));
-        }
-        let (unsynced, sweeper) = (BTreeMap::new(), Sweeper { files, offset: 0 });
-        let writer = Writer { next, file: None, unsynced, created: false, failed: false, record: Vec::new(), sweeper };
+        let end = synced.map_or(Ok(next), |synced| recover(dir, &numbers, synced))?;
+        let sized = |number: &u64| Ok((*number, (fs::metadata(path(dir, *number))?.len(), Weak::new())));
+        let writer = Writer {
+            next,
+            file: None,
+            pin: FilePin::default(),
+            unsynced: BTreeMap::new(),
+            created: false,
+            failed: false,
+            record: Vec::new(),
+            complete: numbers.iter().map(sized).collect::<io::Result<_>>()?,
+        };
         Ok(Self { dir: dir.into(), writer: Mutex::new(writer), syncing: Mutex::default(), recovered: (end, next) })
     }
 
@@ -141,7 +192,7 @@ impl ValueLog {
         (end..next).contains(&pointer)
     }
 
-    pub fn append(&self, key: &[u8], value: &[u8]) -> io::Result<Pointer> {
+    pub fn append(&self, key: &[u8], value: &[u8]) -> io::Result<(Pointer, FilePin)> {
         let mut writer = lock(&self.writer);
         writer.check()?;
         if writer.next.offset >= FILE_BYTES {
@@ -168,15 +219,15 @@ impl ValueLog {
         writer.record = record;
         written?;
         writer.next.offset += bytes;
-        Ok(pointer)
+        Ok((pointer, writer.pin.clone()))
     }
 
     fn end_file(&self, writer: &mut Writer) -> io::Result<()> {
-        if let Some(file) = &writer.file {
-            file.write_all_at(&end_record(), writer.next.offset)?;
-            writer.unsynced.insert(writer.next.file, Arc::clone(file));
-        }
-        writer.sweeper.files.insert(writer.next.file, writer.next.offset);
+        let Some(file) = &writer.file else { return Ok(()) };
+        file.write_all_at(&end_record(), writer.next.offset)?;
+        writer.unsynced.insert(writer.next.file, Arc::clone(file));
+        let pin = Arc::downgrade(&std::mem::take(&mut writer.pin));
+        writer.complete.insert(writer.next.file, (writer.next.offset, pin));
         writer.file = None;
         writer.next = Pointer { file: writer.next.file + 1, offset: 0 };
         Ok(())
@@ -184,10 +235,10 @@ impl ValueLog {
 
     /// Makes all records written so far durable, and returns where they end.
     pub fn sync(&self) -> io::Result<Pointer> {
-        self.sync_with(File::sync_data)
+        self.sync_with(durable::sync_file)
     }
 
-    fn sync_with(&self, mut sync: impl FnMut(&File) -> io::Result<()>) -> io::Result<Pointer> {
+    fn sync_with(&self, mut sync: impl FnMut(&File, &Path) -> io::Result<()>) -> io::Result<Pointer> {
         let _syncing = lock(&self.syncing);
         let (files, created, end) = {
             let mut writer = lock(&self.writer);
@@ -196,92 +247,73 @@ impl ValueLog {
             (std::mem::take(&mut writer.unsynced), created, writer.next)
         };
         let synced = (|| {
-            files.values().try_for_each(|file| sync(file))?;
-            if created { File::open(&self.dir)?.sync_all() } else { Ok(()) }
+            files.iter().try_for_each(|(number, file)| sync(file, &self.path(*number)))?;
+            if created { durable::sync_dir(&self.dir) } else { Ok(()) }
         })();
         lock(&self.writer).failed |= synced.is_err();
         synced?;
         Ok(end)
     }
 
-    /// The key and the value at `pointer`; `None` if there is no valid record.
-    pub fn read(&self, pointer: Pointer) -> io::Result<Option<(Vec<u8>, Bytes)>> {
-        let Some((file, len)) = self.file(pointer.file)? else { return Ok(None) };
-        let Some((header, key)) = read_key(&file, pointer.offset)? else { return Ok(None) };
-        if pointer.offset + header.record_bytes() > len {
-            return Ok(None);
-        }
-        let mut value = vec![0; header.value];
-        file.read_exact_at(&mut value, pointer.offset + (HEADER_BYTES + header.key) as u64)?;
-        Ok(has_valid_checksum(&header, &key, &value).then(|| (key, value.into())))
-    }
-
-    /// A file and its length. Usually the value was written recently and its file is still open.
-    fn file(&self, number: u64) -> io::Result<Option<(Arc<File>, u64)>> {
+    /// `None`: it is not there. Usually the value was written recently and its file is still open.
+    pub fn file(&self, number: u64) -> io::Result<Option<ValueFile>> {
         {
             let writer = lock(&self.writer);
             if let Some(file) = writer.file.as_ref().filter(|_| writer.next.file == number) {
-                return Ok(Some((file.clone(), writer.next.offset)));
+                return Ok(Some(ValueFile { file: file.clone(), len: writer.next.offset }));
             }
         }
-        let file = match File::open(path(&self.dir, number)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            opened => opened?,
-        };
-        let len = file.metadata()?.len();
-        Ok(Some((Arc::new(file), len)))
+        let Some(file) = durable::unless_missing(File::open(self.path(number)))? else { return Ok(None) };
+        Ok(Some(ValueFile { len: file.metadata()?.len(), file: Arc::new(file) }))
     }
 
-    /// Examines the next records of the oldest complete file, up to the first live one. A file without live records is
-    /// reported as unused. Delete it once it is durable that no entry points into it.
-    pub fn sweep<E: From<io::Error>>(
-        &self,
-        mut is_live: impl FnMut(&[u8], Pointer) -> Result<bool, E>,
-    ) -> Result<Swept, E> {
-        let (number, len, mut offset) = {
-            let sweeper = &lock(&self.writer).sweeper;
-            let Some((&number, &len)) = sweeper.files.first_key_value() else { return Ok(Swept::Nothing) };
-            (number, len, sweeper.offset)
+    /// Is this one of the complete files?
+    pub fn has(&self, number: u64) -> bool {
+        lock(&self.writer).complete.contains_key(&number)
+    }
+
+    pub fn is_pinned(&self, number: u64) -> bool {
+        lock(&self.writer).complete.get(&number).is_some_and(|(_, pin)| pin.strong_count() > 0)
+    }
+
+    /// Unless it is pinned.
+    pub fn oldest_complete(&self) -> Option<u64> {
+        let oldest = lock(&self.writer).complete.keys().next().copied();
+        oldest.filter(|oldest| !self.is_pinned(*oldest))
+    }
+
+    /// Ends the file that is being written, and gives the numbers of all in the folder up to it.
+    pub fn complete_all(&self) -> io::Result<Vec<u64>> {
+        let next = {
+            let mut writer = lock(&self.writer);
+            writer.check()?;
+            self.end_file(&mut writer)?;
+            writer.next.file
         };
-        // Another sweep may have been faster.
-        let Some((file, _)) = self.file(number)? else { return Ok(Swept::Nothing) };
-        let mut swept = Swept::More;
-        for _ in 0..SWEEP_STEP {
-            if offset >= len {
-                swept = Swept::Unused(number);
-                break;
-            }
-            match read_key(&file, offset)? {
-                Some((header, key)) if !is_live(&key, Pointer { file: number, offset })? => {
-                    offset += header.record_bytes();
-                }
-                // A damaged header hides the records after it: keep the file for an examination.
-                _ => {
-                    swept = Swept::Nothing;
-                    break;
-                }
-            }
-        }
-        let sweeper = &mut lock(&self.writer).sweeper;
-        if !sweeper.files.contains_key(&number) {
-            return Ok(Swept::More);
-        }
-        sweeper.offset = sweeper.offset.max(offset);
-        if swept == Swept::Unused(number) {
-            sweeper.files.remove(&number);
-            sweeper.offset = 0;
-        }
-        Ok(swept)
+        Ok(durable::numbers(&self.dir, SUFFIX)?.into_iter().filter(|number| *number < next).collect())
+    }
+
+    /// No key points into this file any more. Delete it once that is durable.
+    pub fn forget(&self, number: u64) {
+        lock(&self.writer).complete.remove(&number);
     }
 
     pub fn disk_bytes(&self) -> u64 {
         let writer = lock(&self.writer);
-        writer.sweeper.files.values().sum::<u64>() + writer.next.offset
+        writer.complete.values().map(|(bytes, _)| bytes).sum::<u64>() + writer.next.offset
+    }
+
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    pub fn path(&self, number: u64) -> PathBuf {
+        path(&self.dir, number)
     }
 }
 
-pub fn path(dir: &Path, file: u64) -> PathBuf {
-    dir.join(format!("{file:016}.values"))
+fn path(dir: &Path, file: u64) -> PathBuf {
+    dir.join(format!("{file:016}{SUFFIX}"))
 }
 
 fn write_record(record: &mut Vec<u8>, key: &[u8], value: &[u8]) {
@@ -311,68 +343,38 @@ fn has_valid_checksum(header: &Header, key: &[u8], value: &[u8]) -> bool {
     checksum(&lengths, key, value) == header.crc
 }
 
-/// Header and key of the record at `offset`; `None` if the file ends within them.
-fn read_key(file: &File, offset: u64) -> io::Result<Option<(Header, Vec<u8>)>> {
-    let mut bytes = [0; HEADER_BYTES];
-    let read = |bytes: &mut [u8], offset| match file.read_exact_at(bytes, offset) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
-        Err(error) => Err(error),
-    };
-    if !read(&mut bytes, offset)? {
-        return Ok(None);
-    }
-    let header = Header::read(&bytes);
-    let mut key = vec![0; header.key];
-    let whole = read(&mut key, offset + HEADER_BYTES as u64)?;
-    Ok(whole.then_some((header, key)))
-}
-
 /// Truncates the log after the last complete record, and returns that position.
-fn recover(dir: &Path, files: &mut BTreeMap<u64, u64>, synced: Pointer) -> io::Result<Pointer> {
-    let mut end = synced;
-    let mut over = false;
-    let after: Vec<u64> = files.range(synced.file..).map(|(number, _)| *number).collect();
-    for number in after {
+fn recover(dir: &Path, numbers: &[u64], synced: Pointer) -> io::Result<Pointer> {
+    let (mut end, mut is_over) = (synced, false);
+    for &number in numbers.iter().filter(|number| **number >= synced.file) {
         let path = path(dir, number);
-        if over {
-            fs::remove_file(path)?;
-            files.remove(&number);
-            continue;
+        let file = Arc::new(OpenOptions::new().read(true).write(true).open(&path)?);
+        let mut whole = 0;
+        if !is_over {
+            let file = ValueFile { len: file.metadata()?.len(), file: file.clone() };
+            let start = if number == synced.file { synced.offset } else { 0 };
+            let is_complete;
+            (whole, is_complete) = complete_records(&file, start)?;
+            (end, is_over) = (Pointer { file: number, offset: whole }, !is_complete);
         }
-        let file = OpenOptions::new().read(true).write(true).open(path)?;
-        let start = if number == synced.file { synced.offset } else { 0 };
-        let (whole, complete) = complete_records(&file, start)?;
-        end = Pointer { file: number, offset: whole };
-        files.insert(number, whole);
-        if !complete {
-            over = true;
+        if is_over {
             file.set_len(whole)?;
             file.write_all_at(&end_record(), whole)?;
-            // Records that are read from now on must not be lost.
-            file.sync_all()?;
         }
+        // Records that are read from now on must not be lost.
+        durable::sync_file(&file, &path)?;
     }
+    durable::sync_dir(dir)?;
     Ok(end)
 }
 
 /// Where the complete records end, and whether the end mark is there.
-fn complete_records(file: &File, start: u64) -> io::Result<(u64, bool)> {
-    let len = file.metadata()?.len();
-    let mut at = start;
-    while let Some((header, key)) = read_key(file, at)? {
-        if at + header.record_bytes() > len {
-            break;
-        }
-        let mut value = vec![0; header.value];
-        file.read_exact_at(&mut value, at + (HEADER_BYTES + header.key) as u64)?;
-        if !has_valid_checksum(&header, &key, &value) {
-            break;
-        }
-        if header.key + header.value == 0 {
+fn complete_records(file: &ValueFile, mut at: u64) -> io::Result<(u64, bool)> {
+    while let Some((key, value)) = file.read(at)? {
+        if key.is_empty() && value.is_empty() {
             return Ok((at, true));
         }
-        at += header.record_bytes();
+        at += (HEADER_BYTES + key.len() + value.len()) as u64;
     }
     Ok((at, false))
 }

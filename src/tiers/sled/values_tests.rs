@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-const NOTHING: Pointer = Pointer { file: 0, offset: 0 };
+const NOTHING: Option<Pointer> = Some(Pointer::NOWHERE);
 
 fn value(number: usize) -> Vec<u8> {
     vec![number as u8; number * 7 % 50]
@@ -20,11 +20,16 @@ fn key(number: usize) -> Vec<u8> {
 }
 
 fn append(log: &ValueLog, numbers: std::ops::Range<usize>) -> Vec<Pointer> {
-    numbers.map(|number| log.append(&key(number), &value(number)).unwrap()).collect()
+    numbers.map(|number| log.append(&key(number), &value(number)).unwrap().0).collect()
 }
 
 fn read(log: &ValueLog, pointer: Pointer, number: usize) -> Option<Bytes> {
-    log.read(pointer).unwrap().filter(|(found, _)| *found == key(number)).map(|(_, value)| value)
+    log.file(pointer.file)
+        .unwrap()?
+        .read(pointer.offset)
+        .unwrap()
+        .filter(|(found, _)| *found == key(number))
+        .map(|(_, value)| value)
 }
 
 /// The number of records that are complete from the first on. After them there must be none.
@@ -49,7 +54,7 @@ fn values_are_read_where_they_were_written_also_after_reopening() {
     assert!(pointers.is_sorted());
     assert_eq!(prefix(&log, &pointers), 20);
     assert_eq!(read(&log, pointers[3], 4), None, "another key's value");
-    let synced = log.sync().unwrap();
+    let synced = log.sync().ok();
     drop(log);
     let log = ValueLog::open(dir.path(), synced, 2).unwrap();
     pointers.extend(append(&log, 20..30));
@@ -62,7 +67,7 @@ fn damage_before_what_is_durable_is_found_when_it_is_read() {
     let dir = TempDir::new().unwrap();
     let log = ValueLog::open(dir.path(), NOTHING, 1).unwrap();
     let pointers = append(&log, 0..20);
-    let synced = log.sync().unwrap();
+    let synced = log.sync().ok();
     drop(log);
     let file = path(dir.path(), 1);
     let mut bytes = fs::read(&file).unwrap();
@@ -79,7 +84,7 @@ fn after_a_failed_sync_nothing_is_called_durable_until_the_log_is_opened_again()
     let dir = TempDir::new().unwrap();
     let log = ValueLog::open(dir.path(), NOTHING, 1).unwrap();
     let pointers = append(&log, 0..5);
-    assert!(log.sync_with(|_| Err(io::Error::other("broken"))).is_err());
+    assert!(log.sync_with(|_, _| Err(io::Error::other("broken"))).is_err());
     assert!(log.sync().is_err(), "it would succeed now, and prove nothing");
     assert!(log.append(&key(5), &value(5)).is_err());
     assert_eq!(prefix(&log, &pointers), 5, "what is there can be read");
@@ -90,23 +95,15 @@ fn after_a_failed_sync_nothing_is_called_durable_until_the_log_is_opened_again()
 }
 
 #[test]
-fn a_file_goes_when_nothing_points_into_it_and_not_before() {
+fn a_file_is_not_swept_before_its_last_record_has_a_key() {
     let dir = TempDir::new().unwrap();
-    let log = ValueLog::open(dir.path(), NOTHING, 1).unwrap();
-    let mut pointers = append(&log, 0..300);
-    log.end_file(&mut lock(&log.writer)).unwrap();
-    pointers.extend(append(&log, 300..400));
-    log.end_file(&mut lock(&log.writer)).unwrap();
-    append(&log, 400..500);
-    let sweep = |dead: usize| log.sweep(|_, pointer| Ok::<_, io::Error>(!pointers[..dead].contains(&pointer))).unwrap();
-    assert_eq!(sweep(299), Swept::More, "more than a step");
-    assert_eq!(sweep(299), Swept::Nothing);
-    assert_eq!(sweep(300), Swept::Unused(1));
-    assert_eq!(sweep(300), Swept::Nothing);
-    fs::remove_file(path(dir.path(), 1)).unwrap();
-    assert_eq!(read(&log, pointers[0], 0), None);
-    assert_eq!(sweep(400), Swept::Unused(2));
-    assert_eq!(sweep(400), Swept::Nothing, "the file that is being written stays");
+    let log = ValueLog::open(dir.path(), None, 1).unwrap();
+    let (_, pin) = log.append(b"k", &[7; FILE_BYTES as usize]).unwrap();
+    assert_eq!(log.oldest_complete(), None, "it is being written");
+    append(&log, 0..1);
+    assert_eq!(log.oldest_complete(), None);
+    drop(pin);
+    assert_eq!(log.oldest_complete(), Some(1));
 }
 
 #[test]
@@ -131,7 +128,7 @@ fn a_file_that_fills_during_a_sync_is_synced_again() {
     append(&log, 0..1);
     let unsynced_after = |meanwhile: usize| {
         let mut synced = 0;
-        let sync = |_: &File| {
+        let sync = |_: &File, _: &Path| {
             synced += 1;
             (0..meanwhile).try_for_each(|_| log.append(b"k", &[7; FILE_BYTES as usize]).map(drop))
         };
@@ -156,7 +153,7 @@ proptest! {
             }
             pointers.extend(append(&log, number..number + 1));
             if number + 1 == durable {
-                synced = log.sync().unwrap();
+                synced = log.sync().ok();
             }
         }
         drop(log);

@@ -4,19 +4,22 @@
 //! (u32 le), CRC-32 of the content, CRC-32 of these and the frame's offset, content. An empty frame follows once that one is durable.
 //!
 //! Invariant: a frame counts whole or not at all. One that is broken ends its file; if an empty frame follows it, no crash has done that,
-//! and the file is damaged. The numbers of files have no gaps.
+//! and the file is damaged. So is one that is shorter than the manifest says. The numbers of files have no gaps.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use sled::IVec;
 use zstd::stream::write::{Decoder, Encoder};
 
+use super::disk::{MISSING, damage};
+use super::durable;
 use super::memtable::Change;
 
 const HEADER_BYTES: usize = 12;
+const SUFFIX: &str = ".wal";
 const LEVEL: i32 = 1;
 /// Changes are compressed in steps of this size, so that a large flush needs no second copy of them.
 const STEP_BYTES: usize = 128 << 10;
@@ -27,32 +30,21 @@ pub struct Wal {
     number: u64,
     file: File,
     end: u64,
+    durable: u64,
     encoder: Encoder<'static, Vec<u8>>,
 }
 
 impl Wal {
-    /// Gives `replay` the changes of the files from number `first` on, and begins the next file. `InvalidData`: one is damaged or missing.
-    pub fn open(dir: &Path, first: u64, mut replay: impl FnMut(IVec, Change)) -> io::Result<Self> {
-        fs::create_dir_all(dir)?;
-        let numbers: Vec<u64> = numbers(dir)?.into_iter().filter(|number| *number >= first).collect();
-        let next = first + numbers.len() as u64;
-        // A file is made before sled hears of its number.
-        if !numbers.iter().copied().eq(first..next) || numbers.is_empty() && first > 0 {
-            return Err(io::Error::new(ErrorKind::InvalidData, "a file is missing"));
-        }
-        for number in numbers {
-            let path = path(dir, number);
-            // What is read from now on must not be lost.
-            File::open(&path)?.sync_data()?;
-            read(&fs::read(&path)?, &mut replay)?;
-        }
-        Self::begin(dir, next)
+    pub fn begin(dir: &Path, number: u64) -> io::Result<Self> {
+        durable::create_dir(dir)?;
+        let file = File::create_new(path(dir, number))?;
+        durable::sync_dir(dir)?;
+        Ok(Self { dir: dir.into(), number, file, end: 0, durable: 0, encoder: Encoder::new(Vec::new(), LEVEL)? })
     }
 
-    fn begin(dir: &Path, number: u64) -> io::Result<Self> {
-        let file = File::create_new(path(dir, number))?;
-        File::open(dir)?.sync_all()?;
-        Ok(Self { dir: dir.into(), number, file, end: 0, encoder: Encoder::new(Vec::new(), LEVEL)? })
+    /// Of the file that is being written.
+    pub fn durable_bytes(&self) -> u64 {
+        self.durable
     }
 
     /// Goes on in a new file; gives its number.
@@ -75,7 +67,8 @@ impl Wal {
         self.encoder.flush()?;
         let content = std::mem::take(self.encoder.get_mut());
         self.write_frame(&content)?;
-        self.file.sync_data()?;
+        durable::sync_file(&self.file, &path(&self.dir, self.number))?;
+        self.durable = self.end;
         self.write_frame(&[])
     }
 
@@ -87,24 +80,51 @@ impl Wal {
     }
 }
 
+/// Gives `replay` the changes of the files from number `first` on, and says how many bytes of each count. `least_bytes`: the same, as far
+/// as it is known.
+pub fn replay(
+    dir: &Path,
+    first: u64,
+    least_bytes: &[u64],
+    mut replay: impl FnMut(IVec, Change),
+) -> io::Result<Vec<u64>> {
+    let found = durable::numbers(dir, SUFFIX)?;
+    // A file is made before sled or the manifest hears of its number.
+    let known = first + (least_bytes.len() as u64).max(u64::from(first > 0));
+    let mut bytes = Vec::new();
+    for number in first..found.last().map_or(known, |last| known.max(last + 1)) {
+        let path = path(dir, number);
+        // What is read from now on must not be lost.
+        durable::unless_missing(durable::reload(&path))?.ok_or_else(|| damage(&path, MISSING))?;
+        let whole = read(&fs::read(&path)?, &mut replay).ok_or_else(|| damage(&path, "a checksum does not match"))?;
+        if let Some(least) = least_bytes.get(bytes.len()).filter(|least| **least > whole) {
+            return Err(damage(&path, format!("only {whole} of the {least} bytes that were written can be read")));
+        }
+        bytes.push(whole);
+    }
+    // The next file's name must not reach the disk without those before it.
+    durable::unless_missing(durable::sync_dir(dir))?;
+    Ok(bytes)
+}
+
+/// Did the log ever have a change?
+pub fn was_used(dir: &Path) -> io::Result<bool> {
+    for (number, expected) in durable::numbers(dir, SUFFIX)?.into_iter().zip(0..) {
+        if number != expected || fs::metadata(path(dir, number))?.len() > 0 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Removes the files before this number.
 pub fn remove_before(dir: &Path, first: u64) -> io::Result<()> {
-    let mut unneeded = numbers(dir)?.into_iter().filter(|number| *number < first);
+    let mut unneeded = durable::numbers(dir, SUFFIX)?.into_iter().filter(|number| *number < first);
     unneeded.try_for_each(|number| fs::remove_file(path(dir, number)))
 }
 
 fn path(dir: &Path, number: u64) -> PathBuf {
-    dir.join(format!("{number:016}.wal"))
-}
-
-/// In order.
-fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
-    let mut numbers = Vec::new();
-    for entry in fs::read_dir(dir)? {
-        numbers.extend(entry?.file_name().to_str().and_then(|name| name.strip_suffix(".wal")?.parse::<u64>().ok()));
-    }
-    numbers.sort_unstable();
-    Ok(numbers)
+    dir.join(format!("{number:016}{SUFFIX}"))
 }
 
 fn header(offset: u64, content: &[u8]) -> [u8; HEADER_BYTES] {
@@ -123,18 +143,18 @@ fn frame(file: &[u8], offset: usize) -> Option<&[u8]> {
     (*found == header(offset as u64, content)).then_some(content)
 }
 
-fn read(file: &[u8], replay: &mut impl FnMut(IVec, Change)) -> io::Result<()> {
-    let damaged = || io::Error::new(ErrorKind::InvalidData, "a file is damaged");
-    let (mut decoder, mut offset) = (Decoder::new(Vec::new())?, 0);
+/// Where the whole frames end; `None`: the file is damaged.
+fn read(file: &[u8], replay: &mut impl FnMut(IVec, Change)) -> Option<u64> {
+    let (mut decoder, mut offset) = (Decoder::new(Vec::new()).expect("it only allocates"), 0);
     while let Some(content) = frame(file, offset) {
-        decoder.write_all(content).and_then(|()| decoder.flush()).map_err(|_| damaged())?;
-        let changes = Change::read_all(decoder.get_ref()).ok_or_else(damaged)?;
+        decoder.write_all(content).and_then(|()| decoder.flush()).ok()?;
+        let changes = Change::read_all(decoder.get_ref())?;
         changes.into_iter().for_each(|(key, change)| replay(key, change));
         decoder.get_mut().clear();
         offset += HEADER_BYTES + content.len();
     }
     let is_empty_frame = |offset: usize| file[offset..].starts_with(&[0; 8]) && frame(file, offset).is_some();
-    if (offset..file.len()).any(is_empty_frame) { Err(damaged()) } else { Ok(()) }
+    (!(offset..file.len()).any(is_empty_frame)).then_some(offset as u64)
 }
 
 #[cfg(test)]
@@ -150,14 +170,14 @@ mod tests {
 
     fn replayed(dir: &Path, first: u64) -> io::Result<Vec<(IVec, Change)>> {
         let mut found = Vec::new();
-        Wal::open(dir, first, |key, change| found.push((key, change)))?;
+        replay(dir, first, &[], |key, change| found.push((key, change)))?;
         Ok(found)
     }
 
     /// A file of three flushes, and where each ends.
     fn written() -> (Vec<u8>, Vec<usize>) {
         let dir = TempDir::new().unwrap();
-        let mut wal = Wal::open(dir.path(), 0, |_, _| ()).unwrap();
+        let mut wal = Wal::begin(dir.path(), 0).unwrap();
         let ends = (0..3).map(|flush| wal.commit(&changes(flush)).map(|()| wal.end as usize - HEADER_BYTES).unwrap());
         let ends = ends.collect();
         (fs::read(path(dir.path(), 0)).unwrap(), ends)
@@ -184,14 +204,14 @@ mod tests {
         for at in 0..ends[2] {
             let mut damaged = file.clone();
             damaged[at] ^= 1;
-            assert_eq!(read(&damaged, &mut |_, _| ()).map_err(|error| error.kind()), Err(ErrorKind::InvalidData));
+            assert_eq!(read(&damaged, &mut |_, _| ()), None);
         }
     }
 
     #[test]
     fn files_that_sled_has_are_not_replayed_and_others_are_missed() {
         let dir = TempDir::new().unwrap();
-        let mut wal = Wal::open(dir.path(), 0, |_, _| ()).unwrap();
+        let mut wal = Wal::begin(dir.path(), 0).unwrap();
         for flush in 0..3 {
             wal.commit(&changes(flush)).unwrap();
             wal.rotate().unwrap();
@@ -200,7 +220,7 @@ mod tests {
         remove_before(dir.path(), 2).unwrap();
         assert_eq!(replayed(dir.path(), 2).unwrap(), changes(2));
         for first in [1, 9] {
-            assert_eq!(replayed(dir.path(), first).unwrap_err().kind(), ErrorKind::InvalidData);
+            assert_eq!(replayed(dir.path(), first).unwrap_err().kind(), io::ErrorKind::InvalidData);
         }
     }
 }

@@ -204,10 +204,7 @@ pub async fn order_source(
         (status = 504, description = "The outcome is unknown; send the same request again", body = ProblemDocument),
     ))]
 pub async fn delete_key(state: web::Data<AdminState>, key: web::Path<String>) -> Result<HttpResponse, Problem> {
-    // Tables may have the same merchant as a number and as a text.
-    let number = key.trim().parse().ok().map(Key::int);
-    let keys = [Key::text(&key)].into_iter().chain(number).collect();
-    done(state.masters.ask(MasterRequest::DeleteKeys(keys)).await)
+    done(state.masters.ask(MasterRequest::DeleteKeys(Key::readings(&key))).await)
 }
 
 /// Adds a master: a running node with the role master that waits to be added.

@@ -16,6 +16,8 @@ pub mod backup_http;
 mod chart;
 pub mod control_http;
 pub mod definitions_http;
+pub mod erasure_http;
+pub mod erasure_view;
 #[cfg(test)]
 pub mod fixture_tests;
 pub mod format;

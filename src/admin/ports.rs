@@ -6,12 +6,16 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
+use super::erasure_view::ErasureView;
 use super::view::ClusterView;
 use crate::model::definition_set::{DefinitionSet, DescribedChange, NewDefinitions};
 use crate::net::control::{MasterReply, MasterRequest};
 
 /// Builds the current document.
 pub type ViewSource = Arc<dyn Fn() -> BoxFuture<'static, ClusterView> + Send + Sync>;
+
+/// Finds out how far the erasure of a key is.
+pub type ErasureSource = Arc<dyn Fn(String) -> BoxFuture<'static, ErasureView> + Send + Sync>;
 
 /// The tables and metrics that are counted now.
 #[derive(Debug, Clone)]

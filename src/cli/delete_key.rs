@@ -1,4 +1,5 @@
-//! `holdfast delete-key`: removes everything that was counted for one partition key, such as a merchant, and shows that it is gone.
+//! `holdfast delete-key`: removes everything that was counted for one partition key, such as a merchant, and shows that it is gone:
+//! from answers at once, and with `--status` from all files.
 //!
 //! Invariant: without `--yes` nothing is deleted.
 
@@ -10,10 +11,12 @@ use serde_json::{Value, json};
 
 use super::Outcome;
 use super::client::{Client, ServerAddress};
-use super::failure::CommandFailure;
+use super::failure::{CommandFailure, Exit};
 use super::operate::encoded;
-use super::output::{grouped, print};
+use super::output::{grouped, print, print_data};
 use super::table::{Align, render};
+use crate::admin::erasure_view::{ErasureView, KeyPlace};
+use crate::admin::format::clock as time_of;
 use crate::model::units::Millis;
 use crate::runtime::clock;
 
@@ -25,6 +28,12 @@ pub struct DeleteKeyArgs {
     /// Delete it. Without this, only what would be deleted is shown.
     #[arg(long)]
     yes: bool,
+    /// Say whether any file of holdfast still has the deleted key. Exit code 0: none has; 10: not yet; 1: it is not deleted.
+    #[arg(long, conflicts_with = "yes")]
+    status: bool,
+    /// With --status: as JSON.
+    #[arg(long, requires = "status")]
+    json: bool,
     /// How long to wait until no answer has it any more.
     #[arg(long, value_name = "DURATION", default_value = "60s")]
     deadline: Millis,
@@ -56,21 +65,14 @@ struct Counted {
     rows: Vec<Vec<Value>>,
 }
 
-/// What other places have of the key.
-const ELSEWHERE: &str = "\
-These still hold something of it for a while:
-  cold         until its next write ([slave] cold_interval, 5m); its archive of rows until it is merged, minutes later
-  kv, mq       its rows, until they are trimmed ([slave] kv_keep, [gate] mq_keep; Kafka: the topic's retention)
-  the store    unused parts of the embedded tiers' files, until later writes replace them
-  query nodes  answers that were computed ahead, for up to an hour ([query] ahead_refresh)
-Databases, files and backups that the rows came from are not touched.
-";
-
 const POLL: Duration = Duration::from_millis(300);
 
 impl DeleteKeyArgs {
     pub async fn run(self) -> Outcome {
         let client = self.server.connect()?;
+        if self.status {
+            return self.show_status(&client).await;
+        }
         let response = client.send(client.get("/api/v1/metrics-catalog")).await?;
         let definitions: Definitions = response.json().await.map_err(|error| client.unreachable(&error))?;
         let questions =
@@ -83,18 +85,24 @@ impl DeleteKeyArgs {
             eprintln!("nothing was deleted; to delete it for good, add --yes");
             return Ok(());
         }
-        client.send(client.put(&format!("/api/v1/deleted-keys/{}", encoded(&self.key)))).await?;
+        client.send(client.put(&self.path())).await?;
         let deadline = clock::instant() + Duration::from_millis(self.deadline.0);
-        let after = loop {
+        let (after, erasure) = loop {
             let after = count(&client, &questions).await?;
-            if after.iter().all(|count| *count == 0) || clock::instant() > deadline {
-                break after;
+            // A server of an earlier release has no such route.
+            let erasure = self.erasure(&client).await.ok();
+            let has_begun = erasure.as_ref().is_none_or(|erasure| erasure.done || erasure.deadline.is_some());
+            if after.iter().all(|count| *count == 0) && has_begun || clock::instant() > deadline {
+                break (after, erasure);
             }
             tokio::time::sleep(POLL).await;
         };
         let cells: Vec<_> = before.iter().zip(&after).map(|(before, after)| vec![rows(before), rows(after)]).collect();
         print(table(&questions, &["rows before", "rows now"], &cells))?;
-        print(ELSEWHERE)?;
+        if let Some(erasure) = erasure.filter(|erasure| erasure.deleted) {
+            print(described(&erasure))?;
+            eprintln!("to see when it is done: holdfast delete-key KEY --status");
+        }
         if after.iter().any(|count| *count > 0) {
             let reason = format!(
                 "the deletion is stored, but answers still have rows after {}; `holdfast status` may say why. Repeat the command to look again",
@@ -104,6 +112,45 @@ impl DeleteKeyArgs {
         }
         Ok(())
     }
+
+    fn path(&self) -> String {
+        format!("/api/v1/deleted-keys/{}", encoded(&self.key))
+    }
+
+    async fn erasure(&self, client: &Client) -> Result<ErasureView, CommandFailure> {
+        let response = client.send(client.get(&self.path())).await?;
+        response.json().await.map_err(|error| client.unreachable(&error))
+    }
+
+    async fn show_status(&self, client: &Client) -> Outcome {
+        let erasure = self.erasure(client).await?;
+        if self.json {
+            print_data(&format!("{}\n", json!(erasure)))?;
+        } else if erasure.deleted {
+            print(described(&erasure))?;
+        }
+        match (erasure.deleted, erasure.done) {
+            (false, _) => Err(CommandFailure::failed(format!("{} is not deleted; --yes deletes it", self.key))),
+            (true, false) => Err(CommandFailure::new(Exit::Unhealthy, "")),
+            (true, true) => Ok(()),
+        }
+    }
+}
+
+fn described(erasure: &ErasureView) -> String {
+    let lines = |places: &[KeyPlace]| -> String {
+        places.iter().map(|it| format!("  {}: {}\n", it.place, it.reason)).collect()
+    };
+    let deadline = match erasure.deadline.as_ref().map(|deadline| time_of(deadline, "")) {
+        Some(deadline) if erasure.overdue => format!(", although it was due at {deadline}; see `holdfast status`"),
+        Some(deadline) => format!("; it will be by {deadline}, if all parts of the cluster work"),
+        None => String::new(),
+    };
+    let state = match erasure.done {
+        true => format!("{} is erased: no file of holdfast has its rows or results.\n", erasure.key),
+        false => format!("{} is not erased yet{deadline}. It waits for:\n{}", erasure.key, lines(&erasure.remaining)),
+    };
+    format!("{state}holdfast cannot erase:\n{}", lines(&erasure.out_of_reach))
 }
 
 /// Counts the key's rows in a metric table. `None`: the table's keys are numbers, and this is none.

@@ -217,6 +217,11 @@ impl Key {
         Self(bytes.into())
     }
 
+    /// The keys that a person may mean: tables may have the same merchant as a text and as a number.
+    pub fn readings(written: &str) -> Vec<Self> {
+        [Self::text(written)].into_iter().chain(written.trim().parse().ok().map(Self::int)).collect()
+    }
+
     /// Takes bytes that `as_bytes` gave; `None` if they are not a key.
     pub fn from_bytes(bytes: Bytes) -> Option<Self> {
         let key = Self(bytes);

@@ -39,6 +39,12 @@ pub const ARCHIVE: u16 = 11;
 /// A backup asks a partition's owner for a copy of its state.
 pub const COPY_STATE: u16 = 20;
 
+/// Nodes ask a partition's owner how many deleted keys it has erased.
+pub const ERASED_BY_OWNER: u16 = 30;
+
+/// Nodes ask each other what they still have of deleted keys.
+pub const ERASURE: u16 = 31;
+
 /// Finds the link to the node that serves something now; `None` while that node is unknown.
 pub type FindLink = Arc<dyn Fn() -> Option<Arc<dyn Link>> + Send + Sync>;
 

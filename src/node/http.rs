@@ -21,7 +21,9 @@ use crate::admin::auth_http::RequestAuthorizer;
 use crate::admin::backup_http::{self, BackupSource};
 use crate::admin::control_http;
 use crate::admin::definitions_http::{self, DefinitionsState};
+use crate::admin::erasure_http;
 use crate::admin::lost_files_http::{self, LostFilesState};
+use crate::admin::ports::ErasureSource;
 use crate::config::HttpSettings;
 use crate::gate::serve::gate_http::{self, IngestState};
 use crate::gate::serve::visible_http;
@@ -57,6 +59,7 @@ use crate::runtime::watchdog_service;
         control_http::forget,
         control_http::order_source,
         control_http::delete_key,
+        erasure_http::erasure,
         lost_files_http::declare_lost,
         control_http::add_master,
         control_http::remove_master,
@@ -79,6 +82,7 @@ pub struct HttpParts {
     pub authorizer: Arc<RequestAuthorizer>,
     pub admin: web::Data<AdminState>,
     pub backups: web::Data<dyn BackupSource>,
+    pub erasure: web::Data<ErasureSource>,
     pub definitions: web::Data<DefinitionsState>,
     pub ingest: RoleRoutes<IngestState>,
     pub query: RoleRoutes<QueryService>,
@@ -133,6 +137,7 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
         App::new()
             .app_data(parts.lost_files.clone())
             .app_data(parts.admin.clone())
+            .app_data(parts.erasure.clone())
             .app_data(parts.definitions.clone())
             .app_data(parts.backups.clone())
             .app_data(document.clone())
@@ -156,6 +161,7 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
             )
             .configure(lost_files_http::routes)
             .configure(admin_http::routes)
+            .configure(erasure_http::routes)
             .configure(definitions_http::routes)
             .configure(backup_http::routes)
             .route("/openapi.json", web::get().to(openapi))

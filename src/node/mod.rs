@@ -8,11 +8,15 @@ mod captures;
 mod cluster;
 mod data_dir;
 mod definitions;
+mod erasure;
+mod erasure_ledger;
+mod erasure_status;
 mod error;
 pub mod external;
 mod http;
 mod identity;
 mod idle_connections_service;
+mod leaving;
 mod observe;
 pub mod record_store;
 mod recovery;
@@ -44,7 +48,7 @@ use crate::config::Loaded;
 use crate::gate::serve::ingest_service;
 use crate::master::master_service::{MasterParts, MasterReport, RunningMaster};
 use crate::member::member_service::{Mailbox, Member, MemberParts, Reporter, Settings as MemberSettings};
-use crate::model::task::{BootId, NodeProfile, NodeStanding, Role};
+use crate::model::task::{BootId, NodeStanding, Role};
 use crate::model::units::Millis;
 use crate::net::directory_lookup;
 use crate::net::link::{Handler, Listening, Net};
@@ -62,6 +66,7 @@ use crate::tiers::remote::server::server_service::{LocalTiers, TierServer};
 use cluster::{ClusterKnowledge, OperatorRequests};
 pub use data_dir::{COLD_FOLDER, DataDir, DataDirError, LOCK_FILE, create_durably};
 use definitions::NodeDefinitions;
+use erasure::{Erasure, ErasureParts};
 pub use error::NodeError;
 use external::AdapterDeps;
 use http::{HttpParts, RoleRoutes};
@@ -96,12 +101,8 @@ pub struct RunningNode {
 const READY_POLL: Duration = Duration::from_millis(10);
 /// For a stopping node's gates to be drained.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
-/// For a leaving node to notice that no other node can take its tasks any more.
-const SUCCESSOR_POLL: Duration = Duration::from_millis(100);
 /// For each step of a stop if nothing can be written anyway.
 const STOP_WITHOUT_DISK: Duration = Duration::from_secs(1);
-/// For the masters to learn that a node shuts down on purpose.
-const LEAVE_NOTICE: Duration = Duration::from_millis(1_500);
 
 /// The cores that this process may use.
 fn cores() -> usize {
@@ -211,9 +212,6 @@ impl RunningNode {
             handlers.insert(service::INGEST, ingest_service::handler(definitions.for_rows.clone(), gates.lookup()));
             handlers.insert(service::DIRECT_APPEND, direct_append_service::handler(gates.direct_appends()));
         }
-        services.set(handlers);
-        let listening = net.listen(&reserved.release().to_string()).await?;
-
         let differences = Arc::new(Differences::default());
         let observer = Arc::new(Observer::new(Observed {
             me: identity.name.clone(),
@@ -224,6 +222,19 @@ impl RunningNode {
             clock: clock.clone(),
             metrics: metrics.clone(),
         }));
+        let erasure = Erasure::new(ErasureParts {
+            router: router.clone(),
+            observer: observer.clone(),
+            tiers: tiers.clone(),
+            partitions: config.cluster.partitions,
+            is_slave: wanted.slave,
+            folder: data.path().to_owned(),
+            clock: clock.clone(),
+        });
+        handlers.extend(erasure.handlers());
+        services.set(handlers);
+        let listening = net.listen(&reserved.release().to_string()).await?;
+
         let reporter: Reporter = {
             let observer = observer.clone();
             Arc::new(move || {
@@ -305,6 +316,7 @@ impl RunningNode {
             authorizer: Arc::new(RequestAuthorizer { access, readiness: readiness.clone() }),
             admin: Data::new(admin),
             backups: backups::source(&config, (&tiers, &roles), router.clone(), member.clone(), &clock),
+            erasure: Data::new(erasure_status::source(erasure.clone(), &config)),
             definitions: Data::new(DefinitionsState {
                 definitions,
                 masters: Arc::new(OperatorRequests(member.clone())),
@@ -318,8 +330,10 @@ impl RunningNode {
                 identity.has(Role::Query),
             ),
         };
-        if let RoleRoutes::Yes(queries) = &parts.query {
-            tasks.push(actix_web::rt::spawn(queries.clone().into_inner().run_ahead()));
+        let queries = if let RoleRoutes::Yes(it) = &parts.query { Some(it.clone().into_inner()) } else { None };
+        tasks.extend(queries.clone().map(|queries| actix_web::rt::spawn(queries.run_ahead())));
+        if erasure::ROLES.iter().any(|role| identity.has(*role)) {
+            tasks.push(actix_web::rt::spawn(erasure.run(queries)));
         }
         let server = http::serve(socket, &config.http, parts).map_err(|source| NodeError::Listen {
             address: http,
@@ -465,47 +479,5 @@ impl RunningNode {
             warn!(%error, "cannot flush a tier");
         }
         info!("node stopped");
-    }
-
-    /// Tells the masters, and waits until other nodes have this node's tasks, as long as there is a node that can take
-    /// them.
-    async fn leave(&self) {
-        if self.is_alone() {
-            return;
-        }
-        let timeout = if self.has_successor() { self.stop_timeout } else { LEAVE_NOTICE };
-        let successors_are_gone = async {
-            while self.has_successor() {
-                tokio::time::sleep(SUCCESSOR_POLL).await;
-            }
-            tokio::time::sleep(LEAVE_NOTICE).await;
-        };
-        tokio::select! {
-            has_left = self.member.leave(timeout) => {
-                if !has_left {
-                    warn!("not all tasks moved to other nodes in time");
-                }
-            }
-            () = successors_are_gone => {}
-        }
-    }
-
-    fn is_alone(&self) -> bool {
-        let directory = self.directories.borrow();
-        directory
-            .nodes
-            .iter()
-            .all(|(profile, state)| profile.name == self.identity.name || *state == NodeStanding::Lost)
-    }
-
-    /// Can another node run any of this node's tasks? If this process has embedded tiers, no: they stop with it.
-    fn has_successor(&self) -> bool {
-        let directory = self.directories.borrow();
-        let can_run = |(profile, state): &(NodeProfile, NodeStanding), role| {
-            profile.name != self.identity.name && *state == NodeStanding::Alive && profile.roles.contains(&role)
-        };
-        let mut own =
-            directory.tasks.iter().filter(|(_, assignment)| assignment.owner.as_ref() == Some(&self.identity.name));
-        !self.tiers.holds_any() && own.any(|(task, _)| directory.nodes.iter().any(|node| can_run(node, task.role())))
     }
 }

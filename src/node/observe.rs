@@ -11,7 +11,7 @@ use super::task_reports::{AwayTiers, KnownReports, Reports};
 use super::tiers::Tiers;
 use crate::admin::linux;
 use crate::gate::serve::gate_actor::GateReport;
-use crate::model::id::Epoch;
+use crate::model::id::{Epoch, PartitionId};
 use crate::model::mode::Tier;
 use crate::model::report::{Freshness, NodeRates, NodeReport, TaskReport};
 use crate::model::task::{NodeName, Role, Task};
@@ -44,6 +44,8 @@ pub struct Observer {
     started_ms: i64,
     sampled: Mutex<Sampled>,
     known: Mutex<KnownReports>,
+    /// How many deleted keys each partition had erased at the last sample.
+    erased: Mutex<HashMap<PartitionId, u32>>,
 }
 
 /// The last sample, and the rates since the one before.
@@ -69,7 +71,7 @@ struct Sampled {
 impl Observer {
     pub fn new(observed: Observed) -> Self {
         let started_ms = observed.clock.now_ms();
-        Self { observed, started_ms, sampled: Mutex::default(), known: Mutex::default() }
+        Self { observed, started_ms, sampled: Mutex::default(), known: Mutex::default(), erased: Mutex::default() }
     }
 
     async fn ask(&self) -> Reports {
@@ -106,6 +108,11 @@ impl Observer {
         let drained = |report: &GateReport| report.mq_lag_batches == 0 && report.in_flight == 0;
         let gates = &reports.gates;
         gates.restarting.is_empty() && gates.busy.is_empty() && gates.running.iter().all(drained)
+    }
+
+    /// How many deleted keys a partition has erased; `None`: it does not run here, or is busy.
+    pub fn erased_keys(&self, partition: PartitionId) -> Option<u32> {
+        lock(&self.erased).get(&partition).copied()
     }
 
     /// This node's report to the masters, as of now.
@@ -148,6 +155,7 @@ impl Observer {
             let reports = self.ask().await;
             let state_bytes = reports.partitions.running.iter().map(|report| report.state_bytes as u64).sum();
             self.observed.metrics.state_bytes.set(state_bytes);
+            *lock(&self.erased) = reports.partitions.running.iter().map(|it| (it.partition, it.erased_keys)).collect();
             let tasks = self.tasks(&reports);
             self.take_sample(&tasks);
             self.set_gauges(&tasks);

@@ -8,12 +8,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use tokio::task::spawn_blocking;
 
 use super::NodeError;
 use super::external::{AdapterDeps, Externals};
 use super::tier_guards::{TierGuards, probe_scope};
 use crate::model::block::MetricTableId;
+use crate::model::id::PartitionId;
 use crate::model::mode::Tier;
 use crate::model::report::TierReport;
 use crate::model::task::Role;
@@ -25,8 +27,8 @@ use crate::tiers::guard::guarded_service;
 use crate::tiers::hot::embedded::EmbeddedHot;
 use crate::tiers::kv::Kv;
 use crate::tiers::kv::embedded::EmbeddedKv;
-use crate::tiers::mq::Mq;
 use crate::tiers::mq::embedded::EmbeddedMq;
+use crate::tiers::mq::{Mq, Offset};
 use crate::tiers::remote::client::RemoteStore;
 use crate::tiers::remote::cold::RemoteCold;
 use crate::tiers::remote::kv::RemoteKv;
@@ -197,6 +199,35 @@ impl Tiers {
                 && hot.is_none_or(|hot| hot.can_write())
         };
         spawn_blocking(can_write).await.unwrap_or(false)
+    }
+
+    /// The first offset that mq has of a partition, and its end; `None`: mq is not embedded in this process.
+    pub async fn embedded_offsets(&self, partition: PartitionId) -> Option<Result<(Offset, Offset), TierError>> {
+        // From an offset beyond any end, so that nothing is read but the offsets.
+        Some(self.embedded.mq.as_ref()?.read(partition, Offset::MAX, 0).await.map(|read| (read.low, read.end)))
+    }
+
+    /// The cold tier, if this node looks after its files: the store does if it is embedded, slaves do if it is a service.
+    pub fn own_cold(&self, is_slave: bool) -> Option<&Arc<ParquetStore>> {
+        self.embedded.cold.as_ref().or(self.services.cold.as_ref().filter(|_| is_slave))
+    }
+
+    /// Clears this node's files of what was removed from the tiers.
+    pub async fn purge(&self, partitions: &BTreeSet<PartitionId>, is_slave: bool) -> Result<(), TierError> {
+        if let Some(cold) = self.own_cold(is_slave) {
+            try_join_all(partitions.iter().map(|partition| cold.purge(*partition))).await?;
+        }
+        let EmbeddedTiers { mq, kv, hot, .. } = &self.embedded;
+        if let Some(mq) = mq {
+            mq.purge().await?;
+        }
+        if let Some(kv) = kv {
+            kv.purge().await?;
+        }
+        match hot {
+            Some(hot) => hot.purge().await,
+            None => Ok(()),
+        }
     }
 
     /// Makes the embedded tiers durable.

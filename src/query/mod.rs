@@ -14,6 +14,7 @@ pub mod admission;
 pub mod ahead;
 pub mod answer;
 pub mod asked_days;
+mod deleted_keys_service;
 pub mod engine;
 pub mod formula;
 mod present_definitions_service;

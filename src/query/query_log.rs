@@ -98,6 +98,15 @@ impl QueryLog {
         entries.insert(key, LoggedQuery::first(now_ms, query));
     }
 
+    /// Forgets the examples that `is_about` names. The forms have no values.
+    pub fn forget_examples(&self, is_about: impl Fn(&Caller, &str) -> bool) {
+        for part in &self.parts {
+            for entry in lock(part).values_mut() {
+                entry.example.take_if(|example| is_about(&entry.caller, example));
+            }
+        }
+    }
+
     /// What the caller may see, beginning with what took the most time in total.
     pub fn list(&self, caller: &Caller) -> Vec<LoggedQuery> {
         let is_shown = |entry: &&LoggedQuery| caller.is_operator || entry.caller.token == caller.token;

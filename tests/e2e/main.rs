@@ -13,6 +13,7 @@ mod client;
 mod cold_years;
 mod definitions;
 mod delivery;
+mod erasure;
 mod expected;
 mod exports;
 mod first_steps;

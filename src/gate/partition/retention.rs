@@ -10,17 +10,22 @@ use crate::tiers::mq::Offset;
 /// How many samples cover the retention time.
 const SAMPLES: i64 = 32;
 
+/// How often the last trim is repeated in the retention time.
+const REPEATS: i64 = 4;
+
 /// Samples of kv's offset over the retention time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Retention {
     keep_ms: i64,
     samples: VecDeque<(i64, Offset)>,
     trimmed: Offset,
+    /// When the last trim was asked for, Unix milliseconds.
+    trimmed_ms: i64,
 }
 
 impl Retention {
     pub fn new(keep_ms: i64) -> Self {
-        Self { keep_ms, samples: VecDeque::new(), trimmed: 0 }
+        Self { keep_ms, samples: VecDeque::new(), trimmed: 0, trimmed_ms: 0 }
     }
 
     /// kv's head was read, with this offset. If it is lower than before, kv has lost the rest, and has not had it all the time, even
@@ -29,7 +34,8 @@ impl Retention {
         self.samples.retain(|(_, sampled)| *sampled <= offset);
     }
 
-    /// Adds a sample. Returns the offset before which mq may be trimmed, if it has moved.
+    /// Adds a sample. Returns the offset before which mq may be trimmed, if it has moved, and now and then if it has not: a trim
+    /// may fail, and an idle partition has no later one.
     pub fn sample(&mut self, now_ms: i64, offset: Offset) -> Option<Offset> {
         // If kv or the clock went back, later samples are void.
         self.head_read(offset);
@@ -45,8 +51,9 @@ impl Retention {
             kept_long_enough = Some(offset);
             self.samples.pop_front();
         }
-        let before = kept_long_enough.filter(|offset| *offset > self.trimmed)?;
-        self.trimmed = before;
+        let is_repeated = now_ms.saturating_sub(self.trimmed_ms) >= self.keep_ms / REPEATS;
+        let before = kept_long_enough.filter(|offset| *offset > self.trimmed || is_repeated && *offset > 0)?;
+        (self.trimmed, self.trimmed_ms) = (before.max(self.trimmed), now_ms);
         Some(before)
     }
 }
@@ -63,6 +70,13 @@ mod tests {
         assert_eq!(trims.first(), Some(&(33, 1)), "offset 0 needs no trim");
         assert_eq!(trims.last(), Some(&(49, 17)));
         assert!(retention.samples.len() <= SAMPLES as usize + 1);
+    }
+
+    #[test]
+    fn an_idle_partition_repeats_its_last_trim() {
+        let mut retention = Retention::new(3_200);
+        let trims: Vec<_> = (0..50).filter_map(|step| Some((step, retention.sample(step * 100, 7)?))).collect();
+        assert_eq!(trims, [(32, 7), (40, 7), (48, 7)]);
     }
 
     #[test]

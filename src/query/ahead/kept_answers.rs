@@ -212,6 +212,13 @@ impl KeptAnswers {
         least.map(|(id, _)| *id).is_some_and(|id| self.forget(id))
     }
 
+    /// Forgets all answers, which are computed again, and the questions that `is_about` names, unless they are pinned.
+    pub fn forget_answers(&mut self, is_about: impl Fn(&FrequentQuestion) -> bool) {
+        self.questions.retain(|_, question| question.is_pinned || !is_about(question));
+        self.questions.values_mut().for_each(|question| question.answers.clear());
+        self.bytes = 0;
+    }
+
     /// Forgets a question and its answers. False: there is none with this id.
     pub fn forget(&mut self, id: QuestionId) -> bool {
         let forgotten = self.questions.remove(&id);

@@ -23,6 +23,7 @@ pub mod parquet_documents;
 pub mod parquet_file;
 pub mod parquet_folder;
 pub mod parquet_objects;
+mod parquet_purge;
 pub mod parquet_store;
 mod parquet_write;
 pub mod root;

@@ -17,6 +17,7 @@ use crate::model::cluster_record::ClusterRecord;
 use crate::model::codec;
 use crate::model::id::{Epoch, PartitionId};
 use crate::runtime::problem::{Problem, ProblemDocument};
+use crate::tiers::archive::checksum_in;
 
 const BYTES: &str = "application/octet-stream";
 
@@ -28,7 +29,26 @@ pub struct PartitionBackup {
     pub epoch: Epoch,
     #[serde(with = "codec::byte_string")]
     pub snapshot: Bytes,
-    pub files: Vec<Arc<str>>,
+    pub files: Vec<NamedFile>,
+}
+
+/// A file that a snapshot names.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedFile {
+    pub name: Arc<str>,
+    /// Where its parts begin that end with a checksum, and its end. Empty: it has no such parts.
+    pub seals: Vec<u32>,
+}
+
+impl NamedFile {
+    /// Are these the bytes that its owner has written, as far as checksums tell?
+    pub fn is_sound(&self, bytes: &[u8]) -> bool {
+        let is_sealed = |ends: &[u32]| {
+            bytes.get(ends[0] as usize..ends[1] as usize).is_some_and(|part| codec::unseal("file", part).is_ok())
+        };
+        checksum_in(&self.name).is_none_or(|checksum| checksum == crc32fast::hash(bytes))
+            && self.seals.windows(2).all(is_sealed)
+    }
 }
 
 /// Why a part of a backup cannot be given.

@@ -22,7 +22,7 @@ use super::config::File;
 use super::failure::{CommandFailure, Exit};
 use super::table::{Align, render};
 use super::{Outcome, output};
-use crate::admin::backup_http::{BackupBeginning, PartitionBackup, checksum, entity_tag, tagged_checksum};
+use crate::admin::backup_http::{BackupBeginning, NamedFile, PartitionBackup, checksum, entity_tag, tagged_checksum};
 use crate::model::cluster_record::ClusterRecord;
 use crate::model::codec;
 use crate::model::id::PartitionId;
@@ -184,11 +184,11 @@ impl Copier {
             let bytes =
                 self.fetch_bytes(|| self.client.post(&format!("/api/v1/backup/{id}?after_ms={after_ms}"))).await?;
             let found = codec::decode("the server's answer", &bytes);
-            let PartitionBackup { as_of_ms, epoch, snapshot, files: names } =
+            let PartitionBackup { as_of_ms, epoch, snapshot, files } =
                 found.map_err(|error| CommandFailure::failed(format!("{error}; use the server's release")))?;
             drop(bytes);
             let known = self.store.known(id).await?;
-            let files = stream::iter(names).map(|name| self.file(id, name, &known));
+            let files = stream::iter(files).map(|file| self.file(id, file, &known));
             let files: Vec<_> = files.buffered(TRANSFERS).try_collect().await?;
             attempt += 1;
             match files.into_iter().collect() {
@@ -199,22 +199,29 @@ impl Copier {
                 // Other files may have replaced it meanwhile. A later state names those.
                 Err(_) if attempt < ATTEMPTS => after_ms = self.record().await?.1,
                 Err(CommandFailure { message, .. }) => {
-                    return Err(CommandFailure::failed(format!("{message}; bring it back, or see `holdfast status`")));
+                    return Err(CommandFailure::failed(format!(
+                        "{message}; bring it back from an earlier backup, or use `holdfast declare-lost`"
+                    )));
                 }
             }
         }
     }
 
-    /// The inner error: the cluster does not have it.
+    /// The inner error: the cluster does not have it, or has it damaged.
     async fn file(
         &self,
         id: PartitionId,
-        name: Arc<str>,
+        file: NamedFile,
         known: &BTreeMap<String, Vec<u128>>,
     ) -> Result<Result<SavedFile, CommandFailure>, CommandFailure> {
+        let name = file.name.clone();
         let tags: Vec<String> = known.get(&*name).into_iter().flatten().copied().map(entity_tag).collect();
         let path = format!("/api/v1/backup/{id}/file?name={}", escaped(&name));
         Ok(match self.fetch(|| self.client.get(&path).header(IF_NONE_MATCH, tags.join(", "))).await? {
+            // With `--keep` it would replace the last good copy.
+            Fetched::Bytes(bytes) if !file.is_sound(&bytes) => Err(CommandFailure::failed(format!(
+                "archive/partition={id}/{name} is damaged in the cold tier's store"
+            ))),
             Fetched::Bytes(bytes) => Ok(self.put(id, name, bytes).await?),
             Fetched::Known(checksum) => Ok(SavedFile::new(name, checksum)),
             Fetched::NotFound(failure) => Err(failure),

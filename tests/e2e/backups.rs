@@ -239,6 +239,29 @@ fn a_damaged_backup_is_named_and_no_cluster_starts_on_half_of_it() {
 }
 
 #[test]
+fn a_damaged_file_of_the_cluster_gets_into_no_backup() {
+    let sandbox = Sandbox::new(CONFIG);
+    let _running = with_history(&sandbox, 60);
+    succeeds(&sandbox, "backup first");
+    for (kind, target) in [(".parquet", "second"), (".latest", "third"), (".states", "fourth")] {
+        let is_of_kind = |path: &PathBuf| path.to_string_lossy().ends_with(kind);
+        let paths = files(&sandbox.path("data/cold/archive")).into_iter().filter(is_of_kind);
+        let whole: Vec<_> = paths.map(|path| (fs::read(&path).expect("it is ours"), path)).collect();
+        for (bytes, path) in &whole {
+            let mut flipped = bytes.clone();
+            flipped[bytes.len() / 2] ^= 4;
+            fs::write(path, flipped).expect("it is ours");
+        }
+        fails(&sandbox, &format!("backup {target}"), &format!("{kind} is damaged"));
+        fails(&sandbox, &format!("backup list {target}"), "no complete backup");
+        whole.iter().for_each(|(bytes, path)| fs::write(path, bytes).expect("it is ours"));
+    }
+    // What a backup that failed has copied is of use to the next one.
+    succeeds(&sandbox, "backup second");
+    succeeds(&sandbox, "backup check second");
+}
+
+#[test]
 fn i4_the_folder_cold_alone_starts_a_server_with_its_definitions_and_deleted_keys() {
     let sandbox = Sandbox::new(CONFIG);
     let running = with_history(&sandbox, 60);

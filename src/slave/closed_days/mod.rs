@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::file_names::FileNames;
 use super::files::attempts::Attempts;
-use super::files::run::file_names;
+use super::files::run::{file_names, file_seals};
 use super::files::run_tree::RunTree;
 use super::fold::ChangedBlock;
 use super::fold::removals::Removals;
@@ -80,6 +80,10 @@ pub struct ClosedDaysSnapshot {
 impl ClosedDaysSnapshot {
     pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {
         self.tables.iter().flat_map(|(_, runs)| file_names(runs))
+    }
+
+    pub fn seals(&self) -> impl Iterator<Item = (Arc<str>, Vec<u32>)> {
+        self.tables.iter().flat_map(|(_, runs)| file_seals(runs))
     }
 }
 

@@ -47,6 +47,10 @@ impl RunFile for StateFile {
     fn rows(&self) -> u32 {
         self.rows
     }
+
+    fn seals(&self) -> Vec<u32> {
+        self.pages.iter().map(|(_, from)| *from).chain([self.bytes]).collect()
+    }
 }
 
 impl Run<StateFile> {

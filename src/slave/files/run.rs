@@ -17,6 +17,8 @@ pub trait RunFile: Clone {
     /// Within the partition.
     fn name(&self) -> &Arc<str>;
     fn rows(&self) -> u32;
+    /// Where its parts begin, and its end. Each part ends with its own checksum.
+    fn seals(&self) -> Vec<u32>;
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +41,10 @@ impl<F: RunFile> Run<F> {
 
 pub fn file_names<F: RunFile>(runs: &[Run<F>]) -> impl Iterator<Item = &Arc<str>> {
     runs.iter().flat_map(|run| &run.files).map(|file| file.name())
+}
+
+pub fn file_seals<F: RunFile>(runs: &[Run<F>]) -> impl Iterator<Item = (Arc<str>, Vec<u32>)> {
+    runs.iter().flat_map(|run| &run.files).map(|file| (file.name().clone(), file.seals()))
 }
 
 /// A run to make of a table.

@@ -45,6 +45,10 @@ impl RunFile for LatestFile {
     fn rows(&self) -> u32 {
         self.rows
     }
+
+    fn seals(&self) -> Vec<u32> {
+        self.blocks.iter().map(|(_, from)| *from).chain([self.bytes]).collect()
+    }
 }
 
 impl LatestFile {

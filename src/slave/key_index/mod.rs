@@ -32,7 +32,7 @@ use crate::model::schema::Table;
 use crate::runtime::backoff::Backoff;
 use crate::slave::file_names::FileNames;
 use crate::slave::files::attempts::Attempts;
-use crate::slave::files::run::file_names;
+use crate::slave::files::run::{file_names, file_seals};
 use crate::tiers::archive::FileError;
 use deferred_rows::DeferredRows;
 use keyed_table::KeyedTable;
@@ -93,6 +93,10 @@ pub struct DeferredSnapshot(BTreeMap<Arc<str>, (Vec<Vec<u8>>, BTreeSet<Key>)>);
 impl KeyIndexSnapshot {
     pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {
         self.0.iter().flat_map(|table| file_names(&table.runs))
+    }
+
+    pub fn seals(&self) -> impl Iterator<Item = (Arc<str>, Vec<u32>)> {
+        self.0.iter().flat_map(|table| file_seals(&table.runs))
     }
 }
 

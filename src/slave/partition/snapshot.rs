@@ -3,7 +3,7 @@
 //! Invariant: a snapshot is used only if it is whole. Metrics that it has and that are still defined go on with it; others begin with the
 //! archive's rows. One without an archive is used only with its own definitions; else the state is computed again from the chunks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -128,6 +128,12 @@ pub fn files_named(snapshot: &Snapshot) -> Result<Vec<Arc<str>>, SnapshotError> 
     let Parts { rows, key_index, closed, .. } = Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?;
     let of_rows = rows.iter().flat_map(|rows| rows.archive.files());
     Ok(of_rows.chain(key_index.files()).chain(closed.files()).cloned().collect())
+}
+
+/// `RunFile::seals` of those of them that belong to the key index and to closed days.
+pub fn file_seals(snapshot: &Snapshot) -> Result<BTreeMap<Arc<str>, Vec<u32>>, SnapshotError> {
+    let Parts { key_index, closed, .. } = Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?;
+    Ok(key_index.seals().chain(closed.seals()).collect())
 }
 
 /// The arguments of `encode`.

@@ -92,8 +92,8 @@ impl Disk {
                 "Put the file back, or move the folder {dir} away and start again: the content comes back from the tier 'cold', if this \
                  release has run for some minutes. Then send the last rows again. Else restore the data folder from a backup"
             ),
-            false => "Put the file back, or restore the data folder from a backup. One of several masters can begin anew instead: \
-                      `holdfast master remove`, empty its data folder, `holdfast master add`"
+            false => "Put the file back. Else move the folder 'master' of the only master away, and start again: its content comes back \
+                      from the tier 'cold' (docs/backup.md). Replace one of several masters (docs/operating.md)"
                 .into(),
         }
     }

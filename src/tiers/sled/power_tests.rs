@@ -7,6 +7,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use bytes::Bytes;
+use futures::executor::block_on;
 
 use super::simulated_disk::{Dice, DiskFault, SimulatedDisk, with_seeds};
 use super::store::{SledStore, StoreOptions, prefixed};
@@ -133,5 +134,23 @@ fn i2_neither_a_loss_of_power_nor_a_failed_sync_loses_what_was_called_durable() 
         }
         let disk = disk.restart();
         history.check(&open(disk.path()).unwrap_or_else(|error| panic!("{error}")));
+    });
+}
+
+#[test]
+fn what_a_store_shows_after_a_failed_sync_is_on_the_disk() {
+    with_seeds(3, |dice| {
+        let disk = SimulatedDisk::new(dice);
+        let store = open(disk.path()).unwrap();
+        block_on(store.flush()).unwrap();
+        let mut bytes = Dice(0);
+        store.put(b"k", (0..5_000).map(|_| bytes.below(256) as u8).collect());
+        disk.plan(0, DiskFault::FailedSync);
+        block_on(store.flush()).unwrap_err();
+        drop(store);
+        // Before it spills, which would write the value again.
+        let store = open(disk.path()).unwrap();
+        let (shown, disk) = (store.get(b"k").unwrap(), disk.restart());
+        assert!(open(disk.path()).unwrap().get(b"k").unwrap() == shown);
     });
 }

@@ -253,3 +253,22 @@ fn a_purge_brings_back_nothing_that_is_removed_meanwhile_and_readers_do_not_noti
     let model = (removed..600).map(|index| index * 37 % 600).map(|number| (key(number), value(number))).collect();
     assert_same(&store, &model, (0, 0));
 }
+
+#[test]
+fn a_store_of_a_release_without_manifests_opens_and_a_purge_removes_its_database() {
+    let dir = TempDir::new().unwrap();
+    let store = open(dir.path());
+    store.put(&key(1), b"erased".into());
+    store.put(&key(2), b"staying".into());
+    spill(&store);
+    store.remove(&key(1));
+    drop(store);
+    for file in files(&dir.path().join("sled.1")) {
+        fs::rename(&file, dir.path().join(file.file_name().unwrap())).unwrap();
+    }
+    fs::remove_dir(dir.path().join("sled.1")).and_then(|()| fs::remove_file(dir.path().join("manifest"))).unwrap();
+    assert_eq!(files_with(dir.path(), "erased"), [dir.path().join("db")]);
+    open(dir.path()).purge().unwrap();
+    assert_eq!(files_with(dir.path(), "erased"), [] as [PathBuf; 0]);
+    assert_same(&open(dir.path()), &Model::from([(key(2), b"staying".into())]), (0, 0));
+}

@@ -175,7 +175,8 @@ impl Partition {
             let reason = "it is newer than these rows, and the archive does not have all of them";
             add(self.hours_before(self.complete_from(table)), None, reason.into());
         }
-        if let Some(history) = self.state.backfill.missing(table.id) {
+        let history = self.state.backfill.missing(table.id);
+        if let Some(history) = history {
             if let Some(percent) = history.percent() {
                 add(None, None, format!("it is new: {percent} % of the rows from before are counted"));
             }
@@ -183,6 +184,9 @@ impl Partition {
                 add(None, Some(*rows), format!("it cannot be computed over some rows from before: {reason}"));
             }
         }
+        // The record may outlive this definition, and the next one may keep these days.
+        let from = history.map(|it| it.complete_from).filter(|from| *from > self.complete_from(table));
+        missing.extend(from.and_then(|day| self.hours_before(day)).map(|(_, ms)| Missing::expired(&table.name, ms)));
         missing
     }
 

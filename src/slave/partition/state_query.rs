@@ -10,7 +10,7 @@ use super::Partition;
 use super::phase::PartitionPhase;
 use crate::model::block::{BlockKey, StoredBlock};
 use crate::model::id::Tip;
-use crate::model::quality::{EMISSION_BITS, Record};
+use crate::model::quality::{EMISSION_BITS, Missing, Record};
 use crate::model::token::RowPlace;
 use crate::tiers::cold::{ChangesSinceCold, NewerBlocks};
 use crate::tiers::{STATE, SinkName, SinkQuery, SinkRead, TierError};
@@ -32,7 +32,7 @@ impl Partition {
         }
         // While a changed metric changes over, owners that have it staged answer. Their records say nothing of what it lacks.
         let staged = self.catalog.counted_tables().find(|it| it.id == query.table && self.catalog.is_staged(it.id));
-        let is_ready = staged.is_some_and(|table| self.missing_history_of(table).is_empty());
+        let is_ready = staged.is_some_and(|table| self.missing_history_of(table).iter().all(Missing::is_expired));
         if !is_ready && !self.catalog.is_in_force(query.table) {
             return Err(unavailable("the partition's owner does not have this metric yet"));
         }

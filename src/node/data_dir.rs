@@ -18,7 +18,6 @@ use crate::model::definition_set::{ChangeRefusal, DefinitionSet, StoredMeaning, 
 use crate::model::id::Epoch;
 use crate::runtime::locks::lock;
 use crate::tiers::cold::embedded::WAS_MARKED;
-use crate::tiers::cold::embedded::WAS_MARKED;
 
 /// Stored in the state file; a build with a lower number refuses the folder. To be raised when the format or the
 /// meaning of stored data changes.
@@ -215,7 +214,7 @@ fn is_foreign(folder: &Path) -> io::Result<bool> {
     let has_archive = folder.join(COLD_FOLDER).join("archive").is_dir();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        let is_left = has_archive && OWN_FOLDERS.iter().chain([&WAS_MARKED]).any(|own| entry.file_name() == *own);
+        let is_left = has_archive && OWN_FOLDERS.iter().any(|own| entry.file_name() == *own);
         if !is_left && entry.file_name() != "lost+found" && !entry.path().join(STATE_FILE).exists() {
             return Ok(true);
         }

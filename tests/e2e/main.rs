@@ -27,6 +27,7 @@ mod long_lines;
 mod lost_folders;
 mod lost_values;
 mod lying_store;
+mod model;
 mod other_tools;
 mod query_log;
 mod random;

@@ -16,7 +16,13 @@ const VERSION: DocumentVersion = DocumentVersion { partition: PartitionId(3), nu
 
 fn table(columns: &[&str]) -> DocumentTable {
     let fields = columns.iter().map(|name| format!(",\"{name}\":").into_bytes()).collect();
-    DocumentTable { alias: "holdfast-gmv_day".into(), identity: 3, fields, mappings: Map::new() }
+    DocumentTable {
+        alias: "holdfast-gmv_day".into(),
+        prefix: "holdfast".into(),
+        identity: 3,
+        fields,
+        mappings: Map::new(),
+    }
 }
 
 /// All rows as new ones.

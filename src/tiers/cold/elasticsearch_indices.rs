@@ -31,7 +31,10 @@ pub async fn remove_unused(
         let meta = |name: &str| found.pointer("/mappings/_meta/holdfast")?.get(name)?.as_str();
         let is_dropped = match (meta("prefix"), meta("alias")) {
             (Some(theirs), Some(alias)) if theirs == prefix => !aliases.contains(alias),
-            _ if is_month_of_files(prefix, index) => false,
+            // Indices of files have no mark, and neither have those of earlier releases whose fields could not be changed.
+            (None, _) if aliases.iter().chain([&format!("{prefix}-files")]).any(|name| is_month_of(name, index)) => {
+                false
+            }
             _ => continue,
         };
         if !is_dropped && !is_empty(engine, index).await? {
@@ -47,9 +50,9 @@ pub async fn remove_unused(
     Ok(unused)
 }
 
-fn is_month_of_files(prefix: &str, index: &str) -> bool {
-    let month = index.strip_prefix(prefix).and_then(|rest| rest.strip_prefix("-files-"));
-    month.is_some_and(|month| month.chars().all(|letter| letter.is_ascii_digit() || letter == '.'))
+fn is_month_of(name: &str, index: &str) -> bool {
+    let month = index.strip_prefix(name).and_then(|rest| rest.strip_prefix('-')?.split_once('.'));
+    month.is_some_and(|(year, month)| year.parse::<i32>().is_ok() && month.parse::<u8>().is_ok())
 }
 
 async fn is_empty(engine: &Elasticsearch, index: &str) -> Result<bool, TierError> {

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use crate::client::{CSV, Client, now_ms, number};
 use crate::sandbox::{Running, Sandbox};
+use crate::services::mariadb::MariaDb;
 use crate::services::scripted::Scripted;
 
 const CONFIG: &str = r#"
@@ -321,4 +322,29 @@ fn a_bucket_keeps_backups_and_new_masters_take_a_bucket_over_only_when_they_are_
     sandbox.configure(&format!("{CONFIG}{}", store.as_cold_tier("second")));
     succeeds(&sandbox, restore);
     assert_defined_and_deleted(&sandbox.start(), 60);
+}
+
+#[test]
+fn a_captured_table_loses_nothing_by_a_restore_whether_or_not_it_may_be_read_again() {
+    let Some(database) = MariaDb::start_if_installed() else { return };
+    for snapshot in [true, false] {
+        database.sql(
+            "drop database if exists captured; create database captured; \
+             create table captured.orders (order_id bigint primary key, merchant_id bigint, amount bigint, paid_at datetime)",
+        );
+        let url = database.url_of("root", "captured");
+        let source = "[[source]]\nname = 'shop'\nkind = 'mysql'\ntables = ['captured.orders']";
+        let sandbox = Sandbox::new(&format!("{CONFIG}{source}\nurl = '{url}'\nsnapshot = {snapshot}\n"));
+        let total = |running: &Running| running.client.settled_number("select sum(amount) from sales_day");
+        let running = sandbox.start();
+        assert_eq!(total(&running), 0);
+        database.sql("insert into captured.orders values (1, 1, 1, now()), (2, 2, 10, now()), (3, 3, 100, now())");
+        succeeds(&sandbox, "backup safe");
+        database.sql("delete from captured.orders where order_id = 2; update captured.orders set amount = 2 * amount");
+        assert_eq!(total(&running), 202);
+        lose_data(&sandbox, running);
+        database.sql("insert into captured.orders values (4, 0, 1000, now())");
+        succeeds(&sandbox, RESTORE);
+        assert_eq!(total(&sandbox.start()), 1_202, "snapshot = {snapshot}");
+    }
 }

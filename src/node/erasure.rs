@@ -92,12 +92,12 @@ pub struct ErasureParts {
     pub clock: Clock,
 }
 
-pub struct Erasure {
+pub struct NodeErasure {
     pub parts: ErasureParts,
     ledger: Mutex<ErasureLedger>,
 }
 
-impl Erasure {
+impl NodeErasure {
     pub fn new(parts: ErasureParts) -> Arc<Self> {
         let stored = std::fs::read(parts.folder.join(LEDGER_FILE)).ok();
         let ledger = stored.and_then(|bytes| codec::decode("erasure ledger", &bytes).ok()).unwrap_or_default();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::join_all;
 
-use super::erasure::{CALL_TIMEOUT, Erasure, ErasureRpc, ROLES, Unerased, WrittenKey};
+use super::erasure::{CALL_TIMEOUT, ErasureRpc, NodeErasure, ROLES, Unerased, WrittenKey};
 use super::erasure_ledger::NotErased;
 use crate::admin::erasure_view::{ErasureView, KeyPlace};
 use crate::admin::ports::ErasureSource;
@@ -23,7 +23,7 @@ use crate::net::rpc;
 /// For the last trim, and for the stores to be written anew.
 const MARGIN_MS: i64 = 300_000;
 
-pub fn source(erasure: Arc<Erasure>, config: &Config) -> ErasureSource {
+pub fn source(erasure: Arc<NodeErasure>, config: &Config) -> ErasureSource {
     let (takes_ms, out_of_reach) = (takes_ms(config), out_of_reach(config));
     Arc::new(move |key| {
         let (erasure, out_of_reach) = (erasure.clone(), out_of_reach.clone());
@@ -31,7 +31,7 @@ pub fn source(erasure: Arc<Erasure>, config: &Config) -> ErasureSource {
     })
 }
 
-async fn view(erasure: &Erasure, key: String, takes_ms: i64) -> ErasureView {
+async fn view(erasure: &NodeErasure, key: String, takes_ms: i64) -> ErasureView {
     let directory = erasure.parts.router.directories.borrow().clone();
     if !Key::readings(&key).iter().all(|key| directory.deleted_keys.contains(key)) {
         return ErasureView { key, ..ErasureView::default() };
@@ -59,7 +59,7 @@ async fn view(erasure: &Erasure, key: String, takes_ms: i64) -> ErasureView {
     }
 }
 
-async fn ask(erasure: &Erasure, node: &NodeProfile, key: &str) -> Vec<NotErased> {
+async fn ask(erasure: &NodeErasure, node: &NodeProfile, key: &str) -> Vec<NotErased> {
     let router = &erasure.parts.router;
     let answer = match node.listen.as_ref().filter(|_| node.name != router.me).and_then(|it| router.peers.link_to(it)) {
         _ if node.name == router.me => Ok(erasure.status(key)),

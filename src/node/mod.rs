@@ -66,7 +66,7 @@ use crate::tiers::remote::server::server_service::{LocalTiers, TierServer};
 use cluster::{ClusterKnowledge, OperatorRequests};
 pub use data_dir::{COLD_FOLDER, DataDir, DataDirError, LOCK_FILE, create_durably};
 use definitions::NodeDefinitions;
-use erasure::{Erasure, ErasureParts};
+use erasure::{ErasureParts, NodeErasure};
 pub use error::NodeError;
 use external::AdapterDeps;
 use http::{HttpParts, RoleRoutes};
@@ -222,7 +222,7 @@ impl RunningNode {
             clock: clock.clone(),
             metrics: metrics.clone(),
         }));
-        let erasure = Erasure::new(ErasureParts {
+        let erasure = NodeErasure::new(ErasureParts {
             router: router.clone(),
             observer: observer.clone(),
             tiers: tiers.clone(),

@@ -29,18 +29,18 @@ pub struct PartitionBackup {
     pub epoch: Epoch,
     #[serde(with = "codec::byte_string")]
     pub snapshot: Bytes,
-    pub files: Vec<NamedFile>,
+    pub files: Vec<BackupFile>,
 }
 
 /// A file that a snapshot names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NamedFile {
+pub struct BackupFile {
     pub name: Arc<str>,
     /// Where its parts begin that end with a checksum, and its end. Empty: it has no such parts.
     pub seals: Vec<u32>,
 }
 
-impl NamedFile {
+impl BackupFile {
     /// Are these the bytes that its owner has written, as far as checksums tell?
     pub fn is_sound(&self, bytes: &[u8]) -> bool {
         let is_sealed = |ends: &[u32]| {

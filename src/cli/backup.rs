@@ -22,7 +22,7 @@ use super::config::File;
 use super::failure::{CommandFailure, Exit};
 use super::table::{Align, render};
 use super::{Outcome, output};
-use crate::admin::backup_http::{BackupBeginning, NamedFile, PartitionBackup, checksum, entity_tag, tagged_checksum};
+use crate::admin::backup_http::{BackupBeginning, BackupFile, PartitionBackup, checksum, entity_tag, tagged_checksum};
 use crate::model::cluster_record::ClusterRecord;
 use crate::model::codec;
 use crate::model::id::PartitionId;
@@ -211,7 +211,7 @@ impl Copier {
     async fn file(
         &self,
         id: PartitionId,
-        file: NamedFile,
+        file: BackupFile,
         known: &BTreeMap<String, Vec<u128>>,
     ) -> Result<Result<SavedFile, CommandFailure>, CommandFailure> {
         let name = file.name.clone();

@@ -15,7 +15,7 @@ use super::recovery::without_readable_sources;
 use super::roles::Roles;
 use super::tiers::Tiers;
 use super::wiring;
-use crate::admin::backup_http::{BackupError, BackupSource, FileForBackup, NamedFile, PartitionBackup, checksum};
+use crate::admin::backup_http::{BackupError, BackupFile, BackupSource, FileForBackup, PartitionBackup, checksum};
 use crate::config::Config;
 use crate::member::member_service::Member;
 use crate::model::cluster_record::{ClusterRecord, StoreState};
@@ -154,7 +154,7 @@ impl BackupSource for NodeBackups {
                     found.ok_or_else(|| unavailable(partition, "the copy of its state is gone from cold's store"))?;
                 let names = snapshot::files_named(&found).map_err(|error| unavailable(partition, error))?;
                 let mut seals = snapshot::file_seals(&found).map_err(|error| unavailable(partition, error))?;
-                let named = |name: Arc<str>| NamedFile { seals: seals.remove(&name).unwrap_or_default(), name };
+                let named = |name: Arc<str>| BackupFile { seals: seals.remove(&name).unwrap_or_default(), name };
                 let files = names.into_iter().map(named).collect();
                 Ok(PartitionBackup { as_of_ms, epoch: found.epoch, snapshot: found.state, files })
             })

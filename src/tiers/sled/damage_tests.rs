@@ -8,6 +8,8 @@ use bytes::Bytes;
 use futures::executor::block_on;
 use tempfile::TempDir;
 
+use super::database::{SledDatabase, folder};
+use super::disk::Disk;
 use super::simulated_disk::Dice;
 use super::store::{SledStore, StoreOptions, prefixed};
 use crate::model::codec;
@@ -142,4 +144,20 @@ fn a_damaged_value_file_stays_while_it_has_a_sound_value_and_goes_with_its_last_
         let found: Vec<_> = store.scan_appended(prefixed(b"k")).map(Result::unwrap).collect();
         assert_eq!((found, file.exists()), (vec![(key(b'a', 0).into(), None)], false), "it stays lost");
     }
+}
+
+#[test]
+fn i1_an_entry_that_sled_has_lost_without_a_word_is_noticed() {
+    let dir = TempDir::new().unwrap();
+    let store = open(dir.path()).unwrap();
+    store.put(b"k", vec![1]);
+    store.spill().unwrap();
+    drop(store);
+    let sled = folder(dir.path(), 1);
+    let db = SledDatabase::open(&sled, 0, &Disk::new("kv", dir.path()), |_, _| ()).unwrap();
+    assert!(db.set(b"k", None).unwrap().is_some());
+    db.sync().unwrap();
+    drop(db);
+    let error = open(dir.path()).unwrap_err();
+    assert!(matches!(&error, TierError::Damaged { place, .. } if Path::new(place) == sled.join("db")), "{error}");
 }

@@ -84,7 +84,7 @@ pub fn action_for(now_ms: i64, group: &GroupView<'_>, request: MasterRequest) ->
         // Owners know one definition before the present one.
         MasterRequest::Define(_) if outdated(group).next().is_some() => match group.catalog.tier(Tier::Kv).mode {
             Mode::Normal => refuse("an earlier change is still on its way to all slaves; try again in a moment"),
-            _ => refuse("an earlier change reaches the slaves only once kv is back in use; try again then"),
+            _ => refuse("an earlier change is still on its way and waits for kv; try again once kv is back in use"),
         },
         MasterRequest::Define(definitions) => Ok(AdminAction::Propose(CatalogChange::Redefine(*definitions))),
     }

@@ -12,8 +12,8 @@ use thiserror::Error;
 
 use super::aggregate_state::AggregateState;
 use super::snapshot_forms::{
-    Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, Publication, Rows,
-    SnapshotHeader,
+    Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, Rows, SnapshotHeader,
+    UnsentDefinitions,
 };
 use super::watermarks::Watermarks;
 use crate::model::block::MetricTableId;
@@ -111,7 +111,7 @@ pub fn encode(
             let rows = Rows { tables: state.fold.tables(), archive, backfill: state.backfill.clone() };
             let (removed, closed) = (state.fold.removals.removed(), state.closed.snapshot());
             let anew = checkpoints.each_ref().map(|sink| sink.iter().flat_map(|it| it.anew.clone()).collect());
-            let publication = Publication { unpublished: state.unpublished.clone(), anew };
+            let publication = UnsentDefinitions { unpublished: state.unpublished.clone(), anew };
             let (uncomputed, erasure) = (state.fold.uncomputed.clone(), state.erasure.clone());
             let pending = Pending { file_days, deferred, uncomputed, erasure };
             let parts = codec::to_bytes(&(checkpoints, removed, rows, key_index, closed, body, publication, pending));
@@ -149,7 +149,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         return Err(SnapshotError::OtherDefinitions);
     }
     let Pending { file_days, deferred, uncomputed, erasure } = pending;
-    let Publication { unpublished, anew } = publication;
+    let UnsentDefinitions { unpublished, anew } = publication;
     let tables = rows.as_ref().map_or_else(|| Fold::new(catalog).tables(), |rows: &Rows| rows.tables.clone());
     let is_gone = |table: &MetricTableId| !catalog.is_in_force(*table) && !unpublished.contains(table);
     // One that is gone may be staged again by now. It begins anew, since its closed days are given up.

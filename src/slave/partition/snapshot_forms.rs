@@ -32,7 +32,7 @@ use crate::tiers::archive::RowDays;
 pub(super) const FORM: u32 = 11;
 pub(super) const FORM_WITHOUT_PENDING: u32 = 10;
 pub(super) const FORM_UNCOMPRESSED: u32 = 9;
-/// Snapshots had no number, and no `Publication`.
+/// Snapshots had no number, and no `UnsentDefinitions`.
 const FORM_WITHOUT_NUMBER: u32 = 8;
 /// All days were in memory.
 const FORM_WITHOUT_CLOSED: u32 = 7;
@@ -66,7 +66,7 @@ pub(super) struct Parts {
     pub key_index: KeyIndexSnapshot,
     pub closed: ClosedDaysSnapshot,
     pub body: Body,
-    pub publication: Publication,
+    pub publication: UnsentDefinitions,
     pub pending: Pending,
 }
 
@@ -93,7 +93,7 @@ pub(super) struct Body {
 
 /// What sinks have not heard of changed definitions.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Publication {
+pub(super) struct UnsentDefinitions {
     pub unpublished: BTreeSet<MetricTableId>,
     /// Of each sink's checkpoint.
     pub anew: [Vec<MetricTableId>; SINKS.len()],

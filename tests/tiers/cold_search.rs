@@ -90,6 +90,13 @@ pub fn indices_that_stay_empty_or_whose_metric_is_gone_are_removed(url: &str, ca
     let search = engine(url, "tidy");
     let documents = Arc::new(ElasticsearchDocuments::new(search.clone(), catalog));
     // As an earlier release wrote it.
+    let fields = json!({ "@partition": { "type": "integer" }, "@version": { "type": "long" } });
+    ask(
+        &search,
+        Method::PUT,
+        "/tidy-gmv_day-1970.01",
+        json!({ "mappings": { "dynamic": false, "properties": fields } }),
+    );
     ask(
         &search,
         Method::PUT,

@@ -275,8 +275,8 @@ fn old_answers(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> C
             let now = group.catalog.task(&said.task);
             let is_own = now.is_some_and(|now| now.owner.as_ref() == Some(node) && now.epoch == said.epoch);
             let (Task::Compute(partition), true) = (&said.task, is_own) else { continue };
-            // Both times are by the node's clock.
-            if report.at_ms - said.as_of_ms.unwrap_or(said.since_ms) > OLD_MS {
+            // All times are by the node's clock. One that has just started has its time to catch up.
+            if report.at_ms - said.as_of_ms.unwrap_or(said.since_ms).max(report.started_ms) > OLD_MS {
                 old.insert(partition.0);
                 detail = detail.or(Some(&said.detail).filter(|detail| !detail.is_empty()));
             }

@@ -204,6 +204,7 @@ mod tests {
     use crate::slave::partition::watermarks::Watermarks;
     use crate::slave::sample;
     use crate::tiers::SinkWrite;
+    use crate::tiers::cold::PartitionFiles;
     use crate::tiers::cold::parquet_store::ParquetStore;
     use crate::tiers::hot::memory::MemoryHot;
 

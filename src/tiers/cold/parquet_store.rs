@@ -234,25 +234,6 @@ impl Cold for ParquetStore {
     }
 }
 
-/// For callers that hold the store itself and import only `Cold`.
-impl ParquetStore {
-    pub fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()> {
-        PartitionFiles::put_file(self, partition, name, bytes)
-    }
-
-    pub fn file(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>> {
-        PartitionFiles::file(self, partition, name)
-    }
-
-    pub fn remove_files(&self, partition: PartitionId, names: Vec<Arc<str>>) -> TierFuture<'_, ()> {
-        PartitionFiles::remove_files(self, partition, names)
-    }
-
-    pub fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>> {
-        PartitionFiles::files(self, partition, folder)
-    }
-}
-
 impl PartitionFiles for ParquetStore {
     fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()> {
         async move { self.objects.put(&archive_path(partition, &name)?, bytes).await }.boxed()

@@ -26,6 +26,7 @@ mod zombie_owner;
 use holdfast::model::id::PartitionId;
 use holdfast::slave::partition::Partition;
 use holdfast::slave::partition::phase::PartitionPhase;
+use holdfast::tiers::cold::PartitionFiles;
 
 use crate::assigner::{Kind, Task};
 use crate::calls::{ActorId, Tier};

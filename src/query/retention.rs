@@ -60,7 +60,7 @@ fn groups_ask_for_days(plan: &QueryPlan, grouping: &Grouping, first_day: Day, co
     let aggregates = grouping.aggregates.iter().map(|it| it.argument.iter().chain(&it.filter).collect());
     let sources: Vec<Vec<&Expr>> = keys.chain(aggregates).collect();
     let mut in_having = grouping.having.iter().flat_map(Expr::columns).flat_map(|column| &sources[column]);
-    if sources.iter().flatten().any(|expr| expr.tests_column(0)) || in_having.any(|expr| reads_time(&expr)) {
+    if sources.iter().flatten().any(|expr| expr.tests_column(0)) || in_having.any(reads_time) {
         return true;
     }
     let ends = ends_of(first_day - 1..=first_day, plan.table.schema.field(0).data_type(), context.calendar);

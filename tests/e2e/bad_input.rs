@@ -244,13 +244,12 @@ fn a_row_that_a_metric_cannot_compute_is_stated_as_missing_and_blocks_no_other()
     }
     for _ in 0..2 {
         let of_days = |condition: &str| {
-            format!(
-                "select sum(orders) as orders from placed_day where merchant_id = 7 and window_start {condition} '2026-04-01'"
-            )
+            format!("select sum(twice) from twice_day where merchant_id = 7 and window_start {condition} '2026-04-01'")
         };
-        assert_eq!(running.client.settled_number(&of_days(">=")), 1, "days without the row are exact");
+        assert_eq!(running.client.settled_number(&of_days(">=")), 14, "days without the row are exact");
+        assert_eq!(running.client.settled_number("select sum(orders) from placed_day"), 3, "other metrics have it");
         let lacking = running.client.query(&of_days("<")).answer();
-        assert_eq!((lacking.exact, number(&lacking.rows[0][0])), (false, 1), "{lacking:?}");
+        assert_eq!((lacking.exact, number(&lacking.rows[0][0])), (false, 14), "{lacking:?}");
         let missing = &lacking.quality["missing"][0];
         assert!(missing["reason"].as_str().is_some_and(|reason| reason.contains("cannot be computed")), "{lacking:?}");
         assert_eq!(missing["changes"], 1, "{lacking:?}");

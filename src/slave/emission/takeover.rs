@@ -29,6 +29,8 @@ impl SinkWriter {
 
     /// Goes on from the previous owner's checkpoint: this owner has started from the snapshot that it was saved with.
     pub fn resume_from(&mut self, checkpoint: Option<SinkCheckpoint>) {
+        // They are of an earlier snapshot. In this one they may have left memory, and would be taken for empty.
+        self.dirty.clear();
         self.inherited = checkpoint;
     }
 

@@ -86,9 +86,12 @@ struct TableSnapshot {
     lost: Option<String>,
 }
 
-/// The stored form of deferred rows: by table, batches in the form of `rows`, and their partition keys.
+/// The stored form of deferred rows, by table.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct DeferredSnapshot(BTreeMap<Arc<str>, (Vec<Vec<u8>>, BTreeSet<Key>)>);
+pub struct DeferredSnapshot(BTreeMap<Arc<str>, StoredDeferred>);
+
+/// Batches in the form of `rows`, and their partition keys.
+type StoredDeferred = (Vec<Vec<u8>>, BTreeSet<Key>);
 
 impl KeyIndexSnapshot {
     pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {

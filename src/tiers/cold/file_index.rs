@@ -33,7 +33,7 @@ const IS_CHECKSUM: u32 = 1 << 31;
 
 /// Differs for equal files of two tables, which one write may make.
 pub fn checksum(table: MetricTableId, content: &[u8]) -> u32 {
-    xxh3_64_with_seed(content, table.0.into()) as u32 | IS_CHECKSUM
+    xxh3_64_with_seed(content, table.0) as u32 | IS_CHECKSUM
 }
 
 impl FileEntry {

@@ -119,7 +119,11 @@ fn i2_neither_a_loss_of_power_nor_a_failed_sync_loses_what_was_called_durable() 
                     history.check(&store);
                     let (purges, is_over) = (dice.below(3) == 0, AtomicBool::new(false));
                     thread::scope(|scope| {
-                        scope.spawn(|| while purges && !is_over.load(Ordering::Relaxed) && store.purge().is_ok() {});
+                        scope.spawn(|| {
+                            while purges && !is_over.load(Ordering::Relaxed) && store.purge().is_ok() {
+                                thread::yield_now();
+                            }
+                        });
                         let error = history.write(&store, &mut dice).err();
                         is_over.store(true, Ordering::Relaxed);
                         assert!(error.as_ref().is_none_or(TierError::is_retryable), "{error:?}");

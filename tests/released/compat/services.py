@@ -126,6 +126,9 @@ def go_on(binary, stored, services, say, tell):
         check_truth(node, stored.live, now(), say, "after new changes and another start")
         tell("another start")
         for incident in json.loads(node.get("/api/v1/cluster")[1])["incidents"]:
+            # Stored results are months old, and a busy machine may need long to renew them.
+            if incident["subject"] == "old answers" and incident["closed"]:
+                continue
             say(f"an incident is open: {json.dumps(incident, ensure_ascii=False)[:300]}")
     finally:
         node.stop()

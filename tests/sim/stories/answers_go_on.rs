@@ -36,7 +36,11 @@ fn i7_queries_are_answered_without_any_one_tier() {
                 world.advance(6_000);
             }
         },
-        with_many_queries,
+        |plan| {
+            with_many_queries(plan);
+            // Without cold, updates of older rows wait and answers say so: that has a story of its own.
+            plan.replaces_percent = 0;
+        },
     );
 }
 

@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use holdfast::model::applied::Applied;
 use holdfast::model::batch::Chunk;
 use holdfast::model::id::{PartitionId, SourceId, Tip};
@@ -282,6 +283,26 @@ fn a_store_killed_right_after_its_first_append_opens_again_and_again() {
         dir = crashed;
     }
     drop(embedded(&dir));
+}
+
+#[test]
+fn i2_a_chunk_that_mq_lacks_outlives_a_crash_once_it_is_acknowledged_or_read() {
+    let dir = TempDir::new().unwrap();
+    let (kv, mut writer) = (embedded(&dir), Writer::new());
+    let tip_after_a_crash = || {
+        let crashed = TempDir::new().unwrap();
+        copy_dir(dir.path(), crashed.path());
+        wait(embedded(&crashed).tip(P0)).unwrap()
+    };
+    for _ in 0..3 {
+        writer.append(&kv, 1, 1);
+        assert_eq!(tip_after_a_crash(), writer.head.tip, "it was acknowledged");
+        let before = writer.head.tip;
+        // Its gate does not wait for the answer.
+        let _ = kv.append(P0, writer.next(1)).now_or_never();
+        assert!(matches!(wait(kv.chunks(P0, before, 1)), Ok(ChunkRead::Next(chunks)) if chunks.len() == 1));
+        assert_eq!(tip_after_a_crash(), writer.head.tip, "it was read");
+    }
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //!
 //! Invariant: writing a chunk's link commits it; the link contains all of the chunk's changes to the head. So after a
 //! crash the head is rebuilt up to the last link, whatever else was lost. A partition that needs a chunk or a link which a damaged file
-//! has lost begins anew, but for its snapshot: as after any lost writes, its gate appends again what mq has.
+//! has lost begins anew, but for its snapshot: as after any lost writes, its gate appends again what mq has. What mq lacks is
+//! durable before it is acknowledged or read.
 //!
 //! | key | value |
 //! |---|---|
@@ -29,7 +30,7 @@ use crate::tiers::sled::store::{SledStore, StoreOptions};
 use crate::tiers::{TierError, TierFuture, TierUsage, check_chain};
 
 const TIER: &str = "kv";
-/// The most that a crash may lose; the chain detects it.
+/// The most that a crash may lose of what mq has; the chain detects it.
 const FLUSH_EVERY_MS: u64 = 300;
 /// Chunks removed before the partition's locks are released.
 const TRIM_STEP: usize = 32;
@@ -226,13 +227,23 @@ impl Kv for EmbeddedKv {
     fn append(&self, partition: PartitionId, append: Append) -> TierFuture<'_, ()> {
         async move {
             self.store.wait_for_room().await?;
-            self.append_now(partition, append)
+            let is_only_copy = append.chunk.has_direct_batches();
+            self.append_now(partition, append)?;
+            if is_only_copy { self.store.flush().await } else { Ok(()) }
         }
         .boxed()
     }
 
     fn chunks(&self, partition: PartitionId, after: Tip, max_bytes: usize) -> TierFuture<'_, ChunkRead> {
-        async move { self.chunks_now(partition, after, max_bytes) }.boxed()
+        async move {
+            let read = self.chunks_now(partition, after, max_bytes)?;
+            // Its append may still wait. A slave must not publish what a crash would take back.
+            if matches!(&read, ChunkRead::Next(chunks) if chunks.iter().any(Chunk::has_direct_batches)) {
+                self.store.flush().await?;
+            }
+            Ok(read)
+        }
+        .boxed()
     }
 
     fn put_snapshot(&self, partition: PartitionId, snapshot: Snapshot) -> TierFuture<'_, ()> {

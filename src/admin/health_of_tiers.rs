@@ -5,7 +5,6 @@
 use super::format::{clock, list};
 use super::health::{Found, NAMES_MOST};
 use super::root_cause::Subject;
-use super::user_view::lacks_cold;
 use super::view::{Level, TierView};
 use crate::model::incident::{IncidentKind, NO_STORE};
 use crate::model::mode::{Mode, Tier};
@@ -68,8 +67,7 @@ impl Found<'_> {
             _ => format!("Bring {name} back; the nodes notice it by themselves."),
         };
         let what = format!("{name} is {}", tier.mode.as_str());
-        let is_missed = *name == Tier::Cold.name() && lacks_cold(self.view);
-        if is_expected(tier) && !self.is_noticed && !is_missed {
+        if is_expected(tier) && !self.is_noticed {
             return self.note(what, since, end);
         }
         let without = if tier.mode == Mode::Degraded { without(name) } else { "" };
@@ -78,7 +76,7 @@ impl Found<'_> {
 }
 
 /// An operator has taken the tier out of use for a while, or it is back and catching up.
-fn is_expected(tier: &TierView) -> bool {
+pub fn is_expected(tier: &TierView) -> bool {
     tier.mode == Mode::Recovering || tier.mode == Mode::Degraded && tier.policy == "drill"
 }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::format::{self, clock, duration, list};
+use super::health_of_tiers::is_expected;
 use super::view::{ClusterView, Level, TaskKind, TaskView, TierView};
 use crate::model::mode::{Mode, Tier};
 use crate::model::report::{OLD_MS, TaskState};
@@ -88,10 +89,10 @@ fn stopped_sources(view: &ClusterView) -> Vec<String> {
     stopped.filter_map(|task| task.subject.clone()).collect()
 }
 
-/// No other tier can stand in for cold: it alone has old days and rows.
-pub fn lacks_cold(view: &ClusterView) -> bool {
+/// Cold, if it is away. No other tier can stand in for it: it alone has old days and rows.
+fn missed_cold(view: &ClusterView) -> Option<&TierView> {
     let is_away = |tier: &TierView| tier.absent || tier.mode == Mode::Degraded;
-    view.tiers.iter().any(|tier| tier.tier == Tier::Cold.name() && is_away(tier))
+    view.tiers.iter().find(|tier| tier.tier == Tier::Cold.name() && is_away(tier))
 }
 
 impl AnswersView {
@@ -112,13 +113,15 @@ impl AnswersView {
     /// The worst that users notice of answers, or are about to.
     fn trouble(&self, view: &ClusterView) -> Option<(Level, &'static str)> {
         let stand_still = || computations(view).any(|it| is_unowned(view, it)) || !stopped_sources(view).is_empty();
+        // Monitors rely on this: a drill that costs no answer its exactness is no complaint.
+        let lacks_cold = missed_cold(view).is_some_and(|cold| !is_expected(cold));
         match () {
             () if self.exact == Some(false) => Some((Level::Bad, "answers are not exact")),
             () if !old(view).is_empty() => Some((Level::Bad, "answers are old")),
             () if !of_unknown_age(view).is_empty() => Some((Level::Bad, "answers may be old")),
-            () if view.rates.without_cold > 0.0 && lacks_cold(view) => Some((Level::Bad, NEED_COLD)),
+            () if view.rates.without_cold > 0.0 && lacks_cold => Some((Level::Bad, NEED_COLD)),
             () if stand_still() => Some((Level::Warn, "answers get old")),
-            () if lacks_cold(view) => Some((Level::Warn, NEED_COLD)),
+            () if lacks_cold => Some((Level::Warn, NEED_COLD)),
             () => None,
         }
     }
@@ -167,7 +170,7 @@ impl AnswersView {
                 format!("not exact{}{}; {age}", place(self.inexact_partitions), since.unwrap_or_default())
             }
         };
-        if lacks_cold(view) { format!("{words}; {NEED_COLD}") } else { words }
+        if missed_cold(view).is_some() { format!("{words}; {NEED_COLD}") } else { words }
     }
 }
 

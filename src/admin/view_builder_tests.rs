@@ -333,7 +333,7 @@ fn a_stopped_source_is_in_the_headline_and_its_lag_in_a_gauge() {
 }
 
 #[test]
-fn cold_is_missed_whether_it_is_drilled_or_on_no_node() {
+fn cold_is_missed_whether_it_is_held_or_on_no_node_and_its_drill_is_a_note() {
     let mut state = healthy(4, 64, NOW_MS);
     for node in &mut state.nodes {
         change_report(node, |report| {
@@ -344,8 +344,13 @@ fn cold_is_missed_whether_it_is_drilled_or_on_no_node() {
     assert_eq!(headline(&of(&state)), "All is well");
     let mut drilled = state.clone();
     (drilled.tiers[4].1.mode, drilled.tiers[4].1.policy) = (Mode::Degraded, Policy::DrillUntil(NOW_MS + 1));
+    let view = of(&drilled);
+    assert_eq!(headline(&view), "All is well");
+    assert!(view.answers.words(&view).ends_with("queries that need cold fail"));
+    let mut held = drilled;
+    held.tiers[4].1.policy = Policy::Hold(Mode::Degraded);
     state.nodes.retain(|node| !node.profile.roles.contains(&Role::Store));
-    for (state, cause) in [(drilled, "cold is degraded"), (state, "No node has cold")] {
+    for (state, cause) in [(held, "cold is degraded"), (state, "No node has cold")] {
         let view = of(&state);
         assert_eq!((headline(&view), complaints_of(&view)), ("Queries that need cold fail".into(), vec![cause.into()]));
     }

@@ -164,6 +164,13 @@ impl Partition {
         if self.state.fold.removals.first_day(table.id).is_some_and(|first| from <= first) { Day::MIN } else { from }
     }
 
+    /// The table's history begins with this day: it lacks earlier ones, or has removed them.
+    fn has_days_from(&self, table: &MetricTable) -> Day {
+        let removals = &self.state.fold.removals;
+        let kept_from = removals.first_day(table.id).max(removals.removed().get(&table.id).copied());
+        self.complete_from(table).max(kept_from.unwrap_or(Day::MIN))
+    }
+
     pub(super) fn missing_history_of(&self, table: &MetricTable) -> Vec<Missing> {
         let mut missing = self.state.fold.uncomputed.missing(table, self.catalog.calendar());
         let mut add =
@@ -196,7 +203,7 @@ impl Partition {
         let earlier = namesakes.max_by_key(|it| it.window == staged.window);
         match earlier.filter(|earlier| !self.state.fold.is_stopped(earlier.id))? {
             _ if self.state.fold.is_stopped(staged.id) => Some("needs too much memory"),
-            earlier if self.complete_from(staged) > self.complete_from(earlier) => {
+            earlier if self.complete_from(staged) > self.has_days_from(earlier) => {
                 Some("lacks days whose rows the archive does not have")
             }
             earlier if self.state.fold.uncomputed.has_more_than(staged.id, Some(earlier.id)) => {

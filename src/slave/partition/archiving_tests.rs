@@ -239,6 +239,22 @@ fn i9_a_cluster_without_cold_goes_on_counting_and_keeps_a_metric_that_has_more_h
 }
 
 #[test]
+fn i9_a_change_may_lack_days_that_the_earlier_definition_does_not_keep() {
+    let earlier = format!("{}\nkeep_days = 7", sample::METRIC);
+    let mut world = World::new(sample::catalog_of(&earlier));
+    world.owner.set_has_cold(false);
+    count_without_files(&mut world);
+    world.pass(100 * 365 * 86_400_000);
+    world.store.is_away = false;
+    let mut changed = (*sample::catalog_of(&sample::METRIC.replace("'paid'", "'placed'"))).clone();
+    assert!(changed.keep_answering(&toml::from_str(&earlier).expect("a metric")));
+    world.restart(changed.into());
+    (0..10).for_each(|_| world.pass(50));
+    assert!(world.owner.staged_tables().all(|table| world.owner.complete_from(table) > Day::MIN));
+    assert_eq!(world.owner.report().building, BTreeMap::new());
+}
+
+#[test]
 fn rows_of_deleted_keys_leave_the_archive() {
     use crate::model::id::Key;
     let [old, ..] = catalogs();

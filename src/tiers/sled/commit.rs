@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use super::layers::StoreLayers;
+use super::logged::LoggedFile;
 use super::memtable::{Change, Memtable};
 use super::open::WAL_DIR;
 use super::wal::{self, Wal};
@@ -24,6 +25,7 @@ const LEAST_MEMTABLE_BYTES: usize = 64 << 10;
 pub struct StoreWriter {
     layers: Arc<StoreLayers>,
     wal: Wal,
+    logged_file: LoggedFile,
     memtable_bytes: usize,
     /// Bytes of changes since the last spill began.
     logged: usize,
@@ -32,11 +34,11 @@ pub struct StoreWriter {
 }
 
 impl StoreWriter {
-    pub fn new(layers: Arc<StoreLayers>, wal: Wal) -> Self {
+    pub fn new(layers: Arc<StoreLayers>, (wal, logged_file): (Wal, LoggedFile)) -> Self {
         let memtable_bytes = (layers.cache_bytes / 4).max(LEAST_MEMTABLE_BYTES);
         // Each start begins a file. So that they do not pile up, what was replayed is spilled with the first flush.
         let logged = if read(&layers.memtables).active.changes().is_empty() { 0 } else { memtable_bytes * MOST_LOGGED };
-        Self { layers, wal, memtable_bytes, logged, spill: None, failure: None }
+        Self { layers, wal, logged_file, memtable_bytes, logged, spill: None, failure: None }
     }
 
     /// Makes everything durable that was written so far.
@@ -75,6 +77,7 @@ impl StoreWriter {
             }
             layers.blobs.sync().map_err(failed)?;
             self.wal.commit(&changes).map_err(failed)?;
+            self.logged_file.note(self.wal.number(), self.wal.durable_bytes());
             self.logged += changes.iter().map(|(key, change)| change.bytes(key)).sum::<usize>();
         }
         let logged = self.wal.durable_bytes();

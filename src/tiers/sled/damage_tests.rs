@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use super::database::{SledDatabase, folder};
 use super::disk::Disk;
+use super::logged::LOGGED;
 use super::simulated_disk::Dice;
 use super::store::{SledStore, StoreOptions, prefixed};
 use crate::model::codec;
@@ -110,7 +111,26 @@ fn i1_damage_to_any_file_is_named_with_a_way_out_or_does_no_harm() {
                 }
             }
         }
-        assert!(named > 0, "nothing reads {}", file.display());
+        assert!(named > 0 || file.ends_with(LOGGED), "nothing reads {}", file.display());
+    }
+}
+
+#[test]
+fn i2_a_log_that_loses_its_end_after_a_crash_is_named() {
+    let dir = TempDir::new().unwrap();
+    let store = open(dir.path()).unwrap();
+    for number in 0..2 {
+        store.put(&key(b'p', number), vec![7; 100]);
+        block_on(store.flush()).unwrap();
+    }
+    let log = files(dir.path()).into_iter().find(|file| file.starts_with("wal")).unwrap();
+    let sound = fs::read(dir.path().join(&log)).unwrap();
+    // The last 12 bytes only say that the flush has ended.
+    for damaged in [sound[..sound.len() - 13].to_vec(), vec![0; sound.len()]] {
+        let crashed = copy_of(dir.path());
+        fs::write(crashed.path().join(&log), damaged).unwrap();
+        let error = open(crashed.path()).expect_err("a flush is lost");
+        assert!(matches!(&error, TierError::Damaged { place, .. } if Path::new(place).ends_with(&log)), "{error}");
     }
 }
 

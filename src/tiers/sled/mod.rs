@@ -5,7 +5,7 @@
 //!             ╰─────── spill ──▶ tree     sled, when the memtable is full
 //!                                 ├─▶ values   what comes and goes in order: large values as they are, small ones in packs
 //!                                 ╰─▶ blobs    large values that replace each other
-//! manifest                                     what the others must have
+//! manifest, logged                             what the others must have
 //! ```
 //!
 //! Locks are taken in this order: an adapter's own, `purging`, `writing`, then `syncing` of the value log or `packs` of the tree. While any other lock
@@ -22,6 +22,7 @@ pub mod disk;
 pub mod durable;
 pub mod flush;
 mod layers;
+mod logged;
 mod manifest;
 mod memtable;
 mod open;

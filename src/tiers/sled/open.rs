@@ -14,6 +14,7 @@ use super::database::{self, DB_FILE, SledDatabase};
 use super::disk::{Disk, MISSING, damage};
 use super::durable;
 use super::layers::{Memtables, StoreLayers};
+use super::logged::LoggedFile;
 use super::manifest::{MANIFEST, ManifestFile, StoreManifest};
 use super::memtable::Change;
 use super::store::StoreOptions;
@@ -28,7 +29,7 @@ pub const WAL_DIR: &str = "wal";
 /// sled has a folder `blobs` of its own.
 pub const BLOBS_DIR: &str = "large";
 
-pub fn open(options: StoreOptions<'_>) -> Result<(StoreLayers, Wal), TierError> {
+pub fn open(options: StoreOptions<'_>) -> Result<(StoreLayers, (Wal, LoggedFile)), TierError> {
     let StoreOptions { tier, dir, cache_bytes, .. } = options;
     let disk = Disk::new(tier, dir);
     let failed = |error| disk.error(&error);
@@ -45,9 +46,10 @@ pub fn open(options: StoreOptions<'_>) -> Result<(StoreLayers, Wal), TierError> 
     }
 
     // sled hears of the end of a spill before the manifest does. If it has, the log's files are replayed once more.
-    let (first_wal, least_bytes) = manifest.as_ref().map_or((spilled, &[][..]), |it| (it.first_wal, &it.wal_bytes));
+    let (first_wal, mut least_bytes) = manifest.map_or((spilled, Vec::new()), |it| (it.first_wal, it.wal_bytes));
+    LoggedFile::raise(dir, first_wal, &mut least_bytes);
     let mut memtables = Memtables::default();
-    let replayed = wal::replay(&dir.join(WAL_DIR), first_wal, least_bytes, |key, change| {
+    let replayed = wal::replay(&dir.join(WAL_DIR), first_wal, &least_bytes, |key, change| {
         if let Change::Logged(pointer) = change {
             value_files.insert(pointer.file);
         }
@@ -81,7 +83,7 @@ pub fn open(options: StoreOptions<'_>) -> Result<(StoreLayers, Wal), TierError> 
     database::remove_others(dir, number)
         .and_then(|()| wal::remove_before(&dir.join(WAL_DIR), first_wal))
         .map_err(failed)?;
-    Ok((layers, wal))
+    Ok((layers, (wal, LoggedFile::open(dir).map_err(failed)?)))
 }
 
 /// The number of sled's folder. That of a new store is made.

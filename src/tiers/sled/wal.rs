@@ -43,6 +43,11 @@ impl Wal {
     }
 
     /// Of the file that is being written.
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Of the same file.
     pub fn durable_bytes(&self) -> u64 {
         self.durable
     }

@@ -4,6 +4,7 @@
 //! the rows counted before; everything else that stored data means stays. The folder also counts its starts, for people
 //! only: the epochs of tasks come from the masters' catalog.
 
+use std::fmt::Display;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -25,6 +26,8 @@ const FORMAT: u32 = 6;
 /// Its stores had no write-ahead log. They open as they are.
 const FIRST_RELEASED_FORMAT: u32 = 4;
 const STATE_FILE: &str = "node.json";
+/// The file's first member is the checksum of all bytes behind it.
+const BEFORE_CHECKSUM: &str = "{\n  \"checksum\": \"";
 pub const LOCK_FILE: &str = "lock";
 /// Of the embedded cold tier. It may be all that is left of a data folder.
 pub const COLD_FOLDER: &str = "cold";
@@ -242,11 +245,12 @@ fn read(file: &Path) -> Result<Option<State>, DataDirError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(damaged(error.to_string())),
     };
-    let state: State = serde_json::from_slice(&text).map_err(|error| {
+    let unreadable = |error: &dyn Display| {
         damaged(format!(
             "{error}. Move this file away, and start with the configuration of the last start: the masters have the definitions"
         ))
-    })?;
+    };
+    let state: State = serde_json::from_slice(&text).map_err(|error| unreadable(&error))?;
     if !(FIRST_RELEASED_FORMAT..=FORMAT).contains(&state.format) {
         return Err(damaged(format!(
             "it has format {}, and this build reads formats {FIRST_RELEASED_FORMAT} to {FORMAT}; use the release that wrote \
@@ -254,7 +258,21 @@ fn read(file: &Path) -> Result<Option<State>, DataDirError> {
             state.format
         )));
     }
+    // Earlier releases wrote none.
+    if let Some((found, rest)) = split_checksum(&text)
+        && found != checksum(rest).as_bytes()
+    {
+        return Err(unreadable(&"its checksum does not match"));
+    }
     Ok(Some(state))
+}
+
+fn checksum(rest: &[u8]) -> String {
+    format!("{:08x}", crc32fast::hash(rest))
+}
+
+fn split_checksum(text: &[u8]) -> Option<(&[u8], &[u8])> {
+    text.strip_prefix(BEFORE_CHECKSUM.as_bytes())?.split_at_checked(8)
 }
 
 /// After a crash the file is either the old or the new one.
@@ -262,7 +280,8 @@ fn write(folder: &Path, state: &State) -> io::Result<()> {
     let file = folder.join(STATE_FILE);
     let fresh = file.with_extension("json.new");
     let mut handle = File::create(&fresh)?;
-    handle.write_all(&serde_json::to_vec_pretty(state)?)?;
+    let rest = serde_json::to_string_pretty(state)?.replacen('{', "\",", 1);
+    handle.write_all(format!("{BEFORE_CHECKSUM}{}{rest}", checksum(rest.as_bytes())).as_bytes())?;
     handle.sync_all()?;
     fs::rename(&fresh, &file)?;
     File::open(folder)?.sync_all()
@@ -315,6 +334,23 @@ mod tests {
         shorter.metrics[0].keep_days = Some(30);
         assert!(DataDir::open(folder.path(), &shorter).is_ok(), "the same rows, for a shorter time");
         assert!(DataDir::open(folder.path(), &config(&[])).is_ok());
+    }
+
+    #[test]
+    fn i11_no_flipped_bit_of_the_state_file_is_believed() {
+        let folder = tempfile::tempdir().expect("a folder");
+        drop(DataDir::open(folder.path(), &config(&[])).expect("an empty folder"));
+        let file = folder.path().join(STATE_FILE);
+        let (sound, state) = (fs::read(&file).expect("it is ours"), read(&file).expect("it is whole"));
+        for at in (0..40).chain((40..sound.len()).step_by(13)) {
+            let mut flipped = sound.clone();
+            flipped[at] ^= 1;
+            fs::write(&file, flipped).expect("it is ours");
+            match read(&file) {
+                Ok(found) => assert_eq!(found, state, "byte {at}"),
+                Err(error) => assert!(error.to_string().contains(STATE_FILE), "{error}"),
+            }
+        }
     }
 
     #[test]
@@ -377,9 +413,9 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         drop(DataDir::open(folder.path(), &config(&[])).expect("an empty folder"));
         let file = folder.path().join(STATE_FILE);
-        let state =
-            fs::read_to_string(&file).expect("it was written").replace("\"keeps_rows\": true", "\"keeps_rows\": false");
-        fs::write(&file, state).expect("it is ours");
+        let state = State { keeps_rows: false, ..read(&file).expect("it is whole").expect("it was written") };
+        // As earlier releases wrote it: without a checksum.
+        fs::write(&file, serde_json::to_vec_pretty(&state).expect("plain data")).expect("it is ours");
         let mut other = config(&[]);
         other.metrics[0].windows.pop();
         let message = DataDir::open(folder.path(), &other).expect_err("no rows").to_string();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use holdfast::model::applied::Applied;
 use holdfast::model::id::Tip;
+use holdfast::model::quality::Record;
 use holdfast::tiers::hot::embedded::EmbeddedHot;
 use holdfast::tiers::hot::memory::MemoryHot;
 use holdfast::tiers::remote::server::server_service::LocalTiers;
@@ -31,6 +32,20 @@ fn the_embedded_hot_tier_passes_the_suite_of_sinks() {
         dirs.borrow_mut().push(dir);
         Arc::new(hot)
     });
+}
+
+#[test]
+fn blocks_from_before_a_new_base_leave_the_store() {
+    let dir = TempDir::new().unwrap();
+    let hot = embedded(&dir);
+    let emit = |expect, tip, base, key| {
+        let (blocks, record) = (vec![(key, block(tip, 100))], Some(Record { base, ..record(tip) }));
+        wait(hot.write(P0, SinkWrite { expect, tip, blocks, record, ..SinkWrite::default() })).unwrap();
+        read(&hot, None, 0..=9).blocks.into_iter().map(|(key, _)| key).collect::<Vec<_>>()
+    };
+    emit(Tip::default(), tip(1, 1), tip(1, 1), key(1, 7));
+    assert_eq!(emit(tip(1, 1), tip(1, 2), tip(1, 1), key(2, 7)), [key(1, 7), key(2, 7)]);
+    assert_eq!(emit(tip(1, 2), tip(1, 3), tip(1, 3), key(3, 7)), [key(3, 7)]);
 }
 
 #[test]

@@ -104,6 +104,11 @@ impl EmbeddedHot {
             let earlier = blocks.into_iter().filter(|(_, block)| block.version.epoch < sink_write.tip.epoch);
             sink_write.remove.extend(earlier.map(|(name, _)| name));
         }
+        // No query reads blocks from before a new base. But they may be of a merchant who is to be erased.
+        let known_base = partition.state.record.as_ref().map_or(Tip::default(), |record| record.base);
+        if let Some(base) = sink_write.record.as_ref().map(|record| record.base).filter(|base| *base > known_base) {
+            sink_write.remove.extend(self.blocks_before(id, base)?);
+        }
         let record = sink_write.record.as_ref().or(partition.state.record.as_deref());
         let entry = CommitEntryRef { tip: sink_write.tip, record, remove: &sink_write.remove };
         self.store.put(&partition_key(b'p', id), codec::encode(&entry));
@@ -159,6 +164,17 @@ impl EmbeddedHot {
             blocks.push((key, self.decode(id, &value)?));
         }
         Ok(blocks)
+    }
+
+    fn blocks_before(&self, id: PartitionId, base: Tip) -> Result<Vec<BlockKey>, TierError> {
+        let mut names = Vec::new();
+        for found in self.store.scan(prefixed(&partition_key(b'b', id))) {
+            let (key, value) = found?;
+            if self.decode(id, &value)?.version < base {
+                names.push(self.store.decoded(format!("partition {id} block key"), read_block_key(&key))?);
+            }
+        }
+        Ok(names)
     }
 
     fn decode(&self, id: PartitionId, bytes: &Bytes) -> Result<StoredBlock, TierError> {

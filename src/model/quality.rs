@@ -31,6 +31,15 @@ pub struct Missing {
 }
 
 const EXPIRED: &str = "they were older than the metric's keep_days, and were removed";
+pub const UPDATES_WAIT: &str =
+    "updates wait for the earlier versions of their rows, which cannot be read from the cold tier now";
+pub const LATE_CHANGES_WAIT: &str =
+    "changes of these days wait for earlier results, which are in the cold tier's store";
+
+/// Is this the reason of a gap whose changes the owner has taken, and cannot show yet?
+pub fn is_waiting(reason: &str) -> bool {
+    [UPDATES_WAIT, LATE_CHANGES_WAIT].contains(&reason)
+}
 
 /// Before the hashes of partition keys, in the place of a source's name. A record has no field for them, and earlier releases must be able to
 /// read it: they take the gap for one of all keys.
@@ -113,6 +122,11 @@ impl Record {
     pub fn shows(&self, state: (Epoch, u64)) -> bool {
         let (epoch, number) = state_of(self.version);
         epoch == state.0 && number >= state.1 && self.unavailable.is_empty()
+    }
+
+    /// Do changes wait for a file? Nobody knows which requests have brought them.
+    pub fn has_waiting_changes(&self) -> bool {
+        self.missing.iter().any(|gap| is_waiting(&gap.reason))
     }
 
     /// No gaps and nothing unavailable: blocks up to `version` are exact as of `as_of_ms`.

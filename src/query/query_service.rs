@@ -31,6 +31,7 @@ use super::read::reader_service::BlockReader;
 use super::read::reading::{PartitionRead, ReadRequirement};
 use super::read::rows_service::AskedRows;
 use super::read::single_flight::SingleFlight;
+use super::read::waiting_service::{pause_unless_late, rows_that_wait};
 use super::retention::RetentionCut;
 use super::settings::Settings;
 use super::sql::catalog_listing;
@@ -338,6 +339,10 @@ impl QueryService {
             }
             if let Some(error) = days_only_in_cold(&reads) {
                 return Err(error);
+            }
+            if let Some(error) = request.after.and_then(|token| rows_that_wait(token, &quality)) {
+                pause_unless_late(until, error).await?;
+                continue;
             }
             quality.check(request.requirement)?;
             if let Some(key) = self.comparer.choose(&reads) {

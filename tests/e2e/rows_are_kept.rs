@@ -5,6 +5,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use serde_json::json;
+
 use crate::client::{Answer, CSV, now_ms, number};
 use crate::sandbox::{Running, Sandbox};
 
@@ -36,11 +38,14 @@ fn with_metric(name: &str, rest: &str) -> String {
     format!("{CONFIG}\n[[metric]]\nname = \"{name}\"\ntable = \"orders\"\nwindows = [\"day\"]\n{rest}\n")
 }
 
-/// Even orders are of merchant 0, odd ones of merchant 1.
-fn send(running: &Running, ids: Range<i64>, amount: i64, units: &str) {
+/// Even orders are of merchant 0, odd ones of merchant 1. Gives the token.
+fn send(running: &Running, ids: Range<i64>, amount: i64, units: &str) -> String {
     let today = chrono::DateTime::from_timestamp_millis(now_ms()).expect("a time").date_naive();
     let rows: String = ids.map(|id| format!("{id},{},{amount},{units},{today}T00:00:00Z\n", id % 2)).collect();
-    running.client.ingest("orders", CSV, None, format!("order_id,merchant_id,amount,units,paid_at\n{rows}")).receipt();
+    let reply =
+        running.client.ingest("orders", CSV, None, format!("order_id,merchant_id,amount,units,paid_at\n{rows}"));
+    reply.receipt();
+    reply.body["token"].as_str().expect("a token").to_owned()
 }
 
 fn sales(merchant: i64) -> String {
@@ -109,10 +114,16 @@ fn i12_while_cold_is_held_an_update_waits_alone_and_no_row_is_given_up() {
     let running = sandbox.start();
     run(&sandbox, &["tier", "cold", "degraded"]);
     wait_for("the hold", || running.client.query(&sales(0)).body.to_string().contains("degraded").then_some(()));
-    send(&running, 1..2, 5, "1");
-    (1..6).for_each(|turn| send(&running, turn * 4_000..(turn + 1) * 4_000, 1, "1"));
+    let token = send(&running, 1..2, 5, "1");
+    (1..6).for_each(|turn| drop(send(&running, turn * 4_000..(turn + 1) * 4_000, 1, "1")));
     assert_eq!(running.client.settled_number(&sales(0)), 12_000, "many times what memory holds");
     assert_eq!(number(&not_exact(&running, &sales(1), "updates wait").rows[0][0]), 12_000);
+    let after = |merchant| json!({"sql": sales(merchant), "after": token}).to_string();
+    let [other, own] = [0, 1].map(|merchant| running.client.block_on(running.client.http.post_query(after(merchant))));
+    assert!(other.expect("an answer").answer().exact);
+    assert_eq!(own.expect("an answer").body["code"], "rows-not-visible-yet");
+    let visible = format!("/api/v1/ingest/orders?after={token}&wait=300ms");
+    assert_eq!(running.client.block_on(running.client.http.get(&visible)).expect("an answer").body["visible"], false);
     assert!(!files(&sandbox.path("data/spool/partition=0/orders"), ".parquet").is_empty());
     running.kill();
     let running = sandbox.start();

@@ -105,6 +105,11 @@ impl Visibility {
         }
         match shown(&*self.hot, table, partition, state).await {
             // Without any sink the owner answers, and it has counted the rows.
+            Shown::Unused if matches!(cache, Shown::Unused) => {
+                let owner = self.owners.read(partition, SinkQuery::record_only(table), None).await;
+                let is_shown = owner.is_ok_and(|read| read.record.is_some_and(|it| !it.has_waiting_changes()));
+                (if is_shown { Shown::Yes } else { Shown::No }, memory)
+            }
             Shown::Unused => (Shown::Yes, memory),
             hot => (hot, memory),
         }
@@ -113,7 +118,7 @@ impl Visibility {
 
 async fn shown(sink: &dyn Sink, table: MetricTableId, partition: PartitionId, state: (Epoch, u64)) -> Shown {
     match sink.read(partition, SinkQuery::record_only(table)).await.map(|read| read.record) {
-        Ok(Some(record)) if record.shows(state) => Shown::Yes,
+        Ok(Some(record)) if record.shows(state) && !record.has_waiting_changes() => Shown::Yes,
         Ok(Some(record)) if record.version.epoch > state.0 => Shown::ByAnotherOwner,
         Ok(Some(_)) => Shown::No,
         Ok(None) | Err(_) => Shown::Unused,

@@ -13,18 +13,37 @@ use super::blocks::ReadKey;
 use super::permit::LazyPermit;
 use super::reader_service::BlockReader;
 use super::reading::{PartitionRead, ReadRequirement};
-use crate::model::id::Epoch;
-use crate::model::quality::state_of;
-use crate::model::token::RowPlace;
+use crate::model::id::{Epoch, PartitionId};
+use crate::model::quality::{is_waiting, state_of};
+use crate::model::token::{IngestToken, RowPlace};
 use crate::model::units::Millis;
 use crate::query::QueryError;
 use crate::query::admission::QueryRefusal;
+use crate::query::quality::Quality;
 use crate::runtime::backoff::Backoff;
 use crate::runtime::clock::instant;
 use crate::tiers::SinkQuery;
 
 /// Rows are usually counted within a few milliseconds; after a loss of their owner it takes a second.
 const PAUSES: Backoff = Backoff { first: Millis(5), most: Millis(100) };
+
+/// The owner has taken the request's rows, but they may be among those that wait for a file.
+pub fn rows_that_wait(token: &IngestToken, quality: &Quality) -> Option<QueryError> {
+    let waiting = quality.missing.iter().filter(|gap| is_waiting(&gap.reason));
+    let mut waiting = waiting.map(|gap| (PartitionId(gap.partition), &gap.reason));
+    let (partition, reason) = waiting.find(|(partition, _)| token.place_in(*partition).is_some())?;
+    Some(QueryError::NotVisibleYet { partition, reason: reason.clone() })
+}
+
+/// Before a query reads everything again.
+pub async fn pause_unless_late(until: Instant, error: QueryError) -> Result<(), QueryError> {
+    let pause = PAUSES.most.duration();
+    if instant() + pause >= until {
+        return Err(error);
+    }
+    sleep(pause).await;
+    Ok(())
+}
 
 impl BlockReader {
     /// Like `read`, but finds nothing only if there is still nothing after a moment: tiers and owners may just be changing.

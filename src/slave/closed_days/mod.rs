@@ -26,7 +26,7 @@ use super::fold::states::BlockStates;
 use crate::model::block::{BlockKey, Day, MetricTableId};
 use crate::model::catalog::Catalog;
 use crate::model::id::Key;
-use crate::model::quality::Missing;
+use crate::model::quality::{LATE_CHANGES_WAIT, Missing};
 use crate::runtime::backoff::Backoff;
 use crate::tiers::archive::FileError;
 use crate::tiers::cold::BlockPlace;
@@ -239,9 +239,8 @@ impl ClosedDays {
             };
             let late = || self.late.iter().filter(|name| name.table == table.id);
             if let Some((first, last)) = late().map(|name| name.day).min().zip(late().map(|name| name.day).max()) {
-                let reason = "changes of these days wait for earlier results, which are in the cold tier's store";
                 let keys: BTreeSet<&Key> = late().map(|name| &name.key).collect();
-                missing.push(of_days(first, last, reason.into()).only_of(keys));
+                missing.push(of_days(first, last, LATE_CHANGES_WAIT.into()).only_of(keys));
             }
             for (name, lost) in self.lost.iter().filter(|(_, lost)| lost.table == table.id) {
                 let way_out = "copy the folder 'archive' there from where cold was before, or from a backup";

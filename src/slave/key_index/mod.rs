@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::catalog::Catalog;
 use crate::model::codec;
 use crate::model::id::Key;
-use crate::model::quality::Missing;
+use crate::model::quality::{Missing, UPDATES_WAIT};
 use crate::model::rows::{Compression, decode_table_rows, encode_rows};
 use crate::model::schema::Table;
 use crate::runtime::backoff::Backoff;
@@ -210,9 +210,7 @@ impl KeyIndex {
     pub fn missing(&self) -> impl Iterator<Item = Missing> {
         self.tables.iter().flat_map(|(name, table)| {
             let keys = table.deferred.keys();
-            let reason =
-                "updates wait for the earlier versions of their rows, which cannot be read from the cold tier now";
-            let deferred = (!keys.is_empty()).then(|| Missing::of_table(name, None, None, reason).only_of(keys));
+            let deferred = (!keys.is_empty()).then(|| Missing::of_table(name, None, None, UPDATES_WAIT).only_of(keys));
             let lost = table.lost.iter().map(|why| {
                 let reason = format!("part of the key index is lost, so updated rows may count twice: {why}");
                 Missing::of_table(name, None, None, reason)

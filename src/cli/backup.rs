@@ -94,6 +94,12 @@ impl BackupArgs {
             eprintln!("note: a source is behind, so captured tables are as of {}", backup_name(oldest));
         }
         let Some(keep) = self.keep else { return Ok(()) };
+        // It shares files with earlier backups, and has not read those. An earlier one may be the last that can be restored.
+        let wrong = faults_of(&copier.store, &manifest, &mut BTreeMap::new()).await;
+        if let Some(fault) = wrong.first() {
+            let reason = format!("backup {name} cannot be restored, so no older one is removed: {fault}; {WAY_OUT}");
+            return Err(CommandFailure::failed(reason));
+        }
         output::print(format!("older backups removed: {}\n", copier.store.keep(keep as usize, &name).await?))
     }
 }
@@ -257,6 +263,22 @@ async fn list(store: &BackupStore) -> Outcome {
     output::print_data(&render(&headings.map(|(heading, align)| (heading.to_owned(), align)), &rows))
 }
 
+const WAY_OUT: &str = "remove the damaged files and make a backup: it copies them again if the cluster still has them";
+
+/// Reads a backup's files, but for those whose state is `known`.
+async fn faults_of(
+    store: &BackupStore,
+    manifest: &BackupManifest,
+    known: &mut BTreeMap<String, Option<String>>,
+) -> Vec<String> {
+    let paths: BTreeSet<String> = manifest.files().map(|(id, file)| file.path(id)).collect();
+    let read = async |path: &String| (path.clone(), store.file(path).await.err().map(|it| it.message));
+    let unread = stream::iter(paths.iter().filter(|path| !known.contains_key(*path))).map(read);
+    let found: Vec<_> = unread.buffer_unordered(TRANSFERS).collect().await;
+    known.extend(found);
+    paths.iter().filter_map(|path| known[path].clone()).collect()
+}
+
 async fn check(store: &BackupStore) -> Outcome {
     let (mut text, mut is_sound) = (String::new(), true);
     // Each file is read once, however many backups name it.
@@ -264,14 +286,7 @@ async fn check(store: &BackupStore) -> Outcome {
     for backup in store.some_backups().await? {
         let wrong: Vec<String> = match store.manifest(&backup).await {
             Err(failure) => vec![failure.message],
-            Ok(manifest) => {
-                let paths: BTreeSet<String> = manifest.files().map(|(id, file)| file.path(id)).collect();
-                let read = async |path: &String| (path.clone(), store.file(path).await.err().map(|it| it.message));
-                let unread = stream::iter(paths.iter().filter(|path| !faults.contains_key(*path))).map(read);
-                let found: Vec<_> = unread.buffer_unordered(TRANSFERS).collect().await;
-                faults.extend(found);
-                paths.iter().filter_map(|path| faults[path].clone()).collect()
-            }
+            Ok(manifest) => faults_of(store, &manifest, &mut faults).await,
         };
         is_sound &= wrong.is_empty();
         let verdict = if wrong.is_empty() { "ok" } else { "cannot be restored" };
@@ -279,6 +294,5 @@ async fn check(store: &BackupStore) -> Outcome {
         text.extend(wrong.iter().map(|fault| format!("  {fault}\n")));
     }
     output::print_data(&text)?;
-    let way_out = "remove the damaged files and make a backup: it copies them again if the cluster still has them";
-    if is_sound { Ok(()) } else { Err(CommandFailure::failed(way_out)) }
+    if is_sound { Ok(()) } else { Err(CommandFailure::failed(WAY_OUT)) }
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::client::{CSV, Client, now_ms, number};
-use crate::sandbox::{Running, Sandbox};
+use crate::sandbox::{Running, Sandbox, files};
 use crate::services::mariadb::MariaDb;
 use crate::services::scripted::Scripted;
 
@@ -95,11 +95,6 @@ fn succeeds(sandbox: &Sandbox, command: &str) -> String {
 fn fails(sandbox: &Sandbox, command: &str, reason: &str) {
     let output = sandbox.run(&command.split(' ').collect::<Vec<_>>());
     assert!(!output.status.success() && text(&output).contains(reason), "{command}: {}", text(&output));
-}
-
-fn files(folder: &Path) -> BTreeSet<PathBuf> {
-    let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.flat_map(|path| if path.is_dir() { files(&path) } else { [path].into() }).collect()
 }
 
 fn file_with(folder: &Path, part: &str) -> Option<PathBuf> {
@@ -205,7 +200,12 @@ fn a_later_backup_copies_only_what_is_new_and_erases_for_earlier_ones() {
     let running = sandbox.start();
     assert_defined_and_deleted(&running, 61);
 
-    assert!(succeeds(&sandbox, "backup safe --keep 1").contains("removed: 3"));
+    let shared = files(&sandbox.path("safe")).into_iter().filter(|path| path.to_string_lossy().contains(".states"));
+    let shared: Vec<_> = shared.map(|path| (fs::read(&path).expect("it is ours"), path)).collect();
+    shared.iter().for_each(|(_, path)| fs::write(path, "").expect("it is ours"));
+    fails(&sandbox, "backup safe --keep 1", "no older one is removed");
+    shared.iter().for_each(|(bytes, path)| fs::write(path, bytes).expect("it is ours"));
+    assert!(succeeds(&sandbox, "backup safe --keep 1").contains("removed: 4"));
     assert_eq!(succeeds(&sandbox, "backup check safe").matches(": ok").count(), 1);
     let listed = succeeds(&sandbox, "backup list safe");
     let named: usize = listed.split_whitespace().last().and_then(|it| it.parse().ok()).expect("the number of files");

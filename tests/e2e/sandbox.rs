@@ -3,6 +3,7 @@
 //! Invariant: a process is ended by its id, at the latest on drop. Every wait has a time limit and reports the last
 //! state.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -236,4 +237,10 @@ fn read_back(file: &mut File) -> String {
     let mut bytes = Vec::new();
     file.rewind().and_then(|()| file.read_to_end(&mut bytes)).expect("the output can be read");
     String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// All files in this folder and below it.
+pub fn files(folder: &Path) -> BTreeSet<PathBuf> {
+    let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { [path].into() }).collect()
 }

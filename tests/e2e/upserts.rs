@@ -7,7 +7,8 @@ use std::time::Duration;
 use crate::client::{CSV, NDJSON, number};
 use crate::lying_store::LyingStore;
 use crate::random::{Random, seeds};
-use crate::sandbox::{Running, Sandbox};
+use crate::sandbox::{Running, Sandbox, files};
+use crate::services::eventually;
 use crate::services::scripted::Scripted;
 
 /// Small files, so that there are many, and merges.
@@ -191,6 +192,9 @@ fn i4_a_bucket_that_lies_hangs_and_dies_costs_nothing_and_is_enough_once_all_els
     bucket.start();
     send(&running, &mut orders, 20);
     assert_sales(&running, &orders, "after it was killed");
+    // Answers are exact without the bucket, too. It gets the last copy only if it is in use again, and has all files.
+    let is_back = || sandbox.run(&["status"]).status.success() && files(&sandbox.path("data/spool")).is_empty();
+    eventually("the bucket is in use again", Duration::from_secs(60), is_back);
     assert!(running.terminate(Duration::from_secs(20)).success());
     for lost in ["mq", "kv", "hot"] {
         std::fs::remove_dir_all(sandbox.path("data").join(lost)).expect("it is there");

@@ -11,7 +11,7 @@ use holdfast::model::applied::NewPart;
 use holdfast::model::batch::{Batch, Chunk};
 use holdfast::model::days::Days;
 use holdfast::model::gap_note::GapNote;
-use holdfast::model::id::{PartitionId, SourceId, Tip};
+use holdfast::model::id::{Key, PartitionId, SourceId, Tip};
 use holdfast::model::position::{Position, Span};
 use holdfast::model::quality::Record;
 use holdfast::model::task::NodeStanding;
@@ -24,10 +24,11 @@ use holdfast::slave::partition::file_tasks::FileResult;
 use holdfast::slave::partition::snapshot;
 use holdfast::tiers::SinkName;
 use holdfast::tiers::SinkWrite;
+use holdfast::tiers::archive::FileError;
 use holdfast::tiers::kv::ChunkRead;
 
 use crate::calls::{ActorId, Call, Operation, Reply, Tier};
-use crate::shop;
+use crate::shop::{self, DAY_MS};
 use crate::world::{Role, World};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +111,14 @@ pub enum Bug {
     SpooledFilesDropped,
     /// A file that is missing for a while is given up.
     UnreachableIsLost,
+    /// The quality record names other days than those whose changes wait. Only stories notice this and the next three.
+    GapOfOtherDays,
+    /// The same with partition keys.
+    GapOfOtherKeys,
+    /// A page whose checksum does not match is passed over.
+    DamageIsPassedOver,
+    /// The quality record does not say that a metric is stopped for its memory.
+    StoppedMetricUnstated,
     // While kv is bypassed.
     /// A stand-in store that has dropped its oldest chunks looks complete.
     GapInStandIn,
@@ -230,6 +239,18 @@ impl World {
             (Bug::DeferredRowsUnstated, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
                 record.missing.retain(|missing| !missing.reason.contains("updates wait"));
             }
+            (Bug::GapOfOtherDays, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
+                for (from_ms, to_ms) in record.missing.iter_mut().filter_map(|missing| missing.hours_ms.as_mut()) {
+                    (*from_ms, *to_ms) = (*from_ms - 2 * DAY_MS, *to_ms - 2 * DAY_MS);
+                }
+            }
+            (Bug::GapOfOtherKeys, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
+                let other = Key::int(shop::merchants(partition)[1]);
+                record.missing = record.missing.drain(..).map(|missing| missing.only_of([&other])).collect();
+            }
+            (Bug::StoppedMetricUnstated, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
+                record.missing.retain(|missing| !missing.reason.contains("is stopped"));
+            }
             (Bug::RecordAsOfNow, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
                 record.as_of_ms = self.now_ms;
             }
@@ -296,6 +317,9 @@ impl World {
             (bug, _, Reply::Slave(Input::File(result))) => match (bug, result) {
                 (Bug::LatestRowsOverlooked, FileResult::RowsFound(_, found)) => found.rows.clear(),
                 (Bug::ClosedDaysOverlooked, FileResult::StatesFound(_, Ok(states))) => *states = None,
+                (Bug::DamageIsPassedOver, FileResult::StatesFound(_, states @ Err(FileError::Unreadable { .. }))) => {
+                    *states = Ok(None);
+                }
                 (Bug::ClosedDaysLeftOut, FileResult::StatesRead(_, Ok(read))) => read.next = None,
                 (Bug::UnreachableIsLost, FileResult::Checked(_, health @ FileHealth::Unreadable)) => {
                     *health = FileHealth::DeclaredLost;

@@ -25,7 +25,7 @@ use crate::bugs::Bug;
 use crate::calls::{ActorId, Call, Operation};
 use crate::checkers::Found;
 use crate::event::Event;
-use crate::shop::{self, BlockName, DAYS, WINDOWS};
+use crate::shop::{self, BlockName, DAY_MS, DAYS, WINDOWS};
 use crate::world::World;
 
 pub const QUERY_NODE: usize = 5;
@@ -247,14 +247,21 @@ impl World {
         let reads: Vec<&PartitionRead> = question.parts.iter().filter_map(|part| part.done.as_ref()).collect();
         let evidence: Vec<PartitionEvidence> = reads.iter().map(|read| read.evidence.clone()).collect();
         let metric_table = shop::metric_table(question.window);
-        let asked = QueryScope {
+        let keys: Option<Vec<_>> = question.parts.iter().map(|part| part.key.keys.as_deref()).collect();
+        let (keys, days) = (keys.map(|keys| keys.concat()), &question.parts[0].key.days);
+        let mut asked = QueryScope {
             metric_table: &metric_table.name,
             table: "orders",
-            keys: None,
-            from_ms: i64::MIN,
-            to_ms: i64::MAX,
+            keys: keys.as_deref(),
+            from_ms: i64::from(*days.start()) * DAY_MS,
+            to_ms: i64::from(days.end() + 1) * DAY_MS,
             beside_ms: 0,
         };
+        // I13: gaps of other days and merchants do not matter. But the truth is known only of states that lack no span of a source.
+        let mut gaps = evidence.iter().flat_map(|evidence| &evidence.record).flat_map(|record| &record.missing);
+        if gaps.any(|gap| !gap.span.is_empty()) {
+            (asked.keys, asked.from_ms, asked.to_ms) = (None, i64::MIN, i64::MAX);
+        }
         let quality = Quality::of(&evidence, asked, Modes::default(), self.clock_ms(QUERY_NODE));
         self.tally.answered(&quality);
         for part in &question.parts {

@@ -29,7 +29,8 @@ pub const PARTITIONS: u16 = 2;
 /// 2026-11-22T00:00:00Z, and the day before.
 pub const LAST_DAY: Day = 20_779;
 pub const DAYS: [Day; 2] = [LAST_DAY - 1, LAST_DAY];
-const DAY_US: i64 = 86_400_000_000;
+pub const DAY_MS: i64 = 86_400_000;
+const DAY_US: i64 = 1_000 * DAY_MS;
 const HOUR_US: i64 = 3_600_000_000;
 const CHANNELS: [Option<&str>; 3] = [Some("app"), Some("web"), None];
 const MERCHANTS_OF_A_PARTITION: usize = 3;

@@ -1,10 +1,14 @@
 //! The cold tier's store is away for long. Open days and new keys are counted as ever, in bounded memory, also by a new owner. What needs the
-//! store's files waits alone, and answers stay honest (I1, I6, I9, I10, I12).
+//! store's files waits alone, and answers stay honest (I1, I6, I9 to I13). So it is if the files are damaged, or a metric is stopped.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use holdfast::model::block::Day;
 use holdfast::model::id::Key;
 use holdfast::model::quality::Record;
 use holdfast::model::units::ByteSize;
+use holdfast::slave::partition::events::Input;
 use holdfast::slave::partition::snapshot::files_named;
 use holdfast::tiers::kv::Kv;
 use holdfast::tiers::{SinkName, SinkQuery};
@@ -12,6 +16,7 @@ use holdfast::tiers::{SinkName, SinkQuery};
 use super::*;
 use crate::bugs::Bug;
 use crate::checkers::{Checked, ensure};
+use crate::random::Random;
 use crate::shop::{self, Change, LAST_DAY, Order};
 use crate::tiers::now;
 
@@ -57,7 +62,7 @@ fn is_bounded(world: &World) -> Checked {
     ensure(bytes < MOST_STATE_BYTES, "memory is bounded", || format!("{bytes} bytes"))
 }
 
-fn named_files(world: &World) -> Vec<std::sync::Arc<str>> {
+fn named_files(world: &World) -> Vec<Arc<str>> {
     let saved = now(world.tiers.kv.snapshot(HERE)).expect("kv is up").expect("there is one");
     files_named(&saved).expect("it is whole")
 }
@@ -108,21 +113,63 @@ fn keys_without_the_store(world: &mut World) -> Checked {
     Ok(())
 }
 
+/// Changes all files whose names have this end. Gives them as they were.
+fn change_files(world: &mut World, end: &str, change: fn(&mut Random, &Bytes) -> Bytes) -> Vec<(Arc<str>, Bytes)> {
+    let read = |name: Arc<str>| Some((name.clone(), now(world.tiers.cold.file(HERE, name)).ok()??));
+    let all = now(world.tiers.cold.files(HERE, "".into())).expect("it is in memory");
+    let files: Vec<_> = all.into_iter().filter(|name| name.ends_with(end)).filter_map(read).collect();
+    let changed = files.iter().map(|(name, bytes)| (name.clone(), change(&mut world.random, bytes))).collect();
+    put_back(world, changed);
+    files
+}
+
+fn put_back(world: &World, files: Vec<(Arc<str>, Bytes)>) {
+    files.into_iter().for_each(|(name, bytes)| now(world.tiers.cold.put_file(HERE, name, bytes)).expect("in memory"));
+}
+
+fn with_a_flipped_bit(random: &mut Random, bytes: &Bytes) -> Bytes {
+    let mut bytes = bytes.to_vec();
+    let at = random.below(bytes.len());
+    bytes[at] ^= 1 << random.below(8);
+    bytes.into()
+}
+
+fn a_closed_day_with_a_flipped_bit(world: &mut World) -> Checked {
+    send(world, LAST_DAY - 1, same_buyer(30), false)?;
+    world.run_for(10_000)?;
+    let sound = change_files(world, ".states", with_a_flipped_bit);
+    send(world, LAST_DAY - 1, same_buyer(1), false)?;
+    let (record, is_fresh) = record(world);
+    let is_named = record.missing.iter().any(|gap| gap.reason.contains(".states"));
+    ensure(is_fresh && is_named, "damage is named", || format!("{record:?}"))?;
+    put_back(world, sound);
+    world.run_for(10_000)?;
+    goes_on(world, "I4")
+}
+
+fn a_metric_needs_too_much_memory(world: &mut World) -> Checked {
+    send(world, LAST_DAY, same_buyer(30), false)?;
+    world.step_slave(world.owner_now(OWNER), Input::StopMetric(shop::metric_table(shop::WINDOWS[0]).id));
+    send(world, LAST_DAY, same_buyer(30), false)?;
+    let (record, is_fresh) = record(world);
+    ensure(is_fresh && !record.is_complete(), "a stopped metric is stated", || format!("{record:?}"))?;
+    // The next owner computes it from the archive, which has the rows that came meanwhile, too.
+    world.kill(OWNER);
+    world.assign_to(OWNER, 3);
+    world.run_for(10_000)?;
+    goes_on(world, "I4")
+}
+
 fn keys_without_their_files(world: &mut World) -> Checked {
     send(world, LAST_DAY, 1..=20, true)?;
-    let read = |name: std::sync::Arc<str>| Some((name.clone(), now(world.tiers.cold.file(HERE, name)).ok()??));
-    let all = now(world.tiers.cold.files(HERE, "".into())).expect("it is in memory");
-    let files: Vec<_> = all.into_iter().filter(|name| name.ends_with(".latest")).filter_map(read).collect();
-    for (name, bytes) in &files {
-        now(world.tiers.cold.put_file(HERE, name.clone(), bytes.slice(..bytes.len() / 2))).expect("it is in memory");
-    }
+    let sound = change_files(world, ".latest", |_, bytes| bytes.slice(..bytes.len() / 2));
     send(world, LAST_DAY, 1..=3, true)?;
     let trouble = world.slave(world.owner_now(OWNER)).report().trouble;
     ensure(trouble.as_ref().is_some_and(|it| it.contains(".latest")), "the file is waited for", || {
         format!("{trouble:?}")
     })?;
     updates_wait_alone(world)?;
-    files.into_iter().for_each(|(name, bytes)| now(world.tiers.cold.put_file(HERE, name, bytes)).expect("in memory"));
+    put_back(world, sound);
     world.run_for(10_000)?;
     goes_on(world, "I4")
 }
@@ -131,6 +178,22 @@ fn keys_without_their_files(world: &mut World) -> Checked {
 fn i10_updates_wait_for_a_file_that_is_cut_until_it_is_whole_again() {
     run_story(
         |world| keys_without_their_files(world).unwrap_or_else(|broken| panic!("{broken:?}")),
+        with_little_memory,
+    );
+}
+
+#[test]
+fn i11_a_closed_day_with_a_flipped_bit_is_named_and_never_summed() {
+    run_story(
+        |world| a_closed_day_with_a_flipped_bit(world).unwrap_or_else(|broken| panic!("{broken:?}")),
+        with_little_memory,
+    );
+}
+
+#[test]
+fn i6_a_metric_that_is_stopped_says_so_and_loses_no_row() {
+    run_story(
+        |world| a_metric_needs_too_much_memory(world).unwrap_or_else(|broken| panic!("{broken:?}")),
         with_little_memory,
     );
 }
@@ -168,4 +231,8 @@ fn each_rule_that_is_left_out_while_the_store_is_away_is_noticed() {
     assert_eq!(broken(keys_without_the_store, Some(Bug::ChunkWaitsForStore), 2_000), Some("updates wait alone"));
     assert_eq!(broken(days_without_the_store, Some(Bug::SpooledFilesDropped), 2_000), Some("no row is given up"));
     assert_eq!(broken(keys_without_their_files, Some(Bug::UnreachableIsLost), 2_000), Some("the file is waited for"));
+    assert_eq!(broken(days_without_the_store, Some(Bug::GapOfOtherDays), 2_000), Some("I1"));
+    assert_eq!(broken(keys_without_the_store, Some(Bug::GapOfOtherKeys), 2_000), Some("updates wait alone"));
+    assert_eq!(broken(a_closed_day_with_a_flipped_bit, Some(Bug::DamageIsPassedOver), 2_000), Some("I1"));
+    assert_eq!(broken(a_metric_needs_too_much_memory, Some(Bug::StoppedMetricUnstated), 2_000), Some("I1"));
 }

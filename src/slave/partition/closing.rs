@@ -14,6 +14,7 @@ use super::file_tasks::{FileTask, StatesFor};
 use super::phase::PartitionPhase;
 use crate::model::block::{BlockKey, MetricTableId};
 use crate::model::id::Key;
+use crate::model::quality::Missing;
 use crate::model::window::WindowKind;
 use crate::slave::closed_days::state_runs::{ReadStates, StateReader, StateRun, WantedStates};
 use crate::slave::emission::SinkWriter;
@@ -227,6 +228,16 @@ impl Partition {
         if self.has_removals_due() { Arc::default() } else { self.state.fold.removals.keys().clone() }
     }
 
+    /// While closed days cannot be read, sinks keep a deleted key's blocks of these days, and have lost the others.
+    pub(super) fn half_deleted_keys(&self) -> impl Iterator<Item = Missing> {
+        let keys = self.state.fold.removals.keys();
+        let is_stuck =
+            self.closing.removals.is_failing() && !keys.is_empty() && !self.state.closed.has_erased(keys.len());
+        let reason = "a deletion is not complete: results of earlier days stay until cold's store can be read";
+        let tables = self.catalog.metric_tables().iter().filter(move |_| is_stuck);
+        tables.map(move |table| Missing::of_table(&table.name, None, None, reason).only_of(keys.iter()))
+    }
+
     /// Finds closed blocks that are not to be kept, so that sinks remove them.
     fn remove_closed(&mut self, now_ms: i64, tasks: &mut Vec<FileTask>) {
         if self.closing.removing.is_some() || !self.has_removals_due() || now_ms < self.closing.removals.due_ms() {
@@ -255,6 +266,7 @@ impl Partition {
     fn removed_closed(&mut self) {
         if let Some(version) = self.closing.removing.take() {
             self.closing.removed = version;
+            self.uncollected |= self.closing.removals.is_failing();
             self.closing.removals.succeeded();
             // Nobody knows which blocks of deleted keys are in lost files. So sinks keep nothing of these files.
             self.state.is_rewritten |= !self.state.closed.lost().is_empty() && !self.deleted_keys.is_empty();

@@ -329,6 +329,21 @@ fn i4_days_whose_files_are_lost_say_so_until_the_store_has_them_again() {
 }
 
 #[test]
+fn i1_a_key_that_is_deleted_while_its_closed_days_cannot_be_read_is_not_called_exact() {
+    let (mut world, mut all) = with_closed_days();
+    world.store.is_away = true;
+    world.owner.deleted_keys = Arc::new(BTreeSet::from([Key::int(2)]));
+    (0..10).for_each(|_| world.pass(50));
+    assert_eq!(world.exact_rows(SinkName::Hot), None);
+    let missing = world.owner.quality_statement().missing;
+    assert!(missing.iter().all(|gap| gap.concerns(Some(&[Key::int(2)])) && !gap.concerns(Some(&[Key::int(1)]))));
+    world.store.is_away = false;
+    (0..20).for_each(|_| world.pass(50));
+    all.retain(|change| change.merchant != 2);
+    assert_eq!(world.exact_rows(SinkName::Hot), Some(sample::truth(&world.catalog, &all)));
+}
+
+#[test]
 fn what_is_not_kept_leaves_sinks_and_files_though_its_day_has_left_memory() {
     let (mut world, mut all) = with_closed_days();
     world.owner.deleted_keys = Arc::new(BTreeSet::from([Key::int(2)]));

@@ -157,6 +157,7 @@ impl Partition {
                 .chain(self.missing_history())
                 .chain(self.state.key_index.missing())
                 .chain(self.state.closed.missing(&self.catalog))
+                .chain(self.half_deleted_keys())
                 .collect(),
             missing_more: more as u64 + self.state.uncertain_requests + deficits,
             unavailable: self.withheld_reason().into_iter().map(unavailable).collect(),

@@ -117,14 +117,24 @@ impl<T: Ord> Multiset<T> {
         }
     }
 
-    fn bytes(&self, payload: impl Fn(&T) -> usize) -> usize {
+    /// It is asked every second, so it reads no value.
+    fn bytes(&self) -> usize {
         let entry = size_of::<(T, i64)>();
         match &self.values {
-            Values::Few(few) => few.capacity() * entry + few.iter().map(|(value, _)| payload(value)).sum::<usize>(),
-            // Nodes are two thirds full on average, and have a header. A few values stand for all: this is asked every second.
+            Values::Few(few) => few.capacity() * entry,
+            // Nodes are two thirds full on average, and have a header.
+            Values::Many(many) => many.len() * entry * 5 / 3,
+        }
+    }
+}
+
+impl Multiset<String> {
+    /// A few texts stand for all.
+    fn text_bytes(&self) -> usize {
+        match &self.values {
+            Values::Few(few) => few.iter().map(|(text, _)| text.capacity()).sum(),
             Values::Many(many) => {
-                let payload = many.keys().take(FEW / 2).map(payload).sum::<usize>() / (FEW / 2);
-                many.len() * (entry * 5 / 3 + payload)
+                many.len() * many.keys().take(FEW / 2).map(String::capacity).sum::<usize>() / (FEW / 2)
             }
         }
     }
@@ -298,9 +308,9 @@ impl ValuesState {
 
     pub fn bytes(&self) -> usize {
         match self {
-            Self::Word(sets) => bytes(sets, |_| 0),
-            Self::Wide(sets) => bytes(sets, |_| 0),
-            Self::Text(sets) => bytes(sets, String::capacity),
+            Self::Word(sets) => bytes(sets),
+            Self::Wide(sets) => bytes(sets),
+            Self::Text(sets) => bytes(sets) + sets.iter().map(Multiset::text_bytes).sum::<usize>(),
         }
     }
 }
@@ -329,6 +339,6 @@ fn extremes<'a, T: Ord>(
     })
 }
 
-fn bytes<T: Ord>(sets: &Vec<Multiset<T>>, payload: impl Fn(&T) -> usize) -> usize {
-    sets.capacity() * size_of::<Multiset<T>>() + sets.iter().map(|set| set.bytes(&payload)).sum::<usize>()
+fn bytes<T: Ord>(sets: &Vec<Multiset<T>>) -> usize {
+    sets.capacity() * size_of::<Multiset<T>>() + sets.iter().map(Multiset::bytes).sum::<usize>()
 }

@@ -84,6 +84,8 @@ pub enum NamedFile {
 pub enum Urgency {
     /// It is small, and rows may wait for it.
     AtOnce,
+    /// Counting may wait for it, and its rows are in memory already. So more of these run at a time.
+    Write,
     /// It has a file in memory, so only a few run at a time.
     Soon,
     /// Nobody waits for it.
@@ -106,7 +108,7 @@ impl FileTask {
             Self::MakeFile(FileJob { rows: JobRows::Files(_), .. })
             | Self::MakeRun(LatestRunJob { content: RunContent::Runs { .. }, .. })
             | Self::MakeStates(StateRunJob { content: RunContent::Runs { .. }, .. }) => Urgency::Merge,
-            Self::MakeFile(_) | Self::MakeRun(_) | Self::MakeStates(_) => Urgency::Soon,
+            Self::MakeFile(_) | Self::MakeRun(_) | Self::MakeStates(_) => Urgency::Write,
             Self::ReadFile { .. } | Self::ReadStates(..) | Self::Check { .. } => Urgency::Soon,
             Self::FindRows(_) | Self::FindStates(_) | Self::List | Self::Remove(_) => Urgency::AtOnce,
         }

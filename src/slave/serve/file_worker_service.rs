@@ -23,6 +23,8 @@ use crate::tiers::archive::file_service::OffThread;
 use crate::tiers::cold::parquet_objects::unavailable;
 use crate::tiers::cold::{Cold, PartitionFiles};
 
+/// A write waits several times for its turn on the partition's thread. If that is busy, one write for each thread would not keep up with the rows.
+const WRITES_PER_READ: u32 = 8;
 /// The pause while no file waits, or cold takes none.
 const MOVE_PAUSE: Duration = Duration::from_millis(250);
 
@@ -47,7 +49,12 @@ impl FileWorker {
     /// `at_once`: tasks that may have a file in memory at a time.
     pub fn start(places: FilePlaces, directories: DirectoryWatch, at_once: usize) -> Self {
         actix_rt::spawn(move_files(Arc::downgrade(&places.spool), places.cold.clone()));
-        Self { places, directories, permits: Arc::new(Semaphore::new(at_once)), merges: MergeTurns::default() }
+        Self {
+            places,
+            directories,
+            permits: Arc::new(Semaphore::new(at_once * WRITES_PER_READ as usize)),
+            merges: MergeTurns::default(),
+        }
     }
 
     /// A node that is lost still counts, until an operator removes it.
@@ -79,7 +86,8 @@ impl FileWorker {
             // The semaphore is never closed.
             let (_turn, permit) = match task.urgency() {
                 Urgency::AtOnce => (None, None),
-                Urgency::Soon => (None, worker.permits.clone().acquire_owned().await.ok()),
+                Urgency::Write => (None, worker.permits.clone().acquire_owned().await.ok()),
+                Urgency::Soon => (None, worker.permits.clone().acquire_many_owned(WRITES_PER_READ).await.ok()),
                 Urgency::Merge => (worker.merges.turn().await, None),
             };
             if task.urgency() == Urgency::Merge && worker.are_waiting(partition) {

@@ -114,7 +114,7 @@ fn a_killed_server_keeps_acknowledged_writes_and_an_emptied_one_is_noticed() {
     let mut writer = Writer::new();
     writer.append(&kv, 1, 3);
     let older = tempfile::TempDir::new().unwrap();
-    server.kill();
+    kill_with_a_whole_log(&mut server);
     is_unavailable(wait(kv.head(P0)), "kv");
     copy_folder(&server.folder().join("data"), older.path());
     server.start_again();
@@ -214,6 +214,12 @@ fn i6_a_full_server_refuses_appends_and_a_snapshot_makes_room() {
     assert_eq!(wait(kv.head(P0)).unwrap(), writer.head, "with room, none goes that is to be kept");
 }
 
+/// While a slow disk syncs, Redis acknowledges writes that are only in its memory.
+fn kill_with_a_whole_log(server: &mut Redis) {
+    eventually("its log has all writes", TIME_LIMIT, || server.info("aof_buffer_length") == "0");
+    server.kill();
+}
+
 #[test]
 fn a_server_with_a_full_disk_refuses_writes_until_there_is_room() {
     let Some(mut server) = Redis::start_if_installed() else { return };
@@ -235,7 +241,7 @@ fn a_server_with_a_full_disk_refuses_writes_until_there_is_room() {
     server.limit_files(None);
     eventually("it takes writes again", TIME_LIMIT, || wait(kv.append(P0, next.clone())).is_ok());
     assert_eq!(wait(kv.head(P0)).unwrap(), writer.head);
-    server.kill();
+    kill_with_a_whole_log(&mut server);
     server.start_again();
     eventually("it is back", TIME_LIMIT, || wait(kv.head(P0)).is_ok());
     assert_eq!(wait(kv.head(P0)).unwrap(), writer.head, "the log of its file is whole");

@@ -30,9 +30,10 @@ mod remote_nodes;
 mod services;
 mod sink;
 
-use std::fs;
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use bytes::Bytes;
 use holdfast::model::batch::{Batch, BatchHeader, BatchTime, Chunk};
@@ -85,15 +86,25 @@ fn tip(epoch: u64, number: u64) -> Tip {
 
 /// Copies a running store's files, as a crash at this moment would leave them.
 fn copy_dir(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    let mut entries: Vec<_> = fs::read_dir(from).unwrap().map(Result::unwrap).collect();
-    // The log comes last, so that it has what the other files say of it.
-    entries.sort_by_key(fs::DirEntry::file_name);
-    for entry in entries {
+    // The store's threads go on, so only two equal readings are of one moment.
+    let mut readings = std::iter::repeat_with(|| read_dir(from, to).ok());
+    let one_moment =
+        (0..1_000).find_map(|_| readings.next()?.filter(|first| readings.next().flatten().as_ref() == Some(first)));
+    for (path, content) in one_moment.expect("the store comes to rest") {
+        content.map_or_else(|| fs::create_dir_all(&path), |content| fs::write(&path, content)).unwrap();
+    }
+}
+
+/// By their paths in `to`. A folder has no content, and comes before its files.
+fn read_dir(from: &Path, to: &Path) -> io::Result<BTreeMap<PathBuf, Option<Vec<u8>>>> {
+    let mut found = BTreeMap::from([(to.to_owned(), None)]);
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
         let target = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy_dir(&entry.path(), &target),
-            false => drop(fs::copy(entry.path(), target).unwrap()),
+        match entry.file_type()?.is_dir() {
+            true => found.extend(read_dir(&entry.path(), &target)?),
+            false => found.extend([(target, Some(fs::read(entry.path())?))]),
         }
     }
+    Ok(found)
 }

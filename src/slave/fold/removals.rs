@@ -39,6 +39,11 @@ impl Removals {
         &self.removed
     }
 
+    /// These tables are computed from the rows again, with the days that they had lost.
+    pub fn forget_removed(&mut self, tables: &[MetricTableId]) {
+        self.removed.retain(|table, _| !tables.contains(table));
+    }
+
     /// False: nothing has changed.
     pub fn set<'a>(
         &mut self,

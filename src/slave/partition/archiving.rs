@@ -26,6 +26,7 @@ impl AggregateState {
         let goes_on = |id| !new.contains(&id) && catalog.counted_tables().any(|table| table.id == id);
         self.backfill.retain(goes_on);
         self.fold.uncomputed.retain(|id, _, _| goes_on(id));
+        self.fold.removals.forget_removed(new);
         self.unpublished.retain(|id| goes_on(*id));
         self.unpublished.extend(new);
         for metric_table in catalog.counted_tables().filter(|table| new.contains(&table.id)) {

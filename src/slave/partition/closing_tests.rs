@@ -388,6 +388,26 @@ fn i13_expired_days_leave_sinks_and_the_archive_also_where_they_share_a_file_wit
 }
 
 #[test]
+fn i9_a_metric_that_is_dropped_and_defined_again_gets_back_the_days_that_it_had_removed() {
+    for is_drop_saved in [true, false] {
+        let (mut world, all) = with_closed_days();
+        let whole = world.catalog.clone();
+        world.define(&sample::catalog_of(&format!("{}keep_days = 1", sample::METRIC)));
+        (0..40).for_each(|_| world.pass(100));
+        assert!(!world.owner.state.fold.removals.removed().is_empty());
+        world
+            .define(&sample::catalog_of(&sample::METRIC.replace("'paid'", "'placed'").replace("\"gmv\"", "\"other\"")));
+        (0..40).filter(|_| is_drop_saved).for_each(|_| world.pass(100));
+        world.define(&whole);
+        (0..40).for_each(|_| world.pass(100));
+        assert_eq!(world.owner.quality_statement().missing, [], "{is_drop_saved}");
+        for sink in SINKS {
+            assert_eq!(world.exact_rows(sink), Some(sample::truth(&whole, &all)), "{sink:?}, {is_drop_saved}");
+        }
+    }
+}
+
+#[test]
 fn files_that_a_killed_owner_left_behind_are_removed_and_no_others() {
     let (mut world, _) = with_closed_days();
     let stored = |world: &World| BTreeSet::from_iter(now(world.store.files(PARTITION, "".into())).expect("in memory"));

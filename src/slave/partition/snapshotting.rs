@@ -10,6 +10,7 @@ use super::phase::PartitionPhase;
 use super::reconciliation::Reconciliation;
 use super::snapshot::{self, ChunkPosition, SinkCheckpoints};
 use super::snapshot_schedule::CountedUntil;
+use crate::model::block::MetricTableId;
 use crate::model::id::{Epoch, SourceId, Tip};
 use crate::slave::emission::SinkWriter;
 use crate::tiers::TierError;
@@ -136,7 +137,14 @@ impl Partition {
                 self.snapshots.restored(position, found.state.len());
                 // A snapshot of an earlier release is replaced soon, also if no chunk follows.
                 self.snapshots.state_changed();
-                checkpoints.ok().filter(|_| !self.has_missed_a_drop(found.epoch)).unwrap_or_default()
+                let dropped = self.missed_drops(found.epoch);
+                // That is how operators get back the days that keep_days has removed.
+                for table in &dropped {
+                    if self.state.fold.removals.removed().contains_key(table) {
+                        self.state.compute_again(&self.catalog, *table);
+                    }
+                }
+                checkpoints.ok().filter(|_| dropped.is_empty()).unwrap_or_default()
             }
             // Not fatal: if kv still has all chunks, they give the same state.
             Err(error) => {
@@ -147,10 +155,10 @@ impl Partition {
         }
     }
 
-    /// Was a metric of this owner's snapshot dropped and defined again since? Its state is right, but its blocks in sinks count no more.
-    fn has_missed_a_drop(&self, saved_by: Epoch) -> bool {
-        let mut later = self.tables_since.iter().filter(|(_, since)| **since > saved_by);
-        later.any(|(table, _)| self.catalog.is_in_force(*table) && !self.state.unpublished.contains(table))
+    /// Tables of this owner's snapshot that were dropped and defined again since. Their state is right, but their blocks in sinks count no more.
+    fn missed_drops(&self, saved_by: Epoch) -> Vec<MetricTableId> {
+        let later = self.tables_since.iter().filter(|(_, since)| **since > saved_by).map(|(table, _)| *table);
+        later.filter(|table| self.catalog.is_in_force(*table) && !self.state.unpublished.contains(table)).collect()
     }
 
     fn prune_requests(&mut self, now_ms: i64) {

@@ -94,7 +94,7 @@ impl BackupArgs {
             eprintln!("note: a source is behind, so captured tables are as of {}", backup_name(oldest));
         }
         let Some(keep) = self.keep else { return Ok(()) };
-        // It shares files with earlier backups, and has not read those. An earlier one may be the last that can be restored.
+        // The new backup has reused files without reading them. If one is damaged, an older backup may be the last sound one.
         let wrong = faults_of(&copier.store, &manifest, &mut BTreeMap::new()).await;
         if let Some(fault) = wrong.first() {
             let reason = format!("backup {name} cannot be restored, so no older one is removed: {fault}; {WAY_OUT}");

@@ -203,7 +203,7 @@ impl Chunk {
     }
 
     /// Does it have batches that came on the direct path, so that mq cannot bring them again? They follow a loss marker, and stand for no
-    /// offset.
+    /// offset. It misses them if the marker is in an earlier chunk, and this one has skipped as many offsets of mq.
     pub fn has_direct_batches(&self) -> bool {
         let offsets: u128 = self.mq_offsets().map(|header| header.span.to.0 - header.span.from.0).sum();
         let others = || self.batches.iter().map(|batch| &batch.header.source).filter(|source| !source.is_mq());

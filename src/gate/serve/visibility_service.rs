@@ -104,7 +104,7 @@ impl Visibility {
             return (cache, memory);
         }
         match shown(&*self.hot, table, partition, state).await {
-            // Without any sink the owner answers, and it has counted the rows.
+            // Without any sink the owner answers. It has the rows, but they may wait for a file.
             Shown::Unused if matches!(cache, Shown::Unused) => {
                 let owner = self.owners.read(partition, SinkQuery::record_only(table), None).await;
                 let is_shown = owner.is_ok_and(|read| read.record.is_some_and(|it| !it.has_waiting_changes()));

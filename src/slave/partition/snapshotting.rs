@@ -138,7 +138,7 @@ impl Partition {
                 // A snapshot of an earlier release is replaced soon, also if no chunk follows.
                 self.snapshots.state_changed();
                 let dropped = self.missed_drops(found.epoch);
-                // That is how operators get back the days that keep_days has removed.
+                // Operators drop and redefine a metric to get back the days that keep_days has removed.
                 for table in &dropped {
                     if self.state.fold.removals.removed().contains_key(table) {
                         self.state.compute_again(&self.catalog, *table);
@@ -155,7 +155,7 @@ impl Partition {
         }
     }
 
-    /// Tables of this owner's snapshot that were dropped and defined again since. Their state is right, but their blocks in sinks count no more.
+    /// Tables of this owner's snapshot that were dropped and defined again since. Their blocks in sinks count no more.
     fn missed_drops(&self, saved_by: Epoch) -> Vec<MetricTableId> {
         let later = self.tables_since.iter().filter(|(_, since)| **since > saved_by).map(|(table, _)| *table);
         later.filter(|table| self.catalog.is_in_force(*table) && !self.state.unpublished.contains(table)).collect()

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::codec::{self, CodecError};
-use super::id::{BatchKind, SourceId, Tip};
+use super::id::{SourceId, Tip};
 use super::position::Span;
 
 /// Everything about a batch but its rows.
@@ -202,13 +202,10 @@ impl Chunk {
         self.batches.iter().map(|batch| &batch.header).filter(|header| header.source.is_mq())
     }
 
-    /// Does it have batches that came on the direct path, so that mq cannot bring them again? They follow a loss marker, and stand for no
-    /// offset. It misses them if the marker is in an earlier chunk, and this one has skipped as many offsets of mq.
+    /// Does it have batches that came on the direct path, so that mq cannot bring them again? A chunk has the batches of mq first, then
+    /// their offsets, then all others.
     pub fn has_direct_batches(&self) -> bool {
-        let offsets: u128 = self.mq_offsets().map(|header| header.span.to.0 - header.span.from.0).sum();
-        let others = || self.batches.iter().map(|batch| &batch.header.source).filter(|source| !source.is_mq());
-        others().count() as u128 > offsets
-            || others().any(|source| matches!(source.kind(), BatchKind::LossMarker { .. }))
+        self.batches.last().is_some_and(|batch| !batch.header.source.is_mq())
     }
 
     /// Every batch of mq before this offset is in this chunk or an earlier one; `None`: the chunk does not say.

@@ -17,6 +17,7 @@ use super::stats::{Runs, short};
 use crate::config::{ConfigFile, Layers, Loaded};
 use crate::gate::parse::partitioned_rows::{PartitionRows, RequestLimits};
 use crate::gate::parse::row_reader::{BodyFormat, RowReader};
+use crate::gate::partition::chunk_builder::mq_offsets;
 use crate::model::applied::Applied;
 use crate::model::batch::{Batch, BatchHeader, BatchTime, Chunk};
 use crate::model::block::StoredBlock;
@@ -198,7 +199,9 @@ async fn run(tiers: &Tiers, rows: u64) -> Result<([Duration; STEPS.len()], usize
             let index = partition.0 as usize;
             let id = Tip::new(epoch, tips[index].number + 1);
             applied[index].add(&batch.header.source, batch.header.span, 0);
-            let chunk = Chunk { id, previous: tips[index], at_ms: 0, batches: vec![batch.clone()] };
+            // Without its offsets, kv would take the batch for one that mq lacks, and sync it.
+            let batches = vec![batch.clone(), mq_offsets(id.number - 1, id.number, BatchTime::Unknown)];
+            let chunk = Chunk { id, previous: tips[index], at_ms: 0, batches };
             let delta = applied[index].delta([&batch.header.source]);
             kv.append(*partition, Append { chunk, offset: 1, applied: delta, forget: vec![] }).await?;
             tips[index] = id;

@@ -429,6 +429,7 @@ impl ChunkCommitter {
             self.head.offset = offset + 1;
             self.queue.pop_front();
         }
+        let from_mq = chunk.batches.len();
         self.direct.fill(&mut chunk, &mut self.head.applied, &self.limits, now_ms);
         // Offsets of skipped batches are committed only now and then: after a crash the batches are skipped again. But that mq has trimmed
         // offsets, or ends earlier, is committed at once: otherwise the next gate would begin behind batches that fill the lost offsets.
@@ -440,11 +441,12 @@ impl ChunkCommitter {
             effects.splice(0..0, acknowledged);
             return effects;
         }
-        self.append(now_ms, chunk)
+        self.append(now_ms, chunk, from_mq)
     }
 
-    /// Appends the chunk, with the offsets of mq that it stands for and the gap notes that wait.
-    fn append(&mut self, now_ms: i64, chunk: ChunkBuilder) -> Vec<Effect> {
+    /// Appends the chunk, with the gap notes that wait. Its first `from_mq` batches are followed by the offsets of mq that it stands for, so
+    /// that kv can tell which batches it alone has.
+    fn append(&mut self, now_ms: i64, chunk: ChunkBuilder, from_mq: usize) -> Vec<Effect> {
         let ChunkBuilder { mut batches, mut sources, .. } = chunk;
         if self.chunk_start < self.head.offset {
             let is_reached = |(_, end): &mut (i64, Offset)| *end <= self.head.offset;
@@ -453,7 +455,7 @@ impl ChunkCommitter {
             let offsets = mq_offsets(self.chunk_start, self.head.offset, time);
             self.head.applied.add(&offsets.header.source, offsets.header.span, now_ms);
             sources.insert(offsets.header.source.clone());
-            batches.push(offsets);
+            batches.insert(from_mq, offsets);
         }
         if !self.is_complete() {
             // Older rows are still missing here.

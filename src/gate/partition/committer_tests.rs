@@ -382,6 +382,18 @@ fn i6_keys_are_pruned_by_age_when_mq_is_read_to_its_end_and_by_number_always() {
     assert_eq!(committer.applied().len(), 2, "of requests the newest; and the offsets");
 }
 
+#[test]
+fn i2_a_chunk_shows_its_direct_batches_though_it_skips_as_many_offsets_of_mq() {
+    let mut committer = following(LIMITS);
+    let effects = committer.step(0, read(0, vec![push(0, 6)]));
+    assert!(!appended(&effects).chunk.has_direct_batches());
+    committer.step(0, Input::Appended(Ok(())));
+    committer.step(0, Input::Direct(AckTarget::Capture(1), batch(SourceId::Request(1), 0, 1)));
+    let effects = committer.step(0, read(1, vec![push(0, 6), push(6, 7)]));
+    let chunk = &appended(&effects).chunk;
+    assert_eq!((chunk.rows(), chunk.offset(), chunk.has_direct_batches()), (2, Some(3), true));
+}
+
 /// mq cannot be read, and requests are appended directly.
 fn append_direct(committer: &mut ChunkCommitter, now_ms: i64, requests: Vec<Batch>) {
     for request in requests {

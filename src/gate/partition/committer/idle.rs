@@ -55,7 +55,7 @@ impl ChunkCommitter {
                 let read = if self.baseline.is_bypassed() { Effect::ReadHead } else { Effect::ReadTip };
                 self.enter(CommitterState::VerifyingHead, vec![read])
             }
-            IdleTask::AppendEmptyChunk => self.append(now_ms, ChunkBuilder::default()),
+            IdleTask::AppendEmptyChunk => self.append(now_ms, ChunkBuilder::default(), 0),
             IdleTask::ProbeMq => {
                 let probe = Effect::Probe { at_ms: now_ms, from: self.head.offset };
                 self.enter(state, vec![probe])

@@ -1,37 +1,23 @@
-//! Bearer tokens and their scopes. Pure.
+//! Finds out what a bearer token is: one of the configuration, or a signed one. Pure.
 //!
-//! Invariant: once a token is configured, only the probes are open to requests without one. A token bound to a
-//! partition key allows nothing but queries for that key.
+//! Invariant: once a token or a key is configured, nothing with data is open to requests without a token. A token is checked against the
+//! time at each request. Tokens are looked up by their digests, so the time that it takes tells nothing of them.
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use hashbrown::HashMap;
+use sha2::{Digest, Sha256};
 
-use crate::model::id::Key;
-use crate::rpc::caller::Caller;
+use super::scopes::{Grant, TokenScope};
+use super::signed_tokens::{SignedTokens, TokenFault, VerifyingKey};
+use crate::rpc::caller::{KeySet, KeySetting};
+use crate::tiers::cache::sharded_cache::ShardedCache;
 
-/// What a token may do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum TokenScope {
-    /// Everything.
-    Admin,
-    /// See the cluster's state, and change it: modes, drains, orders to sources.
-    Operate,
-    Ingest,
-    /// Ask for results.
-    Query,
-    /// Ask for rows of tables, too.
-    Rows,
-}
+type TokenDigest = [u8; 32];
 
-/// A partition key in the configuration.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum KeySetting {
-    Int(i64),
-    Text(String),
-}
+/// Memory for a verified token besides its claims, approximately.
+const GRANT_BYTES: usize = 256;
+const KEY_BYTES: usize = 64;
 
 /// A configured token.
 #[derive(Clone)]
@@ -44,182 +30,75 @@ pub struct KnownToken {
     pub key: Option<KeySetting>,
 }
 
-/// All tokens, each with what requests that bring it are told. Without any, every request is allowed.
-#[derive(Clone, Default)]
+/// The tokens that count. Without any, and without keys for signed ones, every request is allowed.
 pub struct Access {
-    tokens: Vec<(KnownToken, Arc<Caller>)>,
+    known: Arc<HashMap<TokenDigest, Grant>>,
+    signed: Option<SignedTokens>,
+    /// The keys from an address. `None`: there is one, and it has not answered yet.
+    fetched: Option<Vec<VerifyingKey>>,
+    /// A signature takes longer to verify than a query to answer. Other keys begin with an empty cache.
+    verified: ShardedCache<TokenDigest, Grant>,
+    verified_bytes: usize,
 }
 
-/// Whether a request is allowed.
+/// Why a token does not count.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Decision {
-    /// `None`: no token was needed.
-    Allowed(Option<Arc<Caller>>),
-    /// No token, or an unknown one.
+pub enum Unauthenticated {
     Unknown,
-    /// A known token that lacks the scope.
-    Forbidden { name: String, needs: TokenScope },
-}
-
-impl TokenScope {
-    /// The scopes of which a request needs one. Empty for probes, which need no token.
-    pub fn needed(method: &str, path: &str) -> &'static [Self] {
-        match path {
-            "/livez" | "/readyz" => &[],
-            _ if path.starts_with("/api/v1/ingest/") => &[Self::Ingest],
-            "/api/v1/query" | "/api/v1/metrics-catalog" | "/openapi.json" => &[Self::Query, Self::Rows],
-            // Operators see all queries, others their own.
-            "/api/v1/queries" => &[Self::Query, Self::Rows, Self::Operate],
-            _ if path == "/docs" || path.starts_with("/docs/") => &[Self::Query],
-            // A backup has all rows.
-            _ if path.starts_with("/api/v1/backup") => &[Self::Admin],
-            _ if method == "GET" => &[Self::Operate],
-            _ if ["/api/v1/tiers/", "/api/v1/nodes/", "/api/v1/sources/", "/api/v1/queries/"]
-                .iter()
-                .any(|it| path.starts_with(it)) =>
-            {
-                &[Self::Operate]
-            }
-            _ => &[Self::Admin],
-        }
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Admin => "admin",
-            Self::Operate => "operate",
-            Self::Ingest => "ingest",
-            Self::Query => "query",
-            Self::Rows => "rows",
-        }
-    }
+    Signed(TokenFault),
+    /// Its key may be among those that could not be fetched.
+    KeysUnavailable,
 }
 
 impl Access {
-    pub fn new(tokens: Vec<KnownToken>) -> Self {
-        let with_caller = |(index, token): (usize, KnownToken)| {
-            let caller = Arc::new(token.caller(index));
-            (token, caller)
+    pub fn new(tokens: Vec<KnownToken>, signed: Option<SignedTokens>, verified_bytes: usize) -> Self {
+        let entry = |token: KnownToken| {
+            let only = token.key.as_ref().map(|key| KeySet::new([key]));
+            (digest(&token.secret), Grant::new(&["token", &token.secret], &token.name, token.scopes.into(), only, None))
         };
-        Self { tokens: tokens.into_iter().enumerate().map(with_caller).collect() }
+        let (known, verified) = (Arc::new(tokens.into_iter().map(entry).collect()), ShardedCache::new(verified_bytes));
+        Self { known, signed, fetched: Some(Vec::new()), verified, verified_bytes }
     }
 
-    pub fn decide(&self, authorization: Option<&str>, needs: &[TokenScope]) -> Decision {
-        let Some(first) = needs.first().filter(|_| !self.tokens.is_empty()) else {
-            return Decision::Allowed(None);
-        };
-        let bearer = authorization.and_then(|text| text.split_once(' '));
-        let Some((_, secret)) = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")) else {
-            return Decision::Unknown;
-        };
-        // Compares all tokens, so that the time does not reveal which one matched.
-        let known = self.tokens.iter().fold(None, |found, known| {
-            let matches = is_same(known.0.secret.as_bytes(), secret.trim().as_bytes());
-            if matches { Some(known) } else { found }
-        });
-        match known {
-            None => Decision::Unknown,
-            Some((token, caller))
-                if token.scopes.iter().any(|scope| needs.contains(scope) || *scope == TokenScope::Admin) =>
-            {
-                Decision::Allowed(Some(caller.clone()))
-            }
-            Some((token, _)) => Decision::Forbidden { name: token.name.clone(), needs: *first },
+    pub fn with_fetched(&self, fetched: Option<Vec<VerifyingKey>>) -> Self {
+        let (known, signed, verified_bytes) = (self.known.clone(), self.signed.clone(), self.verified_bytes);
+        Self { known, signed, fetched, verified: ShardedCache::new(verified_bytes), verified_bytes }
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.known.is_empty() && self.signed.is_none()
+    }
+
+    pub fn authenticate(&self, token: &str, now_ms: i64) -> Result<Grant, Unauthenticated> {
+        let digest = digest(token);
+        if let Some(grant) = self.known.get(&digest) {
+            return Ok(grant.clone());
+        }
+        let grant = self.verified.get(&digest).map_or_else(|| self.verify(token, digest), Ok)?;
+        let invalid = |reason: &str| Err(Unauthenticated::Signed(TokenFault::Invalid(reason.into())));
+        match now_ms {
+            _ if now_ms >= grant.valid_ms.end => invalid("it has expired"),
+            _ if now_ms < grant.valid_ms.start => invalid("it is not valid yet"),
+            _ => Ok(grant),
         }
     }
-}
 
-impl KnownToken {
-    fn caller(&self, index: usize) -> Caller {
-        let only = self.key.as_ref().map(|key| match key {
-            KeySetting::Int(value) => Key::int(*value),
-            KeySetting::Text(value) => Key::text(value),
-        });
-        let is_operator = self.scopes.iter().any(|scope| matches!(scope, TokenScope::Admin | TokenScope::Operate));
-        let sees_rows = self.scopes.iter().any(|scope| matches!(scope, TokenScope::Admin | TokenScope::Rows));
-        Caller { token: index, name: self.name.clone(), is_operator: is_operator && only.is_none(), only, sees_rows }
+    fn verify(&self, token: &str, digest: TokenDigest) -> Result<Grant, Unauthenticated> {
+        let signed = self.signed.as_ref().filter(|_| token.contains('.')).ok_or(Unauthenticated::Unknown)?;
+        let grant = signed.verify(token, self.fetched.as_deref().unwrap_or_default()).map_err(|fault| match fault {
+            TokenFault::NoKey if self.fetched.is_none() => Unauthenticated::KeysUnavailable,
+            fault => Unauthenticated::Signed(fault),
+        })?;
+        let keys = grant.caller.only.as_ref().map_or(0, |only| only.keys().len());
+        self.verified.insert(digest, grant.clone(), GRANT_BYTES + token.len() + keys * KEY_BYTES);
+        Ok(grant)
     }
 }
 
-/// Compares in constant time.
-fn is_same(known: &[u8], given: &[u8]) -> bool {
-    let differences = known.iter().zip(given).fold(0, |differences, (a, b)| differences | (a ^ b));
-    known.len() == given.len() && std::hint::black_box(differences) == 0
+fn digest(token: &str) -> TokenDigest {
+    Sha256::digest(token).into()
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn access() -> Access {
-        let token = |name: &str, scope, key| KnownToken {
-            name: name.into(),
-            secret: format!("{name}-secret"),
-            scopes: vec![scope],
-            key,
-        };
-        Access::new(vec![
-            token("boss", TokenScope::Admin, None),
-            token("loader", TokenScope::Ingest, None),
-            token("shop", TokenScope::Query, Some(KeySetting::Int(42))),
-            token("operator", TokenScope::Operate, None),
-        ])
-    }
-
-    #[test]
-    fn only_an_admin_reads_a_backup() {
-        for (method, path) in
-            [("GET", "/api/v1/backup"), ("POST", "/api/v1/backup/3"), ("GET", "/api/v1/backup/3/file")]
-        {
-            assert_eq!(TokenScope::needed(method, path), [TokenScope::Admin]);
-        }
-    }
-
-    #[test]
-    fn a_token_allows_only_what_its_scope_names() {
-        let access = access();
-        let ask = |secret: &str, method: &str, path: &str| {
-            access.decide(Some(&format!("Bearer {secret}")), TokenScope::needed(method, path))
-        };
-        let caller = |secret: &str, method: &str, path: &str| match ask(secret, method, path) {
-            Decision::Allowed(Some(caller)) => caller,
-            other => panic!("{secret} {method} {path}: {other:?}"),
-        };
-        assert_eq!(caller("boss-secret", "POST", "/api/v1/ingest/orders").name, "boss");
-        assert_eq!(caller("loader-secret", "POST", "/api/v1/ingest/orders").name, "loader");
-        assert_eq!(caller("shop-secret", "POST", "/api/v1/query").only, Some(Key::int(42)));
-        let sees_others = |secret: &str| caller(secret, "GET", "/api/v1/queries").is_operator;
-        assert_eq!(["boss-secret", "operator-secret", "shop-secret"].map(sees_others), [true, true, false]);
-        assert!(matches!(ask("loader-secret", "GET", "/api/v1/queries"), Decision::Forbidden { .. }));
-        let forbidden = Decision::Forbidden { name: "loader".into(), needs: TokenScope::Query };
-        assert_eq!(ask("loader-secret", "POST", "/api/v1/query"), forbidden);
-        for path in ["/", "/metrics", "/api/v1/cluster", "/api/v1/tiers/kv"] {
-            assert!(matches!(ask("shop-secret", "GET", path), Decision::Forbidden { .. }), "{path}");
-            assert_eq!(ask("wrong", "GET", path), Decision::Unknown);
-        }
-        for (method, path) in [
-            ("GET", "/"),
-            ("GET", "/api/v1/events"),
-            ("PUT", "/api/v1/tiers/kv"),
-            ("POST", "/api/v1/nodes/slave-1/drain"),
-            ("POST", "/api/v1/sources/shop/order"),
-            ("DELETE", "/api/v1/nodes/slave-1/drain"),
-            ("DELETE", "/api/v1/nodes/slave-1"),
-            ("PUT", "/api/v1/queries/7"),
-        ] {
-            assert_eq!(caller("operator-secret", method, path).name, "operator");
-            assert!(matches!(ask("loader-secret", method, path), Decision::Forbidden { .. }), "{method} {path}");
-        }
-        let elsewhere = ask("operator-secret", "POST", "/api/v1/anything");
-        assert!(matches!(elsewhere, Decision::Forbidden { needs: TokenScope::Admin, .. }));
-        assert_eq!(access.decide(None, TokenScope::needed("POST", "/api/v1/query")), Decision::Unknown);
-        assert_eq!(access.decide(Some("Basic boss-secret"), &[TokenScope::Query]), Decision::Unknown);
-    }
-
-    #[test]
-    fn probes_need_no_token_and_without_tokens_nothing_does() {
-        assert_eq!(access().decide(None, TokenScope::needed("GET", "/readyz")), Decision::Allowed(None));
-        let open = Access::default();
-        assert_eq!(open.decide(None, TokenScope::needed("POST", "/api/v1/query")), Decision::Allowed(None));
-    }
-}
+#[path = "access_tests.rs"]
+mod tests;

@@ -11,13 +11,16 @@
 
 pub mod access;
 pub mod admin_http;
+pub mod assets_http;
 pub mod auth_http;
 pub mod backup_http;
 mod chart;
+pub mod clients;
 pub mod control_http;
 pub mod definitions_http;
 pub mod erasure_http;
 pub mod erasure_view;
+pub mod explore_http;
 #[cfg(test)]
 pub mod fixture_tests;
 pub mod format;
@@ -26,6 +29,7 @@ mod health;
 mod health_of_tiers;
 pub mod hub_service;
 pub mod linux;
+pub mod login_http;
 pub mod lost_files_http;
 mod owner_colours;
 pub mod page;
@@ -39,6 +43,8 @@ pub mod partitions;
 pub mod ports;
 pub mod readiness;
 mod root_cause;
+pub mod scopes;
+pub mod signed_tokens;
 pub mod user_view;
 pub mod view;
 pub mod view_builder;

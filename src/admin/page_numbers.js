@@ -14,7 +14,7 @@ async function call(path, body) {
   const options = body && { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
   const response = await fetch(path, options);
   const reply = await response.json();
-  if (!response.ok) throw new Error(reply.detail || reply.title);
+  if (!response.ok) throw Object.assign(new Error(reply.detail || reply.title), { status: response.status });
   return reply;
 }
 
@@ -101,5 +101,9 @@ if (ask) {
   sql.addEventListener("keydown", (event) => { if (event.key === "Enter" && !event.shiftKey) { event.preventDefault(); run(); } });
   ahead.addEventListener("toggle", () => { if (ahead.open) listAhead().catch(() => {}); });
   listAhead().catch(() => {});
-  call("/api/v1/metrics-catalog").then(offer, (error) => { quality.textContent = `✖ ${error.message}`; });
+  call("/api/v1/metrics-catalog").then(offer, (error) => {
+    // An operator's token need not see the numbers.
+    if (error.status === 403) ask.closest("section").hidden = true;
+    quality.textContent = `✖ ${error.message}`;
+  });
 }

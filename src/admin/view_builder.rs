@@ -187,7 +187,7 @@ fn nodes(state: &ClusterState, current: &CurrentReports<'_>, about: &ViewContext
             roles: node.profile.roles.iter().map(|role| role_name(*role).to_owned()).collect(),
             state: node_state(node.state, (*name == about.node).then_some(about.phase)),
             since: to_rfc3339(node.since_ms),
-            http: node.profile.http.as_deref().map(address).unwrap_or_default(),
+            http: node.profile.http.as_deref().map(http_url).unwrap_or_default(),
             host: node.profile.host.clone(),
             started: last.map(|report| to_rfc3339(report.started_ms)).unwrap_or_default(),
             cores: last.map_or(0, |report| report.cores as usize),
@@ -207,7 +207,8 @@ fn nodes(state: &ClusterState, current: &CurrentReports<'_>, about: &ViewContext
     state.nodes.iter().map(view).collect()
 }
 
-fn address(http: &str) -> String {
+/// A node names its scheme only if it is not http.
+pub fn http_url(http: &str) -> String {
     if http.contains("://") { http.to_owned() } else { format!("http://{http}") }
 }
 

@@ -4,7 +4,7 @@
 //! if it sent one. No request waits without a timeout.
 
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use serde::Deserialize;
 use super::Outcome;
 use super::failure::{CommandFailure, Exit};
 use crate::model::units::Millis;
+use crate::runtime::http_client::{Trust, reqwest_builder};
 use crate::runtime::locks::lock;
 
 /// The server's address, and the token to use.
@@ -27,6 +28,9 @@ pub struct ServerAddress {
     /// A file with the bearer token [default: the variable HOLDFAST_TOKEN].
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    /// For https: a PEM file with the authority that signed the server's certificate [default: the system's].
+    #[arg(long, env = "HOLDFAST_TLS_ROOTS", value_name = "FILE")]
+    tls_roots: Option<PathBuf>,
     /// How long the server may stay silent after a request [default: 60s; for status 10s].
     #[arg(long, env = "HOLDFAST_TIMEOUT", value_name = "DURATION")]
     timeout: Option<Millis>,
@@ -110,16 +114,21 @@ impl ServerAddress {
             }
             None => std::env::var("HOLDFAST_TOKEN").ok().filter(|token| !token.is_empty()),
         };
-        Client::with_timeout(&self.server, token.as_deref(), self.timeout.unwrap_or(timeout))
+        Client::with_timeout(&self.server, token.as_deref(), self.timeout.unwrap_or(timeout), self.tls_roots.as_deref())
     }
 }
 
 impl Client {
     pub fn new(server: &str, token: Option<&str>) -> Result<Self, CommandFailure> {
-        Self::with_timeout(server, token, TIMEOUT)
+        Self::with_timeout(server, token, TIMEOUT, None)
     }
 
-    fn with_timeout(server: &str, token: Option<&str>, timeout: Millis) -> Result<Self, CommandFailure> {
+    fn with_timeout(
+        server: &str,
+        token: Option<&str>,
+        timeout: Millis,
+        tls_roots: Option<&Path>,
+    ) -> Result<Self, CommandFailure> {
         let token = token
             .map(|token| HeaderValue::try_from(format!("Bearer {}", token.trim())))
             .transpose()
@@ -130,13 +139,9 @@ impl Client {
             });
         let server = server.trim_end_matches('/').to_owned();
         let server = if server.contains("://") { server } else { format!("http://{server}") };
-        if server.starts_with("https:") {
-            return Err(CommandFailure::failed(
-                "holdfast serves plain HTTP; use the http:// address, or a proxy that adds TLS",
-            ));
-        }
-        let http =
-            reqwest::Client::builder().connect_timeout(Duration::from_secs(5)).read_timeout(timeout.duration()).build();
+        let trust = tls_roots.map_or(Trust::in_system(server.split("://").next()), Trust::Authority);
+        let http = reqwest_builder(trust).map_err(|error| CommandFailure::failed(format!("for TLS: {error}")))?;
+        let http = http.connect_timeout(Duration::from_secs(5)).read_timeout(timeout.duration()).build();
         let http = http.map_err(|error| CommandFailure::failed(chain(&error)))?;
         Ok(Self { http, target: Arc::new(Mutex::new(Target { server, is_redirected: false })), token, timeout })
     }
@@ -149,7 +154,9 @@ impl Client {
     pub fn follow_redirect(&self, status: StatusCode, problem: &ServerProblem) -> bool {
         let mut target = lock(&self.target);
         let node = problem.nodes.first().filter(|_| status == StatusCode::MISDIRECTED_REQUEST && !target.is_redirected);
-        let Some(node) = node else { return false };
+        // A token that has come over TLS does not go on without.
+        let is_as_safe = |node: &&String| node.starts_with("https:") || !target.server.starts_with("https:");
+        let Some(node) = node.filter(is_as_safe) else { return false };
         *target = Target { server: node.trim_end_matches('/').to_owned(), is_redirected: true };
         true
     }
@@ -210,8 +217,14 @@ impl Client {
             return CommandFailure::new(Exit::Unreachable, reason);
         }
         let (server, error) = (self.server(), chain(error));
-        let reason =
-            format!("cannot reach {server}: {error}; is it running (`holdfast up`)? For another address use --server");
+        let way_out = match () {
+            () if error.contains("certificate") => {
+                "its certificate must name this host; give a private authority with --tls-roots"
+            }
+            () if error.contains("invalid HTTP version") => "if it has [http] tls, use --server https://…",
+            () => "is it running (`holdfast up`)? For another address use --server",
+        };
+        let reason = format!("cannot reach {server}: {error}; {way_out}");
         CommandFailure::new(Exit::Unreachable, reason)
     }
 }

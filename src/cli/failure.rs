@@ -10,6 +10,7 @@ use super::output::visible;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
     Failed = 1,
+    Usage = 2,
     InvalidConfig = 3,
     Unreachable = 4,
     Refused = 5,

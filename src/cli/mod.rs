@@ -13,6 +13,7 @@ mod declare_lost;
 mod definitions;
 mod delete_key;
 mod demo;
+mod demo_history;
 mod doctor;
 mod failure;
 mod first_rows;
@@ -36,6 +37,7 @@ mod shop;
 mod status;
 mod status_table;
 mod table;
+mod token;
 mod up;
 
 use std::process::ExitCode;
@@ -64,6 +66,7 @@ enum Command {
     Ingest(ingest::Ingest),
     Query(query::QueryArgs),
     Queries(queries::QueriesArgs),
+    Token(token::TokenArgs),
     Status(status::Status),
     Tier(operate::TierArgs),
     Drill(operate::Drill),
@@ -93,6 +96,7 @@ pub fn run() -> ExitCode {
         Command::Ingest(ingest) => client::block_on(ingest.run()),
         Command::Query(query) => client::block_on(query.run()),
         Command::Queries(queries) => client::block_on(queries.run()),
+        Command::Token(token) => token.run(),
         Command::Status(status) => client::block_on(status.run()),
         Command::Tier(tier) => client::block_on(tier.run()),
         Command::Drill(drill) => client::block_on(drill.run()),

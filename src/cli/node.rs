@@ -67,12 +67,10 @@ impl NodeArgs {
         serve::start_logs();
         let loaded = self.load()?;
         let identity = self.identity(&loaded);
-        let data = self.data.unwrap_or_else(|| PathBuf::from("holdfast-data").join(&*identity.name.0));
-        serve::run(loaded, identity, &data, |node, seconds| {
-            let (http, listen) = (node.http(), node.listen());
-            output::print(format!(
-                "holdfast node is ready ({seconds:.2} s)\n  page    http://{http}/\n  listens {listen}\n"
-            ))
+        let data = self.data.clone().unwrap_or_else(|| PathBuf::from("holdfast-data").join(&*identity.name.0));
+        serve::run((loaded, &|| self.load()), identity, &data, |node, seconds| {
+            let (url, listen) = (node.url(), node.listen());
+            output::print(format!("holdfast node is ready ({seconds:.2} s)\n  page    {url}/\n  listens {listen}\n"))
         })
     }
 

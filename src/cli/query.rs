@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, ValueEnum};
 use reqwest::header::ACCEPT;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 
 use super::client::ServerAddress;
@@ -24,6 +25,15 @@ use crate::model::units::Millis;
 #[derive(Debug, Args)]
 pub struct QueryArgs {
     sql: String,
+    /// The value of $1 or the first ?, then of the next: a number, true, false, null, or else a text. '"42"' is a text.
+    #[arg(long = "param", value_name = "VALUE", allow_hyphen_values = true)]
+    params: Vec<String>,
+    /// Read only this partition key, whatever the SQL says. Repeat it for several.
+    #[arg(long = "key", value_name = "KEY", allow_negative_numbers = true)]
+    keys: Vec<String>,
+    /// The zone of the merchant's clocks, for now() and current_date over metrics with zone_by.
+    #[arg(long, value_name = "ZONE")]
+    timezone: Option<String>,
     /// The quality that you need; an answer below it becomes an error (exit code 5).
     #[arg(long, default_value = "any")]
     require: Require,
@@ -106,6 +116,21 @@ struct Unavailable {
     reason: String,
 }
 
+#[derive(Serialize)]
+struct Body {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    params: Vec<Box<RawValue>>,
+    #[serde(flatten)]
+    rest: Value,
+}
+
+/// As it was written, so that a number keeps all its digits.
+fn parameter(written: &str) -> Box<RawValue> {
+    let is_one_value = written.trim() == written && !written.starts_with(['[', '{']);
+    let json = RawValue::from_string(written.to_owned()).ok().filter(|_| is_one_value);
+    json.unwrap_or_else(|| to_raw_value(written).expect("a text is JSON"))
+}
+
 impl QueryArgs {
     pub async fn run(self) -> Outcome {
         let client = self.server.connect()?;
@@ -119,6 +144,13 @@ impl QueryArgs {
         if let Some(token) = self.after {
             body["after"] = json!(token);
         }
+        if !self.keys.is_empty() {
+            body["keys"] = json!(self.keys);
+        }
+        if let Some(zone) = self.timezone {
+            body["timezone"] = json!(zone);
+        }
+        let body = Body { params: self.params.iter().map(|value| parameter(value)).collect(), rest: body };
         let accept = match self.output {
             QueryOutput::Csv if self.raw => "text/csv; texts=raw",
             QueryOutput::Csv => "text/csv",

@@ -1,12 +1,13 @@
 //! Runs a node until a signal stops it.
 //!
 //! Invariant: the first signal stops the node cleanly, the second one at once. A process that hangs ends on the first.
+//! SIGHUP never ends it.
 
 use std::path::Path;
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tracing::info;
+use tracing::{error, info, warn};
 
 use super::Outcome;
 use super::failure::{CommandFailure, Exit};
@@ -20,9 +21,12 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// So many steps of a stop may take `stop_timeout` each.
 const STOP_STEPS: u32 = 4;
 
+/// Reads the configuration again.
+type Load<'a> = &'a dyn Fn() -> Result<Loaded, CommandFailure>;
+
 /// Calls `ready` once the node is ready, with the seconds that it took.
 pub fn run(
-    loaded: Loaded,
+    loaded: (Loaded, Load<'_>),
     identity: NodeIdentity,
     data: &Path,
     ready: impl FnOnce(&RunningNode, f64) -> Outcome,
@@ -31,7 +35,7 @@ pub fn run(
 }
 
 async fn serve(
-    loaded: Loaded,
+    (loaded, load): (Loaded, Load<'_>),
     identity: NodeIdentity,
     data: &Path,
     ready: impl FnOnce(&RunningNode, f64) -> Outcome,
@@ -39,6 +43,8 @@ async fn serve(
     let cannot = |error| CommandFailure::failed(format!("cannot listen for signals: {error}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(cannot)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot)?;
+    let mut hangup = signal(SignalKind::hangup()).map_err(cannot)?;
+    let first = without_credentials(&loaded);
     let settings = &loaded.config.node;
     let longest_stop = settings.stop_timeout.duration() * STOP_STEPS + loaded.config.http.shutdown_timeout.duration();
     watchdog_service::start(settings.hang_timeout.duration(), longest_stop).map_err(cannot)?;
@@ -53,6 +59,7 @@ async fn serve(
             node.waits_for().iter().for_each(|reason| eprintln!("note: {reason}"));
         }
         () = say_why_not_ready(&node) => {}
+        () = reload_on(&mut hangup, &node, load, &first) => {}
         reason = node.refused() => return Err(CommandFailure::new(Exit::InvalidConfig, reason)),
         () = node.master_failed() => return Err(master_failed()),
         code = either(&mut terminate, &mut interrupt) => return end(node, code).await,
@@ -60,6 +67,7 @@ async fn serve(
     tokio::select! {
         code = either(&mut terminate, &mut interrupt) => end(node, code).await,
         reason = node.refused() => Err(CommandFailure::new(Exit::InvalidConfig, reason)),
+        () = reload_on(&mut hangup, &node, load, &first) => unreachable!("it never resolves"),
         () = node.displaced() => {
             let reason = format!("another process joined the cluster as '{name}'; every node needs a name of its own");
             Err(CommandFailure::failed(reason))
@@ -70,6 +78,45 @@ async fn serve(
             Err(master_failed())
         }
     }
+}
+
+/// Never resolves.
+async fn reload_on(hangup: &mut Signal, node: &RunningNode, load: Load<'_>, first: &toml::Table) {
+    while hangup.recv().await.is_some() {
+        let reloaded = load().and_then(|loaded| node.reload(&loaded).map(|()| loaded).map_err(failure));
+        match reloaded.map(|loaded| without_credentials(&loaded)) {
+            Err(failure) => {
+                error!(reason = failure.message, "cannot reload; the tokens, keys and certificates in use stay")
+            }
+            Ok(now) => {
+                info!("reloaded tokens, keys and certificates");
+                let changed: Vec<&str> =
+                    now.keys().filter(|it| now.get(*it) != first.get(*it)).map(String::as_str).collect();
+                if !changed.is_empty() {
+                    let way_out =
+                        "tables and metrics change with `holdfast definitions apply`, all else with a restart";
+                    warn!(
+                        sections = changed.join(", "),
+                        "other changes of the configuration are not reloaded: {way_out}"
+                    );
+                }
+            }
+        }
+    }
+    std::future::pending().await
+}
+
+/// What a reload does not change.
+fn without_credentials(loaded: &Loaded) -> toml::Table {
+    let mut all = toml::Table::try_from(&loaded.config).unwrap_or_default();
+    for (section, keys) in
+        [("http", &["tokens", "jwt", "tls", "cors_origins", "trusted_proxies"][..]), ("net", &["tls"])]
+    {
+        if let Some(section) = all.get_mut(section).and_then(toml::Value::as_table_mut) {
+            section.retain(|key, _| !keys.contains(&key));
+        }
+    }
+    all
 }
 
 /// Says why the node waits, once for each reason. Never resolves.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use chrono::{DateTime, SecondsFormat};
 use serde::Serialize;
 
-const MERCHANTS: u64 = 200;
+const MERCHANTS: u64 = 50;
 const BUYERS: u64 = 5_000;
 const CHANNELS: [&str; 4] = ["app", "web", "store", "phone"];
 
@@ -22,6 +22,38 @@ pub struct Order {
     amount: String,
     buyer_id: u64,
     paid_at: Option<String>,
+}
+
+impl Order {
+    pub const CSV_HEADER: &str = "order_id,merchant_id,status,channel,amount,buyer_id,paid_at\n";
+
+    pub fn placed(number: u64, random: &mut Random) -> Self {
+        // A few merchants have most of the orders, and a few orders have most of the value.
+        let (popularity, worth) = (random.fraction(), random.fraction());
+        let cents = 199 + (worth * worth * worth * 40_000.0) as u64;
+        Self {
+            order_id: number,
+            merchant_id: 1 + (popularity.powi(3) * MERCHANTS as f64) as u64,
+            status: "placed",
+            channel: CHANNELS[(random.fraction().powf(1.8) * CHANNELS.len() as f64) as usize],
+            amount: format!("{}.{:02}", cents / 100, cents % 100),
+            buyer_id: 1 + random.below(BUYERS),
+            paid_at: None,
+        }
+    }
+
+    pub fn paid(self, at_ms: i64) -> Self {
+        let paid_at = DateTime::from_timestamp_millis(at_ms).map(|at| at.to_rfc3339_opts(SecondsFormat::Millis, true));
+        Self { status: "paid", paid_at, ..self }
+    }
+
+    pub fn csv_line(&self) -> String {
+        let Self { order_id, merchant_id, status, channel, amount, buyer_id, paid_at } = self;
+        format!(
+            "{order_id},{merchant_id},{status},{channel},{amount},{buyer_id},{}\n",
+            paid_at.as_deref().unwrap_or("")
+        )
+    }
 }
 
 /// A change of a row in the form of `POST /api/v1/ingest`.
@@ -54,15 +86,15 @@ impl Shop {
         Self { random: Random(seed), next_order: seed * 1_000, due: BTreeMap::new(), due_orders: 0.0, last_ms: now_ms }
     }
 
-    /// All changes since the last call, in order, with `orders_per_second` new orders.
-    pub fn pass_time(&mut self, now_ms: i64, orders_per_second: f64) -> Vec<OrderChange> {
+    /// All changes since the last call, in order, with `orders_per_second` new orders. Of those that are due, `paid_share` are paid.
+    pub fn pass_time(&mut self, now_ms: i64, orders_per_second: f64, paid_share: f64) -> Vec<OrderChange> {
         // After a long pause, such as a suspended machine, the missed orders are not made up for.
         let passed_ms = (now_ms - self.last_ms).clamp(0, 2_000);
         self.last_ms = now_ms;
         let mut changes = Vec::new();
         let later = self.due.split_off(&(now_ms + 1, 0));
         for ((_, number), order) in std::mem::replace(&mut self.due, later) {
-            changes.push(self.next_change(number, order, now_ms));
+            changes.push(self.next_change(number, order, now_ms, paid_share));
         }
         self.due_orders += orders_per_second * passed_ms as f64 / 1_000.0;
         while self.due_orders >= 1.0 {
@@ -80,33 +112,19 @@ impl Shop {
     fn place(&mut self, now_ms: i64) -> OrderChange {
         let number = self.next_order;
         self.next_order += 1;
-        // A few merchants have most of the orders, and a few orders have most of the value.
-        let popularity = self.random.fraction();
-        let worth = self.random.fraction();
-        let cents = 199 + (worth * worth * worth * 40_000.0) as u64;
-        let order = Order {
-            order_id: number,
-            merchant_id: 1 + (popularity * popularity * MERCHANTS as f64) as u64,
-            status: "placed",
-            channel: CHANNELS[(self.random.fraction() * self.random.fraction() * CHANNELS.len() as f64) as usize],
-            amount: format!("{}.{:02}", cents / 100, cents % 100),
-            buyer_id: 1 + self.random.below(BUYERS),
-            paid_at: None,
-        };
+        let order = Order::placed(number, &mut self.random);
         self.schedule(number, now_ms, 500, 8_000, &order);
         OrderChange { operation: "insert", before: None, order }
     }
 
     /// A placed order is paid or cancelled; a paid one is refunded.
-    fn next_change(&mut self, number: u64, order: Order, now_ms: i64) -> OrderChange {
-        if order.status == "placed" && self.random.fraction() < 0.1 {
+    fn next_change(&mut self, number: u64, order: Order, now_ms: i64, paid_share: f64) -> OrderChange {
+        if order.status == "placed" && self.random.fraction() >= paid_share {
             return OrderChange { operation: "delete", before: None, order };
         }
         let mut after = order.clone();
         if order.status == "placed" {
-            after.status = "paid";
-            after.paid_at = DateTime::from_timestamp_millis(now_ms)
-                .map(|moment| moment.to_rfc3339_opts(SecondsFormat::Millis, true));
+            after = after.paid(now_ms);
             if self.random.fraction() < 0.05 {
                 self.schedule(number, now_ms, 5_000, 60_000, &after);
             }
@@ -124,7 +142,7 @@ impl Shop {
 
 /// SplitMix64 (Steele, Lea, Flood 2014): small, and random enough for a demo.
 #[derive(Debug)]
-struct Random(u64);
+pub struct Random(pub u64);
 
 impl Random {
     fn next(&mut self) -> u64 {
@@ -135,12 +153,12 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    fn below(&mut self, limit: u64) -> u64 {
+    pub fn below(&mut self, limit: u64) -> u64 {
         self.next() % limit
     }
 
     /// At least 0, below 1.
-    fn fraction(&mut self) -> f64 {
+    pub fn fraction(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
 }
@@ -156,7 +174,7 @@ mod tests {
         let mut rows: HashMap<u64, Order> = HashMap::new();
         let mut kinds: HashMap<&str, usize> = HashMap::new();
         for step in 1..=1_500 {
-            for change in shop.pass_time(1_700_000_000_000 + step * 200, 50.0) {
+            for change in shop.pass_time(1_700_000_000_000 + step * 200, 50.0, 0.9) {
                 let id = change.order.order_id;
                 let before = match change.operation {
                     "insert" => rows.insert(id, change.order.clone()),
@@ -178,7 +196,7 @@ mod tests {
     #[test]
     fn a_change_has_the_form_that_ingest_reads() {
         let mut shop = Shop::new(1_700_000_000_000);
-        let placed = shop.pass_time(1_700_000_001_000, 1.0);
+        let placed = shop.pass_time(1_700_000_001_000, 1.0, 0.9);
         let text = serde_json::to_string(&placed[0]).expect("plain data");
         assert!(text.starts_with("{\"_op\":\"insert\",\"order_id\":1700000000000000,"), "{text}");
         assert!(text.ends_with("\"paid_at\":null}"), "{text}");

@@ -7,11 +7,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::client::Client;
 use super::config::File;
+use super::demo::{Demo, SOLD_UNTIL_FILE};
 use super::failure::CommandFailure;
-use super::{Outcome, demo, output, serve};
+use super::{Outcome, output, serve};
+use crate::admin::scopes::TokenScope;
 use crate::config::address::listening;
-use crate::config::{Loaded, Override};
+use crate::config::{Loaded, Override, Secret, TokenSettings};
+use crate::model::window::Calendar;
 use crate::node::{NodeIdentity, RunningNode};
 
 /// Run everything in one process.
@@ -31,7 +35,7 @@ pub struct Up {
     /// Where other nodes can connect [default: the configuration's node.listen, or a free port if that is in use].
     #[arg(long, value_name = "HOST:PORT", value_parser = listening)]
     listen: Option<SocketAddr>,
-    /// Run a built-in shop that places, pays and refunds orders right now.
+    /// Run a built-in shop that has 90 days of history, and places, pays and refunds orders right now.
     #[arg(long)]
     demo: bool,
     /// The shop's new orders per second.
@@ -51,28 +55,28 @@ const DEMO_QUERY: &str =
 impl Up {
     pub fn run(self) -> Outcome {
         serve::start_logs();
-        let loaded = self.load()?;
+        let random = |error| CommandFailure::failed(format!("the system has no source of randomness: {error}"));
+        let shop_token = format!("{:x}{:x}", getrandom::u64().map_err(random)?, getrandom::u64().map_err(random)?);
+        let loaded = self.load(&shop_token)?;
+        let calendar = loaded.catalog.calendar().clone();
         let identity = NodeIdentity::alone(&loaded.config);
         let identity = NodeIdentity { may_move: self.listen.is_none(), ..identity };
         let data = self.data.clone();
         let first_try = self.first_try(&loaded);
-        serve::run(loaded, identity, &data, |node, seconds| self.ready(node, &first_try, seconds))
+        serve::run((loaded, &|| self.load(&shop_token)), identity, &data, |node, seconds| {
+            output::print(self.greeting(node, &first_try, seconds))?;
+            if self.demo { self.open_shop(node, calendar, &shop_token) } else { Ok(()) }
+        })
     }
 
-    fn ready(&self, node: &RunningNode, first_try: &FirstTry, seconds: f64) -> Outcome {
-        output::print(self.greeting(node, first_try, seconds))?;
-        if self.demo {
-            let shop = demo::run(node.http(), self.demo_rate);
-            actix_web::rt::spawn(async move {
-                if let Err(failure) = shop.await {
-                    failure.show();
-                }
-            });
-        }
+    fn open_shop(&self, node: &RunningNode, calendar: Calendar, token: &str) -> Outcome {
+        let (client, sold_until) = (Client::new(&node.url(), Some(token))?, node.data().join(SOLD_UNTIL_FILE));
+        actix_web::rt::spawn(Demo { client, calendar, orders_per_second: self.demo_rate, sold_until }.run());
         Ok(())
     }
 
-    fn load(&self) -> Result<Loaded, CommandFailure> {
+    /// `shop_token`: what the demo's shop sends, where tokens are needed.
+    fn load(&self, shop_token: &str) -> Result<Loaded, CommandFailure> {
         let mut overrides = Vec::new();
         if let Some(http) = self.http {
             overrides.push(Override::new("--http", ["http", "listen"], http.to_string()));
@@ -83,9 +87,15 @@ impl Up {
         if let Some(slaves) = self.slaves {
             overrides.push(Override::new("--slaves", ["slave", "threads"], slaves.to_string()));
         }
-        let loaded = self.file.load_with(overrides)?;
+        let mut loaded = self.file.load_with(overrides)?;
         if self.demo {
             check_demo(&loaded)?;
+            let http = &mut loaded.config.http;
+            http.is_demo = true;
+            if http.needs_tokens() {
+                let (name, token) = ("demo shop".into(), Secret::Text(shop_token.into()));
+                http.tokens.push(TokenSettings { name, token, scopes: vec![TokenScope::Ingest], key: None });
+            }
         }
         Ok(loaded)
     }
@@ -104,12 +114,14 @@ impl Up {
     }
 
     fn greeting(&self, node: &RunningNode, first_try: &FirstTry, seconds: f64) -> String {
-        let http = node.http();
-        let server = if http.port() == 7070 { String::new() } else { format!(" --server http://{http}") };
+        let url = node.url();
+        let is_usual = node.http().port() == 7070 && url.starts_with("http:");
+        let server = if is_usual { String::new() } else { format!(" --server {url}") };
+        let look = if self.demo { format!("  look  {url}/explore\n") } else { String::new() };
         let next = format!("{}{server}{}", first_try.0, first_try.1);
         let config = self.file.file.as_ref().map(|file| format!(" --config {}", file.display())).unwrap_or_default();
         format!(
-            "holdfast is ready ({seconds:.2} s)\n  page  http://{http}/\n  data  {}\n  join  holdfast node --role slave --join {}{config}\n  \
+            "holdfast is ready ({seconds:.2} s)\n{look}  page  {url}/\n  data  {}\n  join  holdfast node --role slave --join {}{config}\n  \
              try   {next}\n",
             node.data().display(),
             node.listen()
@@ -125,7 +137,7 @@ fn has_shop(loaded: &Loaded) -> bool {
     loaded.config.tables.iter().any(|table| table.name == "orders" && fits(&table.columns))
 }
 
-/// The shop needs the shipped table, and has no token.
+/// The shop needs the shipped table, and plain HTTP.
 fn check_demo(loaded: &Loaded) -> Outcome {
     if !has_shop(loaded) {
         return Err(CommandFailure::failed("--demo needs the table `orders` as the shipped cluster.toml defines it"));
@@ -135,8 +147,8 @@ fn check_demo(loaded: &Loaded) -> Outcome {
             "--demo sends orders itself, but in this configuration they come from a [[source]]; run it without that source",
         ));
     }
-    if !loaded.config.http.tokens.is_empty() {
-        return Err(CommandFailure::failed("--demo cannot send a token; run it without [[http.tokens]]"));
+    if loaded.config.http.tls.is_some() {
+        return Err(CommandFailure::failed("--demo sends its orders without TLS; run it without [http] tls"));
     }
     Ok(())
 }

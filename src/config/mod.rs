@@ -6,6 +6,7 @@
 
 pub mod address;
 mod error;
+mod http;
 mod layers;
 mod tiers;
 
@@ -14,18 +15,18 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::http::{HttpSettings, HttpTlsFiles, JwtSettings, TokenSettings};
 pub use self::tiers::{CacheTier, HotTier, KvTier, MqTier, TierKind, TierSettings};
 pub use crate::runtime::secret::{Secret, SecretError};
 pub use address::HostPort;
 pub use error::{ConfigError, ValueOrigin};
 pub use layers::{ConfigFile, Layers, Override};
 
-use crate::admin::access::{KeySetting, TokenScope};
 use crate::capture::mysql::settings::{SourceSettings, captured_tables};
 use crate::model::catalog::{Catalog, CatalogError};
 use crate::model::definition_set::{DefinitionSet, SourceSelection};
 use crate::model::metric::{MetricConfig, MetricError};
-use crate::model::schema::{ColumnType, TableConfig};
+use crate::model::schema::TableConfig;
 use crate::model::units::Millis;
 use crate::model::window::Calendar;
 use crate::net::wire::handshake::{MAX_NAME_BYTES, is_valid_name};
@@ -137,40 +138,6 @@ pub struct NodeSettings {
     pub restart: Backoff,
 }
 
-/// `[http]`: the HTTP server.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct HttpSettings {
-    #[serde(deserialize_with = "address::deserialize_listening")]
-    pub listen: SocketAddr,
-    /// Threads; 0: one per core.
-    pub workers: usize,
-    pub max_connections: usize,
-    pub keep_alive: Millis,
-    /// For a request's headers to arrive.
-    pub request_timeout: Millis,
-    /// For a client to go on reading its answer.
-    pub unread_timeout: Millis,
-    /// For running requests to finish at shutdown.
-    pub shutdown_timeout: Millis,
-    /// Open status pages, and scripts that watch the cluster.
-    pub event_streams: usize,
-    pub tokens: Vec<TokenSettings>,
-}
-
-/// A bearer token and its scopes.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TokenSettings {
-    /// Shown in logs and errors.
-    pub name: String,
-    pub token: Secret,
-    pub scopes: Vec<TokenScope>,
-    /// Restricts a token that has only the scope `query` to one partition key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<KeySetting>,
-}
-
 /// A checked configuration with its catalog.
 #[derive(Debug, Clone)]
 pub struct Loaded {
@@ -274,7 +241,7 @@ fn check(config: &Config) -> Result<Catalog, Mistake> {
         let reason = format!("at least {least}, which is twice [gate] keys_remembered");
         return complain(["slave", "remember_requests_most"], reason);
     }
-    check_tokens(&config.http)?;
+    http::check_access(&config.http)?;
     let calendar = Calendar::new(&cluster.timezone)
         .map_err(|error| Mistake::new(path(["cluster", "timezone"]), error.to_string()))?;
     let mut catalog =
@@ -289,7 +256,7 @@ fn check(config: &Config) -> Result<Catalog, Mistake> {
             Mistake::new(place, reason)
         })?;
     }
-    check_bound_tokens(&config.http, &catalog)?;
+    http::check_bound_tokens(&config.http, &catalog)?;
     Ok(catalog)
 }
 
@@ -321,64 +288,6 @@ fn add_source(
         catalog.capture(name, format!("{}/{}", source.name, captured.stream()).into());
     }
     Ok(())
-}
-
-fn check_tokens(http: &HttpSettings) -> Result<(), Mistake> {
-    for (index, token) in http.tokens.iter().enumerate() {
-        let complain = |key: &str, reason: &str| Err(token_mistake(index, key, reason));
-        if matches!(&token.token, Secret::Text(text) if text.trim().is_empty()) {
-            return complain("token", "the token is empty");
-        }
-        if token.scopes.is_empty() {
-            return complain("scopes", "a token needs at least one scope");
-        }
-        let asks = |scope: &TokenScope| matches!(scope, TokenScope::Query | TokenScope::Rows);
-        if token.key.is_some() && !token.scopes.iter().all(asks) {
-            return complain("key", "only a token whose scopes are \"query\" or \"rows\" can be bound to a key");
-        }
-    }
-    if http.tokens.is_empty() && !http.listen.ip().is_loopback() {
-        let reason = format!(
-            "{} can be reached from other machines, so every request needs a token, but none is configured; add \
-             [[http.tokens]] or listen on 127.0.0.1",
-            http.listen
-        );
-        return Err(Mistake::new(path(["http", "listen"]), reason));
-    }
-    Ok(())
-}
-
-/// A bound token sees the rows with its key in every table, so all tables must be partitioned by the same column.
-fn check_bound_tokens(http: &HttpSettings, catalog: &Catalog) -> Result<(), Mistake> {
-    let columns = || catalog.tables().iter().map(|table| &table.columns[table.partition_by]);
-    for (index, token) in http.tokens.iter().enumerate() {
-        let Some(key) = &token.key else { continue };
-        let wrong = columns().find_map(|column| {
-            let fits = matches!(
-                (key, &column.kind),
-                (KeySetting::Int(_), ColumnType::Int) | (KeySetting::Text(_), ColumnType::Text)
-            );
-            let first = columns().next().filter(|first| first.name != column.name);
-            match first {
-                Some(first) => Some(format!(
-                    "tables are partitioned by {} and by {}, so the key would mean two different things",
-                    first.name, column.name
-                )),
-                None if !fits => Some(format!("{} has another type", column.name)),
-                None => None,
-            }
-        });
-        if let Some(reason) = wrong {
-            return Err(token_mistake(index, "key", &reason));
-        }
-    }
-    Ok(())
-}
-
-fn token_mistake(index: usize, key: &str, reason: &str) -> Mistake {
-    let mut place = path(["http", "tokens"]);
-    place.0.extend([PathStep::Index(index), PathStep::Key(key.to_owned())]);
-    Mistake::new(place, reason)
 }
 
 /// Finds the key of a table or metric that the catalog refuses, and the position in its text.

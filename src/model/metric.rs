@@ -61,6 +61,8 @@ pub struct Metric {
     pub table: Arc<Table>,
     /// Only rows for which it is true are counted.
     pub filter: Option<Expr>,
+    /// As it is configured.
+    pub filter_text: Option<String>,
     /// Columns of the table; the partition key is always first.
     pub group: Vec<usize>,
     pub aggregates: Vec<Aggregate>,
@@ -90,6 +92,7 @@ impl MetricTable {
             name: table.name.clone(),
             table: table.clone(),
             filter: None,
+            filter_text: None,
             group: vec![table.partition_by],
             aggregates: Vec::new(),
             windows: Vec::new(),
@@ -184,7 +187,17 @@ impl Metric {
         let zone_by = config.zone_by.as_ref().map(zone).transpose()?;
         let (name, keep_days) =
             (config.name.as_str().into(), config.keep_days.into_iter().chain(table.keep_days).min());
-        Ok(Self { name, table: table.clone(), filter, group, aggregates, windows, keep_days, zone_by })
+        Ok(Self {
+            name,
+            table: table.clone(),
+            filter,
+            filter_text: config.filter.clone(),
+            group,
+            aggregates,
+            windows,
+            keep_days,
+            zone_by,
+        })
     }
 
     /// The metric's tables, one for each of its windows, in a time zone.

@@ -155,9 +155,18 @@ impl Calendar {
         Ok(calendar)
     }
 
+    pub fn of_zone(zone: Tz) -> Self {
+        Self::shared(zone.name()).expect("a zone is known by its name")
+    }
+
+    /// Clocks that are always so far ahead of UTC. It has no `zone`.
+    pub fn fixed(name: &str, offset_us: i64) -> Self {
+        Self { name: name.into(), segments: [Segment { start_us: i64::MIN, offset_us }].into() }
+    }
+
     /// UTC, without a look into the database.
     pub fn utc() -> Self {
-        Self { name: "UTC".into(), segments: [Segment { start_us: i64::MIN, offset_us: 0 }].into() }
+        Self::fixed("UTC", 0)
     }
 
     pub fn name(&self) -> &str {

@@ -23,6 +23,10 @@ pub enum NodeError {
     Listen { address: SocketAddr, source: io::Error, option: &'static str },
     #[error("token '{name}': {source}")]
     Token { name: String, source: SecretError },
+    #[error("{key}: {reason}")]
+    Credential { key: &'static str, reason: String },
+    #[error("{0} needs a restart")]
+    NeedsRestart(&'static str),
     #[error("[cluster] secret: {0}")]
     Secret(SecretError),
     #[error("[[source]] '{name}': password: {source}")]
@@ -62,7 +66,7 @@ impl NodeError {
             matches!(error, NetError::Insecure { .. } | NetError::Name { .. } | NetError::Tls { .. })
         };
         match self {
-            Self::Token { .. } | Self::Secret(_) | Self::Source { .. } => true,
+            Self::Token { .. } | Self::Credential { .. } | Self::Secret(_) | Self::Source { .. } => true,
             Self::Net(error) => of_net(error),
             Self::External(error) => error.is_config(),
             _ => false,

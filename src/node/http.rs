@@ -5,31 +5,36 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::dev::{Server, Service, ServiceResponse};
+use actix_http::HttpService;
+use actix_service::{IntoServiceFactory, ServiceFactoryExt, map_config};
+use actix_tls::accept::rustls_0_23::TlsStream;
+use actix_web::dev::{AppConfig, Server, Service, ServiceResponse};
 use actix_web::http::{ConnectionType, StatusCode, header};
 use actix_web::middleware::DefaultHeaders;
-use actix_web::{App, HttpRequest, HttpResponse, HttpServer, ResponseError, web};
+use actix_web::{App, HttpRequest, HttpResponse, ResponseError, web};
 #[cfg(target_os = "linux")]
 use socket2::SockRef;
-use tokio::net::TcpSocket;
+use tokio::net::{TcpSocket, TcpStream};
 use utoipa::OpenApi;
 use utoipa_swagger_ui::{Config as SwaggerConfig, SwaggerUi};
 
+use super::credentials::NodeCredentials;
 use super::idle_connections_service::OpenConnections;
 use crate::admin::admin_http::{self, AdminState};
-use crate::admin::auth_http::RequestAuthorizer;
+use crate::admin::auth_http::RequestVerdict;
 use crate::admin::backup_http::{self, BackupSource};
 use crate::admin::control_http;
 use crate::admin::definitions_http::{self, DefinitionsState};
-use crate::admin::erasure_http;
+use crate::admin::explore_http::{self, ExploreState};
 use crate::admin::lost_files_http::{self, LostFilesState};
 use crate::admin::ports::ErasureSource;
+use crate::admin::{assets_http, erasure_http, login_http};
 use crate::config::HttpSettings;
 use crate::gate::serve::gate_http::{self, IngestState};
 use crate::gate::serve::visible_http;
-use crate::query::query_http;
 use crate::query::query_log_http;
 use crate::query::query_service::QueryService;
+use crate::query::{catalog_http, query_http};
 use crate::runtime::misdirected_http::Misdirected;
 use crate::runtime::problem::Problem;
 use crate::runtime::watchdog_service;
@@ -46,7 +51,8 @@ use crate::runtime::watchdog_service;
         visible_http::visible,
         gate_http::ingest_columns,
         query_http::query,
-        query_http::metrics_catalog,
+        catalog_http::metrics_catalog,
+        explore_http::session,
         query_log_http::queries,
         query_log_http::pin,
         query_log_http::forget,
@@ -79,7 +85,7 @@ struct Documentation;
 /// What the routes of all roles work with.
 #[derive(Clone)]
 pub struct HttpParts {
-    pub authorizer: Arc<RequestAuthorizer>,
+    pub credentials: Arc<NodeCredentials>,
     pub admin: web::Data<AdminState>,
     pub backups: web::Data<dyn BackupSource>,
     pub erasure: web::Data<ErasureSource>,
@@ -122,7 +128,14 @@ const PAGE_POLICY: &str =
     "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; frame-ancestors 'none'";
 
 /// Of the role query.
-const QUERY_PATHS: [&str; 4] = ["/api/v1/query", "/api/v1/metrics-catalog", "/api/v1/queries", "/api/v1/queries/{id}"];
+const QUERY_PATHS: [&str; 6] = [
+    "/explore",
+    "/api/v1/session",
+    "/api/v1/query",
+    "/api/v1/metrics-catalog",
+    "/api/v1/queries",
+    "/api/v1/queries/{id}",
+];
 
 /// Connections that may wait for a worker.
 const BACKLOG: u32 = 1_024;
@@ -130,11 +143,15 @@ const BACKLOG: u32 = 1_024;
 /// Serves at the socket's address until the server's handle stops it.
 pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> std::io::Result<Server> {
     let document = web::Data::new(Documentation::openapi());
+    let (certificate, explore) =
+        (parts.credentials.certificate.clone(), web::Data::new(ExploreState { is_demo: settings.is_demo }));
     let app = move || {
         // This runs once on each worker's thread.
         actix_web::rt::spawn(watchdog_service::watch_thread("an HTTP worker".to_owned()));
-        let authorizer = parts.authorizer.clone();
-        App::new()
+        let authorizer = parts.credentials.authorizer.clone();
+        let app = App::new()
+            .app_data(web::Data::from(authorizer.clone()))
+            .app_data(explore.clone())
             .app_data(parts.lost_files.clone())
             .app_data(parts.admin.clone())
             .app_data(parts.erasure.clone())
@@ -143,22 +160,32 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
             .app_data(document.clone())
             .wrap_fn(move |request, routes| {
                 let is_last = OpenConnections::asked(&request);
-                let passed = authorizer.check(&request).map(|()| routes.call(request));
+                let RequestVerdict { answer, shared_with } = authorizer.judge(&request);
+                let passed = match answer {
+                    None => Ok(routes.call(request)),
+                    Some(answer) => Err(request.into_response(answer)),
+                };
                 async move {
-                    let mut response = with_problem(passed?.await?);
+                    let mut response = match passed {
+                        Ok(handler) => with_problem(handler.await?),
+                        Err(answer) => answer,
+                    };
+                    shared_with.add_to(response.headers_mut());
                     if is_last {
                         response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
                     }
                     Ok(response)
                 }
             })
-            .configure(parts.query.clone().configure(query_http::routes, &QUERY_PATHS))
+            .configure(parts.query.clone().configure(query_routes, &QUERY_PATHS))
             .configure(
                 parts
                     .ingest
                     .clone()
                     .configure(gate_http::routes, &["/api/v1/ingest/{table}", "/api/v1/ingest/{table}/columns"]),
             )
+            .configure(login_http::routes)
+            .configure(assets_http::routes)
             .configure(lost_files_http::routes)
             .configure(admin_http::routes)
             .configure(erasure_http::routes)
@@ -167,24 +194,57 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
             .route("/openapi.json", web::get().to(openapi))
             .service(web::redirect("/docs", "/docs/"))
             .service(docs())
-            .default_service(web::to(not_found))
+            .default_service(web::to(not_found));
+        map_config(app.into_factory().map_err(|error| error.error_response()), |()| AppConfig::default())
     };
     // Connections inherit it. While a client does not read, the server has no turn in which it could notice.
     #[cfg(target_os = "linux")]
     SockRef::from(&socket).set_tcp_user_timeout(Some(settings.unread_timeout.duration()))?;
     let workers = if settings.workers == 0 { super::cores() } else { settings.workers };
     let open = OpenConnections::new(settings.max_connections.saturating_mul(workers));
-    let server = HttpServer::new(app)
-        .on_connect(move |connection, data| open.opened(connection, data))
+    let server = Server::build()
         .workers(workers)
-        .max_connections(settings.max_connections)
-        .keep_alive(settings.keep_alive.duration())
-        .client_request_timeout(settings.request_timeout.duration())
-        .client_disconnect_timeout(Duration::from_secs(1))
+        .max_concurrent_connections(settings.max_connections)
         .shutdown_timeout(settings.shutdown_timeout.duration().as_secs())
-        .disable_signals()
-        .listen(socket.listen(BACKLOG)?.into_std()?)?;
+        .disable_signals();
+    let (listener, stopping) = (socket.listen(BACKLOG)?.into_std()?, server.graceful_shutdown_signal());
+    let (keep_alive, request_timeout) = (settings.keep_alive.duration(), settings.request_timeout.duration());
+    // The builder's type depends on that of its connections.
+    macro_rules! http1 {
+        ($connected:expr) => {{
+            let stopping = stopping.clone();
+            HttpService::build()
+                .graceful_shutdown_signal(move || {
+                    let stopping = stopping.clone();
+                    async move { stopping.notified().await }
+                })
+                .keep_alive(keep_alive)
+                .client_request_timeout(request_timeout)
+                .client_disconnect_timeout(Duration::from_secs(1))
+                .on_connect_ext($connected)
+                .h1(app())
+        }};
+    }
+    let server = match certificate.map(|certificate| certificate.server_config()) {
+        None => server.listen("http", listener, move || {
+            let open = open.clone();
+            http1!(move |stream: &TcpStream, data| open.opened(stream, data)).tcp()
+        })?,
+        Some(tls) => server.listen("https", listener, move || {
+            let open = open.clone();
+            http1!(move |stream: &TlsStream<TcpStream>, data| {
+                // An answer may be several records, and the last must not wait for an acknowledgement.
+                let _ = stream.get_ref().0.set_nodelay(true);
+                open.opened(stream.get_ref().0, data);
+            })
+            .rustls_0_23(tls.clone())
+        })?,
+    };
     Ok(server.run())
+}
+
+fn query_routes(config: &mut web::ServiceConfig) {
+    config.configure(query_http::routes).configure(explore_http::routes);
 }
 
 fn docs() -> impl actix_web::dev::HttpServiceFactory {

@@ -69,7 +69,10 @@ impl NodeIdentity {
             boot,
             roles: self.roles.clone(),
             listen: Some(self.advertised(listen)),
-            http: Some(reachable(http, &self.advertised(listen))),
+            http: Some(
+                [if config.http.tls.is_some() { "https://" } else { "" }, &reachable(http, &self.advertised(listen))]
+                    .concat(),
+            ),
             host: crate::admin::linux::host_name(),
             weight: config.node.weight,
         }

@@ -6,6 +6,7 @@
 mod backups;
 mod captures;
 mod cluster;
+mod credentials;
 mod data_dir;
 mod definitions;
 mod erasure;
@@ -14,6 +15,7 @@ mod erasure_status;
 mod error;
 pub mod external;
 mod http;
+mod https;
 mod identity;
 mod idle_connections_service;
 mod leaving;
@@ -21,6 +23,7 @@ mod observe;
 pub mod record_store;
 mod recovery;
 mod roles;
+mod stopping;
 mod task_reports;
 mod tier_guards;
 mod tiers;
@@ -36,11 +39,10 @@ use std::time::Duration;
 use actix_web::dev::ServerHandle;
 use actix_web::web::Data;
 use tokio::task::JoinHandle;
-use tracing::{info, warn};
+use tracing::info;
 
 use self::tiers::{Store, Tiers};
 use crate::admin::admin_http::AdminState;
-use crate::admin::auth_http::RequestAuthorizer;
 use crate::admin::definitions_http::DefinitionsState;
 use crate::admin::hub_service::Hub;
 use crate::admin::readiness::Readiness;
@@ -64,6 +66,7 @@ use crate::runtime::metrics::Metrics;
 use crate::tiers::remote::client::RemoteStore;
 use crate::tiers::remote::server::server_service::{LocalTiers, TierServer};
 use cluster::{ClusterKnowledge, OperatorRequests};
+use credentials::NodeCredentials;
 pub use data_dir::{COLD_FOLDER, DataDir, DataDirError, LOCK_FILE, create_durably};
 use definitions::NodeDefinitions;
 use erasure::{ErasureParts, NodeErasure};
@@ -82,6 +85,8 @@ pub struct RunningNode {
     identity: NodeIdentity,
     data: Arc<DataDir>,
     readiness: Readiness,
+    credentials: Arc<NodeCredentials>,
+    net: Arc<TcpNet>,
     observer: Arc<Observer>,
     directories: DirectoryWatch,
     boot: BootId,
@@ -99,10 +104,6 @@ pub struct RunningNode {
 
 /// For a starting node to become ready.
 const READY_POLL: Duration = Duration::from_millis(10);
-/// For a stopping node's gates to be drained.
-const DRAIN_POLL: Duration = Duration::from_millis(20);
-/// For each step of a stop if nothing can be written anyway.
-const STOP_WITHOUT_DISK: Duration = Duration::from_secs(1);
 
 /// The cores that this process may use.
 fn cores() -> usize {
@@ -124,7 +125,9 @@ impl RunningNode {
             false => loaded.with_definitions(data.definitions.clone()).map_err(NodeError::Definitions)?,
         };
         let Loaded { config, catalog, folder: secrets } = loaded.clone();
-        let access = wiring::access(&config.http.tokens, &secrets)?;
+        let (metrics, clock, readiness) = (Metrics::default(), Clock::System, Readiness::default());
+        let credentials = Arc::new(NodeCredentials::read(&loaded, readiness.clone(), clock.clone())?);
+        credentials.fetch_published_keys().await;
         data.changes.iter().for_each(|change| info!(change, "definitions have changed"));
         let (socket, http) = wiring::bind(config.http.listen)?;
         let failed = |source| NodeError::Listen { address: identity.listen, source, option: "--listen" };
@@ -133,11 +136,10 @@ impl RunningNode {
         let own_address = identity.advertised(listen);
         let masters = if identity.masters.is_empty() { vec![own_address.clone()] } else { identity.masters.clone() };
 
-        let (metrics, clock, readiness) = (Metrics::default(), Clock::System, Readiness::default());
         let (services, mailbox) = (Arc::new(Services::default()), Arc::new(Mailbox::default()));
         let peer = wiring::identity(&config, &identity, boot, listen, &secrets)?;
-        let net = TcpNet::new(peer, config.net.clone(), &secrets, clock.clone(), services.clone())?;
-        let net: Arc<dyn Net> = Arc::new(net);
+        let tcp = Arc::new(TcpNet::new(peer, config.net.clone(), &secrets, clock.clone(), services.clone())?);
+        let net: Arc<dyn Net> = tcp.clone();
         let (peers, directories) = (Peers::new(net.clone(), config.net.connections), mailbox.directory());
         let router = TaskRouter { me: identity.name.clone(), directories: directories.clone(), peers: peers.clone() };
         let deps = AdapterDeps { config: &config, catalog: &catalog, secrets: &secrets, clock: &clock };
@@ -268,6 +270,7 @@ impl RunningNode {
         }
         let mut tasks = vec![
             actix_web::rt::spawn(observer.clone().sample()),
+            actix_web::rt::spawn(credentials.clone().follow_published_keys()),
             actix_web::rt::spawn(peers.follow_directories(directories.clone())),
             actix_web::rt::spawn(tiers.clone().watch()),
             actix_web::rt::spawn(tiers.guards.clone().follow(directories.clone(), clock.clone(), metrics.clone())),
@@ -313,7 +316,7 @@ impl RunningNode {
         };
         let parts = HttpParts {
             lost_files: wiring::lost_files(&config, &tiers, &clock),
-            authorizer: Arc::new(RequestAuthorizer { access, readiness: readiness.clone() }),
+            credentials: credentials.clone(),
             admin: Data::new(admin),
             backups: backups::source(&config, (&tiers, &roles), router.clone(), member.clone(), &clock),
             erasure: Data::new(erasure_status::source(erasure.clone(), &config)),
@@ -349,6 +352,8 @@ impl RunningNode {
             identity,
             data,
             readiness,
+            credentials,
+            net: tcp,
             observer,
             directories,
             boot,
@@ -368,6 +373,15 @@ impl RunningNode {
     /// The address for people.
     pub fn http(&self) -> SocketAddr {
         self.http
+    }
+
+    pub fn url(&self) -> String {
+        format!("{}://{}", if self.credentials.certificate.is_some() { "https" } else { "http" }, self.http)
+    }
+
+    /// Takes the tokens, keys, certificates, origins and proxies of this configuration: all, or none.
+    pub fn reload(&self, loaded: &Loaded) -> Result<(), NodeError> {
+        self.credentials.reload(loaded, &self.net)
     }
 
     /// The address for other nodes.
@@ -435,49 +449,5 @@ impl RunningNode {
     pub async fn refused(&self) -> String {
         let Some(keeper) = &self.keeper else { return std::future::pending().await };
         keeper.refused().await
-    }
-
-    /// Stops in order: no new rows, tasks move to other nodes if there are any, gates finish, slaves publish and save,
-    /// open requests end, tiers are flushed. Work that does not finish in time is replayed by the next owner.
-    pub async fn stop(self) {
-        self.readiness.set_stopping();
-        self.leave().await;
-        let timeout = match self.tiers.can_write().await {
-            true => self.stop_timeout,
-            false => {
-                warn!("the disk is full or has failed: stopping without waiting for results and states to be written");
-                STOP_WITHOUT_DISK
-            }
-        };
-        if tokio::time::timeout(timeout, self.roles.stop_captures()).await.is_err() {
-            warn!("not all captures stopped in time; changes after their checkpoints will be read again");
-        }
-        let drained = async {
-            while !self.observer.is_drained().await {
-                tokio::time::sleep(DRAIN_POLL).await;
-            }
-            self.roles.stop_slaves().await;
-        };
-        if tokio::time::timeout(timeout, drained).await.is_err() {
-            warn!("not all partitions stopped in time; results that they did not write will be computed again");
-        }
-        self.server.stop(true).await;
-        if let Ok(Err(error)) = self.serving.await {
-            warn!(%error, "the HTTP server ended with an error");
-        }
-        self.tasks.iter().for_each(JoinHandle::abort);
-        if tokio::time::timeout(timeout, self.roles.stop_gates()).await.is_err() {
-            warn!("not all gates stopped in time");
-        }
-        if let Some(keeper) = self.keeper {
-            keeper.stop().await;
-        }
-        if let Some(master) = self.master {
-            master.stop().await;
-        }
-        if let Err(error) = self.tiers.flush().await {
-            warn!(%error, "cannot flush a tier");
-        }
-        info!("node stopped");
     }
 }

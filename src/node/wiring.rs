@@ -16,9 +16,9 @@ use super::http::RoleRoutes;
 use super::roles::Roles;
 use super::tiers::Tiers;
 use super::{NodeError, NodeIdentity};
-use crate::admin::access::{Access, KnownToken};
 use crate::admin::lost_files_http::LostFilesState;
-use crate::config::{Config, TierKind, TokenSettings};
+use crate::admin::view_builder::http_url;
+use crate::config::{Config, TierKind};
 use crate::gate::serve::gate_http::IngestState;
 use crate::gate::serve::ingest_service::{self, IngestRouter};
 use crate::gate::serve::push_mode_service::PushModes;
@@ -137,6 +137,10 @@ pub fn query(
         return RoleRoutes::No(Misdirected::queries(nodes_of(directories, Role::Query)));
     }
     let states = ClusterStates { local: roles.states.clone(), router, deadline: config.query.state_deadline };
+    let mut settings = config.query.clone();
+    if settings.client_expensive_in_flight == 0 {
+        settings.client_expensive_in_flight = super::cores() / 2;
+    }
     RoleRoutes::Yes(Data::new(QueryService::new(query_service::QueryDeps {
         catalog: roles.definitions.present.clone(),
         partitions: config.cluster.partitions,
@@ -162,7 +166,7 @@ pub fn query(
         },
         modes: Arc::new(move || modes(&directories)),
         differences,
-        settings: config.query.clone(),
+        settings,
     })))
 }
 
@@ -196,7 +200,7 @@ pub fn nodes_of(directories: DirectoryWatch, role: Role) -> Arc<dyn Fn() -> Vec<
     Arc::new(move || {
         let directory = directories.borrow();
         let addresses = directory_lookup::not_lost(&directory, role).filter_map(|node| node.http.as_ref());
-        addresses.map(|address| format!("http://{address}")).collect()
+        addresses.map(|address| http_url(address)).collect()
     })
 }
 
@@ -210,15 +214,4 @@ pub fn modes(directories: &DirectoryWatch) -> Modes {
         cache: mode(Tier::Cache),
         cold: mode(Tier::Cold),
     }
-}
-
-pub fn access(tokens: &[TokenSettings], folder: &Path) -> Result<Access, NodeError> {
-    let reveal = |token: &TokenSettings| {
-        let name = token.name.clone();
-        match token.token.reveal(folder) {
-            Ok(secret) => Ok(KnownToken { name, secret, scopes: token.scopes.clone(), key: token.key.clone() }),
-            Err(source) => Err(NodeError::Token { name, source }),
-        }
-    };
-    Ok(Access::new(tokens.iter().map(reveal).collect::<Result<_, _>>()?))
 }

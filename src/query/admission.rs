@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 
 use super::settings::Settings;
 
-/// Identifies a client: a hash of its address or token.
+/// Identifies a client: a hash of its token or the token's subject; without a token, of its address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ClientId(pub u64);
 
@@ -129,7 +129,10 @@ impl QueryAdmission {
         let (rate, burst) = (self.rate, self.burst);
         let entry =
             (self.clients.entry(id)).or_insert_with(|| Client { allowance: burst, refilled_ms: now_ms, in_flight: 0 });
-        if entry.in_flight >= self.client_in_flight {
+        // Beside others a client gets no more places than stay free, so that a few clients cannot take them all.
+        let takes_too_many =
+            entry.in_flight < self.in_flight && entry.in_flight >= self.in_flight_limit - self.in_flight;
+        if entry.in_flight >= self.client_in_flight || takes_too_many {
             return Err(QueryRefusal { reason: self.reasons.client, retry_after_ms: 100 });
         }
         entry.refill(rate, burst, now_ms);
@@ -215,6 +218,15 @@ mod tests {
         admission.release(first);
         assert!(admission.admit(ClientId(3), 0).is_ok());
         assert_eq!(admission.in_flight(), 3);
+    }
+
+    #[test]
+    fn clients_that_flood_leave_places_for_others() {
+        let mut admission = admission(|s| (s.client_in_flight, s.in_flight) = (25, 100));
+        for client in (0..1_000).map(|turn| ClientId(1 + turn % 8)) {
+            let _ = admission.admit(client, 0);
+        }
+        assert!((100..110).all(|client| admission.admit(ClientId(client), 0).is_ok()));
     }
 
     #[test]

@@ -64,7 +64,12 @@ fn the_quality_contains_everything_that_is_known() {
     let (from, to) = (Some("2026-11-22T10:00:00.000Z".into()), None);
     let reason = "\"shed\"".to_owned();
     known.missing = vec![MissingChanges { table: "orders".into(), partition: 7, from, to, changes: Some(132), reason }];
-    known.unavailable = vec![UnavailablePart { what: "gmv_day, partition 7".into(), reason: "bypass".into() }];
+    known.unavailable = vec![UnavailablePart {
+        what: "gmv_day, partition 7".into(),
+        reason: "bypass".into(),
+        first_day: None,
+        last_day: None,
+    }];
     (known.missing_more, known.unavailable_more) = (3, 4);
     (known.modes.kv, known.modes.cold) = (Mode::Recovering, Mode::Degraded);
     let expected = value!({
@@ -118,7 +123,11 @@ fn only_texts_that_a_spreadsheet_would_run_get_an_apostrophe_in_csv() {
 #[test]
 fn the_quality_header_is_short_ascii_and_counts_what_it_omits() {
     let mut large = quality();
-    large.unavailable = vec![UnavailablePart { what: "größe".repeat(100), reason: "\u{7}".into() }; 50];
+    large.unavailable =
+        vec![
+            UnavailablePart { what: "größe".repeat(100), reason: "\u{7}".into(), first_day: None, last_day: None };
+            50
+        ];
     let header = quality_header(&large);
     assert!(header.len() <= HEADER_LIMIT && header.bytes().all(|byte| (b' '..0x7f).contains(&byte)), "{header}");
     let found: Value = serde_json::from_str(&header).expect("JSON");

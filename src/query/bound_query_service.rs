@@ -19,6 +19,7 @@ use super::settings::Settings;
 use super::sql::plan::{BoundPlan, QueryPlan};
 use super::sql::plan_cache::PreparedQuery;
 use super::sql::pruning::Scan;
+use crate::model::block::Day;
 use crate::model::catalog::Catalog;
 use crate::model::expr::EvaluationContext;
 use crate::model::id::PartitionId;
@@ -30,10 +31,6 @@ const GROUPED_RUN_BYTES: usize = 4 << 20;
 const ROWS_RUN_BYTES: usize = 256 << 10;
 /// Two zones are never further apart.
 const OWN_CLOCKS_MS: i64 = 27 * 3_600_000;
-
-pub fn context<'a>(prepared: &'a PreparedQuery, catalog: &'a Catalog, now_us: i64) -> EvaluationContext<'a> {
-    EvaluationContext { params: &prepared.params, now_us, calendar: catalog.calendar() }
-}
 
 /// One read for each partition that can hold matching rows.
 pub fn read_keys(plan: &QueryPlan, scan: &Scan, partitions: u16) -> Vec<ReadKey> {
@@ -75,6 +72,18 @@ impl BoundQuery {
         self.bound.scan.keys.is_none() && count > i64::from(settings.broad_days)
     }
 
+    /// Is it certain, before anything is read, that the query reads much?
+    pub fn is_expensive(&self, settings: &Settings) -> bool {
+        let Scan { keys, days, .. } = &self.bound.scan;
+        // An open span may have a single day.
+        let days = match *days.start() == Day::MIN || *days.end() == Day::MAX {
+            true => 1,
+            false => days.clone().count(),
+        };
+        self.prepared.plan.table.is_of_rows()
+            || keys.as_ref().is_none_or(|keys| keys.len().saturating_mul(days) >= settings.offload_blocks)
+    }
+
     /// Only gaps in the days that the query can touch matter.
     pub fn quality(&self, reads: &[PartitionRead], catalog: &Catalog, modes: Modes, now_ms: i64) -> Quality {
         let (table, windows_us, calendar) =
@@ -109,7 +118,7 @@ impl BoundQuery {
         catalog: &Catalog,
         reader: &BlockReader,
     ) -> Result<NotedRows, QueryError> {
-        let context = context(&self.prepared, catalog, self.now_us);
+        let context = self.prepared.context(catalog, self.now_us);
         let mut execution = Execution::new(&self.prepared.plan, &self.bound, reader.settings.rows_limit);
         for read in reads {
             if self.push(read, reader, &mut execution, &context)? == BlocksNeeded::Enough {

@@ -10,7 +10,8 @@ impl QueryService {
     pub fn forget_keys(&self, keys: &[Key]) {
         let written: Vec<String> = keys.iter().map(|key| key.to_string().replace('\'', "''")).collect();
         let is_about = |caller: &Caller, sql: &str| {
-            caller.only.as_ref().is_some_and(|only| keys.contains(only)) || written.iter().any(|key| names(sql, key))
+            (caller.only.is_some() && keys.iter().any(|key| caller.may_see(key)))
+                || written.iter().any(|key| names(sql, key))
         };
         self.log().forget_examples(is_about);
         self.ahead().with(|ahead| ahead.forget_answers(|question| is_about(&question.caller, &question.example())));

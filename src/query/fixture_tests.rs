@@ -12,7 +12,6 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::admission::ClientId;
-use super::quality::QualityRequirement;
 use super::query_service::{QueryDeps, QueryRequest, QueryService};
 use super::read::differences::Differences;
 use super::settings::Settings;
@@ -293,5 +292,5 @@ pub fn record(number: u64, as_of_ms: i64) -> Record {
 }
 
 pub fn request(sql: &str) -> QueryRequest<'_> {
-    QueryRequest { sql, requirement: QualityRequirement::default(), after: None, client: ClientId(1) }
+    QueryRequest::plain(sql, ClientId(1))
 }

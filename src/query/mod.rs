@@ -14,9 +14,12 @@ pub mod admission;
 pub mod ahead;
 pub mod answer;
 pub mod asked_days;
+pub mod caller_view;
+mod client_turns_service;
 mod deleted_keys_service;
 pub mod engine;
 pub mod formula;
+mod offload_service;
 mod present_definitions_service;
 pub mod quality;
 pub mod query_log;
@@ -29,6 +32,7 @@ pub mod bound_query_service;
 pub mod query_service;
 
 pub mod answer_body_http;
+pub mod catalog_http;
 pub mod query_http;
 pub mod query_log_http;
 
@@ -59,6 +63,9 @@ pub enum QueryError {
     /// The caller may see results alone.
     #[error("the token does not allow rows of tables, only metrics; it needs the scope rows")]
     RowsForbidden,
+    /// The partition keys of a token or a request do not fit the tables.
+    #[error("{0}")]
+    Keys(String),
     /// The query computes an impossible value: an overflow, an invalid date.
     #[error("{0}")]
     Value(String),

@@ -88,7 +88,7 @@ impl From<&str> for Caveat {
 
 impl Caveat {
     /// Names the affected parts: one for each range of days.
-    fn affected(&self, table: &str, partition: PartitionId) -> Vec<String> {
+    fn affected(&self, table: &str, partition: PartitionId) -> Vec<(String, DayRange)> {
         let named = |days: String| format!("{table}{days}, partition {partition}");
         let stretch = |stretch| match stretch {
             (Day::MIN, Day::MAX) => String::new(),
@@ -98,8 +98,8 @@ impl Caveat {
             (from, to) => format!(" {} to {}", day(from), day(to)),
         };
         match self.days.is_empty() {
-            true => vec![named(String::new())],
-            false => self.days.ranges().map(stretch).map(named).collect(),
+            true => vec![(named(String::new()), ALL_DAYS)],
+            false => self.days.ranges().map(|days| (named(stretch(days)), days)).collect(),
         }
     }
 }
@@ -139,6 +139,24 @@ pub struct UnavailablePart {
     #[schema(example = "gmv_day 2026-11-22, partition 7")]
     pub what: String,
     pub reason: String,
+    /// Only there if earlier days are not affected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(example = "2026-11-22")]
+    pub first_day: Option<String>,
+    /// Only there if later days are not affected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_day: Option<String>,
+}
+
+/// First and last day. `Day::MIN` and `Day::MAX` are open ends.
+pub type DayRange = (Day, Day);
+pub const ALL_DAYS: DayRange = (Day::MIN, Day::MAX);
+
+impl UnavailablePart {
+    pub fn new(what: String, reason: String, (first, last): DayRange) -> Self {
+        let (first_day, last_day) = ((first > Day::MIN).then(|| day(first)), (last < Day::MAX).then(|| day(last)));
+        Self { what, reason, first_day, last_day }
+    }
 }
 
 /// The quality of an answer.
@@ -203,7 +221,7 @@ impl Quality {
             }
             if let Some(caveat) = &one.caveat {
                 let parts = caveat.affected(scope.metric_table, one.partition);
-                parts.iter().for_each(|what| unavailable.add(one.partition, what, &caveat.reason));
+                parts.iter().for_each(|(what, days)| unavailable.add(one.partition, what, &caveat.reason, *days));
             }
             let Some(record) = &one.record else {
                 (known, quality.missing_unknown) = (false, true);
@@ -211,7 +229,10 @@ impl Quality {
             };
             (oldest, newest) = (oldest.min(record.as_of_ms), newest.max(record.as_of_ms));
             quality.add_record(one.partition, record, scope);
-            record.unavailable.iter().for_each(|part| unavailable.add(one.partition, &part.what, &part.reason));
+            record
+                .unavailable
+                .iter()
+                .for_each(|part| unavailable.add(one.partition, &part.what, &part.reason, ALL_DAYS));
         }
         if !unavailable.is_empty() {
             // An unavailable part may lack any number of changes.
@@ -234,8 +255,12 @@ impl Quality {
     }
 
     pub fn add_unavailable(&mut self, what: &str, reason: &str) {
+        self.add_unavailable_days(what, reason, ALL_DAYS);
+    }
+
+    pub fn add_unavailable_days(&mut self, what: &str, reason: &str, days: DayRange) {
         (self.exact, self.missing_unknown) = (false, true);
-        self.unavailable.push(UnavailablePart { what: what.into(), reason: reason.into() });
+        self.unavailable.push(UnavailablePart::new(what.into(), reason.into(), days));
     }
 
     /// For an answer from what every node knows.
@@ -243,7 +268,7 @@ impl Quality {
         Self { as_of_ms: Some(now_ms), age_ms: Some(0), ..Self::complete(modes) }
     }
 
-    /// For callers who may see one partition key only: gaps of a partition are of all its keys, and how many changes
+    /// For callers who may see some partition keys only: gaps of a partition are of all its keys, and how many changes
     /// others lack is not theirs to know.
     pub fn hide_counts(&mut self) {
         self.missing_unknown |= self.missing_changes > 0;

@@ -1,4 +1,4 @@
-//! Routes of the query role: `POST /api/v1/query`, `GET /api/v1/metrics-catalog`, and `query_log_http`.
+//! Routes of the query role: `POST /api/v1/query`, and those of `catalog_http` and `query_log_http`.
 //!
 //! Invariant: every error is a problem document with a stable code. A request's body is limited before it is read.
 
@@ -11,7 +11,8 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{self, HeaderName, HeaderValue};
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -19,17 +20,17 @@ use super::QueryError;
 use super::admission::ClientId;
 use super::answer::{AnswerForm, arrow_stream, csv, json, quality_header};
 use super::answer_body_http;
+use super::caller_view::check_token_keys;
+use super::catalog_http::{self, ColumnDocument};
 use super::quality::{Quality, QualityRequirement};
 use super::query_log_http;
 use super::query_service::{QueryRequest, QueryResult, QueryService, QueryTiming};
+use super::sql::parameters::QueryText;
 use super::text::{write_int, write_three_digits};
-use crate::model::catalog::Catalog;
-use crate::model::expr::type_name;
-use crate::model::metric::MetricTable;
-use crate::model::schema::ColumnType;
 use crate::model::sql_error::SqlError;
 use crate::model::token::IngestToken;
-use crate::rpc::caller::Caller;
+use crate::model::window::UnknownZone;
+use crate::rpc::caller::{Caller, ClientAddress, KeySet, KeySetting};
 use crate::runtime::problem::{Problem, ProblemDocument};
 
 /// Carries the quality if the answer is not JSON.
@@ -37,13 +38,15 @@ const QUALITY_HEADER: HeaderName = HeaderName::from_static("holdfast-quality");
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
 /// Larger answers are serialized on a thread of their own, not on an HTTP worker.
-const LARGE_ANSWER_ROWS: usize = 5_000;
+const LARGE_ANSWER_ROWS: usize = 500;
+/// In one request.
+const MOST_KEYS: usize = 10_000;
 
 /// Adds the query routes. They need `web::Data<QueryService>`.
 pub fn routes(config: &mut web::ServiceConfig) {
     config
         .service(web::resource("/api/v1/query").route(web::post().to(query)))
-        .service(web::resource("/api/v1/metrics-catalog").route(web::get().to(metrics_catalog)))
+        .service(web::resource("/api/v1/metrics-catalog").route(web::get().to(catalog_http::metrics_catalog)))
         .service(web::resource("/api/v1/queries").route(web::get().to(query_log_http::queries)))
         .service(
             web::resource("/api/v1/queries/{id}")
@@ -62,13 +65,25 @@ pub enum Require {
 }
 
 /// A query.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QueryBody<'a> {
     /// One select over one metric table; or `show tables`, `describe TABLE`.
     #[serde(borrow)]
     #[schema(value_type = String, example = "select channel, sum(gmv) as gmv from gmv_hour where merchant_id = 42 group by channel")]
     pub sql: Cow<'a, str>,
+    /// The values of `$1, $2, …` or of `?`: numbers, texts, true, false or null. They are never read as SQL.
+    #[serde(borrow)]
+    #[schema(value_type = Option<Vec<Object>>)]
+    pub params: Option<&'a RawValue>,
+    /// Only these partition keys are read, as far as the token may see them.
+    #[serde(default, deserialize_with = "listed")]
+    #[schema(value_type = Option<Vec<Object>>)]
+    pub keys: Option<Vec<KeySetting>>,
+    /// The zone of the merchant's clocks, for `now()` and `current_date` over metrics with `zone_by`. Without it: the token's.
+    #[serde(borrow)]
+    #[schema(value_type = Option<String>)]
+    pub timezone: Option<Cow<'a, str>>,
     /// `exact`: fail if the answer is not exact.
     #[serde(default)]
     pub require: Require,
@@ -80,6 +95,31 @@ pub struct QueryBody<'a> {
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub after: Option<Cow<'a, str>>,
+}
+
+/// Refuses null: a backend that has lost its merchant must not get them all.
+fn listed<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<KeySetting>>, D::Error> {
+    Vec::deserialize(deserializer).map(Some)
+}
+
+impl QueryBody<'_> {
+    /// The token's caller with this request's keys and zone, and a note if the token has refused some keys.
+    fn caller(&self, token: Arc<Caller>) -> Result<(Arc<Caller>, Option<String>), Problem> {
+        if self.keys.is_none() && self.timezone.is_none() {
+            return Ok((token, None));
+        }
+        if self.keys.as_ref().is_some_and(|keys| keys.len() > MOST_KEYS) {
+            return Err(body_problem(format!("\"keys\" has more than {MOST_KEYS} keys")));
+        }
+        let keys = self.keys.as_ref().map(KeySet::new);
+        let mut caller = keys.as_ref().map_or_else(|| Caller::clone(&token), |keys| token.narrowed(keys));
+        if let Some(zone) = &self.timezone {
+            caller.timezone = Some(zone.parse().map_err(|_| body_problem(UnknownZone(zone.to_string()).to_string()))?);
+        }
+        let note =
+            (keys.is_some() && keys != caller.only).then(|| "keys that the token may not see are left out".into());
+        Ok((Arc::new(caller), note))
+    }
 }
 
 /// An answer in JSON.
@@ -94,14 +134,6 @@ pub struct QueryAnswer {
     pub took_us: u64,
 }
 
-/// A column with its type: int, decimal(p,s), double, text, bool, timestamp or date.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ColumnDocument {
-    pub name: String,
-    #[serde(rename = "type")]
-    pub kind: String,
-}
-
 /// Answers one query.
 #[utoipa::path(
     post,
@@ -111,7 +143,7 @@ pub struct ColumnDocument {
     responses(
         (status = 200, description = "Rows, and how good they are; also as text/csv and application/vnd.apache.arrow.stream, \
             then with the quality in the header Holdfast-Quality", body = QueryAnswer),
-        (status = 400, description = "sql-invalid, sql-value, body-invalid, token-invalid", body = ProblemDocument),
+        (status = 400, description = "sql-invalid, sql-value, body-invalid, token-invalid, keys-invalid", body = ProblemDocument),
         (status = 404, description = "metric-table-unknown", body = ProblemDocument),
         (status = 406, description = "form-unknown", body = ProblemDocument),
         (status = 413, description = "query-too-long", body = ProblemDocument),
@@ -147,8 +179,14 @@ pub async fn query(
         let detail = format!("'after' must be the `token` of an answer to an ingest request ({error})");
         Problem::new(StatusCode::BAD_REQUEST, "token-invalid", "Invalid token", detail)
     })?;
-    let query = QueryRequest { sql: &body.sql, requirement, after: after.as_ref(), client: client_of(&request) };
-    let answer = service.answer_for(query, &caller_of(&request)).await.map_err(problem)?;
+    let token = caller_of(&request);
+    check_token_keys(&service.catalog(), &token).map_err(problem)?;
+    let client = token.tenant.map_or_else(|| client_by_address(&request), ClientId);
+    let (caller, note) = body.caller(token)?;
+    let text = QueryText { sql: &body.sql, params: body.params.map(RawValue::get) };
+    let query = QueryRequest { text, requirement, after: after.as_ref(), client };
+    let mut answer = service.answer_for(query, &caller).await.map_err(problem)?;
+    answer.quality.notes.extend(note);
     if answer.rows.num_rows() > LARGE_ANSWER_ROWS {
         let written = web::block(move || respond(form, &answer)).await;
         let (body, headers) = written.map_err(|error| internal(error.to_string()))??;
@@ -217,9 +255,10 @@ pub fn caller_of(request: &HttpRequest) -> Arc<Caller> {
     request.extensions().get::<Arc<Caller>>().cloned().unwrap_or_else(Caller::local)
 }
 
-/// Identifies clients by address. An IPv6 client has many addresses, so its network counts.
-fn client_of(request: &HttpRequest) -> ClientId {
-    let hash = match request.peer_addr().map(|address| address.ip()) {
+/// An IPv6 client has many addresses, so its network counts.
+fn client_by_address(request: &HttpRequest) -> ClientId {
+    let behind_proxy = request.extensions().get::<ClientAddress>().map(|address| address.0);
+    let hash = match behind_proxy.or(request.peer_addr().map(|address| address.ip())) {
         Some(IpAddr::V4(address)) => xxh3_64(&address.octets()),
         Some(IpAddr::V6(address)) => xxh3_64(&address.octets()[..8]),
         None => 1,
@@ -259,6 +298,7 @@ pub fn problem(error: QueryError) -> Problem {
             with_position(problem, &error).with("near", near)
         }
         QueryError::RowsForbidden => new(StatusCode::FORBIDDEN, "forbidden", "The token does not allow this"),
+        QueryError::Keys(_) => new(StatusCode::BAD_REQUEST, "keys-invalid", "The keys do not fit the table"),
         QueryError::Value(_) => new(StatusCode::BAD_REQUEST, "sql-value", "Impossible value"),
         QueryError::RowsLimit(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "answer-too-large", "Answer too large"),
         QueryError::ScanLimit(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "scan-too-large", "Too much to read"),
@@ -271,113 +311,11 @@ pub fn problem(error: QueryError) -> Problem {
         QueryError::NotVisibleYet { .. } => {
             new(StatusCode::SERVICE_UNAVAILABLE, "rows-not-visible-yet", "Rows are not visible yet")
         }
-        QueryError::ColdUnavailable { .. } => {
+        QueryError::ColdUnavailable { from, .. } => {
             let problem = new(StatusCode::SERVICE_UNAVAILABLE, "cold-unavailable", "Old days are not available");
-            problem.retry_after_s(COLD_RETRY_S)
+            problem.with("first_day", from).retry_after_s(COLD_RETRY_S)
         }
         QueryError::Damaged(_) | QueryError::Internal(_) => internal(detail),
-    }
-}
-
-/// Everything that can be queried, and its definitions.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct CatalogDocument {
-    pub tables: Vec<TableDocument>,
-    pub metrics: Vec<MetricDocument>,
-    /// The tables that queries name in `from`.
-    pub metric_tables: Vec<MetricTableDocument>,
-}
-
-/// A source table.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct TableDocument {
-    pub name: String,
-    pub key: Vec<String>,
-    pub partition_by: String,
-    pub time: String,
-    pub columns: Vec<ColumnDocument>,
-}
-
-/// A metric.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct MetricDocument {
-    pub name: String,
-    pub table: String,
-    /// The partition key first.
-    pub group_by: Vec<String>,
-    pub select: Vec<AggregateDocument>,
-    #[schema(value_type = Vec<String>, example = json!(["hour", "day"]))]
-    pub windows: Vec<&'static str>,
-}
-
-/// One selected aggregate of a metric.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct AggregateDocument {
-    pub name: String,
-    #[schema(value_type = String, example = "sum")]
-    pub function: &'static str,
-    #[serde(rename = "type")]
-    pub kind: String,
-}
-
-/// A metric in one window.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct MetricTableDocument {
-    #[schema(example = "gmv_hour")]
-    pub name: String,
-    pub metric: String,
-    #[schema(value_type = String, example = "hour")]
-    pub window: &'static str,
-    pub columns: Vec<ColumnDocument>,
-}
-
-/// Lists tables, metrics and their columns.
-#[utoipa::path(get, path = "/api/v1/metrics-catalog", tag = "query",
-    responses((status = 200, description = "Tables, metrics, columns", body = CatalogDocument)))]
-pub async fn metrics_catalog(service: web::Data<QueryService>) -> web::Json<CatalogDocument> {
-    web::Json(CatalogDocument::of(&service.catalog()))
-}
-
-impl CatalogDocument {
-    pub fn of(catalog: &Catalog) -> Self {
-        let column = |name: &str, kind: ColumnType| ColumnDocument { name: name.to_owned(), kind: kind.to_string() };
-        let tables = catalog.tables().iter().map(|table| TableDocument {
-            name: table.present_name.to_string(),
-            key: table.key.iter().map(|index| table.columns[*index].name.clone()).collect(),
-            partition_by: table.columns[table.partition_by].name.clone(),
-            time: table.columns[table.time].name.clone(),
-            columns: table.columns.iter().filter(|one| !one.dropped).map(|one| column(&one.name, one.kind)).collect(),
-        });
-        let metrics = catalog.metrics().iter().map(|metric| MetricDocument {
-            name: metric.name.to_string(),
-            table: metric.table.present_name.to_string(),
-            group_by: metric.group.iter().map(|index| metric.table.columns[*index].name.clone()).collect(),
-            select: (metric.aggregates.iter())
-                .map(|aggregate| AggregateDocument {
-                    name: aggregate.name.to_string(),
-                    function: aggregate.function.as_str(),
-                    kind: type_name(&aggregate.output),
-                })
-                .collect(),
-            windows: metric.windows.iter().map(|window| window.as_str()).collect(),
-        });
-        let metric_tables = catalog.metric_tables().iter().map(|table| MetricTableDocument::of(table));
-        Self { tables: tables.collect(), metrics: metrics.collect(), metric_tables: metric_tables.collect() }
-    }
-}
-
-impl MetricTableDocument {
-    fn of(table: &MetricTable) -> Self {
-        let column = |field: &arrow::datatypes::FieldRef| ColumnDocument {
-            name: field.name().clone(),
-            kind: type_name(field.data_type()),
-        };
-        Self {
-            name: table.name.to_string(),
-            metric: table.metric.name.to_string(),
-            window: table.window.as_str(),
-            columns: table.schema.fields().iter().map(column).collect(),
-        }
     }
 }
 

@@ -134,7 +134,10 @@ async fn the_catalog_lists_tables_metrics_and_columns() {
     let found: Value = test::call_and_read_body_json(&app, request).await;
     assert_eq!(found["tables"][0]["partition_by"], "merchant_id");
     assert_eq!(found["metrics"][0]["group_by"], value!(["merchant_id", "channel"]));
-    assert_eq!(found["metrics"][0]["select"][1], value!({"name": "gmv", "function": "sum", "type": "decimal(38,2)"}));
+    assert_eq!(
+        found["metrics"][0]["select"][1],
+        value!({"name": "gmv", "function": "sum", "combined": "sum(\"gmv\")", "type": "decimal(38,2)"})
+    );
     assert_eq!(found["metric_tables"][0]["name"], "gmv_hour");
     assert_eq!(found["metric_tables"][0]["columns"][0], value!({"name": "window_start", "type": "timestamp"}));
 }

@@ -43,14 +43,16 @@ pub struct LoggedQuery {
     pub read_bytes: u64,
     /// The last one, unless it is too long to be kept.
     pub example: Option<Arc<str>>,
-    use_value: f64,
+    /// Each use counts 1 when it happens, and half as much after each half-life. This is the logarithm of their sum, counted back to time
+    /// zero, so that entries compare without arithmetic: with many merchants most queries replace one.
+    rank: f64,
 }
 
 /// Queries with the same key are counted together. The same form with another span is another question: it reads other
 /// days, and costs more or less.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct EntryKey {
-    token: usize,
+    caller: Arc<Caller>,
     form: u64,
     recent: Option<RecentDays>,
 }
@@ -87,13 +89,13 @@ impl QueryLog {
         if self.parts.is_empty() {
             return;
         }
-        let key = EntryKey { token: query.caller.token, form: query.form.hash, recent: query.days.recent };
-        let mut entries = lock(&self.parts[self.hasher.hash_one(key) as usize % self.parts.len()]);
+        let key = EntryKey { caller: query.caller.clone(), form: query.form.hash, recent: query.days.recent };
+        let mut entries = lock(&self.parts[self.hasher.hash_one(&key) as usize % self.parts.len()]);
         if let Some(entry) = entries.get_mut(&key) {
             return entry.add(now_ms, query);
         }
         if entries.len() >= self.part_entries {
-            remove_least_used(&mut entries, now_ms);
+            remove_least_used(&mut entries);
         }
         entries.insert(key, LoggedQuery::first(now_ms, query));
     }
@@ -109,7 +111,7 @@ impl QueryLog {
 
     /// What the caller may see, beginning with what took the most time in total.
     pub fn list(&self, caller: &Caller) -> Vec<LoggedQuery> {
-        let is_shown = |entry: &&LoggedQuery| caller.is_operator || entry.caller.token == caller.token;
+        let is_shown = |entry: &&LoggedQuery| caller.sees_queries_of(&entry.caller);
         let mut found: Vec<LoggedQuery> = Vec::new();
         for part in &self.parts {
             found.extend(lock(part).values().filter(is_shown).cloned());
@@ -121,10 +123,9 @@ impl QueryLog {
 
 /// By LRFU, which weighs how often and how recently something was used: Lee et al., "LRFU: a spectrum of policies",
 /// IEEE Transactions on Computers 50 (2001).
-fn remove_least_used(entries: &mut Entries, now_ms: i64) {
-    let values = entries.iter().map(|(key, entry)| (*key, entry.use_value_at(now_ms)));
-    let least = values.min_by(|(_, one), (_, other)| one.total_cmp(other));
-    if let Some((key, _)) = least {
+fn remove_least_used(entries: &mut Entries) {
+    let least = entries.iter().min_by(|(_, one), (_, other)| one.rank.total_cmp(&other.rank));
+    if let Some(key) = least.map(|(key, _)| key.clone()) {
         entries.remove(&key);
     }
 }
@@ -143,15 +144,16 @@ impl LoggedQuery {
             slowest: Duration::ZERO,
             read_bytes: 0,
             example: None,
-            use_value: 0.0,
+            rank: f64::NEG_INFINITY,
         };
         entry.add(now_ms, query);
         entry
     }
 
     fn add(&mut self, now_ms: i64, query: AnsweredQuery<'_>) {
-        self.use_value = self.use_value_at(now_ms) + 1.0;
         self.last_asked_ms = self.last_asked_ms.max(now_ms);
+        let half_lives = self.last_asked_ms as f64 / HALF_LIFE_MS;
+        self.rank = half_lives + ((self.rank - half_lives).exp2() + 1.0).log2();
         self.asked += 1;
         self.exact += u64::from(query.is_exact);
         self.took += query.took;
@@ -161,12 +163,6 @@ impl LoggedQuery {
         if query.text.len() <= EXAMPLE_BYTES {
             self.example = Some(query.text.clone());
         }
-    }
-
-    /// Each use counts 1 when it happens, and half as much after each half-life.
-    fn use_value_at(&self, now_ms: i64) -> f64 {
-        let age_ms = now_ms.saturating_sub(self.last_asked_ms).max(0);
-        self.use_value * (-(age_ms as f64) / HALF_LIFE_MS).exp2()
     }
 }
 

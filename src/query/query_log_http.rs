@@ -124,7 +124,7 @@ pub struct LoggedQueryDocument {
     pub days: Option<u32>,
     /// The name of the caller's token; `local` if there are no tokens.
     pub caller: String,
-    /// The only partition-key value that the caller may see.
+    /// The only partition-key values that the caller may see, with commas between them.
     pub key: Option<String>,
     pub asked: u64,
     /// How many of the answers were exact.

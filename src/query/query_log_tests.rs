@@ -5,7 +5,7 @@ use super::*;
 const DAY_MS: i64 = 86_400_000;
 
 fn caller(token: usize, is_operator: bool) -> Arc<Caller> {
-    Arc::new(Caller { token, name: "shop".into(), only: None, is_operator, sees_rows: true })
+    Arc::new(Caller { is_operator, ..Caller::for_tests(token as u64, None) })
 }
 
 /// Asks at this time for a form that took this many milliseconds.

@@ -13,14 +13,15 @@ use arrow::array::RecordBatch;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::Semaphore;
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use super::QueryError;
 use super::admission::{AdmissionLimits, ClientId};
 use super::ahead::ahead_service::Ahead;
-use super::asked_days::AskedDays;
-use super::bound_query_service::{BoundQuery, NotedRows, context, read_keys};
+use super::bound_query_service::{BoundQuery, read_keys};
+use super::caller_view::{CallerView, note_on_clocks};
+use super::client_turns_service::ClientTurns;
 use super::quality::{Quality, QualityRequirement, ServedBy};
 use super::query_log::{AnsweredQuery, QueryLog};
 use super::read::blocks::{LocalBlocks, ReadKey};
@@ -32,9 +33,9 @@ use super::read::reading::{PartitionRead, ReadRequirement};
 use super::read::rows_service::AskedRows;
 use super::read::single_flight::SingleFlight;
 use super::read::waiting_service::{pause_unless_late, rows_that_wait};
-use super::retention::RetentionCut;
 use super::settings::Settings;
 use super::sql::catalog_listing;
+use super::sql::parameters::{self, QueryText};
 use super::sql::plan_cache::PlanCache;
 use super::text;
 use crate::model::block::MetricTableId;
@@ -73,11 +74,18 @@ pub struct QueryDeps {
 /// A query as a client sends it.
 #[derive(Debug, Clone, Copy)]
 pub struct QueryRequest<'a> {
-    pub sql: &'a str,
+    pub text: QueryText<'a>,
     pub requirement: QualityRequirement,
     /// The answer must have what this ingest request brought.
     pub after: Option<&'a IngestToken>,
     pub client: ClientId,
+}
+
+impl<'a> QueryRequest<'a> {
+    /// Without parameters, and of any quality.
+    pub fn plain(sql: &'a str, client: ClientId) -> Self {
+        Self { text: sql.into(), requirement: QualityRequirement::default(), after: None, client }
+    }
 }
 
 /// The rows, and their quality.
@@ -106,7 +114,7 @@ impl QueryTiming {
 pub struct QueryService {
     pub(super) present: PresentCatalog,
     pub(super) plans: RwLock<Arc<PlanCache>>,
-    reader: Arc<BlockReader>,
+    pub(super) reader: Arc<BlockReader>,
     comparer: Arc<Comparer>,
     partitions: u16,
     slots: QuerySlots,
@@ -114,6 +122,7 @@ pub struct QueryService {
     hot_slots: QuerySlots,
     /// Queries over many keys and days take much memory and time: the others wait.
     broad: Semaphore,
+    pub(super) turns: ClientTurns,
     unread: ByteBudget,
     log: QueryLog,
     ahead: Ahead,
@@ -153,6 +162,7 @@ impl QueryService {
         let plans = RwLock::new(Arc::new(PlanCache::new(deps.catalog.now(), &settings)));
         let unread = ByteBudget::new(settings.unread_memory.bytes());
         let broad = Semaphore::new(settings.broad_in_flight.clamp(1, Semaphore::MAX_PERMITS));
+        let turns = ClientTurns::new(settings.client_expensive_in_flight);
         let ahead = Ahead::new(&settings);
         let log = QueryLog::new(settings.log_entries, deps.clock.now_ms());
         let reader = Arc::new(BlockReader {
@@ -173,6 +183,7 @@ impl QueryService {
             slots,
             hot_slots,
             broad,
+            turns,
             unread,
             log,
             ahead,
@@ -239,7 +250,7 @@ impl QueryService {
                 kept
             }
             (None, Ok(answer)) => {
-                self.note_for_later(request.sql, caller, &answer);
+                self.note_for_later(request.text, caller, &answer);
                 answer
             }
             (None, Err(error)) => {
@@ -267,7 +278,7 @@ impl QueryService {
         let _permit = self.slots.acquire(request.client, started.now_ms)?;
         let limit = self.settings().deadline;
         match timeout(limit.duration(), self.answer_by_present_definitions(request, caller, started)).await {
-            Ok(answer) => answer.map_err(|error| self.plans().explain(request.sql, error)),
+            Ok(answer) => answer.map_err(|error| self.plans().explain(request.text, error)),
             Err(_) => Err(QueryError::Deadline(limit.0)),
         }
     }
@@ -281,19 +292,14 @@ impl QueryService {
     ) -> Result<(QueryResult, Epoch), QueryError> {
         let plans = self.plans();
         let catalog = plans.catalog();
-        if let Some(rows) = catalog_listing::answer(request.sql, catalog) {
+        if let Some(rows) = catalog_listing::answer(request.text.sql, catalog) {
+            parameters::bind(request.text, &mut [])?;
             let quality = Quality::current((self.modes)(), started.now_ms);
             return Ok((QueryResult { rows: rows?, quality, timing: QueryTiming::default() }, 0));
         }
-        let prepared = plans.prepare(request.sql)?;
-        let now_us = started.now_ms.saturating_mul(1_000);
-        let context = context(&prepared, catalog, now_us);
-        let mut bound = prepared.bind(&context)?;
-        if let Some(key) = &caller.only {
-            bound.scan.keep_only(key);
-        }
-        let days = AskedDays::of(&bound.scan.days, catalog.calendar().day_of(now_us));
-        let cut = RetentionCut::apply(&prepared.plan, &mut bound.scan, &context);
+        let prepared = self.prepare(&plans, request, caller).await?;
+        let CallerView { bound, cut, now_us, days } =
+            CallerView::of(&prepared, catalog, caller, started.now_ms.saturating_mul(1_000))?;
         let deadline = started.at + self.settings().deadline.duration();
         let query = BoundQuery { prepared, bound, cut, now_us, deadline };
         // Waits for tiers and owners leave some time for the answer itself.
@@ -317,7 +323,10 @@ impl QueryService {
             accepts_old_cold: false,
             columns,
         };
-        let _turn = if is_broad { self.broad.acquire().await.ok() } else { None };
+        // A query that waits for a request's rows takes its turn only to compute.
+        let is_expensive = request.after.is_none() && query.is_expensive(self.settings());
+        let mut turn = if is_expensive { self.turn(request, caller).await } else { None };
+        let _broad = if is_broad { self.broad.acquire().await.ok() } else { None };
         loop {
             // The slot for hot is released before the rows are processed, which costs hot nothing.
             let to_hot = self.hot_slots.lazy_permit(request.client);
@@ -351,7 +360,14 @@ impl QueryService {
             let read_bytes = reads.iter().map(|read| read.stored_bytes() as u64).sum();
             let records = reads.iter().filter_map(|read| read.evidence.record.as_ref());
             let owner = records.map(|record| record.version.epoch).max().unwrap_or(0);
-            let rows = self.run_or_offload(&query, reads).await;
+            let is_long = self.is_long(&reads);
+            if is_long && turn.is_none() && !is_broad {
+                turn = self.turn(request, caller).await;
+            }
+            let rows = match is_long || turn.is_some() {
+                true => self.offload(&query, reads, turn.clone()).await,
+                false => query.rows(&reads, &self.catalog(), &self.reader),
+            };
             if matches!(rows, Err(QueryError::Damaged(_))) && !read_requirement.skip_cache {
                 read_requirement.skip_cache = true;
                 continue;
@@ -359,6 +375,7 @@ impl QueryService {
             let timing = QueryTiming { plan: planned - started.at, read: read - planned, run: read.elapsed() };
             let rows = rows?;
             quality.notes.extend(rows.notes);
+            quality.notes.extend(note_on_clocks(&query.prepared.plan, caller, catalog.calendar()));
             let answered = AnsweredQuery {
                 caller,
                 form: &query.prepared.form,
@@ -386,16 +403,6 @@ impl QueryService {
         let today = self.catalog().calendar().day_of(query.now_us);
         let from = text::day(today.saturating_sub_unsigned(self.settings().broad_days.saturating_sub(1)));
         QueryError::ColdUnavailable { from, reason: "the question needs too much of the others".into() }
-    }
-
-    async fn run_or_offload(&self, query: &BoundQuery, reads: Vec<PartitionRead>) -> Result<NotedRows, QueryError> {
-        let blocks: usize = reads.iter().map(PartitionRead::block_count).sum();
-        if blocks < self.settings().offload_blocks {
-            return query.rows(&reads, &self.catalog(), &self.reader);
-        }
-        let (query, catalog, reader) = (query.clone(), self.catalog(), self.reader.clone());
-        let running = spawn_blocking(move || query.rows(&reads, &catalog, &reader));
-        running.await.map_err(|error| QueryError::Internal(error.to_string()))?
     }
 
     /// For a table of rows.

@@ -46,6 +46,8 @@ pub struct Settings {
     pub burst: u32,
     /// Queries of one client in flight at the same time.
     pub client_in_flight: u32,
+    /// Expensive queries of one token that run at the same time. Its others wait. 0: one for two cores.
+    pub client_expensive_in_flight: usize,
     /// Queries of all clients in flight at the same time.
     pub in_flight: u32,
     /// How many clients are distinguished. Further ones share one allowance.
@@ -103,6 +105,7 @@ impl Settings {
             rate: 1_000_000,
             burst: 1_000_000,
             client_in_flight: 100,
+            client_expensive_in_flight: 1,
             in_flight: 100,
             clients: 100,
             hot_rate: 1_000_000,

@@ -2,7 +2,7 @@
 //!
 //! Invariant: no partition is left out silently: a part counts all of them, though it may not name each.
 
-use super::quality::UnavailablePart;
+use super::quality::{DayRange, UnavailablePart};
 use crate::model::id::PartitionId;
 
 /// The most parts that an answer lists. The others are counted.
@@ -23,6 +23,8 @@ struct Group {
     /// Empty if `what` is no part of a partition.
     partitions: Vec<PartitionId>,
     reason: String,
+    /// As `what` names them.
+    days: DayRange,
 }
 
 impl UnavailableParts {
@@ -31,7 +33,7 @@ impl UnavailableParts {
     }
 
     /// `what` may end with its partition.
-    pub fn add(&mut self, partition: PartitionId, what: &str, reason: &str) {
+    pub fn add(&mut self, partition: PartitionId, what: &str, reason: &str, days: DayRange) {
         let (what, in_partition) = match what.strip_suffix(&format!("partition {partition}")) {
             Some(what) => (what, Some(partition)),
             None => (what, None),
@@ -47,7 +49,7 @@ impl UnavailableParts {
             None if is_full => self.more += 1,
             None => {
                 let (what, partitions) = (what.to_owned(), in_partition.into_iter().collect());
-                self.groups.push(Group { what, partitions, reason: reason.to_owned() });
+                self.groups.push(Group { what, partitions, reason: reason.to_owned(), days });
             }
         }
     }
@@ -75,7 +77,7 @@ impl Group {
                 format!("{}{} partitions ({})", self.what, self.partitions.len(), ranges(&self.partitions))
             }
         };
-        UnavailablePart { what, reason: self.reason }
+        UnavailablePart::new(what, self.reason, self.days)
     }
 }
 
@@ -100,7 +102,7 @@ mod tests {
     fn parts(all: &[(u16, &str, &str)]) -> Vec<(String, String)> {
         let mut parts = UnavailableParts::default();
         for (partition, what, reason) in all {
-            parts.add(PartitionId(*partition), what, reason);
+            parts.add(PartitionId(*partition), what, reason, crate::query::quality::ALL_DAYS);
         }
         parts.finish().0.into_iter().map(|part| (part.what, part.reason)).collect()
     }

@@ -1,34 +1,140 @@
 //! Who sent an HTTP request, for the role that answers it.
 //!
 //! Invariant: without a restriction the caller may see everything; a role that cannot keep a restriction refuses the
-//! request.
+//! request. Narrowing never adds a key.
 
+use std::fmt;
 use std::sync::{Arc, LazyLock};
+
+use chrono_tz::Tz;
+use serde::{Deserialize, Serialize};
 
 use crate::model::id::Key;
 
-/// A request's sender, as its token says; travels in the request's extensions.
-#[derive(Debug, PartialEq, Eq)]
+/// A request's sender, as its token says; travels in the request's extensions. Equal callers get equal answers.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Caller {
-    /// The token's place in the configuration, which tells tokens of one name apart.
-    pub token: usize,
-    /// The token's name; not secret.
+    /// Whose limits count: a hash of the configured token, or of a signed token's subject. `None`: there are no tokens.
+    pub tenant: Option<u64>,
+    /// The token's name or subject; not secret.
     pub name: String,
-    /// The only partition-key value that the caller may see.
-    pub only: Option<Key>,
+    /// The only partition-key values that the caller may see.
+    pub only: Option<KeySet>,
     /// May it see what others do?
     pub is_operator: bool,
     /// May it see rows of tables, beside results?
     pub sees_rows: bool,
+    /// The zone of its clocks.
+    pub timezone: Option<Tz>,
 }
 
+/// The address that a request without a token comes from, behind trusted proxies; travels in the request's extensions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClientAddress(pub core::net::IpAddr);
+
+/// A partition key in the configuration, a token or a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, expecting = "a partition key is a whole number or a text")]
+pub enum KeySetting {
+    Int(i64),
+    Text(String),
+}
+
+/// Partition keys, sorted. `"42"` and `42` are one key, the number: JavaScript has to write large numbers as texts.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct KeySet(Arc<[Key]>);
+
 static LOCAL: LazyLock<Arc<Caller>> = LazyLock::new(|| {
-    Arc::new(Caller { token: 0, name: "local".into(), only: None, is_operator: true, sees_rows: true })
+    let name = "local".into();
+    Arc::new(Caller { tenant: None, name, only: None, is_operator: true, sees_rows: true, timezone: None })
 });
 
 impl Caller {
     /// Everybody, if there are no tokens. Then only programs of this machine can ask.
     pub fn local() -> Arc<Self> {
         LOCAL.clone()
+    }
+
+    /// The same caller, seeing only those of `keys` that it may see.
+    pub fn narrowed(&self, keys: &KeySet) -> Self {
+        let allowed = keys.keys().iter().filter(|key| self.may_see(key));
+        Self { only: Some(KeySet(allowed.cloned().collect())), ..self.clone() }
+    }
+
+    pub fn may_see(&self, key: &Key) -> bool {
+        self.only.as_ref().is_none_or(|only| only.0.binary_search(key).is_ok())
+    }
+
+    /// May it see what `other` has asked? One subject may have tokens for different merchants.
+    pub fn sees_queries_of(&self, other: &Self) -> bool {
+        let has_their_keys = match &other.only {
+            Some(theirs) => theirs.keys().iter().all(|key| self.may_see(key)),
+            None => self.only.is_none(),
+        };
+        self.is_operator || (self.tenant == other.tenant && has_their_keys)
+    }
+}
+
+impl KeySet {
+    pub fn new<'a>(written: impl IntoIterator<Item = &'a KeySetting>) -> Self {
+        let key = |written: &KeySetting| match written {
+            KeySetting::Int(value) => Key::int(*value),
+            KeySetting::Text(text) => match text.parse::<i64>() {
+                // "007" is another key than "7".
+                Ok(value) if value.to_string() == *text => Key::int(value),
+                _ => Key::text(text),
+            },
+        };
+        let mut keys: Vec<Key> = written.into_iter().map(key).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        Self(keys.into())
+    }
+
+    pub fn keys(&self) -> &[Key] {
+        &self.0
+    }
+}
+
+impl fmt::Display for KeySet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.iter().map(Key::to_string).collect::<Vec<_>>().join(", "))
+    }
+}
+
+#[cfg(test)]
+impl Caller {
+    /// With a token for these keys, or for all.
+    pub fn for_tests(tenant: u64, keys: Option<&[i64]>) -> Self {
+        let only = keys.map(|keys| KeySet::new(&keys.iter().copied().map(KeySetting::Int).collect::<Vec<_>>()));
+        Self { tenant: Some(tenant), name: "shop".into(), only, is_operator: false, sees_rows: false, timezone: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn texts(keys: &[&str]) -> KeySet {
+        KeySet::new(&keys.iter().map(|key| KeySetting::Text((*key).into())).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn a_request_narrows_what_its_token_may_see_and_never_widens_it() {
+        let seen = |token, asked| Caller::for_tests(1, token).narrowed(&texts(asked)).only.map(|only| only.to_string());
+        assert_eq!(seen(None, &["7", "7", "3"]).as_deref(), Some("3, 7"));
+        assert_eq!(seen(Some(&[3, 4]), &["7", "3", "03", "+4"]).as_deref(), Some("3"));
+        assert_eq!(seen(Some(&[]), &["7"]).as_deref(), Some(""));
+        assert_eq!(seen(None, &[]).as_deref(), Some(""));
+    }
+
+    #[test]
+    fn one_subject_sees_no_queries_that_it_made_with_a_token_for_other_merchants() {
+        let chain = Caller::for_tests(1, Some(&[3, 4]));
+        assert!(chain.sees_queries_of(&Caller::for_tests(1, Some(&[3]))));
+        for other in [Caller::for_tests(1, Some(&[3, 5])), Caller::for_tests(1, None), Caller::for_tests(2, Some(&[3]))]
+        {
+            assert!(!chain.sees_queries_of(&other), "{other:?}");
+        }
     }
 }

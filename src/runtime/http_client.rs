@@ -82,6 +82,16 @@ impl Trust<'_> {
     }
 }
 
+/// For requests to holdfast itself. reqwest has no cryptography of its own here, so no other way makes a client.
+pub fn reqwest_builder(trust: Trust<'_>) -> io::Result<reqwest::ClientBuilder> {
+    Ok(reqwest::Client::builder().tls_backend_preconfigured(trust.tls()?))
+}
+
+/// The same without TLS.
+pub fn plain_reqwest_builder() -> reqwest::ClientBuilder {
+    reqwest_builder(Trust::Nobody).expect("no certificate is read")
+}
+
 impl HttpClient {
     /// `answer_bytes`: the longest body of an answer.
     pub fn new(tls: ClientConfig, deadline: Duration, answer_bytes: usize) -> Self {

@@ -39,7 +39,11 @@ pub fn now_ms() -> i64 {
 impl Client {
     pub fn new() -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let http = reqwest::Client::builder().no_proxy().timeout(WITHIN).build().expect("a client");
+        let http = holdfast::runtime::http_client::plain_reqwest_builder()
+            .no_proxy()
+            .timeout(WITHIN)
+            .build()
+            .expect("a client");
         Self { runtime, http }
     }
 

@@ -20,6 +20,7 @@ pub struct Reply {
     pub status: u16,
     pub content_type: String,
     pub retry_after: Option<String>,
+    pub headers: reqwest::header::HeaderMap,
     pub body: Value,
 }
 
@@ -95,12 +96,17 @@ async fn read(response: reqwest::Response) -> reqwest::Result<Reply> {
     let status = response.status().as_u16();
     let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     let (content_type, retry_after) = (header("content-type").unwrap_or_default(), header("retry-after"));
+    let headers = response.headers().clone();
     let text = response.text().await?;
     let body = serde_json::from_str(&text).unwrap_or(Value::String(text));
-    Ok(Reply { status, content_type, retry_after, body })
+    Ok(Reply { status, content_type, retry_after, headers, body })
 }
 
 impl Reply {
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name).and_then(|value| value.to_str().ok())
+    }
+
     pub fn receipt(&self) -> Receipt {
         assert_eq!(self.status, 200, "not accepted: {self:?}");
         serde_json::from_value(self.body.clone()).unwrap_or_else(|error| panic!("{error} in {self:?}"))
@@ -147,7 +153,11 @@ impl Reply {
 impl Client {
     pub fn new(url: String) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let http = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(60)).build();
+        let http = holdfast::runtime::http_client::plain_reqwest_builder()
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .timeout(Duration::from_secs(60))
+            .build();
         Self { runtime, http: Http { http: http.expect("a client"), url } }
     }
 
@@ -162,6 +172,18 @@ impl Client {
 
     pub fn ingest(&self, table: &str, content_type: &str, key: Option<&str>, body: impl Into<reqwest::Body>) -> Reply {
         self.block_on(self.http.ingest(table, content_type, key, body)).expect("the server answers")
+    }
+
+    pub fn send(
+        &self,
+        method: reqwest::Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: impl Into<reqwest::Body>,
+    ) -> Reply {
+        let request = self.http.http.request(method, format!("{}{path}", self.http.url)).body(body);
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        self.block_on(async { read(request.send().await?).await }).expect("the server answers")
     }
 
     pub fn query(&self, sql: &str) -> Reply {

@@ -19,6 +19,7 @@ pub struct Browser {
     input: ChildStdin,
     output: Receiver<Value>,
     session: Option<String>,
+    frame: Option<Value>,
     last_id: u64,
     events: VecDeque<Value>,
     /// Addresses of all requests.
@@ -62,6 +63,7 @@ impl Browser {
             input,
             output: received,
             session: None,
+            frame: None,
             last_id: 0,
             events: VecDeque::new(),
             requests: Vec::new(),
@@ -149,9 +151,19 @@ impl Browser {
         self.call("Emulation.setScriptExecutionDisabled", json!({ "value": !are_on }));
     }
 
+    /// From now on, expressions are about the page in this frame.
+    pub fn enter(&mut self, frame: &Value) {
+        self.frame =
+            Some(self.call("Page.createIsolatedWorld", json!({ "frameId": frame }))["executionContextId"].clone());
+    }
+
     /// The value of a JavaScript expression.
     pub fn value(&mut self, expression: &str) -> Value {
-        let result = self.call("Runtime.evaluate", json!({ "expression": expression, "returnByValue": true }));
+        let mut order = json!({ "expression": expression, "returnByValue": true });
+        if let Some(frame) = &self.frame {
+            order["contextId"] = frame.clone();
+        }
+        let result = self.call("Runtime.evaluate", order);
         assert!(result["exceptionDetails"].is_null(), "{expression}: {}", result["exceptionDetails"]);
         result["result"]["value"].clone()
     }
@@ -160,7 +172,12 @@ impl Browser {
     pub fn until(&mut self, expression: &str) {
         let started = Instant::now();
         while self.value(expression) != true {
-            assert!(started.elapsed() < PATIENCE, "never true: {expression}");
+            assert!(
+                started.elapsed() < PATIENCE,
+                "never true: {expression}\n{}\n{:?}",
+                self.value("document.body.innerText"),
+                self.complaints
+            );
             std::thread::sleep(Duration::from_millis(50));
         }
     }

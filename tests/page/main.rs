@@ -1,10 +1,11 @@
-//! The status page in a real browser: headless Chromium (Debian's package `chromium`, which `scripts/check` installs).
+//! The pages in a real browser: headless Chromium (Debian's package `chromium`, which `scripts/check` installs).
 //!
-//! Invariant: the page loads nothing from other hosts, works without JavaScript, and causes no errors on the console.
+//! Invariant: a page loads nothing from other hosts, and causes no errors on the console. The status page works without JavaScript.
 
 #![allow(clippy::disallowed_methods, reason = "tests wait for real processes and threads")]
 
 mod browser;
+mod explore;
 /// The clusters of the library's unit tests.
 #[path = "../../src/admin/fixture_tests.rs"]
 mod fixture;

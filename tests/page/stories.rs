@@ -23,8 +23,9 @@ fn ill() -> Scene {
 }
 
 /// Checks that the browser made requests only to this host, and reported no errors.
-fn assert_clean(browser: &Browser, url: &str) {
-    let foreign: Vec<&String> = browser.requests.iter().filter(|request| !request.starts_with(url)).collect();
+pub fn assert_clean(browser: &Browser, url: &str) {
+    let foreign: Vec<&String> =
+        browser.requests.iter().filter(|request| !request.starts_with(url) && !request.starts_with("data:")).collect();
     assert!(foreign.is_empty(), "asked elsewhere: {foreign:?}");
     assert!(browser.complaints.is_empty(), "{:#?}", browser.complaints);
 }
@@ -311,6 +312,24 @@ fn the_demo_is_healthy_and_shows_its_rates() {
     browser.until("document.querySelector('h1').textContent === 'All is well'");
     browser.picture("up");
     assert_clean(&browser, &url);
+    browser.open(&format!("{url}explore?span=90d"));
+    browser.until("Number(document.querySelector('#figures b')?.textContent.replaceAll(',', '')) > 800000");
+    browser.size(1240, 860);
+    browser.open(&format!("{url}explore"));
+    browser.until("document.getElementById('main').ariaBusy === 'false'");
+    browser.value("document.getElementById('drill-cache').click()");
+    browser.until("document.getElementById('reasons').textContent.includes('cache is degraded')");
+    browser.until("document.querySelectorAll('#verdict.good, #figures .bad, .pair .bad').length === 1");
+    browser.picture("explore");
+    browser.value("document.querySelectorAll('.pair, #sql-panel').forEach((it) => it.hidden = true)");
+    browser.picture("readme");
+    browser.value("document.querySelectorAll('.pair, #sql-panel').forEach((it) => it.hidden = false)");
+    browser.size(390, 800);
+    browser.until("document.querySelector('canvas').clientWidth < 390");
+    browser.picture("explore-narrow");
+    browser.dark(true);
+    browser.picture("explore-narrow-dark");
+    browser.value("document.getElementById('drill-cache').click()");
     let server = url.trim_end_matches('/');
     let started = Instant::now();
     loop {

@@ -199,7 +199,7 @@ async fn step(opts: &Opts, conn: &mut Option<Conn>, steps: &mut Vec<Step>, rando
 }
 
 async fn ask(nodes: [u16; 2], stop: &AtomicBool, lacking: &AtomicUsize) -> Vec<Observation> {
-    let client = Client::builder().no_proxy().build().expect("a client");
+    let client = holdfast::runtime::http_client::plain_reqwest_builder().no_proxy().build().expect("a client");
     let mut all = vec![];
     for node in nodes.into_iter().cycle() {
         if stop.load(Ordering::Relaxed) {

@@ -164,7 +164,11 @@ impl Platform {
             nodes.insert(name.to_owned(), process);
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let client = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(10)).build().expect("a client");
+        let client = holdfast::runtime::http_client::plain_reqwest_builder()
+            .no_proxy()
+            .timeout(Duration::from_secs(10))
+            .build()
+            .expect("a client");
         let mut platform =
             Self { nodes, source, hot, kafka, kv, cache, cold, runtime, client, _folder: folder, _alone: alone };
         for name in ROLES {

@@ -72,7 +72,7 @@ impl QueryClients {
 }
 
 async fn ask_on(nodes: [u16; 2], mut random: Random, stop: &AtomicBool) -> Vec<Asked> {
-    let client = Client::builder().no_proxy().build().expect("a client");
+    let client = holdfast::runtime::http_client::plain_reqwest_builder().no_proxy().build().expect("a client");
     let mut all = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         let merchant = MERCHANTS.start + random.below(MERCHANTS.end - MERCHANTS.start);

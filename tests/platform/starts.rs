@@ -33,7 +33,7 @@ fn a_query_node_that_starts_while_all_services_hang_refuses_at_once() {
         std::thread::sleep(Duration::from_millis(20));
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let client = reqwest::Client::builder().no_proxy().build().expect("a client");
+    let client = holdfast::runtime::http_client::plain_reqwest_builder().no_proxy().build().expect("a client");
     let answered = runtime.block_on(answer(&client, port, "select sum(orders) as n from gmv_day", PATIENCE));
     assert!(answered.is_ok(), "it listens and does not answer: {answered:?}");
 }

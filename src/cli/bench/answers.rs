@@ -28,7 +28,6 @@ use crate::model::units::Millis;
 use crate::node::external::{AdapterDeps, Externals};
 use crate::query::admission::ClientId;
 use crate::query::answer::{CsvTexts, csv};
-use crate::query::quality::QualityRequirement;
 use crate::query::query_http;
 use crate::query::query_service::{QueryDeps, QueryRequest, QueryService};
 use crate::query::settings::Settings;
@@ -206,9 +205,7 @@ fn compared() -> Vec<String> {
 async fn answers(service: &QueryService) -> Result<Vec<Vec<u8>>> {
     let mut answers = Vec::new();
     for sql in compared() {
-        let answer = service
-            .answer(QueryRequest { sql: &sql, requirement: QualityRequirement::default(), after: None, client: CLIENT })
-            .await?;
+        let answer = service.answer(QueryRequest::plain(&sql, CLIENT)).await?;
         ensure!(answer.quality.exact && answer.rows.num_rows() > 0, "{sql}: {:?}", answer.quality);
         answers.push(csv(&answer.rows, CsvTexts::Raw));
     }
@@ -221,9 +218,7 @@ async fn rejection(stage: &Stage) -> Result<f64> {
     let queries: Vec<String> = (1..=1_000).map(point).collect();
     let start = clock::instant();
     for sql in queries.iter().cycle().take(REJECTIONS as usize) {
-        let refused = service
-            .answer(QueryRequest { sql, requirement: QualityRequirement::default(), after: None, client: CLIENT })
-            .await;
+        let refused = service.answer(QueryRequest::plain(sql, CLIENT)).await;
         ensure!(refused.is_err_and(|error| error.is_retryable()), "it was not refused");
     }
     Ok(start.elapsed().as_secs_f64() * 1e6 / f64::from(REJECTIONS))

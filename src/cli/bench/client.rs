@@ -19,26 +19,57 @@ pub struct Load {
     pub times_us: Vec<f64>,
 }
 
+impl Load {
+    pub fn percentile(&self, share: f64) -> f64 {
+        self.times_us[((self.times_us.len() - 1) as f64 * share) as usize]
+    }
+}
+
 /// The bytes of a POST request.
 pub fn post(path: &str, body: &str) -> Vec<u8> {
+    request("", path, body)
+}
+
+pub fn post_with(token: &str, path: &str, body: &str) -> Vec<u8> {
+    request(&format!("authorization: Bearer {token}\r\n"), path, body)
+}
+
+fn request(headers: &str, path: &str, body: &str) -> Vec<u8> {
     let len = body.len();
     format!(
-        "POST {path} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: {len}\r\n\r\n{body}"
+        "POST {path} HTTP/1.1\r\nhost: localhost\r\n{headers}content-type: application/json\r\ncontent-length: {len}\r\n\r\n{body}"
     )
     .into_bytes()
 }
 
 /// Sends `requests` in turn over `connections` connections for `duration`.
 pub async fn load(at: SocketAddr, requests: &[Vec<u8>], connections: usize, duration: Duration) -> Result<Load> {
+    paced_load(at, requests, connections, duration, Duration::ZERO).await
+}
+
+/// The same, with a pause after each answer.
+pub async fn paced_load(
+    at: SocketAddr,
+    requests: &[Vec<u8>],
+    connections: usize,
+    duration: Duration,
+    pause: Duration,
+) -> Result<Load> {
     let start = clock::instant();
-    let workers = (0..connections).map(|worker| drive(at, requests, worker, duration));
+    let workers = (0..connections).map(|worker| drive(at, requests, worker, duration, pause));
     let mut times_us: Vec<f64> = futures::future::try_join_all(workers).await?.concat();
     let seconds = start.elapsed().as_secs_f64();
     times_us.sort_by(f64::total_cmp);
     Ok(Load { per_second: times_us.len() as f64 / seconds, times_us })
 }
 
-async fn drive(at: SocketAddr, requests: &[Vec<u8>], worker: usize, duration: Duration) -> Result<Vec<f64>> {
+async fn drive(
+    at: SocketAddr,
+    requests: &[Vec<u8>],
+    worker: usize,
+    duration: Duration,
+    pause: Duration,
+) -> Result<Vec<f64>> {
     let mut stream = TcpStream::connect(at).await.context("connecting")?;
     stream.set_nodelay(true)?;
     let (mut times, mut buffer) = (Vec::new(), Vec::with_capacity(64 << 10));
@@ -51,6 +82,9 @@ async fn drive(at: SocketAddr, requests: &[Vec<u8>], worker: usize, duration: Du
         stream.write_all(request).await?;
         read_response(&mut stream, &mut buffer).await?;
         times.push(sent.elapsed().as_secs_f64() * 1e6);
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
     }
     Ok(times)
 }

@@ -73,7 +73,7 @@ impl ProcessCluster {
         let (masters, http) = ports.split_at(masters);
         let address = |port: &u16| format!("127.0.0.1:{port}");
         let join = masters.iter().map(address).collect::<Vec<_>>().join(",");
-        let client = reqwest::Client::builder().timeout(Duration::from_secs(10)).build()?;
+        let client = crate::runtime::http_client::plain_reqwest_builder().timeout(Duration::from_secs(10)).build()?;
         let (folder, logs) = (folder.to_owned(), logs.to_owned());
         let mut cluster = Self { folder, logs, join, nodes: BTreeMap::new(), client };
         for (index, (name, port)) in names.iter().zip(http).enumerate() {

@@ -28,7 +28,7 @@ use crate::model::token::RowPlace;
 use crate::model::units::{ByteSize, Millis};
 use crate::node::external::{AdapterDeps, Externals};
 use crate::query::admission::ClientId;
-use crate::query::quality::{QualityRequirement, ServedBy};
+use crate::query::quality::ServedBy;
 use crate::query::query_service::{QueryDeps, QueryRequest, QueryService};
 use crate::query::settings::Settings;
 use crate::runtime::clock::{self, Clock};
@@ -233,7 +233,7 @@ fn cores() -> usize {
 /// Milliseconds.
 async fn ask(service: &QueryService, sql: &str) -> Result<f64> {
     let begun = clock::instant();
-    let request = QueryRequest { sql, requirement: QualityRequirement::default(), after: None, client: ClientId(1) };
+    let request = QueryRequest::plain(sql, ClientId(1));
     let answer = service.answer(request).await?;
     let took = begun.elapsed().as_secs_f64() * 1e3;
     let is_by_cold = answer.quality.exact && answer.quality.served_by == [ServedBy::Cold];

@@ -8,7 +8,7 @@ use std::time::Duration;
 use actix_web::{App, HttpResponse, HttpServer, web};
 use anyhow::Result;
 
-use super::client::{self, Load};
+use super::client;
 use super::machine;
 use super::orders::{self, SplitMix};
 use super::process::ServerProcess;
@@ -17,10 +17,6 @@ use super::stats::{Runs, short};
 const CONNECTIONS: usize = 16;
 const ROUND: Duration = Duration::from_secs(3);
 const ROWS: u64 = 400_000;
-
-fn percentile(load: &Load, share: f64) -> f64 {
-    load.times_us[((load.times_us.len() - 1) as f64 * share) as usize]
-}
 
 /// A handler that reads its body and returns `answer`, on its own threads.
 fn constant_server(answer: String, workers: usize) -> Result<(SocketAddr, actix_web::dev::ServerHandle)> {
@@ -77,8 +73,8 @@ pub async fn http(rounds: u32) -> Result<()> {
         let base = client::load(constant_at, &constant, CONNECTIONS, ROUND).await?;
         let real = client::load(server.address, &requests, CONNECTIONS, ROUND).await?;
         ratios.push(real.per_second / base.per_second);
-        p99.push(percentile(&real, 0.99));
-        constant_p99.push(percentile(&base, 0.99));
+        p99.push(real.percentile(0.99));
+        constant_p99.push(base.percentile(0.99));
         rates.push(real.per_second);
         constants.push(base.per_second);
     }

@@ -19,7 +19,6 @@ use crate::model::quality::Record;
 use crate::model::rows::{Compression, encode_rows};
 use crate::model::units::Millis;
 use crate::query::admission::ClientId;
-use crate::query::quality::QualityRequirement;
 use crate::query::query_service::{QueryDeps, QueryRequest, QueryService};
 use crate::query::settings::Settings;
 use crate::runtime::clock::{self, Clock};
@@ -112,8 +111,7 @@ pub async fn merchants(runs: u32) -> Result<()> {
             let mut times = Vec::new();
             // The first run is not counted: it fills what queries keep.
             for run in 0..=runs.max(1) {
-                let request =
-                    QueryRequest { sql, requirement: QualityRequirement::default(), after: None, client: ClientId(1) };
+                let request = QueryRequest::plain(sql, ClientId(1));
                 let (answer, spent) = clock::timed(service.answer(request)).await;
                 let answer = answer?;
                 ensure!(answer.quality.exact && answer.rows.num_rows() > 0, "{sql}: {:?}", answer.quality);

@@ -28,6 +28,7 @@ mod scale;
 mod shop;
 mod stages;
 mod stats;
+mod tenants;
 mod traffic;
 
 use std::path::PathBuf;
@@ -89,6 +90,11 @@ enum Name {
     /// Queries per second over HTTP, compared with a handler that returns a constant.
     Http {
         #[arg(long, default_value_t = 5)]
+        rounds: u32,
+    },
+    /// Queries with signed tokens and parameters, compared with plain ones; and beside a tenant that floods.
+    Tenants {
+        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
         rounds: u32,
     },
     /// Queries without the cache and without hot, compared with normal ones; and the cost of a refused query.
@@ -185,6 +191,7 @@ impl Bench {
             Name::Engine { runs } => engine::engine(runs).await,
             Name::Merchants { runs } => merchants::merchants(runs).await,
             Name::Http { rounds } => http::http(rounds).await,
+            Name::Tenants { rounds } => tenants::tenants(rounds).await,
             Name::Answers { rounds, config } => answers::answers_without(rounds, config).await,
             Name::Cold { days, config, duckdb } => cold::cold(days, config, &duckdb).await,
             Name::Placement { runs } => {

@@ -48,7 +48,7 @@ impl ServerProcess {
             .stderr(log)
             .spawn()
             .context("starting the server")?;
-        let mut server = Self { child, address, client: reqwest::Client::new() };
+        let mut server = Self { child, address, client: crate::runtime::http_client::plain_reqwest_builder().build()? };
         server.wait_until_ready(folder).await?;
         Ok(server)
     }

@@ -119,6 +119,7 @@ impl Compiler<'_> {
                 self.substring(expr, substring_from.as_deref(), substring_for.as_deref(), ast)
             }
             Trim { trim_where: None, trim_what: None, expr, trim_characters: None } => self.trim(expr, ast),
+            AtTimeZone { timestamp, time_zone } => self.at_time_zone(timestamp, time_zone, ast),
             Function(call) => self.function(call, ast),
             Interval(_) => self.fail(ast, "an interval can only be added to a time or subtracted from one"),
             Subquery(_) | Exists { .. } | InSubquery { .. } => self.fail(ast, "subqueries are not supported"),

@@ -176,6 +176,10 @@ impl Input<'_> {
                 let shift = |at| time::shift(at, *by, self.context.calendar);
                 Ok(Arc::new(times.try_unary::<_, TimestampMicrosecondType, _>(shift)?))
             }),
+            ExprNode::ChangeZone(change, of) => self.value(of)?.map(|array| {
+                let times = array.as_primitive::<TimestampMicrosecondType>();
+                Ok(Arc::new(times.unary::<_, TimestampMicrosecondType>(|at| change.apply(at, self.context.calendar))))
+            }),
             ExprNode::Truncate(unit, of) => self
                 .value(of)?
                 .map(|array| Ok(Arc::new(time::truncate(*unit, array.as_primitive(), self.context.calendar)))),

@@ -13,8 +13,8 @@ use super::types::{self, Operator, TIMESTAMP, is_number};
 use crate::model::aggregate_call::function_name;
 use crate::model::sql_error::SqlError;
 
-const KNOWN: &str = "abs, ceil, coalesce, concat, current_date, date, date_add, date_format, date_part, date_sub, \
-                     date_trunc, datediff, day, dayname, extract, floor, hour, if, ifnull, length, lower, minute, month, \
+const KNOWN: &str = "abs, ceil, coalesce, concat, convert_tz, current_date, date, date_add, date_format, date_part, \
+                     date_sub, date_trunc, datediff, day, dayname, extract, floor, hour, if, ifnull, length, lower, minute, month, \
                      monthname, now, nullif, quarter, round, second, substr, to_char, trim, upper, year";
 
 impl Compiler<'_> {
@@ -88,6 +88,7 @@ impl Compiler<'_> {
                 let (to, from) = (self.date(to)?, self.date(from)?);
                 self.arithmetic(Operator::Subtract, (to, ast), (from, ast), ast)
             }
+            ("convert_tz", [of, from, to]) => self.convert_tz(of, from, to, ast),
             ("date_format", [of, pattern]) => self.format(TimeFormat::of_mysql, of, pattern, ast),
             ("to_char", [of, pattern]) => self.format(TimeFormat::of_postgres, of, pattern, ast),
             ("monthname", [of]) => self.formatted(TimeFormat::month_name(), of, ast),

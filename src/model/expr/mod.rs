@@ -27,6 +27,7 @@ mod time_format;
 mod time_span;
 mod types;
 mod unify;
+mod zones;
 
 use std::sync::Arc;
 

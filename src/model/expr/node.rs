@@ -8,6 +8,7 @@ use arrow::datatypes::DataType;
 use super::time::{DatePart, Interval, TruncateTo};
 use super::time_format::TimeFormat;
 use super::types::{Operator, exact_digits};
+use super::zones::ZoneChange;
 
 #[derive(Debug, Clone)]
 pub(super) struct TypedExpr {
@@ -98,6 +99,7 @@ pub(super) enum ExprNode {
     Text(TextFunction, Vec<TypedExpr>),
     /// Moves a timestamp by an interval.
     Shift(Box<TypedExpr>, Interval),
+    ChangeZone(ZoneChange, Box<TypedExpr>),
     Truncate(TruncateTo, Box<TypedExpr>),
     Extract(DatePart, Box<TypedExpr>),
     Format(TimeFormat, Box<TypedExpr>),
@@ -115,6 +117,7 @@ impl ExprNode {
             | Self::IsNull(one)
             | Self::IsBool(_, one)
             | Self::Shift(one, _)
+            | Self::ChangeZone(_, one)
             | Self::Truncate(_, one)
             | Self::Extract(_, one)
             | Self::Format(_, one) => vec![one.as_ref()],
@@ -146,7 +149,7 @@ impl ExprNode {
     fn is_variable(&self, data_type: &DataType) -> bool {
         match self {
             Self::Column(_) | Self::Param(_) | Self::Now | Self::LocalTime(_) => true,
-            Self::Shift(..) | Self::Truncate(..) | Self::Extract(..) | Self::Format(..) => true,
+            Self::Shift(..) | Self::ChangeZone(..) | Self::Truncate(..) | Self::Extract(..) | Self::Format(..) => true,
             // Converting to or from timestamps depends on the time zone.
             Self::Convert(from) => {
                 matches!(from.data_type, DataType::Timestamp(..)) || matches!(data_type, DataType::Timestamp(..))

@@ -67,6 +67,32 @@ fn run_in(zone: &str, text: &str) -> String {
     }
 }
 
+#[test]
+fn a_time_is_shown_by_the_clocks_of_another_zone_whatever_the_clusters_is() {
+    for cluster in ["UTC", "Europe/Berlin"] {
+        for (time, shown) in [
+            ("ts at time zone 'Asia/Shanghai'", "11-22 20:00"),
+            ("now() at time zone 'Pacific/Kiritimati'", "11-23 02:00"),
+            ("timestamp '2026-07-01T12:00:00Z' at time zone 'America/New_York'", "07-01 08:00"),
+            ("convert_tz('2026-11-22 01:00', 'Asia/Shanghai', 'UTC')", "11-21 17:00"),
+            ("convert_tz('2026-11-22 01:00', '+00:00', '-3:30')", "11-21 21:30"),
+        ] {
+            let found = run_in(cluster, &format!("to_char({time}, 'MM-DD HH24:MI')"));
+            assert!(found.starts_with(&format!("text: {shown} |")), "{cluster}: {time}: {found}");
+        }
+    }
+    for (text, reason) in [
+        ("day at time zone 'UTC'", "without a zone"),
+        ("'2026-11-22 10:00' at time zone 'UTC'", "without a zone"),
+        ("date_trunc('day', ts at time zone 'UTC') at time zone 'UTC'", "without a zone"),
+        ("ts at time zone '+08:00'", "databases differ"),
+        ("ts at time zone t", "a zone in quotes"),
+        ("convert_tz(ts, 'UTC', '+15:00')", "unknown time zone"),
+    ] {
+        assert!(run_in("UTC", text).contains(reason), "{text}: {}", run_in("UTC", text));
+    }
+}
+
 fn check(cases: &[(&str, &str)]) {
     for (text, expected) in cases {
         assert_eq!(run_in("UTC", text), *expected, "{text}");
@@ -448,7 +474,7 @@ fn errors_point_into_the_text() {
         ("lower(i)", "column 7: text is needed, this is int"),
         (
             "median(i)",
-            "column 1: unknown function 'median'; known: abs, ceil, coalesce, concat, current_date, date, date_add, date_format, date_part, date_sub, date_trunc, datediff, day, dayname, extract, floor, hour, if, ifnull, length, lower, minute, month, monthname, now, nullif, quarter, round, second, substr, to_char, trim, upper, year",
+            "column 1: unknown function 'median'; known: abs, ceil, coalesce, concat, convert_tz, current_date, date, date_add, date_format, date_part, date_sub, date_trunc, datediff, day, dayname, extract, floor, hour, if, ifnull, length, lower, minute, month, monthname, now, nullif, quarter, round, second, substr, to_char, trim, upper, year",
         ),
         ("abs(i, 2)", "column 1: abs does not take this number of arguments"),
         ("1 + sum(i)", "column 5: the aggregate sum is not allowed here"),

@@ -16,6 +16,7 @@ use super::node::{CompareOperator, ExprNode, TypedExpr};
 use super::time::{DatePart, extract_local};
 use super::types::Operator;
 use super::{EvaluationContext, Expr, evaluate};
+use crate::model::window::Calendar;
 
 /// Clocks are set back by an hour.
 const REPEATED_US: i64 = 3_600_000_000 - 1;
@@ -149,6 +150,11 @@ impl<'a> TimeSpan<'a> {
             ExprNode::Truncate(..) | ExprNode::Extract(DatePart::Epoch, _) => true,
             // The last days of a long month all become the last day of a short one, each with its own time of day.
             ExprNode::Shift(_, by) => by.months == 0 && (by.days == 0 || local().is_some()),
+            ExprNode::ChangeZone(change, _) => ordered_ends(operand).is_some_and(|ends| {
+                let calendar = self.context.calendar;
+                let instants = ends.map(|at_us| change.instant(at_us, calendar));
+                (change.from.is_none() || !is_set_back_near(ends, calendar)) && !is_set_back_near(instants, &change.to)
+            }),
             ExprNode::Extract(DatePart::Year, _) => share(&[]),
             ExprNode::Extract(DatePart::Quarter | DatePart::Month | DatePart::DayOfYear, _) => share(&[DatePart::Year]),
             ExprNode::Extract(DatePart::Day, _) => share(&[DatePart::Year, DatePart::Month]),
@@ -166,13 +172,19 @@ impl<'a> TimeSpan<'a> {
 
     /// What clocks show at two instants. `None`: they are set back so near to one that they may show other times in between.
     fn local_ends(&self, ends: &ArrayRef) -> Option<[i64; 2]> {
-        let (ends, calendar) = (ends.as_primitive_opt::<TimestampMicrosecondType>()?, self.context.calendar);
-        let (first, last) = (ends.value(0).min(ends.value(1)), ends.value(0).max(ends.value(1)));
-        let is_set_back = |from: i64, to: i64| calendar.offset_us(to) < calendar.offset_us(from);
-        let is_near = is_set_back(first, first.saturating_add(REPEATED_US))
-            || is_set_back(last.saturating_sub(REPEATED_US), last);
-        (!is_near).then(|| [first, last].map(|at_us| calendar.local_of(at_us)))
+        let (ends, calendar) = (ordered_ends(ends)?, self.context.calendar);
+        (!is_set_back_near(ends, calendar)).then(|| ends.map(|at_us| calendar.local_of(at_us)))
     }
+}
+
+fn ordered_ends(ends: &ArrayRef) -> Option<[i64; 2]> {
+    let ends = ends.as_primitive_opt::<TimestampMicrosecondType>()?;
+    Some([ends.value(0).min(ends.value(1)), ends.value(0).max(ends.value(1))])
+}
+
+fn is_set_back_near([first, last]: [i64; 2], calendar: &Calendar) -> bool {
+    let is_set_back = |from: i64, to: i64| calendar.offset_us(to) < calendar.offset_us(from);
+    is_set_back(first, first.saturating_add(REPEATED_US)) || is_set_back(last.saturating_sub(REPEATED_US), last)
 }
 
 fn compare(operator: CompareOperator, left: &Course, right: &Course) -> Outcomes {

@@ -26,7 +26,7 @@ use tracing::{info, warn};
 
 use super::error::NetError;
 use super::link::{Handler, Identity, Link, LinkState, Listening, Net};
-use super::settings::Settings;
+use super::settings::{Settings, TlsFiles};
 use super::wire::handshake::is_valid_name;
 use crate::runtime::clock::Clock;
 use crate::runtime::locks::lock;
@@ -44,7 +44,7 @@ pub struct TcpNet {
 
 struct TcpNode {
     setup: ConnectionSetup,
-    tls: Option<Tls>,
+    tls: Option<Mutex<Tls>>,
     settings: Settings,
     handler: Arc<dyn Handler>,
     clock: Clock,
@@ -68,7 +68,7 @@ impl TcpNet {
                 return Err(NetError::Name { name: name.clone() });
             }
         }
-        let tls = settings.tls.as_ref().map(|files| Tls::read(files, folder)).transpose()?;
+        let tls = settings.tls.as_ref().map(|files| Tls::read(files, folder).map(Mutex::new)).transpose()?;
         let rejected = RejectedPeerLog::new(settings.refusals_remembered, settings.refusals_remembered_for.as_i64());
         let semaphore = |most: usize| Arc::new(Semaphore::new(most.min(Semaphore::MAX_PERMITS)));
         let (peer_slots, handshake_slots) = (semaphore(settings.connections), semaphore(settings.handshakes));
@@ -78,6 +78,19 @@ impl TcpNet {
         let local =
             TcpNode { setup, tls, settings, handler, clock, rejected, peer_slots, handshake_slots, inbound_peers };
         Ok(Self { node: Arc::new(local) })
+    }
+
+    pub fn has_tls(&self) -> bool {
+        self.node.tls.is_some()
+    }
+
+    /// New connections use these certificates, if TLS is on.
+    pub fn reload_tls(&self, files: &TlsFiles, folder: &Path) -> Result<(), NetError> {
+        let read = Tls::read(files, folder)?;
+        if let Some(tls) = &self.node.tls {
+            *lock(tls) = read;
+        }
+        Ok(())
     }
 
     async fn bind(&self, address: &str) -> Result<Listening, NetError> {
@@ -146,9 +159,13 @@ impl TcpNode {
         info!(peer = established.peer.name, %from, reason, "disconnected");
     }
 
+    fn tls(&self) -> Option<Tls> {
+        self.tls.as_ref().map(|tls| lock(tls).clone())
+    }
+
     async fn accept(&self, socket: TcpStream) -> Result<(Established, Halves, OwnedSemaphorePermit), SetupError> {
         disable_nagle(&socket)?;
-        let (io, binding) = match &self.tls {
+        let (io, binding) = match self.tls() {
             None => (Box::new(socket) as Box<dyn Io>, Vec::new()),
             Some(tls) => {
                 let limit = self.setup.handshake_timeout;
@@ -176,7 +193,7 @@ impl TcpNode {
         let connected = async {
             let socket = TcpStream::connect(address).await.map_err(|error| SetupError::Io(error.to_string()))?;
             disable_nagle(&socket)?;
-            match &self.tls {
+            match self.tls() {
                 None => Ok((Box::new(socket) as Box<dyn Io>, Vec::new())),
                 Some(tls) => tls.connect(host(address), socket).await,
             }

@@ -19,7 +19,8 @@ use super::connection_setup::{Io, SetupError};
 use crate::net::error::NetError;
 use crate::net::settings::TlsFiles;
 
-/// The configurations for accepting and for dialing, read once.
+/// The configurations for accepting and for dialing.
+#[derive(Clone)]
 pub struct Tls {
     acceptor: TlsAcceptor,
     connector: TlsConnector,

@@ -13,11 +13,12 @@ use tracing::debug;
 use super::kept_answers::{AheadLimits, KeptAnswer, KeptAnswers};
 use crate::model::block::{Day, MetricTableId};
 use crate::query::admission::ClientId;
-use crate::query::bound_query_service::context;
-use crate::query::quality::{Quality, QualityRequirement, ServedBy, UnavailablePart};
+use crate::query::caller_view::CallerView;
+use crate::query::quality::{Quality, ServedBy};
 use crate::query::query_service::{QueryRequest, QueryResult, QueryService, QueryTiming};
-use crate::query::retention::RetentionCut;
 use crate::query::settings::Settings;
+use crate::query::sql::parameters::QueryText;
+use crate::query::sql::plan_cache::PreparedQuery;
 use crate::query::text;
 use crate::rpc::caller::Caller;
 use crate::runtime::clock::instant;
@@ -28,8 +29,6 @@ pub struct Ahead(Mutex<KeptAnswers>);
 
 /// Under this name the query log shows what running ahead costs.
 const NAME: &str = "run ahead";
-/// No token has this place.
-const TOKEN: usize = usize::MAX;
 const CLIENT: ClientId = ClientId(u64::MAX);
 const PAUSE: Duration = Duration::from_secs(1);
 /// Longest time between two looks for work: a new day is noticed this soon.
@@ -55,15 +54,17 @@ impl Ahead {
 
 impl QueryService {
     /// The table, and the first and last window that a question covers now. `None`: rows depend on the time in other ways, too.
-    fn covered_windows(&self, sql: &str, now_ms: i64) -> Option<(MetricTableId, RangeInclusive<i64>)> {
-        let prepared = self.plans().prepare(sql).ok()?;
+    fn covered_windows(
+        &self,
+        prepared: &PreparedQuery,
+        caller: &Caller,
+        now_ms: i64,
+    ) -> Option<(MetricTableId, RangeInclusive<i64>)> {
         if prepared.plan.rows_depend_on_now() {
             return None;
         }
         let catalog = self.catalog();
-        let context = context(&prepared, &catalog, now_ms.saturating_mul(1_000));
-        let mut bound = prepared.bind(&context).ok()?;
-        RetentionCut::apply(&prepared.plan, &mut bound.scan, &context);
+        let bound = CallerView::of(prepared, &catalog, caller, now_ms.saturating_mul(1_000)).ok()?.bound;
         let (calendar, kind) = (catalog.calendar(), prepared.plan.table.window);
         let (from, to) = bound.scan.windows_us.into_inner();
         let first = match from {
@@ -76,18 +77,19 @@ impl QueryService {
     }
 
     /// A question was answered with the help of cold: people will ask it again.
-    pub(in crate::query) fn note_for_later(&self, sql: &str, caller: &Arc<Caller>, answer: &QueryResult) {
-        if caller.token == TOKEN || !answer.quality.served_by.contains(&ServedBy::Cold) {
+    pub(in crate::query) fn note_for_later(&self, text: QueryText<'_>, caller: &Arc<Caller>, answer: &QueryResult) {
+        if caller.tenant == Some(CLIENT.0) || !answer.quality.served_by.contains(&ServedBy::Cold) {
             return;
         }
         let now_ms = self.now_ms();
-        if let Some(kept) = self.kept(sql, now_ms, answer) {
-            self.ahead().with(|ahead| ahead.asked(now_ms, self.today(now_ms), caller, &sql.into(), kept));
+        let Ok(prepared) = self.plans().prepare(text) else { return };
+        if let Some(kept) = self.kept(&prepared, caller, now_ms, answer) {
+            self.ahead().with(|ahead| ahead.asked(now_ms, self.today(now_ms), caller, &prepared.text, kept));
         }
     }
 
-    fn kept(&self, sql: &str, now_ms: i64, answer: &QueryResult) -> Option<KeptAnswer> {
-        let (table, windows_us) = self.covered_windows(sql, now_ms)?;
+    fn kept(&self, prepared: &PreparedQuery, caller: &Caller, now_ms: i64, answer: &QueryResult) -> Option<KeptAnswer> {
+        let (table, windows_us) = self.covered_windows(prepared, caller, now_ms)?;
         let (rows, quality, took) = (answer.rows.clone(), answer.quality.clone(), answer.timing.total());
         Some(KeptAnswer { table, rows, quality, windows_us, computed_ms: now_ms, day: self.today(now_ms), took })
     }
@@ -103,19 +105,16 @@ impl QueryService {
         caller: &Caller,
     ) -> Option<QueryResult> {
         let now_ms = self.now_ms();
-        let (table, windows_us) = self.covered_windows(request.sql, now_ms)?;
+        let prepared = self.plans().prepare(request.text).ok()?;
+        let (table, windows_us) = self.covered_windows(&prepared, caller, now_ms)?;
         let kept =
-            self.ahead().with(|ahead| ahead.find(now_ms, caller, request.sql)).filter(|kept| kept.table == table)?;
+            self.ahead().with(|ahead| ahead.find(now_ms, caller, &prepared.text)).filter(|kept| kept.table == table)?;
         let mut quality = Quality { served_by: vec![ServedBy::Precomputed], modes: self.modes(), ..kept.quality };
         quality.age_ms = quality.as_of_ms.map(|as_of_ms| now_ms.saturating_sub(as_of_ms).max(0));
         if kept.windows_us != windows_us {
             // With `now()` in it, the same text covers other hours by now.
-            quality.exact = false;
-            quality.missing_unknown = true;
             let what = format!("windows since {}", text::rfc3339_ms(kept.computed_ms));
-            quality
-                .unavailable
-                .push(UnavailablePart { what, reason: "the cold tier is away; this was computed then".into() });
+            quality.add_unavailable(&what, "the cold tier is away; this was computed then");
         }
         // A request's own rows may have come later.
         if request.after.is_some() || quality.check(request.requirement).is_err() {
@@ -142,19 +141,15 @@ impl QueryService {
         let today = self.today(now_ms);
         let due = self.ahead().with(|ahead| ahead.next_due(now_ms, today))?;
         // What the caller may not see is not computed, either.
-        let by = Caller {
-            token: TOKEN,
-            name: NAME.into(),
-            only: due.caller.only.clone(),
-            is_operator: false,
-            sees_rows: false,
-        };
-        let request =
-            QueryRequest { sql: &due.text, requirement: QualityRequirement::default(), after: None, client: CLIENT };
+        let (tenant, name) = (Some(CLIENT.0), NAME.into());
+        let by = Caller { tenant, name, is_operator: false, sees_rows: false, ..Caller::clone(&due.caller) };
+        let request = QueryRequest::plain(&due.text, CLIENT);
         let started = instant();
         let answer = self.answer_for(request, &Arc::new(by)).await;
         let kept = match &answer {
-            Ok(answer) => self.kept(&due.text, now_ms, answer),
+            Ok(answer) => {
+                self.plans().prepare(&*due.text).ok().and_then(|it| self.kept(&it, &due.caller, now_ms, answer))
+            }
             Err(error) => {
                 debug!(%error, "cannot run a question ahead");
                 None

@@ -9,6 +9,7 @@ use super::*;
 use crate::model::units::ByteSize;
 use crate::query::QueryError;
 use crate::query::fixture::{NOW_MS, Row, World, request, row};
+use crate::query::quality::QualityRequirement;
 
 const DAY_MS: i64 = 86_400_000;
 

@@ -102,7 +102,7 @@ impl KeptAnswers {
         }
         let dated = DatedText::of(text);
         let is_it = |question: &FrequentQuestion| {
-            question.caller.token == caller.token
+            question.caller == *caller
                 && question.text.template == dated.template
                 && question.text.expected(&question.asked_on, today).iter().any(|expected| **expected == **text)
         };
@@ -141,7 +141,7 @@ impl KeptAnswers {
 
     /// Somebody asked while cold was away.
     pub fn find(&mut self, now_ms: i64, caller: &Caller, text: &str) -> Option<KeptAnswer> {
-        let mut own = self.questions.values_mut().filter(|question| question.caller.token == caller.token);
+        let mut own = self.questions.values_mut().filter(|question| *question.caller == *caller);
         let question = own.find(|question| question.answers.contains_key(text))?;
         let answer = question.answers.get(text)?.clone();
         (question.asked, question.served, question.last_asked_ms) = (question.asked + 1, question.served + 1, now_ms);
@@ -228,7 +228,7 @@ impl KeptAnswers {
 
     /// What the caller may see, beginning with what was asked most.
     pub fn list(&self, caller: &Caller) -> Vec<(QuestionId, &FrequentQuestion)> {
-        let is_shown = |question: &FrequentQuestion| caller.is_operator || question.caller.token == caller.token;
+        let is_shown = |question: &FrequentQuestion| caller.sees_queries_of(&question.caller);
         let questions = self.questions.iter().map(|(id, question)| (*id, question));
         let mut found: Vec<_> = questions.filter(|(_, question)| is_shown(question)).collect();
         found.sort_unstable_by_key(|(id, question)| (std::cmp::Reverse(question.asked), *id));

@@ -14,7 +14,7 @@ const NOW_MS: i64 = TODAY as i64 * DAY_MS;
 const LIMITS: AheadLimits = AheadLimits { questions: 4, bytes: 1 << 20, days: 35, refresh_ms: 3_600_000 };
 
 fn caller(token: usize) -> Arc<Caller> {
-    Arc::new(Caller { token, name: "shop".into(), only: None, is_operator: token == 0, sees_rows: false })
+    Arc::new(Caller { is_operator: token == 0, ..Caller::for_tests(token as u64, None) })
 }
 
 fn answer(rows: usize, computed_ms: i64) -> KeptAnswer {

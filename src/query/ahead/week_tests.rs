@@ -145,8 +145,7 @@ async fn from_the_second_day_on_people_get_their_usual_answers_while_cold_is_awa
     truth.published(world.clock.now_ms());
     let people: Vec<(Arc<Caller>, i64, [Habit; 2])> = (0..PEOPLE)
         .map(|token| {
-            let caller =
-                Caller { token, name: format!("person {token}"), only: None, is_operator: false, sees_rows: false };
+            let caller = Caller { name: format!("person {token}"), ..Caller::for_tests(token as u64, None) };
             (Arc::new(caller), 8 + random.below(10) as i64, [Habit::any(&mut random), Habit::any(&mut random)])
         })
         .collect();

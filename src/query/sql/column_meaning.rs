@@ -21,6 +21,27 @@ fn aggregate_at(metric: &Metric, column: usize) -> Option<&Aggregate> {
 
 /// `sum(gmv) / sum(orders)`: the average over several rows, if the metric has what it takes.
 fn weighted(metric: &Metric, average: &Aggregate) -> Option<String> {
+    sum_and_count(metric, average).map(|(sum, count)| format!("sum({sum}) / sum({count})"))
+}
+
+/// The SQL for an aggregate's value over several rows, with names in quotes. `None`: the rows do not tell it.
+pub fn combined(metric: &Metric, aggregate: &Aggregate) -> Option<String> {
+    let quoted = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
+    let name = quoted(&aggregate.name);
+    match aggregate.function {
+        Function::Count | Function::Sum => Some(format!("sum({name})")),
+        Function::Min | Function::Max => Some(format!("{}({name})", aggregate.function.as_str())),
+        Function::Avg => sum_and_count(metric, aggregate).map(|(sum, count)| {
+            let (sum, count) = (quoted(sum), quoted(count));
+            // `count(*)` counts rows without a value, too, and an average does not. Where there are such rows, this is null.
+            let differs = format!("{count} > 0 and ({name} = {sum} / {count}) is not true");
+            format!("case when count(*) filter (where {differs}) = 0 then sum({sum}) / sum({count}) end")
+        }),
+        Function::CountDistinct => None,
+    }
+}
+
+fn sum_and_count<'a>(metric: &'a Metric, average: &Aggregate) -> Option<(&'a str, &'a str)> {
     let column = average.argument.as_ref()?.as_column()?;
     let named = |function: Function, of: Option<usize>| {
         let is_it = |one: &&Aggregate| {
@@ -31,7 +52,7 @@ fn weighted(metric: &Metric, average: &Aggregate) -> Option<String> {
     };
     let sum = named(Function::Sum, Some(column)).filter(|_| average.filter.is_none())?;
     let count = named(Function::Count, Some(column)).or_else(|| named(Function::Count, None))?;
-    Some(format!("sum({sum}) / sum({count})"))
+    Some((sum, count))
 }
 
 /// For `describe`.

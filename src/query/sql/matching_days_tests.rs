@@ -28,6 +28,7 @@ fn a_condition_selects_its_days_however_it_is_written() {
     for (condition, expected) in [
         ("date(window_start) = '2026-11-22'", TODAY..=TODAY),
         ("date(window_start) = current_date - 1", TODAY - 1..=TODAY - 1),
+        ("date(window_start at time zone 'Asia/Tokyo') = '2026-11-22'", TODAY - 1..=TODAY),
         ("window_start in ('2026-11-20', '2026-11-22')", TODAY - 2..=TODAY),
         ("to_char(window_start, 'YYYY-MM') = '2026-11'", november.clone()),
         ("date_trunc('month', window_start) = '2026-11-01'", november.clone()),
@@ -59,6 +60,8 @@ fn condition() -> impl Strategy<Value = String> {
         "(window_start + interval '2 days')",
         "(window_start + interval '1 month')",
         "date_trunc('week', window_start)",
+        "(window_start at time zone 'America/St_Johns')",
+        "convert_tz(window_start, 'Europe/Berlin', 'Australia/Sydney')",
     ]);
     let operator = prop::sample::select(vec!["=", "<>", "<", "<=", ">", ">="]);
     let comparison = (time, operator, 10..12u32, 1..29u32, 0..11).prop_map(|(time, operator, month, day, form)| {

@@ -7,6 +7,7 @@ pub mod column_meaning;
 pub mod matching_days;
 pub mod normalised_sql;
 pub mod outputs;
+pub mod parameters;
 pub mod parse;
 pub mod plan;
 pub mod plan_cache;

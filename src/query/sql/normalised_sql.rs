@@ -5,6 +5,7 @@
 //! literal that decides what the query means (a unit, an ordinal, a type's size) stays in the shape.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use arrow::array::ArrayRef;
 use sqlparser::ast::Value;
@@ -12,6 +13,7 @@ use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Word};
 
+use super::parameters::{self, QueryText};
 use crate::model::expr::{literal_array, type_name};
 use crate::model::sql_error::SqlError;
 use crate::query::settings::Settings;
@@ -43,20 +45,35 @@ pub struct NormalisedSql {
     pub literals: Vec<ArrayRef>,
     /// The index in `tokens` of each literal.
     literal_indexes: Vec<usize>,
+    /// The index in `tokens` of each value that the request has as a parameter.
+    parameter_indexes: Vec<usize>,
 }
 
 impl NormalisedSql {
-    pub fn of(text: &str, limits: TextLimits) -> Result<Self, SqlError> {
-        let tokens = tokens(text)?;
-        check(text, &tokens, limits)?;
-        Ok(Self::extract_literals(tokens))
+    pub fn of<'a>(text: impl Into<QueryText<'a>>, limits: TextLimits) -> Result<Self, SqlError> {
+        let text = text.into();
+        let mut tokens = tokens(text.sql)?;
+        check(text.sql, &tokens, limits)?;
+        let parameter_indexes = parameters::bind(text, &mut tokens)?;
+        Self::extract_literals(text.sql, tokens, parameter_indexes)
     }
 
-    fn extract_literals(tokens: Vec<TokenWithSpan>) -> Self {
+    fn extract_literals(
+        text: &str,
+        tokens: Vec<TokenWithSpan>,
+        parameter_indexes: Vec<usize>,
+    ) -> Result<Self, SqlError> {
         let mut shape = String::with_capacity(tokens.len() * 8);
         let (mut literals, mut literal_indexes) = (Vec::new(), Vec::new());
         let mut context = LiteralContext::default();
         for (index, token) in tokens.iter().enumerate() {
+            if parameter_indexes.binary_search(&index).is_ok() {
+                if context.in_by && parameters::is_whole_item(&tokens, index) {
+                    return Err(SqlError::at(text, token.span, "a parameter is a value, and cannot name a column"));
+                }
+                // A literal may stand where a parameter may not.
+                shape.push('?');
+            }
             let literal = match &token.token {
                 Token::Number(text, false) if context.extracts_numbers() => Some(Value::Number(text.clone(), false)),
                 Token::SingleQuotedString(text) if context.extracts_texts() => {
@@ -75,13 +92,30 @@ impl NormalisedSql {
             }
             context.advance(&token.token);
         }
-        Self { tokens, shape, literals, literal_indexes }
+        Ok(Self { tokens, shape, literals, literal_indexes, parameter_indexes })
+    }
+
+    /// The query as it would be written without parameters.
+    pub fn with_values(&self, text: &str) -> Arc<str> {
+        match self.parameter_indexes.as_slice() {
+            [] => text.into(),
+            indexes => parameters::with_values(text, indexes.iter().map(|index| &self.tokens[*index])).into(),
+        }
+    }
+
+    /// The tokens with the request's parameters as placeholders again. `None`: it has none.
+    pub fn with_parameters(&self) -> Option<Vec<TokenWithSpan>> {
+        (!self.parameter_indexes.is_empty()).then(|| self.with_placeholders_at(&self.parameter_indexes))
     }
 
     /// The tokens with placeholders `$1, $2, …` instead of literals.
     pub fn with_placeholders(&self) -> Vec<TokenWithSpan> {
+        self.with_placeholders_at(&self.literal_indexes)
+    }
+
+    fn with_placeholders_at(&self, indexes: &[usize]) -> Vec<TokenWithSpan> {
         let mut tokens = self.tokens.clone();
-        for (number, index) in self.literal_indexes.iter().enumerate() {
+        for (number, index) in indexes.iter().enumerate() {
             tokens[*index].token = Token::Placeholder(format!("${}", number + 1));
         }
         tokens
@@ -96,6 +130,9 @@ pub fn tokens(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
         .map_err(|error| SqlError::from_tokenizer(text, &error))?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_) | Token::EOF));
     take_backticks_for_quotes(&mut tokens);
+    if text.contains('?') {
+        tokens = parameters::split_operators(tokens, |signs| Tokenizer::new(&DIALECT, signs).tokenize().ok());
+    }
     Ok(tokens)
 }
 
@@ -231,7 +268,10 @@ fn check(text: &str, tokens: &[TokenWithSpan], limits: TextLimits) -> Result<(),
     let Some(first) = tokens.first() else {
         return Err(SqlError::at(text, Location::new(1, 1), "the query is empty"));
     };
-    let value = |token: &Token| matches!(token, Token::Comma | Token::Number(..) | Token::SingleQuotedString(_));
+    let value = |token: &Token| {
+        use Token::{Comma, Number, Placeholder, Question, SingleQuotedString};
+        matches!(token, Comma | Number(..) | SingleQuotedString(_) | Placeholder(_) | Question)
+    };
     if let Some(token) = tokens.iter().filter(|token| !value(&token.token)).nth(limits.tokens) {
         return refuse(token, &format!("the query has more than {} names, keywords and signs", limits.tokens));
     }
@@ -251,9 +291,6 @@ fn check(text: &str, tokens: &[TokenWithSpan], limits: TextLimits) -> Result<(),
                 }
             }
             Token::RParen => depth = depth.saturating_sub(1),
-            Token::Placeholder(_) | Token::Question => {
-                return refuse(token, "parameters are not supported: write the value in the text");
-            }
             // The parser does not limit how deep types nest in brackets.
             Token::LBracket | Token::LBrace => return refuse(token, "brackets are not supported"),
             Token::Word(_) => match keyword(token) {

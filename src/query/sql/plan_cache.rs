@@ -3,12 +3,14 @@
 //! Invariant: extracting literals never changes what a query means. If planning needs a literal's value, the text is
 //! planned as written. Memory is bounded.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow::array::ArrayRef;
 use arrow::datatypes::DataType;
 
 use super::normalised_sql::{NormalisedSql, TextLimits};
+use super::parameters::QueryText;
 use super::parse::parse;
 use super::plan::{BoundPlan, QueryPlan};
 use super::planner::plan;
@@ -23,7 +25,7 @@ use crate::tiers::cache::sharded_cache::ShardedCache;
 /// A plan with the literals of one text.
 #[derive(Debug)]
 pub struct PreparedQuery {
-    /// As it was written.
+    /// As it was written, with the values of parameters in their places.
     pub text: Arc<str>,
     pub form: QueryForm,
     pub plan: Arc<QueryPlan>,
@@ -40,6 +42,10 @@ impl PreparedQuery {
         // An error here is reported when the query is executed.
         let bound = if plan.depends_on_now() { None } else { plan.bind(&context).ok() };
         Self { text, form, plan, params, bound }
+    }
+
+    pub fn context<'a>(&'a self, catalog: &'a Catalog, now_us: i64) -> EvaluationContext<'a> {
+        EvaluationContext { params: &self.params, now_us, calendar: catalog.calendar() }
     }
 
     /// Returns everything that does not depend on rows.
@@ -82,6 +88,15 @@ fn text_bytes(text: &str) -> usize {
     text.len() * 4 + TEXT_BYTES
 }
 
+/// Differs for all queries: a text that begins like one with parameters gets their form, too.
+fn text_key(query: QueryText<'_>) -> Cow<'_, str> {
+    match query.params {
+        None if !query.sql.starts_with('\0') => query.sql.into(),
+        // JSON has no NUL.
+        params => ["\0", params.unwrap_or(""), "\0", query.sql].concat().into(),
+    }
+}
+
 impl PlanCache {
     pub fn new(catalog: Arc<Catalog>, settings: &Settings) -> Self {
         let half = settings.plan_memory.bytes() / 2;
@@ -90,27 +105,33 @@ impl PlanCache {
     }
 
     /// Returns the plan of a text. It is made only if neither the text nor its shape is known.
-    pub fn prepare(&self, text: &str) -> Result<Arc<PreparedQuery>, QueryError> {
-        if text.len() > self.sql_limit {
-            return Err(QueryError::TooLong { found: text.len(), limit: self.sql_limit });
+    pub fn prepare<'a>(&self, query: impl Into<QueryText<'a>>) -> Result<Arc<PreparedQuery>, QueryError> {
+        let query = query.into();
+        if query.size() > self.sql_limit {
+            return Err(QueryError::TooLong { found: query.size(), limit: self.sql_limit });
         }
-        if let Some(known) = self.texts.get(text) {
+        let (text, key) = (query.sql, text_key(query));
+        if let Some(known) = self.texts.get(&*key) {
             return Ok(known);
         }
-        let shape = NormalisedSql::of(text, self.limits)?;
+        let shape = NormalisedSql::of(query, self.limits)?;
+        let written = shape.with_values(text);
         let (shared, params) = match self.shapes.get(shape.shape.as_str()) {
             Some(shared) => (shared, shape.literals),
             None => stacker::grow(PLANNER_STACK_BYTES, || self.plan_shape(text, shape))?,
         };
         // A plan made for this text alone lives as long as this entry.
         let more_bytes = if params.is_empty() { PLAN_BYTES } else { params.len() * VALUE_BYTES };
-        let kept: Arc<str> = text.into();
-        let prepared = Arc::new(PreparedQuery::new(kept.clone(), shared, params, self.catalog.calendar()));
-        self.texts.insert(kept, prepared.clone(), text_bytes(text) + more_bytes);
+        let (bytes, key) =
+            (text_bytes(&written) + more_bytes, if *key == *written { written.clone() } else { key.into() });
+        let prepared = Arc::new(PreparedQuery::new(written, shared, params, self.catalog.calendar()));
+        self.texts.insert(key, prepared.clone(), bytes);
         Ok(prepared)
     }
 
     fn plan_shape(&self, text: &str, shape: NormalisedSql) -> Result<(SharedPlan, Vec<ArrayRef>), QueryError> {
+        // The parser would take a text for the name of a table, too, but no placeholder.
+        shape.with_parameters().map(|tokens| parse(text, tokens, self.limits.nesting)).transpose()?;
         let form = QueryForm::of(&shape);
         let types = shape.literals.iter().map(|literal| literal.data_type().clone()).collect();
         let general = parse(text, shape.with_placeholders(), self.limits.nesting).map_err(QueryError::from);
@@ -126,14 +147,15 @@ impl PlanCache {
     }
 
     /// Adds the position to an error about a value, if the compiler finds it; otherwise returns `error`.
-    pub fn explain(&self, text: &str, error: QueryError) -> QueryError {
+    pub fn explain(&self, text: QueryText<'_>, error: QueryError) -> QueryError {
         let QueryError::Value(_) = error else { return error };
         stacker::grow(PLANNER_STACK_BYTES, || self.explain_value(text, error))
     }
 
-    fn explain_value(&self, text: &str, error: QueryError) -> QueryError {
+    fn explain_value(&self, query: QueryText<'_>, error: QueryError) -> QueryError {
+        let text = query.sql;
         let query =
-            NormalisedSql::of(text, self.limits).and_then(|shape| parse(text, shape.tokens, self.limits.nesting));
+            NormalisedSql::of(query, self.limits).and_then(|shape| parse(text, shape.tokens, self.limits.nesting));
         match query.map_err(QueryError::from).and_then(|query| self.plan(text, query, Vec::new())) {
             Err(placed @ QueryError::Sql(_)) => placed,
             _ => error,

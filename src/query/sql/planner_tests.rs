@@ -81,7 +81,7 @@ fn errors_have_the_right_position() {
                 let context =
                     crate::model::expr::EvaluationContext { params: &prepared.params, now_us: 0, calendar: &calendar };
                 let error = prepared.plan.bind(&context).expect_err(text);
-                assert!(plans().explain(text, error).to_string().contains(message), "{text}");
+                assert!(plans().explain(text.into(), error).to_string().contains(message), "{text}");
             }
             other => panic!("{text}: {other:?}"),
         }

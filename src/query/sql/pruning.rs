@@ -87,10 +87,12 @@ impl Scan {
         self.windows_us = from_us..=through_us;
     }
 
-    /// Restricts the scan to one key, whatever the query asked for.
-    pub fn keep_only(&mut self, key: &Key) {
-        let asked = self.keys.as_ref().is_none_or(|keys| keys.contains(key));
-        self.keys = Some(if asked { vec![key.clone()] } else { Vec::new() });
+    /// Restricts the scan to these keys, which are sorted, whatever the query asked for.
+    pub fn keep_only(&mut self, allowed: Vec<Key>) {
+        match &mut self.keys {
+            Some(asked) => asked.retain(|key| allowed.binary_search(key).is_ok()),
+            None => self.keys = Some(allowed),
+        }
     }
 }
 

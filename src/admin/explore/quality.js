@@ -1,0 +1,87 @@
+// Turns an answer's quality into marks: where in time the numbers are not what they seem, and why.
+
+/** @import {Quality} from "./api.js" */
+/** @import {Selection} from "./selection.js" */
+import { DAY_MS, plusDays, startOf, written } from "./days.js";
+
+/**
+ * `from` and `to` are infinite where the end is open. A fallback's numbers are right; the others' are not, or not today's.
+ * @typedef {"missing" | "building" | "unavailable" | "old" | "fallback"} Kind
+ * @typedef {{kind: Kind, from: number, to: number, label: string, reason: string}} Mark
+ */
+
+// As OLD_MS in model/report.rs.
+const OLD_MS = 15000;
+const BUILDING = /being computed|% of the rows/;
+
+/** What stands in for a tier that rows pass on their way in. @type {Record<string, string>} */
+const WITHOUT = { mq: "new rows go straight to kv", kv: "the slaves’ memory stands in for it" };
+/** @type {Record<string, string>} */
+const SOURCES = { local: "this node’s memory", state: "the slaves’ memory", precomputed: "a precomputed answer" };
+
+/** @param {Quality} quality @param {Selection} selection @returns {Mark[]} */
+export function marksOf(quality, { zone, metric, now }) {
+  /** @type {Mark[]} */
+  const marks = [];
+  /** @param {Kind} kind @param {string} label @param {string} reason */
+  const add = (kind, label, reason, from = -Infinity, to = Infinity) => {
+    if (kind !== "fallback" && BUILDING.test(reason)) [kind, label] = ["building", "Being built"];
+    // Partitions lack the same for the same reason, apart from their numbers.
+    const words = (/** @type {string} */ text) => text.replace(/\d+/g, "");
+    const same = marks.find((it) => words(it.reason) === words(reason) && it.from <= to && from <= it.to);
+    if (same) [same.from, same.to] = [Math.min(same.from, from), Math.max(same.to, to)];
+    else marks.push({ kind, from, to, label, reason });
+  };
+  // By its own clocks, a row may be in a window a day away.
+  const beside = metric.zone_by ? DAY_MS : 0;
+  for (const { from, to, reason } of quality.missing) {
+    const ends = [from ? Date.parse(from) - beside : -Infinity, to ? Date.parse(to) + beside : Infinity];
+    add("missing", "Changes missing", reason, ends[0], ends[1]);
+  }
+  for (const { first_day: first, last_day: last, reason } of quality.unavailable) {
+    const ends = [first ? startOf(first, zone) : -Infinity, last ? startOf(plusDays(last, 1), zone) : Infinity];
+    add("unavailable", "Unavailable", reason, ends[0], ends[1]);
+  }
+  if (quality.missing_more || quality.unavailable_more || (!quality.exact && !marks.length)) {
+    add("missing", "Not exact", "more is missing than the answer lists");
+  }
+  if (isOld(quality)) {
+    const asOf = Date.parse(quality.as_of ?? "");
+    const reason = asOf > 0 ? `nothing newer than ${written(asOf, "hour", zone)} is counted` : "its age is not known";
+    add("old", "Old", reason, asOf > 0 ? now - (quality.age_ms ?? 0) : -Infinity, Infinity);
+  }
+  if (quality.served_by.includes("precomputed")) {
+    add("fallback", "Precomputed", "the cold tier is unavailable; this answer was computed before");
+  }
+  for (const [tier, mode] of Object.entries(quality.modes)) {
+    const sources = quality.served_by.map((it) => SOURCES[it] ?? it).join(" and ") || "nowhere";
+    const reason = (mode === "degraded" && WITHOUT[tier]) || `these numbers are from ${sources}`;
+    if (mode !== "normal") {
+      marks.push({ kind: "fallback", from: -Infinity, to: Infinity, label: `${tier} is ${mode}`, reason });
+    }
+  }
+  return marks;
+}
+
+/** @param {Quality} quality */
+export function isOld(quality) {
+  return (quality.age_ms ?? 0) > OLD_MS;
+}
+
+/** Are the numbers of this time in doubt? @param {Mark[]} marks @param {number} from @param {number} to */
+export function doubtsAt(marks, from, to) {
+  return marks.filter((it) => it.kind !== "fallback" && it.from < to && from < it.to);
+}
+
+/** A level and a few words; never a colour alone. @param {Quality} quality @returns {[string, string]} */
+export function verdictOf(quality) {
+  const seconds = Math.round((quality.age_ms ?? 0) / 1000);
+  const age = seconds < 120
+    ? `${seconds} s`
+    : seconds < 7200
+    ? `${Math.round(seconds / 60)} min`
+    : `${Math.round(seconds / 3600)} h`;
+  if (!quality.exact) return ["warn", "▲ Not exact"];
+  if (isOld(quality)) return ["bad", `✖ ${age} old`];
+  return ["good", seconds < 3 ? "✓ Exact, live" : `✓ Exact as of ${age} ago`];
+}

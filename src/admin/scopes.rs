@@ -1,0 +1,108 @@
+//! Scopes: which one a request needs, and what a token with some of them is granted. Pure.
+//!
+//! Invariant: a route that is not named needs `operate` to be read, and `admin` to be changed. What needs no token has no data.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use chrono_tz::Tz;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::rpc::caller::{Caller, KeySet};
+
+/// What a token may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TokenScope {
+    /// Everything.
+    Admin,
+    /// See the cluster's state, and change it: modes, drains, orders to sources.
+    Operate,
+    Ingest,
+    /// Ask for results.
+    Query,
+    /// Ask for rows of tables, too.
+    Rows,
+}
+
+/// What a valid token allows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Grant {
+    pub caller: Arc<Caller>,
+    pub scopes: Arc<[TokenScope]>,
+    pub valid_ms: Range<i64>,
+}
+
+impl TokenScope {
+    /// The scopes of which a request needs one. Empty for probes and the pages' own files.
+    pub fn needed(method: &str, path: &str) -> &'static [Self] {
+        match path {
+            "/livez" | "/readyz" | "/login" | "/logout" | "/explore" => &[],
+            _ if path.starts_with("/assets/") => &[],
+            _ if path.starts_with("/api/v1/ingest/") => &[Self::Ingest],
+            "/api/v1/query" | "/api/v1/metrics-catalog" | "/api/v1/session" | "/openapi.json" => {
+                &[Self::Query, Self::Rows]
+            }
+            // Operators see all queries, others their own.
+            "/api/v1/queries" => &[Self::Query, Self::Rows, Self::Operate],
+            _ if path == "/docs" || path.starts_with("/docs/") => &[Self::Query],
+            // A backup has all rows.
+            _ if path.starts_with("/api/v1/backup") => &[Self::Admin],
+            _ if method == "GET" => &[Self::Operate],
+            _ if ["/api/v1/tiers/", "/api/v1/nodes/", "/api/v1/sources/", "/api/v1/queries/"]
+                .iter()
+                .any(|it| path.starts_with(it)) =>
+            {
+                &[Self::Operate]
+            }
+            _ => &[Self::Admin],
+        }
+    }
+
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Admin, Self::Operate, Self::Ingest, Self::Query, Self::Rows].into_iter().find(|it| it.name() == name)
+    }
+
+    /// Only these can be kept to some partition keys.
+    pub fn is_for_queries(self) -> bool {
+        matches!(self, Self::Query | Self::Rows)
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Admin => "admin",
+            Self::Operate => "operate",
+            Self::Ingest => "ingest",
+            Self::Query => "query",
+            Self::Rows => "rows",
+        }
+    }
+}
+
+impl Grant {
+    /// Tokens with the same `tenant` share their limits.
+    pub fn new(
+        tenant: &[&str; 2],
+        name: &str,
+        scopes: Arc<[TokenScope]>,
+        only: Option<KeySet>,
+        timezone: Option<Tz>,
+    ) -> Self {
+        let has = |scope| scopes.contains(&scope) || scopes.contains(&TokenScope::Admin);
+        let digest = Sha256::digest(tenant.join(":"));
+        let caller = Caller {
+            tenant: digest.first_chunk().map(|bytes| u64::from_le_bytes(*bytes)),
+            name: name.to_owned(),
+            is_operator: has(TokenScope::Operate) && only.is_none(),
+            sees_rows: has(TokenScope::Rows),
+            only,
+            timezone,
+        };
+        Self { caller: Arc::new(caller), scopes, valid_ms: i64::MIN..i64::MAX }
+    }
+
+    pub fn has_one_of(&self, needs: &[TokenScope]) -> bool {
+        self.scopes.iter().any(|scope| needs.contains(scope) || *scope == TokenScope::Admin)
+    }
+}

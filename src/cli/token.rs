@@ -1,0 +1,121 @@
+//! `holdfast token`: signs a token with the configuration's secret, or with a private key.
+//!
+//! Invariant: it prints no token whose claims a node would refuse.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use serde::Serialize;
+
+use super::config::File;
+use super::failure::{CommandFailure, Exit};
+use super::{Outcome, output};
+use crate::admin::scopes::TokenScope;
+use crate::admin::signed_tokens::{ALL_KEYS, ClaimedKeys, Claims, VerifyingKey};
+use crate::config::Loaded;
+use crate::model::units::Millis;
+use crate::rpc::caller::KeySetting;
+use crate::runtime::clock::Clock;
+
+/// Sign a token, e.g. `holdfast token --sub merchant-42 --key 42 --config holdfast.toml`.
+#[derive(Debug, Args)]
+pub struct TokenArgs {
+    /// Who it is for. Tokens of one subject share their query limits.
+    #[arg(long, value_name = "NAME")]
+    sub: String,
+    /// A partition key that it may see, such as a merchant's number. Repeat it for a chain of shops.
+    #[arg(long = "key", value_name = "KEY", allow_negative_numbers = true)]
+    keys: Vec<String>,
+    /// It may see all partition keys.
+    #[arg(long, conflicts_with = "keys")]
+    all_keys: bool,
+    /// query, rows, ingest, operate or admin. Repeat it for several.
+    #[arg(long = "scope", value_name = "SCOPE", default_value = "query", value_delimiter = ' ', value_parser = scope)]
+    scopes: Vec<TokenScope>,
+    /// It expires after this time.
+    #[arg(long, default_value = "1h", value_name = "DURATION")]
+    expires_in: Millis,
+    /// The zone of the merchant's clocks, e.g. Asia/Shanghai.
+    #[arg(long, value_name = "ZONE")]
+    timezone: Option<String>,
+    /// Sign with this RSA or P-256 key (PEM), not with [http.jwt] secret.
+    #[arg(long, value_name = "FILE")]
+    private_key: Option<PathBuf>,
+    /// The key's name in a JSON Web Key Set.
+    #[arg(long, value_name = "NAME", requires = "private_key")]
+    kid: Option<String>,
+    #[command(flatten)]
+    file: File,
+}
+
+#[derive(Serialize)]
+struct Payload<'a> {
+    #[serde(flatten)]
+    claims: Claims,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    iss: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    aud: Option<&'a str>,
+}
+
+fn scope(name: &str) -> Result<TokenScope, &'static str> {
+    TokenScope::named(name).ok_or("known are query, rows, ingest, operate and admin")
+}
+
+impl TokenArgs {
+    pub fn run(self) -> Outcome {
+        let (loaded, claims) = (self.file.load()?, self.claims());
+        claims.grant().map_err(|reason| {
+            let way_out = if claims.keys.is_none() { "; give --key KEY or --all-keys" } else { "" };
+            CommandFailure::new(Exit::Usage, format!("such a token would be refused: {reason}{way_out}"))
+        })?;
+        let (algorithm, key) = self.signing_key(&loaded)?;
+        let jwt = &loaded.config.http.jwt;
+        let payload = Payload { claims, iss: jwt.issuer.as_deref(), aud: jwt.audience.as_deref() };
+        let mut header = Header::new(algorithm);
+        header.kid = self.kid;
+        let token = jsonwebtoken::encode(&header, &payload, &key);
+        output::print(
+            token.map_err(|error| CommandFailure::failed(format!("cannot sign with this key: {error}")))? + "\n",
+        )
+    }
+
+    fn claims(&self) -> Claims {
+        let keys = match self.keys.as_slice() {
+            [] => self.all_keys.then(|| ClaimedKeys::All(ALL_KEYS.into())),
+            keys => Some(ClaimedKeys::Listed(keys.iter().cloned().map(KeySetting::Text).collect())),
+        };
+        Claims {
+            sub: KeySetting::Text(self.sub.clone()),
+            exp: (Clock::System.now_ms().saturating_add(self.expires_in.as_i64()) / 1_000).into(),
+            nbf: None,
+            scope: self.scopes.iter().map(|scope| scope.name()).collect::<Vec<_>>().join(" "),
+            keys,
+            timezone: self.timezone.clone(),
+        }
+    }
+
+    fn signing_key(&self, loaded: &Loaded) -> Result<(Algorithm, EncodingKey), CommandFailure> {
+        if let Some(file) = &self.private_key {
+            let unusable = |reason: String| CommandFailure::failed(format!("cannot use {}: {reason}", file.display()));
+            let pem = std::fs::read(file).map_err(|error| unusable(error.to_string()))?;
+            let rsa = EncodingKey::from_rsa_pem(&pem).map(|key| (Algorithm::RS256, key));
+            let key = rsa.or_else(|_| EncodingKey::from_ec_pem(&pem).map(|key| (Algorithm::ES256, key)));
+            return key.map_err(|_| {
+                unusable("a private key of RSA or P-256 is needed, as `openssl genpkey` writes it".into())
+            });
+        }
+        let unusable =
+            |reason: String| CommandFailure::new(Exit::InvalidConfig, format!("[http.jwt] secret: {reason}"));
+        let secret = loaded.config.http.jwt.secret.as_ref();
+        let secret = secret
+            .ok_or_else(|| unusable("there is none; give the cluster's --config FILE, or --private-key FILE".into()))?;
+        let secret = secret.reveal(&loaded.folder).map_err(|error| unusable(error.to_string()))?;
+        VerifyingKey::of_secret(&secret).map_err(unusable)?;
+        Ok((
+            Algorithm::HS256,
+            EncodingKey::from_secret(secret.as_bytes()).map_err(|error| unusable(error.to_string()))?,
+        ))
+    }
+}

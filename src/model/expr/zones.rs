@@ -1,0 +1,101 @@
+//! `at time zone` and `convert_tz`: times by other clocks than the cluster's.
+//!
+//! Invariant: there is one type of time, the instant. The result is the instant at which the cluster's clocks show what the other
+//! zone's show, so that `date`, `hour` and `to_char` give that zone's. Forms that databases read in different ways are refused.
+
+use arrow::datatypes::DataType;
+use sqlparser::ast::{self, Value};
+
+use super::compile::Compiler;
+use super::node::{ExprNode, TypedExpr};
+use super::types::TIMESTAMP;
+use crate::model::sql_error::SqlError;
+use crate::model::window::Calendar;
+
+#[derive(Debug, Clone)]
+pub(super) struct ZoneChange {
+    /// What the cluster's clocks show is read as a time of this zone. `None`: the instant is meant.
+    pub from: Option<Calendar>,
+    pub to: Calendar,
+}
+
+impl ZoneChange {
+    /// The instant that is meant.
+    pub fn instant(&self, at_us: i64, cluster: &Calendar) -> i64 {
+        self.from.as_ref().map_or(at_us, |from| from.instant_of_local(cluster.local_of(at_us)))
+    }
+
+    pub fn apply(&self, at_us: i64, cluster: &Calendar) -> i64 {
+        cluster.instant_of_local(self.to.local_of(self.instant(at_us, cluster)))
+    }
+}
+
+impl Compiler<'_> {
+    pub(super) fn at_time_zone(
+        &mut self,
+        of: &ast::Expr,
+        zone: &ast::Expr,
+        ast: &ast::Expr,
+    ) -> Result<TypedExpr, SqlError> {
+        let (typed, name) = (self.time(of)?, self.zone_name(zone)?);
+        if is_clock_time(&typed) {
+            // Postgres converts such a time the other way round.
+            return self.fail(of, "this is a time without a zone; say which it has: convert_tz(…, 'FROM', 'TO')");
+        }
+        if offset_us(name).is_some() {
+            // Postgres takes '+08:00' for eight hours behind UTC.
+            return self.fail(zone, "databases differ in what an offset means here; name the zone, or use convert_tz");
+        }
+        self.change_zone(typed, ZoneChange { from: None, to: self.calendar(zone)? }, ast)
+    }
+
+    pub(super) fn convert_tz(
+        &mut self,
+        of: &ast::Expr,
+        from: &ast::Expr,
+        to: &ast::Expr,
+        ast: &ast::Expr,
+    ) -> Result<TypedExpr, SqlError> {
+        let typed = self.time(of)?;
+        self.change_zone(typed, ZoneChange { from: Some(self.calendar(from)?), to: self.calendar(to)? }, ast)
+    }
+
+    fn change_zone(&self, of: TypedExpr, change: ZoneChange, ast: &ast::Expr) -> Result<TypedExpr, SqlError> {
+        let nullable = of.nullable;
+        self.make(ExprNode::ChangeZone(change, Box::new(of)), TIMESTAMP, nullable, ast)
+    }
+
+    fn zone_name<'e>(&self, zone: &'e ast::Expr) -> Result<&'e str, SqlError> {
+        match zone {
+            ast::Expr::Value(ast::ValueWithSpan { value: Value::SingleQuotedString(name), .. }) => Ok(name),
+            _ => self.fail(zone, "a zone in quotes is needed here, like 'Asia/Shanghai'"),
+        }
+    }
+
+    fn calendar(&self, zone: &ast::Expr) -> Result<Calendar, SqlError> {
+        let name = self.zone_name(zone)?;
+        match offset_us(name) {
+            Some(offset_us) => Ok(Calendar::fixed(name, offset_us)),
+            None => Calendar::shared(name).or_else(|error| self.fail(zone, error.to_string())),
+        }
+    }
+}
+
+/// Was it made from what some clocks show, and not from an instant?
+fn is_clock_time(time: &TypedExpr) -> bool {
+    match &time.node {
+        ExprNode::LocalTime(_) | ExprNode::ChangeZone(..) => true,
+        ExprNode::Convert(from) if matches!(from.data_type, DataType::Date32 | DataType::Utf8) => true,
+        node => node.children().into_iter().any(|part| part.data_type == TIMESTAMP && is_clock_time(part)),
+    }
+}
+
+/// `+08:00` or `-3:30`, in MySQL's range.
+fn offset_us(text: &str) -> Option<i64> {
+    let (sign, rest) =
+        text.strip_prefix('+').map(|rest| (1, rest)).or(text.strip_prefix('-').map(|rest| (-1, rest)))?;
+    let (hours, minutes) = rest.split_once(':')?;
+    let number = |digits: &str| digits.parse::<u8>().ok().filter(|_| !digits.starts_with('+')).map(i64::from);
+    let (hours, minutes) = (number(hours)?, number(minutes).filter(|minutes| *minutes < 60)?);
+    (hours * 60 + minutes <= 14 * 60).then_some(sign * (hours * 60 + minutes) * 60_000_000)
+}

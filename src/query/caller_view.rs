@@ -1,0 +1,87 @@
+//! What a query means for its caller: which partition keys it reads, and what time it is. Pure.
+//!
+//! Invariant: no block of a key that the caller may not see is read, whatever the query says. A time zone that is not used is told.
+
+use super::QueryError;
+use super::asked_days::AskedDays;
+use super::retention::RetentionCut;
+use super::sql::plan::{BoundPlan, QueryPlan};
+use super::sql::plan_cache::PreparedQuery;
+use crate::model::catalog::Catalog;
+use crate::model::id::{Key, KeyValue};
+use crate::model::schema::{ColumnType, Table};
+use crate::model::window::Calendar;
+use crate::rpc::caller::{Caller, KeySet};
+
+/// A plan's constants for one caller at one time.
+#[derive(Debug)]
+pub struct CallerView {
+    pub bound: BoundPlan,
+    pub cut: Option<RetentionCut>,
+    /// What `now()` is.
+    pub now_us: i64,
+    /// Also those that are not kept.
+    pub days: AskedDays,
+}
+
+impl CallerView {
+    pub fn of(prepared: &PreparedQuery, catalog: &Catalog, caller: &Caller, now_us: i64) -> Result<Self, QueryError> {
+        let (plan, calendar) = (&prepared.plan, catalog.calendar());
+        let own_now_us = match caller.timezone.filter(|_| plan.table.metric.zone_by.is_some()) {
+            // Windows show each row's own clocks as if they were the cluster's, and so must the time.
+            Some(zone) => calendar.instant_of_local(Calendar::of_zone(zone).local_of(now_us)),
+            None => now_us,
+        };
+        let mut bound = prepared.bind(&prepared.context(catalog, own_now_us))?;
+        if let Some(only) = &caller.only {
+            bound.scan.keep_only(keys_in(&plan.table.metric.table, only)?);
+        }
+        let days = AskedDays::of(&bound.scan.days, calendar.day_of(own_now_us));
+        // Days expire by the cluster's clocks.
+        let cut = RetentionCut::apply(plan, &mut bound.scan, &prepared.context(catalog, now_us));
+        Ok(Self { bound, cut, now_us: own_now_us, days })
+    }
+}
+
+/// The keys as values of the table's partition column, sorted.
+fn keys_in(table: &Table, only: &KeySet) -> Result<Vec<Key>, QueryError> {
+    let column = &table.columns[table.partition_by];
+    let key = |key: &Key| match (key.value(), column.kind) {
+        (KeyValue::Int(value), ColumnType::Text) => Ok(Key::text(&value.to_string())),
+        (KeyValue::Text(text), ColumnType::Int) => {
+            Err(QueryError::Keys(format!("the key '{text}' is no whole number, as {} is", column.name)))
+        }
+        _ => Ok(key.clone()),
+    };
+    let mut keys = only.keys().iter().map(key).collect::<Result<Vec<_>, _>>()?;
+    keys.sort_unstable();
+    Ok(keys)
+}
+
+/// A token's keys hold for every table, so they must mean one thing. Tables may be added long after the token was made.
+pub fn check_token_keys(catalog: &Catalog, token: &Caller) -> Result<(), QueryError> {
+    let mut columns = catalog.tables().iter().map(|table| &table.columns[table.partition_by].name);
+    let (Some(_), Some(first)) = (&token.only, columns.next()) else { return Ok(()) };
+    match columns.find(|other| *other != first) {
+        Some(other) => Err(QueryError::Keys(format!(
+            "tables are partitioned by {first} and by {other}, so a token's keys would mean two different things"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Says so if times in the query do not go by the clocks that its caller would expect.
+pub fn note_on_clocks(plan: &QueryPlan, caller: &Caller, calendar: &Calendar) -> Option<String> {
+    let (table, cluster) = (&plan.table.name, calendar.name());
+    match (plan.table.metric.zone_by, caller.timezone) {
+        (Some(_), None) if plan.depends_on_now() || plan.rows_depend_on_now() => Some(format!(
+            "now() and current_date go by {cluster}, but {table} by each row's own clocks; give the merchant's \"timezone\" in the \
+             request or the token"
+        )),
+        (None, Some(zone)) if zone.name() != cluster => Some(match plan.table.is_of_rows() {
+            true => format!("dates and hours go by {cluster}, not by {zone}; for those, write … at time zone '{zone}'"),
+            false => format!("{table} and current_date go by {cluster}, not by {zone}: its metric has no zone_by"),
+        }),
+        _ => None,
+    }
+}

@@ -1,0 +1,151 @@
+//! `GET /api/v1/metrics-catalog`: tables, metrics and their columns, for programs.
+//!
+//! Invariant: it has definitions only. A condition on the partition key is shown only to callers who may see all keys.
+
+use std::sync::Arc;
+
+use actix_web::{HttpMessage, HttpRequest, web};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::query_service::QueryService;
+use super::sql::column_meaning::combined;
+use crate::model::catalog::Catalog;
+use crate::model::expr::type_name;
+use crate::model::metric::{Metric, MetricTable};
+use crate::model::schema::ColumnType;
+use crate::rpc::caller::Caller;
+
+/// A column with its type: int, decimal(p,s), double, text, bool, timestamp or date.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ColumnDocument {
+    pub name: String,
+    #[serde(rename = "type")]
+    pub kind: String,
+}
+
+/// Everything that can be queried, and its definitions.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct CatalogDocument {
+    /// Hours and days begin by its clocks.
+    pub timezone: String,
+    pub tables: Vec<TableDocument>,
+    pub metrics: Vec<MetricDocument>,
+    /// The tables that queries name in `from`.
+    pub metric_tables: Vec<MetricTableDocument>,
+}
+
+/// A source table.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct TableDocument {
+    pub name: String,
+    pub key: Vec<String>,
+    pub partition_by: String,
+    pub time: String,
+    pub columns: Vec<ColumnDocument>,
+}
+
+/// A metric.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct MetricDocument {
+    pub name: String,
+    pub table: String,
+    /// The partition key first.
+    pub group_by: Vec<String>,
+    pub select: Vec<AggregateDocument>,
+    #[schema(value_type = Vec<String>, example = json!(["hour", "day"]))]
+    pub windows: Vec<&'static str>,
+    /// The condition of the rows that count: `true` if all do. Null: it names partition keys, and the caller may not see all.
+    #[serde(rename = "where")]
+    pub filter: Option<String>,
+    /// The column with the zone by whose clocks a row's windows begin.
+    pub zone_by: Option<String>,
+}
+
+/// One selected aggregate of a metric.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct AggregateDocument {
+    pub name: String,
+    #[schema(value_type = String, example = "sum")]
+    pub function: &'static str,
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The SQL for its value over several rows of a metric table. Null: they do not tell it.
+    #[schema(example = "sum(gmv)")]
+    pub combined: Option<String>,
+}
+
+/// A metric in one window.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct MetricTableDocument {
+    #[schema(example = "gmv_hour")]
+    pub name: String,
+    pub metric: String,
+    #[schema(value_type = String, example = "hour")]
+    pub window: &'static str,
+    pub columns: Vec<ColumnDocument>,
+}
+
+/// Lists tables, metrics and their columns.
+#[utoipa::path(get, path = "/api/v1/metrics-catalog", tag = "query",
+    responses((status = 200, description = "Tables, metrics, columns", body = CatalogDocument)))]
+pub async fn metrics_catalog(request: HttpRequest, service: web::Data<QueryService>) -> web::Json<CatalogDocument> {
+    let sees_all = request.extensions().get::<Arc<Caller>>().is_none_or(|caller| caller.only.is_none());
+    web::Json(CatalogDocument::of(&service.catalog(), sees_all))
+}
+
+impl CatalogDocument {
+    fn of(catalog: &Catalog, sees_all: bool) -> Self {
+        let column = |name: &str, kind: ColumnType| ColumnDocument { name: name.to_owned(), kind: kind.to_string() };
+        let tables = catalog.tables().iter().map(|table| TableDocument {
+            name: table.present_name.to_string(),
+            key: table.key.iter().map(|index| table.columns[*index].name.clone()).collect(),
+            partition_by: table.columns[table.partition_by].name.clone(),
+            time: table.columns[table.time].name.clone(),
+            columns: table.columns.iter().filter(|one| !one.dropped).map(|one| column(&one.name, one.kind)).collect(),
+        });
+        let metrics = catalog.metrics().iter().map(|metric| MetricDocument {
+            name: metric.name.to_string(),
+            table: metric.table.present_name.to_string(),
+            group_by: metric.group.iter().map(|index| metric.table.columns[*index].name.clone()).collect(),
+            select: (metric.aggregates.iter())
+                .map(|aggregate| AggregateDocument {
+                    name: aggregate.name.to_string(),
+                    function: aggregate.function.as_str(),
+                    kind: type_name(&aggregate.output),
+                    combined: combined(metric, aggregate),
+                })
+                .collect(),
+            windows: metric.windows.iter().map(|window| window.as_str()).collect(),
+            filter: (sees_all || !names_keys(metric))
+                .then(|| metric.filter_text.clone().unwrap_or_else(|| "true".into())),
+            zone_by: metric.zone_by.map(|column| metric.table.columns[column].name.clone()),
+        });
+        let metric_tables = catalog.metric_tables().iter().map(|table| MetricTableDocument::of(table));
+        Self {
+            timezone: catalog.calendar().name().to_owned(),
+            tables: tables.collect(),
+            metrics: metrics.collect(),
+            metric_tables: metric_tables.collect(),
+        }
+    }
+}
+
+fn names_keys(metric: &Metric) -> bool {
+    metric.filter.as_ref().is_some_and(|filter| filter.columns().contains(&metric.table.partition_by))
+}
+
+impl MetricTableDocument {
+    fn of(table: &MetricTable) -> Self {
+        let column = |field: &arrow::datatypes::FieldRef| ColumnDocument {
+            name: field.name().clone(),
+            kind: type_name(field.data_type()),
+        };
+        Self {
+            name: table.name.to_string(),
+            metric: table.metric.name.to_string(),
+            window: table.window.as_str(),
+            columns: table.schema.fields().iter().map(column).collect(),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The part of `query_service` that moves long work off the HTTP workers, where it would hold up small queries.
+//!
+//! Invariant: such work of a token runs only in one of its client's turns.
+
+use std::sync::Arc;
+
+use tokio::task::spawn_blocking;
+
+use super::QueryError;
+use super::bound_query_service::{BoundQuery, NotedRows};
+use super::client_turns_service::ClientTurn;
+use super::query_service::{QueryRequest, QueryService};
+use super::read::reading::PartitionRead;
+use super::sql::parameters::QueryText;
+use super::sql::plan_cache::{PlanCache, PreparedQuery};
+use crate::rpc::caller::Caller;
+
+/// To run a query over so many stored bytes takes long, and so does planning a text of so many.
+const LONG_READ_BYTES: usize = 256 << 10;
+const LONG_TEXT_BYTES: usize = 4 << 10;
+
+impl QueryService {
+    pub(super) fn is_long(&self, reads: &[PartitionRead]) -> bool {
+        reads.iter().map(PartitionRead::block_count).sum::<usize>() >= self.settings().offload_blocks
+            || reads.iter().map(PartitionRead::stored_bytes).sum::<usize>() >= LONG_READ_BYTES
+    }
+
+    /// Without tokens every client is the operator, and nobody has to be kept from anybody.
+    pub(super) async fn turn(&self, request: QueryRequest<'_>, caller: &Caller) -> Option<Arc<ClientTurn>> {
+        caller.tenant?;
+        Some(Arc::new(self.turns.take(request.client).await))
+    }
+
+    pub(super) async fn prepare(
+        &self,
+        plans: &Arc<PlanCache>,
+        request: QueryRequest<'_>,
+        caller: &Caller,
+    ) -> Result<Arc<PreparedQuery>, QueryError> {
+        if request.text.size() < LONG_TEXT_BYTES {
+            return plans.prepare(request.text);
+        }
+        let (plans, sql, params) = (plans.clone(), request.text.sql.to_owned(), request.text.params.map(str::to_owned));
+        let turn = self.turn(request, caller).await;
+        off_thread(turn, move || plans.prepare(QueryText { sql: &sql, params: params.as_deref() })).await
+    }
+
+    pub(super) async fn offload(
+        &self,
+        query: &BoundQuery,
+        reads: Vec<PartitionRead>,
+        turn: Option<Arc<ClientTurn>>,
+    ) -> Result<NotedRows, QueryError> {
+        let (query, catalog, reader) = (query.clone(), self.catalog(), self.reader.clone());
+        off_thread(turn, move || query.rows(&reads, &catalog, &reader)).await
+    }
+}
+
+/// Keeps the turn until the work ends, even if its query is cancelled before.
+async fn off_thread<T: Send + 'static>(
+    turn: Option<Arc<ClientTurn>>,
+    work: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
+) -> Result<T, QueryError> {
+    let running = spawn_blocking(move || (work(), turn).0);
+    running.await.map_err(|error| QueryError::Internal(error.to_string()))?
+}

@@ -1,0 +1,240 @@
+//! `/explore` as merchants and analysts use it, on a real `holdfast up`.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+use std::time::SystemTime;
+
+use chrono::{DateTime, TimeDelta, Utc};
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::browser::Browser;
+use crate::stories::assert_clean;
+
+const HOLDFAST: &str = env!("CARGO_BIN_EXE_holdfast");
+const SETTLED: &str = "document.getElementById('main')?.ariaBusy === 'false'";
+
+/// A metric that cannot be computed over the channel `broken`, so that changes are missing.
+const CONFIG: &str = r#"
+[cluster]
+partitions = 4
+timezone = "Asia/Kolkata"
+[http.jwt]
+secret = { file = "jwt.secret" }
+[[metric]]
+name = "gmv"
+table = "orders"
+where = "cast(case when channel = 'broken' then channel else '1' end as int) = 1"
+group_by = ["channel"]
+select = ["count(*) as orders", "sum(amount) as gmv", "avg(amount) as basket", "count(distinct buyer_id) as buyers"]
+windows = ["hour", "day"]
+"#;
+
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Starts it, and returns the first address that it prints.
+fn start(command: &mut Command) -> (Process, String) {
+    let mut process = Process(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts"));
+    let mut lines = BufReader::new(process.0.stdout.take().expect("piped")).lines().map_while(Result::ok);
+    let url = lines.find_map(|line| Some(line[line.find("http://")?..].to_owned())).expect("an address");
+    (process, url)
+}
+
+struct Shop {
+    _server: Process,
+    folder: TempDir,
+    /// Without a slash at its end.
+    url: String,
+}
+
+impl Shop {
+    /// Merchant 1 has sold 100 + 20 + 3 three days ago and 50 ten days ago; merchant 2 has sold 7,000.
+    fn start(more: &str) -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
+        std::fs::write(folder.path().join("jwt.secret"), "the secret of this test, long enough").expect("a file");
+        std::fs::write(folder.path().join("holdfast.toml"), [more, CONFIG].concat()).expect("a file");
+        let up = ["up", "--http", "127.0.0.1:0", "--config", "holdfast.toml"];
+        let (server, url) = start(Command::new(HOLDFAST).args(up).current_dir(&folder));
+        let shop = Self { _server: server, folder, url: url.trim_end_matches('/').to_owned() };
+        shop.sell(&[
+            (1, 1, "<script>alert(1)</script>", 100, 3),
+            (2, 1, "=1+1", 20, 3),
+            (3, 1, "it's", 3, 3),
+            (4, 1, "web", 50, 10),
+        ]);
+        shop.sell(&[(1, 2, "secret channel", 7_000, 2)]);
+        shop
+    }
+
+    fn token(&self, arguments: &str) -> String {
+        let mut command = Command::new(HOLDFAST);
+        let output = command
+            .args(["token", "--config", "holdfast.toml"])
+            .args(arguments.split(' '))
+            .current_dir(&self.folder)
+            .output();
+        String::from_utf8(output.expect("it runs").stdout).expect("a token").trim().to_owned()
+    }
+
+    fn run(&self, arguments: &[&str], input: &str) {
+        let mut command = Command::new(HOLDFAST);
+        command
+            .args(arguments)
+            .env("HOLDFAST_SERVER", &self.url)
+            .env("HOLDFAST_TOKEN", self.token("--sub boss --scope admin --all-keys"));
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("it runs");
+        child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("it reads");
+        assert!(child.wait().expect("it ends").success(), "{arguments:?}");
+    }
+
+    /// Order, merchant, channel, amount, days ago.
+    fn sell(&self, orders: &[(u8, u8, &str, u32, i64)]) {
+        let line = |(order, merchant, channel, amount, days): &(u8, u8, &str, u32, i64)| {
+            format!(
+                "{order},{merchant},{channel},{amount},{order},{}\n",
+                (DateTime::<Utc>::from(SystemTime::now()) - TimeDelta::days(*days)).format("%FT%TZ")
+            )
+        };
+        let lines: String = orders.iter().map(line).collect();
+        self.run(
+            &["ingest", "orders", "-", "--no-wait"],
+            &format!("order_id,merchant_id,channel,amount,buyer_id,paid_at\n{lines}"),
+        );
+    }
+}
+
+fn shows(browser: &mut Browser, selector: &str, text: &str) {
+    browser.until(&format!(
+        "document.querySelector({})?.textContent.includes({}) === true",
+        json!(selector),
+        json!(text)
+    ));
+}
+
+fn click(browser: &mut Browser, selector: &str, text: &str) {
+    let found = format!(
+        "[...document.querySelectorAll({})].find((it) => it.textContent.includes({}))",
+        json!(selector),
+        json!(text)
+    );
+    browser.until(&format!("((button) => (button?.click(), button !== undefined))({found})"));
+}
+
+/// The total of the value in the chart.
+const TOTAL: &str = "#figures [aria-pressed=true]";
+
+#[test]
+fn an_analyst_logs_in_filters_compares_drills_down_and_shares() {
+    let (shop, mut browser) = (Shop::start(""), Browser::start());
+    browser.size(1280, 900);
+    browser.open(&format!("{}/explore?window=day", shop.url));
+    browser.until("location.pathname === '/login' && document.readyState === 'complete'");
+    let log_in = |browser: &mut Browser, token: &str| {
+        browser
+            .value(&format!("document.getElementById('token').value = {}; document.forms[0].submit()", json!(token)));
+    };
+    log_in(&mut browser, "wrong");
+    shows(&mut browser, ".refused", "no token of this cluster");
+    browser.picture("login");
+    log_in(&mut browser, &shop.token("--sub analyst --scope rows --all-keys"));
+    shows(&mut browser, TOTAL, "7,123.00");
+    assert_eq!(browser.value("document.cookie"), "");
+    // The browser has complained of the two answers with 401.
+    browser.complaints.clear();
+
+    click(&mut browser, "#leaders button", "123.00");
+    shows(&mut browser, TOTAL, "gmv123.00↑ 146%");
+    shows(&mut browser, "#figures", "basket41.00");
+    shows(&mut browser, "#breakdown", "<script>alert(1)</script>100.00=1+120.00");
+    click(&mut browser, "#breakdown button", "it's");
+    shows(&mut browser, TOTAL, "gmv3.00");
+    click(&mut browser, "#filters button", "it's");
+    browser.until(SETTLED);
+    browser.value("document.getElementById('chart').focus()");
+    ["End", "ArrowLeft", "ArrowLeft", "ArrowLeft"].into_iter().for_each(|key| browser.key(key));
+    shows(&mut browser, "#tip", "123.00");
+    browser.key("Enter");
+    shows(&mut browser, "#rows-answer", "3 rows");
+    shows(&mut browser, "#rows-answer", "<script>alert(1)</script>");
+
+    let shared = browser.value("location.href");
+    browser.open(shared.as_str().expect("an address"));
+    shows(&mut browser, "#rows-answer", "3 rows");
+    shows(&mut browser, TOTAL, "gmv123.00");
+    browser.value("URL.createObjectURL = (file) => (file.text().then((text) => window.saved = text), '#'); HTMLAnchorElement.prototype.click = () => {}");
+    click(&mut browser, "#rows-download", "CSV");
+    browser.until("window.saved?.includes(\",'=1+1,\") === true");
+    click(&mut browser, "#sql-form button", "Run");
+    shows(&mut browser, "#sql-answer", "123.00");
+    browser.value("document.getElementById('sql').value = 'select max(channel), sum(gmv) * 2 from gmv_day'");
+    click(&mut browser, "#sql-form button", "Run");
+    shows(&mut browser, "#sql-answer", "web346.00");
+
+    shop.sell(&[(5, 1, "web", 1_000, 0)]);
+    shows(&mut browser, TOTAL, "gmv1,123.00");
+    browser.size(390, 800);
+    browser.until("document.documentElement.scrollWidth <= 390");
+    assert_clean(&browser, &shop.url);
+}
+
+#[test]
+fn the_chart_says_what_is_missing_where_and_what_stands_in() {
+    let (shop, mut browser) = (Shop::start(""), Browser::start());
+    browser.size(1280, 900);
+    browser.open(&format!("{}/explore#token={}", shop.url, shop.token("--sub shop --key 1")));
+    shows(&mut browser, TOTAL, "gmv123.00");
+    shows(&mut browser, "#verdict", "✓ Exact");
+    assert_eq!(browser.value("location.hash + document.body.textContent.includes('secret channel')"), "false");
+    for tier in ["mq", "kv", "hot", "cache", "cold"] {
+        shop.run(&["tier", tier, "degraded"], "");
+        shows(&mut browser, "#reasons", &format!("{tier} is degraded"));
+        shows(&mut browser, TOTAL, "gmv123.00");
+        shop.run(&["tier", tier, "auto"], "");
+        browser.until("document.getElementById('reasons').textContent === ''");
+    }
+    // Is anything drawn high above the line, five days ago and one day ago?
+    let is_marked = "[0.25, 0.85].map((at) => ((it) => it.getContext('2d').getImageData(it.width * at, 90, 1, 9).data.reduce((a, b) => a + b) > 0)(document.querySelector('canvas')))";
+    browser.open(&format!("{}/explore?compare=no&window=day#token={}", shop.url, shop.token("--sub shop --key 1")));
+    shop.sell(&[(6, 1, "broken", 1, 5)]);
+    shows(&mut browser, "#reasons .missing", "cannot be computed over some rows");
+    shows(&mut browser, TOTAL, "Not exact");
+    browser.until(&format!("String({is_marked}) === 'true,false'"));
+    browser.picture("explore-missing");
+    assert_clean(&browser, &shop.url);
+    drop(shop);
+    shows(&mut browser, "#reasons .old", "the server does not answer");
+    browser.picture("explore-lost");
+}
+
+#[test]
+fn the_example_dashboard_asks_from_its_own_site_and_embeds_its_merchants_chart() {
+    let port = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr()).expect("a free port").port();
+    let shop = Shop::start(&format!("[http]\ncors_origins = ['http://127.0.0.1:{port}']"));
+    shop.sell(&[(7, 1, "app", 9, 0), (7, 2, "app", 800, 0)]);
+    let mut browser = Browser::start();
+    browser.open(&format!("{}/explore#token={}", shop.url, shop.token("--sub shop --key 1")));
+    shows(&mut browser, TOTAL, "gmv132.00");
+    let backend = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/merchant-dashboard/backend.py");
+    let (_backend, site) =
+        start(Command::new(backend).args(["jwt.secret", &port.to_string(), &shop.url]).current_dir(&shop.folder));
+    browser.size(1280, 1000);
+    browser.open(&site);
+    shows(&mut browser, "#today", "today: 1, worth 9.00.");
+    let frame = browser.call("Page.getFrameTree", json!({}))["frameTree"]["childFrames"][0]["frame"]["id"].clone();
+    browser.until("parseInt(document.querySelector('iframe').style.height) > 500");
+    browser.enter(&frame);
+    shows(&mut browser, TOTAL, "gmv182.00");
+    assert_eq!(
+        browser.value("['top', 'leaders', 'key-field'].every((id) => document.getElementById(id).hidden)"),
+        true
+    );
+    browser.picture("dashboard");
+}

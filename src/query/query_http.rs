@@ -39,8 +39,9 @@ const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
 /// Larger answers are serialized on a thread of their own, not on an HTTP worker.
 const LARGE_ANSWER_ROWS: usize = 500;
-/// In one request.
-const MOST_KEYS: usize = 10_000;
+/// In one request. The query log keeps them.
+const MOST_KEYS: usize = 1_000;
+const MOST_KEY_BYTES: usize = 64 << 10;
 
 /// Adds the query routes. They need `web::Data<QueryService>`.
 pub fn routes(config: &mut web::ServiceConfig) {
@@ -108,10 +109,13 @@ impl QueryBody<'_> {
         if self.keys.is_none() && self.timezone.is_none() {
             return Ok((token, None));
         }
-        if self.keys.as_ref().is_some_and(|keys| keys.len() > MOST_KEYS) {
-            return Err(body_problem(format!("\"keys\" has more than {MOST_KEYS} keys")));
-        }
         let keys = self.keys.as_ref().map(KeySet::new);
+        let listed = keys.as_ref().map_or(&[][..], KeySet::keys);
+        if listed.len() > MOST_KEYS || listed.iter().map(|key| key.as_bytes().len()).sum::<usize>() > MOST_KEY_BYTES {
+            let detail =
+                format!("\"keys\" may have {MOST_KEYS} keys of {MOST_KEY_BYTES} bytes in all; name more in the SQL");
+            return Err(body_problem(detail));
+        }
         let mut caller = keys.as_ref().map_or_else(|| Caller::clone(&token), |keys| token.narrowed(keys));
         if let Some(zone) = &self.timezone {
             caller.timezone = Some(zone.parse().map_err(|_| body_problem(UnknownZone(zone.to_string()).to_string()))?);

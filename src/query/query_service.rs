@@ -323,9 +323,7 @@ impl QueryService {
             accepts_old_cold: false,
             columns,
         };
-        // A query that waits for a request's rows takes its turn only to compute.
-        let is_expensive = request.after.is_none() && query.is_expensive(self.settings());
-        let mut turn = if is_expensive { self.turn(request, caller).await } else { None };
+        let mut turn = if query.is_expensive(self.settings()) { self.turn(request, caller).await } else { None };
         let _broad = if is_broad { self.broad.acquire().await.ok() } else { None };
         loop {
             // The slot for hot is released before the rows are processed, which costs hot nothing.
@@ -361,7 +359,7 @@ impl QueryService {
             let records = reads.iter().filter_map(|read| read.evidence.record.as_ref());
             let owner = records.map(|record| record.version.epoch).max().unwrap_or(0);
             let is_long = self.is_long(&reads);
-            if is_long && turn.is_none() && !is_broad {
+            if is_long && turn.is_none() {
                 turn = self.turn(request, caller).await;
             }
             let rows = match is_long || turn.is_some() {

@@ -133,7 +133,9 @@ fn none_of_100000_merchants_finds_a_row_a_name_or_a_count_of_another() {
         }
         let queries = get("/api/v1/queries").body["queries"].clone();
         assert!(
-            queries.as_array().is_some_and(|all| !all.is_empty() && all.iter().all(|it| it["key"] == own.to_string())),
+            queries
+                .as_array()
+                .is_some_and(|all| !all.is_empty() && all.iter().all(|it| it["key"] == own.to_string().as_str())),
             "{queries}"
         );
         let paths = get("/openapi.json").body["paths"].as_object().expect("routes").clone();

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Opts};
-use reqwest::Client;
 use serde_json::Value;
 
 use crate::known_merchants::now_ms;

@@ -17,6 +17,7 @@ import * as queries from "./queries.js";
 import { address, change, filterName, PRESETS, read } from "./selection.js";
 
 const LEAST_PAUSE_MS = 1000;
+const RETRY_MS = 5000;
 // An open page asks for at most a fifth of the time.
 const PAUSE_FACTOR = 4;
 
@@ -28,7 +29,7 @@ const input = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (ele
 let page = null;
 /** What the chart shows. @type {{search: string, line: Line, before: Line | null, at: number} | null} */
 let drawn = null;
-let [turn, timer] = [0, 0];
+let [turn, timer, tokenTimer, askedForTokenAt] = [0, 0, 0, -RETRY_MS];
 
 function selected() {
   if (!page) throw new Error("the page has not begun");
@@ -252,8 +253,16 @@ function showTrouble(words) {
 
 /** @param {api.Problem} problem */
 function needToken(problem) {
-  if (isEmbedded) parent.postMessage({ holdfast: "token-needed" }, "*");
-  if (isEmbedded || api.hasToken()) showTrouble(`✖ ${api.hasToken() ? problem.message : "Waiting for a token."}`);
+  if (isEmbedded) {
+    // If the host's tokens are refused, it must not be asked without a pause.
+    clearTimeout(tokenTimer);
+    const ask = () => {
+      askedForTokenAt = performance.now();
+      parent.postMessage({ holdfast: "token-needed" }, "*");
+    };
+    tokenTimer = setTimeout(ask, askedForTokenAt + RETRY_MS - performance.now());
+  }
+  if (isEmbedded || api.hasToken()) showTrouble(api.hasToken() ? `✖ ${problem.message}` : "Waiting for a token …");
   else location.replace(`/login?${new URLSearchParams({ next: location.pathname + location.search })}`);
 }
 
@@ -353,7 +362,7 @@ async function begin() {
     if (error instanceof api.Problem && error.status === 401) return needToken(error);
     showTrouble(failure(error).textContent);
     element("logout").hidden = api.hasToken();
-    if (!(error instanceof api.Problem && error.status === 403)) timer = setTimeout(begin, 5 * LEAST_PAUSE_MS);
+    if (!(error instanceof api.Problem && error.status === 403)) timer = setTimeout(begin, RETRY_MS);
   }
 }
 

@@ -122,8 +122,10 @@ impl PlanCache {
         };
         // A plan made for this text alone lives as long as this entry.
         let more_bytes = if params.is_empty() { PLAN_BYTES } else { params.len() * VALUE_BYTES };
-        let (bytes, key) =
-            (text_bytes(&written) + more_bytes, if *key == *written { written.clone() } else { key.into() });
+        let (bytes, key) = (
+            text_bytes(&written) + key.len() + more_bytes,
+            if *key == *written { written.clone() } else { key.into() },
+        );
         let prepared = Arc::new(PreparedQuery::new(written, shared, params, self.catalog.calendar()));
         self.texts.insert(key, prepared.clone(), bytes);
         Ok(prepared)

@@ -15,8 +15,8 @@ use super::sql::parameters::QueryText;
 use super::sql::plan_cache::{PlanCache, PreparedQuery};
 use crate::rpc::caller::Caller;
 
-/// To run a query over so many stored bytes takes long, and so does planning a text of so many.
-const LONG_READ_BYTES: usize = 256 << 10;
+/// To run a query over so many stored bytes takes several times as long as a point query, and so does planning a text of so many.
+const LONG_READ_BYTES: usize = 16 << 10;
 const LONG_TEXT_BYTES: usize = 4 << 10;
 
 impl QueryService {

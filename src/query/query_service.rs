@@ -21,7 +21,7 @@ use super::admission::{AdmissionLimits, ClientId};
 use super::ahead::ahead_service::Ahead;
 use super::bound_query_service::{BoundQuery, read_keys};
 use super::caller_view::{CallerView, note_on_clocks};
-use super::client_turns_service::ClientTurns;
+use super::client_turns_service::{ClientTurn, ClientTurns};
 use super::quality::{Quality, QualityRequirement, ServedBy};
 use super::query_log::{AnsweredQuery, QueryLog};
 use super::read::blocks::{LocalBlocks, ReadKey};
@@ -94,6 +94,8 @@ pub struct QueryResult {
     pub rows: RecordBatch,
     pub quality: Quality,
     pub timing: QueryTiming,
+    /// To write a large answer is part of its cost, so an expensive query keeps its client's turn until this is dropped.
+    pub turn: Option<Arc<ClientTurn>>,
 }
 
 /// Time spent in each phase.
@@ -295,7 +297,7 @@ impl QueryService {
         if let Some(rows) = catalog_listing::answer(request.text.sql, catalog) {
             parameters::bind(request.text, &mut [])?;
             let quality = Quality::current((self.modes)(), started.now_ms);
-            return Ok((QueryResult { rows: rows?, quality, timing: QueryTiming::default() }, 0));
+            return Ok((QueryResult { rows: rows?, quality, timing: QueryTiming::default(), turn: None }, 0));
         }
         let prepared = self.prepare(&plans, request, caller).await?;
         let CallerView { bound, cut, now_us, days } =
@@ -384,7 +386,7 @@ impl QueryService {
                 is_exact: quality.exact,
             };
             self.log.record(started.now_ms, answered);
-            return Ok((QueryResult { rows: rows.rows, quality, timing }, owner));
+            return Ok((QueryResult { rows: rows.rows, quality, timing, turn }, owner));
         }
     }
 

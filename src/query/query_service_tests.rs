@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use arrow::array::AsArray;
 use arrow::datatypes::{Decimal128Type, Int64Type};
+use futures::FutureExt;
 use futures::future::{join_all, pending};
 use proptest::prelude::*;
 
@@ -437,4 +438,22 @@ proptest! {
             }
         });
     }
+}
+
+#[tokio::test]
+async fn a_tenants_expensive_query_waits_for_its_own_answer_and_for_nobody_elses() {
+    let world = World::started().await;
+    world.emit_all(1, &[row(1, 42, "web", 2, 8_800)]).await;
+    let ask = async |tenant: u64, sql: &'static str| {
+        let caller = Arc::new(Caller::for_tests(tenant, None));
+        world.service.answer_for(QueryRequest::plain(sql, ClientId(tenant)), &caller).await.expect("an answer")
+    };
+    let (all, point) = ("select * from gmv_hour", "select * from gmv_hour where merchant_id = 42");
+    let unwritten = ask(1, all).await;
+    let mut second = std::pin::pin!(ask(1, all));
+    assert!(second.as_mut().now_or_never().is_none());
+    assert!(ask(1, point).await.turn.is_none() && ask(2, all).await.turn.is_some());
+    assert!(world.service.turns.take(ClientId(1)).now_or_never().is_none());
+    drop(unwritten);
+    assert_eq!(second.await.rows.num_rows(), 1);
 }

@@ -23,6 +23,7 @@ const FLOOD_CONNECTIONS: usize = 64;
 /// Of each connection of the others, beside a flood: people do not ask as fast as the node answers.
 const PAUSE: Duration = Duration::from_millis(4);
 const ROUND: Duration = Duration::from_secs(3);
+const SETTLE: Duration = Duration::from_secs(30);
 const ROWS: u64 = 400_000;
 /// One merchant has as many rows again, in all hours of these days.
 const LARGE_MERCHANT: u64 = 0;
@@ -77,6 +78,8 @@ pub async fn tenants(rounds: u32) -> Result<()> {
             &json!({ "sql": POINT, "params": [merchant] }).to_string(),
         ));
     }
+    // Until then, both write the files of the days that they have loaded.
+    tokio::time::sleep(SETTLE).await;
     machine::wait_until_idle().await;
     let mut rates = Vec::new();
     for _ in 0..=rounds {

@@ -120,7 +120,7 @@ impl QueryService {
         if request.after.is_some() || quality.check(request.requirement).is_err() {
             return None;
         }
-        Some(QueryResult { rows: kept.rows, quality, timing: QueryTiming::default() })
+        Some(QueryResult { rows: kept.rows, quality, timing: QueryTiming::default(), turn: None })
     }
 
     /// Runs questions ahead, for as long as the node runs.

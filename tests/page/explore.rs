@@ -206,9 +206,10 @@ fn the_chart_says_what_is_missing_where_and_what_stands_in() {
     shop.sell(&[(6, 1, "broken", 1, 5)]);
     shows(&mut browser, "#reasons .missing", "cannot be computed over some rows");
     shows(&mut browser, TOTAL, "Not exact");
+    // Before the pixels are read, of which the browser warns.
+    assert_clean(&browser, &shop.url);
     browser.until(&format!("String({is_marked}) === 'true,false'"));
     browser.picture("explore-missing");
-    assert_clean(&browser, &shop.url);
     drop(shop);
     shows(&mut browser, "#reasons .old", "the server does not answer");
     browser.picture("explore-lost");

@@ -322,6 +322,7 @@ fn the_demo_is_healthy_and_shows_its_rates() {
     browser.until("document.querySelectorAll('#verdict.good, #figures .bad, .pair .bad').length === 1");
     browser.picture("explore");
     browser.value("document.querySelectorAll('.pair, #sql-panel').forEach((it) => it.hidden = true)");
+    browser.size(1240, 830);
     browser.picture("readme");
     browser.value("document.querySelectorAll('.pair, #sql-panel').forEach((it) => it.hidden = false)");
     browser.size(390, 800);
@@ -329,7 +330,8 @@ fn the_demo_is_healthy_and_shows_its_rates() {
     browser.picture("explore-narrow");
     browser.dark(true);
     browser.picture("explore-narrow-dark");
-    browser.value("document.getElementById('drill-cache').click()");
+    // The drill may have ended by itself.
+    browser.value("document.querySelector('#drill-cache[aria-pressed=true]')?.click()");
     let server = url.trim_end_matches('/');
     let started = Instant::now();
     loop {

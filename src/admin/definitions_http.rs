@@ -13,6 +13,7 @@ use utoipa::ToSchema;
 
 use super::control_http::{done, read_body};
 use super::ports::{DefinitionControl, DefinitionError, DefinitionsInForce, MasterControl};
+use crate::model::alert::AlertConfig;
 use crate::model::definition_set::{DefinitionSet, SourceSelection};
 use crate::model::metric::MetricConfig;
 use crate::model::schema::TableConfig;
@@ -50,12 +51,17 @@ pub struct DefinitionsDocument {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<Object>)]
     pub source: Vec<SourceSelection>,
+    /// All alerts. Left out in a `PUT`: they stay as they are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<Object>>)]
+    pub alert: Option<Vec<AlertConfig>>,
 }
 
 impl DefinitionsDocument {
     pub fn of(version: Option<u64>, definitions: DefinitionSet) -> Self {
-        let DefinitionSet { tables: table, metrics: metric, sources: source, .. } = definitions;
-        Self { version, table, metric, source }
+        let DefinitionSet { tables: table, metrics: metric, sources: source, alerts, .. } = definitions;
+        // Earlier releases refuse the key.
+        Self { version, table, metric, source, alert: (!alerts.is_empty()).then_some(alerts) }
     }
 }
 
@@ -111,7 +117,7 @@ pub async fn define(
     query: web::Query<DefineQuery>,
     body: web::Bytes,
 ) -> Result<HttpResponse, Problem> {
-    let DefinitionsDocument { version, table, metric, source } =
+    let DefinitionsDocument { version, table, metric, source, alert } =
         read_body(&body, r#"{"table": […], "metric": […]}, as GET gives it"#)?;
     let before = state.definitions.in_force();
     if version.is_some_and(|version| version != before.version) {
@@ -120,8 +126,8 @@ pub async fn define(
     }
     let is_left_out = |known: &&SourceSelection| !source.iter().any(|source| source.name == known.name);
     let others = before.definitions.sources.iter().filter(is_left_out).cloned().collect();
-    let wanted =
-        DefinitionSet { tables: table, metrics: metric, sources: [source, others].concat(), answering: Vec::new() };
+    let (sources, alerts) = ([source, others].concat(), alert.unwrap_or_else(|| before.definitions.alerts.clone()));
+    let wanted = DefinitionSet { tables: table, metrics: metric, sources, answering: Vec::new(), alerts };
     let wanted = wanted.following(&before.definitions);
     let (changes, new) = state.definitions.check(wanted.clone()).await.map_err(problem)?;
     let changes: Vec<_> =

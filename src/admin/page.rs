@@ -11,7 +11,8 @@ use super::{page_charts, page_flow, page_incidents, page_map, page_nodes, page_n
 
 /// Files that the page loads.
 pub const STYLE: &str = include_str!("page.css");
-pub const SCRIPT: &str = concat!(include_str!("page.js"), include_str!("page_numbers.js"));
+pub const SCRIPT: &str =
+    concat!(include_str!("page.js"), include_str!("page_numbers.js"), include_str!("page_alerts.js"));
 pub const ICON: &str = include_str!("page.svg");
 
 /// Without scripts, the page reloads this often.

@@ -150,7 +150,7 @@ fn query(view: &ClusterView) -> Station {
     let mut notes: Vec<String> =
         view.freshness.oldest_ms.map(|age| format!("oldest results {}", duration(age))).into_iter().collect();
     for (rate, what) in [
-        (view.rates.precomputed, "queries/s answered from before cold went away"),
+        (view.rates.precomputed, "queries/s served from precomputed answers"),
         (view.rates.without_cold, "queries/s refused: only cold has the days"),
     ] {
         if rate > 0.0 {

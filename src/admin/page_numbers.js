@@ -72,12 +72,16 @@ async function run() {
   }
 }
 
-// Questions whose answers are computed ahead.
+// The precomputed queries, and how many of all would survive an outage of cold.
 async function listAhead() {
-  const { ahead: found } = await call("/api/v1/queries?top=20");
+  const { ahead: found, ahead_totals: totals, ahead_error: error } = await call("/api/v1/queries?top=20");
+  const days = ["yesterday", "today"].filter((day) => totals?.[day].queries);
+  const share = (day) => `${Math.floor(1000 * totals[day].precomputed / totals[day].queries) / 10} % of ${day}’s ${totals[day].queries.toLocaleString("en")}`;
+  const survival = days.length ? `: ${days.map(share).join(" and ")} cold queries would survive an outage` : "";
+  ahead.firstElementChild.textContent = `Precomputed queries${error ? ` cannot be listed now: ${error}` : survival}`;
   const columns = Object.entries({ asked: "int", served: "int", "as of": "timestamp", caller: "text", query: "text" });
   const rows = found.map((it) => [it.asked, it.served, it.as_of, it.caller, it.sql]);
-  ahead.hidden = !rows.length;
+  ahead.hidden = !rows.length && !days.length && !error;
   ahead.lastElementChild.replaceChildren(table({ columns: columns.map(([name, type]) => ({ name, type })), rows }));
 }
 
@@ -103,7 +107,7 @@ if (ask) {
   listAhead().catch(() => {});
   call("/api/v1/metrics-catalog").then(offer, (error) => {
     // An operator's token need not see the numbers.
-    if (error.status === 403) ask.closest("section").hidden = true;
+    if (error.status === 403) ask.hidden = true;
     quality.textContent = `✖ ${error.message}`;
   });
 }

@@ -1,4 +1,4 @@
-//! The page's box for questions: the metric tables, a query, its answer and quality. Pure.
+//! The page's alerts, and its box for queries: the metric tables, a query, its answer and quality. Pure.
 //!
 //! Invariant: nothing here comes from the document, so updates of the page leave the reader's query and answer alone. The
 //! script fills it from the API, as any other client would.
@@ -12,6 +12,18 @@ pub fn numbers(view: &ClusterView) -> Markup {
     let is_here = view.nodes.iter().filter(does_query).any(|node| node.name == view.answered_by);
     let others = view.nodes.iter().filter(does_query).filter(|node| !node.http.is_empty());
     html! {
+        @if is_here {
+            section #alerts.card.of-alerts aria-labelledby="alerts-title" hidden {
+                h2 #alerts-title { "Alerts" }
+                p {}
+                div.wide tabindex="0" role="region" aria-label="Alerts, a table that scrolls" {
+                    table {
+                        thead { tr { @for name in ["Alert", "State", "Every", "Detail"] { th scope="col" { (name) } } } }
+                        tbody {}
+                    }
+                }
+            }
+        }
         section.card.of-numbers aria-labelledby="numbers-title" {
             h2 #numbers-title { "Numbers" }
             @if is_here {
@@ -26,10 +38,10 @@ pub fn numbers(view: &ClusterView) -> Markup {
                     button { "Ask" }
                     p #quality role="status" {}
                     div #answer.wide tabindex="0" role="region" aria-label="Answer, a table that scrolls" {}
-                    details #ahead hidden {
-                        summary { "Asked often: answered even while cold is away" }
-                        div.wide tabindex="0" role="region" aria-label="Questions asked often, a table that scrolls" {}
-                    }
+                }
+                details #ahead hidden {
+                    summary { "Precomputed queries" }
+                    div.wide tabindex="0" role="region" aria-label="Precomputed queries, a table that scrolls" {}
                 }
             } @else {
                 p {

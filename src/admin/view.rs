@@ -243,7 +243,7 @@ pub struct TaskView {
     /// Set for `gate` and `compute`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<u16>,
-    /// Set for the others: the source's name, or the day.
+    /// Set for the others: the source's name, or `queries`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
     /// Null if no node does it.

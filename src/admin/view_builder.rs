@@ -301,7 +301,7 @@ fn task_view(state: &ClusterState, current: &CurrentReports<'_>, task: &Task, wh
         Task::Compute(partition) => (TaskKind::Compute, Some(partition.0), None),
         Task::Capture(source) => (TaskKind::Capture, None, Some(source.to_string())),
         Task::Archive(day) => (TaskKind::Archive, None, Some(day.to_string())),
-        Task::AnalyseQueries(day) => (TaskKind::Analyse, None, Some(day.to_string())),
+        Task::AnalyseQueries(_) => (TaskKind::Analyse, None, Some("queries".to_owned())),
     };
     let last = current.last.get(&(task, who.epoch));
     let silent = |detail: &str| TaskView {

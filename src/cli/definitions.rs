@@ -11,18 +11,18 @@ use super::{Outcome, output};
 use crate::admin::definitions_http::{DefinitionChanges, DefinitionsDocument};
 use crate::model::definition_set::DefinitionSet;
 
-/// Show or change what a running cluster counts: its tables and metrics.
+/// Show or change what a running cluster counts: its tables, metrics and alerts.
 #[derive(Debug, Subcommand)]
 pub enum DefinitionsArgs {
-    /// Print the tables and metrics in force, as TOML.
+    /// Print the definitions in force, as TOML.
     Show(ServerAddress),
     /// Say what `apply` would change.
     Diff(DefinitionFile),
-    /// Put the tables and metrics of a file in force, while all goes on.
+    /// Put the tables, metrics and alerts of a file in force, while all goes on.
     Apply {
         #[command(flatten)]
         wanted: DefinitionFile,
-        /// Also drop metrics that the file does not have, and what it marks as dropped.
+        /// Also drop metrics and alerts that the file does not have, and what it marks as dropped.
         #[arg(long)]
         yes: bool,
     },
@@ -40,21 +40,20 @@ impl DefinitionsArgs {
     pub async fn run(self) -> Outcome {
         match self {
             Self::Show(server) => {
-                let client = server.connect()?;
-                let response = client.send(client.get("/api/v1/definitions")).await?;
-                let found: DefinitionsDocument = response.json().await.map_err(|error| client.unreachable(&error))?;
+                let found = in_force(&server.connect()?).await?;
+                let alerts = found.alert.unwrap_or_default();
                 // Only the tables of each source are known here, and a `[[source]]` needs more.
                 let definitions =
-                    DefinitionSet { tables: found.table, metrics: found.metric, ..DefinitionSet::default() };
+                    DefinitionSet { tables: found.table, metrics: found.metric, alerts, ..DefinitionSet::default() };
                 let text = toml::to_string(&definitions).map_err(|error| CommandFailure::failed(error.to_string()))?;
                 output::print(text)
             }
             Self::Diff(wanted) => {
-                let (client, document) = wanted.load()?;
+                let (client, document) = wanted.load().await?;
                 show(&define(&client, &document, true).await?)
             }
             Self::Apply { wanted, yes } => {
-                let (client, document) = wanted.load()?;
+                let (client, document) = wanted.load().await?;
                 let planned = define(&client, &document, true).await?;
                 if planned.changes.iter().any(|change| change.drops) && !yes {
                     show(&planned)?;
@@ -69,10 +68,20 @@ impl DefinitionsArgs {
 }
 
 impl DefinitionFile {
-    fn load(&self) -> Result<(Client, DefinitionsDocument), CommandFailure> {
+    async fn load(&self) -> Result<(Client, DefinitionsDocument), CommandFailure> {
         let definitions = self.file.load()?.config.definitions();
-        Ok((self.server.connect()?, DefinitionsDocument::of(None, definitions)))
+        let (client, mut wanted) = (self.server.connect()?, DefinitionsDocument::of(None, definitions));
+        // A file without alerts drops those that there are.
+        if wanted.alert.is_none() && in_force(&client).await?.alert.is_some() {
+            wanted.alert = Some(Vec::new());
+        }
+        Ok((client, wanted))
     }
+}
+
+async fn in_force(client: &Client) -> Result<DefinitionsDocument, CommandFailure> {
+    let response = client.send(client.get("/api/v1/definitions")).await?;
+    response.json().await.map_err(|error| client.unreachable(&error))
 }
 
 async fn define(

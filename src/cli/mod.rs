@@ -2,6 +2,7 @@
 //!
 //! Invariant: results go to stdout, everything else to stderr. The exit code tells the kind of failure.
 
+mod alerts;
 mod backup;
 mod backup_store;
 mod bench;
@@ -66,6 +67,7 @@ enum Command {
     Ingest(ingest::Ingest),
     Query(query::QueryArgs),
     Queries(queries::QueriesArgs),
+    Alerts(alerts::AlertsArgs),
     Token(token::TokenArgs),
     Status(status::Status),
     Tier(operate::TierArgs),
@@ -96,6 +98,7 @@ pub fn run() -> ExitCode {
         Command::Ingest(ingest) => client::block_on(ingest.run()),
         Command::Query(query) => client::block_on(query.run()),
         Command::Queries(queries) => client::block_on(queries.run()),
+        Command::Alerts(alerts) => client::block_on(alerts.run()),
         Command::Token(token) => token.run(),
         Command::Status(status) => client::block_on(status.run()),
         Command::Tier(tier) => client::block_on(tier.run()),

@@ -1,23 +1,26 @@
-//! `holdfast queries ahead`, `pin` and `drop`: the questions that a node runs ahead, for when the cold tier is away.
+//! `holdfast queries ahead`, `pin` and `drop`: the queries that are precomputed, for when the cold tier is unavailable.
 //!
-//! Invariant: they are the questions of one node; others have their own.
+//! Invariant: every query node gives the same list.
 
 use clap::{Args, Subcommand};
+use reqwest::{Response, StatusCode};
 
 use super::Outcome;
 use super::client::ServerAddress;
+use super::failure::CommandFailure;
 use super::output::{grouped, print};
 use super::queries::read_document;
 use super::table::{Align, render};
+use crate::query::precomputed::analysis_message::Survival;
 use crate::query::query_log_http::{AheadDocument, PinOrder};
 
 #[derive(Debug, Subcommand)]
 pub enum AheadCommand {
-    /// Show which questions are run ahead, so that they are answered while the cold tier is away.
+    /// Show which queries are precomputed, so that they are answered while the cold tier is unavailable.
     Ahead(AheadArgs),
-    /// Keep a question that is run ahead, however seldom it is asked.
+    /// Keep precomputing a query, however seldom it is asked.
     Pin(PinArgs),
-    /// Run a question ahead no longer, until somebody asks it again.
+    /// Stop precomputing a query until it is next asked.
     Drop(DropArgs),
 }
 
@@ -31,7 +34,7 @@ pub struct AheadArgs {
 pub struct PinArgs {
     /// Its number in `holdfast queries ahead`.
     id: u64,
-    /// It may leave again.
+    /// Unpin the query.
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
@@ -55,29 +58,48 @@ impl AheadCommand {
         match self {
             Self::Ahead(AheadArgs { server }) => {
                 let (_, found) = read_document(&server.connect()?, usize::MAX).await?;
-                if found.ahead.is_empty() {
-                    eprintln!(
-                        "this node runs nothing ahead: nobody asked it for days that are read from the cold tier"
-                    );
-                    return Ok(());
+                if let Some(error) = found.ahead_error {
+                    return Err(CommandFailure::failed(format!("{error}. Precomputed answers are given all the same")));
                 }
-                print(table(&found.ahead))
+                match found.ahead.is_empty() {
+                    true => eprintln!("nothing is precomputed: nobody has asked a query that needs the cold tier"),
+                    false => print(table(&found.ahead))?,
+                }
+                if found.ahead_more > 0 {
+                    eprintln!("and {} more", grouped(found.ahead_more as u64));
+                }
+                let days =
+                    found.ahead_totals.into_iter().flat_map(|it| [("yesterday", it.yesterday), ("today", it.today)]);
+                for (day, Survival { queries, precomputed }) in days.filter(|(_, day)| day.queries > 0) {
+                    eprintln!(
+                        "{day}: {} of {} cold queries would have survived an outage",
+                        grouped(precomputed),
+                        grouped(queries)
+                    );
+                }
+                Ok(())
             }
             Self::Pin(PinArgs { id, undo, server }) => {
                 let client = server.connect()?;
-                client.send(client.put(&path(id)).json(&PinOrder { pinned: !undo })).await?;
-                print(format!("question {id} {}\n", if undo { "may leave" } else { "stays" }))
+                let response = client.send(client.put(&path(id)).json(&PinOrder { pinned: !undo })).await?;
+                done(&response, id, if undo { "is unpinned" } else { "is pinned" })
             }
             Self::Drop(DropArgs { id, server }) => {
                 let client = server.connect()?;
-                client.send(client.delete(&path(id))).await?;
-                print(format!("question {id} is run ahead no longer\n"))
+                done(&client.send(client.delete(&path(id))).await?, id, "is no longer precomputed")
             }
         }
     }
 }
 
-fn table(questions: &[AheadDocument]) -> String {
+fn done(response: &Response, id: u64, what: &str) -> Outcome {
+    if response.status() == StatusCode::ACCEPTED {
+        eprintln!("this is saved once the cold tier is back; if query nodes restart before, repeat the command");
+    }
+    print(format!("query {id} {what}\n"))
+}
+
+fn table(queries: &[AheadDocument]) -> String {
     let headings = [
         ("id", Align::Right),
         ("asked", Align::Right),
@@ -88,16 +110,16 @@ fn table(questions: &[AheadDocument]) -> String {
         ("query", Align::Left),
     ]
     .map(|(name, align)| (name.to_owned(), align));
-    let row = |question: &AheadDocument| {
+    let row = |query: &AheadDocument| {
         vec![
-            format!("{}{}", question.id, if question.pinned { " pinned" } else { "" }),
-            grouped(question.asked),
-            grouped(question.served),
-            grouped(question.took_us / 1_000),
-            question.as_of.clone().unwrap_or_else(|| "not yet".into()),
-            question.caller.clone(),
-            question.sql.clone(),
+            format!("{}{}", query.id, if query.pinned { " pinned" } else { "" }),
+            grouped(query.asked),
+            grouped(query.served),
+            grouped(query.took_us / 1_000),
+            query.as_of.clone().unwrap_or_else(|| "not yet".into()),
+            query.caller.clone(),
+            query.sql.clone(),
         ]
     };
-    render(&headings, &questions.iter().map(row).collect::<Vec<_>>())
+    render(&headings, &queries.iter().map(row).collect::<Vec<_>>())
 }

@@ -5,6 +5,7 @@
 //! checked.
 
 pub mod address;
+mod alerts;
 mod error;
 mod http;
 mod layers;
@@ -23,6 +24,7 @@ pub use error::{ConfigError, ValueOrigin};
 pub use layers::{ConfigFile, Layers, Override};
 
 use crate::capture::mysql::settings::{SourceSettings, captured_tables};
+use crate::model::alert::AlertConfig;
 use crate::model::catalog::{Catalog, CatalogError};
 use crate::model::definition_set::{DefinitionSet, SourceSelection};
 use crate::model::metric::{MetricConfig, MetricError};
@@ -64,6 +66,8 @@ pub struct Config {
     pub tables: Vec<TableConfig>,
     #[serde(rename = "metric")]
     pub metrics: Vec<MetricConfig>,
+    #[serde(rename = "alert", default, skip_serializing_if = "Vec::is_empty")]
+    pub alert_rules: Vec<AlertConfig>,
     /// As in `DefinitionSet`. No file has them.
     #[serde(skip)]
     pub answering: Vec<MetricConfig>,
@@ -82,6 +86,7 @@ impl Config {
             metrics: self.metrics.clone(),
             sources,
             answering: self.answering.clone(),
+            alerts: self.alert_rules.clone(),
         }
     }
 
@@ -167,8 +172,8 @@ impl Loaded {
 
     /// The same configuration with other tables and metrics. An error names the definition and what is wrong.
     pub fn with_definitions(&self, definitions: DefinitionSet) -> Result<Self, String> {
-        let DefinitionSet { tables, metrics, sources, answering } = definitions;
-        let mut config = Config { tables, metrics, answering, ..self.config.clone() };
+        let DefinitionSet { tables, metrics, sources, answering, alerts: alert_rules } = definitions;
+        let mut config = Config { tables, metrics, answering, alert_rules, ..self.config.clone() };
         for captured in sources {
             if let Some(source) = config.sources.iter_mut().find(|source| source.name == captured.name) {
                 (source.tables, source.into) = (captured.tables, captured.into);
@@ -257,6 +262,7 @@ fn check(config: &Config) -> Result<Catalog, Mistake> {
         })?;
     }
     http::check_bound_tokens(&config.http, &catalog)?;
+    alerts::check(config, &catalog)?;
     Ok(catalog)
 }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::alert::AlertConfig;
 use super::block::MetricTableId;
 use super::catalog::Catalog;
 use super::later_columns::{LaterColumns, later_columns};
@@ -17,7 +18,7 @@ use super::metric::MetricConfig;
 use super::table_config::{TableConfig, is_added, is_dropped, stored_column};
 use super::window::Calendar;
 
-/// All `[[table]]`s and `[[metric]]`s.
+/// All `[[table]]`s, `[[metric]]`s and `[[alert]]`s.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DefinitionSet {
@@ -31,6 +32,8 @@ pub struct DefinitionSet {
     /// Earlier definitions of some of the metrics. They answer until the present ones have all rows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub answering: Vec<MetricConfig>,
+    #[serde(rename = "alert", default, skip_serializing_if = "Vec::is_empty")]
+    pub alerts: Vec<AlertConfig>,
 }
 
 /// The tables of a database that are captured.
@@ -197,8 +200,23 @@ impl DefinitionSet {
             (before != table.keep_days).then_some(DescribedChange { text, drops })
         };
         changes.extend(now.tables.iter().filter_map(retention));
+        changes.extend(alert_changes(&self.alerts, &now.alerts));
         Ok(changes)
     }
+}
+
+fn alert_changes(before: &[AlertConfig], now: &[AlertConfig]) -> Vec<DescribedChange> {
+    let mut before: BTreeMap<&str, &AlertConfig> = before.iter().map(|alert| (&*alert.name, alert)).collect();
+    let said = |name: &str, what: &str, drops| DescribedChange { text: format!("alert '{name}' {what}"), drops };
+    let changed = |alert: &AlertConfig| match before.remove(&*alert.name) {
+        None => Some(said(&alert.name, "is new", false)),
+        Some(earlier) => (earlier != alert).then(|| said(&alert.name, "has changed", false)),
+    };
+    let mut changes: Vec<_> = now.iter().filter_map(changed).collect();
+    changes.extend(
+        before.keys().map(|name| said(name, "is dropped; its webhook gets nothing more, also no `clear`", true)),
+    );
+    changes
 }
 
 fn kept(keep_days: Option<u16>) -> String {

@@ -7,6 +7,7 @@ pub mod actor_epoch;
 pub mod aggregate;
 pub mod aggregate_call;
 mod aggregate_values;
+pub mod alert;
 pub mod applied;
 pub mod arrival;
 pub mod batch;

@@ -121,10 +121,14 @@ pub enum Task {
     /// By the source's name in the configuration.
     Capture(Arc<str>),
     Archive(Day),
-    AnalyseQueries(Day),
+    /// Only `ANALYSIS` exists. Released nodes expect the number.
+    AnalyseQueries(i32),
 }
 
 impl Task {
+    /// Finds the queries that are repeated on cold, and precomputes their answers. It exists while a node has the role query.
+    pub const ANALYSIS: Self = Self::AnalyseQueries(0);
+
     /// The role that its owner needs.
     pub fn role(&self) -> Role {
         match self {
@@ -148,7 +152,7 @@ impl fmt::Display for Task {
             Self::Compute(partition) => write!(f, "compute {partition}"),
             Self::Capture(source) => write!(f, "capture {source}"),
             Self::Archive(day) => write!(f, "archive {day}"),
-            Self::AnalyseQueries(day) => write!(f, "analyse queries of {day}"),
+            Self::AnalyseQueries(_) => f.write_str("analyse queries"),
         }
     }
 }

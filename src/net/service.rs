@@ -45,6 +45,12 @@ pub const ERASED_BY_OWNER: u16 = 30;
 /// Nodes ask each other what they still have of deleted keys.
 pub const ERASURE: u16 = 31;
 
+/// Query nodes send their log to the owner of the analysis, and ask it what is precomputed.
+pub const ANALYSIS: u16 = 40;
+
+/// Query nodes exchange the states of alerts.
+pub const ALERTS: u16 = 41;
+
 /// Finds the link to the node that serves something now; `None` while that node is unknown.
 pub type FindLink = Arc<dyn Fn() -> Option<Arc<dyn Link>> + Send + Sync>;
 

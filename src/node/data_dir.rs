@@ -25,13 +25,14 @@ use crate::tiers::cold::embedded::WAS_MARKED;
 const FORMAT: u32 = 6;
 /// Its stores had no write-ahead log. They open as they are.
 const FIRST_RELEASED_FORMAT: u32 = 4;
-const STATE_FILE: &str = "node.json";
+pub const STATE_FILE: &str = "node.json";
 /// The file's first member is the checksum of all bytes behind it.
 const BEFORE_CHECKSUM: &str = "{\n  \"checksum\": \"";
 pub const LOCK_FILE: &str = "lock";
 /// Of the embedded cold tier. It may be all that is left of a data folder.
 pub const COLD_FOLDER: &str = "cold";
-const OWN_FOLDERS: [&str; 8] = ["mq", "kv", "hot", COLD_FOLDER, WAS_MARKED, "master", "spool", "key-cache"];
+const OWN_FOLDERS: [&str; 10] =
+    ["mq", "kv", "hot", COLD_FOLDER, WAS_MARKED, "master", "spool", "key-cache", "query-log", "alerts"];
 
 /// Why a folder cannot be used.
 #[derive(Debug, Error)]

@@ -20,6 +20,7 @@ use super::wiring::configured_tables;
 use crate::admin::ports::{CheckedDefinitions, DefinitionControl, DefinitionError, DefinitionsInForce, MasterControl};
 use crate::config::Loaded;
 use crate::model::actor_epoch::ActorEpoch;
+use crate::model::alert::AlertConfig;
 use crate::model::definition_set::{ChangeRefusal, DefinitionSet, NewDefinitions};
 use crate::model::id::Epoch;
 use crate::model::report::{TaskReport, TaskState};
@@ -43,6 +44,8 @@ pub struct NodeDefinitions {
     pub present: PresentCatalog,
     /// For rows that come in: slaves that do not know their columns yet could not count them.
     pub for_rows: PresentCatalog,
+    /// `None`: the masters have not said yet.
+    alerts: Mutex<Option<Arc<[AlertConfig]>>>,
     newest_epoch: AtomicU64,
 }
 
@@ -52,7 +55,12 @@ impl NodeDefinitions {
         let first = Arc::new(loaded.catalog.clone());
         let in_force = DefinitionsInForce { version: 0, definitions: data.definitions.clone(), is_everywhere: false };
         let (present, for_rows, newest_epoch) = (first.clone().into(), first.into(), AtomicU64::new(0));
-        Self { loaded, data, tiers, captures, in_force: Mutex::new(in_force), present, for_rows, newest_epoch }
+        let (in_force, alerts) = (Mutex::new(in_force), Mutex::default());
+        Self { loaded, data, tiers, captures, in_force, present, for_rows, alerts, newest_epoch }
+    }
+
+    pub fn alerts(&self) -> Option<Arc<[AlertConfig]>> {
+        lock(&self.alerts).clone()
     }
 
     pub fn data(&self) -> &DataDir {
@@ -68,7 +76,11 @@ impl NodeDefinitions {
     pub fn follow(&self, directory: &Directory) {
         if let Some(definitions) = &directory.definitions {
             if lock(&self.in_force).version != definitions.version {
+                // Alerts are checked against the metrics, so they are not given out while those change.
+                *lock(&self.alerts) = None;
                 self.redefine(definitions);
+                let in_force = self.in_force();
+                *lock(&self.alerts) = (in_force.version > 0).then(|| in_force.definitions.alerts.into());
             }
             let is_outdated = |(task, now): &(Task, Assignment)| {
                 matches!(task, Task::Compute(_)) && now.owner.is_some() && now.epoch < definitions.since

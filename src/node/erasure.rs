@@ -17,6 +17,7 @@ use tracing::{info, warn};
 
 use super::erasure_ledger::{ErasureLedger, NotErased, PartitionLook};
 use super::observe::Observer;
+use super::queries::QueryRole;
 use super::tiers::Tiers;
 use crate::admin::erasure_view::KeyPlace;
 use crate::model::codec;
@@ -28,7 +29,6 @@ use crate::net::link::Handler;
 use crate::net::peers::TaskRouter;
 use crate::net::rpc::{self, Rpc};
 use crate::net::service;
-use crate::query::query_service::QueryService;
 use crate::runtime::clock::{Clock, instant};
 use crate::runtime::locks::lock;
 
@@ -123,10 +123,11 @@ impl NodeErasure {
     }
 
     /// For as long as the node runs. `queries`: if it has that role.
-    pub async fn run(self: Arc<Self>, queries: Option<Arc<QueryService>>) {
+    pub async fn run(self: Arc<Self>, queries: Option<QueryRole>) {
         let mut directories = self.parts.router.directories.clone();
         let mut saved = codec::encode(&*lock(&self.ledger));
-        let forget = |keys: &[Key]| queries.iter().filter(|_| !keys.is_empty()).for_each(|it| it.forget_keys(keys));
+        let forget =
+            |keys: &[Key]| queries.iter().filter(|_| !keys.is_empty()).for_each(|it| it.service.forget_keys(keys));
         let mut next_purge = instant();
         loop {
             let directory = directories.borrow_and_update().clone();
@@ -141,10 +142,10 @@ impl NodeErasure {
             let looked = |(partition, look)| lock(&self.ledger).looked(partition, look);
             let ready: Vec<Key> = partitions.iter().copied().zip(&looks).flat_map(looked).collect();
             if !ready.is_empty() && instant() >= next_purge {
-                // Answers that were computed while owners still had the keys.
+                // Queries that were asked since.
                 forget(&ready);
                 let started = instant();
-                let outcome = self.purge(&ready).await;
+                let outcome = self.purge(&ready, queries.as_ref()).await;
                 next_purge = instant() + started.elapsed() * PURGE_PAUSES;
                 lock(&self.ledger).purged(&ready, &outcome);
             }
@@ -177,12 +178,17 @@ impl NodeErasure {
         PartitionLook { erased, mq, documents: documents.map_err(|error| error.to_string()) }
     }
 
-    async fn purge(&self, keys: &[Key]) -> Result<(), KeyPlace> {
+    async fn purge(&self, keys: &[Key], queries: Option<&QueryRole>) -> Result<(), KeyPlace> {
         let partitions = keys.iter().map(|key| key.partition(self.parts.partitions)).collect();
         let purged = self.parts.tiers.purge(&partitions, self.parts.is_slave).await;
-        purged.map_err(|error| {
-            KeyPlace::new(format!("node {}", self.parts.router.me), format!("it cannot clear {error}"))
-        })?;
+        let failed = |what| KeyPlace::new(format!("node {}", self.parts.router.me), format!("it cannot clear {what}"));
+        purged.map_err(|error| failed(error.to_string()))?;
+        if let Some(queries) = queries {
+            let has_store =
+                self.parts.router.directories.borrow().nodes.iter().any(|(it, _)| it.roles.contains(&Role::Store));
+            let erased = queries.erase(keys, has_store || self.parts.tiers.is_cold_a_service()).await;
+            erased.map_err(|error| failed(format!("precomputed answers and alerts: {error}")))?;
+        }
         info!(keys = keys.len(), "this node has nothing of these deleted keys any more");
         Ok(())
     }

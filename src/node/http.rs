@@ -20,6 +20,7 @@ use utoipa_swagger_ui::{Config as SwaggerConfig, SwaggerUi};
 
 use super::credentials::NodeCredentials;
 use super::idle_connections_service::OpenConnections;
+use super::queries::QueryRole;
 use crate::admin::admin_http::{self, AdminState};
 use crate::admin::auth_http::RequestVerdict;
 use crate::admin::backup_http::{self, BackupSource};
@@ -32,8 +33,8 @@ use crate::admin::{assets_http, erasure_http, login_http};
 use crate::config::HttpSettings;
 use crate::gate::serve::gate_http::{self, IngestState};
 use crate::gate::serve::visible_http;
+use crate::query::alerts::alerts_http;
 use crate::query::query_log_http;
-use crate::query::query_service::QueryService;
 use crate::query::{catalog_http, query_http};
 use crate::runtime::misdirected_http::Misdirected;
 use crate::runtime::problem::Problem;
@@ -56,6 +57,7 @@ use crate::runtime::watchdog_service;
         query_log_http::queries,
         query_log_http::pin,
         query_log_http::forget,
+        alerts_http::alerts,
         admin_http::cluster,
         admin_http::events,
         control_http::incidents,
@@ -91,7 +93,7 @@ pub struct HttpParts {
     pub erasure: web::Data<ErasureSource>,
     pub definitions: web::Data<DefinitionsState>,
     pub ingest: RoleRoutes<IngestState>,
-    pub query: RoleRoutes<QueryService>,
+    pub query: Result<QueryRole, Misdirected>,
     pub lost_files: web::Data<LostFilesState>,
 }
 
@@ -128,7 +130,8 @@ const PAGE_POLICY: &str =
     "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; frame-ancestors 'none'";
 
 /// Of the role query.
-const QUERY_PATHS: [&str; 6] = [
+const QUERY_PATHS: [&str; 7] = [
+    "/api/v1/alerts",
     "/explore",
     "/api/v1/session",
     "/api/v1/query",
@@ -177,7 +180,7 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
                     Ok(response)
                 }
             })
-            .configure(parts.query.clone().configure(query_routes, &QUERY_PATHS))
+            .configure(|config| query_routes(parts.query.clone(), config))
             .configure(
                 parts
                     .ingest
@@ -243,8 +246,16 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
     Ok(server.run())
 }
 
-fn query_routes(config: &mut web::ServiceConfig) {
-    config.configure(query_http::routes).configure(explore_http::routes);
+fn query_routes(role: Result<QueryRole, Misdirected>, config: &mut web::ServiceConfig) {
+    let QueryRole { service, precomputation, alerts, .. } = match role {
+        Ok(role) => role,
+        Err(misdirected) => return misdirected.routes(&QUERY_PATHS, config),
+    };
+    config
+        .app_data(web::Data::from(service))
+        .app_data(web::Data::from(precomputation))
+        .app_data(web::Data::from(alerts));
+    config.configure(query_http::routes).configure(explore_http::routes).configure(alerts_http::routes);
 }
 
 fn docs() -> impl actix_web::dev::HttpServiceFactory {

@@ -20,6 +20,7 @@ mod identity;
 mod idle_connections_service;
 mod leaving;
 mod observe;
+mod queries;
 pub mod record_store;
 mod recovery;
 mod roles;
@@ -67,14 +68,15 @@ use crate::tiers::remote::client::RemoteStore;
 use crate::tiers::remote::server::server_service::{LocalTiers, TierServer};
 use cluster::{ClusterKnowledge, OperatorRequests};
 use credentials::NodeCredentials;
-pub use data_dir::{COLD_FOLDER, DataDir, DataDirError, LOCK_FILE, create_durably};
+pub use data_dir::{COLD_FOLDER, DataDir, DataDirError, LOCK_FILE, STATE_FILE, create_durably};
 use definitions::NodeDefinitions;
 use erasure::{ErasureParts, NodeErasure};
 pub use error::NodeError;
 use external::AdapterDeps;
-use http::{HttpParts, RoleRoutes};
+use http::HttpParts;
 pub use identity::NodeIdentity;
 use observe::{Observed, Observer};
+use queries::QueryRole;
 use recovery::{RecordKeeper, RunningKeeper};
 use roles::{Roles, WantedRoles};
 
@@ -94,6 +96,7 @@ pub struct RunningNode {
     master: Option<RunningMaster>,
     keeper: Option<RunningKeeper>,
     roles: Roles,
+    queries: Option<QueryRole>,
     tiers: Tiers,
     server: ServerHandle,
     serving: JoinHandle<io::Result<()>>,
@@ -234,6 +237,11 @@ impl RunningNode {
             clock: clock.clone(),
         });
         handlers.extend(erasure.handlers());
+        let queries = identity.has(Role::Query).then(|| {
+            let service = wiring::query(&config, (&tiers, &roles), (router.clone(), differences), (&clock, &metrics));
+            QueryRole::new(service, &config, (&tiers, &roles), router.clone(), (boot, data.path()))
+        });
+        handlers.extend(queries.iter().flat_map(QueryRole::handlers));
         services.set(handlers);
         let listening = net.listen(&reserved.release().to_string()).await?;
 
@@ -325,18 +333,11 @@ impl RunningNode {
                 masters: Arc::new(OperatorRequests(member.clone())),
             }),
             ingest: wiring::ingest(&config, (&tiers, &roles), router.clone(), (&clock, &metrics), wanted.gate),
-            query: wiring::query(
-                &config,
-                (&tiers, &roles),
-                (router, differences),
-                (&clock, &metrics),
-                identity.has(Role::Query),
-            ),
+            query: queries.clone().ok_or_else(|| wiring::other_query_nodes(router.directories)),
         };
-        let queries = if let RoleRoutes::Yes(it) = &parts.query { Some(it.clone().into_inner()) } else { None };
-        tasks.extend(queries.clone().map(|queries| actix_web::rt::spawn(queries.run_ahead())));
+        tasks.extend(queries.iter().flat_map(|queries| queries.spawn(&roles)));
         if erasure::ROLES.iter().any(|role| identity.has(*role)) {
-            tasks.push(actix_web::rt::spawn(erasure.run(queries)));
+            tasks.push(actix_web::rt::spawn(erasure.run(queries.clone())));
         }
         let server = http::serve(socket, &config.http, parts).map_err(|source| NodeError::Listen {
             address: http,
@@ -361,6 +362,7 @@ impl RunningNode {
             master,
             keeper,
             roles,
+            queries,
             tiers,
             server,
             serving,

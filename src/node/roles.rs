@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use actix::Addr;
 use futures::future::{BoxFuture, FutureExt};
+use tokio::sync::watch;
 use tracing::{error, warn};
 
 use super::NodeError;
@@ -51,6 +52,8 @@ pub struct Roles {
     /// To kv, or to its stand-in while kv is bypassed.
     pub kv_routes: KvRoutes,
     pub definitions: Arc<NodeDefinitions>,
+    /// The epoch under which this node analyses queries, if it does.
+    pub analysis: watch::Sender<Option<Epoch>>,
     gates: Option<Arc<Supervisor<GateTask>>>,
     partitions: Option<Arc<Supervisor<ComputeTask>>>,
     captures: Option<Captures>,
@@ -145,6 +148,7 @@ impl Roles {
             copies,
             kv_routes,
             definitions,
+            analysis: watch::Sender::new(None),
         })
     }
 
@@ -194,6 +198,7 @@ impl Tasks for Roles {
             (Task::Gate(partition), Some(gates), ..) => gates.assign(*partition, epoch),
             (Task::Compute(partition), _, Some(partitions), _) => partitions.assign(*partition, epoch),
             (Task::Capture(_), .., Some(captures)) if captures.run(run.clone()) => {}
+            (Task::AnalyseQueries(_), ..) => drop(self.analysis.send_replace(Some(epoch.number()))),
             // Masters assign tasks only to nodes that have the role.
             _ => error!(task = %run.task, "cannot run an assigned task: this node lacks its role or its source"),
         }
@@ -212,6 +217,11 @@ impl Tasks for Roles {
             (Task::Gate(partition), Some(gates), ..) => gates.unassign(*partition, epoch, is_lost),
             (Task::Compute(partition), _, Some(partitions), _) => partitions.unassign(*partition, epoch, is_lost),
             (Task::Capture(_), .., Some(captures)) => captures.release(&run),
+            (Task::AnalyseQueries(_), ..) => {
+                // Query nodes send the next owner what this one has not saved.
+                self.analysis.send_if_modified(|now| now.take_if(|now| *now == epoch.number()).is_some());
+                std::future::ready(()).boxed()
+            }
             _ => std::future::ready(()).boxed(),
         }
     }

@@ -44,6 +44,11 @@ impl RunningNode {
             warn!(%error, "the HTTP server ended with an error");
         }
         self.tasks.iter().for_each(JoinHandle::abort);
+        if let Some(queries) = &self.queries
+            && tokio::time::timeout(timeout, queries.flush()).await.is_err()
+        {
+            warn!("the query log and the states of alerts were not written in time");
+        }
         if tokio::time::timeout(timeout, self.roles.stop_gates()).await.is_err() {
             warn!("not all gates stopped in time");
         }

@@ -56,7 +56,11 @@ impl Reports {
                 Task::Gate(partition) => gate_task(base, gates.get(partition).copied(), away),
                 Task::Compute(partition) => compute_task(base, partitions.get(partition).copied(), away),
                 Task::Capture(source) => capture_task(base, self.captures.get(source)),
-                Task::Archive(_) | Task::AnalyseQueries(_) => base,
+                // It only waits for tiers, and those have reports of their own.
+                Task::AnalyseQueries(_) => {
+                    TaskReport { epoch, state: TaskState::Running, detail: String::new(), ..base }
+                }
+                Task::Archive(_) => base,
             }
         };
         tasks.into_iter().map(report).collect()

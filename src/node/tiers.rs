@@ -20,7 +20,9 @@ use crate::model::mode::Tier;
 use crate::model::report::TierReport;
 use crate::model::task::Role;
 use crate::runtime::watchdog_service;
+use crate::tiers::cache::AnswerCache;
 use crate::tiers::cache::memory::MemoryCache;
+use crate::tiers::cache::memory_answers::MemoryAnswers;
 use crate::tiers::cold::parquet_store::ParquetStore;
 use crate::tiers::cold::{self, Cold};
 use crate::tiers::guard::guarded_service;
@@ -45,6 +47,8 @@ pub struct Tiers {
     pub kv: Arc<dyn Kv>,
     pub hot: Arc<dyn Sink>,
     pub cache: Arc<dyn Sink>,
+    /// In the cache tier.
+    pub answers: Arc<dyn AnswerCache>,
     pub cold: Arc<dyn Cold>,
     pub guards: TierGuards,
     /// For other nodes, without circuit breakers: each node has its own.
@@ -113,6 +117,14 @@ impl Tiers {
                 embedded.cache.insert(Arc::new(cache)).clone()
             }
         };
+        let answers: Arc<dyn AnswerCache> = match (&services.cache, &store) {
+            (Some(redis), _) => redis.clone(),
+            (None, Store::At(store)) => Arc::new(RemoteSink::cache(store)),
+            // Twice: while answers are replaced, old and new ones may be there together.
+            (None, Store::Here(_)) => {
+                Arc::new(MemoryAnswers::new(deps.config.query.ahead_memory.bytes().saturating_mul(2)))
+            }
+        };
         let cold: Arc<dyn Cold> = match (&services.cold, &store) {
             (Some(service), _) => service.clone(),
             (None, Store::At(store)) => Arc::new(RemoteCold::new(store, deps.catalog)),
@@ -131,8 +143,9 @@ impl Tiers {
             kv: guarded_service::kv(&kv, of_kv, probes(Tier::Kv)),
             hot: guarded_service::sink(&hot, of_hot, probes(Tier::Hot), table),
             cache: guarded_service::sink(&cache, of_cache, probes(Tier::Cache), table),
+            answers: guarded_service::answers(&answers, of_cache),
             cold: guarded_service::cold(&cold, of_cold, probes(Tier::Cold), table),
-            local: LocalTiers { mq, kv, hot, cache, cold, partitions },
+            local: LocalTiers { mq, kv, hot, cache, answers, cold, partitions },
             guards,
             embedded,
             services,

@@ -130,18 +130,14 @@ pub fn query(
     (tiers, roles): (&Tiers, &Roles),
     (router, differences): (TaskRouter, Arc<Differences>),
     (clock, metrics): (&Clock, &Metrics),
-    is_query: bool,
-) -> RoleRoutes<QueryService> {
+) -> QueryService {
     let directories = router.directories.clone();
-    if !is_query {
-        return RoleRoutes::No(Misdirected::queries(nodes_of(directories, Role::Query)));
-    }
     let states = ClusterStates { local: roles.states.clone(), router, deadline: config.query.state_deadline };
     let mut settings = config.query.clone();
     if settings.client_expensive_in_flight == 0 {
         settings.client_expensive_in_flight = super::cores() / 2;
     }
-    RoleRoutes::Yes(Data::new(QueryService::new(query_service::QueryDeps {
+    QueryService::new(query_service::QueryDeps {
         catalog: roles.definitions.present.clone(),
         partitions: config.cluster.partitions,
         cache: tiers.cache.clone(),
@@ -167,7 +163,11 @@ pub fn query(
         modes: Arc::new(move || modes(&directories)),
         differences,
         settings,
-    })))
+    })
+}
+
+pub fn other_query_nodes(directories: DirectoryWatch) -> Misdirected {
+    Misdirected::queries(nodes_of(directories, Role::Query))
 }
 
 pub fn lost_files(config: &Config, tiers: &Tiers, clock: &Clock) -> Data<LostFilesState> {

@@ -87,6 +87,19 @@ pub fn json(rows: &RecordBatch, quality: &Quality, took_us: u128) -> Vec<u8> {
     out
 }
 
+/// One row as a JSON object, by the names of its columns.
+pub fn row_object(rows: &RecordBatch, row: usize) -> String {
+    let mut out = Vec::new();
+    for (index, (field, column)) in rows.schema_ref().fields().iter().zip(rows.columns()).enumerate() {
+        out.push(if index == 0 { b'{' } else { b',' });
+        write_json_text(&mut out, field.name());
+        out.push(b':');
+        write_json_value(&mut out, &AnswerColumn::new(column), row);
+    }
+    out.push(b'}');
+    String::from_utf8(out).expect("JSON is UTF-8")
+}
+
 fn write_columns(out: &mut Vec<u8>, schema: &Schema) {
     for (index, field) in schema.fields().iter().enumerate() {
         out.extend_from_slice(if index == 0 { b"[{\"name\":" } else { b",{\"name\":" });

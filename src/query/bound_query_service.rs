@@ -8,9 +8,11 @@ use std::time::Instant;
 use arrow::array::RecordBatch;
 
 use super::QueryError;
+use super::caller_view::CallerView;
+use super::coverage::Coverage;
 use super::engine::block::Block;
 use super::engine::{BlocksNeeded, Execution};
-use super::quality::{Quality, QueryScope};
+use super::quality::{PartitionEvidence, Quality, QueryScope};
 use super::read::blocks::{BlockOrigin, ReadKey, runs};
 use super::read::reader_service::BlockReader;
 use super::read::reading::{PartitionRead, ReadBlocks};
@@ -24,10 +26,11 @@ use crate::model::catalog::Catalog;
 use crate::model::expr::EvaluationContext;
 use crate::model::id::PartitionId;
 use crate::model::mode::Modes;
+use crate::rpc::caller::Caller;
 use crate::runtime::clock::instant;
 
 /// Stored bytes of small blocks that are processed at once.
-const GROUPED_RUN_BYTES: usize = 4 << 20;
+pub const GROUPED_RUN_BYTES: usize = 4 << 20;
 const ROWS_RUN_BYTES: usize = 256 << 10;
 /// Two zones are never further apart.
 const OWN_CLOCKS_MS: i64 = 27 * 3_600_000;
@@ -65,6 +68,22 @@ pub struct BoundQuery {
 }
 
 impl BoundQuery {
+    /// As if it was asked at `now_ms`. Whoever runs it sets the deadline.
+    pub fn at(
+        prepared: Arc<PreparedQuery>,
+        catalog: &Catalog,
+        caller: &Caller,
+        now_ms: i64,
+    ) -> Result<Self, QueryError> {
+        let CallerView { bound, cut, now_us, .. } =
+            CallerView::of(&prepared, catalog, caller, now_ms.saturating_mul(1_000))?;
+        Ok(Self { prepared, bound, cut, now_us, deadline: instant() })
+    }
+
+    pub fn coverage(&self, catalog: &Catalog) -> Option<Coverage> {
+        Coverage::of(&self.prepared.plan, &self.bound, catalog.calendar())
+    }
+
     /// Does it ask for all keys over many days?
     pub fn is_broad(&self, settings: &Settings) -> bool {
         let days = &self.bound.scan.days;
@@ -85,7 +104,13 @@ impl BoundQuery {
     }
 
     /// Only gaps in the days that the query can touch matter.
-    pub fn quality(&self, reads: &[PartitionRead], catalog: &Catalog, modes: Modes, now_ms: i64) -> Quality {
+    pub fn quality<'a>(
+        &self,
+        evidence: impl IntoIterator<Item = &'a PartitionEvidence>,
+        catalog: &Catalog,
+        modes: Modes,
+        now_ms: i64,
+    ) -> Quality {
         let (table, windows_us, calendar) =
             (&self.prepared.plan.table, &self.bound.scan.windows_us, catalog.calendar());
         let kept_us = self.cut.map_or(i64::MIN, |cut| calendar.day_start(cut.first_day));
@@ -101,7 +126,7 @@ impl BoundQuery {
             to_ms: end_us.div_euclid(1_000).saturating_add(1),
             beside_ms: if table.metric.zone_by.is_some() { OWN_CLOCKS_MS } else { 0 },
         };
-        let mut quality = Quality::of(reads.iter().map(|read| &read.evidence), scope, modes, now_ms);
+        let mut quality = Quality::of(evidence, scope, modes, now_ms);
         if let Some(cut) = &self.cut {
             cut.state(&self.prepared.plan, &mut quality);
         }

@@ -1,6 +1,6 @@
-//! Takes deleted partition keys out of what a query node remembers: precomputed answers and examples of queries.
+//! Takes deleted partition keys out of a query node's examples of queries.
 //!
-//! Invariant: no answer that was computed before stays, since a sum over all keys has the deleted ones in it, too.
+//! Invariant: no example stays that names such a key, or whose caller is bound to it.
 
 use super::query_service::QueryService;
 use crate::model::id::Key;
@@ -14,7 +14,6 @@ impl QueryService {
                 || written.iter().any(|key| names(sql, key))
         };
         self.log().forget_examples(is_about);
-        self.ahead().with(|ahead| ahead.forget_answers(|question| is_about(&question.caller, &question.example())));
     }
 }
 

@@ -3,12 +3,9 @@
 //! Invariant: only compiled for tests.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use arrow::array::{Array, Decimal128Array, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
-use bytes::Bytes;
 use serde::Deserialize;
 
 use super::admission::ClientId;
@@ -27,10 +24,10 @@ use crate::model::window::Calendar;
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
 use crate::tiers::cache::memory::MemoryCache;
+use crate::tiers::cold::Cold;
 use crate::tiers::cold::parquet_store::ParquetStore;
-use crate::tiers::cold::{self, Cold, ColdQuery, ColdRead, PartitionFiles};
 use crate::tiers::hot::memory::MemoryHot;
-use crate::tiers::{OwnerReads, Sink, SinkHead, SinkWrite, TierError, TierFuture};
+use crate::tiers::{OwnerReads, Sink, SinkWrite};
 
 pub const PARTITIONS: u16 = 4;
 pub const HOUR_US: i64 = 3_600_000_000;
@@ -121,66 +118,13 @@ pub fn blocks(table: &MetricTable, rows: &[Row]) -> BTreeMap<BlockKey, RecordBat
     parts.into_iter().map(|(key, rows)| (key, batch(table, &rows))).collect()
 }
 
-/// A cold tier in memory that can be away.
-pub struct SwitchedCold {
-    store: ParquetStore,
-    pub is_up: AtomicBool,
-}
-
-impl SwitchedCold {
-    fn new(catalog: &Catalog) -> Self {
-        Self { store: ParquetStore::in_memory(PARTITIONS, catalog), is_up: AtomicBool::new(true) }
-    }
-
-    fn if_up<'a, T: Send + 'a>(&self, call: TierFuture<'a, T>) -> TierFuture<'a, T> {
-        let away = || TierError::Unavailable { tier: cold::TIER, reason: "it is away".into() };
-        if self.is_up.load(Ordering::SeqCst) { call } else { Box::pin(async move { Err(away()) }) }
-    }
-}
-
-impl Cold for SwitchedCold {
-    fn head(&self, partition: PartitionId) -> TierFuture<'_, SinkHead> {
-        self.if_up(self.store.head(partition))
-    }
-
-    fn write(&self, partition: PartitionId, write: SinkWrite) -> TierFuture<'_, ()> {
-        self.if_up(self.store.write(partition, write))
-    }
-
-    fn read(&self, partition: PartitionId, query: ColdQuery) -> TierFuture<'_, ColdRead> {
-        self.if_up(self.store.read(partition, query))
-    }
-}
-
-impl PartitionFiles for SwitchedCold {
-    fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()> {
-        self.if_up(self.store.put_file(partition, name, bytes))
-    }
-
-    fn file(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>> {
-        self.if_up(self.store.file(partition, name))
-    }
-
-    fn file_part(&self, partition: PartitionId, name: Arc<str>, part: Range<u64>) -> TierFuture<'_, Option<Bytes>> {
-        self.if_up(self.store.file_part(partition, name, part))
-    }
-
-    fn remove_files(&self, partition: PartitionId, names: Vec<Arc<str>>) -> TierFuture<'_, ()> {
-        self.if_up(self.store.remove_files(partition, names))
-    }
-
-    fn files(&self, partition: PartitionId, folder: Arc<str>) -> TierFuture<'_, Vec<Arc<str>>> {
-        self.if_up(self.store.files(partition, folder))
-    }
-}
-
 /// A query service over memory sinks.
 pub struct World {
     pub service: QueryService,
     pub catalog: Arc<Catalog>,
     pub cache: Arc<MemoryCache>,
     pub hot: Arc<MemoryHot>,
-    pub cold: Arc<SwitchedCold>,
+    pub cold: Arc<ParquetStore>,
     pub clock: Clock,
     pub metrics: Metrics,
     pub differences: Arc<Differences>,
@@ -204,7 +148,7 @@ impl World {
         let (clock, metrics) = (Clock::manual(NOW_MS), Metrics::default());
         let cache = Arc::new(MemoryCache::new(PARTITIONS, 1 << 20));
         let hot = Arc::new(MemoryHot::new(PARTITIONS));
-        let cold = Arc::new(SwitchedCold::new(&catalog));
+        let cold = Arc::new(ParquetStore::in_memory(PARTITIONS, &catalog));
         let differences = Arc::new(Differences::default());
         let service = QueryService::new(QueryDeps {
             catalog: catalog.clone().into(),
@@ -222,6 +166,26 @@ impl World {
             settings,
         });
         Self { service, catalog, cache, hot, cold, clock, metrics, differences }
+    }
+
+    /// As on a second query node.
+    pub fn another_service(&self) -> QueryService {
+        let reader = &self.service.reader;
+        QueryService::new(QueryDeps {
+            catalog: self.catalog.clone().into(),
+            partitions: PARTITIONS,
+            cache: reader.cache.clone(),
+            hot: reader.hot.clone(),
+            cold: reader.cold.clone(),
+            owners: reader.owners.clone(),
+            clock: self.clock.clone(),
+            metrics: Metrics::default(),
+            modes: Arc::new(Modes::default),
+            table_since: Arc::new(|_| 0),
+            newest_epoch: Arc::new(|| u64::MAX),
+            differences: Arc::default(),
+            settings: reader.settings.clone(),
+        })
     }
 
     /// Both sinks start with a complete record for every partition.

@@ -11,15 +11,18 @@
 //! of another.
 
 pub mod admission;
-pub mod ahead;
+pub mod alerts;
 pub mod answer;
 pub mod asked_days;
 pub mod caller_view;
 mod client_turns_service;
+pub mod coverage;
 mod deleted_keys_service;
 pub mod engine;
 pub mod formula;
+mod local_files_service;
 mod offload_service;
+pub mod precomputed;
 mod present_definitions_service;
 pub mod quality;
 pub mod query_log;
@@ -30,6 +33,7 @@ pub mod unavailable_parts;
 
 pub mod bound_query_service;
 pub mod query_service;
+pub mod shared_scan_service;
 
 pub mod answer_body_http;
 pub mod catalog_http;

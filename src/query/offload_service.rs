@@ -56,6 +56,13 @@ impl QueryService {
     }
 }
 
+/// For work that belongs to no client.
+pub(super) async fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, QueryError> {
+    off_thread(None, || Ok(work())).await
+}
+
 /// Keeps the turn until the work ends, even if its query is cancelled before.
 async fn off_thread<T: Send + 'static>(
     turn: Option<Arc<ClientTurn>>,

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::QueryError;
 use super::text::{day, rfc3339_ms};
@@ -29,7 +29,7 @@ pub enum ServedBy {
     State,
     /// The cold tier, with what the partition's owner has counted since.
     Cold,
-    /// An answer that was computed ahead, because the cold tier is away.
+    /// A precomputed answer, because the cold tier is unavailable.
     Precomputed,
     /// The rows themselves.
     Archive,
@@ -120,7 +120,7 @@ pub struct QueryScope<'a> {
 }
 
 /// Changes that an answer lacks.
-#[derive(Debug, Clone, PartialEq, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct MissingChanges {
     pub table: String,
     pub partition: u16,
@@ -346,7 +346,8 @@ impl Quality {
         Ok(())
     }
 
-    fn first_reason(&self) -> String {
+    /// Why it is not exact.
+    pub fn first_reason(&self) -> String {
         let gap = || self.missing.first().map(|gap| format!("partition {}: {}", gap.partition, gap.reason));
         let part = self.unavailable.first().map(|part| format!("{}: {}", part.what, part.reason));
         part.or_else(gap).unwrap_or_else(|| "gaps are known that are not listed".to_owned())

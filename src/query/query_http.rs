@@ -22,6 +22,7 @@ use super::answer::{AnswerForm, arrow_stream, csv, json, quality_header};
 use super::answer_body_http;
 use super::caller_view::check_token_keys;
 use super::catalog_http::{self, ColumnDocument};
+use super::precomputed::precomputation_service::Precomputation;
 use super::quality::{Quality, QualityRequirement};
 use super::query_log_http;
 use super::query_service::{QueryRequest, QueryResult, QueryService, QueryTiming};
@@ -43,7 +44,7 @@ const LARGE_ANSWER_ROWS: usize = 500;
 const MOST_KEYS: usize = 1_000;
 const MOST_KEY_BYTES: usize = 64 << 10;
 
-/// Adds the query routes. They need `web::Data<QueryService>`.
+/// Adds the query routes. They need `web::Data<QueryService>`, and use `web::Data<Precomputation>` if it is there.
 pub fn routes(config: &mut web::ServiceConfig) {
     config
         .service(web::resource("/api/v1/query").route(web::post().to(query)))
@@ -189,7 +190,11 @@ pub async fn query(
     let (caller, note) = body.caller(token)?;
     let text = QueryText { sql: &body.sql, params: body.params.map(RawValue::get) };
     let query = QueryRequest { text, requirement, after: after.as_ref(), client };
-    let mut answer = service.answer_for(query, &caller).await.map_err(problem)?;
+    let answer = match request.app_data::<web::Data<Precomputation>>() {
+        Some(precomputation) => precomputation.answer_for(query, &caller).await,
+        None => service.answer_for(query, &caller).await,
+    };
+    let mut answer = answer.map_err(problem)?;
     answer.quality.notes.extend(note);
     if answer.rows.num_rows() > LARGE_ANSWER_ROWS {
         let written = web::block(move || respond(form, &answer)).await;

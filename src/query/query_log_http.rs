@@ -1,13 +1,14 @@
 //! Routes: `GET /api/v1/queries`, `PUT` and `DELETE /api/v1/queries/{id}`.
 //!
-//! Invariant: callers see their own questions only, unless they are operators.
+//! Invariant: callers see their own queries only, unless they are operators.
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::ahead::kept_answers::{FrequentQuestion, QuestionId};
+use super::precomputed::analysis_message::{AnalysisReply, AnalysisRequest, ListedQuery, PrecomputedList, Survival};
+use super::precomputed::precomputation_service::Precomputation;
 use super::query_http::caller_of;
 use super::query_log::LoggedQuery;
 use super::query_service::QueryService;
@@ -26,12 +27,30 @@ pub struct QueriesDocument {
     pub since: String,
     /// Those that took the most time in total come first.
     pub queries: Vec<LoggedQueryDocument>,
-    /// Questions that are run ahead, for when the cold tier is away. What was asked most comes first.
+    /// The cluster's precomputed queries, at most 500: pinned ones, then those that were asked most.
     #[serde(default)]
     pub ahead: Vec<AheadDocument>,
+    /// How many more there are.
+    #[serde(default)]
+    pub ahead_more: usize,
+    /// Only there if they cannot be listed now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ahead_error: Option<String>,
+    /// Only for operators.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ahead_totals: Option<AheadTotals>,
 }
 
-/// A question that is run ahead.
+/// How much of the cluster's cold queries is precomputed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AheadTotals {
+    pub yesterday: Survival,
+    pub today: Survival,
+    /// Of all answers in the cache tier.
+    pub bytes: usize,
+}
+
+/// A query whose answers are precomputed, for when the cold tier is unavailable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AheadDocument {
     /// Names it in `PUT` and `DELETE /api/v1/queries/{id}`.
@@ -42,74 +61,93 @@ pub struct AheadDocument {
     pub key: Option<String>,
     pub asked: u64,
     pub last_asked: String,
-    /// How often an answer was given that had been computed ahead.
+    /// How often a precomputed answer was given.
     pub served: u64,
-    /// The newest of these answers is as of then. Null: there is none.
+    /// These answers are as of then. Null: there is none.
     pub as_of: Option<String>,
     pub took_us: u64,
     /// It is kept however seldom it is asked.
     pub pinned: bool,
 }
 
-impl From<(QuestionId, &FrequentQuestion)> for AheadDocument {
-    fn from((id, question): (QuestionId, &FrequentQuestion)) -> Self {
-        let as_of_ms = question.answers.values().filter_map(|answer| answer.quality.as_of_ms).max();
+impl From<ListedQuery> for AheadDocument {
+    fn from(query: ListedQuery) -> Self {
         Self {
-            id,
-            sql: question.example(),
-            caller: question.caller.name.clone(),
-            key: question.caller.only.as_ref().map(ToString::to_string),
-            asked: question.asked,
-            last_asked: rfc3339_ms(question.last_asked_ms),
-            served: question.served,
-            as_of: as_of_ms.map(rfc3339_ms),
-            took_us: question.took.as_micros() as u64,
-            pinned: question.is_pinned,
+            id: query.id,
+            sql: query.sql,
+            caller: query.caller,
+            key: query.keys,
+            asked: query.uses.asked,
+            last_asked: rfc3339_ms(query.uses.last_ms),
+            served: query.uses.served,
+            as_of: query.as_of_ms.map(rfc3339_ms),
+            took_us: query.took_us,
+            pinned: query.is_pinned,
         }
     }
 }
 
-/// An operator's order about a question that is run ahead.
+/// An operator's order about a precomputed query.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PinOrder {
     pub pinned: bool,
 }
 
-fn unknown_question(id: u64) -> Problem {
-    let detail = format!("this node runs no question {id} ahead; GET /api/v1/queries lists them");
-    Problem::new(StatusCode::NOT_FOUND, "query-unknown", "Unknown query", detail)
+async fn order(precomputation: &Precomputation, id: u64, request: AnalysisRequest) -> Result<HttpResponse, Problem> {
+    match precomputation.ask_analysis(request).await {
+        Ok(AnalysisReply::NoSuchQuery) => {
+            let detail = format!("no precomputed query has the id {id}; `holdfast queries ahead` lists them");
+            Err(Problem::new(StatusCode::NOT_FOUND, "query-unknown", "Unknown query", detail))
+        }
+        Ok(AnalysisReply::NotSavedYet(reason)) => {
+            Ok(HttpResponse::Accepted().json(serde_json::json!({ "not_saved_yet": reason })))
+        }
+        Ok(_) => Ok(HttpResponse::NoContent().finish()),
+        Err(reason) => {
+            let title = "Precomputed queries cannot be changed now";
+            Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "analysis-unavailable", title, reason).retry_after_s(2))
+        }
+    }
 }
 
-/// Keeps a question that is run ahead however seldom it is asked, or no longer.
+/// Pins a precomputed query, so that it stays however seldom it is asked; or unpins it.
 #[utoipa::path(
     put,
     path = "/api/v1/queries/{id}",
     tag = "query",
     params(("id" = u64, Path, description = "From the list of queries")),
     request_body = PinOrder,
-    responses((status = 204, description = "Done"), (status = 404, description = "query-unknown", body = ProblemDocument))
+    responses(
+        (status = 204, description = "Done"),
+        (status = 202, description = "In force; a restart loses it until the cold tier is back"),
+        (status = 404, description = "query-unknown", body = ProblemDocument),
+        (status = 503, description = "analysis-unavailable", body = ProblemDocument),
+    )
 )]
 pub async fn pin(
     id: web::Path<u64>,
-    order: web::Json<PinOrder>,
-    service: web::Data<QueryService>,
+    pin: web::Json<PinOrder>,
+    precomputation: web::Data<Precomputation>,
 ) -> Result<HttpResponse, Problem> {
-    let is_there = service.ahead().with(|ahead| ahead.pin(*id, order.pinned));
-    if is_there { Ok(HttpResponse::NoContent().finish()) } else { Err(unknown_question(*id)) }
+    order(&precomputation, *id, AnalysisRequest::Pin { id: *id, is_pinned: pin.pinned }).await
 }
 
-/// Forgets a question that is run ahead, and its answers.
+/// Stops precomputing a query until it is next asked.
 #[utoipa::path(
     delete,
     path = "/api/v1/queries/{id}",
     tag = "query",
     params(("id" = u64, Path, description = "From the list of queries")),
-    responses((status = 204, description = "Done"), (status = 404, description = "query-unknown", body = ProblemDocument))
+    responses(
+        (status = 204, description = "Done"),
+        (status = 202, description = "In force; a restart loses it until the cold tier is back"),
+        (status = 404, description = "query-unknown", body = ProblemDocument),
+        (status = 503, description = "analysis-unavailable", body = ProblemDocument),
+    )
 )]
-pub async fn forget(id: web::Path<u64>, service: web::Data<QueryService>) -> Result<HttpResponse, Problem> {
-    let is_there = service.ahead().with(|ahead| ahead.forget(*id));
-    if is_there { Ok(HttpResponse::NoContent().finish()) } else { Err(unknown_question(*id)) }
+pub async fn forget(id: web::Path<u64>, precomputation: web::Data<Precomputation>) -> Result<HttpResponse, Problem> {
+    order(&precomputation, *id, AnalysisRequest::Drop { id: *id }).await
 }
 
 /// Queries of one caller that differ only in values.
@@ -160,9 +198,22 @@ pub async fn queries(
     let log = service.log();
     let (caller, top) = (caller_of(&request), parameters.top.unwrap_or(usize::MAX));
     let queries = log.list(&caller).into_iter().take(top).map(LoggedQueryDocument::from).collect();
-    let ahead =
-        service.ahead().with(|ahead| ahead.list(&caller).into_iter().take(top).map(AheadDocument::from).collect());
-    Ok(web::Json(QueriesDocument { since: rfc3339_ms(log.since_ms), queries, ahead }))
+    let listed = match request.app_data::<web::Data<Precomputation>>() {
+        Some(precomputation) => precomputation.ask_analysis(AnalysisRequest::List { caller, top }).await,
+        None => Ok(AnalysisReply::Done),
+    };
+    let (list, ahead_error) = match listed {
+        Ok(AnalysisReply::Listed(list)) => (list, None),
+        other => (PrecomputedList::default(), other.err()),
+    };
+    Ok(web::Json(QueriesDocument {
+        since: rfc3339_ms(log.since_ms),
+        queries,
+        ahead_more: list.count - list.queries.len(),
+        ahead: list.queries.into_iter().map(AheadDocument::from).collect(),
+        ahead_error,
+        ahead_totals: list.totals.map(|([yesterday, today], bytes)| AheadTotals { yesterday, today, bytes }),
+    }))
 }
 
 impl From<LoggedQuery> for LoggedQueryDocument {

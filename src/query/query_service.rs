@@ -18,7 +18,6 @@ use tokio::time::timeout;
 
 use super::QueryError;
 use super::admission::{AdmissionLimits, ClientId};
-use super::ahead::ahead_service::Ahead;
 use super::bound_query_service::{BoundQuery, read_keys};
 use super::caller_view::{CallerView, note_on_clocks};
 use super::client_turns_service::{ClientTurn, ClientTurns};
@@ -118,18 +117,17 @@ pub struct QueryService {
     pub(super) plans: RwLock<Arc<PlanCache>>,
     pub(super) reader: Arc<BlockReader>,
     comparer: Arc<Comparer>,
-    partitions: u16,
+    pub(super) partitions: u16,
     slots: QuerySlots,
     /// For queries that read from hot.
-    hot_slots: QuerySlots,
+    pub(super) hot_slots: QuerySlots,
     /// Queries over many keys and days take much memory and time: the others wait.
     broad: Semaphore,
     pub(super) turns: ClientTurns,
     unread: ByteBudget,
     log: QueryLog,
-    ahead: Ahead,
     modes: Arc<dyn Fn() -> Modes + Send + Sync>,
-    table_since: Arc<dyn Fn(MetricTableId) -> Epoch + Send + Sync>,
+    pub(super) table_since: Arc<dyn Fn(MetricTableId) -> Epoch + Send + Sync>,
     pub(super) newest_epoch: Arc<dyn Fn() -> Epoch + Send + Sync>,
     metrics: Metrics,
     /// Indexed by `ServedBy`; looked up once.
@@ -146,7 +144,7 @@ pub(super) struct Started {
 /// This part of a query's deadline is left for the answer itself.
 const COMPUTING_PART: u32 = 10;
 /// The most partitions that a query reads in parallel.
-const MAX_PARALLEL_READS: usize = 16;
+pub(super) const MAX_PARALLEL_READS: usize = 16;
 /// The same for reads of rows, which hold whole files in memory.
 const ROW_READS: usize = 4;
 
@@ -165,7 +163,6 @@ impl QueryService {
         let unread = ByteBudget::new(settings.unread_memory.bytes());
         let broad = Semaphore::new(settings.broad_in_flight.clamp(1, Semaphore::MAX_PERMITS));
         let turns = ClientTurns::new(settings.client_expensive_in_flight);
-        let ahead = Ahead::new(&settings);
         let log = QueryLog::new(settings.log_entries, deps.clock.now_ms());
         let reader = Arc::new(BlockReader {
             cache: deps.cache,
@@ -188,7 +185,6 @@ impl QueryService {
             turns,
             unread,
             log,
-            ahead,
             partitions: deps.partitions,
             modes: deps.modes,
             table_since: deps.table_since,
@@ -207,10 +203,6 @@ impl QueryService {
     /// The memory for answers that clients have not read yet.
     pub fn unread(&self) -> &ByteBudget {
         &self.unread
-    }
-
-    pub fn ahead(&self) -> &Ahead {
-        &self.ahead
     }
 
     pub(super) fn now_ms(&self) -> i64 {
@@ -232,51 +224,37 @@ impl QueryService {
 
     /// Reads only what the caller may see.
     pub async fn answer_for(&self, request: QueryRequest<'_>, caller: &Arc<Caller>) -> Result<QueryResult, QueryError> {
-        let started = Started { at: instant(), now_ms: self.reader.clock.now_ms() };
-        let found = self.answer_before_deadline(request, caller, started).await;
-        let kept = match &found {
-            Ok(answer) if answer.quality.unavailable.is_empty() => None,
-            // Everything as of then is better than a part of it.
-            Ok(answer) => {
-                let is_better = |kept: &QueryResult| kept.quality.exact || answer.quality.as_of_ms.is_none();
-                self.answer_from_before(request, caller).filter(is_better)
+        self.counted(self.answer_uncounted(request, caller).await)
+    }
+
+    /// Counts what a client gets, for `/metrics`.
+    pub(super) fn counted(&self, outcome: Result<QueryResult, QueryError>) -> Result<QueryResult, QueryError> {
+        let metrics = &self.metrics;
+        match &outcome {
+            Ok(QueryResult { quality, timing, .. }) => {
+                let served_by = quality.served_by.last().copied().unwrap_or(ServedBy::Local);
+                self.latencies[served_by as usize].observe(timing.total().as_secs_f64());
+                if served_by == ServedBy::Precomputed {
+                    metrics.precomputed_answers.inc();
+                }
+                if !quality.exact {
+                    metrics.inexact_answers.inc();
+                }
             }
-            Err(QueryError::ColdUnavailable { .. } | QueryError::QualityNotMet(_)) => {
-                self.answer_from_before(request, caller)
-            }
-            Err(_) => None,
-        };
-        let answer = match (kept, found) {
-            (Some(kept), _) => {
-                self.metrics.precomputed_answers.inc();
-                kept
-            }
-            (None, Ok(answer)) => {
-                self.note_for_later(request.text, caller, &answer);
-                answer
-            }
-            (None, Err(error)) => {
-                self.metrics.query_rejected.inc_by(u64::from(matches!(error, QueryError::Refused(_))));
-                let is_of_cold = matches!(error, QueryError::ColdUnavailable { .. });
-                self.metrics.query_cold_unavailable.inc_by(u64::from(is_of_cold));
-                return Err(error);
-            }
-        };
-        if !answer.quality.exact {
-            self.metrics.inexact_answers.inc();
+            Err(QueryError::Refused(_)) => drop(metrics.query_rejected.inc()),
+            Err(QueryError::ColdUnavailable { .. }) => drop(metrics.query_cold_unavailable.inc()),
+            Err(_) => {}
         }
-        let served_by = answer.quality.served_by.last().copied().unwrap_or(ServedBy::Local);
-        self.latencies[served_by as usize].observe(answer.timing.total().as_secs_f64());
-        Ok(answer)
+        outcome
     }
 
     /// Applies the admission limits and the deadline.
-    async fn answer_before_deadline(
+    pub(super) async fn answer_uncounted(
         &self,
         request: QueryRequest<'_>,
         caller: &Arc<Caller>,
-        started: Started,
     ) -> Result<QueryResult, QueryError> {
+        let started = Started { at: instant(), now_ms: self.now_ms() };
         let _permit = self.slots.acquire(request.client, started.now_ms)?;
         let limit = self.settings().deadline;
         match timeout(limit.duration(), self.answer_by_present_definitions(request, caller, started)).await {
@@ -342,7 +320,8 @@ impl QueryService {
             let reads = reads.map_err(|error| self.blame_cold(&query, is_broad, error))?;
             drop(to_hot);
             let read = instant();
-            let mut quality = query.quality(&reads, catalog, self.modes(), self.now_ms());
+            let mut quality =
+                query.quality(reads.iter().map(|read| &read.evidence), catalog, self.modes(), self.now_ms());
             if caller.only.is_some() {
                 quality.hide_counts();
             }

@@ -64,9 +64,9 @@ pub struct Settings {
     pub broad_days: u32,
     /// Broad queries that run at the same time. Others wait.
     pub broad_in_flight: usize,
-    /// Questions whose answers are computed ahead, for when cold is away. 0: none.
+    /// Queries whose answers are precomputed, for when cold is unavailable. 0: none.
     pub ahead_questions: usize,
-    /// Memory for these answers.
+    /// Memory for these answers, in the cache tier.
     pub ahead_memory: ByteSize,
     /// They are computed again when they are this old.
     pub ahead_refresh: Millis,

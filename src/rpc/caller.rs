@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::id::Key;
 
 /// A request's sender, as its token says; travels in the request's extensions. Equal callers get equal answers.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Caller {
     /// Whose limits count: a hash of the configured token, or of a signed token's subject. `None`: there are no tokens.
     pub tenant: Option<u64>,
@@ -25,7 +25,22 @@ pub struct Caller {
     /// May it see rows of tables, beside results?
     pub sees_rows: bool,
     /// The zone of its clocks.
+    #[serde(with = "zone_name")]
     pub timezone: Option<Tz>,
+}
+
+mod zone_name {
+    use chrono_tz::Tz;
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub fn serialize<S: Serializer>(zone: &Option<Tz>, serializer: S) -> Result<S::Ok, S::Error> {
+        zone.map(|zone| zone.name()).serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Tz>, D::Error> {
+        Option::<String>::deserialize(deserializer)?.map(|name| name.parse().map_err(D::Error::custom)).transpose()
+    }
 }
 
 /// The address that a request without a token comes from, behind trusted proxies; travels in the request's extensions.
@@ -41,7 +56,7 @@ pub enum KeySetting {
 }
 
 /// Partition keys, sorted. `"42"` and `42` are one key, the number: JavaScript has to write large numbers as texts.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeySet(Arc<[Key]>);
 
 static LOCAL: LazyLock<Arc<Caller>> = LazyLock::new(|| {

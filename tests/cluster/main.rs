@@ -14,6 +14,7 @@ mod gates;
 mod masters;
 mod membership;
 mod operators;
+mod precomputed;
 mod process;
 mod proxy;
 mod scripts;

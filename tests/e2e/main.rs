@@ -4,6 +4,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "tests wait for real processes and threads")]
 
+mod alerts;
 mod backups;
 mod bad_cli;
 mod bad_input;

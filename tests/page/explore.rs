@@ -216,6 +216,71 @@ fn the_chart_says_what_is_missing_where_and_what_stands_in() {
 }
 
 #[test]
+fn the_status_page_shows_alerts_and_how_many_cold_queries_would_survive() {
+    let alert = |name: &str, query: &str| format!("[[alert]]\nname = '{name}'\nquery = \"{query}\"\ninterval = '1s'\n");
+    let config = [
+        "[slave]\ncold_interval = '1s'\n".to_owned(),
+        alert("big-day", "select merchant_id from gmv_day where gmv > 1000"),
+        alert("refunds", "select merchant_id from gmv_day where gmv < 0"),
+        alert(
+            "slow-day",
+            "select merchant_id from gmv_day where window_start = current_date + interval '1 day' and gmv < 5",
+        ),
+    ];
+    let (shop, mut browser) = (Shop::start(&config.concat()), Browser::start());
+    browser.size(1280, 1300);
+    browser.open(&format!("{}/login", shop.url));
+    let token = shop.token("--sub boss --scope admin --all-keys");
+    browser.value(&format!(
+        "document.querySelector('input[type=password]').value = '{token}'; document.forms[0].submit()"
+    ));
+    browser.until("location.pathname !== '/login'");
+    browser.open(&shop.url);
+    shows(&mut browser, "#alerts", "1 firing, 1 unknown, 1 clear");
+    shows(&mut browser, "#alerts", "big-day✖ firing1sFor 2.");
+    shows(&mut browser, "#alerts", "its last window ends at");
+    // The box asks for all days, which cold has after a moment.
+    browser.until("(run(), listAhead(), /% of today’s \\d+ cold queries would survive/.test(ahead.textContent))");
+    browser.value("ahead.open = true");
+    browser.picture("alerts");
+    browser.size(390, 1600);
+    browser.until("document.documentElement.scrollWidth <= 390");
+    browser.picture("alerts-phone");
+    assert_clean(&browser, &shop.url);
+}
+
+/// Prints how long after the page its chart is there; see `scripts/chart-time`.
+#[test]
+fn a_chart_is_drawn_at_each_load_of_the_demo() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_server, url) =
+        start(Command::new(HOLDFAST).args(["up", "--demo", "--http", "127.0.0.1:0"]).current_dir(&folder));
+    let mut browser = Browser::start();
+    let note = "new MutationObserver(() => { if (document.querySelector('canvas')) requestAnimationFrame(() => window.drawn ??= performance.now()) })\
+                .observe(document, { subtree: true, childList: true })";
+    browser.call("Page.addScriptToEvaluateOnNewDocument", json!({ "source": note }));
+    let loads = std::env::var("HOLDFAST_PAGE_LOADS").map_or(1, |loads| loads.parse().expect("a number"));
+    if loads > 1 {
+        // The demo loads its history, and writes it to cold.
+        std::thread::sleep(std::time::Duration::from_secs(20));
+    }
+    let load = |_| {
+        browser.open(&url);
+        browser.until("window.drawn > 0");
+        browser.value("drawn - performance.getEntriesByType('navigation')[0].responseEnd").as_f64().expect("a time")
+    };
+    let mut times: Vec<f64> = (0..loads).map(load).collect();
+    let first = times[0];
+    times.sort_by(f64::total_cmp);
+    println!(
+        "the chart, ms after the page: median {:.0} ({:.0} to {:.0}); a new browser's first {first:.0}",
+        times[loads / 2],
+        times[0],
+        times[loads - 1]
+    );
+}
+
+#[test]
 fn the_example_dashboard_asks_from_its_own_site_and_embeds_its_merchants_chart() {
     let port = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr()).expect("a free port").port();
     let shop = Shop::start(&format!("[http]\ncors_origins = ['http://127.0.0.1:{port}']"));

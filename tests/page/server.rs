@@ -67,6 +67,7 @@ impl Server {
                     let app = App::new().app_data(state.clone()).configure(admin_http::routes);
                     let queries = || async { r#"{"since":"","queries":[],"ahead":[]}"# };
                     let app = app.route("/api/v1/queries", web::get().to(queries));
+                    let app = app.route("/api/v1/alerts", web::get().to(|| async { r#"{"alerts":[]}"# }));
                     app.route("/api/v1/metrics-catalog", web::get().to(catalog))
                 };
                 let server = HttpServer::new(app).workers(1).shutdown_timeout(60).disable_signals();

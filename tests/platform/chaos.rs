@@ -9,6 +9,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use crate::growing_table::{GrowingTable, wait_counted};
+use crate::known_alerts::KnownAlerts;
 use crate::known_merchants::{History, KnownMerchants, MERCHANTS, now_ms};
 use crate::platform::{Platform, ROLES};
 use crate::query_clients::{AT_MOST, Asked, Outcome, QueryClients};
@@ -79,8 +80,11 @@ struct Past {
 }
 
 /// The faults that may have affected a query, including those that had just ended.
-fn met(faults: &[Past], asked: &Asked) -> String {
-    let (from_ms, to_ms) = (asked.answered_ms - asked.took.as_millis() as i64 - 1_000, asked.answered_ms);
+fn during(faults: &[Past], asked: &Asked) -> String {
+    met(faults, asked.answered_ms - asked.took.as_millis() as i64 - 1_000, asked.answered_ms)
+}
+
+fn met(faults: &[Past], from_ms: i64, to_ms: i64) -> String {
     let met = faults.iter().filter(|fault| fault.from_ms <= to_ms && fault.to_ms >= from_ms);
     let mut met: Vec<String> = met.map(|Past { who, how, .. }| format!("{who:?} {how:?}").to_lowercase()).collect();
     met.sort();
@@ -170,6 +174,8 @@ fn end(platform: &mut Platform, who: Who, how: How) {
 fn whatever_fails_no_exact_answer_is_wrong() {
     let Some(mut platform) = Platform::start_if_installed() else { return };
     let (seed, seconds) = (seed(), seconds());
+    let is_long = seconds >= 60;
+    let alerts = KnownAlerts::open(&mut platform, if is_long { 1_000 } else { 100 }, seed);
     let url = platform.source.url_of("root", "shop");
     let ports = ["query-0", "query-1"].map(|name| platform.node(name).http);
     let (shop, known_merchants) = (Shop::open(url.clone(), seed), KnownMerchants::open(url.clone(), seed));
@@ -191,6 +197,7 @@ fn whatever_fails_no_exact_answer_is_wrong() {
     growing_table.check();
     assert!(asked.len() < QUESTIONS_ENOUGH || growing_table.lacking > 0, "nothing was shed that could be checked");
     println!("  every metric row and answer equals SQL {:.1} s after the last fault", settled.as_secs_f64());
+    alerts.check(&mut platform, is_long, |from_ms, to_ms| met(&faults, from_ms, to_ms));
     assert!(said.wrong.is_empty(), "{} answers say exact and are not; the first: {}", said.wrong.len(), said.wrong[0]);
     // A gap in any partition shows in the questions over all of them.
     assert!(said.exact * 3 > asked.len(), "many answers are exact");
@@ -267,7 +274,7 @@ impl Said {
         for question in asked {
             let Asked { merchant, answered_ms, took, outcome } = question;
             if *took > SLOW {
-                *said.slow.entry(met(faults, question)).or_default() += 1;
+                *said.slow.entry(during(faults, question)).or_default() += 1;
             }
             if *took > AT_MOST && !matches!(outcome, Outcome::Failed(_)) {
                 said.late += 1;
@@ -276,7 +283,7 @@ impl Said {
                 Outcome::Declared => said.declared += 1,
                 Outcome::Failed(reason) => {
                     let short: String = reason.chars().take(160).collect();
-                    *said.failed.entry(format!("{short} during {}", met(faults, question))).or_default() += 1;
+                    *said.failed.entry(format!("{short} during {}", during(faults, question))).or_default() += 1;
                 }
                 Outcome::Exact { as_of_ms, sold } => {
                     said.exact += 1;

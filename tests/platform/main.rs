@@ -9,6 +9,7 @@ mod chaos;
 mod definitions;
 mod exact;
 mod growing_table;
+mod known_alerts;
 mod known_merchants;
 mod platform;
 mod query_clients;

@@ -16,11 +16,11 @@ use crate::services::mariadb::MariaDb;
 use crate::services::redis::Redis;
 use crate::services::scripted::Scripted;
 use crate::services::{free_port, is_there};
-use crate::{growing_table, workload};
+use crate::{growing_table, known_alerts, workload};
 
 /// Time limit for anything that takes seconds on an idle machine.
 pub const TIME_LIMIT: Duration = Duration::from_secs(90);
-const PARTITIONS: u16 = 8;
+pub const PARTITIONS: u16 = 8;
 pub const ROLES: [&str; 9] =
     ["master-0", "capture-0", "capture-1", "gate-0", "gate-1", "slave-0", "slave-1", "query-0", "query-1"];
 
@@ -129,14 +129,15 @@ impl Platform {
         let kafka = Kafka::start();
         source.sql(workload::CREATE);
         source.sql(growing_table::CREATE);
+        source.sql(known_alerts::CREATE);
         let folder = TempDir::new().expect("a temporary folder");
         let config = format!(
             "[cluster]\nname = \"shop\"\npartitions = {PARTITIONS}\nsecret = {{ file = \"secret\" }}\n[http]\nworkers = 1\n\
              [gate]\ndirect_rate = 1_000\ndirect_burst = 2_000\n[slave]\nthreads = 1\nsnapshot_interval = \"3s\"\ncold_interval = \"2s\"\nmissing_most = 200\n\
              [tiers.mq]\nkind = \"kafka\"\nbrokers = [\"{}\"]\n[tiers.kv]\nkind = \"redis\"\nurls = [\"{}\"]\n\
              [tiers.hot]\nkind = \"mysql\"\nurl = \"{}\"\nkeep_days = 0\n[tiers.cache]\nkind = \"redis\"\nurls = [\"{}\"]\n\
-             [[source]]\nname = \"orders-db\"\nkind = \"mysql\"\nurl = \"{}\"\ntables = [\"shop.orders\", \"shop.visits\"]\n\
-             {}{DEFINITIONS}{}",
+             [[source]]\nname = \"orders-db\"\nkind = \"mysql\"\nurl = \"{}\"\ntables = [\"shop.orders\", \"shop.visits\", \"shop.pings\"]\n\
+             {}{DEFINITIONS}{}{}",
             kafka.url(),
             kv.url(),
             hot.url(),
@@ -144,6 +145,7 @@ impl Platform {
             source.url_of("root", "shop"),
             cold.config(),
             growing_table::DEFINITION,
+            known_alerts::DEFINITION,
         );
         for (file, text) in [("secret", "a word for tests"), ("holdfast.toml", config.as_str())] {
             std::fs::write(folder.path().join(file), text).expect("writing into the folder");

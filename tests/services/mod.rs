@@ -12,6 +12,7 @@ pub mod kafka;
 pub mod mariadb;
 pub mod redis;
 pub mod scripted;
+pub mod webhook;
 
 use std::fs;
 use std::io::Write;

@@ -151,24 +151,23 @@ impl World {
                 let partition = question.parts[query.1].key.partition;
                 self.ask_owner(query, partition, asked, false);
             }
+            // It is not awaited.
+            ReadStep::Read(BlockOrigin::Cold, _)
+                if question.parts[query.1].reading.timeout(&self.plan.query).is_some() && self.random.percent(20) =>
+            {
+                let step = question.parts[query.1].reading.on_timeout(self.plan.query.state_patience);
+                self.run_step(query, step);
+            }
+            ReadStep::Read(BlockOrigin::Cold, asked) => {
+                let reading = question.parts[query.1].cold.insert(ColdReading::new(asked, Columns::ALL));
+                let step = reading.start();
+                self.run_cold_step(query, step);
+            }
             ReadStep::Read(origin, asked) => {
                 let partition = question.parts[query.1].key.partition;
                 let name = if origin == BlockOrigin::Hot { SinkName::Hot } else { SinkName::Cache };
                 let operation = Operation::ReadSink { query, name, asked };
                 self.send(Call { from: self.query_client.actor, partition, operation });
-            }
-            // It is not awaited.
-            ReadStep::ReadCold(_)
-                if question.parts[query.1].reading.cold_timeout(&self.plan.query).is_some()
-                    && self.random.percent(20) =>
-            {
-                let step = question.parts[query.1].reading.on_late_cold();
-                self.run_step(query, step);
-            }
-            ReadStep::ReadCold(asked) => {
-                let reading = question.parts[query.1].cold.insert(ColdReading::new(asked, Columns::ALL));
-                let step = reading.start();
-                self.run_cold_step(query, step);
             }
             ReadStep::Pause { pause_ms } => self.after(pause_ms as i64, Event::AskAgain { query }),
             ReadStep::Done(read) => {

@@ -5,6 +5,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "tests wait for real processes and threads")]
 
+mod answers;
 mod cache;
 mod cache_redis;
 mod cold;
@@ -23,6 +24,9 @@ mod kv_redis;
 mod metric_rows;
 mod mq;
 mod mq_kafka;
+mod precomputed;
+mod precomputed_week;
+mod precomputed_world;
 mod redis_faults;
 mod remote;
 mod remote_nodes;

@@ -49,6 +49,7 @@ pub fn in_memory(partitions: u16) -> LocalTiers {
         kv: Arc::new(MemoryKv::new(partitions)),
         hot: Arc::new(MemoryHot::new(partitions)),
         cache: Arc::new(MemoryCache::new(partitions, 256 << 20)),
+        answers: Arc::new(holdfast::tiers::cache::memory_answers::MemoryAnswers::new(64 << 20)),
         cold: Arc::new(ParquetStore::in_memory(partitions, &gmv(&GMV))),
         partitions,
     }

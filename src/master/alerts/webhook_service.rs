@@ -47,7 +47,8 @@ impl AlertSettings {
     }
 }
 
-fn address(text: &str) -> Option<Uri> {
+/// `None`: it cannot be used.
+pub fn address(text: &str) -> Option<Uri> {
     let is_known = |scheme: &str| scheme == "https" || scheme == "http";
     // The client would not send credentials from the address.
     let has_credentials = |uri: &Uri| uri.authority().is_some_and(|authority| authority.as_str().contains('@'));

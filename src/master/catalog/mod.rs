@@ -46,7 +46,7 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
-    fn can_own(&self, task: &Task) -> bool {
+    pub fn can_own(&self, task: &Task) -> bool {
         matches!(self.state, NodeStanding::Alive | NodeStanding::Suspect) && self.profile.roles.contains(&task.role())
     }
 }

@@ -442,7 +442,7 @@ impl Controller {
         self.define(now_ms, group, effects);
         self.drain_again(now_ms, group, effects);
         self.forget_nodes(now_ms, group, effects);
-        self.end_captures(now_ms, group, effects);
+        self.end_tasks(now_ms, group, effects);
         self.weigh_tasks(now_ms, group);
     }
 

@@ -38,7 +38,10 @@ pub fn plan(
     situation: Situation<'_>,
 ) -> Vec<Move> {
     let mut by_role: BTreeMap<Role, Vec<&Task>> = BTreeMap::new();
-    let tasks: BTreeSet<&Task> = required.iter().chain(catalog.tasks().map(|(task, _)| task)).collect();
+    // A cluster without query nodes does not miss it, so it is not required.
+    let analysis = [Task::ANALYSIS];
+    let tasks: BTreeSet<&Task> =
+        required.iter().chain(&analysis).chain(catalog.tasks().map(|(task, _)| task)).collect();
     for task in tasks {
         by_role.entry(task.role()).or_default().push(task);
     }

@@ -140,13 +140,15 @@ impl Controller {
     }
 
     /// Ends the tasks of sources that are not configured any more, once no node can run them: other nodes may still
-    /// have the older configuration. Checkpoints stay, for the sources may come back.
-    pub(super) fn end_captures(&mut self, now_ms: i64, group: &GroupView<'_>, effects: &mut Vec<Effect>) {
-        let is_over = |(task, now): &(&Task, &Assignment)| {
-            let is_source = matches!(task, Task::Capture(_));
-            is_source
-                && !self.required_tasks.contains(*task)
-                && (now.owner.is_none() || self.alarms.is_stuck(now_ms, task))
+    /// have the older configuration. Checkpoints stay, for the sources may come back. The analysis of queries ends with the last
+    /// node that can own it.
+    pub(super) fn end_tasks(&mut self, now_ms: i64, group: &GroupView<'_>, effects: &mut Vec<Effect>) {
+        let is_over = |(task, now): &(&Task, &Assignment)| match task {
+            Task::Capture(_) => {
+                !self.required_tasks.contains(*task) && (now.owner.is_none() || self.alarms.is_stuck(now_ms, task))
+            }
+            Task::AnalyseQueries(_) => !group.catalog.nodes().any(|node| node.can_own(task)),
+            _ => false,
         };
         let over: Vec<_> = group.catalog.tasks().filter(is_over).map(|(task, now)| (task.clone(), now.epoch)).collect();
         for (task, epoch) in over {

@@ -25,6 +25,8 @@ use crate::tiers::cache::sharded_cache::ShardedCache;
 pub enum BlockOrigin {
     Cache,
     Hot,
+    /// It gives rows of many blocks together.
+    Cold,
     /// The partition owner's memory. Such blocks have no version; the record says what the owner has counted.
     State,
 }

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::blocks::{BlockOrigin, DecodedBlock, LocalBlocks, ReadKey};
 use super::cold_reading::{ColdAnswer, ColdReading, ColdStep};
 use super::permit::LazyPermit;
-use super::reading::{self, PartitionRead, PartitionReading, ReadRequirement, ReadStep};
+use super::reading::{self, PartitionRead, PartitionReading, ReadRequirement, ReadStep, no_answer};
 use super::single_flight::{self, SingleFlight};
 use crate::model::id::PartitionId;
 use crate::model::units::Millis;
@@ -20,7 +20,7 @@ use crate::query::admission::QueryRefusal;
 use crate::query::settings::Settings;
 use crate::runtime::clock::Clock;
 use crate::tiers::cold::{self, Cold, Columns};
-use crate::tiers::{OwnerReads, STATE, Sink, SinkQuery, TierError};
+use crate::tiers::{OwnerReads, Sink, SinkQuery, TierError};
 
 /// Everything that reads need.
 pub struct BlockReader {
@@ -66,35 +66,26 @@ impl BlockReader {
                     self.cache_failed.store(answer.is_err(), Ordering::Relaxed);
                     reading.on_answer(answer, &self.settings)
                 }
-                ReadStep::Read(origin, query) => {
-                    let read = self.read_beyond_cache((origin, reading.key().clone()), query, to_hot);
-                    let read = match reading.timeout(&self.settings) {
-                        Some(limit) => {
-                            timeout(limit.duration(), read).await.unwrap_or_else(|_| Ok(Err(no_answer(limit))))
-                        }
-                        None => read.await,
-                    };
-                    match read {
-                        Ok(answer) => reading.on_answer(answer, &self.settings),
-                        Err(refusal) => reading.on_refusal(refusal),
-                    }
-                }
-                ReadStep::ReadCold(query) => {
+                ReadStep::Read(BlockOrigin::Cold, query) => {
                     if from_cold.is_empty() {
                         from_cold.spawn(self.read_cold(partition, query, requirement.columns));
                     }
-                    let answer = match reading.cold_timeout(&self.settings) {
-                        Some(limit) => timeout(limit.duration(), from_cold.join_next()).await.ok(),
-                        None => Some(from_cold.join_next().await),
-                    };
-                    match answer {
-                        Some(answer) => {
+                    match within_limit(reading.timeout(&self.settings), from_cold.join_next()).await {
+                        Ok(answer) => {
                             let answer =
                                 answer.expect("it was just started").unwrap_or_else(|error| Err(failed(error)));
                             self.cold_failed.store(answer.is_err(), Ordering::Relaxed);
                             reading.on_cold(answer)
                         }
-                        None => reading.on_late_cold(),
+                        Err(limit) => reading.on_timeout(limit),
+                    }
+                }
+                ReadStep::Read(origin, query) => {
+                    let read = self.read_beyond_cache((origin, reading.key().clone()), query, to_hot);
+                    match within_limit(reading.timeout(&self.settings), read).await {
+                        Ok(Ok(answer)) => reading.on_answer(answer, &self.settings),
+                        Ok(Err(refusal)) => reading.on_refusal(refusal),
+                        Err(limit) => reading.on_timeout(limit),
                     }
                 }
                 ReadStep::Pause { pause_ms } => {
@@ -149,6 +140,7 @@ impl BlockReader {
         Ok(self.single_flight.join_or_start(target, read).await)
     }
 
+    /// From an origin that gives blocks.
     pub fn read_origin(
         &self,
         origin: BlockOrigin,
@@ -161,6 +153,7 @@ impl BlockReader {
                 BlockOrigin::Cache => cache.read(partition, query).await,
                 BlockOrigin::Hot => hot.read(partition, query).await,
                 BlockOrigin::State => states.read(partition, query, None).await,
+                BlockOrigin::Cold => unreachable!("cold is read by read_cold"),
             }
         }
     }
@@ -171,8 +164,12 @@ impl BlockReader {
     }
 }
 
-fn no_answer(limit: Millis) -> TierError {
-    TierError::Unavailable { tier: STATE, reason: format!("the partition's owner did not answer within {limit}") }
+/// An error is the limit that has passed.
+async fn within_limit<T>(limit: Option<Millis>, read: impl Future<Output = T>) -> Result<T, Millis> {
+    match limit {
+        Some(limit) => timeout(limit.duration(), read).await.map_err(|_| limit),
+        None => Ok(read.await),
+    }
 }
 
 fn failed(error: JoinError) -> TierError {

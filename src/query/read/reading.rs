@@ -1,9 +1,10 @@
-//! The state machine that reads one partition's blocks: from local memory, else the cache, else hot, else cold, else the owner's
-//! memory. Questions over many keys and days begin with cold. Pure: each step says what to do next.
+//! The state machine that reads one partition's blocks: it asks one origin after the other until an answer suffices. Pure: each step says
+//! what to do next.
 //!
 //! Invariant: a result comes from a single read of a single origin. If the record of that read does not cover all of
 //! it, the result has a caveat (design §7).
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
@@ -18,7 +19,7 @@ use crate::query::admission::QueryRefusal;
 use crate::query::quality::{Caveat, PartitionEvidence, ServedBy};
 use crate::query::settings::Settings;
 use crate::tiers::cold::Columns;
-use crate::tiers::{SinkQuery, SinkRead, TierError};
+use crate::tiers::{STATE, SinkQuery, SinkRead, TierError};
 
 /// The blocks of one partition, and what is known of their quality.
 #[derive(Debug)]
@@ -97,6 +98,13 @@ pub struct ReadRequirement {
 }
 
 impl ReadRequirement {
+    /// The origins, in the order in which they are asked.
+    fn origins(&self) -> VecDeque<BlockOrigin> {
+        use BlockOrigin::{Cache, Cold, Hot, State};
+        let order = if self.is_broad { [Cold, Cache, Hot, State] } else { [Cache, Hot, Cold, State] };
+        order.into_iter().filter(|origin| *origin != Cache || !self.skip_cache).collect()
+    }
+
     pub fn is_shown_by(&self, record: &Record) -> bool {
         record.version.epoch >= self.since && self.shows.is_none_or(|state| record.shows(state))
     }
@@ -104,10 +112,8 @@ impl ReadRequirement {
 
 #[derive(Debug)]
 pub enum ReadStep {
-    /// Read from this origin, then call `on_answer`.
+    /// Read from this origin, then call `on_answer`, `on_cold` or `on_timeout`.
     Read(BlockOrigin, SinkQuery),
-    /// Read from cold, then call `on_cold`.
-    ReadCold(SinkQuery),
     /// Wait, then call `after_pause`.
     Pause {
         pause_ms: u64,
@@ -137,33 +143,31 @@ pub struct PartitionReading {
     key: ReadKey,
     requirement: ReadRequirement,
     started_ms: i64,
-    /// The current origin.
+    /// The current origin, and how often it has answered.
     origin: BlockOrigin,
     attempts: u32,
-    /// What the earlier origins returned.
+    /// The origins after it.
+    rest: VecDeque<BlockOrigin>,
     from_cache: ReadResult,
     from_hot: ReadResult,
     /// `None`: it has not answered.
     from_cold: Option<Result<ColdAnswer, String>>,
-    /// It was asked, and the question went on without it.
-    is_cold_late: bool,
-    /// What the owner returned while cold was late.
     from_state: ReadResult,
 }
 
 impl PartitionReading {
     pub fn new(now_ms: i64, key: ReadKey, requirement: ReadRequirement) -> Self {
-        let origin = if requirement.skip_cache { BlockOrigin::Hot } else { BlockOrigin::Cache };
+        let mut rest = requirement.origins();
         Self {
             key,
             requirement,
             started_ms: now_ms,
-            origin,
+            origin: rest.pop_front().expect("only the cache can be left out"),
             attempts: 0,
+            rest,
             from_cache: ReadResult::Absent,
             from_hot: ReadResult::Absent,
             from_cold: None,
-            is_cold_late: false,
             from_state: ReadResult::Absent,
         }
     }
@@ -172,36 +176,42 @@ impl PartitionReading {
         &self.key
     }
 
-    /// The timeout of the current origin; `None`: wait as long as it takes. If an incomplete answer is already there
-    /// and acceptable, the owner gets little time, since it may be gone.
+    /// The timeout of the current origin; `None`: wait as long as it takes. Cold and the owner get little time if another answer will do,
+    /// since they may hang.
     pub fn timeout(&self, settings: &Settings) -> Option<Millis> {
         let has_something = |result: &ReadResult| matches!(result, ReadResult::Uncommitted(_) | ReadResult::Partial(_));
         let is_of_use =
             !self.requirement.must_be_complete && [&self.from_cache, &self.from_hot].into_iter().any(has_something);
-        let has_answer = is_of_use || matches!(self.from_cold, Some(Ok(_)));
-        (self.origin == BlockOrigin::State && has_answer).then_some(settings.state_patience)
-    }
-
-    /// How long a question waits for cold before the others are asked meanwhile. `None`: only cold is left.
-    pub fn cold_timeout(&self, settings: &Settings) -> Option<Millis> {
-        let has_others = self.origin != BlockOrigin::State && !self.requirement.accepts_old_cold;
-        has_others.then_some(settings.state_patience)
+        let has_alternative = match self.origin {
+            BlockOrigin::Cache | BlockOrigin::Hot => false,
+            BlockOrigin::Cold => !self.rest.is_empty() && !self.requirement.accepts_old_cold,
+            BlockOrigin::State => is_of_use || matches!(self.from_cold, Some(Ok(_))),
+        };
+        has_alternative.then_some(settings.state_patience)
     }
 
     pub fn start(&self) -> ReadStep {
-        if self.requirement.is_broad { ReadStep::ReadCold(self.query()) } else { self.read() }
+        self.read()
     }
 
     pub fn after_pause(&self) -> ReadStep {
         self.read()
     }
 
-    fn query(&self) -> SinkQuery {
-        SinkQuery { table: self.key.table, keys: self.key.keys.clone(), days: self.key.days.clone() }
+    fn read(&self) -> ReadStep {
+        let ReadKey { table, keys, days, .. } = &self.key;
+        ReadStep::Read(self.origin, SinkQuery { table: *table, keys: keys.clone(), days: days.clone() })
     }
 
-    fn read(&self) -> ReadStep {
-        ReadStep::Read(self.origin, self.query())
+    /// Ends with the best answer so far, or asks the next origin.
+    fn go_on(&mut self, suffices: bool) -> ReadStep {
+        match self.rest.pop_front().filter(|_| !suffices) {
+            Some(origin) => {
+                (self.origin, self.attempts) = (origin, 0);
+                self.read()
+            }
+            None => ReadStep::Done(self.best_read()),
+        }
     }
 
     /// Handles cold's answer.
@@ -213,23 +223,16 @@ impl PartitionReading {
             Ok(answer) => Ok(answer),
             Err(error) => Err(error.to_string()),
         });
-        let is_recent = matches!(&self.from_cold, Some(Ok(answer)) if self.is_cold_recent(answer));
-        if is_recent || self.origin == BlockOrigin::State {
-            let from_state = std::mem::replace(&mut self.from_state, ReadResult::Absent);
-            return ReadStep::Done(self.best_read(from_state));
+        self.go_on(matches!(&self.from_cold, Some(Ok(answer)) if self.is_cold_recent(answer)))
+    }
+
+    /// The current origin has not answered within its `timeout`. Cold's read goes on, and is awaited if all others lack something.
+    pub fn on_timeout(&mut self, limit: Millis) -> ReadStep {
+        match self.origin {
+            BlockOrigin::Cold => self.rest.push_back(BlockOrigin::Cold),
+            _ => self.from_state = ReadResult::Failed(no_answer(limit).to_string()),
         }
-        self.without_cold()
-    }
-
-    /// Cold takes long, or is gone. If the others lack something, `ReadCold` comes once more, to wait for its answer.
-    pub fn on_late_cold(&mut self) -> ReadStep {
-        self.is_cold_late = true;
-        self.without_cold()
-    }
-
-    /// A broad question begins with cold, others come to it after hot.
-    fn without_cold(&mut self) -> ReadStep {
-        if self.attempts == 0 { self.read() } else { self.read_next(BlockOrigin::State) }
+        self.go_on(false)
     }
 
     /// May cold answer before the other tiers are asked? Without the owner's changes it is behind them, and answers would go back in time.
@@ -242,7 +245,7 @@ impl PartitionReading {
     /// Hot is at its limit. The answer of the cache or of cold must do, if it is complete.
     pub fn on_refusal(&mut self, refusal: QueryRefusal) -> ReadStep {
         match (&self.from_cache, &self.from_cold) {
-            (ReadResult::Complete(_), _) | (_, Some(Ok(_))) => ReadStep::Done(self.best_read(ReadResult::Absent)),
+            (ReadResult::Complete(_), _) | (_, Some(Ok(_))) => self.go_on(true),
             _ => ReadStep::Refused(refusal),
         }
     }
@@ -259,39 +262,23 @@ impl PartitionReading {
         {
             return ReadStep::Pause { pause_ms: settings.settle_pause.0 };
         }
-        match self.origin {
+        let suffices = match self.origin {
             BlockOrigin::Cache => {
-                let suffices = self.is_fresh(&result, settings);
                 self.from_cache = result;
-                if suffices {
-                    ReadStep::Done(self.best_read(ReadResult::Absent))
-                } else {
-                    self.read_next(BlockOrigin::Hot)
-                }
+                self.is_fresh(&self.from_cache, settings)
             }
             BlockOrigin::Hot => {
                 self.from_hot = result;
                 // Sinks that accept no writes are complete but old. Then the owner may have newer data.
-                let suffices = [&self.from_cache, &self.from_hot].iter().any(|result| self.is_recent_enough(result));
-                if suffices {
-                    ReadStep::Done(self.best_read(ReadResult::Absent))
-                } else if self.from_cold.is_none() && !self.is_cold_late {
-                    ReadStep::ReadCold(self.query())
-                } else {
-                    self.read_next(BlockOrigin::State)
-                }
+                [&self.from_cache, &self.from_hot].iter().any(|result| self.is_recent_enough(result))
             }
-            BlockOrigin::State if self.is_cold_late && result.complete().is_none() => {
+            BlockOrigin::State => {
                 self.from_state = result;
-                ReadStep::ReadCold(self.query())
+                self.from_state.complete().is_some()
             }
-            BlockOrigin::State => ReadStep::Done(self.best_read(result)),
-        }
-    }
-
-    fn read_next(&mut self, origin: BlockOrigin) -> ReadStep {
-        (self.origin, self.attempts) = (origin, 0);
-        self.read()
+            BlockOrigin::Cold => unreachable!("cold answers by on_cold"),
+        };
+        self.go_on(suffices)
     }
 
     /// Is it complete, and recent enough for the caller?
@@ -307,7 +294,8 @@ impl PartitionReading {
     }
 
     /// Picks the best of all answers. Owners are asked only if no sink has everything.
-    fn best_read(&mut self, from_state: ReadResult) -> PartitionRead {
+    fn best_read(&mut self) -> PartitionRead {
+        let from_state = std::mem::replace(&mut self.from_state, ReadResult::Absent);
         let from_cache = std::mem::replace(&mut self.from_cache, ReadResult::Absent);
         let from_hot = std::mem::replace(&mut self.from_hot, ReadResult::Absent);
         let under_way = || Some("an emission is under way".into());
@@ -373,6 +361,7 @@ impl PartitionReading {
         let served_by = match origin {
             BlockOrigin::Cache => ServedBy::Cache,
             BlockOrigin::Hot => ServedBy::Hot,
+            BlockOrigin::Cold => ServedBy::Cold,
             BlockOrigin::State => ServedBy::State,
         };
         PartitionRead {
@@ -410,6 +399,10 @@ impl ReadResult {
     fn complete(&self) -> Option<&SinkRead> {
         if let Self::Complete(read) = self { Some(read) } else { None }
     }
+}
+
+pub fn no_answer(limit: Millis) -> TierError {
+    TierError::Unavailable { tier: STATE, reason: format!("the partition's owner did not answer within {limit}") }
 }
 
 fn as_of_ms(read: &SinkRead) -> i64 {

@@ -35,7 +35,7 @@ fn origin(step: &ReadStep) -> BlockOrigin {
 
 /// Cold is asked before the owner, and is away.
 fn without_cold(reading: &mut PartitionReading, step: ReadStep) -> ReadStep {
-    assert!(matches!(step, ReadStep::ReadCold(_)), "{step:?}");
+    assert!(matches!(step, ReadStep::Read(BlockOrigin::Cold, _)), "{step:?}");
     reading.on_cold(Err(down()))
 }
 
@@ -164,7 +164,7 @@ fn what_hot_no_longer_keeps_is_read_from_cold() {
         let mut reading = PartitionReading::new(1_000, key(), requirement);
         reading.on_answer(Ok(partial()), &settings);
         let step = reading.on_answer(Ok(partial()), &settings);
-        assert!(matches!(step, ReadStep::ReadCold(_)), "{step:?}");
+        assert!(matches!(step, ReadStep::Read(BlockOrigin::Cold, _)), "{step:?}");
         reading
     };
     assert_eq!(done(ask(ANY).on_cold(Ok(cold(950)))), (Some(ServedBy::Cold), true));
@@ -181,7 +181,7 @@ fn what_hot_no_longer_keeps_is_read_from_cold() {
 fn a_broad_question_begins_with_cold_and_goes_on_with_the_others() {
     let (broad, settings) = (ReadRequirement { is_broad: true, ..ANY }, Settings::for_tests());
     let mut reading = PartitionReading::new(1_000, key(), broad);
-    assert!(matches!(reading.start(), ReadStep::ReadCold(_)));
+    assert!(matches!(reading.start(), ReadStep::Read(BlockOrigin::Cold, _)));
     assert_eq!(done(reading.on_cold(Ok(cold(950)))), (Some(ServedBy::Cold), true));
     let mut reading = PartitionReading::new(1_000, key(), broad);
     assert_eq!(origin(&reading.on_cold(Err(down()))), BlockOrigin::Cache);
@@ -195,23 +195,23 @@ fn a_question_asks_the_others_if_cold_takes_long_and_goes_back_to_it_if_they_lac
     for requirement in [broad, ANY] {
         let mut reading = PartitionReading::new(1_000, key(), requirement);
         if requirement.is_broad {
-            assert_eq!(reading.cold_timeout(&settings), Some(settings.state_patience));
-            assert_eq!(origin(&reading.on_late_cold()), BlockOrigin::Cache);
+            assert_eq!(reading.timeout(&settings), Some(settings.state_patience));
+            assert_eq!(origin(&reading.on_timeout(settings.state_patience)), BlockOrigin::Cache);
         }
         assert_eq!(origin(&reading.on_answer(Err(down()), &settings)), BlockOrigin::Hot);
         let mut step = reading.on_answer(Err(down()), &settings);
         if !requirement.is_broad {
-            assert!(matches!(step, ReadStep::ReadCold(_)));
-            assert_eq!(reading.cold_timeout(&settings), Some(settings.state_patience));
-            step = reading.on_late_cold();
+            assert!(matches!(step, ReadStep::Read(BlockOrigin::Cold, _)));
+            assert_eq!(reading.timeout(&settings), Some(settings.state_patience));
+            step = reading.on_timeout(settings.state_patience);
         }
         assert_eq!(origin(&step), BlockOrigin::State);
-        assert!(matches!(reading.on_answer(Err(down()), &settings), ReadStep::ReadCold(_)));
-        assert_eq!(reading.cold_timeout(&settings), None, "nobody else can answer");
+        assert!(matches!(reading.on_answer(Err(down()), &settings), ReadStep::Read(BlockOrigin::Cold, _)));
+        assert_eq!(reading.timeout(&settings), None, "nobody else can answer");
         assert_eq!(done(reading.on_cold(Ok(cold(950)))), (Some(ServedBy::Cold), true));
     }
     let only_cold = ReadRequirement { accepts_old_cold: true, ..broad };
-    assert_eq!(PartitionReading::new(1_000, key(), only_cold).cold_timeout(&settings), None);
+    assert_eq!(PartitionReading::new(1_000, key(), only_cold).timeout(&settings), None);
 }
 
 #[test]

@@ -235,6 +235,10 @@ impl Pruning {
         !self.bounds.is_empty() || !self.on_time.is_empty()
     }
 
+    pub fn keys_depend_on_now(&self) -> bool {
+        self.keys.iter().flatten().any(Expr::depends_on_now)
+    }
+
     /// All that `bind` evaluates.
     pub fn expressions(&self) -> impl Iterator<Item = &Expr> {
         self.keys.iter().flatten().chain(self.bounds.iter().map(|bound| &bound.value)).chain(&self.on_time)

@@ -11,6 +11,7 @@
 //! | `sources` | hash: source (bincode) → announced progress |
 //! | `days` | hash: `TABLE:DAY` → newest version ever put, and newest version lost |
 //! | `blocks:TABLE:DAY` | hash: partition key → block; expires at the end of the retention |
+//! | `answers` | see `redis_answers` |
 //!
 //! One key holds a whole day of a table, so that a query over all merchants reads few keys, and Redis evicts whole
 //! days.

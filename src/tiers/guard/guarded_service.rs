@@ -15,6 +15,7 @@ use crate::model::batch::Batch;
 use crate::model::block::MetricTableId;
 use crate::model::catalog::Catalog;
 use crate::model::id::{PartitionId, Tip};
+use crate::tiers::cache::{AnswerCache, AnswerChanges, AnswerId, EncodedAnswers};
 use crate::tiers::cold::{Cold, ColdQuery, ColdRead, Columns, PartitionFiles};
 use crate::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot};
 use crate::tiers::mq::{Mq, MqRead, Offset};
@@ -66,6 +67,11 @@ pub fn sink(adapter: &Arc<dyn Sink>, guard: &Arc<TierGuard>, scope: ProbeScope, 
         async move { sink.read(partition, nothing).await.map(drop) }.boxed()
     });
     Arc::new(Guarded::new(adapter, guard, scope, probe))
+}
+
+/// `guard`: the cache's, whose sink does the probing.
+pub fn answers(adapter: &Arc<dyn AnswerCache>, guard: &Arc<TierGuard>) -> Arc<dyn AnswerCache> {
+    Arc::new(Guarded { adapter: adapter.clone(), guard: guard.clone(), _prober: None })
 }
 
 pub fn cold(adapter: &Arc<dyn Cold>, guard: &Arc<TierGuard>, scope: ProbeScope, table: MetricTableId) -> Arc<dyn Cold> {
@@ -169,6 +175,20 @@ impl Sink for Guarded<dyn Sink> {
 
     fn wait_for_recovery(&self, seen: u64) -> BoxFuture<'static, u64> {
         self.guard.returned(seen)
+    }
+}
+
+impl AnswerCache for Guarded<dyn AnswerCache> {
+    fn answers(&self, partition: PartitionId, id: AnswerId) -> TierFuture<'_, Option<EncodedAnswers>> {
+        self.guard.call_with_fallback(move || self.adapter.answers(partition, id))
+    }
+
+    fn answer_ids(&self, partition: PartitionId) -> TierFuture<'_, Vec<AnswerId>> {
+        self.guard.call(|| self.adapter.answer_ids(partition))
+    }
+
+    fn change_answers(&self, partition: PartitionId, changes: AnswerChanges) -> TierFuture<'_, ()> {
+        self.guard.call(|| self.adapter.change_answers(partition, changes))
     }
 }
 

@@ -16,6 +16,7 @@ use crate::model::id::Epoch;
 use crate::model::quality::Record;
 use crate::model::rows::{Compression, encode_rows};
 use crate::net::envelope::{self, Bodies, Envelope, Message, PlainMessage};
+use crate::tiers::cache::AnswerId;
 use crate::tiers::cold::{ChangesSinceCold, ColdRead, NewerBlocks};
 use crate::tiers::kv::{ChunkRead, Head, Snapshot};
 use crate::tiers::mq::{MqRead, Offset};
@@ -128,6 +129,8 @@ impl Message for Option<Bytes> {
 
 /// Names of files.
 impl PlainMessage for Vec<Arc<str>> {}
+
+impl PlainMessage for Vec<AnswerId> {}
 
 impl PlainMessage for SinkHead {
     fn check(&self) -> Result<(), CodecError> {

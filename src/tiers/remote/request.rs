@@ -17,6 +17,7 @@ use crate::model::codec::CodecError;
 use crate::model::id::{Epoch, PartitionId, SourceId, Tip};
 use crate::model::quality::Record;
 use crate::net::envelope::{self, Bodies, Envelope, Message, PlainMessage};
+use crate::tiers::cache::{AnswerChanges, AnswerId};
 use crate::tiers::cold::ColdQuery;
 use crate::tiers::kv::Append;
 use crate::tiers::mq::Offset;
@@ -72,6 +73,9 @@ pub enum TierCall {
     FilePart(Arc<str>, Range<u64>),
     /// The names of all files in a folder.
     Files(Arc<str>),
+    Answers(AnswerId),
+    AnswerIds,
+    ChangeAnswers(AnswerChanges),
 }
 
 impl TierRequest {

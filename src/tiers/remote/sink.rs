@@ -5,12 +5,14 @@
 
 use std::sync::Arc;
 
-use futures::FutureExt;
+use bytes::Bytes;
+use futures::{FutureExt, TryFutureExt};
 
 use super::client::RemoteStore;
 use super::request::TierCall;
 use crate::model::id::PartitionId;
 use crate::net::envelope::Message;
+use crate::tiers::cache::{AnswerCache, AnswerChanges, AnswerId, EncodedAnswers};
 use crate::tiers::{Sink, SinkHead, SinkName, SinkQuery, SinkRead, SinkWrite, TierFuture};
 
 pub struct RemoteSink {
@@ -42,5 +44,20 @@ impl Sink for RemoteSink {
 
     fn read(&self, partition: PartitionId, query: SinkQuery) -> TierFuture<'_, SinkRead> {
         self.store.call(self.tier, partition, TierCall::SinkRead(self.name, query), Vec::new()).boxed()
+    }
+}
+
+impl AnswerCache for RemoteSink {
+    fn answers(&self, partition: PartitionId, id: AnswerId) -> TierFuture<'_, Option<EncodedAnswers>> {
+        let found = self.store.call::<Option<Bytes>>(self.tier, partition, TierCall::Answers(id), Vec::new());
+        found.map_ok(|found| found.map(EncodedAnswers)).boxed()
+    }
+
+    fn answer_ids(&self, partition: PartitionId) -> TierFuture<'_, Vec<AnswerId>> {
+        self.store.call(self.tier, partition, TierCall::AnswerIds, Vec::new()).boxed()
+    }
+
+    fn change_answers(&self, partition: PartitionId, changes: AnswerChanges) -> TierFuture<'_, ()> {
+        self.store.call(self.tier, partition, TierCall::ChangeAnswers(changes), Vec::new()).boxed()
     }
 }

@@ -64,7 +64,7 @@ impl RequestHandler {
         call: TierCall,
         mut bodies: Bodies,
     ) -> Result<Envelope, CodecError> {
-        let LocalTiers { mq, kv, .. } = &self.tiers;
+        let LocalTiers { mq, kv, answers, .. } = &self.tiers;
         let has_bodies = matches!(
             call,
             TierCall::KvAppend(_) | TierCall::KvPutSnapshot { .. } | TierCall::SinkWrite(..) | TierCall::PutFile { .. }
@@ -118,6 +118,11 @@ impl RequestHandler {
             TierCall::FilePart(name, part) => reply::encode(self.tiers.cold.file_part(partition, name, part).await),
             TierCall::RemoveFiles(names) => reply::encode(self.tiers.cold.remove_files(partition, names).await),
             TierCall::Files(folder) => reply::encode(self.tiers.cold.files(partition, folder).await),
+            TierCall::Answers(id) => {
+                reply::encode(answers.answers(partition, id).await.map(|found| found.map(|found| found.0)))
+            }
+            TierCall::AnswerIds => reply::encode(answers.answer_ids(partition).await),
+            TierCall::ChangeAnswers(changes) => reply::encode(answers.change_answers(partition, changes).await),
         })
     }
 

@@ -23,6 +23,7 @@ use crate::model::units::ByteSize;
 use crate::net::link::{CallRefusal, CallRefusalKind, Handler, NetError, Peer, StreamReader, StreamWriter};
 use crate::runtime::byte_budget::ByteBudget;
 use crate::tiers::Sink;
+use crate::tiers::cache::AnswerCache;
 use crate::tiers::cold::Cold;
 use crate::tiers::kv::Kv;
 use crate::tiers::mq::Mq;
@@ -36,6 +37,7 @@ pub struct LocalTiers {
     pub kv: Arc<dyn Kv>,
     pub hot: Arc<dyn Sink>,
     pub cache: Arc<dyn Sink>,
+    pub answers: Arc<dyn AnswerCache>,
     pub cold: Arc<dyn Cold>,
     pub partitions: u16,
 }

@@ -12,7 +12,12 @@ fn on(text: &str) -> Day {
 fn expected(asked: &[(&str, &str)], today: &str) -> Vec<String> {
     let history: Vec<(Day, Vec<Day>)> =
         asked.iter().rev().map(|(day, text)| (on(day), DatedText::of(text).dates)).collect();
-    DatedText::of(asked.last().expect("it was asked").1).expected(&history, on(today))
+    texts(asked.last().expect("it was asked").1, &history, on(today))
+}
+
+fn texts(text: &str, history: &[(Day, Vec<Day>)], today: Day) -> Vec<String> {
+    let template = DatedText::of(text).template;
+    DatedText::expected(history, today).iter().filter_map(|dates| DatedText::written(&template, dates)).collect()
 }
 
 #[test]
@@ -59,7 +64,7 @@ proptest! {
             dates.iter().map(|day| format!("'{}'", date(*day).expect("in range").format("%Y-%m-%d"))).collect();
         for text in [format!("{} {}", before.replace('\'', ""), quoted.join(" or ")), text.replace(MARK, "")] {
             let dated = DatedText::of(&text);
-            let found = dated.expected(&[(today, dated.dates.clone())], today);
+            let found = texts(&text, &[(today, dated.dates)], today);
             prop_assert_eq!(found, [text]);
         }
     }

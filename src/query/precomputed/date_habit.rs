@@ -116,11 +116,11 @@ impl DatedText {
         Self { template, dates }
     }
 
-    /// The text with these dates.
-    fn with(&self, dates: &[Day]) -> Option<String> {
-        let mut text = String::with_capacity(self.template.len() + dates.len() * DATE_LENGTH);
+    /// A template with these dates.
+    pub fn written(template: &str, dates: &[Day]) -> Option<String> {
+        let mut text = String::with_capacity(template.len() + dates.len() * DATE_LENGTH);
         let mut dates = dates.iter();
-        for character in self.template.chars() {
+        for character in template.chars() {
             match character {
                 MARK => text.push_str(&date(*dates.next()?)?.format("%Y-%m-%d").to_string()),
                 other => text.push(other),
@@ -129,9 +129,9 @@ impl DatedText {
         Some(text)
     }
 
-    /// The texts that a question may have on `today`: `asked` are the dates that it had, with the day of asking, the last one first.
-    /// The most likely text comes first.
-    pub fn expected(&self, asked: &[(Day, Vec<Day>)], today: Day) -> Vec<String> {
+    /// The dates that a query may have on `today`: `asked` are those that it had, with the day of asking, the last one first.
+    /// The most likely ones come first.
+    pub fn expected(asked: &[(Day, Vec<Day>)], today: Day) -> Vec<Vec<Day>> {
         let Some((last_asked, last_dates)) = asked.first() else { return Vec::new() };
         let explains = |rule: &Rule, place: usize| {
             asked.iter().all(|(on, dates)| dates.get(place).is_some_and(|used| rule.on(*on) == Some(*used)))
@@ -152,14 +152,13 @@ impl DatedText {
             let count = rules.len();
             choices.map(move |choice| (0..count).map(|at| if at == place { choice } else { 0 }).collect())
         });
-        let mut texts: Vec<String> = Vec::new();
+        let mut expected: Vec<Vec<Day>> = Vec::new();
         for choices in alike.chain(one_differs) {
             let chosen = rules.iter().zip(choices).map(|(rules, choice)| rules[choice.min(rules.len() - 1)]);
             let dates: Option<Vec<Day>> = chosen.map(|rule| rule.on(today)).collect();
-            let text = dates.and_then(|dates| self.with(&dates));
-            texts.extend(text.filter(|text| texts.len() < TEXTS && !texts.contains(text)));
+            expected.extend(dates.filter(|dates| expected.len() < TEXTS && !expected.contains(dates)));
         }
-        texts
+        expected
     }
 }
 

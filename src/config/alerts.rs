@@ -1,0 +1,42 @@
+//! Checks the `[[alert]]`s against the metrics.
+//!
+//! Invariant: every alert of a checked configuration can be evaluated, so no metric that an alert reads can be dropped.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::error::{PathStep, path};
+use super::{Config, Mistake};
+use crate::master::alerts::webhook_service::address;
+use crate::model::catalog::Catalog;
+use crate::query::alerts::rule::AlertRule;
+use crate::query::sql::plan_cache::PlanCache;
+
+/// Each has a record for each partition, on each query node.
+const MOST_ALERTS: usize = 2_000;
+
+pub fn check(config: &Config, catalog: &Catalog) -> Result<(), Mistake> {
+    if config.alert_rules.is_empty() {
+        return Ok(());
+    }
+    let (plans, mut names) = (PlanCache::new(Arc::new(catalog.clone()), &config.query), BTreeSet::new());
+    for (index, alert) in config.alert_rules.iter().enumerate() {
+        let checked = match () {
+            () if index >= MOST_ALERTS => {
+                Err(("name", format!("at most {MOST_ALERTS} alerts; one can serve all merchants")))
+            }
+            () if !names.insert(&alert.name) => Err(("name", "two alerts have this name".into())),
+            () if alert.webhook.as_ref().is_some_and(|webhook| address(webhook).is_none()) => Err((
+                "webhook",
+                "must be an https:// or http:// address without user and password; or leave it out".into(),
+            )),
+            () => AlertRule::new(alert, &plans, config.cluster.partitions).map(drop),
+        };
+        checked.map_err(|(key, reason)| {
+            let mut place = path(["alert"]);
+            place.0.extend([PathStep::Index(index), PathStep::Key(key.to_owned())]);
+            Mistake::new(place, format!("alert '{}': {reason}", alert.name))
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,97 @@
+//! Finds the due checks of an alert that can be decided, from the quality records alone. Pure.
+//!
+//! Invariant: a check is decided only if its windows are complete and exact. One that has a gap holds up no later one.
+
+use std::ops::RangeInclusive;
+
+use super::schedule::Check;
+use crate::query::coverage::Coverage;
+use crate::query::quality::Quality;
+use crate::query::text::rfc3339_ms;
+
+/// Decisions at one time, so that a backlog holds up no other alert.
+const MOST_READY: usize = 32;
+
+/// Why a check cannot be decided.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Later checks wait, too.
+    Incomplete(String),
+    Inexact(String),
+}
+
+/// What is known of one check.
+pub struct CheckCandidate<Q> {
+    pub query: Q,
+    pub coverage: Option<Coverage>,
+    pub obstacle: Option<Obstacle>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct ChosenChecks<Q> {
+    /// Checks in a row that have the same answer, with the query of the last.
+    pub ready: Vec<(RangeInclusive<Check>, Q)>,
+    /// Why the first undecided one stays so.
+    pub reason: Option<String>,
+    /// All up to this one have a gap, or are among the ready ones.
+    pub passed: Option<Check>,
+}
+
+/// `until_ms`: up to when results must be complete, exclusive.
+pub fn obstacle(quality: &Quality, until_ms: i64, now_ms: i64) -> Option<Obstacle> {
+    match quality.as_of_ms {
+        _ if until_ms > now_ms => Some(Obstacle::Incomplete(ends_at(until_ms))),
+        None => Some(Obstacle::Incomplete(format!("results cannot be read: {}", quality.first_reason()))),
+        Some(as_of_ms) if as_of_ms < until_ms - 1 => Some(Obstacle::Incomplete(format!(
+            "it needs results up to {}, and they are complete up to {}",
+            rfc3339_ms(until_ms),
+            rfc3339_ms(as_of_ms)
+        ))),
+        Some(_) if !quality.exact => {
+            Some(Obstacle::Inexact(format!("results are not exact: {}", quality.first_reason())))
+        }
+        Some(_) => None,
+    }
+}
+
+pub fn ends_at(until_ms: i64) -> String {
+    format!("its last window ends at {}", rfc3339_ms(until_ms))
+}
+
+impl Obstacle {
+    pub fn into_reason(self) -> String {
+        match self {
+            Self::Incomplete(reason) | Self::Inexact(reason) => reason,
+        }
+    }
+}
+
+pub fn choose<Q>(
+    due: impl Iterator<Item = Check>,
+    mut look: impl FnMut(Check) -> Result<CheckCandidate<Q>, String>,
+) -> ChosenChecks<Q> {
+    let mut chosen = ChosenChecks { ready: Vec::new(), reason: None, passed: None };
+    let mut last_coverage = None;
+    for check in due {
+        match look(check) {
+            Ok(CheckCandidate { obstacle: Some(Obstacle::Incomplete(reason)), .. }) => {
+                chosen.reason.get_or_insert(reason);
+                break;
+            }
+            Ok(CheckCandidate { obstacle: Some(Obstacle::Inexact(reason)), .. }) | Err(reason) => {
+                chosen.reason.get_or_insert(reason);
+            }
+            Ok(CheckCandidate { query, coverage, .. }) => {
+                let is_same = coverage.is_some() && std::mem::replace(&mut last_coverage, coverage) == coverage;
+                let is_full = chosen.ready.len() >= MOST_READY;
+                match chosen.ready.last_mut().filter(|(checks, _)| is_same && *checks.end() + 1 == check) {
+                    Some(last) => *last = (*last.0.start()..=check, query),
+                    None if is_full => break,
+                    None => chosen.ready.push((check..=check, query)),
+                }
+            }
+        }
+        chosen.passed = Some(check);
+    }
+    chosen
+}

@@ -1,0 +1,194 @@
+//! Decides the due checks of all alerts over one metric table and one scope: waits on the quality records, and then reads once for all.
+//!
+//! Invariant: the answer that decides a check is itself complete and exact, whatever the records said before.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::checks::{CheckCandidate, ChosenChecks, Obstacle, choose, ends_at, obstacle};
+use super::exchange::RecordId;
+use super::record::Verdict;
+use super::rule::AlertRule;
+use super::schedule::Check;
+use crate::model::codec;
+use crate::model::id::PartitionId;
+use crate::model::quality::Record;
+use crate::query::QueryError;
+use crate::query::bound_query_service::BoundQuery;
+use crate::query::caller_view::CallerView;
+use crate::query::offload_service::in_background;
+use crate::query::quality::PartitionEvidence;
+use crate::query::query_service::QueryService;
+use crate::query::read::blocks::BlockOrigin;
+use crate::query::shared_scan_service::ScanPlan;
+use crate::rpc::caller::Caller;
+use crate::runtime::clock::instant;
+use crate::tiers::SinkQuery;
+
+/// Records are renewed each second. If the cache's is older than this, hot and the owner are asked, too.
+const STALE_MS: i64 = 1_500;
+const POLL: Duration = Duration::from_millis(150);
+/// While results do not advance at all, or the windows have not ended.
+const SLOW_POLL: Duration = Duration::from_millis(400);
+
+/// The due checks of one record.
+pub struct DueChecks {
+    pub id: RecordId,
+    pub rule: Arc<AlertRule>,
+    pub checks: Vec<Check>,
+    pub tried: Option<(u64, Check)>,
+}
+
+/// What has come of them.
+pub struct Evaluated {
+    pub id: RecordId,
+    pub verdicts: Vec<Verdict>,
+    /// Why the first undecided check stays so. `None`: as before.
+    pub reason: Option<String>,
+    pub tried: Option<(u64, Check)>,
+}
+
+/// A query, and up to when its results must be complete.
+type CheckQuery = (BoundQuery, i64);
+type ReadyChecks = Vec<(RangeInclusive<Check>, CheckQuery)>;
+
+fn query_at(rule: &AlertRule, check: Check) -> Result<CheckQuery, QueryError> {
+    let (CallerView { bound, cut, now_us, .. }, until_ms) = rule.at(check)?;
+    Ok((BoundQuery { prepared: rule.prepared.clone(), bound, cut, now_us, deadline: instant() }, until_ms))
+}
+
+/// `due`: not empty. Also gives the pause before the next attempt.
+pub async fn evaluate(
+    service: &Arc<QueryService>,
+    scope: Option<PartitionId>,
+    due: Vec<DueChecks>,
+) -> (Vec<Evaluated>, Duration) {
+    let ids: Vec<RecordId> = due.iter().map(|due| due.id).collect();
+    evaluate_all(service, scope, due).await.unwrap_or_else(|error| {
+        let failed = |id| Evaluated { id, verdicts: Vec::new(), reason: Some(error.to_string()), tried: None };
+        (ids.into_iter().map(failed).collect(), SLOW_POLL)
+    })
+}
+
+async fn evaluate_all(
+    service: &Arc<QueryService>,
+    scope: Option<PartitionId>,
+    due: Vec<DueChecks>,
+) -> Result<(Vec<Evaluated>, Duration), QueryError> {
+    let (rule, now_ms) = (&due[0].rule, service.now_ms());
+    let plan = ScanPlan::new(rule.catalog.clone(), rule.prepared.plan.table.clone(), service.partitions, scope);
+    let ends_later =
+        |due: &DueChecks| due.rule.at(due.checks[0]).ok().map(|(_, until_ms)| until_ms).filter(|it| *it > now_ms);
+    if let Some(ends) = due.iter().map(ends_later).collect::<Option<Vec<i64>>>() {
+        let waits = |(due, until_ms): (&DueChecks, i64)| {
+            let reason = Some(ends_at(until_ms));
+            Evaluated { id: due.id, verdicts: Vec::new(), reason, tried: None }
+        };
+        return Ok((due.iter().zip(ends).map(waits).collect(), SLOW_POLL));
+    }
+    let partitions: Vec<_> = scope.map_or_else(|| (0..service.partitions).map(PartitionId).collect(), |one| vec![one]);
+    let evidence = join_all(partitions.into_iter().map(|partition| newest_record(service, rule, partition))).await;
+    let is_stale = |it: &PartitionEvidence| it.record.as_ref().is_none_or(|it| now_ms - it.as_of_ms > 2 * STALE_MS);
+    let pause = if evidence.iter().any(is_stale) { SLOW_POLL } else { POLL };
+    let (empty, modes) = (plan.clone(), service.modes());
+    let chosen = in_background(move || {
+        let records =
+            evidence.iter().map(|it| it.record.as_ref().map(|it| (&it.missing, it.missing_more, &it.unavailable)));
+        let gaps = xxh3_64(&codec::to_bytes(&records.collect::<Vec<_>>()));
+        let evidence: BTreeMap<_, _> = evidence.iter().map(|it| (it.partition, it)).collect();
+        let of_one = |DueChecks { id, rule, checks, tried }| {
+            let tried = tried.filter(|(known, last)| *known == gaps && *last >= checks[0]).map(|(_, last)| last);
+            let untried = checks.iter().copied().filter(|check| tried.is_none_or(|last| *check > last));
+            let ChosenChecks { ready, reason, passed } = choose(untried, |check| {
+                let (query, until_ms) = query_at(&rule, check).map_err(|error| error.to_string())?;
+                let read = empty.reads_of(&query);
+                let quality =
+                    query.quality(read.iter().map(|it| evidence[&it.partition]), &rule.catalog, modes, now_ms);
+                let (coverage, obstacle) = (query.coverage(&rule.catalog), obstacle(&quality, until_ms, now_ms));
+                Ok(CheckCandidate { query: (query, until_ms), coverage, obstacle })
+            });
+            // The reason of checks that were passed over is known, once they are overdue.
+            let reason = reason.filter(|_| tried.is_none());
+            (Evaluated { id, verdicts: Vec::new(), reason, tried: passed.or(tried).map(|last| (gaps, last)) }, ready)
+        };
+        due.into_iter().map(of_one).collect::<Vec<_>>()
+    });
+    let (ready, waiting): (Vec<_>, Vec<_>) = chosen.await?.into_iter().partition(|(_, ready)| !ready.is_empty());
+    let mut evaluated: Vec<Evaluated> = waiting.into_iter().map(|(evaluated, _)| evaluated).collect();
+    // What is too much to read together is read in halves.
+    let mut batches = vec![ready];
+    while let Some(mut batch) = batches.pop().filter(|batch| !batch.is_empty()) {
+        match answer(service, plan.clone(), &batch).await {
+            Ok(answers) => evaluated.extend(batch.into_iter().zip(answers).map(|((one, _), found)| one.with(found))),
+            Err(QueryError::ScanLimit(_)) if batch.len() > 1 => {
+                batches.extend([batch.split_off(batch.len() / 2), batch])
+            }
+            Err(error) => {
+                evaluated.extend(batch.into_iter().map(|(one, _)| one.with((Vec::new(), Some(error.to_string())))))
+            }
+        }
+    }
+    Ok((evaluated, pause))
+}
+
+impl Evaluated {
+    /// With the verdicts of its ready checks, and why the others have none.
+    fn with(self, (verdicts, failure): (Vec<Verdict>, Option<String>)) -> Self {
+        Self { verdicts, tried: self.tried.filter(|_| failure.is_none()), reason: failure.or(self.reason), ..self }
+    }
+}
+
+async fn answer(
+    service: &QueryService,
+    mut plan: ScanPlan,
+    batch: &[(Evaluated, ReadyChecks)],
+) -> Result<Vec<(Vec<Verdict>, Option<String>)>, QueryError> {
+    let batch: Vec<ReadyChecks> = batch.iter().map(|(_, ready)| ready.clone()).collect();
+    let queries = || batch.iter().flatten().map(|(_, query)| query);
+    queries().for_each(|(query, _)| plan.add(query));
+    plan.is_broad = queries().any(|(query, _)| query.is_broad(service.settings()));
+    plan.complete_until_ms = queries().map(|(_, until_ms)| *until_ms).max();
+    let (reads, now_ms) = (service.scan(plan).await?, service.now_ms());
+    in_background(move || {
+        let scan = reads.decode()?;
+        let of_one = |ready: ReadyChecks| {
+            let (mut verdicts, mut failure) = (Vec::new(), None);
+            for (checks, (query, until_ms)) in ready {
+                match scan.answer(&query, &Caller::local()).map(|it| (obstacle(&it.quality, until_ms, now_ms), it)) {
+                    Ok((None, found)) => {
+                        verdicts.push(Verdict { checks, as_of_ms: found.quality.as_of_ms, rows: found.rows })
+                    }
+                    // The next attempt will likely do, and keeps the order.
+                    Ok((Some(obstacle), _)) => return (verdicts, failure.or(Some(Obstacle::into_reason(obstacle)))),
+                    Err(error) => failure = failure.or(Some(error.to_string())),
+                }
+            }
+            (verdicts, failure)
+        };
+        Ok(batch.into_iter().map(of_one).collect())
+    })
+    .await?
+}
+
+/// Reads no blocks, so that waiting costs little.
+async fn newest_record(service: &QueryService, rule: &AlertRule, partition: PartitionId) -> PartitionEvidence {
+    let (table, patience) = (rule.prepared.plan.table.id, service.settings().state_patience.duration());
+    let record = async |origin| {
+        let since = if origin == BlockOrigin::State { 0 } else { (service.table_since)(table) };
+        let read = timeout(patience, service.reader.read_origin(origin, partition, SinkQuery::record_only(table)));
+        read.await.ok()?.ok()?.record.filter(|record| record.version.epoch >= since)
+    };
+    let mut newest: Option<Arc<Record>> = record(BlockOrigin::Cache).await;
+    if newest.as_ref().is_none_or(|record| service.now_ms() - record.as_of_ms > STALE_MS) {
+        let (hot, state) = futures::join!(record(BlockOrigin::Hot), record(BlockOrigin::State));
+        newest = [state, hot, newest].into_iter().flatten().max_by_key(|record| record.as_of_ms);
+    }
+    let caveat = newest.is_none().then(|| "neither the cache, hot nor the partition's owner has them".into());
+    PartitionEvidence { partition, served_by: None, record: newest, caveat }
+}

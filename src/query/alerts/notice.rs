@@ -1,0 +1,124 @@
+//! What a webhook is told. Pure.
+//!
+//! Invariant: a notice is bounded, whatever its query returns, and says so if rows are left out.
+
+use arrow::array::RecordBatch;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use crate::model::id::{Key, KeyValue, PartitionId};
+use crate::query::answer::row_object;
+use crate::query::text::rfc3339_ms;
+
+const MOST_ROWS: usize = 10;
+const ROWS_BYTES: usize = 4 << 10;
+
+/// What an alert fires for: a partition key, or `None` for the whole.
+pub type AlertSubject = Option<Key>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NoticeState {
+    Firing,
+    Clear,
+    /// It did at a check that was decided after later ones.
+    Fired,
+    Unknown,
+    /// No check is overdue any more.
+    Known,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notice {
+    pub state: NoticeState,
+    pub subject: AlertSubject,
+    /// The time of the check.
+    pub at_ms: i64,
+    pub as_of_ms: Option<i64>,
+    /// Objects in JSON, and how many rows there are in all.
+    pub rows: (Vec<String>, usize),
+    pub reason: Option<String>,
+    /// No node can have sent it before this time.
+    pub earliest_ms: i64,
+    pub made_ms: i64,
+}
+
+#[derive(Serialize)]
+pub struct NoticeDocument<'a> {
+    id: String,
+    alert: &'a str,
+    state: &'static str,
+    key: Value,
+    partition: Option<u16>,
+    at: String,
+    as_of: Option<String>,
+    rows: Vec<&'a RawValue>,
+    rows_more: usize,
+    reason: Option<&'a str>,
+    maybe_repeated: bool,
+}
+
+pub fn key_json(subject: &AlertSubject) -> Value {
+    match subject.as_ref().map(Key::value) {
+        Some(KeyValue::Int(number)) => json!(number),
+        Some(KeyValue::Text(text)) => json!(text),
+        None => Value::Null,
+    }
+}
+
+/// The first of these rows.
+pub fn some_rows(rows: &RecordBatch, numbers: &[usize]) -> (Vec<String>, usize) {
+    let mut bytes = 0;
+    let fits = |row: &String| {
+        bytes += row.len();
+        bytes <= ROWS_BYTES
+    };
+    (numbers.iter().take(MOST_ROWS).map(|row| row_object(rows, *row)).take_while(fits).collect(), numbers.len())
+}
+
+impl NoticeState {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Firing => "firing",
+            Self::Clear => "clear",
+            Self::Fired => "fired",
+            Self::Unknown => "unknown",
+            Self::Known => "known",
+        }
+    }
+}
+
+impl Notice {
+    /// A part of its id: the same on all nodes.
+    pub fn identity(&self) -> (i64, u8, AlertSubject) {
+        (self.at_ms, self.state as u8, self.subject.clone())
+    }
+
+    pub fn document<'a>(
+        &'a self,
+        alert: &'a str,
+        scope: Option<PartitionId>,
+        maybe_repeated: bool,
+    ) -> NoticeDocument<'a> {
+        let (state, key, at) = (self.state.name(), key_json(&self.subject), rfc3339_ms(self.at_ms));
+        let about = match (&self.subject, scope) {
+            (Some(key), _) => format!("key={key}"),
+            (None, Some(partition)) => format!("partition={partition}"),
+            (None, None) => "all".to_owned(),
+        };
+        let rows: Vec<&RawValue> = self.rows.0.iter().filter_map(|row| serde_json::from_str(row).ok()).collect();
+        NoticeDocument {
+            id: format!("{alert}/{at}/{state}/{about}"),
+            partition: scope.map(|partition| partition.0),
+            as_of: self.as_of_ms.map(rfc3339_ms),
+            rows_more: self.rows.1.saturating_sub(rows.len()),
+            reason: self.reason.as_deref(),
+            alert,
+            state,
+            key,
+            at,
+            rows,
+            maybe_repeated,
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! Alerts on two query nodes over shared tiers, in virtual time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use serde_json::Value;
+use tempfile::TempDir;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::alerts_service::{AlertCluster, AlertDeps, Alerts};
+use super::exchange::AlertExchange;
+use super::leadership::Stance;
+use super::rule::AlertRule;
+use crate::model::alert::AlertConfig;
+use crate::model::id::{Key, PartitionId};
+use crate::model::quality::{Missing, Record};
+use crate::model::task::NodeName;
+use crate::model::units::Millis;
+use crate::query::fixture::{NOW_MS, PARTITIONS, Row, World, record, row};
+use crate::runtime::backoff::Backoff;
+use crate::runtime::locks::lock;
+
+const HOUR_MS: i64 = 3_600_000;
+const NAMES: [&str; 2] = ["a", "b"];
+/// The clock begins at ten.
+const QUIET_HOUR: &str = "select merchant_id, sum(orders) as orders from gmv_hour where window_start >= now() - interval '1 hour' \
+                          and window_start < now() group by 1 having sum(orders) < 5";
+const BIG_DAY: &str =
+    "select merchant_id from gmv_hour where window_start >= current_date group by 1 having sum(orders) >= 5";
+
+#[derive(Default)]
+struct Network {
+    alerts: Mutex<Arc<[AlertConfig]>>,
+    /// Those that run.
+    nodes: Mutex<BTreeMap<&'static str, Arc<Alerts>>>,
+}
+
+impl AlertCluster for Network {
+    fn definitions(&self) -> Option<Arc<[AlertConfig]>> {
+        Some(lock(&self.alerts).clone())
+    }
+
+    /// The masters are gone, so no node is declared lost.
+    fn query_nodes(&self) -> Vec<NodeName> {
+        NAMES.map(NodeName::new).into()
+    }
+
+    fn exchange(&self, node: &NodeName, request: AlertExchange, _: Duration) -> BoxFuture<'_, Option<AlertExchange>> {
+        let node = lock(&self.nodes).get(&*node.0).cloned();
+        std::future::ready(node.map(|node| node.reply(request))).boxed()
+    }
+}
+
+struct Shop {
+    world: World,
+    network: Arc<Network>,
+    folder: TempDir,
+    emissions: u64,
+    boots: u64,
+    /// What the webhook has got.
+    notices: Vec<Value>,
+    is_webhook_failing: bool,
+}
+
+fn alert(query: &str, interval_ms: i64) -> AlertConfig {
+    let (interval, webhook) = (Millis(interval_ms as u64), Some("http://hook".into()));
+    AlertConfig { name: "it".into(), query: query.into(), interval, webhook }
+}
+
+impl Shop {
+    async fn new(alert: AlertConfig) -> Self {
+        let (world, folder) =
+            (World::new(|settings| settings.state_patience = Millis(60_000)), tempfile::tempdir().expect("a folder"));
+        let mut shop = Self {
+            world,
+            network: Arc::default(),
+            folder,
+            emissions: 0,
+            boots: 0,
+            notices: Vec::new(),
+            is_webhook_failing: false,
+        };
+        *lock(&shop.network.alerts) = [alert].into();
+        shop.publish(&[], NOW_MS, &[]).await;
+        NAMES.into_iter().for_each(|name| shop.start(name));
+        assert_eq!(shop.pass(1_000).await, [""; 0]);
+        shop
+    }
+
+    fn start(&mut self, name: &'static str) {
+        self.boots += 1;
+        let alerts = Alerts::new(AlertDeps {
+            service: Arc::new(self.world.another_service()),
+            cluster: self.network.clone(),
+            cluster_name: "shop".into(),
+            me: NodeName::new(name),
+            boot: self.boots,
+            folder: self.folder.path().join(name),
+            timeout: Millis(1),
+            retry: Backoff { first: Millis(100), most: Millis(100) },
+        });
+        lock(&self.network.nodes).insert(name, Arc::new(alerts));
+    }
+
+    /// Gaps are in all partitions.
+    async fn publish(&mut self, rows: &[Row], as_of_ms: i64, missing: &[Missing]) {
+        for partition in (0..PARTITIONS).map(PartitionId) {
+            let record = Record { missing: missing.to_vec(), ..record(self.emissions + 1, as_of_ms) };
+            self.world.emit(&*self.world.cache, partition, self.emissions, rows, Some(record)).await;
+        }
+        self.emissions += 1;
+    }
+
+    async fn round(&mut self) {
+        let nodes: Vec<_> = lock(&self.network.nodes).values().cloned().collect();
+        for node in nodes {
+            node.follow_definitions().await;
+            if lock(&node.state).leadership.stance() == Stance::Evaluating {
+                for (group, due) in node.due_checks(|_| true) {
+                    node.evaluate(group, due).await;
+                }
+            }
+            for (webhook, body, sent) in node.deliveries(node.exchange().await, 9) {
+                let body: Value = serde_json::from_slice(&body).expect("JSON");
+                self.notices.extend(body["notices"].as_array().expect("a list").clone());
+                node.delivered(&webhook, &sent, self.is_webhook_failing.then(|| "no answer".into()));
+            }
+        }
+        self.world.clock.advance(200);
+    }
+
+    /// The different notices of this time: state, key, and the hour of the check.
+    async fn pass(&mut self, for_ms: i64) -> Vec<String> {
+        for _ in 0..for_ms / 200 {
+            self.round().await;
+        }
+        let brief = |it: Value| {
+            format!("{} {} {}", it["state"].as_str().unwrap_or(""), it["key"], &it["at"].to_string()[12..14])
+        };
+        self.notices.drain(..).map(brief).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    fn go_to(&self, hour: i64) -> i64 {
+        self.world.clock.advance(NOW_MS + (hour - 10) * HOUR_MS - self.world.clock.now_ms());
+        self.world.clock.now_ms()
+    }
+
+    /// As the node shows it that does not evaluate.
+    fn shown(&self) -> (String, String) {
+        let alert = lock(&self.network.nodes)["b"].document(None).expect("it is defined").alerts.remove(0);
+        (alert.state, alert.unknown.first().map(|it| it.reason.clone()).unwrap_or_default())
+    }
+}
+
+#[actix_web::test]
+async fn a_window_that_is_not_complete_is_unknown_and_every_one_is_decided_afterwards() {
+    let mut shop = Shop::new(alert(QUIET_HOUR, HOUR_MS)).await;
+    assert_eq!(shop.shown().0, "clear");
+    shop.publish(&[row(10, 1, "web", 2, 1)], NOW_MS + HOUR_MS - 2, &[]).await;
+    shop.go_to(11);
+    assert_eq!(shop.pass(5_000).await, ["unknown null 11"]);
+    let (state, reason) = shop.shown();
+    assert!(state == "unknown" && reason.contains("complete up to 2026-11-22T10:59:59.998Z"), "{reason}");
+    let now_ms = shop.go_to(13);
+    shop.publish(
+        &[row(10, 1, "web", 9, 1), row(11, 1, "web", 4, 1), row(12, 1, "web", 5, 1), row(12, 2, "web", 1, 1)],
+        now_ms,
+        &[],
+    )
+    .await;
+    assert_eq!(shop.pass(1_000).await, ["clear 1 13", "firing 1 12", "firing 2 13", "known null 13"]);
+    assert_eq!(shop.shown().0, "firing");
+}
+
+#[actix_web::test]
+async fn a_gap_makes_only_its_hours_unknown_and_what_fired_in_them_is_told_later() {
+    let mut shop = Shop::new(alert(QUIET_HOUR, HOUR_MS)).await;
+    let gap = Missing::of_table("orders", Some((NOW_MS, NOW_MS + HOUR_MS)), Some(3), "they were shed");
+    let now_ms = shop.go_to(12);
+    shop.publish(&[row(10, 1, "web", 2, 1), row(10, 2, "web", 2, 1), row(11, 3, "web", 1, 1)], now_ms, &[gap]).await;
+    assert_eq!(shop.pass(5_000).await, ["firing 3 12", "unknown null 11"]);
+    assert!(shop.shown().1.contains("they were shed"));
+    shop.publish(&[row(10, 1, "web", 5, 1)], now_ms, &[]).await;
+    assert_eq!(shop.pass(1_000).await, ["fired 2 11", "known null 12"]);
+}
+
+#[actix_web::test]
+async fn an_open_span_that_is_decided_late_does_not_grow() {
+    let busy = "select merchant_id from gmv_hour where window_start >= now() - interval '1 hour' group by 1 having sum(orders) > 5";
+    let mut shop = Shop::new(alert(busy, HOUR_MS)).await;
+    let now_ms = shop.go_to(13);
+    shop.publish(&[row(10, 1, "web", 4, 1), row(11, 1, "web", 4, 1), row(11, 2, "web", 6, 1)], now_ms, &[]).await;
+    assert_eq!(shop.pass(1_000).await, ["clear 2 13", "firing 2 12"]);
+}
+
+#[actix_web::test]
+async fn a_changed_alert_clears_what_no_longer_fires_and_does_not_repeat_the_rest() {
+    let mut shop = Shop::new(alert(BIG_DAY, 1_000)).await;
+    shop.publish(&[row(9, 1, "web", 5, 1), row(9, 2, "web", 9, 1)], NOW_MS + HOUR_MS, &[]).await;
+    assert_eq!(shop.pass(2_000).await, ["firing 1 10", "firing 2 10"]);
+    *lock(&shop.network.alerts) = [alert(&format!("{} limit 5", BIG_DAY.replace('5', "7")), 2_000)].into();
+    assert_eq!(shop.pass(3_000).await, ["clear 1 10"]);
+}
+
+#[actix_web::test]
+async fn whichever_node_fails_the_webhook_ends_up_right_and_gets_nothing_twice_unmarked() {
+    const MERCHANTS: u64 = 12;
+    for seed in 0..12 {
+        let mut state = seed;
+        let mut below = |of: u64| {
+            state = xxh3_64(&u64::to_le_bytes(state));
+            state % of
+        };
+        let mut shop = Shop::new(alert(BIG_DAY, 1_000)).await;
+        let (mut truth, mut paused, mut turns) = (BTreeSet::new(), None, 0);
+        for step in 0..200 {
+            let is_calm = step >= 170;
+            let name = NAMES[below(2) as usize];
+            let running = lock(&shop.network.nodes).len();
+            match below(20) {
+                0 if running == 2 && !is_calm => paused = lock(&shop.network.nodes).remove_entry(name),
+                kind if running == 1 && (kind < 2 || is_calm) => {
+                    let (name, node) = paused.take().expect("one is missing");
+                    if kind == 0 { shop.start(name) } else { drop(lock(&shop.network.nodes).insert(name, node)) }
+                }
+                _ => {}
+            }
+            shop.is_webhook_failing = !is_calm && below(10) == 0;
+            let merchant = below(MERCHANTS) as i64;
+            let mut rows = Vec::new();
+            if !is_calm && below(3) == 0 {
+                let fires = truth.insert(merchant) || !truth.remove(&merchant);
+                rows.push(row(9, merchant, "web", if fires { 5 } else { 1 }, 1));
+                turns += 1;
+            }
+            shop.publish(&rows, shop.world.clock.now_ms(), &[]).await;
+            shop.round().await;
+        }
+        let (mut told, mut unmarked) = (BTreeMap::new(), 0);
+        for notice in shop.notices.iter().filter(|notice| !notice["key"].is_null()) {
+            let (fires, at) = (notice["state"] == "firing", notice["at"].to_string());
+            let (fired, before) =
+                told.entry(notice["key"].as_i64().expect("a merchant")).or_insert((false, String::new()));
+            assert!(*fired != fires || notice["maybe_repeated"] == true, "seed {seed}: {notice}");
+            unmarked += usize::from(notice["maybe_repeated"] == false);
+            if at >= *before {
+                (*fired, *before) = (fires, at);
+            }
+        }
+        assert_eq!(
+            told.into_iter().filter(|(_, (fires, _))| *fires).map(|(key, _)| key).collect::<BTreeSet<_>>(),
+            truth,
+            "seed {seed}"
+        );
+        assert!(unmarked <= turns && (unmarked > 0 || seed > 0), "seed {seed}");
+    }
+}
+
+#[actix_web::test]
+async fn notices_outlast_a_restart_of_all_nodes_and_lose_the_rows_of_deleted_keys() {
+    let mut shop = Shop::new(alert(QUIET_HOUR, HOUR_MS)).await;
+    let now_ms = shop.go_to(11);
+    shop.publish(&[row(10, 1, "web", 2, 1), row(10, 2, "web", 3, 1)], now_ms, &[]).await;
+    shop.is_webhook_failing = true;
+    assert_eq!(shop.pass(1_000).await, ["firing 1 11", "firing 2 11"]);
+    for name in NAMES {
+        let node = lock(&shop.network.nodes)[name].clone();
+        node.erase(&[Key::int(2)]).await.expect("the disk works");
+        shop.start(name);
+    }
+    shop.is_webhook_failing = false;
+    for _ in 0..9 {
+        shop.round().await;
+    }
+    let mut told: Vec<_> =
+        shop.notices.iter().map(|it| format!("{} {} {}", it["key"], it["rows"], it["maybe_repeated"])).collect();
+    told.sort();
+    assert_eq!(told, [r#"1 [{"merchant_id":1,"orders":"2"}] true"#, "2 [] true"]);
+}
+
+#[test]
+fn what_cannot_be_an_alert_is_refused_with_the_way_out() {
+    let plans = World::new(|_| {}).service.plans();
+    for (query, interval_ms, key, way_out) in [
+        (BIG_DAY, 999, "interval", "at least"),
+        (BIG_DAY, 7_000, "interval", "a multiple"),
+        ("select sum(gmv) from gmv_hour", 1_000, "query", "having"),
+        ("select * from orders", 1_000, "query", "define a metric"),
+        ("select * from gmv_hours", 1_000, "query", "gmv_hour"),
+        ("select * from gmv_hour where merchant_id = ?", 1_000, "query", "param"),
+    ] {
+        let (found, reason) = AlertRule::new(&alert(query, interval_ms), &plans, PARTITIONS).expect_err(query);
+        assert!(found == key && reason.contains(way_out), "{query}: {reason}");
+    }
+}

@@ -1,0 +1,161 @@
+//! Answers that are kept for later: their names, their stored form, and which of them may be given. Pure.
+//!
+//! Invariant: an answer is given as exact only for the rows that it was computed over. It has nothing of a key that was deleted since, and
+//! nothing of a day that is no longer kept.
+
+use std::collections::BTreeSet;
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::date_habit::DatedText;
+use super::{pack, unpack};
+use crate::model::block::Day;
+use crate::model::codec::{self, CodecError};
+use crate::model::id::Key;
+use crate::model::mode::Modes;
+use crate::model::rows::{Compression, decode_rows, encode_rows};
+use crate::query::coverage::Coverage;
+use crate::query::quality::{MissingChanges, Quality, ServedBy, UnavailablePart};
+use crate::query::text;
+use crate::rpc::caller::Caller;
+use crate::tiers::cache::{AnswerId, EncodedAnswers};
+
+/// A longer text is not precomputed.
+const TEXT_BYTES: usize = 16 << 10;
+const WHAT: &str = "precomputed answer";
+
+/// The id of a caller's answers to a text with any dates, and the text in its parts. `None`: it cannot be precomputed.
+pub fn identify(caller: &Caller, text: &str) -> Option<(AnswerId, DatedText)> {
+    let dated = (text.len() <= TEXT_BYTES).then(|| DatedText::of(text))?;
+    // Otherwise two texts could have the same parts.
+    if DatedText::written(&dated.template, &dated.dates)? != text {
+        return None;
+    }
+    // A cryptographic hash: callers choose their texts, and must not be able to hit another's id.
+    let digest = Sha256::digest(codec::to_bytes(&(caller, &dated.template)));
+    Some((AnswerId(*digest.first_chunk()?), dated))
+}
+
+/// How many of the deleted keys a query reads. `keys`: `None` for all.
+pub fn deleted_among(keys: Option<&[Key]>, deleted: &BTreeSet<Key>) -> usize {
+    keys.map_or(deleted.len(), |keys| keys.iter().filter(|key| deleted.contains(key)).count())
+}
+
+/// What an answer is the answer to, beside its id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AnswerSubject {
+    pub dates: Vec<Day>,
+    pub coverage: Coverage,
+    /// By `deleted_among`. Keys are deleted for good, so it only grows.
+    pub deleted: usize,
+    /// What `now()` was.
+    pub at_ms: i64,
+}
+
+#[derive(Debug, Clone)]
+pub struct KeptAnswer {
+    pub subject: AnswerSubject,
+    pub rows: RecordBatch,
+    pub quality: Quality,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredAnswer {
+    subject: AnswerSubject,
+    #[serde(with = "codec::byte_string")]
+    rows: Bytes,
+    exact: bool,
+    as_of_ms: (Option<i64>, Option<i64>),
+    missing: (Vec<MissingChanges>, u64),
+    missing_changes: (u64, bool),
+    unavailable: (Vec<StoredPart>, u64),
+    notes: Vec<String>,
+}
+
+/// What, why, first and last day.
+type StoredPart = (String, String, Option<String>, Option<String>);
+
+impl AnswerSubject {
+    /// May its answer stand for this one's, at least with a caveat? `kept_from_us`: earlier windows have expired.
+    fn stands_for(&self, wanted: &Self, kept_from_us: i64) -> bool {
+        let (ours, theirs) = (self.coverage, wanted.coverage);
+        (&self.dates, self.deleted, ours.table, ours.selection)
+            == (&wanted.dates, wanted.deleted, theirs.table, theirs.selection)
+            && (ours == theirs || self.at_ms <= wanted.at_ms && ours.first_us >= kept_from_us)
+    }
+}
+
+impl KeptAnswer {
+    pub fn size(&self) -> usize {
+        self.rows.get_array_memory_size() + (1 << 10)
+    }
+
+    pub fn encode_all(answers: Vec<Self>) -> EncodedAnswers {
+        let stored = |Self { subject, rows, quality }| {
+            let part = |part: UnavailablePart| (part.what, part.reason, part.first_day, part.last_day);
+            StoredAnswer {
+                subject,
+                rows: encode_rows(&rows, Compression::Plain).into(),
+                exact: quality.exact,
+                as_of_ms: (quality.as_of_ms, quality.as_of_newest_ms),
+                missing: (quality.missing, quality.missing_more),
+                missing_changes: (quality.missing_changes, quality.missing_unknown),
+                unavailable: (quality.unavailable.into_iter().map(part).collect(), quality.unavailable_more),
+                notes: quality.notes,
+            }
+        };
+        EncodedAnswers(pack(&answers.into_iter().map(stored).collect::<Vec<_>>()))
+    }
+
+    /// Only those with the dates and the table of `wanted`, whose answers have `schema`.
+    pub fn decode_all(
+        encoded: &EncodedAnswers,
+        wanted: &AnswerSubject,
+        schema: &SchemaRef,
+    ) -> Result<Vec<Self>, CodecError> {
+        let kept = |stored: StoredAnswer| {
+            let part = |(what, reason, first_day, last_day)| UnavailablePart { what, reason, first_day, last_day };
+            let quality = Quality {
+                exact: stored.exact,
+                as_of_ms: stored.as_of_ms.0,
+                as_of_newest_ms: stored.as_of_ms.1,
+                missing: stored.missing.0,
+                missing_more: stored.missing.1,
+                missing_changes: stored.missing_changes.0,
+                missing_unknown: stored.missing_changes.1,
+                unavailable: stored.unavailable.0.into_iter().map(part).collect(),
+                unavailable_more: stored.unavailable.1,
+                notes: stored.notes,
+                ..Quality::current(Modes::default(), 0)
+            };
+            Ok(Self { subject: stored.subject, rows: decode_rows(schema, &stored.rows)?, quality })
+        };
+        let is_of_use =
+            |it: &StoredAnswer| it.subject.dates == wanted.dates && it.subject.coverage.table == wanted.coverage.table;
+        unpack::<Vec<StoredAnswer>>(WHAT, &encoded.0)?.into_iter().filter(is_of_use).map(kept).collect()
+    }
+
+    /// The best of these answers for `wanted`, with the quality that it has now.
+    pub fn choose(answers: Vec<Self>, wanted: &AnswerSubject, kept_from_us: i64, modes: Modes) -> Option<Self> {
+        let rank = |it: &Self| {
+            let is_same = it.subject.coverage == wanted.coverage;
+            (is_same && it.quality.exact, is_same, it.subject.coverage.first_us, it.quality.as_of_ms)
+        };
+        let mut best = answers.into_iter().filter(|it| it.subject.stands_for(wanted, kept_from_us)).max_by_key(rank)?;
+        let quality = &mut best.quality;
+        (quality.served_by, quality.modes) = (vec![ServedBy::Precomputed], modes);
+        quality.age_ms = quality.as_of_ms.map(|as_of_ms| wanted.at_ms.saturating_sub(as_of_ms).max(0));
+        if best.subject.coverage != wanted.coverage {
+            let reason = format!(
+                "the cold tier is unavailable; in this result now() is {}",
+                text::rfc3339_ms(best.subject.at_ms)
+            );
+            quality.add_unavailable("the windows that the query means now", &reason);
+        }
+        Some(best)
+    }
+}

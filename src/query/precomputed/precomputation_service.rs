@@ -1,0 +1,204 @@
+//! Wraps the query service: logs the queries that need cold, and gives precomputed answers while it is unavailable.
+//!
+//! Invariant: a precomputed answer says so, and as of when it is. It meets all that its request demands, or it is not given.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, RwLock};
+use std::time::Duration;
+
+use tokio::sync::Mutex as AsyncMutex;
+use tokio::time::sleep;
+use tracing::debug;
+
+use super::analysis_message::{AnalysisReply, AnalysisRequest, AskAnalysis};
+use super::cold_log::{LogSegment, QueryPattern, QueryUses};
+use super::kept_answer::{AnswerSubject, KeptAnswer, deleted_among, identify};
+use super::log_service::LogFiles;
+use crate::model::block::Day;
+use crate::model::id::Key;
+use crate::model::task::NodeName;
+use crate::query::QueryError;
+use crate::query::bound_query_service::BoundQuery;
+use crate::query::quality::ServedBy;
+use crate::query::query_service::{QueryRequest, QueryResult, QueryService, QueryTiming};
+use crate::rpc::caller::Caller;
+use crate::runtime::locks::{lock, read, write};
+use crate::tiers::cache::sharded_cache::ShardedCache;
+use crate::tiers::cache::{AnswerCache, AnswerId};
+
+/// The partition keys that operators have deleted so far.
+pub type DeletedKeys = Arc<dyn Fn() -> Arc<BTreeSet<Key>> + Send + Sync>;
+
+/// A crash loses the log of so much time.
+const FLUSH: Duration = Duration::from_secs(1);
+/// While more segments wait, the log is written at the longer interval: a long outage must not fill it.
+const FEW_SEGMENTS: usize = 120;
+const SLOW_FLUSH: Duration = Duration::from_secs(30);
+
+pub struct PrecomputationDeps {
+    pub service: Arc<QueryService>,
+    pub answers: Arc<dyn AnswerCache>,
+    pub deleted: DeletedKeys,
+    pub analysis: AskAnalysis,
+    pub node: NodeName,
+    /// For the log.
+    pub folder: PathBuf,
+}
+
+pub struct Precomputation {
+    service: Arc<QueryService>,
+    answers: Arc<dyn AnswerCache>,
+    deleted: DeletedKeys,
+    analysis: AskAnalysis,
+    /// The last answers that this node gave from cold. They bridge the time until a new query is precomputed.
+    recent: RwLock<ShardedCache<(AnswerId, Vec<Day>), KeptAnswer>>,
+    segment: Mutex<LogSegment>,
+    log: AsyncMutex<LogFiles>,
+}
+
+/// A request whose answer can be kept.
+struct Identified {
+    id: AnswerId,
+    pattern: QueryPattern,
+    subject: AnswerSubject,
+    query: BoundQuery,
+}
+
+/// A part of `ahead_memory`.
+fn recent_bytes(service: &QueryService) -> usize {
+    service.settings().ahead_memory.bytes() / 4
+}
+
+impl Precomputation {
+    pub fn new(deps: PrecomputationDeps) -> Self {
+        let PrecomputationDeps { service, answers, deleted, analysis, node, folder } = deps;
+        let recent = RwLock::new(ShardedCache::new(recent_bytes(&service)));
+        let log = AsyncMutex::new(LogFiles::open(folder, node));
+        Self { service, answers, deleted, analysis, recent, segment: Mutex::default(), log }
+    }
+
+    pub async fn answer_for(&self, request: QueryRequest<'_>, caller: &Arc<Caller>) -> Result<QueryResult, QueryError> {
+        let found = self.service.answer_uncounted(request, caller).await;
+        let (is_of_cold, lacks_parts) = match &found {
+            Ok(QueryResult { quality, .. }) => {
+                (quality.served_by.contains(&ServedBy::Cold), !quality.unavailable.is_empty())
+            }
+            Err(QueryError::ColdUnavailable { .. }) => (true, true),
+            Err(error) => (false, matches!(error, QueryError::QualityNotMet(_))),
+        };
+        if !(is_of_cold || lacks_parts) || self.service.settings().ahead_questions == 0 {
+            return self.service.counted(found);
+        }
+        // Boxed, since every query's future would have room for it otherwise.
+        self.service.counted(Box::pin(self.keep_or_replace(request, caller, found, (is_of_cold, lacks_parts))).await)
+    }
+
+    async fn keep_or_replace(
+        &self,
+        request: QueryRequest<'_>,
+        caller: &Arc<Caller>,
+        found: Result<QueryResult, QueryError>,
+        (is_of_cold, lacks_parts): (bool, bool),
+    ) -> Result<QueryResult, QueryError> {
+        let now_ms = self.service.now_ms();
+        let today = self.service.catalog().calendar().day_of(now_ms.saturating_mul(1_000));
+        let Some(identified) = self.identify(request, caller, now_ms) else {
+            if is_of_cold {
+                lock(&self.segment).add_other(today);
+            }
+            return found;
+        };
+        // A request's own rows may have come later.
+        let kept = if lacks_parts && request.after.is_none() { self.find(&identified).await } else { None };
+        // Everything as of then is better than a part of it.
+        let is_better = |kept: &KeptAnswer| {
+            kept.quality.check(request.requirement).is_ok()
+                && (kept.quality.exact || !found.as_ref().is_ok_and(|found| found.quality.as_of_ms.is_some()))
+        };
+        let (kept, Identified { id, pattern, subject, .. }) = (kept.filter(is_better), identified);
+        if is_of_cold || kept.is_some() {
+            let uses = QueryUses { asked: 1, served: kept.is_some().into(), last_ms: now_ms };
+            lock(&self.segment).add(id, pattern, (today, subject.dates.clone()), uses);
+        }
+        if let Some(KeptAnswer { rows, quality, .. }) = kept {
+            return Ok(QueryResult { rows, quality, timing: QueryTiming::default(), turn: None });
+        }
+        if let (Ok(found), false) = (&found, lacks_parts) {
+            let name = (id, subject.dates.clone());
+            let kept = KeptAnswer { subject, rows: found.rows.clone(), quality: found.quality.clone() };
+            let size = kept.size();
+            read(&self.recent).insert(name, kept, size);
+        }
+        found
+    }
+
+    fn identify(&self, request: QueryRequest<'_>, caller: &Arc<Caller>, at_ms: i64) -> Option<Identified> {
+        let plans = self.service.plans();
+        let query = BoundQuery::at(plans.prepare(request.text).ok()?, plans.catalog(), caller, at_ms).ok()?;
+        let coverage = query.coverage(plans.catalog())?;
+        let ((id, dated), keys) = (identify(caller, &query.prepared.text)?, query.bound.scan.keys.clone());
+        let deleted = deleted_among(keys.as_deref(), &(self.deleted)());
+        let pattern = QueryPattern {
+            caller: caller.clone(),
+            template: dated.template.into(),
+            form: query.prepared.form.hash,
+            keys,
+        };
+        Some(Identified { id, pattern, subject: AnswerSubject { dates: dated.dates, coverage, deleted, at_ms }, query })
+    }
+
+    async fn find(&self, Identified { id, subject, query, .. }: &Identified) -> Option<KeptAnswer> {
+        let stored = self.answers.answers(id.partition(self.service.partitions), *id).await.ok().flatten();
+        let decoded = stored.map(|stored| KeptAnswer::decode_all(&stored, subject, &query.prepared.plan.schema));
+        let decoded = decoded.transpose().inspect_err(|error| debug!(%error, "cannot read a precomputed answer"));
+        let mut answers = decoded.ok().flatten().unwrap_or_default();
+        answers.extend(read(&self.recent).get(&(*id, subject.dates.clone())));
+        let catalog = self.service.catalog();
+        let kept_from_us = query.cut.map_or(i64::MIN, |cut| catalog.calendar().day_start(cut.first_day));
+        KeptAnswer::choose(answers, subject, kept_from_us, self.service.modes())
+    }
+
+    /// For as long as the node runs.
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            let is_behind = self.log.lock().await.len() > FEW_SEGMENTS;
+            sleep(if is_behind { SLOW_FLUSH } else { FLUSH }).await;
+            if let Err(error) = self.send_log().await {
+                debug!(error, "cannot send the query log to the node that analyses it");
+            }
+        }
+    }
+
+    /// Writes the log to disk.
+    pub async fn flush(&self) {
+        let mut log = self.log.lock().await;
+        let segment = std::mem::take(&mut *lock(&self.segment));
+        if !segment.is_empty() {
+            log.append(self.service.now_ms(), segment).await;
+        }
+    }
+
+    pub async fn send_log(&self) -> Result<(), String> {
+        self.flush().await;
+        self.log.lock().await.send(&self.analysis).await
+    }
+
+    pub async fn ask_analysis(&self, request: AnalysisRequest) -> Result<AnalysisReply, String> {
+        if matches!(request, AnalysisRequest::Drop { .. } | AnalysisRequest::Erase(_)) {
+            *write(&self.recent) = ShardedCache::new(recent_bytes(&self.service));
+        }
+        // So that the reply includes what was just asked here.
+        if !matches!(request, AnalysisRequest::List { ref caller, .. } if !caller.is_operator) {
+            self.send_log().await?;
+        }
+        (self.analysis)(request).await
+    }
+
+    /// Done once neither this node, nor the list, nor the cache tier has anything of these deleted keys.
+    pub async fn erase(&self, keys: &[Key]) -> Result<(), String> {
+        self.ask_analysis(AnalysisRequest::Erase(keys.to_vec())).await?;
+        // The list was saved, so the segments with these keys go.
+        self.send_log().await
+    }
+}

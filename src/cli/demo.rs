@@ -27,7 +27,8 @@ pub struct Demo {
     pub client: Client,
     pub calendar: Calendar,
     pub orders_per_second: f64,
-    pub sold_until: PathBuf,
+    /// `None`: it sends no history.
+    pub sold_until: Option<PathBuf>,
 }
 
 impl Demo {
@@ -36,9 +37,12 @@ impl Demo {
         let now_ms = Clock::System.now_ms();
         info!(orders_per_second = self.orders_per_second, "the demo shop is open");
         let keep_time = async {
-            self.send_history(now_ms).await;
-            // Without the file, a restart only sends the same history again.
-            while std::fs::write(&self.sold_until, Clock::System.now_ms().to_string()).is_ok() {
+            let Some(sold_until) = &self.sold_until else { return };
+            let sold = std::fs::read_to_string(sold_until).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
+            // It marks the folder as the demo's, also if the process ends before the history is sent.
+            let _ = std::fs::write(sold_until, i64::to_string(&sold));
+            self.send_history(sold, now_ms).await;
+            while std::fs::write(sold_until, Clock::System.now_ms().to_string()).is_ok() {
                 tokio::time::sleep(PAUSE).await;
             }
         };
@@ -46,11 +50,10 @@ impl Demo {
     }
 
     /// The newest days first, which the page shows first.
-    async fn send_history(&self, mut until_ms: i64) {
+    async fn send_history(&self, sold_ms: i64, mut until_ms: i64) {
         let today = self.calendar.day_of(until_ms * 1_000);
         let first_ms = self.calendar.day_start(today + 1 - DAYS) / 1_000;
-        let sold = std::fs::read_to_string(&self.sold_until).ok().and_then(|text| text.parse().ok());
-        let first_ms = first_ms.max(sold.unwrap_or(0));
+        let first_ms = first_ms.max(sold_ms);
         while until_ms > first_ms {
             let (span, calendar) = (first_ms.max(until_ms - DAYS_AT_ONCE * DAY_MS)..until_ms, self.calendar.clone());
             until_ms = span.start;

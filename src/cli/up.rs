@@ -16,7 +16,7 @@ use crate::admin::scopes::TokenScope;
 use crate::config::address::listening;
 use crate::config::{Loaded, Override, Secret, TokenSettings};
 use crate::model::window::Calendar;
-use crate::node::{NodeIdentity, RunningNode};
+use crate::node::{NodeIdentity, RunningNode, STATE_FILE};
 
 /// Run everything in one process.
 #[derive(Debug, Args)]
@@ -63,14 +63,22 @@ impl Up {
         let identity = NodeIdentity { may_move: self.listen.is_none(), ..identity };
         let data = self.data.clone();
         let first_try = self.first_try(&loaded);
+        // Invented history would stay among the real one for good.
+        let with_history = !data.join(STATE_FILE).exists() || data.join(SOLD_UNTIL_FILE).exists();
         serve::run((loaded, &|| self.load(&shop_token)), identity, &data, |node, seconds| {
             output::print(self.greeting(node, &first_try, seconds))?;
-            if self.demo { self.open_shop(node, calendar, &shop_token) } else { Ok(()) }
+            if self.demo { self.open_shop(node, calendar, &shop_token, with_history) } else { Ok(()) }
         })
     }
 
-    fn open_shop(&self, node: &RunningNode, calendar: Calendar, token: &str) -> Outcome {
+    fn open_shop(&self, node: &RunningNode, calendar: Calendar, token: &str, with_history: bool) -> Outcome {
         let (client, sold_until) = (Client::new(&node.url(), Some(token))?, node.data().join(SOLD_UNTIL_FILE));
+        if !with_history {
+            eprintln!(
+                "this data folder was used before, so the demo adds new orders only; for its history, give another --data"
+            );
+        }
+        let sold_until = with_history.then_some(sold_until);
         actix_web::rt::spawn(Demo { client, calendar, orders_per_second: self.demo_rate, sold_until }.run());
         Ok(())
     }

@@ -21,7 +21,9 @@ fn aggregate_at(metric: &Metric, column: usize) -> Option<&Aggregate> {
 
 /// `sum(gmv) / sum(orders)`: the average over several rows, if the metric has what it takes.
 fn weighted(metric: &Metric, average: &Aggregate) -> Option<String> {
-    sum_and_count(metric, average).map(|(sum, count)| format!("sum({sum}) / sum({count})"))
+    let (sum, count) = sum_and_count(metric, average)?;
+    let counts_all = metric.aggregates.iter().any(|it| *it.name == *count && it.argument.is_none());
+    Some(format!("sum({sum}) / sum({count}){}", if counts_all { ", if no row lacks the value" } else { "" }))
 }
 
 /// The SQL for an aggregate's value over several rows, with names in quotes. `None`: the rows do not tell it.
@@ -191,7 +193,7 @@ mod tests {
             "group",
             "count; over several rows sum(orders)",
             "sum; over several rows sum(gmv)",
-            "average; over several rows sum(gmv) / sum(orders)",
+            "average; over several rows sum(gmv) / sum(orders), if no row lacks the value",
             "average; cannot be combined over several rows",
             "largest value; over several rows max(largest)",
             "count of different values; cannot be added up over several rows",

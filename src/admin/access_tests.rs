@@ -177,3 +177,26 @@ fn unsigned_wrongly_signed_and_algorithm_swapped_tokens_are_refused() {
     let published_secret = json!({"keys": [{"kty": "oct", "k": URL_SAFE_NO_PAD.encode(SECRET)}]});
     assert!(VerifyingKey::all_in(&published_secret.to_string()).is_err());
 }
+
+#[test]
+fn a_token_that_openssl_has_signed_with_rs256_counts_and_no_other_claims_do() {
+    let public = "-----BEGIN PUBLIC KEY-----\n\
+        MIIBIjANBgkqhkiG9w0BAQEFAAOCAQ8AMIIBCgKCAQEAsN763jjDR9IEtNNWFVbG\n\
+        /kSbm4DbDEjEHAwfgbeO3mOuYMvXwgNeR5rFnz8oe30GDd8upfeqjzHRORqfT6qK\n\
+        LWgt7XUdDq5UnVvborJwcLioNMrTo43Pdx3yU8H1EKI9WYgUt51HF9BYFxuKbLXm\n\
+        ZbOgfkewEGvFQ/mYBvs2FRlMib1y1hFgoHqsdkwie2CkDr8GPD//OHzquMvqFKps\n\
+        ibsowF+11cyn5XxPFI/ilGv1Z2OoI3GGrleOZPRUz+KSytxMC1PDGtJSvKgvdUjp\n\
+        RP3zcPjdRlSilJFIanulIrylBgfg6NXx6ouqodeSu2sGlFm5jlLTWxwTGadOzQa7\n\
+        UwIDAQAB\n\
+        -----END PUBLIC KEY-----";
+    let token = "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJzaG9wIiwiZXhwIjoxNzk1MzA1NjYwLCJzY29wZSI6InF1ZXJ5Iiwia2V5cyI6WzQyXX0.P0bDgezwO\
+        Ak77Lwf-o2qZG5ls-eEfymhL2mYxmpKlJQFjv-Q_S8u7lK0PCg6R8x5DE-iZN7wJ0zy3QYP3vdP7OfgPZiSTRyq27VbYGuHbffTlJqCecMZHz4\
+        MSMJXNonZPreTBsA-r7MCtbTWvnF2hrChhcjAsIbUQcN6KW_IrsMACxNwMjLRwjqLFGGtnFNNaMnPTWv-K0aXDub20o2Z5JT4a5oVclIlTIt9k\
+        ht_TbfR6pgSs87WdSnpnXFQDkVjWtuxL_KT8HZETE1qsUccjPh-pUYNKBJqM5sY9MSSKprYRpz89qgWerAiakB0j1zrrJ_qN6v4ostQRFqfOXa\
+        _jw";
+    let access = signed_by(VerifyingKey::all_in(public).expect("a public key"));
+    assert_eq!(outcome(&access, token, NOW_S), "sees [42]");
+    let mut parts: Vec<String> = token.split('.').map(str::to_owned).collect();
+    parts[1] = URL_SAFE_NO_PAD.encode(claims(&json!({"keys": "*"})).to_string());
+    assert!(outcome(&access, &parts.join("."), NOW_S).contains("signature is wrong"));
+}

@@ -23,6 +23,9 @@ const FLOOD_CONNECTIONS: usize = 64;
 /// Of each connection of the others, beside a flood: people do not ask as fast as the node answers.
 const PAUSE: Duration = Duration::from_millis(4);
 const ROUND: Duration = Duration::from_secs(3);
+/// Of the two servers in turn. Short, since the machine's speed changes from second to second.
+const TURN: Duration = Duration::from_millis(250);
+const TURNS_OF_A_ROUND: u32 = 12;
 const SETTLE: Duration = Duration::from_secs(30);
 const ROWS: u64 = 400_000;
 /// One merchant has as many rows again, in all hours of these days.
@@ -83,9 +86,12 @@ pub async fn tenants(rounds: u32) -> Result<()> {
     machine::wait_until_idle().await;
     let mut rates = Vec::new();
     for _ in 0..=rounds {
-        let without = client::load(open.address, &plain, CONNECTIONS, ROUND).await?;
-        let with = client::load(guarded.address, &signed, CONNECTIONS, ROUND).await?;
-        rates.push((without.per_second, with.per_second));
+        let (mut without, mut with) = (0.0, 0.0);
+        for _ in 0..TURNS_OF_A_ROUND {
+            without += client::load(open.address, &plain, CONNECTIONS, TURN).await?.per_second;
+            with += client::load(guarded.address, &signed, CONNECTIONS, TURN).await?.per_second;
+        }
+        rates.push((without / f64::from(TURNS_OF_A_ROUND), with / f64::from(TURNS_OF_A_ROUND)));
     }
     drop(open);
     // The first round fills the caches.

@@ -205,6 +205,13 @@ impl DefinitionSet {
     }
 }
 
+/// Of two `DefinitionSet`s as JSON. Slaves need not hear of such a change.
+pub fn differ_only_in_alerts(one: &str, other: &str) -> bool {
+    let without =
+        |text| serde_json::from_str(text).ok().map(|set| DefinitionSet { alerts: Vec::new(), ..set }.to_json());
+    without(one).is_some_and(|one| Some(one) == without(other))
+}
+
 fn alert_changes(before: &[AlertConfig], now: &[AlertConfig]) -> Vec<DescribedChange> {
     let mut before: BTreeMap<&str, &AlertConfig> = before.iter().map(|alert| (&*alert.name, alert)).collect();
     let said = |name: &str, what: &str, drops| DescribedChange { text: format!("alert '{name}' {what}"), drops };

@@ -126,8 +126,7 @@ impl NodeErasure {
     pub async fn run(self: Arc<Self>, queries: Option<QueryRole>) {
         let mut directories = self.parts.router.directories.clone();
         let mut saved = codec::encode(&*lock(&self.ledger));
-        let forget =
-            |keys: &[Key]| queries.iter().filter(|_| !keys.is_empty()).for_each(|it| it.service.forget_keys(keys));
+        let forget = |keys: &[Key]| queries.iter().filter(|_| !keys.is_empty()).for_each(|it| it.forget_keys(keys));
         let mut next_purge = instant();
         loop {
             let directory = directories.borrow_and_update().clone();

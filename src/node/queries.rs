@@ -154,6 +154,11 @@ impl QueryRole {
         futures::join!(self.precomputation.flush(), self.alerts.save_or_warn());
     }
 
+    pub fn forget_keys(&self, keys: &[Key]) {
+        self.service.forget_keys(keys);
+        self.alerts.forget_keys(keys);
+    }
+
     /// `has_cold`: without that tier nothing was ever precomputed.
     pub async fn erase(&self, keys: &[Key], has_cold: bool) -> Result<(), String> {
         self.alerts.erase(keys).await?;

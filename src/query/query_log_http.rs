@@ -7,6 +7,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::admission::ClientId;
 use super::precomputed::analysis_message::{AnalysisReply, AnalysisRequest, ListedQuery, PrecomputedList, Survival};
 use super::precomputed::precomputation_service::Precomputation;
 use super::query_http::caller_of;
@@ -197,6 +198,11 @@ pub async fn queries(
     })?;
     let log = service.log();
     let (caller, top) = (caller_of(&request), parameters.top.unwrap_or(usize::MAX));
+    // The list of the cluster may be long, so this is an expensive request.
+    let _turn = match caller.tenant {
+        Some(tenant) => Some(service.turns.take(ClientId(tenant)).await),
+        None => None,
+    };
     let queries = log.list(&caller).into_iter().take(top).map(LoggedQueryDocument::from).collect();
     let listed = match request.app_data::<web::Data<Precomputation>>() {
         Some(precomputation) => precomputation.ask_analysis(AnalysisRequest::List { caller, top }).await,

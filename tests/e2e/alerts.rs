@@ -37,6 +37,11 @@ fn an_alert_is_defined_live_fires_once_and_is_cleared_after_a_crash() {
     };
     let (code, said) = apply("select merchant from gmv_day", "");
     assert!(code != Some(0) && said.contains("new.toml:5") && said.contains("merchant_id"), "{said}");
+    let epochs = || {
+        let status: Value = serde_json::from_slice(&sandbox.run(&["status", "-o", "json"]).stdout).expect("JSON");
+        status["tasks"].as_array().expect("tasks").iter().map(|task| task["epoch"].clone()).collect::<Vec<_>>()
+    };
+    let before = epochs();
     assert!(apply("select merchant_id, gmv from gmv_day where gmv > 100", "").1.contains("alert 'big' is new"));
     let changes = || -> Vec<Value> {
         webhook.notices().into_iter().map(|(_, it)| it).filter(|it| !it["key"].is_null()).collect()
@@ -49,6 +54,7 @@ fn an_alert_is_defined_live_fires_once_and_is_cleared_after_a_crash() {
         (&json!("firing"), &json!([{ "merchant_id": 7, "gmv": "500.00" }]))
     );
     eventually("the command shows it", TIME_LIMIT, || run(&sandbox, "alerts").1.contains("for 7"));
+    assert_eq!(epochs(), before, "no partition was restarted for it");
 
     running.kill();
     let running = sandbox.start();

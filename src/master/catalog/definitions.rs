@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::command::Effect;
 use super::{ClusterCatalog, nothing};
 use crate::model::block::MetricTableId;
-use crate::model::definition_set::{ConfiguredTables, NewDefinitions};
+use crate::model::definition_set::{ConfiguredTables, NewDefinitions, differ_only_in_alerts};
 use crate::model::id::Epoch;
 
 /// Every node gets them with each directory.
@@ -55,10 +55,11 @@ impl ClusterCatalog {
         }
         let (version, before) = (self.definitions.version, self.definition_text.take());
         let file = file.or(before.as_ref().map(|before| before.file)).unwrap_or_default();
-        let same = before.filter(|before| before.text == text).map(|before| before.since);
-        let since = same.unwrap_or(self.last_epoch + 1);
+        let is_same = before.as_ref().is_some_and(|before| before.text == text);
+        let counts_the_same = before.filter(|before| is_same || differ_only_in_alerts(&before.text, &text));
+        let since = counts_the_same.map_or(self.last_epoch + 1, |before| before.since);
         self.define_all(tables, effects);
-        if same.is_none() && self.definitions.version == version {
+        if !is_same && self.definitions.version == version {
             self.definitions.version += 1;
         }
         self.definition_text = Some(DefinitionText { text, since, file });

@@ -14,6 +14,7 @@ use tokio::sync::{Mutex as AsyncMutex, Notify};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
 use tracing::{error, warn};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::board::{AlertBoard, StoredBoard};
 use super::delivery_service::{WebhookBody, WebhookClients, WebhookTurns};
@@ -231,6 +232,11 @@ impl Alerts {
         }
     }
 
+    /// Takes the rows of these deleted keys out of the notices that wait.
+    pub fn forget_keys(&self, keys: &[Key]) {
+        lock(&self.state).board.erase(keys);
+    }
+
     /// Done once no notice here has rows of these deleted keys.
     pub async fn erase(self: &Arc<Self>, keys: &[Key]) -> Result<(), String> {
         if lock(&self.state).board.is_empty() && !self.deps.folder.exists() {
@@ -284,7 +290,7 @@ impl Alerts {
         let reply = self.deps.cluster.exchange(node, request, limit).await?;
         let mut state = lock(&self.state);
         state.leadership.heard(self.now_ms(), node, reply.stance);
-        state.board.merge(reply.board, reply.changes);
+        state.board.merge(self.now_ms(), reply.board, reply.changes);
         if state.board.id() == own_board {
             let sent = if cursor.is_some_and(|cursor| cursor.board == reply.board) { sent } else { 0 };
             state.cursors.insert(node.clone(), Cursor { board: reply.board, sent, received: reply.through.0 });
@@ -296,7 +302,7 @@ impl Alerts {
     pub fn reply(&self, request: AlertExchange) -> AlertExchange {
         let mut state = lock(&self.state);
         state.leadership.heard(self.now_ms(), &request.node, request.stance);
-        state.board.merge(request.board, request.changes);
+        state.board.merge(self.now_ms(), request.board, request.changes);
         let since = request.has.filter(|(board, _)| *board == state.board.id()).map_or(0, |(_, version)| version);
         self.message(&state, since, Some(request.board))
     }
@@ -310,10 +316,10 @@ impl Alerts {
         let mut deliveries = Vec::new();
         for (webhook, parts) in outgoing.into_iter().take(most) {
             let mut body = WebhookBody { cluster: &self.deps.cluster_name, notices: Vec::new() };
-            for ((_, scope), entry, notices) in &parts {
-                let (name, scope) = (&entry.rule.config.name, entry.rule.scopes[*scope]);
+            for (_, entry, notices) in &parts {
+                let (name, partitions) = (&entry.rule.config.name, self.deps.service.partitions);
                 body.notices.extend(
-                    notices.iter().map(|it| it.document(name, scope, state.leadership.may_repeat(it.earliest_ms))),
+                    notices.iter().map(|it| it.document(name, partitions, state.leadership.may_repeat(it.earliest_ms))),
                 );
             }
             let sent = parts.iter().map(|(id, _, notices)| (*id, notices.to_vec())).collect();
@@ -382,6 +388,7 @@ impl Alerts {
 
     /// Gives the pause before the next attempt.
     pub(super) async fn evaluate(self: &Arc<Self>, (_, scope): Group, due: Vec<DueChecks>) -> Duration {
+        let (began_ms, me) = (self.now_ms(), xxh3_64(self.deps.me.0.as_bytes()));
         let (full, due): (Vec<_>, Vec<_>) = due.into_iter().partition(|due| due.checks.is_empty());
         let (mut evaluated, pause) =
             if due.is_empty() { (Vec::new(), IDLE) } else { evaluate(&self.deps.service, scope, due).await };
@@ -401,8 +408,11 @@ impl Alerts {
                     record.expire(rule.schedule.latest(now_ms), now_ms);
                     let before = record.outbox.len();
                     verdicts.into_iter().for_each(|verdict| record.decide(rule, now_ms, verdict));
-                    record.judge(rule, now_ms, reason);
-                    has_news |= record.outbox.len() > before;
+                    record.judge(rule, began_ms, reason);
+                    if record.outbox.len() > before {
+                        record.told_by(me, now_ms);
+                        has_news = true;
+                    }
                     entry.tried = tried;
                 });
             }

@@ -92,15 +92,7 @@ impl AlertBoard {
         for rule in rules.into_iter().map(Arc::new) {
             let (fingerprint, mut records) = before.remove(&rule.config.name).unwrap_or_default();
             if fingerprint != rule.fingerprint || records.len() != rule.scopes.len() {
-                let new = vec![AlertRecord::new(rule.schedule.latest(now_ms)); rule.scopes.len()];
-                for earlier in std::mem::replace(&mut records, new) {
-                    for (subject, since_ms) in earlier.firing {
-                        records[rule.scope_of(subject.as_ref(), partitions)].firing.insert(subject, since_ms);
-                    }
-                    for notice in earlier.outbox {
-                        records[rule.scope_of(notice.subject.as_ref(), partitions)].outbox.push(notice);
-                    }
-                }
+                records = AlertRecord::following(records, &rule, now_ms, partitions);
             }
             for (scope, mut record) in records.into_iter().enumerate() {
                 record.outbox.retain(|_| rule.config.webhook.is_some());
@@ -122,13 +114,21 @@ impl AlertBoard {
         }
     }
 
-    pub fn merge(&mut self, source: BoardId, changes: Vec<(RecordId, AlertRecord)>) {
-        for (id, record) in changes {
-            let Some(entry) = self.entries.get_mut(&id).filter(|entry| entry.record.rank() < record.rank()) else {
-                continue;
-            };
-            self.version += 1;
-            (entry.record, entry.version, entry.source, entry.tried) = (record, self.version, Some(source), None);
+    pub fn merge(&mut self, now_ms: i64, source: BoardId, changes: Vec<(RecordId, AlertRecord)>) {
+        for (id, mut other) in changes {
+            let Some(entry) = self.entries.get_mut(&id) else { continue };
+            let is_replaced = entry.record.rank() < other.rank();
+            if is_replaced {
+                std::mem::swap(&mut entry.record, &mut other);
+            }
+            let has_diverged = entry.record.has_missed(&other);
+            if has_diverged {
+                entry.record.overrule(&entry.rule, other, now_ms);
+            }
+            if is_replaced || has_diverged {
+                self.version += 1;
+                (entry.version, entry.source, entry.tried) = (self.version, (!has_diverged).then_some(source), None);
+            }
         }
     }
 

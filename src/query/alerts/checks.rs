@@ -55,7 +55,7 @@ pub fn obstacle(quality: &Quality, until_ms: i64, now_ms: i64) -> Option<Obstacl
 }
 
 pub fn ends_at(until_ms: i64) -> String {
-    format!("its last window ends at {}", rfc3339_ms(until_ms))
+    format!("its last window ends at {}; for results so far, give window_start no upper bound", rfc3339_ms(until_ms))
 }
 
 impl Obstacle {

@@ -32,6 +32,7 @@ pub enum NoticeState {
 pub struct Notice {
     pub state: NoticeState,
     pub subject: AlertSubject,
+    pub scope: Option<PartitionId>,
     /// The time of the check.
     pub at_ms: i64,
     pub as_of_ms: Option<i64>,
@@ -90,18 +91,13 @@ impl NoticeState {
 
 impl Notice {
     /// A part of its id: the same on all nodes.
-    pub fn identity(&self) -> (i64, u8, AlertSubject) {
-        (self.at_ms, self.state as u8, self.subject.clone())
+    pub fn identity(&self) -> (i64, u8, AlertSubject, Option<PartitionId>) {
+        (self.at_ms, self.state as u8, self.subject.clone(), self.scope)
     }
 
-    pub fn document<'a>(
-        &'a self,
-        alert: &'a str,
-        scope: Option<PartitionId>,
-        maybe_repeated: bool,
-    ) -> NoticeDocument<'a> {
+    pub fn document<'a>(&'a self, alert: &'a str, partitions: u16, maybe_repeated: bool) -> NoticeDocument<'a> {
         let (state, key, at) = (self.state.name(), key_json(&self.subject), rfc3339_ms(self.at_ms));
-        let about = match (&self.subject, scope) {
+        let about = match (&self.subject, self.scope) {
             (Some(key), _) => format!("key={key}"),
             (None, Some(partition)) => format!("partition={partition}"),
             (None, None) => "all".to_owned(),
@@ -109,7 +105,7 @@ impl Notice {
         let rows: Vec<&RawValue> = self.rows.0.iter().filter_map(|row| serde_json::from_str(row).ok()).collect();
         NoticeDocument {
             id: format!("{alert}/{at}/{state}/{about}"),
-            partition: scope.map(|partition| partition.0),
+            partition: self.subject.as_ref().map(|key| key.partition(partitions)).or(self.scope).map(|it| it.0),
             as_of: self.as_of_ms.map(rfc3339_ms),
             rows_more: self.rows.1.saturating_sub(rows.len()),
             reason: self.reason.as_deref(),

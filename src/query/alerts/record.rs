@@ -1,6 +1,7 @@
 //! The state of an alert in one scope: which checks are decided, what fires, and what its webhook has not taken yet. Pure.
 //!
 //! Invariant: every check is decided once, or is counted as given up. What fires changes only by a check that is later than all decided ones.
+//! Where two nodes have told the webhook different things, it is told again what counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::notice::{AlertSubject, Notice, NoticeState, some_rows};
 use super::rule::AlertRule;
 use super::schedule::Check;
-use crate::model::id::Key;
+use crate::model::id::{Key, PartitionId};
 use crate::query::read::shared_rows::key_at;
 
 /// A check that is so many intervals old is given up.
@@ -22,11 +23,14 @@ pub const OVERDUE_MS: i64 = 3_000;
 const MOST_NOTICES: usize = 1_000;
 /// A notice that the webhook has not taken for so long is given up.
 const NOTICE_MS: i64 = 86_400_000;
+/// To forget a node costs a repeated notice at most.
+const MOST_TELLERS: usize = 8;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertRecord {
     /// Grows with each change.
     revision: u64,
+    pub scope: Option<PartitionId>,
     /// The check after the last decided one.
     pub next: Check,
     /// Earlier ones that are not decided, in order.
@@ -37,7 +41,10 @@ pub struct AlertRecord {
     pub firing: BTreeMap<AlertSubject, i64>,
     /// Why the first undecided check is overdue.
     pub reason: Option<String>,
-    unknown_since_ms: Option<i64>,
+    /// The check that the webhook was told to be unknown.
+    unknown_ms: Option<i64>,
+    /// When each node, by the hash of its name, last made a notice: a version vector.
+    tellers: BTreeMap<u64, i64>,
     pub outbox: Vec<Notice>,
     pub checks_given_up: u64,
     pub notices_given_up: u64,
@@ -53,8 +60,91 @@ pub struct Verdict {
 }
 
 impl AlertRecord {
-    pub fn new(first: Check) -> Self {
-        Self { next: first, ..Self::default() }
+    pub fn new(scope: Option<PartitionId>, first: Check) -> Self {
+        Self { scope, next: first, ..Self::default() }
+    }
+
+    /// The records of a changed alert. They clear what no longer fires, by checks that are later than all before.
+    pub fn following(earlier: Vec<Self>, rule: &AlertRule, now_ms: i64, partitions: u16) -> Vec<Self> {
+        let decided_ms = earlier.iter().filter_map(|record| record.decided_ms).max();
+        let first = rule.schedule.latest(now_ms).max(decided_ms.map_or(Check::MIN, |ms| rule.schedule.latest(ms) + 1));
+        let mut records: Vec<Self> =
+            rule.scopes.iter().map(|scope| Self { decided_ms, ..Self::new(*scope, first) }).collect();
+        for mut earlier in earlier {
+            if earlier.unknown_ms.is_some() {
+                earlier.outbox.push(earlier.notice(NoticeState::Known, None, now_ms));
+            }
+            for (subject, since_ms) in earlier.firing {
+                records[rule.scope_of(subject.as_ref(), partitions)].firing.insert(subject, since_ms);
+            }
+            for notice in earlier.outbox {
+                records[rule.scope_of(notice.subject.as_ref(), partitions)].outbox.push(notice);
+            }
+            records.iter_mut().for_each(|record| record.learn_tellers(&earlier.tellers));
+        }
+        records
+    }
+
+    /// Of the last decided check, without rows, and marked as a possible repeat.
+    fn notice(&self, state: NoticeState, subject: AlertSubject, now_ms: i64) -> Notice {
+        let is_unknown = state == NoticeState::Unknown;
+        Notice {
+            state,
+            subject,
+            scope: self.scope,
+            at_ms: self.unknown_ms.filter(|_| is_unknown).or(self.decided_ms).unwrap_or(now_ms),
+            as_of_ms: None,
+            rows: Default::default(),
+            reason: self.reason.clone().filter(|_| is_unknown),
+            earliest_ms: i64::MIN,
+            made_ms: now_ms,
+        }
+    }
+
+    /// This node has made notices.
+    pub fn told_by(&mut self, node: u64, now_ms: i64) {
+        let at_ms = self.tellers.get(&node).map_or(now_ms, |before_ms| now_ms.max(before_ms + 1));
+        self.learn_tellers(&[(node, at_ms)].into());
+    }
+
+    fn learn_tellers(&mut self, tellers: &BTreeMap<u64, i64>) {
+        for (node, at_ms) in tellers {
+            self.tellers.entry(*node).and_modify(|known_ms| *known_ms = (*known_ms).max(*at_ms)).or_insert(*at_ms);
+        }
+        while self.tellers.len() > MOST_TELLERS {
+            let oldest = self.tellers.iter().min_by_key(|(_, at_ms)| **at_ms).map(|(node, _)| *node);
+            self.tellers.retain(|node, _| Some(*node) != oldest);
+        }
+    }
+
+    /// Has the other record made notices that this one knows nothing of?
+    pub fn has_missed(&self, other: &Self) -> bool {
+        other.tellers.iter().any(|(node, at_ms)| self.tellers.get(node).is_none_or(|known_ms| known_ms < at_ms))
+    }
+
+    /// Takes over from a record that does not count, and tells the webhook again whatever that one may have told it otherwise.
+    pub fn overrule(&mut self, rule: &AlertRule, other: Self, now_ms: i64) {
+        let state_of = |subject: &AlertSubject| match self.firing.contains_key(subject) {
+            true => NoticeState::Firing,
+            false => NoticeState::Clear,
+        };
+        let knowledge = if self.unknown_ms.is_some() { NoticeState::Unknown } else { NoticeState::Known };
+        let waiting: BTreeSet<_> = self.outbox.iter().map(Notice::identity).collect();
+        let still_holds = |notice: &Notice| {
+            [NoticeState::Fired, knowledge, state_of(&notice.subject)].contains(&notice.state)
+                && !waiting.contains(&notice.identity())
+        };
+        let theirs = other.outbox.into_iter().filter(still_holds);
+        let mut notices: Vec<Notice> = theirs.map(|notice| Notice { earliest_ms: i64::MIN, ..notice }).collect();
+        let differs = |subject: &&AlertSubject| self.firing.contains_key(subject) != other.firing.contains_key(subject);
+        let subjects = self.firing.keys().chain(other.firing.keys()).filter(differs);
+        notices.extend(subjects.map(|subject| self.notice(state_of(subject), subject.clone(), now_ms)));
+        if self.unknown_ms.is_some() != other.unknown_ms.is_some() {
+            notices.push(self.notice(knowledge, None, now_ms));
+        }
+        self.tell(rule, notices);
+        self.learn_tellers(&other.tellers);
+        self.revision += 1;
     }
 
     /// Of two nodes' records the higher one counts.
@@ -77,15 +167,14 @@ impl AlertRecord {
         self.due(rule.schedule.latest(now_ms - OVERDUE_MS)).next().map(|check| rule.schedule.time_of(check))
     }
 
-    /// Gives up what is too old. True: there was something.
-    pub fn expire(&mut self, latest: Check, now_ms: i64) -> bool {
+    /// Gives up what is too old.
+    pub fn expire(&mut self, latest: Check, now_ms: i64) {
         let (checks, waiting) = (self.remove(&(Check::MIN..=latest - MOST_CHECKS)), self.outbox.len());
         self.outbox.retain(|notice| notice.made_ms > now_ms - NOTICE_MS);
         let notices = (waiting - self.outbox.len()) as u64;
         (self.checks_given_up, self.notices_given_up) =
             (self.checks_given_up + checks, self.notices_given_up + notices);
         self.revision += u64::from(checks + notices > 0);
-        checks + notices > 0
     }
 
     /// Takes checks out of the undecided ones, and says how many there were.
@@ -116,9 +205,10 @@ impl AlertRecord {
         for row in 0..rows.num_rows() {
             subjects.entry(rule.key_column.map(|column| key_at(rows.column(column), row))).or_default().push(row);
         }
+        let scope = self.scope;
         let notice = |state, subject: &AlertSubject, numbers: &[usize]| {
             let (subject, rows) = (subject.clone(), some_rows(&rows, numbers));
-            Notice { state, subject, at_ms, as_of_ms, rows, reason: None, earliest_ms, made_ms: now_ms }
+            Notice { state, subject, scope, at_ms, as_of_ms, rows, reason: None, earliest_ms, made_ms: now_ms }
         };
         let mut notices = Vec::new();
         for (subject, numbers) in &subjects {
@@ -140,37 +230,27 @@ impl AlertRecord {
         self.tell(rule, notices);
     }
 
-    /// After an attempt to decide. `why`: what stands in the way of the first undecided check, if that is known.
-    pub fn judge(&mut self, rule: &AlertRule, now_ms: i64, why: Option<String>) {
-        let overdue_ms = self.overdue_ms(rule, now_ms);
+    /// After an attempt to decide that began at `began_ms`: a node that was paused in it knows nothing of the time since. `why`: what stood in the
+    /// way of the first undecided check, if that is known.
+    pub fn judge(&mut self, rule: &AlertRule, began_ms: i64, why: Option<String>) {
+        let overdue = self.due(rule.schedule.latest(began_ms - OVERDUE_MS)).next();
         // Without a reason it is only behind, as after a restart, and will catch up.
-        let reason = overdue_ms.and_then(|_| why.or_else(|| self.reason.clone()));
-        if reason == self.reason {
+        let reason = overdue.and_then(|_| why.or_else(|| self.reason.clone()));
+        // That a window has not ended yet is no news for a webhook.
+        let has_ended = |check: &Check| rule.at(*check).map_or(true, |(_, until_ms)| until_ms + OVERDUE_MS <= began_ms);
+        let unknown_ms =
+            overdue.filter(|check| reason.is_some() && has_ended(check)).map(|it| rule.schedule.time_of(it));
+        if reason == self.reason && unknown_ms.is_some() == self.unknown_ms.is_some() {
             return;
         }
-        if reason.is_some() != self.reason.is_some() {
-            let (state, at_ms) = match overdue_ms {
-                Some(at_ms) => (NoticeState::Unknown, at_ms),
-                None => (NoticeState::Known, self.decided_ms.unwrap_or(now_ms)),
-            };
-            let earliest_ms = self.unknown_since_ms.unwrap_or(at_ms);
-            self.unknown_since_ms = overdue_ms;
-            let (rows, reason) = (Default::default(), reason.clone());
-            self.tell(
-                rule,
-                vec![Notice {
-                    state,
-                    subject: None,
-                    at_ms,
-                    as_of_ms: None,
-                    rows,
-                    reason,
-                    earliest_ms,
-                    made_ms: now_ms,
-                }],
-            );
-        }
         (self.reason, self.revision) = (reason, self.revision + 1);
+        let (state, earliest_ms) = match (self.unknown_ms, unknown_ms) {
+            (None, Some(since_ms)) => (NoticeState::Unknown, since_ms),
+            (Some(since_ms), None) => (NoticeState::Known, since_ms),
+            _ => return,
+        };
+        self.unknown_ms = unknown_ms;
+        self.tell(rule, vec![Notice { earliest_ms, ..self.notice(state, None, began_ms) }]);
     }
 
     fn tell(&mut self, rule: &AlertRule, notices: Vec<Notice>) {
@@ -194,7 +274,8 @@ impl AlertRecord {
 
     /// Takes out the rows that may have something of deleted keys.
     pub fn erase(&mut self, keys: &[Key]) {
-        let is_affected = |notice: &&mut Notice| notice.subject.as_ref().is_none_or(|key| keys.contains(key));
+        let is_affected =
+            |notice: &&mut Notice| notice.subject.as_ref().map_or(!keys.is_empty(), |key| keys.contains(key));
         self.outbox.iter_mut().filter(is_affected).for_each(|notice| notice.rows.0.clear());
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: a check reads no window that begins at or after its time, unless the query names it. So a check that is decided late sees
 //! the same windows as one on time.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -37,6 +38,8 @@ pub struct AlertRule {
     pub key_column: Option<usize>,
     /// What is decided apart from the rest: single partitions, or `None` for all together. Never empty.
     pub scopes: Vec<Option<PartitionId>>,
+    /// It names no last window.
+    is_so_far: bool,
 }
 
 impl AlertRule {
@@ -57,7 +60,8 @@ impl AlertRule {
         let (catalog, prepared) = (plans.catalog().clone(), plans.prepare(&*config.query).map_err(wrong)?);
         let scan = CallerView::of(&prepared, &catalog, &Caller::local(), SOME_TIME_US).map_err(wrong)?.bound.scan;
         let plan = &prepared.plan;
-        if let Some(reason) = complaint(plan, *scan.windows_us.end() == i64::MAX) {
+        let is_so_far = *scan.windows_us.end() == i64::MAX;
+        if let Some(reason) = complaint(plan, is_so_far) {
             return Err(("query", reason.into()));
         }
         let key_column = key_column(plan);
@@ -80,6 +84,7 @@ impl AlertRule {
             catalog,
             key_column,
             scopes,
+            is_so_far,
         })
     }
 
@@ -92,7 +97,9 @@ impl AlertRule {
     /// The query at a check, and up to when results must be complete for it (Unix milliseconds, exclusive).
     pub fn at(&self, check: Check) -> Result<(CallerView, i64), QueryError> {
         let (now_us, calendar) = (self.schedule.time_of(check) * 1_000, self.catalog.calendar());
-        let mut view = CallerView::of(&self.prepared, &self.catalog, &Caller::local(), now_us)?;
+        // The moment before, so that the check at midnight is of the day that has ended, not of an empty one.
+        let seen_us = now_us - i64::from(self.is_so_far);
+        let mut view = CallerView::of(&self.prepared, &self.catalog, &Caller::local(), seen_us)?;
         let (scan, table) = (&mut view.bound.scan, &self.prepared.plan.table);
         let end_us = match *scan.windows_us.end() {
             _ if scan.is_empty() => now_us,
@@ -115,6 +122,10 @@ fn complaint(plan: &QueryPlan, is_open_ended: bool) -> Option<&'static str> {
     }
     if plan.grouping.as_ref().is_some_and(|grouping| grouping.keys.is_empty() && grouping.having.is_none()) {
         return Some("it always has a row, so it would always fire; say with `having` when it should");
+    }
+    if plan.schema.fields().iter().map(|field| field.name()).collect::<BTreeSet<_>>().len() < plan.schema.fields().len()
+    {
+        return Some("two of its columns have one name; give one another with `as`");
     }
     (is_open_ended && plan.table.metric.zone_by.is_some()).then_some(
         "with zone_by each merchant has another now; name the last window, as by window_start < current_date",

@@ -206,6 +206,55 @@ async fn a_changed_alert_clears_what_no_longer_fires_and_does_not_repeat_the_res
 }
 
 #[actix_web::test]
+async fn a_changed_alert_is_known_again_and_no_check_is_earlier_than_those_before() {
+    let mut shop = Shop::new(alert(BIG_DAY, 1_000)).await;
+    shop.publish(&[row(9, 1, "web", 5, 1)], NOW_MS + 2_000, &[]).await;
+    assert_eq!(shop.pass(8_000).await, ["firing 1 10", "unknown null 10"]);
+    *lock(&shop.network.alerts) = [alert(BIG_DAY, 24 * HOUR_MS)].into();
+    assert_eq!(shop.pass(2_000).await, ["known null 10"]);
+    assert_eq!(shop.shown().0, "firing");
+}
+
+#[actix_web::test]
+async fn so_far_at_the_end_of_a_window_means_all_of_that_window() {
+    let this_hour =
+        "select sum(orders) as n from gmv_hour where window_start >= date_trunc('hour', now()) having sum(orders) > 5";
+    let mut shop = Shop::new(alert(this_hour, HOUR_MS)).await;
+    let now_ms = shop.go_to(11);
+    shop.publish(&[row(10, 1, "web", 4, 1), row(10, 2, "web", 3, 1), row(11, 2, "web", 9, 1)], now_ms, &[]).await;
+    shop.round().await;
+    assert_eq!(shop.notices[0]["rows"].to_string(), r#"[{"n":"7"}]"#);
+}
+
+#[actix_web::test]
+async fn a_window_that_has_not_ended_is_shown_as_unknown_and_is_no_news_for_the_webhook() {
+    let mut shop = Shop::new(alert(QUIET_HOUR, 1_000)).await;
+    assert_eq!(shop.pass(5_000).await, [""; 0]);
+    assert!(
+        matches!(shop.shown(), (state, reason) if state == "unknown" && reason.contains("ends at 2026-11-22T11:00"))
+    );
+}
+
+#[actix_web::test]
+async fn what_two_nodes_have_told_without_knowing_of_each_other_is_put_right_when_they_meet() {
+    let mut shop = Shop::new(alert(BIG_DAY, 1_000)).await;
+    let mut only = async |names: &[&'static str], away: &mut BTreeMap<_, _>, rows: &[Row]| {
+        away.append(&mut lock(&shop.network.nodes));
+        lock(&shop.network.nodes).extend(names.iter().filter_map(|name| away.remove_entry(name)));
+        shop.publish(rows, NOW_MS + HOUR_MS, &[]).await;
+        shop.pass(3_000).await
+    };
+    let away = &mut BTreeMap::new();
+    assert_eq!(only(&NAMES, away, &[row(9, 2, "web", 5, 1)]).await, ["firing 2 10"]);
+    assert_eq!(
+        only(&["a"], away, &[row(9, 1, "web", 5, 1), row(9, 2, "web", 1, 1)]).await,
+        ["clear 2 10", "firing 1 10"]
+    );
+    assert_eq!(only(&["b"], away, &[row(9, 1, "web", 1, 1), row(9, 2, "web", 5, 1)]).await, [""; 0]);
+    assert_eq!(only(&NAMES, away, &[]).await, ["clear 1 10", "firing 2 10"]);
+}
+
+#[actix_web::test]
 async fn whichever_node_fails_the_webhook_ends_up_right_and_gets_nothing_twice_unmarked() {
     const MERCHANTS: u64 = 12;
     for seed in 0..12 {
@@ -288,6 +337,7 @@ fn what_cannot_be_an_alert_is_refused_with_the_way_out() {
         (BIG_DAY, 999, "interval", "at least"),
         (BIG_DAY, 7_000, "interval", "a multiple"),
         ("select sum(gmv) from gmv_hour", 1_000, "query", "having"),
+        ("select gmv, orders as gmv from gmv_hour", 1_000, "query", "one name"),
         ("select * from orders", 1_000, "query", "define a metric"),
         ("select * from gmv_hours", 1_000, "query", "gmv_hour"),
         ("select * from gmv_hour where merchant_id = ?", 1_000, "query", "param"),

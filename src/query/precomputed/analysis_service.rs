@@ -4,9 +4,11 @@
 //! those that its list does not name.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::future::select;
 use tokio::sync::{Mutex as AsyncMutex, Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -101,14 +103,14 @@ impl Analysis {
         }
         let percent = u32::from(self.service.settings().ahead_percent.clamp(1, 100));
         loop {
-            let started = instant();
+            let (started, before) = (instant(), self.cluster());
             let outcome = self.step().await;
             let pause = started.elapsed() * (100 - percent) / percent;
             match outcome {
                 Ok(true) => sleep(pause).await,
                 Ok(false) => {
                     sleep(pause).await;
-                    let _ = timeout(REST, self.news.notified()).await;
+                    let _ = timeout(REST, select(pin!(self.news.notified()), pin!(self.cluster_changes(before)))).await;
                 }
                 Err(error) => {
                     debug!(error, "cannot precompute answers");
@@ -116,6 +118,17 @@ impl Analysis {
                     sleep(pause.clamp(RETRY, REST)).await;
                 }
             }
+        }
+    }
+
+    /// What makes answers outdated, beside time.
+    fn cluster(&self) -> (u64, usize, Mode) {
+        (self.service.catalog().fingerprint(), (self.deleted)().len(), self.service.modes().cold)
+    }
+
+    async fn cluster_changes(&self, before: (u64, usize, Mode)) {
+        while self.cluster() == before {
+            sleep(RETRY).await;
         }
     }
 
@@ -168,13 +181,13 @@ impl Analysis {
         if writer.compared_ms.is_none_or(|compared_ms| (now_ms - compared_ms).abs() >= COMPARE_MS) {
             self.compare_with_cache(&mut writer).await?;
         }
-        let (definitions, partitions) = (self.service.catalog().fingerprint(), self.service.partitions);
+        let (definitions, partitions) = (self.service.catalog(), self.service.partitions);
         let (known, batch_keys, has_cold) =
             (deleted.clone(), writer.batch_keys, self.service.modes().cold == Mode::Normal);
         let batch = self.with(move |list| {
             list.is_changed |=
                 list.queries.forget_keys(&known, &BTreeSet::new()) | list.queries.trim(now_ms, today, limits);
-            list.queries.follow_definitions(definitions);
+            list.queries.follow_definitions(&definitions);
             has_cold.then(|| list.queries.next_batch((now_ms, today), limits.refresh_ms, partitions, batch_keys))
         });
         let batch: Arc<[DuePattern]> = batch.await?.unwrap_or_default().into();

@@ -135,6 +135,7 @@ fn answer(
     let mut computed = Computed {
         at_ms: context.now_ms,
         day: context.today,
+        table: answers.first().map(|answer| answer.subject.coverage.table),
         dates: answers.iter().map(|answer| answer.subject.dates.clone()).collect(),
         as_of_ms: answers.iter().filter_map(|answer| answer.quality.as_of_ms).min(),
         is_exact: answers.iter().all(|answer| answer.quality.exact),

@@ -33,6 +33,8 @@ pub struct QueryUses {
     pub asked: u64,
     /// By a precomputed answer.
     pub served: u64,
+    /// Without an answer.
+    pub failed: u64,
     pub last_ms: i64,
 }
 
@@ -59,6 +61,7 @@ impl QueryPattern {
 impl QueryUses {
     pub fn add(&mut self, more: Self) {
         (self.asked, self.served) = (self.asked + more.asked, self.served + more.served);
+        self.failed += more.failed;
         self.last_ms = self.last_ms.max(more.last_ms);
     }
 }

@@ -11,7 +11,8 @@ use super::cold_log::{LogSegment, Occasion, QueryPattern, QueryUses};
 use super::date_habit::DatedText;
 use super::habit::{DAY_MS, Habit};
 use super::kept_answer::deleted_among;
-use crate::model::block::Day;
+use crate::model::block::{Day, MetricTableId};
+use crate::model::catalog::Catalog;
 use crate::model::id::Key;
 use crate::model::task::NodeName;
 use crate::rpc::caller::Caller;
@@ -40,6 +41,8 @@ pub struct PrecomputeLimits {
 pub struct Computed {
     pub at_ms: i64,
     pub day: Day,
+    /// `None`: the query is not valid by the present definitions.
+    pub table: Option<MetricTableId>,
     /// Those that have an answer. Empty: the cache has nothing.
     pub dates: Vec<Vec<Day>>,
     pub as_of_ms: Option<i64>,
@@ -139,7 +142,7 @@ impl FrequentQueries {
         let is_ready = entry.computed.as_ref().is_some_and(|computed| computed.dates.contains(&occasion.1));
         let survival = self.survival.entry(occasion.0).or_default();
         survival.queries += uses.asked;
-        survival.precomputed += if is_ready { uses.asked } else { uses.served };
+        survival.precomputed += if is_ready { uses.asked - uses.failed } else { uses.served };
         let likelihood = |(at, habit): (usize, &Habit)| Some((habit.explains(&occasion)?, at));
         let at = match entry.habits.iter().enumerate().filter_map(likelihood).min() {
             Some((_, at)) => at,
@@ -229,9 +232,15 @@ impl FrequentQueries {
         !affected.is_empty()
     }
 
-    pub fn follow_definitions(&mut self, fingerprint: u64) {
-        if std::mem::replace(&mut self.definitions, fingerprint) != fingerprint {
-            self.entries.values_mut().for_each(|entry| entry.is_outdated = true);
+    /// Gives up the answers of metrics that have changed. The others may have another retention.
+    pub fn follow_definitions(&mut self, catalog: &Catalog) {
+        if std::mem::replace(&mut self.definitions, catalog.fingerprint()) == catalog.fingerprint() {
+            return;
+        }
+        let is_defined = |table| catalog.metric_tables().iter().any(|defined| defined.id == table);
+        for (id, entry) in &mut self.entries {
+            entry.is_outdated = true;
+            self.obsolete.extend(entry.computed.take_if(|it| !it.table.is_some_and(is_defined)).map(|_| *id));
         }
     }
 

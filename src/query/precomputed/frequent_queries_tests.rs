@@ -15,7 +15,7 @@ fn segment(merchants: impl IntoIterator<Item = i64>, form: u64, days_ago: Day) -
         let caller = Arc::new(Caller::for_tests(merchant as u64, Some(&[merchant])));
         let pattern = QueryPattern { caller, template: "q".into(), form, keys: Some(vec![Key::int(merchant)]) };
         let id = AnswerId((u128::from(form) << 64 | merchant as u128).to_le_bytes());
-        let uses = QueryUses { asked: 1, served: 0, last_ms: NOW_MS - i64::from(days_ago) * DAY_MS };
+        let uses = QueryUses { asked: 1, served: 0, failed: 0, last_ms: NOW_MS - i64::from(days_ago) * DAY_MS };
         segment.add(id, pattern, (TODAY - days_ago, Vec::new()), uses);
     }
     segment

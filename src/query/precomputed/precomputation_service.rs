@@ -118,7 +118,8 @@ impl Precomputation {
         };
         let (kept, Identified { id, pattern, subject, .. }) = (kept.filter(is_better), identified);
         if is_of_cold || kept.is_some() {
-            let uses = QueryUses { asked: 1, served: kept.is_some().into(), last_ms: now_ms };
+            let (served, failed) = (kept.is_some().into(), (kept.is_none() && found.is_err()).into());
+            let uses = QueryUses { asked: 1, served, failed, last_ms: now_ms };
             lock(&self.segment).add(id, pattern, (today, subject.dates.clone()), uses);
         }
         if let Some(KeptAnswer { rows, quality, .. }) = kept {

@@ -1,7 +1,8 @@
 //! Alerts whose truth is known, while everything fails. Shops send a ping now and then. One alert of each shop fires while its number of
 //! pings is odd, and one after a minute without a ping. Two more do the same for all shops.
 //!
-//! Invariant: when something could be known is measured from outside: by the first exact answer, of any query node, that is late enough.
+//! Invariant: when something could be known is measured from outside: by the first exact answer, of any query node, that is late enough,
+//! and is not followed by a gap within a second.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,6 +42,8 @@ const MINUTE_MS: i64 = 60_000;
 const PAUSE: Duration = Duration::from_millis(100);
 /// From when a change could be known until the webhook has it.
 const GOAL_MS: i64 = 2_000;
+/// Results keep no earlier states. What is exact for less than this before a gap opens is seen only by luck.
+const LASTING_MS: i64 = 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
@@ -55,8 +58,8 @@ struct Ping {
     committed_ms: i64,
 }
 
-/// For each partition: when an exact answer came, and its `as_of`.
-type Knowledge = Vec<Vec<(i64, i64)>>;
+/// For each partition: when an answer came, and its `as_of` if it was exact.
+type Knowledge = Vec<Vec<(i64, Option<i64>)>>;
 
 pub struct KnownAlerts {
     stop: [Arc<AtomicBool>; 2],
@@ -133,6 +136,7 @@ impl KnownAlerts {
         });
         self.stop[1].store(true, Ordering::Relaxed);
         let (knowledge, notices) = (self.knowledge.join().expect("askers do not panic"), self.webhook.notices());
+        let knowledge: Vec<_> = knowledge.iter().map(|answers| lasting(answers)).collect();
         let mut told: BTreeMap<(String, usize), Vec<Told>> = BTreeMap::new();
         for (came_ms, notice) in &notices {
             let (Some(shop), Some(alert)) = (notice["key"].as_u64(), notice["alert"].as_str()) else { continue };
@@ -179,6 +183,14 @@ impl KnownAlerts {
         slowest.iter().for_each(|(faults, ms)| println!("  an alert took {ms} ms during {faults}"));
         assert!(!is_timed || delay(1.0).0 <= GOAL_MS, "an alert was late");
     }
+}
+
+/// The exact answers that no inexact one follows soon: when each came, and its `as_of`.
+fn lasting(answers: &[(i64, Option<i64>)]) -> Vec<(i64, i64)> {
+    let mut gaps: Vec<i64> = answers.iter().filter(|(_, as_of_ms)| as_of_ms.is_none()).map(|it| it.0).collect();
+    gaps.sort_unstable();
+    let lasts = |ms: i64| gaps.get(gaps.partition_point(|gap| *gap < ms)).is_none_or(|gap| gap - ms >= LASTING_MS);
+    answers.iter().filter_map(|(came_ms, as_of_ms)| Some((*came_ms, (*as_of_ms)?))).filter(|it| lasts(it.0)).collect()
 }
 
 fn time(text: &Value) -> i64 {
@@ -289,14 +301,13 @@ async fn write(url: &str, shops: usize, mut random: Random, stop: &AtomicBool) -
     pings
 }
 
-async fn ask(port: u16, partition: u16, stop: &AtomicBool) -> Vec<(i64, i64)> {
+async fn ask(port: u16, partition: u16, stop: &AtomicBool) -> Vec<(i64, Option<i64>)> {
     let client = holdfast::runtime::http_client::plain_reqwest_builder().no_proxy().build().expect("a client");
     let shop = (0..).find(|shop| Key::int(*shop).partition(PARTITIONS).0 == partition).expect("it has keys");
     let (sql, mut known) = (format!("select sum(pings) from pings_day where shop = {shop}"), Vec::new());
     while !stop.load(Ordering::Relaxed) {
-        let found =
-            answer(&client, port, &sql, Duration::from_secs(2)).await.ok().filter(|it| it["quality"]["exact"] == true);
-        known.extend(found.and_then(|found| Some((now_ms(), as_of_ms(&found)?))));
+        let found = answer(&client, port, &sql, Duration::from_secs(2)).await.ok();
+        known.extend(found.map(|it| (now_ms(), as_of_ms(&it).filter(|_| it["quality"]["exact"] == true))));
         tokio::time::sleep(PAUSE * 2).await;
     }
     known

@@ -67,16 +67,25 @@ impl Obstacle {
 }
 
 pub fn choose<Q>(
-    due: impl Iterator<Item = Check>,
+    mut due: &[Check],
     mut look: impl FnMut(Check) -> Result<CheckCandidate<Q>, String>,
 ) -> ChosenChecks<Q> {
     let mut chosen = ChosenChecks { ready: Vec::new(), reason: None, passed: None };
     let mut last_coverage = None;
-    for check in due {
+    while let Some((&check, later)) = due.split_first() {
+        let mut passed = 0;
         match look(check) {
             Ok(CheckCandidate { obstacle: Some(Obstacle::Incomplete(reason)), .. }) => {
                 chosen.reason.get_or_insert(reason);
                 break;
+            }
+            // An outage leaves many checks with one gap. Looking at each would take the processor when queries need it most.
+            Ok(CheckCandidate { obstacle: Some(Obstacle::Inexact(reason)), coverage: coverage @ Some(_), .. }) => {
+                let is_alike = |it: CheckCandidate<Q>| {
+                    it.coverage == coverage && matches!(it.obstacle, Some(Obstacle::Inexact(_)))
+                };
+                passed = later.partition_point(|check| look(*check).is_ok_and(is_alike));
+                chosen.reason.get_or_insert(reason);
             }
             Ok(CheckCandidate { obstacle: Some(Obstacle::Inexact(reason)), .. }) | Err(reason) => {
                 chosen.reason.get_or_insert(reason);
@@ -91,7 +100,32 @@ pub fn choose<Q>(
                 }
             }
         }
-        chosen.passed = Some(check);
+        (chosen.passed, due) = (Some(due[passed]), &later[passed..]);
     }
     chosen
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::block::MetricTableId;
+
+    #[test]
+    fn a_long_gap_costs_few_looks_and_holds_up_no_check_after_it() {
+        let (due, mut looks): (Vec<Check>, _) = ((0..1_440).collect(), 0);
+        let chosen = choose(&due, |check| {
+            looks += 1;
+            let window = check / 1_430;
+            let coverage = Coverage { table: MetricTableId(1), first_us: window, last_us: window, selection: 0 };
+            let obstacle = match check {
+                ..1_430 => Some(Obstacle::Inexact("gap".into())),
+                1_430..1_435 => None,
+                _ => Some(Obstacle::Incomplete("behind".into())),
+            };
+            Ok(CheckCandidate { query: check, coverage: Some(coverage), obstacle })
+        });
+        let (ready, reason) = (vec![(1_430..=1_434, 1_434)], Some("gap".into()));
+        assert_eq!(chosen, ChosenChecks { ready, reason, passed: Some(1_434) });
+        assert!(looks < 25, "{looks}");
+    }
 }

@@ -104,7 +104,7 @@ async fn evaluate_all(
         let evidence: BTreeMap<_, _> = evidence.iter().map(|it| (it.partition, it)).collect();
         let of_one = |DueChecks { id, rule, checks, tried }| {
             let tried = tried.filter(|(known, last)| *known == gaps && *last >= checks[0]).map(|(_, last)| last);
-            let untried = checks.iter().copied().filter(|check| tried.is_none_or(|last| *check > last));
+            let untried = &checks[checks.partition_point(|check| tried.is_some_and(|last| *check <= last))..];
             let ChosenChecks { ready, reason, passed } = choose(untried, |check| {
                 let (query, until_ms) = query_at(&rule, check).map_err(|error| error.to_string())?;
                 let read = empty.reads_of(&query);

@@ -54,7 +54,7 @@ impl Access {
     pub fn new(tokens: Vec<KnownToken>, signed: Option<SignedTokens>, verified_bytes: usize) -> Self {
         let entry = |token: KnownToken| {
             let only = token.key.as_ref().map(|key| KeySet::new([key]));
-            (digest(&token.secret), Grant::new(&["token", &token.secret], &token.name, token.scopes.into(), only, None))
+            (digest(&token.secret), Grant::new(&["token", &token.secret], &token.name, &token.scopes, only, None))
         };
         let (known, verified) = (Arc::new(tokens.into_iter().map(entry).collect()), ShardedCache::new(verified_bytes));
         Self { known, signed, fetched: Some(Vec::new()), verified, verified_bytes }

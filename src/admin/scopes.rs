@@ -30,7 +30,8 @@ pub enum TokenScope {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
     pub caller: Arc<Caller>,
-    pub scopes: Arc<[TokenScope]>,
+    /// A bit for each.
+    pub(super) scopes: u8,
     pub valid_ms: Range<i64>,
 }
 
@@ -85,7 +86,7 @@ impl Grant {
     pub fn new(
         tenant: &[&str; 2],
         name: &str,
-        scopes: Arc<[TokenScope]>,
+        scopes: &[TokenScope],
         only: Option<KeySet>,
         timezone: Option<Tz>,
     ) -> Self {
@@ -99,10 +100,14 @@ impl Grant {
             only,
             timezone,
         };
-        Self { caller: Arc::new(caller), scopes, valid_ms: i64::MIN..i64::MAX }
+        Self { caller: Arc::new(caller), scopes: bits(scopes), valid_ms: i64::MIN..i64::MAX }
     }
 
     pub fn has_one_of(&self, needs: &[TokenScope]) -> bool {
-        self.scopes.iter().any(|scope| needs.contains(scope) || *scope == TokenScope::Admin)
+        self.scopes & (bits(needs) | bits(&[TokenScope::Admin])) != 0
     }
+}
+
+fn bits(scopes: &[TokenScope]) -> u8 {
+    scopes.iter().fold(0, |bits, scope| bits | 1 << *scope as u8)
 }

@@ -3,8 +3,6 @@
 //! Invariant: a key is used with one algorithm, whatever a token's header says. No claim counts before the signature is verified. A token
 //! sees all partition keys only if it says so.
 
-use std::sync::Arc;
-
 use chrono_tz::Tz;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk};
@@ -186,7 +184,7 @@ fn grant_of(claims: Value) -> Result<Grant, String> {
 
 impl Claims {
     pub fn grant(&self) -> Result<Grant, String> {
-        let scopes: Arc<[TokenScope]> = self.scope.split(' ').filter_map(TokenScope::named).collect();
+        let scopes: Vec<TokenScope> = self.scope.split(' ').filter_map(TokenScope::named).collect();
         let only = match &self.keys {
             Some(ClaimedKeys::All(all)) if all == ALL_KEYS => None,
             Some(ClaimedKeys::Listed(keys)) if scopes.iter().all(|scope| scope.is_for_queries()) => {
@@ -213,6 +211,6 @@ impl Claims {
         let ms = |seconds: f64| (seconds * 1_000.0) as i64;
         let from_ms = self.nbf.map_or(i64::MIN, |seconds| ms(seconds).saturating_sub(CLOCK_SKEW_MS));
         let valid_ms = from_ms..self.exp.as_f64().map_or(i64::MIN, ms);
-        Ok(Grant { valid_ms, ..Grant::new(&["subject", &name], &name, scopes, only, timezone) })
+        Ok(Grant { valid_ms, ..Grant::new(&["subject", &name], &name, &scopes, only, timezone) })
     }
 }

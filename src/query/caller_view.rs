@@ -46,6 +46,9 @@ impl CallerView {
 /// The keys as values of the table's partition column, sorted.
 fn keys_in(table: &Table, only: &KeySet) -> Result<Vec<Key>, QueryError> {
     let column = &table.columns[table.partition_by];
+    if let (Some(value), ColumnType::Int) = (only.sole_int(), column.kind) {
+        return Ok(vec![Key::int(value)]);
+    }
     let key = |key: &Key| match (key.value(), column.kind) {
         (KeyValue::Int(value), ColumnType::Text) => Ok(Key::text(&value.to_string())),
         (KeyValue::Text(text), ColumnType::Int) => {

@@ -4,15 +4,16 @@
 //! request. Narrowing never adds a key.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
 
 use chrono_tz::Tz;
 use serde::{Deserialize, Serialize};
 
-use crate::model::id::Key;
+use crate::model::id::{Key, KeyValue};
 
 /// A request's sender, as its token says; travels in the request's extensions. Equal callers get equal answers.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     /// Whose limits count: a hash of the configured token, or of a signed token's subject. `None`: there are no tokens.
     pub tenant: Option<u64>,
@@ -27,6 +28,14 @@ pub struct Caller {
     /// The zone of its clocks.
     #[serde(with = "zone_name")]
     pub timezone: Option<Tz>,
+}
+
+/// Follows no pointer for a single merchant: with many of them, each is a cache miss in every query.
+impl Hash for Caller {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.tenant.hash(state);
+        self.only.as_ref().map(|only| only.sole_int.ok_or(&only.keys)).hash(state);
+    }
 }
 
 mod zone_name {
@@ -56,8 +65,12 @@ pub enum KeySetting {
 }
 
 /// Partition keys, sorted. `"42"` and `42` are one key, the number: JavaScript has to write large numbers as texts.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct KeySet(Arc<[Key]>);
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Arc<[Key]>", into = "Arc<[Key]>")]
+pub struct KeySet {
+    keys: Arc<[Key]>,
+    sole_int: Option<i64>,
+}
 
 static LOCAL: LazyLock<Arc<Caller>> = LazyLock::new(|| {
     let name = "local".into();
@@ -73,11 +86,11 @@ impl Caller {
     /// The same caller, seeing only those of `keys` that it may see.
     pub fn narrowed(&self, keys: &KeySet) -> Self {
         let allowed = keys.keys().iter().filter(|key| self.may_see(key));
-        Self { only: Some(KeySet(allowed.cloned().collect())), ..self.clone() }
+        Self { only: Some(allowed.cloned().collect::<Arc<_>>().into()), ..self.clone() }
     }
 
     pub fn may_see(&self, key: &Key) -> bool {
-        self.only.as_ref().is_none_or(|only| only.0.binary_search(key).is_ok())
+        self.only.as_ref().is_none_or(|only| only.keys.binary_search(key).is_ok())
     }
 
     /// May it see what `other` has asked? One subject may have tokens for different merchants.
@@ -103,17 +116,38 @@ impl KeySet {
         let mut keys: Vec<Key> = written.into_iter().map(key).collect();
         keys.sort_unstable();
         keys.dedup();
-        Self(keys.into())
+        Arc::<[Key]>::from(keys).into()
     }
 
     pub fn keys(&self) -> &[Key] {
-        &self.0
+        &self.keys
+    }
+
+    /// Its key, if it has one whole number and no more.
+    pub fn sole_int(&self) -> Option<i64> {
+        self.sole_int
+    }
+}
+
+impl From<Arc<[Key]>> for KeySet {
+    fn from(keys: Arc<[Key]>) -> Self {
+        let sole_int = match keys.first().map(Key::value) {
+            Some(KeyValue::Int(value)) if keys.len() == 1 => Some(value),
+            _ => None,
+        };
+        Self { keys, sole_int }
+    }
+}
+
+impl From<KeySet> for Arc<[Key]> {
+    fn from(set: KeySet) -> Self {
+        set.keys
     }
 }
 
 impl fmt::Display for KeySet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.iter().map(Key::to_string).collect::<Vec<_>>().join(", "))
+        f.write_str(&self.keys.iter().map(Key::to_string).collect::<Vec<_>>().join(", "))
     }
 }
 

@@ -116,9 +116,9 @@ async fn week(answers: Arc<dyn AnswerCache>) {
     let (mut world, mut random) = (World::new(answers, partitions, |_| {}), Random(7));
     let mut people: Vec<Person> = (0..merchants).map(|key| Person::new(key, merchants, &mut random)).collect();
     let history = (0..merchants).flat_map(|key| (1..=HISTORY).map(move |ago| (key, FIRST_DAY - ago)));
-    let history = history
-        .filter_map(|(key, day)| (random.below(3) == 0).then(|| (key, day, 1 + i128::from(random.below(99_999)))));
-    world.sell(history.collect::<Vec<_>>()).await;
+    let history: Vec<_> = history.filter(|_| random.below(3) == 0).collect();
+    let sales = history.into_iter().map(|(key, day)| (key, day, 1 + i128::from(random.below(99_999))));
+    world.sell(sales.collect::<Vec<_>>()).await;
     let (mut repeated, mut answered, mut longest, mut totals) = (0, 0, Duration::ZERO, None);
     for hour in 0..OUTAGE.end {
         let (today, has_cold) = (FIRST_DAY + (hour / 24) as Day, !OUTAGE.contains(&hour));

@@ -26,7 +26,7 @@
     const more = firing_count > keys.length ? ` and ${firing_count - keys.length} more` : "";
     const place = unknown.length > 1 ? ` in ${unknown.length} partitions` : ` in partition ${unknown[0]?.partition}`;
     return [
-      keys.length > 0 && `For ${keys.join(", ")}${more}.`,
+      keys.length > 0 && `For ${firing_count > 1 ? "keys" : "key"} ${keys.join(", ")}${more}.`,
       unknown.length > 0 && `Unknown${unknown[0].partition === null ? "" : place}: ${unknown[0].reason}.`,
       alert.webhook_error && `Its webhook fails: ${alert.webhook_error}.`,
       alert.notices_waiting > 0 && `Notices waiting: ${alert.notices_waiting}.`,
@@ -42,7 +42,9 @@
     row.append(
       Object.assign(document.createElement("th"), { scope: "row", textContent: alert.name, title: alert.query }),
     );
-    row.insertCell().append(
+    const state = row.insertCell();
+    state.dataset.name = "State";
+    state.append(
       Object.assign(document.createElement("span"), { className: `state ${level}`, textContent: word }),
     );
     Object.assign(row.insertCell(), { textContent: alert.interval }).dataset.name = "Every";

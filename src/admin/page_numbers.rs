@@ -17,7 +17,8 @@ pub fn numbers(view: &ClusterView) -> Markup {
                 h2 #alerts-title { "Alerts" }
                 p {}
                 div.wide tabindex="0" role="region" aria-label="Alerts, a table that scrolls" {
-                    table {
+                    table.stack {
+                        caption.hidden { "Alerts with their states" }
                         thead { tr { @for name in ["Alert", "State", "Every", "Detail"] { th scope="col" { (name) } } } }
                         tbody {}
                     }

@@ -237,7 +237,7 @@ fn the_status_page_shows_alerts_and_how_many_cold_queries_would_survive() {
     browser.until("location.pathname !== '/login'");
     browser.open(&shop.url);
     shows(&mut browser, "#alerts", "1 firing, 1 unknown, 1 clear");
-    shows(&mut browser, "#alerts", "big-day✖ firing1sFor 2.");
+    shows(&mut browser, "#alerts", "big-day✖ firing1sFor key 2.");
     shows(&mut browser, "#alerts", "its last window ends at");
     // The box asks for all days, which cold has after a moment.
     browser.until("(run(), listAhead(), /% of today’s \\d+ cold queries would survive/.test(ahead.textContent))");

@@ -116,14 +116,16 @@ pub async fn alerts(
 impl Alerts {
     /// `None`: the definitions are not known yet.
     pub(super) fn document(&self, name: Option<&str>) -> Option<AlertsDocument> {
-        let (state, now_ms) = (lock(&self.state), self.deps.service.now_ms());
-        state.defined.as_ref()?;
-        let entries: Vec<&BoardEntry> = state.board.entries().map(|(_, entry)| entry).collect();
+        let (replica, now_ms) = (lock(&self.replica), self.deps.service.now_ms());
+        if !replica.is_defined() {
+            return None;
+        }
+        let entries: Vec<&BoardEntry> = replica.board().entries().map(|(_, entry)| entry).collect();
         let by_alert = entries.chunk_by(|one, other| one.rule.fingerprint == other.rule.fingerprint);
         let wanted = by_alert.filter(|entries| name.is_none_or(|name| name == entries[0].rule.config.name));
         let of_one = |entries: &[&BoardEntry]| {
             let webhook = entries[0].rule.config.webhook.as_deref();
-            let webhook_error = webhook.and_then(|webhook| state.turns.error(webhook)).map(str::to_owned);
+            let webhook_error = webhook.and_then(|webhook| replica.webhook_error(webhook)).map(str::to_owned);
             AlertDocument {
                 webhook_error,
                 ..describe(entries, now_ms, if name.is_some() { usize::MAX } else { FEW_KEYS })

@@ -14,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::checks::{CheckCandidate, ChosenChecks, Obstacle, choose, ends_at, obstacle};
 use super::exchange::RecordId;
 use super::record::Verdict;
+use super::replica::{DueChecks, Evaluated};
 use super::rule::AlertRule;
 use super::schedule::Check;
 use crate::model::codec;
@@ -37,23 +38,6 @@ const POLL: Duration = Duration::from_millis(150);
 /// While results do not advance at all, or the windows have not ended.
 const SLOW_POLL: Duration = Duration::from_millis(400);
 
-/// The due checks of one record.
-pub struct DueChecks {
-    pub id: RecordId,
-    pub rule: Arc<AlertRule>,
-    pub checks: Vec<Check>,
-    pub tried: Option<(u64, Check)>,
-}
-
-/// What has come of them.
-pub struct Evaluated {
-    pub id: RecordId,
-    pub verdicts: Vec<Verdict>,
-    /// Why the first undecided check stays so. `None`: as before.
-    pub reason: Option<String>,
-    pub tried: Option<(u64, Check)>,
-}
-
 /// A query, and up to when its results must be complete.
 type CheckQuery = (BoundQuery, i64);
 type ReadyChecks = Vec<(RangeInclusive<Check>, CheckQuery)>;
@@ -71,8 +55,7 @@ pub async fn evaluate(
 ) -> (Vec<Evaluated>, Duration) {
     let ids: Vec<RecordId> = due.iter().map(|due| due.id).collect();
     evaluate_all(service, scope, due).await.unwrap_or_else(|error| {
-        let failed = |id| Evaluated { id, verdicts: Vec::new(), reason: Some(error.to_string()), tried: None };
-        (ids.into_iter().map(failed).collect(), SLOW_POLL)
+        (ids.into_iter().map(|id| Evaluated::waiting(id, error.to_string())).collect(), SLOW_POLL)
     })
 }
 
@@ -86,10 +69,7 @@ async fn evaluate_all(
     let ends_later =
         |due: &DueChecks| due.rule.at(due.checks[0]).ok().map(|(_, until_ms)| until_ms).filter(|it| *it > now_ms);
     if let Some(ends) = due.iter().map(ends_later).collect::<Option<Vec<i64>>>() {
-        let waits = |(due, until_ms): (&DueChecks, i64)| {
-            let reason = Some(ends_at(until_ms));
-            Evaluated { id: due.id, verdicts: Vec::new(), reason, tried: None }
-        };
+        let waits = |(due, until_ms): (&DueChecks, i64)| Evaluated::waiting(due.id, ends_at(until_ms));
         return Ok((due.iter().zip(ends).map(waits).collect(), SLOW_POLL));
     }
     let partitions: Vec<_> = scope.map_or_else(|| (0..service.partitions).map(PartitionId).collect(), |one| vec![one]);

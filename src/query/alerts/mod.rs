@@ -13,6 +13,7 @@
 pub mod alerts_http;
 pub mod alerts_service;
 mod board;
+mod board_file_service;
 mod checks;
 mod delivery_service;
 mod evaluation_service;
@@ -20,8 +21,10 @@ pub mod exchange;
 mod leadership;
 mod notice;
 mod record;
+mod replica;
 pub mod rule;
 mod schedule;
+mod webhook_turns;
 
 #[cfg(test)]
 mod tests;

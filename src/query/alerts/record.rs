@@ -24,7 +24,7 @@ const MOST_NOTICES: usize = 1_000;
 /// A notice that the webhook has not taken for so long is given up.
 const NOTICE_MS: i64 = 86_400_000;
 /// To forget a node costs a repeated notice at most.
-const MOST_TELLERS: usize = 8;
+const MOST_NODES: usize = 8;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertRecord {
@@ -43,8 +43,8 @@ pub struct AlertRecord {
     pub reason: Option<String>,
     /// The check that the webhook was told to be unknown.
     unknown_ms: Option<i64>,
-    /// When each node, by the hash of its name, last made a notice: a version vector.
-    tellers: BTreeMap<u64, i64>,
+    /// When each node, by the hash of its name, last made a notice.
+    version_vector: BTreeMap<u64, i64>,
     pub outbox: Vec<Notice>,
     pub checks_given_up: u64,
     pub notices_given_up: u64,
@@ -80,7 +80,7 @@ impl AlertRecord {
             for notice in earlier.outbox {
                 records[rule.scope_of(notice.subject.as_ref(), partitions)].outbox.push(notice);
             }
-            records.iter_mut().for_each(|record| record.learn_tellers(&earlier.tellers));
+            records.iter_mut().for_each(|record| record.merge_vector(&earlier.version_vector));
         }
         records
     }
@@ -103,23 +103,29 @@ impl AlertRecord {
 
     /// This node has made notices.
     pub fn told_by(&mut self, node: u64, now_ms: i64) {
-        let at_ms = self.tellers.get(&node).map_or(now_ms, |before_ms| now_ms.max(before_ms + 1));
-        self.learn_tellers(&[(node, at_ms)].into());
+        let at_ms = self.version_vector.get(&node).map_or(now_ms, |before_ms| now_ms.max(before_ms + 1));
+        self.merge_vector(&[(node, at_ms)].into());
     }
 
-    fn learn_tellers(&mut self, tellers: &BTreeMap<u64, i64>) {
-        for (node, at_ms) in tellers {
-            self.tellers.entry(*node).and_modify(|known_ms| *known_ms = (*known_ms).max(*at_ms)).or_insert(*at_ms);
+    fn merge_vector(&mut self, other: &BTreeMap<u64, i64>) {
+        for (node, at_ms) in other {
+            self.version_vector
+                .entry(*node)
+                .and_modify(|known_ms| *known_ms = (*known_ms).max(*at_ms))
+                .or_insert(*at_ms);
         }
-        while self.tellers.len() > MOST_TELLERS {
-            let oldest = self.tellers.iter().min_by_key(|(_, at_ms)| **at_ms).map(|(node, _)| *node);
-            self.tellers.retain(|node, _| Some(*node) != oldest);
+        while self.version_vector.len() > MOST_NODES {
+            let oldest = self.version_vector.iter().min_by_key(|(_, at_ms)| **at_ms).map(|(node, _)| *node);
+            self.version_vector.retain(|node, _| Some(*node) != oldest);
         }
     }
 
     /// Has the other record made notices that this one knows nothing of?
     pub fn has_missed(&self, other: &Self) -> bool {
-        other.tellers.iter().any(|(node, at_ms)| self.tellers.get(node).is_none_or(|known_ms| known_ms < at_ms))
+        other
+            .version_vector
+            .iter()
+            .any(|(node, at_ms)| self.version_vector.get(node).is_none_or(|known_ms| known_ms < at_ms))
     }
 
     /// Takes over from a record that does not count, and tells the webhook again whatever that one may have told it otherwise.
@@ -143,7 +149,7 @@ impl AlertRecord {
             notices.push(self.notice(knowledge, None, now_ms));
         }
         self.tell(rule, notices);
-        self.learn_tellers(&other.tellers);
+        self.merge_vector(&other.version_vector);
         self.revision += 1;
     }
 

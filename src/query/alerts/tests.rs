@@ -12,7 +12,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::alerts_service::{AlertCluster, AlertDeps, Alerts};
 use super::exchange::AlertExchange;
-use super::leadership::Stance;
 use super::rule::AlertRule;
 use crate::model::alert::AlertConfig;
 use crate::model::id::{Key, PartitionId};
@@ -118,15 +117,13 @@ impl Shop {
         let nodes: Vec<_> = lock(&self.network.nodes).values().cloned().collect();
         for node in nodes {
             node.follow_definitions().await;
-            if lock(&node.state).leadership.stance() == Stance::Evaluating {
-                for (group, due) in node.due_checks(|_| true) {
-                    node.evaluate(group, due).await;
-                }
+            for (group, due) in node.due_checks(|_| true) {
+                node.evaluate(group, due).await;
             }
-            for (webhook, body, sent) in node.deliveries(node.exchange().await, 9) {
-                let body: Value = serde_json::from_slice(&body).expect("JSON");
+            for delivery in node.deliveries(node.exchange().await, 9) {
+                let body: Value = serde_json::from_slice(&delivery.body).expect("JSON");
                 self.notices.extend(body["notices"].as_array().expect("a list").clone());
-                node.delivered(&webhook, &sent, self.is_webhook_failing.then(|| "no answer".into()));
+                node.delivered(&delivery, self.is_webhook_failing.then(|| "no answer".into()));
             }
         }
         self.world.clock.advance(200);

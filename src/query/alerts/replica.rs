@@ -1,0 +1,264 @@
+//! One query node's copy of the alerts: what it tells the other nodes, which checks it evaluates, and which notices it sends. Pure.
+//!
+//! Invariant: only a node that leads has due checks and deliveries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::board::{AlertBoard, StoredBoard};
+use super::exchange::{AlertExchange, BoardId, RecordId};
+use super::leadership::{Leadership, Stance};
+use super::notice::{Notice, NoticeDocument};
+use super::record::Verdict;
+use super::rule::AlertRule;
+use super::schedule::Check;
+use super::webhook_turns::WebhookTurns;
+use crate::model::alert::AlertConfig;
+use crate::model::block::MetricTableId;
+use crate::model::catalog::Catalog;
+use crate::model::id::{Key, PartitionId};
+use crate::model::task::{BootId, NodeName};
+use crate::runtime::backoff::Backoff;
+
+const REQUEST_NOTICES: usize = 500;
+
+pub struct AlertReplica {
+    me: NodeName,
+    partitions: u16,
+    board: AlertBoard,
+    leadership: Leadership,
+    turns: WebhookTurns,
+    /// What the board was made from. `None`: nothing yet, and the file has not been read.
+    defined: Option<(Arc<[AlertConfig]>, Arc<Catalog>)>,
+    cursors: BTreeMap<NodeName, Cursor>,
+}
+
+/// How far this node and another have heard of each other.
+#[derive(Debug, Clone, Copy)]
+struct Cursor {
+    board: BoardId,
+    sent: u64,
+    received: u64,
+}
+
+/// What is remembered of a request until its reply.
+pub struct SentExchange {
+    /// The other node has not answered for a while.
+    pub is_silent: bool,
+    cursor: Option<Cursor>,
+    own_board: BoardId,
+    through: u64,
+}
+
+/// Alerts that are evaluated together.
+pub type AlertGroup = (MetricTableId, Option<PartitionId>);
+
+/// The due checks of one record.
+pub struct DueChecks {
+    pub id: RecordId,
+    pub rule: Arc<AlertRule>,
+    pub checks: Vec<Check>,
+    pub tried: Option<(u64, Check)>,
+}
+
+/// What has come of them.
+pub struct Evaluated {
+    pub id: RecordId,
+    pub verdicts: Vec<Verdict>,
+    /// Why the first undecided check stays so. `None`: as before.
+    pub reason: Option<String>,
+    pub tried: Option<(u64, Check)>,
+}
+
+/// One request to a webhook.
+pub struct Delivery {
+    pub webhook: String,
+    pub body: Vec<u8>,
+    notices: Vec<(RecordId, Vec<Notice>)>,
+}
+
+#[derive(Serialize)]
+struct WebhookBody<'a> {
+    cluster: &'a str,
+    notices: Vec<NoticeDocument<'a>>,
+}
+
+impl Evaluated {
+    /// No check can be decided.
+    pub fn waiting(id: RecordId, reason: String) -> Self {
+        Self { id, verdicts: Vec::new(), reason: Some(reason), tried: None }
+    }
+}
+
+impl AlertReplica {
+    pub fn new(me: NodeName, boot: BootId, partitions: u16, retry: Backoff) -> Self {
+        let (board, leadership, turns) = (AlertBoard::new(boot), Leadership::new(me.clone()), WebhookTurns::new(retry));
+        Self { me, partitions, board, leadership, turns, defined: None, cursors: BTreeMap::new() }
+    }
+
+    pub fn board(&self) -> &AlertBoard {
+        &self.board
+    }
+
+    pub fn erase(&mut self, keys: &[Key]) {
+        self.board.erase(keys);
+    }
+
+    // --- definitions ---
+
+    pub fn is_defined(&self) -> bool {
+        self.defined.is_some()
+    }
+
+    pub fn is_defined_by(&self, alerts: &Arc<[AlertConfig]>, catalog: &Arc<Catalog>) -> bool {
+        self.defined.as_ref().is_some_and(|known| Arc::ptr_eq(&known.0, alerts) && Arc::ptr_eq(&known.1, catalog))
+    }
+
+    /// `stored`: the records from before this process, the first time.
+    pub fn define(
+        &mut self,
+        now_ms: i64,
+        from: (Arc<[AlertConfig]>, Arc<Catalog>),
+        rules: Vec<AlertRule>,
+        stored: Option<StoredBoard>,
+    ) {
+        let before = stored.unwrap_or_else(|| self.board.stored());
+        self.board.define(now_ms, rules, before, self.partitions);
+        self.turns.forget_failures();
+        self.cursors.clear();
+        self.defined = Some(from);
+    }
+
+    // --- other nodes ---
+
+    fn message(&self, since: u64, receiver: Option<BoardId>) -> AlertExchange {
+        let (changes, through) = self.board.changes_since(since, receiver);
+        let stance = if self.board.is_empty() { Stance::Starting } else { self.leadership.stance() };
+        AlertExchange { node: self.me.clone(), stance, board: self.board.id(), changes, through, has: None }
+    }
+
+    pub fn request(&self, now_ms: i64, node: &NodeName) -> (AlertExchange, SentExchange) {
+        let (cursor, is_silent) = (self.cursors.get(node).copied(), self.leadership.is_silent(node, now_ms));
+        // A node that is unknown or silent is only asked whether it is there.
+        let since = cursor.filter(|_| !is_silent).map(|cursor| cursor.sent);
+        let mut request = self.message(since.unwrap_or(u64::MAX), cursor.map(|cursor| cursor.board));
+        request.has = cursor.map(|cursor| (cursor.board, cursor.received));
+        if since.is_none() {
+            request.through.0 = cursor.map_or(0, |cursor| cursor.sent);
+        }
+        let sent = SentExchange { is_silent, cursor, own_board: request.board, through: request.through.0 };
+        (request, sent)
+    }
+
+    pub fn reply(&mut self, now_ms: i64, request: AlertExchange) -> AlertExchange {
+        self.leadership.heard(now_ms, &request.node, request.stance);
+        self.board.merge(now_ms, request.board, request.changes);
+        let since = request.has.filter(|(board, _)| *board == self.board.id()).map_or(0, |(_, version)| version);
+        self.message(since, Some(request.board))
+    }
+
+    /// Has this node all of the other's changes now?
+    pub fn on_reply(&mut self, now_ms: i64, node: &NodeName, request: SentExchange, reply: AlertExchange) -> bool {
+        self.leadership.heard(now_ms, node, reply.stance);
+        self.board.merge(now_ms, reply.board, reply.changes);
+        if self.board.id() == request.own_board {
+            let is_same_board = request.cursor.is_some_and(|cursor| cursor.board == reply.board);
+            let sent = if is_same_board { request.through } else { 0 };
+            self.cursors.insert(node.clone(), Cursor { board: reply.board, sent, received: reply.through.0 });
+        }
+        reply.through.1
+    }
+
+    /// `asked`: the nodes of this round, with what `on_reply` gave.
+    pub fn round_ended(&mut self, now_ms: i64, asked: &[(NodeName, Option<bool>)]) {
+        self.cursors.retain(|node, _| asked.iter().any(|(asked, _)| asked == node));
+        self.leadership.round_ended(now_ms, asked);
+    }
+
+    // --- checks ---
+
+    /// Of the groups that `is_free`.
+    pub fn due_checks(
+        &self,
+        now_ms: i64,
+        is_free: impl Fn(&AlertGroup) -> bool,
+    ) -> BTreeMap<AlertGroup, Vec<DueChecks>> {
+        let (mut due, mut latest) = (BTreeMap::<AlertGroup, Vec<DueChecks>>::new(), 0);
+        if self.leadership.stance() != Stance::Evaluating {
+            return due;
+        }
+        for (id, entry) in self.board.entries() {
+            if id.1 == 0 {
+                latest = entry.rule.schedule.latest(now_ms);
+            }
+            let group = (entry.rule.prepared.plan.table.id, entry.rule.scopes[id.1]);
+            if entry.record.due(latest).next().is_some() && is_free(&group) {
+                // While its outbox is full it is only looked at, so that old notices expire.
+                let checks =
+                    entry.record.due(latest).take(if entry.record.is_full() { 0 } else { usize::MAX }).collect();
+                let tried = entry.tried.filter(|_| entry.record.reason.is_some());
+                due.entry(group).or_default().push(DueChecks { id, rule: entry.rule.clone(), checks, tried });
+            }
+        }
+        due
+    }
+
+    /// After an attempt that began at `began_ms`. True: there are new notices.
+    pub fn on_evaluated(&mut self, began_ms: i64, now_ms: i64, evaluated: Vec<Evaluated>) -> bool {
+        let (me, mut has_news) = (xxh3_64(self.me.0.as_bytes()), false);
+        for Evaluated { id, verdicts, reason, tried } in evaluated {
+            self.board.change(id, |entry| {
+                let (rule, record) = (&entry.rule, &mut entry.record);
+                record.expire(rule.schedule.latest(now_ms), now_ms);
+                let before = record.outbox.len();
+                verdicts.into_iter().for_each(|verdict| record.decide(rule, now_ms, verdict));
+                record.judge(rule, began_ms, reason);
+                if record.outbox.len() > before {
+                    record.told_by(me, now_ms);
+                    has_news = true;
+                }
+                entry.tried = tried;
+            });
+        }
+        has_news
+    }
+
+    // --- webhooks ---
+
+    /// At most `most` requests, with notices that the board had at `version`.
+    pub fn deliveries(&mut self, now_ms: i64, cluster: &str, version: u64, most: usize) -> Vec<Delivery> {
+        if !self.leadership.may_send(now_ms) {
+            return Vec::new();
+        }
+        let outgoing = self.board.outgoing(version, REQUEST_NOTICES, |webhook| self.turns.is_free(webhook, now_ms));
+        let mut deliveries = Vec::new();
+        for (webhook, parts) in outgoing.into_iter().take(most) {
+            let mut body = WebhookBody { cluster, notices: Vec::new() };
+            for (_, entry, notices) in &parts {
+                let (name, may_repeat) = (&entry.rule.config.name, |ms| self.leadership.may_repeat(ms));
+                body.notices
+                    .extend(notices.iter().map(|it| it.document(name, self.partitions, may_repeat(it.earliest_ms))));
+            }
+            let body = serde_json::to_vec(&body).expect("plain data");
+            let notices = parts.iter().map(|(id, _, notices)| (*id, notices.to_vec())).collect();
+            self.turns.began(webhook);
+            deliveries.push(Delivery { webhook: webhook.to_owned(), body, notices });
+        }
+        deliveries
+    }
+
+    pub fn delivered(&mut self, now_ms: i64, delivery: &Delivery, error: Option<String>) {
+        for (id, notices) in &delivery.notices {
+            self.board.change(*id, |entry| entry.record.sent(notices, error.is_none()));
+        }
+        self.turns.ended(&delivery.webhook, now_ms, error);
+    }
+
+    /// Of the last attempt.
+    pub fn webhook_error(&self, webhook: &str) -> Option<&str> {
+        self.turns.error(webhook)
+    }
+}

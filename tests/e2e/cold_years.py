@@ -4,7 +4,7 @@ Usage: cold_years.py --server URL [--queries 200] [--seed 400]      with scripts
 
 Loads the rows, takes hot and the cache out of use, so that cold answers, and asks in four rounds. Before each, rows of
 old days come late, change and go. Then asks everything once more with all tiers in use. Exit 1 at a difference, at an
-answer that is not exact, and if cold has answered too few questions.
+answer that is not exact, and at a question that cold never answers.
 """
 
 import argparse
@@ -214,6 +214,7 @@ class Server(Holdfast):
     def __init__(self, url):
         super().__init__(url)
         self.since = 0
+        self.needs_cold = False
         self.served_by = Counter()
 
     def send(self, method, path, body, kind):
@@ -238,10 +239,13 @@ class Server(Holdfast):
         while True:
             try:
                 answer = super().ask(sql)
-                if datetime.fromisoformat(answer[2]["as_of"]).timestamp() >= self.since:
-                    self.served_by[", ".join(answer[2]["served_by"])] += 1
-                    return answer
-                trouble = Difference(f"the answer has not all rows: {answer[2]}")
+                if datetime.fromisoformat(answer[2]["as_of"]).timestamp() < self.since:
+                    raise Difference(f"the answer has not all rows: {answer[2]}")
+                # While a write to cold ends, the partition's owner answers in its place.
+                if self.needs_cold and "cold" not in answer[2]["served_by"]:
+                    raise Difference(f"cold does not answer: {answer[2]}")
+                self.served_by[", ".join(answer[2]["served_by"])] += 1
+                return answer
             except Difference as difference:
                 trouble = difference
             if time.monotonic() > until:
@@ -310,20 +314,21 @@ def main():
         return values
 
     values = 0
+    server.needs_cold = True
     for number in range(ROUNDS):
         changes = rows.change()
         change(database, "orders", ORDERS, {row["order_id"]: rows.orders.get(row["order_id"]) for row in changes})
         recompute(database)
         server.load("orders", changes)
         values += run(questions[number::ROUNDS])
-    by_cold = sum(count for tiers, count in server.served_by.items() if "cold" in tiers)
+    server.needs_cold = False
     print(f"{len(questions)} answers without hot and cache, {values} values, served by {dict(server.served_by)}")
     server.hold("auto", "hot", "cache")
     server.wait("all tiers are in use", lambda quality: set(quality["modes"].values()) == {"normal"})
     values = run(questions)
     print(f"{len(questions)} answers with all tiers, {values} values, served by {dict(server.served_by)}")
     print(f"seed {arguments.seed}, {time.monotonic() - began:.1f} s, {failed} different")
-    if failed or by_cold < 0.95 * len(questions):
+    if failed:
         sys.exit(1)
 
 

@@ -23,6 +23,9 @@ timezone = "Europe/Berlin"
 [slave]
 cold_interval = "1s"            # Some answers then join cold's rows with newer ones, and others need none.
 
+[query]
+state_patience = "30s"          # Otherwise the owner answers while a store is slow, as one is that has just started.
+
 [[table]]
 name = "orders"
 key = ["order_id"]

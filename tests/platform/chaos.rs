@@ -12,7 +12,7 @@ use crate::growing_table::{GrowingTable, wait_counted};
 use crate::known_alerts::KnownAlerts;
 use crate::known_merchants::{History, KnownMerchants, MERCHANTS, now_ms};
 use crate::platform::{Platform, ROLES};
-use crate::query_clients::{AT_MOST, Asked, Outcome, QueryClients};
+use crate::query_clients::{AT_MOST, Asked, Outcome, QueryClients, is_scanned};
 use crate::services::eventually;
 use crate::workload::{Random, Shop};
 
@@ -23,16 +23,22 @@ const STEP: Duration = Duration::from_millis(50);
 const SLOW: Duration = Duration::from_millis(300);
 /// … for this many kinds of faults.
 const SHOWN: usize = 12;
-/// Queries out of 10,000 that may remain without an answer in time. Not checked for few queries, where one would be too
-/// many.
+/// Point queries out of 10,000 that may remain without an answer in time. Scans have no such goal: they need the processor that
+/// restarting services take.
 const UNANSWERED: usize = 1;
-const QUESTIONS_ENOUGH: usize = 100_000;
+/// Shorter runs are not held to the goals for queries: one unanswered would be too many.
+const FULL_SECONDS: u64 = 1_800;
 /// Everything must be exact this soon after the last fault.
 const EXACT_AGAIN: Duration = Duration::from_secs(30);
 
 /// How long faults happen; `scripts/chaos` runs longer.
 fn seconds() -> u64 {
     std::env::var("HOLDFAST_CHAOS_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(25)
+}
+
+/// How many alerts are watched; 0: none.
+fn alerts() -> usize {
+    std::env::var("HOLDFAST_CHAOS_ALERTS").ok().and_then(|text| text.parse().ok()).unwrap_or(100)
 }
 
 fn seed() -> u64 {
@@ -174,8 +180,8 @@ fn end(platform: &mut Platform, who: Who, how: How) {
 fn whatever_fails_no_exact_answer_is_wrong() {
     let Some(mut platform) = Platform::start_if_installed() else { return };
     let (seed, seconds) = (seed(), seconds());
-    let is_long = seconds >= 60;
-    let alerts = KnownAlerts::open(&mut platform, if is_long { 1_000 } else { 100 }, seed);
+    let (is_long, is_full) = (seconds >= 60, seconds >= FULL_SECONDS);
+    let alerts = (alerts() > 0).then(|| KnownAlerts::open(&mut platform, alerts(), seed));
     let url = platform.source.url_of("root", "shop");
     let ports = ["query-0", "query-1"].map(|name| platform.node(name).http);
     let (shop, known_merchants) = (Shop::open(url.clone(), seed), KnownMerchants::open(url.clone(), seed));
@@ -192,21 +198,26 @@ fn whatever_fails_no_exact_answer_is_wrong() {
     let states: usize = histories.iter().map(History::states).sum();
     println!("seed {seed}, {seconds} s: {}", counted(&faults));
     println!("  {transactions} transactions of the shop, {states} states of merchants whose every state is known");
-    let said = Said::of(&asked, &histories, &faults);
-    said.show();
+    let (scans, points): (Vec<_>, Vec<_>) = asked.into_iter().partition(|it| is_scanned(it.merchant));
+    let [points, scans] = [points, scans].map(|asked| Said::of(&asked, &histories, &faults));
+    points.show("point queries");
+    scans.show("scans of all merchants");
     growing_table.check();
-    assert!(asked.len() < QUESTIONS_ENOUGH || growing_table.lacking > 0, "nothing was shed that could be checked");
+    assert!(!is_full || growing_table.lacking > 0, "nothing was shed that could be checked");
     println!("  every metric row and answer equals SQL {:.1} s after the last fault", settled.as_secs_f64());
-    alerts.check(&mut platform, is_long, |from_ms, to_ms| met(&faults, from_ms, to_ms));
-    assert!(said.wrong.is_empty(), "{} answers say exact and are not; the first: {}", said.wrong.len(), said.wrong[0]);
+    if let Some(alerts) = alerts {
+        alerts.check(&mut platform, is_long, |from_ms, to_ms| met(&faults, from_ms, to_ms));
+    }
+    for Said { wrong, .. } in [&points, &scans] {
+        assert!(wrong.is_empty(), "{} answers say exact and are not; the first: {}", wrong.len(), wrong[0]);
+    }
     // A gap in any partition shows in the questions over all of them.
-    assert!(said.exact * 3 > asked.len(), "many answers are exact");
-    assert!(asked.len() < QUESTIONS_ENOUGH || settled < EXACT_AGAIN, "exact again after {settled:?}");
-    let unanswered = said.unanswered();
+    assert!((points.exact + scans.exact) * 3 > points.asked + scans.asked, "many answers are exact");
+    assert!(!is_full || settled < EXACT_AGAIN, "exact again after {settled:?}");
+    let (unanswered, asked) = (points.unanswered(), points.asked);
     assert!(
-        asked.len() < QUESTIONS_ENOUGH || unanswered * 10_000 <= asked.len() * UNANSWERED,
-        "{unanswered} of {} questions had no answer within {AT_MOST:?}",
-        asked.len()
+        !is_full || unanswered * 10_000 <= asked * UNANSWERED,
+        "{unanswered} of {asked} point queries had no answer within {AT_MOST:?}"
     );
 }
 
@@ -245,7 +256,7 @@ fn counted(faults: &[Past]) -> String {
     format!("{} faults ({})", faults.len(), each.collect::<Vec<_>>().join(", "))
 }
 
-/// A summary of all answers.
+/// A summary of answers.
 struct Said {
     asked: usize,
     exact: usize,
@@ -301,14 +312,14 @@ impl Said {
         self.late + self.failed.values().sum::<usize>()
     }
 
-    fn show(&self) {
+    fn show(&self, kind: &str) {
         let share = |count: usize| count as f64 * 100.0 / self.asked.max(1) as f64;
         let took = |share: f64| {
             let at = ((self.took.len() as f64 * share) as usize).min(self.took.len().saturating_sub(1));
             self.took.get(at).map_or(0.0, |took| took.as_secs_f64() * 1e3)
         };
         println!(
-            "  {} questions: {:.3} % answered within {AT_MOST:?}; exact {:.2} %, declared not to be {:.2} %; {} say exact and are not",
+            "  {} {kind}: {:.3} % answered within {AT_MOST:?}; exact {:.2} %, declared not to be {:.2} %; {} say exact and are not",
             self.asked,
             100.0 - share(self.unanswered()),
             share(self.exact),

@@ -42,6 +42,11 @@ pub struct Asked {
     pub outcome: Outcome,
 }
 
+/// Queries about such a merchant do not let holdfast look it up, so that it reads all merchants, from cold.
+pub fn is_scanned(merchant: u64) -> bool {
+    merchant.is_multiple_of(4)
+}
+
 /// The running clients.
 pub struct QueryClients {
     stop: Arc<AtomicBool>,
@@ -94,8 +99,7 @@ async fn ask_on(nodes: [u16; 2], mut random: Random, stop: &AtomicBool) -> Vec<A
 }
 
 async fn ask(client: &Client, node: u16, table: &str, merchant: u64, patience: Duration) -> Result<Outcome, String> {
-    // Some questions name no merchant that holdfast could look up, so that it reads all of them, from cold.
-    let key = if merchant.is_multiple_of(4) { "merchant_id + 0" } else { "merchant_id" };
+    let key = if is_scanned(merchant) { "merchant_id + 0" } else { "merchant_id" };
     let sql = format!("select sum(orders) as orders, sum(gmv) as gmv from {table} where {key} = {merchant}");
     let answer = answer(client, node, &sql, patience).await?;
     understood(&answer).ok_or_else(|| format!("an answer that is none: {answer}"))

@@ -1,6 +1,6 @@
 //! `holdfast bench tenants`: what signed tokens and parameters cost, and what one tenant's flood does to the others.
 //!
-//! Invariant: both sides of a ratio have the same rows, queries and client, and take turns.
+//! Invariant: both sides of a ratio have the same files, queries and client, and take turns.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -41,8 +41,8 @@ fn token(subject: &str, scope: &str, keys: &Value) -> Result<String> {
     Ok(jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET.as_bytes())?)?)
 }
 
-/// Loads the rows without tokens, and then starts the server again with `http`.
-async fn server(folder: &Path, http: &str) -> Result<ServerProcess> {
+/// Leaves a data folder with the rows.
+async fn load_rows(folder: &Path) -> Result<()> {
     let server = ServerProcess::start(folder, orders::DEFINITION).await?;
     let (mut text, mut random) = (orders::HEADER.to_owned(), SplitMix::new(1));
     orders::append_rows(&mut text, &mut random, 0, ROWS, ROWS, 0);
@@ -59,15 +59,29 @@ async fn server(folder: &Path, http: &str) -> Result<ServerProcess> {
     std::fs::write(&file, text)?;
     server.ingest("orders", &file).await?;
     server.wait_for_orders(2 * ROWS).await?;
-    drop(server);
-    ServerProcess::start(folder, &format!("{}\n{http}", orders::DEFINITION)).await
+    Ok(std::fs::remove_file(file)?)
+}
+
+fn copy_folder(from: &Path, to: &Path) -> Result<()> {
+    std::fs::create_dir_all(to)?;
+    for entry in std::fs::read_dir(from)? {
+        let entry = entry?;
+        match entry.file_type()?.is_dir() {
+            true => copy_folder(&entry.path(), &to.join(entry.file_name()))?,
+            false => drop(std::fs::copy(entry.path(), to.join(entry.file_name()))?),
+        }
+    }
+    Ok(())
 }
 
 pub async fn tenants(rounds: u32) -> Result<()> {
     println!("{}", machine::describe());
     let folders = [tempfile::tempdir()?, tempfile::tempdir()?];
-    let open = server(folders[0].path(), "").await?;
-    let guarded = server(folders[1].path(), &format!("[http.jwt]\nsecret = \"{SECRET}\"")).await?;
+    load_rows(folders[0].path()).await?;
+    copy_folder(folders[0].path(), folders[1].path())?;
+    let open = ServerProcess::start(folders[0].path(), orders::DEFINITION).await?;
+    let with_tokens = format!("{}\n[http.jwt]\nsecret = \"{SECRET}\"", orders::DEFINITION);
+    let guarded = ServerProcess::start(folders[1].path(), &with_tokens).await?;
     let (mut plain, mut signed) = (Vec::new(), Vec::new());
     for merchant in 1..=1_000 {
         plain.push(client::post(

@@ -10,6 +10,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::admission::ClientId;
 use crate::runtime::locks::lock;
 
+/// A page asks fewer queries at once.
+const FLOOD_QUERIES: usize = 16;
+
 type Queues = Arc<Mutex<HashMap<ClientId, (Arc<Semaphore>, usize)>>>;
 
 #[derive(Debug)]
@@ -46,6 +49,13 @@ impl ClientTurns {
     }
 }
 
+impl ClientTurn {
+    /// Do many more queries of its client wait? Then this one should keep to one core: its client gains little by more, and others lose them.
+    pub fn is_of_flood(&self) -> bool {
+        lock(&self.queues).get(&self.client).is_some_and(|(_, queries)| *queries > FLOOD_QUERIES)
+    }
+}
+
 impl Drop for ClientTurn {
     fn drop(&mut self) {
         let mut queues = lock(&self.queues);
@@ -74,5 +84,16 @@ mod tests {
         drop(first);
         drop(second.await);
         assert!(lock(&turns.queues).is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_client_floods_while_many_of_its_queries_wait() {
+        let turns = ClientTurns::new(1);
+        let (first, other) = (turns.take(ClientId(1)).await, turns.take(ClientId(2)).await);
+        let mut waiting: Vec<_> = (0..FLOOD_QUERIES).map(|_| turns.take(ClientId(1)).boxed()).collect();
+        assert!(waiting.iter_mut().all(|turn| turn.now_or_never().is_none()));
+        assert_eq!((first.is_of_flood(), other.is_of_flood()), (true, false));
+        waiting.pop();
+        assert!(!first.is_of_flood());
     }
 }

@@ -304,13 +304,18 @@ impl QueryService {
             columns,
         };
         let mut turn = if query.is_expensive(self.settings()) { self.turn(request, caller).await } else { None };
+        let at_once = match &turn {
+            Some(turn) if turn.is_of_flood() => 1,
+            _ if is_of_rows => ROW_READS,
+            _ => MAX_PARALLEL_READS,
+        };
         let _broad = if is_broad { self.broad.acquire().await.ok() } else { None };
         loop {
             // The slot for hot is released before the rows are processed, which costs hot nothing.
             let to_hot = self.hot_slots.lazy_permit(request.client);
             let reads = match is_of_rows {
-                true => self.read_rows(&query, (request.after, until)).await,
-                false => self.read_all(&query, read_requirement, (request.after, until), &to_hot).await,
+                true => self.read_rows(&query, (request.after, until), at_once).await,
+                false => self.read_all(&query, read_requirement, (request.after, until), &to_hot, at_once).await,
             };
             let has_older = is_broad && !read_requirement.accepts_old_cold;
             if has_older && reads.as_ref().is_err_and(|error| self.is_too_much_without_cold(error)) {
@@ -389,13 +394,14 @@ impl QueryService {
         &self,
         query: &BoundQuery,
         (after, until): (Option<&IngestToken>, Instant),
+        at_once: usize,
     ) -> Result<Vec<PartitionRead>, QueryError> {
         let (table, first_day) = (&query.prepared.plan.table, query.cut.map(|cut| cut.first_day));
-        let asked =
-            AskedRows { catalog: &self.catalog(), table, first_day, after, until, read_bytes: AtomicUsize::new(0) };
+        let (in_any_order, read_bytes) = (query.prepared.plan.ignores_row_order(), AtomicUsize::new(0));
+        let asked = AskedRows { catalog: &self.catalog(), table, first_day, after, until, in_any_order, read_bytes };
         let keys = read_keys(&query.prepared.plan, &query.bound.scan, self.partitions);
         let reads = keys.into_iter().map(|key| self.reader.read_rows(&asked, key));
-        stream::iter(reads).buffered(ROW_READS).try_collect().await
+        stream::iter(reads).buffered(at_once).try_collect().await
     }
 
     async fn read_all(
@@ -404,6 +410,7 @@ impl QueryService {
         requirement: ReadRequirement,
         (after, until): (Option<&IngestToken>, Instant),
         to_hot: &LazyPermit<'_>,
+        at_once: usize,
     ) -> Result<Vec<PartitionRead>, QueryError> {
         let limit = self.settings().scan_limit.bytes();
         let mut keys = read_keys(&query.prepared.plan, &query.bound.scan, self.partitions);
@@ -424,7 +431,7 @@ impl QueryService {
             yield_now().await;
             read(key).await
         });
-        let mut reads = std::pin::pin!(reads.buffered(MAX_PARALLEL_READS));
+        let mut reads = std::pin::pin!(reads.buffered(at_once));
         let (mut found, mut bytes) = (Vec::new(), 0usize);
         while let Some(read) = reads.next().await {
             let read = read?;

@@ -42,6 +42,8 @@ pub struct AskedRows<'a> {
     pub first_day: Option<Day>,
     pub after: Option<&'a IngestToken>,
     pub until: Instant,
+    /// The rows need not be sorted.
+    pub in_any_order: bool,
     /// What the query has read so far. Above the limit it fails, before memory does.
     pub read_bytes: AtomicUsize,
 }
@@ -114,12 +116,13 @@ impl BlockReader {
                 continue;
             }
             let (table, filter) = (table.clone(), filter.clone());
+            let merge = if asked.in_any_order { rows_file::merge_in_any_order } else { rows_file::merge };
             let join = move || -> Result<RecordBatch, String> {
                 for rows in waiting {
                     let rows = rows.decode(&table).map_err(|error| error.to_string())?;
                     batches.push(filter.apply(&table, &rows).map_err(|error| error.to_string())?);
                 }
-                let rows = rows_file::merge(&table, &batches, &deleted_keys).and_then(|rows| unweighted(&table, &rows));
+                let rows = merge(&table, &batches, &deleted_keys).and_then(|rows| unweighted(&table, &rows));
                 rows.and_then(|rows| without_expired(rows, kept)).map_err(|error| error.to_string())
             };
             let lost = |reason| FileError::Unreadable { name: rows_table.name.clone(), reason };

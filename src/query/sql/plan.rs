@@ -85,6 +85,11 @@ pub struct BoundPlan {
 }
 
 impl QueryPlan {
+    /// Does it aggregate to one row, or to groups that it orders itself?
+    pub fn ignores_row_order(&self) -> bool {
+        self.grouping.as_ref().is_some_and(|grouping| grouping.keys.is_empty() || !self.order.is_empty())
+    }
+
     /// The table's columns that are read at all.
     pub fn columns(&self) -> impl Iterator<Item = usize> {
         let of_conditions = self.day_filter.iter().chain(&self.filter).flat_map(Expr::columns);

@@ -102,6 +102,9 @@ pub struct QueryAdmission {
     in_flight: u32,
     clients: HashMap<ClientId, Client>,
     swept_ms: i64,
+    /// The last query's client, and when one last followed another client's.
+    last: Option<ClientId>,
+    shared_ms: i64,
     reasons: RefusalReasons,
 }
 
@@ -116,6 +119,8 @@ impl QueryAdmission {
             in_flight: 0,
             clients: HashMap::new(),
             swept_ms: i64::MIN,
+            last: None,
+            shared_ms: i64::MIN,
             reasons: limits.reasons,
         }
     }
@@ -143,7 +148,15 @@ impl QueryAdmission {
         entry.allowance -= ONE_QUERY;
         entry.in_flight += 1;
         self.in_flight += 1;
+        if self.last.replace(id).is_some_and(|last| last != id) {
+            self.shared_ms = now_ms;
+        }
         Ok(id)
+    }
+
+    /// Have clients taken turns since then?
+    pub fn was_shared_since(&self, since_ms: i64) -> bool {
+        self.shared_ms >= since_ms
     }
 
     pub fn release(&mut self, id: ClientId) {
@@ -190,6 +203,14 @@ mod tests {
         let mut settings = Settings::for_tests();
         change(&mut settings);
         QueryAdmission::new(AdmissionLimits::for_queries(&settings))
+    }
+
+    #[test]
+    fn a_node_is_shared_only_while_several_clients_ask() {
+        let mut admission = admission(|_| {});
+        let mut ask =
+            |client, now_ms| admission.admit(ClientId(client), now_ms).map(|_| admission.was_shared_since(now_ms - 5));
+        assert_eq!([ask(1, 0), ask(1, 1), ask(2, 2), ask(2, 7), ask(2, 8)], [false, false, true, true, false].map(Ok));
     }
 
     #[test]

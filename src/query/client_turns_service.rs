@@ -3,29 +3,43 @@
 //! Invariant: a client is remembered only while one of its queries has a turn or waits for one.
 
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::sleep;
 
 use super::admission::ClientId;
+use crate::runtime::clock::instant;
 use crate::runtime::locks::lock;
 
 /// A page asks fewer queries at once.
 const FLOOD_QUERIES: usize = 16;
+/// A flood's pause is up to so many times as long as its last query.
+const PAUSE_FACTOR: u32 = 3;
 
-type Queues = Arc<Mutex<HashMap<ClientId, (Arc<Semaphore>, usize)>>>;
+type Queues = Arc<Mutex<HashMap<ClientId, ClientQueue>>>;
 
 #[derive(Debug)]
 pub struct ClientTurns {
     at_once: usize,
-    /// With the number of queries that are in each.
     queues: Queues,
+}
+
+#[derive(Debug)]
+struct ClientQueue {
+    turns: Arc<Semaphore>,
+    /// Those that have a turn, or wait for one.
+    queries: usize,
+    /// The last turn.
+    took: Duration,
 }
 
 /// A query's place in its client's queue, until it is dropped.
 #[derive(Debug)]
 pub struct ClientTurn {
     permit: Option<OwnedSemaphorePermit>,
+    began: Option<Instant>,
     client: ClientId,
     queues: Queues,
 }
@@ -36,32 +50,57 @@ impl ClientTurns {
     }
 
     pub async fn take(&self, client: ClientId) -> ClientTurn {
-        let queue = {
+        let turns = {
             let mut queues = lock(&self.queues);
-            let (queue, queries) = queues.entry(client).or_insert_with(|| (Arc::new(Semaphore::new(self.at_once)), 0));
-            *queries += 1;
-            queue.clone()
+            let new =
+                || ClientQueue { turns: Arc::new(Semaphore::new(self.at_once)), queries: 0, took: Duration::ZERO };
+            let queue = queues.entry(client).or_insert_with(new);
+            queue.queries += 1;
+            queue.turns.clone()
         };
         // Made before the wait, so that a query that is cancelled leaves the queue, too.
-        let mut turn = ClientTurn { permit: None, client, queues: self.queues.clone() };
-        turn.permit = queue.acquire_owned().await.ok();
+        let mut turn = ClientTurn { permit: None, began: None, client, queues: self.queues.clone() };
+        turn.permit = turns.acquire_owned().await.ok();
+        turn.began = Some(instant());
         turn
+    }
+
+    /// Leaves the processor to others for a moment if the turn is of a flood. All queries of the flood can still be answered `within` this time.
+    pub async fn give_way(&self, turn: &mut ClientTurn, within: Duration) {
+        let pause = lock(&self.queues).get(&turn.client).and_then(|queue| queue.pause(self.at_once, within));
+        if let Some(pause) = pause {
+            turn.began = None;
+            sleep(pause).await;
+            turn.began = Some(instant());
+        }
+    }
+}
+
+impl ClientQueue {
+    fn is_flood(&self) -> bool {
+        self.queries > FLOOD_QUERIES
+    }
+
+    fn pause(&self, at_once: usize, within: Duration) -> Option<Duration> {
+        let for_each = within / u32::try_from(self.queries.div_ceil(at_once)).ok()?;
+        Some(for_each.checked_sub(self.took)?.min(self.took * PAUSE_FACTOR)).filter(|_| self.is_flood())
     }
 }
 
 impl ClientTurn {
     /// Do many more queries of its client wait? Then this one should keep to one core: its client gains little by more, and others lose them.
     pub fn is_of_flood(&self) -> bool {
-        lock(&self.queues).get(&self.client).is_some_and(|(_, queries)| *queries > FLOOD_QUERIES)
+        lock(&self.queues).get(&self.client).is_some_and(ClientQueue::is_flood)
     }
 }
 
 impl Drop for ClientTurn {
     fn drop(&mut self) {
         let mut queues = lock(&self.queues);
-        let (_, queries) = queues.get_mut(&self.client).expect("a client with a query in its queue is remembered");
-        *queries -= 1;
-        if *queries == 0 {
+        let queue = queues.get_mut(&self.client).expect("a client with a query in its queue is remembered");
+        queue.took = self.began.map_or(queue.took, |began| instant() - began);
+        queue.queries -= 1;
+        if queue.queries == 0 {
             queues.remove(&self.client);
         }
     }
@@ -95,5 +134,15 @@ mod tests {
         assert_eq!((first.is_of_flood(), other.is_of_flood()), (true, false));
         waiting.pop();
         assert!(!first.is_of_flood());
+    }
+
+    #[test]
+    fn only_a_flood_pauses_and_never_so_long_that_its_queries_time_out() {
+        let pause_ms = |queries, at_once| {
+            let queue = ClientQueue { turns: Arc::new(Semaphore::new(0)), queries, took: Duration::from_millis(40) };
+            queue.pause(at_once, Duration::from_secs(8)).map(|pause| pause.as_millis())
+        };
+        assert_eq!([16, 17, 100, 256].map(|queries| pause_ms(queries, 1)), [None, Some(120), Some(40), None]);
+        assert_eq!(pause_ms(200, 2), Some(40));
     }
 }

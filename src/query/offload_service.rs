@@ -18,6 +18,8 @@ use crate::rpc::caller::Caller;
 /// To run a query over so many stored bytes takes several times as long as a point query, and so does planning a text of so many.
 const LONG_READ_BYTES: usize = 16 << 10;
 const LONG_TEXT_BYTES: usize = 4 << 10;
+/// A flood gives way if another client has asked within this time.
+const SHARED_MS: i64 = 100;
 
 impl QueryService {
     pub(super) fn is_long(&self, reads: &[PartitionRead]) -> bool {
@@ -28,7 +30,11 @@ impl QueryService {
     /// Without tokens every client is the operator, and nobody has to be kept from anybody.
     pub(super) async fn turn(&self, request: QueryRequest<'_>, caller: &Caller) -> Option<Arc<ClientTurn>> {
         caller.tenant?;
-        Some(Arc::new(self.turns.take(request.client).await))
+        let mut turn = self.turns.take(request.client).await;
+        if self.slots.was_shared_since(self.now_ms() - SHARED_MS) {
+            self.turns.give_way(&mut turn, self.settings().deadline.duration() * 2 / 3).await;
+        }
+        Some(Arc::new(turn))
     }
 
     pub(super) async fn prepare(

@@ -118,7 +118,7 @@ pub struct QueryService {
     pub(super) reader: Arc<BlockReader>,
     comparer: Arc<Comparer>,
     pub(super) partitions: u16,
-    slots: QuerySlots,
+    pub(super) slots: QuerySlots,
     /// For queries that read from hot.
     pub(super) hot_slots: QuerySlots,
     /// Queries over many keys and days take much memory and time: the others wait.

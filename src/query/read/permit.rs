@@ -36,6 +36,10 @@ impl QuerySlots {
         Ok(Permit { slots: self, client })
     }
 
+    pub fn was_shared_since(&self, since_ms: i64) -> bool {
+        lock(&self.0).was_shared_since(since_ms)
+    }
+
     pub fn lazy_permit(&self, client: ClientId) -> LazyPermit<'_> {
         LazyPermit { slots: self, client, permit: Mutex::default() }
     }

@@ -18,7 +18,7 @@ use super::board_file_service::BoardFile;
 use super::delivery_service::WebhookClients;
 use super::evaluation_service::evaluate;
 use super::exchange::AlertExchange;
-use super::replica::{AlertGroup, AlertReplica, Delivery, DueChecks, Evaluated};
+use super::replica::{AlertGroup, AlertReplica, DueChecks, Evaluated, WebhookRequest};
 use super::rule::AlertRule;
 use crate::model::alert::AlertConfig;
 use crate::model::id::Key;
@@ -227,16 +227,16 @@ impl Alerts {
         lock(&self.replica).reply(self.now_ms(), request)
     }
 
-    pub(super) fn deliveries(&self, version: u64, most: usize) -> Vec<Delivery> {
+    pub(super) fn deliveries(&self, version: u64, most: usize) -> Vec<WebhookRequest> {
         lock(&self.replica).deliveries(self.now_ms(), &self.deps.cluster_name, version, most)
     }
 
-    async fn deliver(self: Arc<Self>, mut delivery: Delivery) {
+    async fn deliver(self: Arc<Self>, mut delivery: WebhookRequest) {
         let error = self.webhooks.post(&delivery.webhook, std::mem::take(&mut delivery.body).into()).await.err();
         self.delivered(&delivery, error);
     }
 
-    pub(super) fn delivered(&self, delivery: &Delivery, error: Option<String>) {
+    pub(super) fn delivered(&self, delivery: &WebhookRequest, error: Option<String>) {
         let mut replica = lock(&self.replica);
         if let (Some(error), None) = (&error, replica.webhook_error(&delivery.webhook)) {
             warn!(error, "an alert's webhook does not take its notices; trying again, see `holdfast alerts`");

@@ -74,7 +74,7 @@ pub struct Evaluated {
 }
 
 /// One request to a webhook.
-pub struct Delivery {
+pub struct WebhookRequest {
     pub webhook: String,
     pub body: Vec<u8>,
     notices: Vec<(RecordId, Vec<Notice>)>,
@@ -229,7 +229,7 @@ impl AlertReplica {
     // --- webhooks ---
 
     /// At most `most` requests, with notices that the board had at `version`.
-    pub fn deliveries(&mut self, now_ms: i64, cluster: &str, version: u64, most: usize) -> Vec<Delivery> {
+    pub fn deliveries(&mut self, now_ms: i64, cluster: &str, version: u64, most: usize) -> Vec<WebhookRequest> {
         if !self.leadership.may_send(now_ms) {
             return Vec::new();
         }
@@ -245,12 +245,12 @@ impl AlertReplica {
             let body = serde_json::to_vec(&body).expect("plain data");
             let notices = parts.iter().map(|(id, _, notices)| (*id, notices.to_vec())).collect();
             self.turns.began(webhook);
-            deliveries.push(Delivery { webhook: webhook.to_owned(), body, notices });
+            deliveries.push(WebhookRequest { webhook: webhook.to_owned(), body, notices });
         }
         deliveries
     }
 
-    pub fn delivered(&mut self, now_ms: i64, delivery: &Delivery, error: Option<String>) {
+    pub fn delivered(&mut self, now_ms: i64, delivery: &WebhookRequest, error: Option<String>) {
         for (id, notices) in &delivery.notices {
             self.board.change(*id, |entry| entry.record.sent(notices, error.is_none()));
         }

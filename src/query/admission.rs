@@ -102,8 +102,9 @@ pub struct QueryAdmission {
     in_flight: u32,
     clients: HashMap<ClientId, Client>,
     swept_ms: i64,
-    /// The last query's client, and when one last followed another client's.
+    /// The client of the last query.
     last: Option<ClientId>,
+    /// When two queries in a row last came from different clients.
     shared_ms: i64,
     reasons: RefusalReasons,
 }
@@ -154,7 +155,7 @@ impl QueryAdmission {
         Ok(id)
     }
 
-    /// Have clients taken turns since then?
+    /// Has more than one client asked since then?
     pub fn was_shared_since(&self, since_ms: i64) -> bool {
         self.shared_ms >= since_ms
     }

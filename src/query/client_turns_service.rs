@@ -13,7 +13,7 @@ use super::admission::ClientId;
 use crate::runtime::clock::instant;
 use crate::runtime::locks::lock;
 
-/// A page asks fewer queries at once.
+/// A client with more expensive queries than this is flooding. A page asks fewer at once.
 const FLOOD_QUERIES: usize = 16;
 /// A flood's pause is up to so many times as long as its last query.
 const PAUSE_FACTOR: u32 = 3;
@@ -31,7 +31,7 @@ struct ClientQueue {
     turns: Arc<Semaphore>,
     /// Those that have a turn, or wait for one.
     queries: usize,
-    /// The last turn.
+    /// How long the last turn was held, without its pause.
     took: Duration,
 }
 
@@ -65,7 +65,7 @@ impl ClientTurns {
         turn
     }
 
-    /// Leaves the processor to others for a moment if the turn is of a flood. All queries of the flood can still be answered `within` this time.
+    /// Pauses if the client floods, but only so long that its queue would still drain `within` this time.
     pub async fn give_way(&self, turn: &mut ClientTurn, within: Duration) {
         let pause = lock(&self.queues).get(&turn.client).and_then(|queue| queue.pause(self.at_once, within));
         if let Some(pause) = pause {
@@ -88,7 +88,7 @@ impl ClientQueue {
 }
 
 impl ClientTurn {
-    /// Do many more queries of its client wait? Then this one should keep to one core: its client gains little by more, and others lose them.
+    /// Does its client flood? Then the query should keep to one core.
     pub fn is_of_flood(&self) -> bool {
         lock(&self.queues).get(&self.client).is_some_and(ClientQueue::is_flood)
     }

@@ -85,9 +85,9 @@ pub struct BoundPlan {
 }
 
 impl QueryPlan {
-    /// Does it aggregate to one row, or to groups that it orders itself?
+    /// Only an aggregate without groups does. Groups that tie in `order by` come in the order of their rows.
     pub fn ignores_row_order(&self) -> bool {
-        self.grouping.as_ref().is_some_and(|grouping| grouping.keys.is_empty() || !self.order.is_empty())
+        self.grouping.as_ref().is_some_and(|grouping| grouping.keys.is_empty())
     }
 
     /// The table's columns that are read at all.

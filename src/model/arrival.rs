@@ -1,7 +1,7 @@
 //! When pushed rows came. Of two rows with one key and one version, the later one counts. Pure.
 //!
 //! Format: the body of a batch whose rows replace others ends with the arrival of its first row, in Unix nanoseconds (i64 le); each
-//! further row came one later. Zero: the gate has not said it yet.
+//! further change came one later. Zero: the gate has not said it yet.
 //!
 //! Invariant: an arrival is given once and travels with the batch. So all owners agree which row is the latest, in whatever order they
 //! count.

@@ -22,6 +22,8 @@ use super::schema::Table;
 
 /// Name of the column with a row's weight: +1 for a row that was added, −1 for one that was removed.
 pub const WEIGHT: &str = "_weight";
+/// In a batch whose rows replace others, the weight of an update's old row. The new row follows it, and has the same arrival.
+pub const OLD_ROW: i64 = -2;
 /// Added to the size of a weight if values of the row cannot be read. Such a row counts nowhere, and is stated as missing
 /// until its source takes it away or mends it: then it comes again with the opposite weight.
 const UNREADABLE: i64 = 1 << 62;
@@ -34,6 +36,16 @@ pub fn unreadable(weight: i64) -> i64 {
 /// The inverse of `unreadable`; `None` for the weight of any other row.
 pub fn as_unreadable(weight: i64) -> Option<i64> {
     (weight.unsigned_abs() > UNREADABLE as u64 / 2).then(|| weight - weight.signum() * UNREADABLE)
+}
+
+/// `None`: all are +1.
+pub fn weights(rows: &RecordBatch) -> Option<&[i64]> {
+    Some(rows.column_by_name(WEIGHT)?.as_primitive::<Int64Type>().values())
+}
+
+/// The number of rows that a batch's header and span have. Earlier releases sent no old rows, and a retry must be recognised after an upgrade.
+pub fn without_old_rows(rows: &RecordBatch) -> usize {
+    rows.num_rows() - weights(rows).map_or(0, |weights| weights.iter().filter(|weight| **weight == OLD_ROW).count())
 }
 
 /// Name of the column with a row's position in its source.
@@ -58,7 +70,7 @@ pub fn body_schema(table: &Table, weighted: bool, positioned: bool) -> SchemaRef
 /// The number of changes within the span. A removed row and the row added at the next position are one change: an update. `None`: the
 /// rows have no positions.
 pub fn changes(rows: &RecordBatch, span: Span) -> Option<u64> {
-    let weights = rows.column_by_name(WEIGHT)?.as_primitive::<Int64Type>().values();
+    let weights = weights(rows)?;
     let positions = rows.column_by_name(POSITION)?.as_primitive::<Decimal128Type>().values();
     let up_to = |end: Position| positions.partition_point(|position| *position as u128 <= end.0);
     let (from, to) = (up_to(span.from), up_to(span.to));

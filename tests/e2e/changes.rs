@@ -2,10 +2,11 @@
 //!
 //! Invariant: the results always match the final rows.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::expected::assert_tables;
-use crate::history::History;
+use crate::history::{Change, History};
 use crate::random::{Random, seeds};
 use crate::sandbox::Sandbox;
 use crate::{delivery, shop};
@@ -37,6 +38,28 @@ fn a_history_delivered_in_any_order_and_repeatedly_ends_in_the_final_rows() {
 }
 
 #[test]
+fn so_does_one_of_rows_with_keys_among_exports_and_restarts() {
+    for seed in seeds(&[6]) {
+        let mut random = Random::new(seed);
+        let history = History::generate(seed, 4_000).without_returning_rows();
+        let export =
+            History { changes: history.state.values().cloned().map(Change::Insert).collect(), state: BTreeMap::new() };
+        let mut batches: Vec<_> =
+            [&history, &export, &export].iter().flat_map(|it| it.batches(&mut random, 60)).collect();
+        random.shuffle(&mut batches);
+        // Small files, so that change logs are read from them.
+        let sandbox = Sandbox::new(&shop::config_with("[slave]\narchive_memory = \"64KiB\"\n"));
+        let (first, second) = batches.split_at(batches.len() / 2);
+        let running = sandbox.start();
+        running.client.block_on(delivery::shuffled(&running.client.http, first, "first", &mut random, 8));
+        assert!(running.terminate(Duration::from_secs(20)).success(), "seed {seed}");
+        let running = sandbox.start();
+        running.client.block_on(delivery::shuffled(&running.client.http, second, "second", &mut random, 8));
+        assert_tables(&running.client, &history.state, &format!("seed {seed}"));
+    }
+}
+
+#[test]
 fn a_history_undone_by_negative_rows_leaves_nothing() {
     let sandbox = Sandbox::new(&shop::adding_config());
     let running = sandbox.start();
@@ -45,7 +68,7 @@ fn a_history_undone_by_negative_rows_leaves_nothing() {
     let batches = history.batches(&mut random, 100);
     running.client.block_on(delivery::shuffled(&running.client.http, &batches, "there", &mut random, 4));
     let mut back = History { changes: Vec::new(), state: Default::default() };
-    back.changes.extend(history.state.values().cloned().map(crate::history::Change::Delete));
+    back.changes.extend(history.state.values().cloned().map(Change::Delete));
     let batches = back.batches(&mut random, 100);
     running.client.block_on(delivery::shuffled(&running.client.http, &batches, "back", &mut random, 4));
     assert_tables(&running.client, &back.state, "everything deleted");

@@ -2,7 +2,7 @@
 //!
 //! Invariant: each change's `before` is the row after the previous change. `state` is the result of all changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use chrono::DateTime;
@@ -126,6 +126,29 @@ impl History {
         let none = self.state.insert(order.order_id, order.clone());
         assert!(none.is_none(), "order {} is there already", order.order_id);
         self.changes.push(Change::Insert(order));
+    }
+
+    /// Without the orders that come back to a merchant, or to earlier values. In a table with keys, their changes can have two meanings.
+    pub fn without_returning_rows(mut self) -> Self {
+        let (mut seen, mut returning) = (BTreeMap::<(i64, i64), Vec<&Order>>::new(), BTreeSet::new());
+        for change in &self.changes {
+            let (before, after) = match change {
+                Change::Insert(after) => (None, after),
+                Change::Update { before, after } if before != after => (Some(before), after),
+                _ => continue,
+            };
+            let earlier = seen.entry((after.order_id, after.merchant_id)).or_default();
+            let comes = before.is_none_or(|before| before.merchant_id != after.merchant_id);
+            if comes && !earlier.is_empty() || earlier.contains(&after) {
+                returning.insert(after.order_id);
+            }
+            earlier.push(after);
+        }
+        self.state.retain(|id, _| !returning.contains(id));
+        self.changes.retain(|(Change::Insert(row) | Change::Delete(row) | Change::Update { after: row, .. })| {
+            !returning.contains(&row.order_id)
+        });
+        self
     }
 
     /// The changes as NDJSON bodies of 1 to `largest` changes each.

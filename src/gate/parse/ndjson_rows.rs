@@ -3,7 +3,7 @@
 //! Format: a member per column; an absent member is null, and one that means no column is left out. A string is read as CSV reads
 //! its field; a number is read from its digits, never through a float. `"_op"` is `insert` (or absent), `delete` (of exactly this row) or `update`,
 //! with the whole old row in `"_before"`. If rows replace those with their keys, `delete` needs the key alone, and `update` needs
-//! `"_before"` only where the key has changed. Invariant: as for CSV; nothing nests deeper than `_before`.
+//! `"_before"` only where the key has changed, or changes may overtake each other. Invariant: as for CSV; nothing nests deeper than `_before`.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -121,6 +121,11 @@ impl NdjsonRows {
             self.check_version(&row)?;
         }
         match (operation, &row.before) {
+            (Operation::Update, Some(before)) if partitioned.replaces() && self.table.version.is_none() => {
+                let before = self.parse(before.get().as_bytes(), Place::Before)?;
+                partitioned.push_old(&before).map_err(|error| self.rejected(&before, error))?;
+                partitioned.push_new(&row).map_err(|error| self.rejected(&row, error))
+            }
             (Operation::Update, Some(before)) if partitioned.replaces() => {
                 let before = self.parse(before.get().as_bytes(), Place::Before)?;
                 self.push(partitioned, &row, 1, 1)?;

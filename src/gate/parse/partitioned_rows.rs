@@ -16,7 +16,7 @@ use super::partition_order::RowPartitions;
 use super::value::ValueError;
 use crate::model::batch::hours;
 use crate::model::id::PartitionId;
-use crate::model::rows::body_schema;
+use crate::model::rows::{OLD_ROW, body_schema};
 use crate::model::schema::{Column, Table};
 
 /// The cells of a row, by the index of the table's column. `None` is null.
@@ -29,7 +29,7 @@ pub trait RowCells {
 pub struct RequestLimits {
     /// The longest row in the body.
     pub row_bytes: usize,
-    /// The most rows of one request; an update is two.
+    /// The most rows of one request; an update is two if rows are added up.
     pub rows: u64,
     /// The most bytes of all rows in memory, decoded.
     pub decoded_bytes: usize,
@@ -88,6 +88,8 @@ pub struct PartitionedRows {
     /// The memory that a row takes, without its texts.
     row_bytes: usize,
     bytes: usize,
+    /// The old rows of updates that replace, and their bytes. They have limits of their own, so that updates are as many as plain rows.
+    old: (usize, usize),
     scratch: Vec<u8>,
 }
 
@@ -128,6 +130,7 @@ impl PartitionedRows {
             changes: vec![0; usize::from(partitions)],
             row_bytes: 2 + table.columns.iter().map(|column| fixed_bytes(column.kind)).sum::<usize>(),
             bytes: 0,
+            old: (0, 0),
             scratch: Vec::new(),
             limits: RequestLimits {
                 // Offsets of a text column and row numbers have 32 bits.
@@ -158,10 +161,31 @@ impl PartitionedRows {
         self.register(weight, changes, text_bytes)
     }
 
-    /// Adds the removal of the row that the last one replaces, if that had another key.
+    /// Adds the old row of an update in a table without versions. `push_new` adds the new one.
+    pub fn push_old(&mut self, before: &impl RowCells) -> Result<(), AddRowError> {
+        let text_bytes = self.push_cells(before)?;
+        self.old = (self.old.0 + 1, self.old.1 + self.row_bytes + text_bytes);
+        self.register(-1, 0, text_bytes)
+    }
+
+    /// If the old row has another key, it is a removal.
+    pub fn push_new(&mut self, cells: &impl RowCells) -> Result<(), AddRowError> {
+        let row = self.row_partitions.len();
+        self.push(cells, 1, 1)?;
+        if self.has_key_of_last(row) {
+            self.weights[row - 1] = OLD_ROW;
+        }
+        Ok(())
+    }
+
+    fn has_key_of_last(&self, row: usize) -> bool {
+        self.table.row_key().all(|column| self.columns[column].is_same(row - 1, row))
+    }
+
+    /// In a table with versions: adds the removal of the row that the last one replaces, if that had another key.
     pub fn push_moved(&mut self, before: &impl RowCells) -> Result<(), AddRowError> {
         let (text_bytes, row) = (self.push_cells(before)?, self.row_partitions.len());
-        if self.table.row_key().all(|column| self.columns[column].is_same(row - 1, row)) {
+        if self.has_key_of_last(row) {
             self.columns.iter_mut().for_each(|column| column.truncate(row));
             return Ok(());
         }
@@ -204,10 +228,10 @@ impl PartitionedRows {
         self.row_partitions.push(partition);
         self.changes[usize::from(partition.0)] += changes;
         self.bytes += self.row_bytes + text_bytes;
-        if self.row_partitions.len() as u64 > self.limits.rows {
+        if (self.row_partitions.len() - self.old.0) as u64 > self.limits.rows {
             return Err(AddRowError::TooManyRows(self.limits.rows));
         }
-        if self.bytes > self.limits.decoded_bytes {
+        if self.old.1.max(self.bytes - self.old.1) > self.limits.decoded_bytes {
             return Err(AddRowError::TooManyBytes(self.limits.decoded_bytes));
         }
         Ok(())

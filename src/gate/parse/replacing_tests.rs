@@ -6,17 +6,21 @@ use super::*;
 use crate::model::schema::TableConfig;
 
 fn read(format: BodyFormat, body: &str) -> Result<Parsed, RowError> {
+    read_with(Some("updated_at"), format, body)
+}
+
+fn read_with(version: Option<&str>, format: BodyFormat, body: &str) -> Result<Parsed, RowError> {
     let config: TableConfig = toml::from_str(
         r#"
         name = "orders"
         key = ["id"]
-        version = "updated_at"
         partition_by = "shop"
         time = "paid_at"
         columns = { id = "int", shop = "text", amount = "int", paid_at = "timestamp", updated_at = "timestamp" }
         "#,
     )
     .expect("a table");
+    let config = TableConfig { version: version.map(str::to_owned), ..config };
     let table = Arc::new(Table::new(&config).expect("a consistent table"));
     let limits = RequestLimits { row_bytes: 4_096, rows: 100, decoded_bytes: 1 << 20 };
     let mode = PushMode::Replace { latest: 1_800_000_000_000_000 };
@@ -41,7 +45,7 @@ fn a_removal_needs_the_key_alone_and_an_update_is_a_row() {
 }
 
 #[test]
-fn the_row_before_is_removed_only_where_it_has_another_key() {
+fn with_versions_the_row_before_is_removed_only_where_it_has_another_key() {
     let moved = r#"{"_op":"update","_before":{"id":1,"shop":"a","updated_at":"2026-11-01"},"id":1,"shop":"b","updated_at":"2026-11-22"}"#;
     // With the version of the row that takes its place.
     assert_eq!(rows(BodyFormat::Ndjson, moved), ["1|b|~|~|2026-11-22T00:00:00|1", "1|a|~|~|2026-11-22T00:00:00|-1"]);
@@ -59,4 +63,15 @@ fn rows_without_their_version_or_with_one_of_next_year_are_refused_with_the_line
     assert!(ahead.message.contains("no later row could replace this one"), "{ahead}");
     let lacking = [error(BodyFormat::Csv, "id,shop\n1,a\n"), error(BodyFormat::Ndjson, r#"{"id":1,"shop":"a"}"#)];
     assert!(lacking.iter().all(|error| error.column.as_deref() == Some("updated_at")), "{lacking:?}");
+}
+
+#[test]
+fn without_versions_an_update_keeps_its_old_row_and_is_one_row_for_the_limit() {
+    let update = |shop| {
+        format!(r#"{{"_op":"update","_before":{{"id":1,"shop":"a","amount":5}},"id":1,"shop":"{shop}","amount":7}}"#)
+    };
+    let read = |lines: &[String]| read_with(None, BodyFormat::Ndjson, &lines.join("\n"));
+    let parsed = read(&[update("a"), update("b")]).expect("the rows are good");
+    assert_eq!(show_rows(&parsed.parts[0].rows), ["1|a|5|~|~|-2", "1|a|7|~|~|1", "1|a|5|~|~|-1", "1|b|7|~|~|1"]);
+    assert_eq!([100, 101].map(|count| read(&vec![update("a"); count]).ok().map(|it| it.changes)), [Some(100), None]);
 }

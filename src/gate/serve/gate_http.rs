@@ -28,7 +28,7 @@ use crate::gate::parse::row_reader::{Parsed, RowReader};
 use crate::gate::settings::Settings;
 use crate::model::arrival::{Arrival, with_arrival};
 use crate::model::id::PartitionId;
-use crate::model::rows::{Compression, encode_rows};
+use crate::model::rows::{Compression, encode_rows, without_old_rows};
 use crate::model::schema::{Table, TableConfig};
 use crate::model::token::IngestToken;
 use crate::runtime::byte_budget::{ByteBudget, ByteReservation};
@@ -301,7 +301,7 @@ fn encode(part: PartitionRows, replaces: bool, as_of: Option<Arrival>) -> Encode
     EncodedPart {
         partition: part.partition,
         changes: part.changes,
-        rows: part.rows.num_rows() as u32,
+        rows: without_old_rows(&part.rows) as u32,
         weighted: part.weighted,
         replaces,
         hours: part.hours,

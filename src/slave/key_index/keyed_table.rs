@@ -3,7 +3,7 @@
 //! Invariant: rows stay in memory until a run in the store has them. Only runs that follow one another are merged, so the latest one that has
 //! a key has the row that counts.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, Int64Array, RecordBatch, UInt32Array};
@@ -14,10 +14,11 @@ use arrow::row::{RowConverter, SortField};
 
 use super::deferred_rows::DeferredRows;
 use super::latest_file::LatestFile;
-use super::latest_rows::{FoundRows, LatestRun, LatestRunJob, RowState, WantedBlock, WantedRows};
+use super::latest_rows::{FoundRows, LatestRun, LatestRunJob, RowState, WantedBlock, WantedRows, with_states};
+use super::logged_keys::{self, LoggedKeys};
 use super::recent_rows::{RecentRow, RecentRows};
 use super::row_key::KeyHash;
-use super::upsert_batch::{Replaced, UpsertBatch, rank, version};
+use super::upsert_batch::{CountedRows, UpsertBatch, rank, version};
 use crate::model::id::Key;
 use crate::model::rows::body_schema;
 use crate::model::schema::Table;
@@ -40,6 +41,8 @@ pub struct KeyedTable {
     unknown: HashSet<KeyHash>,
     /// Why some rows are lost.
     pub lost: Option<String>,
+    /// For each partition key, how many of its rows are in doubt.
+    pub doubts: BTreeMap<Key, u64>,
 }
 
 /// The places that have rows in memory.
@@ -50,9 +53,16 @@ enum Origin {
     Read,
 }
 
+const ORIGINS: [Origin; 3] = [Origin::Recent, Origin::Writing, Origin::Read];
+
 impl KeyedTable {
-    pub fn restore((recent, deferred): (RecentRows, DeferredRows), runs: Vec<LatestRun>, lost: Option<String>) -> Self {
-        Self { recent, tree: RunTree::new(runs), deferred, lost, ..Self::default() }
+    pub fn restore(
+        (recent, deferred): (RecentRows, DeferredRows),
+        runs: Vec<LatestRun>,
+        lost: Option<String>,
+        doubts: BTreeMap<Key, u64>,
+    ) -> Self {
+        Self { recent, tree: RunTree::new(runs), deferred, lost, doubts, ..Self::default() }
     }
 
     /// The rows that are in no run.
@@ -77,6 +87,7 @@ impl KeyedTable {
         let kept = rows_file::without_keys(table, &self.recent.sorted(table), keys);
         self.recent = RecentRows::of(table, &kept.expect("it has the table's columns"));
         self.deferred.erase(table, keys);
+        self.doubts.retain(|key, _| !keys.contains(key));
     }
 
     // --- rows ---
@@ -89,12 +100,16 @@ impl KeyedTable {
         recent.or_else(written).or_else(|| Some((Origin::Read, self.read.get(key)?)))
     }
 
-    fn rows(&self, origin: Origin) -> &[RecordBatch] {
+    fn memory(&self, origin: Origin) -> Option<&RecentRows> {
         match origin {
-            Origin::Recent => self.recent.batches(),
-            Origin::Writing => self.tree.writing().map_or(&[], |writing| writing.batches()),
-            Origin::Read => self.read.batches(),
+            Origin::Recent => Some(&self.recent),
+            Origin::Writing => self.tree.writing().map(|writing| &**writing),
+            Origin::Read => Some(&self.read),
         }
+    }
+
+    fn rows(&self, origin: Origin) -> &[RecordBatch] {
+        self.memory(origin).map_or(&[], RecentRows::batches)
     }
 
     /// As `KeyIndex::find_unread`; gives the rows.
@@ -132,7 +147,49 @@ impl KeyedTable {
         (self.read, self.absent, self.unknown) = Default::default();
     }
 
-    pub fn apply(&mut self, batch: &UpsertBatch) -> Replaced {
+    pub fn apply(&mut self, batch: UpsertBatch) -> Vec<CountedRows> {
+        let Some(is_logged) = self.logged_rows(&batch) else { return vec![self.replace(batch)] };
+        let (plain, logged) = batch.split(&is_logged);
+        let keys = is_logged.values().set_indices().map(|row| batch.hashes[row]).collect();
+        vec![self.log(&batch.table, &keys, &logged), self.replace(plain)]
+    }
+
+    /// Marks the rows whose keys have a change log, or get one. `None`: there are none. Versions order the rows of a key by themselves.
+    fn logged_rows(&self, batch: &UpsertBatch) -> Option<BooleanArray> {
+        if batch.table.version.is_some() {
+            return None;
+        }
+        let beginning = batch.keys_of_old_rows();
+        if beginning.is_empty() && !ORIGINS.iter().any(|origin| self.memory(*origin).is_some_and(RecentRows::has_logs))
+        {
+            return None;
+        }
+        let has_log = |key: KeyHash| Some(self.memory(self.known(key)?.0)?.has_log(key));
+        let is_logged = batch.hashes.iter().map(|key| beginning.contains(key) || has_log(*key) == Some(true));
+        Some(BooleanArray::new(is_logged.collect(), None)).filter(|is_logged| is_logged.true_count() > 0)
+    }
+
+    /// Adds rows to the change logs of their `keys`.
+    fn log(&mut self, table: &Table, keys: &BTreeSet<KeyHash>, rows: &RecordBatch) -> CountedRows {
+        let with_log = |key: &KeyHash| {
+            let (origin, place) = self.known(*key)?;
+            Some(self.memory(origin)?.with_log(*key, place).map(move |place| (origin, place)))
+        };
+        let places: Vec<(Origin, RecentRow)> = keys.iter().filter_map(with_log).flatten().collect();
+        let known = if places.is_empty() { rows.slice(0, 0) } else { self.gather(&places) };
+        let (states, arrivals) = (places.iter().map(|it| it.1.state), places.iter().map(|it| it.1.arrival));
+        let LoggedKeys { latest, counted, doubts } =
+            logged_keys::apply(table, &with_states(table, known.columns(), states, arrivals), rows);
+        self.recent.add(table, &latest);
+        for (key, is_doubtful) in doubts {
+            let count = self.doubts.remove(&key).unwrap_or(0).saturating_add_signed(if is_doubtful { 1 } else { -1 });
+            self.doubts.extend((count > 0).then_some((key, count)));
+        }
+        CountedRows { rows: counted, encoded: None }
+    }
+
+    /// Of keys without a log, the highest row counts.
+    fn replace(&mut self, batch: UpsertBatch) -> CountedRows {
         let (table, number, is_deleted) = (&batch.table, self.recent.next_batch(), batch.deleted());
         let mut counts = vec![true; batch.hashes.len()];
         // Rows taken back, and those that take their place.
@@ -155,29 +212,32 @@ impl KeyedTable {
                         before.push((origin, place));
                         after.push(row as u32);
                     }
-                    RowState::Uncounted | RowState::Deleted => {}
+                    _ => {}
                 }
             }
             let state = if deleted { RowState::Deleted } else { RowState::Counted };
             self.recent.set(*key, RecentRow { batch: number, row: row as u32, arrival, state });
             counts[row] = !deleted;
         }
-        let replaced = self.difference(batch, counts, &before, &after);
+        let difference = self.difference(&batch, counts, &before, &after);
         self.recent.push(table, &batch.rows);
-        replaced
+        match difference {
+            Some(rows) => CountedRows { rows, encoded: None },
+            None => CountedRows { rows: batch.rows.clone(), encoded: batch.encoded.clone() },
+        }
     }
 
-    /// The rows to count: without those that take the place of equal ones.
+    /// The rows to count: without those that take the place of equal ones. `None`: all of the batch, since its keys are new.
     fn difference(
         &self,
         batch: &UpsertBatch,
         mut counts: Vec<bool>,
         before: &[(Origin, RecentRow)],
         after: &[u32],
-    ) -> Replaced {
+    ) -> Option<RecordBatch> {
         let table = &batch.table;
         if before.is_empty() && counts.iter().all(|counts| *counts) {
-            return Replaced::Nothing;
+            return None;
         }
         let rows = RecordBatch::try_new(table.schema.clone(), batch.rows.columns()[..table.columns.len()].to_vec())
             .expect("it has the table's columns");
@@ -204,18 +264,16 @@ impl KeyedTable {
         let weights = std::iter::repeat_n(-1, taken_back.num_rows()).chain(std::iter::repeat_n(1, added.num_rows()));
         let weights: ArrayRef = Arc::new(Int64Array::from_iter_values(weights));
         let columns = all.columns().iter().cloned().chain([weights]).collect();
-        let rows = RecordBatch::try_new(body_schema(table, true, false), columns).expect("one weight per row");
-        Replaced::Rows(rows)
+        Some(RecordBatch::try_new(body_schema(table, true, false), columns).expect("one weight per row"))
     }
 
     /// The rows at these places.
     fn gather(&self, places: &[(Origin, RecentRow)]) -> RecordBatch {
-        let origins = [Origin::Recent, Origin::Writing, Origin::Read];
-        let starts = origins.map(|origin| {
-            let earlier = origins.into_iter().take_while(|earlier| *earlier != origin);
+        let starts = ORIGINS.map(|origin| {
+            let earlier = ORIGINS.into_iter().take_while(|earlier| *earlier != origin);
             earlier.map(|earlier| self.rows(earlier).len()).sum::<usize>()
         });
-        let batches: Vec<&RecordBatch> = origins.into_iter().flat_map(|origin| self.rows(origin)).collect();
+        let batches: Vec<&RecordBatch> = ORIGINS.into_iter().flat_map(|origin| self.rows(origin)).collect();
         let index = |(origin, place): &(Origin, RecentRow)| {
             (starts[*origin as usize] + place.batch as usize, place.row as usize)
         };

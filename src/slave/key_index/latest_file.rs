@@ -1,6 +1,6 @@
 //! A file with the latest rows of some keys, and how a run of such files is searched. Pure.
 //!
-//! Format: blocks of up to 512 rows in the order of their keys, each in the form of `rows`, with a CRC-32 behind it. Where they begin only
+//! Format: blocks of about 512 rows in the order of their keys, each in the form of `rows`, with a CRC-32 behind it. Where they begin only
 //! the owner knows: its snapshot has the first key of each, and the filter.
 //!
 //! Invariant: whoever asks for a key reads one block of a run, or none.
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::key_filter::KeyFilter;
-use super::latest_rows::latest_schema;
+use super::latest_rows::{latest_schema, parts};
 use super::row_key::{KeyColumns, KeyHash, hash};
 use crate::model::codec::{self, CodecError};
 use crate::model::rows::{Compression, decode_table_rows, encode_rows};
@@ -21,7 +21,7 @@ use crate::model::schema::Table;
 use crate::slave::file_names::KEY_FILE;
 use crate::slave::files::run::{Run, RunFile};
 
-const BLOCK_ROWS: usize = 512;
+const BLOCK_ROWS: usize = if cfg!(test) { 16 } else { 512 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LatestFile {
@@ -56,9 +56,9 @@ impl LatestFile {
     pub fn encode(table: &Table, name: Arc<str>, rows: &RecordBatch) -> (Self, Bytes) {
         let keys = KeyColumns::of(table, rows).all(rows.num_rows());
         let (mut bytes, mut blocks) = (Vec::new(), Vec::new());
-        for from in (0..rows.num_rows()).step_by(BLOCK_ROWS) {
-            blocks.push((keys.get(from).into(), bytes.len() as u32));
-            let mut block = encode_rows(&rows.slice(from, BLOCK_ROWS.min(rows.num_rows() - from)), Compression::Lz4);
+        for part in parts(table, rows, BLOCK_ROWS) {
+            blocks.push((keys.get(part.start).into(), bytes.len() as u32));
+            let mut block = encode_rows(&rows.slice(part.start, part.len()), Compression::Lz4);
             codec::seal(&mut block);
             bytes.extend_from_slice(&block);
         }

@@ -1,6 +1,7 @@
 //! The latest row of each key, as memory (`recent_rows`) and files (`latest_file`) have it, and lookups of such rows. Pure.
 //!
-//! Invariant: files that were made together, a run, have each key once, in order. Of two runs the later one has the later row of a key.
+//! Invariant: files that were made together, a run, have each key once, in order. Of two runs the later one has the later row of a key. A key's
+//! change log follows its row, in the same block of the same file.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,7 +14,7 @@ use super::latest_file::LatestFile;
 use super::recent_rows::RecentRows;
 use super::row_key::KeyHash;
 use crate::model::arrival::Arrival;
-use crate::model::rows::WEIGHT;
+use crate::model::rows::{OLD_ROW, WEIGHT};
 use crate::model::schema::Table;
 use crate::slave::files::run::{Run, RunJob};
 use crate::tiers::TierError;
@@ -29,19 +30,44 @@ pub enum RowState {
     Uncounted,
     /// The row was removed. It is remembered, so that an older one does not come back.
     Deleted,
+    /// Not the latest row, but an entry of the key's change log.
+    Logged(ChangeKind),
+    /// Ends a change log whose cut is doubtful. Its values mean nothing.
+    DoubtfulCut,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ChangeKind {
+    /// What an update says that the row was.
+    OldRow,
+    Removal,
+    Row,
 }
 
 impl RowState {
+    /// Does it belong to the row before it?
+    pub fn is_in_log(self) -> bool {
+        matches!(self, Self::Logged(_) | Self::DoubtfulCut)
+    }
+
     fn weight(self) -> i64 {
         match self {
             Self::Counted => 1,
             Self::Uncounted => 0,
             Self::Deleted => -1,
+            Self::Logged(ChangeKind::OldRow) => OLD_ROW,
+            Self::Logged(ChangeKind::Removal) => -3,
+            Self::Logged(ChangeKind::Row) => 2,
+            Self::DoubtfulCut => -4,
         }
     }
 
-    fn of_weight(weight: i64) -> Self {
+    pub fn of_weight(weight: i64) -> Self {
         match weight {
+            OLD_ROW => Self::Logged(ChangeKind::OldRow),
+            -3 => Self::Logged(ChangeKind::Removal),
+            -4 => Self::DoubtfulCut,
+            2 => Self::Logged(ChangeKind::Row),
             1.. => Self::Counted,
             0 => Self::Uncounted,
             _ => Self::Deleted,
@@ -73,6 +99,21 @@ pub(super) fn states_of(table: &Table, rows: &RecordBatch) -> impl Iterator<Item
     let column = |index: usize| rows.column(table.columns.len() + index).as_primitive::<Int64Type>().values().clone();
     let (states, arrivals) = (column(0), column(1));
     (0..rows.num_rows()).map(move |row| (RowState::of_weight(states[row]), arrivals[row]))
+}
+
+/// For each of such rows: is it an entry of a change log?
+pub(super) fn is_logged(table: &Table, rows: &RecordBatch) -> impl Fn(usize) -> bool + use<> {
+    let states = rows.column(table.columns.len()).as_primitive::<Int64Type>().values().clone();
+    move |row| states.get(row).is_some_and(|state| RowState::of_weight(*state).is_in_log())
+}
+
+/// Cuts such rows into parts of `size`, or of as few more as keep each change log with its key.
+pub(super) fn parts(table: &Table, rows: &RecordBatch, size: usize) -> impl Iterator<Item = Range<usize>> + use<> {
+    let (is_logged, length) = (is_logged(table, rows), rows.num_rows());
+    let part = move |from: usize| {
+        (from < length).then(|| from..(from + size..length).find(|row| !is_logged(*row)).unwrap_or(length))
+    };
+    std::iter::successors(part(0), move |before| part(before.end))
 }
 
 pub type LatestRun = Run<LatestFile>;

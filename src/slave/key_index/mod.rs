@@ -4,13 +4,16 @@
 //! old one is taken back, and the new one is added. What comes after this, metrics and archive, only sees rows with weights.
 //!
 //! Invariant: of the rows with one key the highest counts, by version, removal, arrival. That is a maximum: neither order nor repetition
-//! matters. A row is decided only once all is known of its key; until then it is deferred.
+//! matters. A row is decided only once all is known of its key; until then it is deferred. Without versions, a key whose changes carry
+//! their old rows has a `change_log`, which decides in place of the maximum.
 
+mod change_log;
 mod deferred_rows;
 pub mod key_filter;
 mod keyed_table;
 pub mod latest_file;
 pub mod latest_rows;
+mod logged_keys;
 pub mod recent_rows;
 pub mod row_key;
 pub mod run_merge;
@@ -39,10 +42,11 @@ use keyed_table::KeyedTable;
 use latest_file::LatestFile;
 use latest_rows::{FoundRows, LatestRun, LatestRunJob, WantedRows, latest_schema};
 use recent_rows::RecentRows;
-pub use upsert_batch::{Replaced, UpsertBatch};
+pub use upsert_batch::{CountedRows, UpsertBatch};
 
 /// Deferred rows may need this many times `archive_memory`. Then counting waits.
 const DEFERRED_FACTOR: usize = 8;
+const IN_DOUBT: &str = "the changes of some rows came out of order, and do not fit together; send those that are missing, or the rows as they are now";
 
 #[derive(Debug, Default)]
 pub struct KeyIndex {
@@ -90,6 +94,10 @@ struct TableSnapshot {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct DeferredSnapshot(BTreeMap<Arc<str>, StoredDeferred>);
 
+/// The stored form of the numbers of rows that are in doubt, by table and partition key.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct DoubtsSnapshot(BTreeMap<Arc<str>, BTreeMap<Key, u64>>);
+
 /// Batches in the form of `rows`, and their partition keys.
 type StoredDeferred = (Vec<Vec<u8>>, BTreeSet<Key>);
 
@@ -113,14 +121,13 @@ impl KeyIndex {
         }
     }
 
-    /// Defers the unread rows of a batch, and decides about the others. Gives those, and what to count for them.
-    pub fn apply(&mut self, batch: UpsertBatch) -> (UpsertBatch, Replaced) {
+    /// Defers the unread rows of a batch, and decides about the others. Gives what to count for those.
+    pub fn apply(&mut self, batch: UpsertBatch) -> Vec<CountedRows> {
         let keyed = self.tables.entry(batch.table.name.clone()).or_default();
         let (batch, unread) = batch.without_unread();
         unread.iter().for_each(|rows| keyed.deferred.push(&batch.table, rows));
         keyed.deferred.settle();
-        let replaced = keyed.apply(&batch);
-        (batch, replaced)
+        keyed.apply(batch)
     }
 
     // --- lookups ---
@@ -206,7 +213,7 @@ impl KeyIndex {
         self.tables.values_mut().for_each(|table| table.tree.retry_now());
     }
 
-    /// What answers lack: rows that are deferred, and earlier rows that are lost.
+    /// What answers lack: rows that are deferred or in doubt, and earlier rows that are lost.
     pub fn missing(&self) -> impl Iterator<Item = Missing> {
         self.tables.iter().flat_map(|(name, table)| {
             let keys = table.deferred.keys();
@@ -215,7 +222,9 @@ impl KeyIndex {
                 let reason = format!("part of the key index is lost, so updated rows may count twice: {why}");
                 Missing::of_table(name, None, None, reason)
             });
-            deferred.into_iter().chain(lost)
+            let keys = table.doubts.keys();
+            let doubts = (keys.len() > 0).then(|| Missing::of_table(name, None, None, IN_DOUBT).only_of(keys));
+            deferred.into_iter().chain(doubts).chain(lost)
         })
     }
 
@@ -311,8 +320,8 @@ impl KeyIndex {
 
     // --- snapshots ---
 
-    pub fn snapshot(&self, catalog: &Catalog) -> (KeyIndexSnapshot, DeferredSnapshot) {
-        let (mut tables, mut all_deferred) = (Vec::new(), BTreeMap::new());
+    pub fn snapshot(&self, catalog: &Catalog) -> (KeyIndexSnapshot, DeferredSnapshot, DoubtsSnapshot) {
+        let (mut tables, mut all_deferred, mut doubts) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
         for table in catalog.tables() {
             let Some(keyed) = self.tables.get(&table.name) else { continue };
             let recent = encode_rows(&keyed.recent().sorted(table), Compression::Lz4);
@@ -320,14 +329,15 @@ impl KeyIndex {
             tables.push(TableSnapshot { table: table.name.clone(), recent: recent.into(), runs, lost });
             let deferred = keyed.deferred.batches().map(|rows| encode_rows(rows, Compression::Lz4)).collect();
             all_deferred.insert(table.name.clone(), (deferred, keyed.deferred.keys().clone()));
+            doubts.insert(table.name.clone(), keyed.doubts.clone());
         }
-        (KeyIndexSnapshot(tables), DeferredSnapshot(all_deferred))
+        (KeyIndexSnapshot(tables), DeferredSnapshot(all_deferred), DoubtsSnapshot(doubts))
     }
 
     /// Gives also the files of tables that are not defined any more. `None`: its rows cannot be read.
     pub fn restore(
         catalog: &Catalog,
-        (snapshot, mut deferred): (KeyIndexSnapshot, DeferredSnapshot),
+        (snapshot, mut deferred, mut doubts): (KeyIndexSnapshot, DeferredSnapshot, DoubtsSnapshot),
     ) -> Option<(Self, Vec<Arc<str>>)> {
         let (mut tables, mut unneeded) = (BTreeMap::new(), Vec::new());
         for TableSnapshot { table: name, recent, runs, lost } in snapshot.0 {
@@ -340,7 +350,8 @@ impl KeyIndex {
             let batches: Vec<_> = batches.into_iter().map(|rows| decode(rows.into())).collect::<Option<_>>()?;
             let (recent, deferred) =
                 (RecentRows::of(table, &decode(recent)?), DeferredRows::restore(table, &batches, keys));
-            tables.insert(name, KeyedTable::restore((recent, deferred), runs, lost));
+            let doubts = doubts.0.remove(&name).unwrap_or_default();
+            tables.insert(name, KeyedTable::restore((recent, deferred), runs, lost, doubts));
         }
         let index = Self { tables, ..Self::default() };
         Some((Self { doubtful: index.tables_with_deferred(), ..index }, unneeded))

@@ -17,13 +17,16 @@ use crate::model::schema::Table;
 const SMALL: usize = 256;
 /// So many small batches are joined.
 const JOINED: usize = 64;
-/// Memory for a key, and for a batch without its values.
+/// Memory for a key, an entry of its log, and a batch, each without its values.
 const KEY_BYTES: usize = 64;
+const ENTRY_BYTES: usize = 48;
 const BATCH_BYTES: usize = 1_024;
 
 #[derive(Debug, Clone, Default)]
 pub struct RecentRows {
     places: HashMap<KeyHash, RecentRow, BuildHasherDefault<Hashed>>,
+    /// Of the keys that have a change log: its entries, which stand behind their row.
+    logs: HashMap<KeyHash, Vec<(RowState, Arrival)>, BuildHasherDefault<Hashed>>,
     /// With the table's columns.
     batches: Vec<RecordBatch>,
     bytes: usize,
@@ -76,7 +79,26 @@ impl RecentRows {
         self.places.get(&key).copied()
     }
 
-    /// Replaces the row of a key.
+    pub fn has_logs(&self) -> bool {
+        !self.logs.is_empty()
+    }
+
+    pub fn has_log(&self, key: KeyHash) -> bool {
+        self.logs.contains_key(&key)
+    }
+
+    /// The row of a key, then the entries of its change log.
+    pub fn with_log(&self, key: KeyHash, first: RecentRow) -> impl Iterator<Item = RecentRow> {
+        let entries = self.logs.get(&key).into_iter().flatten().zip(first.row + 1..);
+        [first].into_iter().chain(entries.map(move |(&(state, arrival), row)| RecentRow {
+            row,
+            state,
+            arrival,
+            ..first
+        }))
+    }
+
+    /// Replaces the row of a key that has no log.
     #[inline]
     pub fn set(&mut self, key: KeyHash, place: RecentRow) {
         if self.places.insert(key, place).is_none() {
@@ -138,9 +160,10 @@ impl RecentRows {
             first[..key.len().min(8)].copy_from_slice(&key[..key.len().min(8)]);
             u64::from_be_bytes(first)
         };
-        let mut places: Vec<(u64, &RecentRow)> = self.places.values().map(|place| (first(place), place)).collect();
-        places.sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| key(one.1).cmp(key(other.1))));
-        let places: Vec<&RecentRow> = places.into_iter().map(|(_, place)| place).collect();
+        let mut order: Vec<_> = self.places.iter().map(|(hash, place)| (first(place), place, hash)).collect();
+        order.sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| key(one.1).cmp(key(other.1))));
+        let mut places: Vec<RecentRow> = Vec::with_capacity(order.len());
+        order.into_iter().for_each(|(_, place, hash)| places.extend(self.with_log(*hash, *place)));
         let indexes: Vec<(usize, usize)> =
             places.iter().map(|place| (place.batch as usize, place.row as usize)).collect();
         let batches: Vec<&RecordBatch> = self.batches.iter().collect();
@@ -155,19 +178,33 @@ impl RecentRows {
     /// The inverse of `sorted`.
     pub fn of(table: &Table, rows: &RecordBatch) -> Self {
         let mut recent = Self::default();
-        let (columns, mut key) = (KeyColumns::of(table, rows), Vec::new());
+        recent.add(table, rows);
+        recent
+    }
+
+    /// Replaces what is known of these keys. `rows`: as `latest_schema` describes them.
+    pub fn add(&mut self, table: &Table, rows: &RecordBatch) {
+        let (columns, mut key, batch) = (KeyColumns::of(table, rows), Vec::new(), self.next_batch());
         for (row, (state, arrival)) in states_of(table, rows).enumerate() {
             columns.write(row, &mut key);
-            recent.set(hash(&key), RecentRow { batch: 0, row: row as u32, arrival, state });
+            let key = hash(&key);
+            if state.is_in_log() {
+                self.logs.entry(key).or_default().push((state, arrival));
+                self.bytes += ENTRY_BYTES;
+            } else {
+                self.logs.remove(&key);
+                self.set(key, RecentRow { batch, row: row as u32, arrival, state });
+            }
         }
-        recent.push(table, rows);
-        recent
+        self.push(table, rows);
     }
 
     /// Adds the rows of a later one.
     pub fn extend(&mut self, later: &Self) {
         let before = self.next_batch();
         self.batches.extend(later.batches.iter().cloned());
+        later.places.keys().for_each(|key| drop(self.logs.remove(key)));
+        self.logs.extend(later.logs.clone());
         let places = later.places.iter();
         places.for_each(|(key, place)| self.set(*key, RecentRow { batch: place.batch + before, ..*place }));
         self.bytes += later.bytes - later.len() * KEY_BYTES;

@@ -6,7 +6,7 @@
 //! Invariant: the order of bytes is the order of values, on every platform and in every release. So rows that were made one after the other
 //! stand side by side in files.
 
-use std::cmp::Ordering;
+use std::ops::Range;
 
 use arrow::array::{Array, AsArray, BooleanArray, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Date32Type, Decimal128Type, Float64Type, Int64Type, TimestampMicrosecondType};
@@ -111,18 +111,14 @@ impl Keys {
         &self.bytes[row.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[row]]
     }
 
-    /// The row with this key, if the rows are in the order of their keys.
-    pub fn find(&self, key: &[u8]) -> Option<usize> {
+    /// The rows with this key, if the rows are in the order of their keys.
+    pub fn find(&self, key: &[u8]) -> Range<usize> {
         let (mut from, mut to) = (0, self.len());
         while from < to {
             let middle = from.midpoint(to);
-            match self.get(middle).cmp(key) {
-                Ordering::Less => from = middle + 1,
-                Ordering::Equal => return Some(middle),
-                Ordering::Greater => to = middle,
-            }
+            if self.get(middle) < key { from = middle + 1 } else { to = middle }
         }
-        None
+        from..(from..self.len()).find(|row| self.get(*row) != key).unwrap_or(self.len())
     }
 }
 
@@ -169,10 +165,10 @@ mod tests {
                 prop_assert_eq!(keys.get(row - 1).cmp(keys.get(row)), order(&rows[row - 1], &rows[row]));
             }
             for row in 0..rows.len() {
-                let found = keys.find(keys.get(row)).expect("it is there");
-                prop_assert_eq!(keys.get(found), keys.get(row));
+                let same: Vec<usize> = (0..rows.len()).filter(|other| keys.get(*other) == keys.get(row)).collect();
+                prop_assert_eq!(Vec::from_iter(keys.find(keys.get(row))), same);
             }
-            prop_assert_eq!(keys.find(b"~"), None);
+            prop_assert!(keys.find(b"~").is_empty());
         }
     }
 }

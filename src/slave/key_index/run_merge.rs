@@ -10,13 +10,13 @@ use arrow::compute::{concat_batches, take_record_batch};
 use arrow::error::ArrowError;
 
 use super::latest_file::LatestFile;
-use super::latest_rows::{LatestRun, latest_schema};
+use super::latest_rows::{LatestRun, is_logged, latest_schema, parts};
 use super::row_key::{KeyColumns, Keys};
 use crate::model::id::Key;
 use crate::model::schema::Table;
 use crate::tiers::archive::rows_file;
 
-/// Rows of one file, at most.
+/// Rows of one file, about.
 const FILE_ROWS: usize = if cfg!(test) { 50 } else { 32_768 };
 
 pub struct RunMerge {
@@ -89,7 +89,7 @@ impl RunMerge {
         Ok(true)
     }
 
-    /// The latest row of each key; later parts have later rows.
+    /// The latest row of each key, with its change log; later parts have later rows.
     fn latest_of(&self, parts: &[RecordBatch]) -> Result<RecordBatch, ArrowError> {
         let rows = concat_batches(&latest_schema(&self.table), parts)?;
         let keys = KeyColumns::of(&self.table, &rows).all(rows.num_rows());
@@ -97,27 +97,28 @@ impl RunMerge {
         // Stable, so that of equal keys the later row stands last.
         order.sort_by(|one, other| keys.get(*one as usize).cmp(keys.get(*other as usize)));
         let same = |one: &u32, other: &u32| keys.get(*one as usize) == keys.get(*other as usize);
-        let latest = order.chunk_by(same).filter_map(|same| same.last().copied());
+        let is_logged = is_logged(&self.table, &rows);
+        let from = |same: &[u32]| same.iter().rposition(|row| !is_logged(*row as usize)).unwrap_or(0);
+        let latest = order.chunk_by(same).flat_map(|same| &same[from(same)..]).copied();
         let rows = take_record_batch(&rows, &latest.collect::<UInt32Array>())?;
         rows_file::without_keys(&self.table, &rows, &self.deleted_keys)
     }
 
     /// The rows of files that can be written. `is_last`: also the rest, which fills none.
     pub fn take_files(&mut self, is_last: bool) -> Result<Vec<RecordBatch>, ArrowError> {
-        let whole = self.merged_rows / FILE_ROWS * FILE_ROWS;
-        let rows = if is_last { self.merged_rows } else { whole };
-        if rows == 0 {
+        if self.merged_rows < if is_last { 1 } else { FILE_ROWS } {
             return Ok(Vec::new());
         }
         let all = concat_batches(&latest_schema(&self.table), &std::mem::take(&mut self.merged))?;
-        self.merged_rows -= rows;
-        self.merged.push(all.slice(rows, self.merged_rows));
-        Ok(files(&all.slice(0, rows)).collect())
+        let mut files = files(&self.table, &all);
+        let rest = files.pop_if(|rest| !is_last && rest.num_rows() < FILE_ROWS);
+        self.merged_rows = rest.as_ref().map_or(0, RecordBatch::num_rows);
+        self.merged.extend(rest);
+        Ok(files)
     }
 }
 
 /// Cuts rows into files.
-pub fn files(rows: &RecordBatch) -> impl Iterator<Item = RecordBatch> {
-    let length = rows.num_rows();
-    (0..length).step_by(FILE_ROWS).map(move |from| rows.slice(from, FILE_ROWS.min(length - from)))
+pub fn files(table: &Table, rows: &RecordBatch) -> Vec<RecordBatch> {
+    parts(table, rows, FILE_ROWS).map(|part| rows.slice(part.start, part.len())).collect()
 }

@@ -34,7 +34,7 @@ pub async fn make(access: &FileAccess<'_, impl Compute>, job: LatestRunJob) -> R
             let of = table.clone();
             let sorted = move || rows_file::without_keys(&of, &recent.sorted(&of), &deleted_keys);
             let rows = access.compute.run(sorted).await.map_err(failed)?;
-            write(access, (&mut run, &name), &table, files(&rows).collect()).await?;
+            write(access, (&mut run, &name), &table, files(&table, &rows)).await?;
         }
         // Removals are kept in any case: rows may come late.
         RunContent::Runs { runs, .. } => {
@@ -101,8 +101,9 @@ impl Search {
         match bytes.and_then(|bytes| decode(bytes).map_err(|error| FileError::unreadable(&block.file, error))) {
             Ok(rows) => {
                 let all = KeyColumns::of(table, &rows).all(rows.num_rows());
-                let found = block.keys.iter().filter_map(|(hash, key)| Some((*hash, all.find(key)? as u32)));
-                let places: UInt32Array = found.filter(|(hash, _)| self.decided.insert(*hash)).map(|it| it.1).collect();
+                let found = block.keys.iter().map(|(hash, key)| (*hash, all.find(key)));
+                let found = found.filter(|(hash, rows)| !rows.is_empty() && self.decided.insert(*hash));
+                let places: UInt32Array = found.flat_map(|(_, rows)| rows).map(|row| row as u32).collect();
                 self.found.rows.push(take_record_batch(&rows, &places).expect("they are in the block"));
             }
             Err(error) => {

@@ -11,7 +11,7 @@ use crate::model::arrival::with_arrival;
 use crate::model::batch::{Batch, BatchHeader, BatchTime};
 use crate::model::id::{Epoch, PartitionId, SourceId};
 use crate::model::position::{Position, Span};
-use crate::model::rows::{WEIGHT, body_schema};
+use crate::model::rows::{OLD_ROW, WEIGHT, body_schema, without_old_rows};
 use crate::model::schema::TableConfig;
 use crate::model::units::Millis;
 use crate::model::window::Calendar;
@@ -21,17 +21,17 @@ use crate::tiers::cold::PartitionFiles;
 const PARTITION: PartitionId = PartitionId(1);
 const BACKOFF: Backoff = Backoff { first: Millis(1), most: Millis(1) };
 
-fn catalog() -> Catalog {
-    let config: TableConfig = toml::from_str(
-        "name = 'orders'\nkey = ['id']\nversion = 'version'\npartition_by = 'shop'\ntime = 'at'\n\
-         columns = { id = 'text', shop = 'int', version = 'int', amount = 'int', at = 'timestamp' }",
-    )
+fn catalog(version: &str) -> Catalog {
+    let config: TableConfig = toml::from_str(&format!(
+        "name = 'orders'\nkey = ['id']\n{version}\npartition_by = 'shop'\ntime = 'at'\n\
+         columns = {{ id = 'text', shop = 'int', version = 'int', amount = 'int', at = 'timestamp' }}",
+    ))
     .expect("a table");
     Catalog::new(&[config], &[], Calendar::utc()).expect("a catalog")
 }
 
-/// Id, shop, version, amount, and whether the row is there or removed.
-type Row = (u8, i64, Option<i64>, i64, bool);
+/// Id, shop, version, amount, and weight.
+type Row = (u8, i64, Option<i64>, i64, i64);
 
 fn batch(table: &Table, rows: &[Row], arrival: i64) -> Batch {
     let columns: Vec<ArrayRef> = vec![
@@ -40,7 +40,7 @@ fn batch(table: &Table, rows: &[Row], arrival: i64) -> Batch {
         Arc::new(rows.iter().map(|row| row.2).collect::<Int64Array>()),
         Arc::new(Int64Array::from_iter_values(rows.iter().map(|row| row.3))),
         Arc::new(TimestampMicrosecondArray::from(vec![None; rows.len()])),
-        Arc::new(Int64Array::from_iter_values(rows.iter().map(|row| if row.4 { 1 } else { -1 }))),
+        Arc::new(Int64Array::from_iter_values(rows.iter().map(|row| row.4))),
     ];
     let rows = RecordBatch::try_new(body_schema(table, true, false), columns).expect("columns of the table");
     let header = BatchHeader {
@@ -48,7 +48,7 @@ fn batch(table: &Table, rows: &[Row], arrival: i64) -> Batch {
         span: Span::new(Position::ZERO, Position(rows.num_rows() as u128)),
         table: table.name.clone(),
         schema: table.upsert_fingerprint.expect("it has a key"),
-        rows: rows.num_rows() as u32,
+        rows: without_old_rows(&rows) as u32,
         weighted: true,
         positioned: false,
         time: BatchTime::Unknown,
@@ -64,7 +64,7 @@ struct World {
     hidden: Option<(Arc<str>, Bytes)>,
     key_index: KeyIndex,
     /// The sum of all rows to count.
-    counted: BTreeMap<(String, i64, i64), i64>,
+    counted: Counted,
     now_ms: i64,
     epoch: Epoch,
     names: FileNames,
@@ -72,7 +72,10 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let catalog = catalog();
+        Self::of(catalog("version = 'version'"))
+    }
+
+    fn of(catalog: Catalog) -> Self {
         let store = Store::new();
         let (key_index, names) = (KeyIndex::default(), FileNames::new(1));
         Self { catalog, store, hidden: None, key_index, counted: BTreeMap::new(), now_ms: 0, epoch: 1, names }
@@ -115,11 +118,11 @@ impl World {
     }
 
     fn apply(&mut self, upsert: UpsertBatch) {
-        let rows = match self.key_index.apply(upsert) {
-            (upsert, Replaced::Nothing) => upsert.rows,
-            (_, Replaced::Rows(rows)) => rows,
-        };
+        self.key_index.apply(upsert).iter().for_each(|counted| self.add(&counted.rows));
         self.key_index.forget_read();
+    }
+
+    fn add(&mut self, rows: &RecordBatch) {
         let int = |column: usize, row: usize| rows.column(column).as_primitive::<Int64Type>().value(row);
         let weights = rows.column_by_name(WEIGHT).expect("a weight").as_primitive::<Int64Type>();
         for row in 0..rows.num_rows() {
@@ -155,6 +158,28 @@ impl World {
         }
     }
 
+    fn step(&mut self, kind: u8, which: prop::sample::Index, batches: &[(Vec<Row>, i64)]) {
+        match kind {
+            0..=4 => {
+                let (rows, arrival) = which.get(batches);
+                self.count(rows, *arrival);
+            }
+            5 => self.store.is_away ^= true,
+            6 | 7 => self.make_runs(&Arc::default()),
+            8 => self.hide_or_return(which),
+            9 | 10 => drop(self.count_deferred()),
+            _ => self.restart(),
+        }
+    }
+
+    fn recover(&mut self) {
+        self.store.is_away = false;
+        if let Some((name, bytes)) = self.hidden.take() {
+            now(self.store.put_file(PARTITION, name, bytes)).expect("it is in memory");
+        }
+        while self.count_deferred() {}
+    }
+
     /// Another owner goes on from what this one has saved.
     fn restart(&mut self) {
         let saved = crate::model::codec::encode(&self.key_index.snapshot(&self.catalog));
@@ -165,10 +190,11 @@ impl World {
     }
 }
 
-fn truth(batches: &[(Vec<Row>, i64)]) -> BTreeMap<(String, i64, i64), i64> {
+fn truth(batches: &[(Vec<Row>, i64)]) -> Counted {
     let mut latest = BTreeMap::new();
     for (rows, arrival) in batches {
-        for (index, (id, shop, version, amount, is_there)) in rows.iter().enumerate() {
+        for (index, (id, shop, version, amount, weight)) in rows.iter().enumerate() {
+            let is_there = &(*weight > 0);
             let rank = (*version, version.is_some() && !is_there, arrival + index as i64);
             let known = latest.entry((*id, *shop)).or_insert((rank, *amount, *is_there));
             if rank > known.0 {
@@ -182,7 +208,28 @@ fn truth(batches: &[(Vec<Row>, i64)]) -> BTreeMap<(String, i64, i64), i64> {
 
 fn rows() -> impl Strategy<Value = Vec<Row>> {
     let version = prop::option::of(0i64..4);
-    prop::collection::vec((any::<u8>(), 0i64..2, version, 0i64..3, prop::bool::weighted(0.8)), 1..40)
+    prop::collection::vec((any::<u8>(), 0i64..2, version, 0i64..3, prop_oneof![4 => Just(1), 1 => Just(-1)]), 1..40)
+}
+
+type Counted = BTreeMap<(String, i64, i64), i64>;
+
+/// Orders whose amounts grow, and of which some are removed: the changes in random order, and the rows in the end.
+fn whole_changes() -> impl Strategy<Value = (Vec<Vec<Row>>, Counted)> {
+    prop::collection::vec((0i64..12, prop::bool::weighted(0.3)), 1..40).prop_flat_map(|orders| {
+        const OTHER: Row = (255, 0, None, 0, 1);
+        let (mut changes, mut ends) = (vec![vec![OTHER]], Counted::from([(("order 255".into(), 0, 0), 1)]));
+        for (id, (updates, is_removed)) in (0u8..).zip(orders) {
+            let row = |amount, weight| (id, i64::from(id % 2), None, amount, weight);
+            changes.push(vec![row(0, 1)]);
+            changes.extend((0..updates).map(|amount| vec![row(amount, OLD_ROW), row(amount + 1, 1)]));
+            match is_removed {
+                // Another key's row keeps it from being the first half of an update.
+                true => changes.push(vec![row(updates, -1), OTHER]),
+                false => drop(ends.insert((format!("order {id}"), i64::from(id % 2), updates), 1)),
+            }
+        }
+        (Just(changes).prop_shuffle(), Just(ends))
+    })
 }
 
 proptest! {
@@ -197,36 +244,42 @@ proptest! {
         let batches: Vec<_> = batches.into_iter().enumerate().map(|(number, (rows, at))| (rows, at * 100_000 + number as i64 * 1_000)).collect();
         let (mut world, none) = (World::new(), Arc::default());
         for (kind, which) in steps {
-            match kind {
-                0..=4 => {
-                    let (rows, arrival) = which.get(&batches);
-                    world.count(rows, *arrival);
-                }
-                5 => world.store.is_away ^= true,
-                6 | 7 => world.make_runs(&none),
-                8 => world.hide_or_return(which),
-                9 | 10 => drop(world.count_deferred()),
-                _ => world.restart(),
-            }
+            world.step(kind, which, &batches);
         }
         batches.iter().rev().for_each(|(rows, arrival)| world.count(rows, *arrival));
         prop_assert!(world.key_index.missing().next().is_some() || world.counted == truth(&batches), "it says exact");
-        world.store.is_away = false;
-        if let Some((name, bytes)) = world.hidden.take() {
-            now(world.store.put_file(PARTITION, name, bytes)).expect("it is in memory");
-        }
-        while world.count_deferred() {}
+        world.recover();
         prop_assert_eq!(world.key_index.missing().count(), 0);
         prop_assert_eq!(&world.counted, &truth(&batches));
         (0..20).for_each(|_| world.make_runs(&none));
         batches.iter().for_each(|(rows, arrival)| world.count(rows, *arrival));
         prop_assert_eq!(&world.counted, &truth(&batches), "all came again");
     }
+
+    #[test]
+    fn whole_changes_count_in_whatever_order_they_come_and_are_counted(
+        (changes, ends) in whole_changes(),
+        size in 1usize..20,
+        steps in prop::collection::vec((0u8..12, any::<prop::sample::Index>()), 40..120),
+    ) {
+        let batches: Vec<_> = changes.chunks(size).zip(0..).map(|(changes, at)| (changes.concat(), at * 100)).collect();
+        let mut world = World::of(catalog(""));
+        steps.into_iter().for_each(|(kind, which)| world.step(kind, which, &batches));
+        for _ in 0..2 {
+            for (rows, arrival) in batches.iter().rev() {
+                world.count(rows, *arrival);
+                world.make_runs(&Arc::default());
+            }
+            world.recover();
+            prop_assert_eq!(&world.counted, &ends);
+            prop_assert_eq!(world.key_index.missing().count(), 0);
+        }
+    }
 }
 
 #[test]
 fn a_store_that_is_only_busy_defers_no_row() {
-    let (mut world, rows) = (World::new(), Vec::from_iter((0..=255).map(|id| (id, 0, None, 1, true))));
+    let (mut world, rows) = (World::new(), Vec::from_iter((0..=255).map(|id| (id, 0, None, 1, 1))));
     world.count(&rows, 0);
     world.make_runs(&Arc::default());
     let table = world.table();
@@ -246,7 +299,7 @@ fn a_store_that_is_only_busy_defers_no_row() {
 #[test]
 fn memory_stays_small_and_deleted_keys_leave_the_files() {
     let (mut world, none) = (World::new(), Arc::default());
-    let row = |id: u8, amount: i64| (id, i64::from(id % 2), None, amount, true);
+    let row = |id: u8, amount: i64| (id, i64::from(id % 2), None, amount, 1);
     for round in 0..40 {
         world.count(&(0..=255).map(|id| row(id, round)).collect::<Vec<_>>(), round * 1_000);
         world.make_runs(&none);
@@ -265,4 +318,21 @@ fn memory_stays_small_and_deleted_keys_leave_the_files() {
     };
     assert!((0..100).all(|number| read(number * 2 + 1) == 0), "nothing is left of the deleted one");
     assert!((0..100).any(|number| read(number * 2) == 1));
+}
+
+#[test]
+fn a_doubt_concerns_its_merchant_until_it_is_resolved_also_after_a_restart() {
+    let mut world = World::of(catalog(""));
+    let update = |from, to| [(7, 1, None, from, OLD_ROW), (7, 1, None, to, 1)];
+    let doubts = |world: &World| {
+        [0, 1].map(|shop| world.key_index.missing().any(|missing| missing.concerns(Some(&[Key::int(shop)]))))
+    };
+    world.count(&[update(0, 1), update(1, 2), update(0, 1)].concat(), 0);
+    world.count(&Vec::from_iter((8..=255).map(|id| (id, 0, None, 1, 1))), 100);
+    world.make_runs(&Arc::default());
+    world.restart();
+    assert_eq!(doubts(&world), [false, true]);
+    world.count(&[(7, 1, None, 2, 1)], 1_000);
+    assert_eq!((doubts(&world), world.counted.get(&("order 7".into(), 1, 2))), ([false, false], Some(&1)));
+    assert_eq!(world.counted.len(), 249);
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the rank of a row follows from its values and its arrival alone, so all owners find the same row the highest.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
@@ -13,7 +14,7 @@ use super::row_key::{KeyColumns, KeyHash, Keys, hash};
 use crate::model::arrival::{self, Arrival};
 use crate::model::batch::Batch;
 use crate::model::codec::CodecError;
-use crate::model::rows::{WEIGHT, body_schema, decode_table_rows};
+use crate::model::rows::{OLD_ROW, body_schema, decode_table_rows, weights, without_old_rows};
 use crate::model::schema::Table;
 use crate::tiers::archive::encoded_rows::EncodedRows;
 
@@ -39,13 +40,12 @@ enum Arrivals {
     Each(Vec<Arrival>),
 }
 
-/// What to count for a batch.
+/// Rows to count. With weights, first the ones that are taken back; or all rows of a batch whose keys are new.
 #[derive(Debug)]
-pub enum Replaced {
-    /// All its rows, since all their keys are new.
-    Nothing,
-    /// These: first the ones taken back, then the new ones, with their weights.
-    Rows(RecordBatch),
+pub struct CountedRows {
+    pub rows: RecordBatch,
+    /// The same rows, if they came in that form.
+    pub encoded: Option<EncodedRows>,
 }
 
 /// Of two rows with one key the higher counts.
@@ -66,16 +66,30 @@ pub fn version(table: &Table, rows: &RecordBatch, row: usize) -> Option<i64> {
     })
 }
 
+/// Has a row any value beside its key?
+pub fn has_more_than_key(table: &Table, rows: &RecordBatch, row: usize) -> bool {
+    table.columns.iter().zip(rows.columns()).any(|(column, values)| column.nullable && values.is_valid(row))
+}
+
 impl UpsertBatch {
     pub fn new(table: &Arc<Table>, batch: &Batch) -> Result<Self, CodecError> {
         let header = &batch.header;
         let malformed = |reason: &str| CodecError::malformed("rows", reason);
         let (body, arrival) = arrival::split(&batch.body).ok_or_else(|| malformed("it has no arrival"))?;
         let rows = decode_table_rows(table, &body_schema(table, header.weighted, false), &body)?;
-        if rows.num_rows() != header.rows as usize {
+        if without_old_rows(&rows) != header.rows as usize {
             return Err(malformed("another number of rows than the header says"));
         }
-        Ok(Self::of(table, rows, Some(EncodedRows::new(header, body)), Arrivals::From(arrival)))
+        let arrivals = match weights(&rows).filter(|weights| weights.contains(&OLD_ROW)) {
+            Some(weights) => {
+                let next = |at: &mut Arrival, weight: &i64| {
+                    Some(std::mem::replace(at, at.saturating_add(i64::from(*weight != OLD_ROW))))
+                };
+                Arrivals::Each(weights.iter().scan(arrival, next).collect())
+            }
+            None => Arrivals::From(arrival),
+        };
+        Ok(Self::of(table, rows, Some(EncodedRows::new(header, body)), arrivals))
     }
 
     /// `rows`: as `latest_schema` describes them.
@@ -100,8 +114,8 @@ impl UpsertBatch {
 
     /// The same without these rows, and these rows as `latest_schema` describes them.
     pub fn split(&self, is_taken: &BooleanArray) -> (Self, RecordBatch) {
-        let (rows, is_deleted) = (0..self.rows.num_rows(), self.deleted());
-        let states = rows.clone().map(|row| if is_deleted(row) { RowState::Deleted } else { RowState::Counted });
+        let (rows, weights) = (0..self.rows.num_rows(), weights(&self.rows));
+        let states = rows.clone().map(|row| RowState::of_weight(weights.map_or(1, |weights| weights[row])));
         let all = with_states(&self.table, self.rows.columns(), states, rows.map(|row| self.arrival(row)));
         let part = |mask: &BooleanArray| filter_record_batch(&all, mask).expect("the mask has one bit for each row");
         let others = part(&BooleanArray::new(!is_taken.values(), None));
@@ -121,7 +135,15 @@ impl UpsertBatch {
 
     /// Is each of these rows a removal?
     pub fn deleted(&self) -> impl Fn(usize) -> bool {
-        let weights = self.rows.column_by_name(WEIGHT).map(|column| column.as_primitive::<Int64Type>().clone());
-        move |row| weights.as_ref().is_some_and(|weights| weights.value(row) < 0)
+        let weights = weights(&self.rows);
+        move |row| weights.is_some_and(|weights| weights[row] < 0)
+    }
+
+    /// The keys of old rows: those of updates, and removals that have more than their key.
+    pub fn keys_of_old_rows(&self) -> HashSet<KeyHash> {
+        let is_old = |(row, weight): &(usize, &i64)| {
+            **weight == OLD_ROW || **weight < 0 && has_more_than_key(&self.table, &self.rows, *row)
+        };
+        weights(&self.rows).unwrap_or_default().iter().enumerate().filter(is_old).map(|it| self.hashes[it.0]).collect()
     }
 }

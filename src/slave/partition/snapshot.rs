@@ -107,14 +107,15 @@ pub fn encode(
     let (form, body) = match checkpoints {
         Ok(checkpoints) => {
             let (archive, file_days) = state.archive.snapshot(&state.replaced);
-            let (key_index, deferred) = state.key_index.snapshot(catalog);
+            let (key_index, deferred, doubts) = state.key_index.snapshot(catalog);
             let rows = Rows { tables: state.fold.tables(), archive, backfill: state.backfill.clone() };
             let (removed, closed) = (state.fold.removals.removed(), state.closed.snapshot());
             let anew = checkpoints.each_ref().map(|sink| sink.iter().flat_map(|it| it.anew.clone()).collect());
             let publication = UnsentDefinitions { unpublished: state.unpublished.clone(), anew };
             let (uncomputed, erasure) = (state.fold.uncomputed.clone(), state.erasure.clone());
             let pending = Pending { file_days, deferred, uncomputed, erasure };
-            let parts = codec::to_bytes(&(checkpoints, removed, rows, key_index, closed, body, publication, pending));
+            let parts = (checkpoints, removed, rows, key_index, closed, body, publication, pending);
+            let parts = codec::to_bytes(&(parts, doubts));
             let parts = zstd::bulk::compress(&parts, ZSTD_LEVEL).expect("compressing in memory does not fail");
             (FORM, [number.to_le_bytes().as_slice(), &parts].concat())
         }
@@ -142,7 +143,7 @@ pub type DecodedSnapshot = (ChunkPosition, Result<SinkCheckpoints, String>, Wate
 /// The inverse of `encode`.
 pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, SnapshotError> {
     let header: SnapshotHeader = codec::decode("snapshot", bytes)?;
-    let Parts { mut checkpoints, removed, rows, key_index, closed, body, publication, pending } =
+    let Parts { mut checkpoints, removed, rows, key_index, closed, body, publication, pending, doubts } =
         Parts::decode(&header)?;
     let is_changed = header.definitions != catalog.fingerprint();
     if is_changed && rows.is_none() {
@@ -173,7 +174,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
     };
     let (closed, of_dropped_metrics) = ClosedDays::restore(catalog, closed);
     let (key_index, of_dropped_tables) =
-        KeyIndex::restore(catalog, (key_index, deferred)).ok_or(SnapshotError::Contradiction)?;
+        KeyIndex::restore(catalog, (key_index, deferred, doubts)).ok_or(SnapshotError::Contradiction)?;
     replaced.add(of_dropped_metrics.into_iter().chain(of_dropped_tables));
     let mut state = AggregateState {
         fold,

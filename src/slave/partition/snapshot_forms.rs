@@ -23,13 +23,15 @@ use crate::slave::closed_days::ClosedDaysSnapshot;
 use crate::slave::fold::FoldSnapshot;
 use crate::slave::fold::removals::RemovedDays;
 use crate::slave::fold::uncomputed::UncomputedRows;
-use crate::slave::key_index::{DeferredSnapshot, KeyIndexSnapshot};
+use crate::slave::key_index::{DeferredSnapshot, DoubtsSnapshot, KeyIndexSnapshot};
 use crate::tiers::SINKS;
 use crate::tiers::archive::RowDays;
 
 /// Grows with every change of the form; frames have a version of their own. The snapshot's number, then `Parts` in their order, compressed
 /// by zstd.
-pub(super) const FORM: u32 = 11;
+pub(super) const FORM: u32 = 12;
+/// No key had a change log.
+const FORM_WITHOUT_DOUBTS: u32 = 11;
 pub(super) const FORM_WITHOUT_PENDING: u32 = 10;
 pub(super) const FORM_UNCOMPRESSED: u32 = 9;
 /// Snapshots had no number, and no `UnsentDefinitions`.
@@ -68,6 +70,7 @@ pub(super) struct Parts {
     pub body: Body,
     pub publication: UnsentDefinitions,
     pub pending: Pending,
+    pub doubts: DoubtsSnapshot,
 }
 
 /// The rows that were counted, and the metric tables that have them.
@@ -115,8 +118,8 @@ fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 
 impl Parts {
     fn of(checkpoints: Result<SinkCheckpoints, String>, body: Body) -> Self {
-        let (removed, key_index, closed, publication, pending) = Default::default();
-        Self { checkpoints, removed, rows: None, key_index, closed, body, publication, pending }
+        let (removed, key_index, closed, publication, pending, doubts) = Default::default();
+        Self { checkpoints, removed, rows: None, key_index, closed, body, publication, pending, doubts }
     }
 
     pub fn decode(header: &SnapshotHeader) -> Result<Self, SnapshotError> {
@@ -150,18 +153,11 @@ impl Parts {
                     if header.form == FORM_UNCOMPRESSED { read(numbered)? } else { read(&unpacked()?)? };
                 Self { removed, rows: Some(rows), key_index, closed, publication, ..Self::of(Ok(checkpoints), body) }
             }
-            FORM => {
-                let (checkpoints, removed, rows, key_index, closed, body, publication, pending) = read(&unpacked()?)?;
-                Self {
-                    checkpoints: Ok(checkpoints),
-                    removed,
-                    rows: Some(rows),
-                    key_index,
-                    closed,
-                    body,
-                    publication,
-                    pending,
-                }
+            FORM_WITHOUT_DOUBTS | FORM => {
+                let ((checkpoints, removed, rows, key_index, closed, body, publication, pending), doubts) =
+                    if header.form == FORM { read(&unpacked()?)? } else { (read(&unpacked()?)?, Default::default()) };
+                let (checkpoints, rows) = (Ok(checkpoints), Some(rows));
+                Self { checkpoints, removed, rows, key_index, closed, body, publication, pending, doubts }
             }
             found => return Err(SnapshotError::Form { found }),
         })

@@ -19,7 +19,7 @@ use crate::model::catalog::Catalog;
 use crate::model::schema::Table;
 use crate::slave::emission::SinkWriter;
 use crate::slave::key_index::latest_rows::{FoundRows, WantedRows};
-use crate::slave::key_index::{LookupFor, Replaced, UpsertBatch};
+use crate::slave::key_index::{CountedRows, LookupFor, UpsertBatch};
 use crate::tiers::TierError;
 use crate::tiers::archive::encoded_rows::EncodedRows;
 use crate::tiers::archive::rows_file;
@@ -72,9 +72,8 @@ impl AggregateState {
             upsert = upsert.split(&is_deleted).0;
             self.key_index.find_unread(&mut upsert, &mut WantedRows::default());
         }
-        match self.key_index.apply(upsert) {
-            (upsert, Replaced::Nothing) => self.keep_rows(&table, &upsert.rows, upsert.encoded),
-            (_, Replaced::Rows(rows)) => self.keep_rows(&table, &rows, None),
+        for CountedRows { rows, encoded } in self.key_index.apply(upsert) {
+            self.keep_rows(&table, &rows, encoded);
         }
     }
 

@@ -5,10 +5,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use chrono_tz::Tz;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::model::zone::Tz;
 use crate::rpc::caller::{Caller, KeySet};
 
 /// What a token may do.

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chrono_tz::Tz;
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -26,6 +25,7 @@ use super::source::source_service::supervise;
 use crate::model::id::Epoch;
 use crate::model::position::Position;
 use crate::model::task::SourceOrder;
+use crate::model::zone::Tz;
 use crate::rpc::message::DirectGates;
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;

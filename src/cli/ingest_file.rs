@@ -8,7 +8,6 @@ use std::sync::Arc;
 use arrow::array::ArrayRef;
 use arrow::util::display::array_value_to_string;
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use chrono_tz::Tz;
 use encoding_rs::{Encoding, UTF_8};
 
 use super::cut::{CutError, CutLimits, Cutter, RowFormat};
@@ -26,6 +25,7 @@ use crate::gate::parse::row_error::RowError;
 use crate::gate::parse::row_reader::{Parsed, RowReader};
 use crate::model::column_name::assign_names;
 use crate::model::schema::Table;
+use crate::model::zone::Tz;
 
 /// Rows that `--dry-run` shows.
 const SHOWN_ROWS: usize = 5;

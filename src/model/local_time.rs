@@ -4,7 +4,8 @@
 //! that clocks skip gets the offset that was valid before.
 
 use chrono::{NaiveDateTime, Offset, TimeDelta, TimeZone};
-use chrono_tz::Tz;
+
+use super::zone::Tz;
 
 pub fn to_utc(local: NaiveDateTime, zone: Tz) -> NaiveDateTime {
     match zone.offset_from_local_datetime(&local).earliest() {

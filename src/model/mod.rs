@@ -39,6 +39,7 @@ pub mod task;
 pub mod token;
 pub mod units;
 pub mod window;
+pub mod zone;
 
 #[cfg(test)]
 mod entry_bytes_tests;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::{fmt, str::FromStr};
 
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
-use chrono_tz::Tz;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
@@ -15,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::table_config::ColumnConfig;
 pub use super::table_config::TableConfig;
 use super::window::UnknownZone;
+use super::zone::Tz;
 
 /// A column's type as `cluster.toml` names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

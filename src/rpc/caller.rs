@@ -7,10 +7,10 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
 
-use chrono_tz::Tz;
 use serde::{Deserialize, Serialize};
 
 use crate::model::id::{Key, KeyValue};
+use crate::model::zone::Tz;
 
 /// A request's sender, as its token says; travels in the request's extensions. Equal callers get equal answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ impl Hash for Caller {
 }
 
 mod zone_name {
-    use chrono_tz::Tz;
+    use crate::model::zone::Tz;
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -9,9 +9,9 @@ use crate::capture::rows::row_buffer::RowBuffer;
 use crate::capture::rows::source_tables::{SourceTable, TableRole};
 use crate::capture::rows::table_names::{TableName, TablePattern};
 use crate::model::schema::{Table, TableConfig};
+use crate::model::zone::Tz;
 use arrow::array::AsArray;
 use arrow::datatypes::{Decimal128Type, Int64Type};
-use chrono_tz::Tz;
 use proptest::prelude::*;
 
 /// Writes a log event by event.

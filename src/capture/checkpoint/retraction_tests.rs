@@ -8,7 +8,7 @@ use crate::capture::rows::table_names::TableName;
 use crate::model::applied::Applied;
 use crate::model::position::FULL_SPAN;
 use crate::model::schema::TableConfig;
-use chrono_tz::Tz;
+use crate::model::zone::Tz;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 

@@ -4,12 +4,12 @@
 
 use std::path::PathBuf;
 
-use chrono_tz::Tz;
 use serde::{Deserialize, Serialize};
 
 use crate::capture::rows::captured_table::CapturedTable;
 use crate::capture::rows::table_names::TablePattern;
 use crate::model::catalog::Catalog;
+use crate::model::zone::Tz;
 use crate::runtime::secret::Secret;
 
 /// One database whose changes are captured.

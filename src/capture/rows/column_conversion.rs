@@ -4,7 +4,6 @@
 //! them.
 
 use chrono::{NaiveDate, NaiveTime};
-use chrono_tz::Tz;
 use encoding_rs::Encoding;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -12,6 +11,7 @@ use thiserror::Error;
 use crate::capture::binlog::cell::{Civil, SourceCell};
 use crate::model::local_time::to_utc;
 use crate::model::schema::ColumnType;
+use crate::model::zone::Tz;
 
 /// A column as the database declares it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,7 +11,6 @@ use arrow::array::{
 };
 use arrow::buffer::{BooleanBuffer, Buffer, NullBuffer, OffsetBuffer, ScalarBuffer};
 use arrow::compute::take_record_batch;
-use chrono_tz::Tz;
 
 use super::column_conversion::{self, ColumnConversion, FitError};
 use super::column_mapping::ColumnMapping;
@@ -22,6 +21,7 @@ use crate::model::id::{PartitionId, partition_of_int, partition_of_text};
 use crate::model::position::{FULL_SPAN, Position};
 use crate::model::rows::{body_schema, changes, unreadable};
 use crate::model::schema::{Column, ColumnType, Table};
+use crate::model::zone::Tz;
 
 /// Memory of a row besides its values.
 const ROW_BYTES: usize = 32;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use chrono_tz::Tz;
 use mysql_async::binlog::BinlogVersion;
 use mysql_async::binlog::events::{Event, FormatDescriptionEvent};
 
@@ -31,6 +30,7 @@ use crate::capture::rows::table_names::{TableName, TablePattern};
 use crate::capture::settings::Settings;
 use crate::model::id::SourceId;
 use crate::model::position::Position;
+use crate::model::zone::Tz;
 use crate::runtime::clock;
 
 const PARTITIONS: u16 = 64;

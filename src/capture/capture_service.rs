@@ -55,12 +55,12 @@ impl CaptureParts {
     /// The zone of the table's `datetime` values, which carry none. Without a setting it stays what it was.
     pub fn zone(&self, captured: &CapturedTable) -> Tz {
         let known = self.source.datetime_zone.as_ref().or_else(|| self.known_zones.get(&*captured.table.name));
-        known.and_then(|zone| zone.parse().ok()).unwrap_or(captured.table.zone)
+        known.and_then(|zone| Tz::of_name_with_rules(zone)).unwrap_or(captured.table.zone)
     }
 
     /// By the name of the `[[table]]`.
     pub fn zones(&self) -> BTreeMap<String, String> {
-        let zone = |captured: &CapturedTable| (captured.table.name.to_string(), self.zone(captured).name().to_owned());
+        let zone = |captured: &CapturedTable| (captured.table.name.to_string(), self.zone(captured).name_with_rules());
         self.tables.iter().map(zone).collect()
     }
 }

@@ -14,6 +14,7 @@ use crate::capture::blocking_error::WorkError;
 use crate::capture::capture_service::check_source;
 use crate::capture::mysql::settings::{SourceSettings, captured_tables};
 use crate::config::{Loaded, TierKind};
+use crate::model::zone::ZoneDatabase;
 use crate::node::external::{AdapterDeps, ExternalError, Externals};
 use crate::runtime::clock::Clock;
 
@@ -41,13 +42,19 @@ impl Doctor {
     pub async fn run(self) -> Outcome {
         let loaded = self.file.load()?;
         let (tiers, sources) = futures::join!(tiers(&loaded), sources(&loaded));
-        let findings: Vec<Finding> = tiers?.into_iter().chain(sources).collect();
+        let findings: Vec<Finding> = tiers?.into_iter().chain(sources).chain([zone_rules()]).collect();
         show(&findings)?;
         match findings.iter().filter(|finding| finding.state.is_err()).count() {
             0 => Ok(()),
             _ => Err(CommandFailure { exit: Exit::Failed, message: String::new() }),
         }
     }
+}
+
+fn zone_rules() -> Finding {
+    let ZoneDatabase { version, origin, .. } = ZoneDatabase::in_use();
+    let (name, kind) = ("time zones".to_owned(), "tzdata".to_owned());
+    Finding { name, kind, address: origin.clone(), state: Ok(format!("ok: {version}")), advice: Vec::new() }
 }
 
 async fn tiers(loaded: &Loaded) -> Result<Vec<Finding>, CommandFailure> {

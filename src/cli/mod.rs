@@ -91,6 +91,7 @@ enum Command {
 
 /// Runs the command in this process's arguments.
 pub fn run() -> ExitCode {
+    crate::model::zone::ZoneDatabase::take_from(crate::config::zone_files::newest);
     let arguments = Arguments::parse();
     let outcome = match arguments.command {
         Command::Up(up) => up.run(),

@@ -10,6 +10,7 @@ mod error;
 mod http;
 mod layers;
 mod tiers;
+pub mod zone_files;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

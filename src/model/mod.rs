@@ -1,7 +1,7 @@
 //! The types that all roles share: changes and their positions, what has been counted, metrics, and the quality of answers.
 //!
 //! Invariant: nothing here reads a clock, does IO or knows an actor. This folder imports no other one, and only crates
-//! that compute: arrow, serde, sqlparser, chrono, hashes, codecs.
+//! that compute: arrow, serde, sqlparser, chrono, jiff, hashes, codecs.
 
 pub mod actor_epoch;
 pub mod aggregate;
@@ -27,6 +27,7 @@ pub mod later_columns;
 pub mod local_time;
 pub mod metric;
 pub mod mode;
+pub mod own_clocks;
 pub mod position;
 pub mod quality;
 pub mod report;
@@ -40,6 +41,7 @@ pub mod token;
 pub mod units;
 pub mod window;
 pub mod zone;
+pub mod zone_rules;
 
 #[cfg(test)]
 mod entry_bytes_tests;

@@ -5,8 +5,10 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::catalog::Catalog;
 use super::id::{Epoch, Key, SourceId, Tip};
 use super::position::{Position, Span};
+use super::zone_rules::RulesMark;
 
 /// The lower bits of a version's number count the emissions of one state; the upper bits count the owner's states.
 pub const EMISSION_BITS: u32 = 32;
@@ -31,6 +33,9 @@ pub struct Missing {
 }
 
 const EXPIRED: &str = "they were older than the metric's keep_days, and were removed";
+const END_OF_9999_MS: i64 = 253_402_300_799_999;
+const RULES: &str = "/rules";
+const OTHER_RULES: &str = "they are cut by newer rules of the time zone than this node has; upgrade it";
 pub const UPDATES_WAIT: &str =
     "updates wait for the earlier versions of their rows, which cannot be read from the cold tier now";
 pub const LATE_CHANGES_WAIT: &str =
@@ -90,6 +95,28 @@ impl Missing {
     pub fn is_expired(&self) -> bool {
         self.reason == EXPIRED
     }
+
+    /// Tell the rules that the cluster's days are cut by, if earlier releases have others. Only for those they are gaps.
+    pub fn marking_rules(catalog: &Catalog) -> Vec<Self> {
+        let Some(RulesMark { digest, from_us }) = catalog.calendar().mark() else { return Vec::new() };
+        let mark = |table: &str| Self {
+            source: SourceId::Stream { name: RULES.into(), incarnation: digest },
+            ..Self::of_table(table, Some((from_us / 1_000, END_OF_9999_MS)), None, OTHER_RULES)
+        };
+        // There may be no metric.
+        catalog.metric_tables().iter().map(|table| &*table.name).chain([RULES]).map(mark).collect()
+    }
+
+    /// The digest of the `RulesMark`, if that is what it tells.
+    pub fn marked_rules(&self) -> Option<u64> {
+        let SourceId::Stream { incarnation, .. } = self.source else { return None };
+        (self.reason == OTHER_RULES).then_some(incarnation)
+    }
+
+    /// Is something missing that should be there?
+    pub fn is_trouble(&self) -> bool {
+        !self.is_expired() && self.marked_rules().is_none()
+    }
 }
 
 /// Something for which there is no answer at present.
@@ -124,6 +151,11 @@ impl Record {
         epoch == state.0 && number >= state.1 && self.unavailable.is_empty()
     }
 
+    /// Do the days of its blocks begin where those of a calendar with this mark do?
+    pub fn is_cut_by(&self, mark: Option<RulesMark>) -> bool {
+        self.missing.iter().find_map(Missing::marked_rules) == mark.map(|mark| mark.digest)
+    }
+
     /// Do changes wait for a file? Nobody knows which requests have brought them.
     pub fn has_waiting_changes(&self) -> bool {
         self.missing.iter().any(|gap| is_waiting(&gap.reason))
@@ -131,6 +163,6 @@ impl Record {
 
     /// No gaps and nothing unavailable: blocks up to `version` are exact as of `as_of_ms`.
     pub fn is_complete(&self) -> bool {
-        self.missing.iter().all(Missing::is_expired) && self.missing_more == 0 && self.unavailable.is_empty()
+        !self.missing.iter().any(Missing::is_trouble) && self.missing_more == 0 && self.unavailable.is_empty()
     }
 }

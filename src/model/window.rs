@@ -4,22 +4,19 @@
 //! or day ends, and wherever clocks change: the hour that occurs twice in autumn is two windows. A day begins
 //! at the first instant whose local date is that day or later, so it has 23, 25 or even no hours, but never a hole.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
-use std::sync::{Arc, LazyLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
-use chrono::{DateTime, Datelike, Offset, TimeDelta, TimeZone};
+use chrono::{DateTime, Datelike, TimeDelta};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::block::Day;
+use super::own_clocks::without_skips;
 use super::zone::Tz;
-
-const SECOND_US: i64 = 1_000_000;
-const MINUTE_US: i64 = 60 * SECOND_US;
-const HOUR_US: i64 = 60 * MINUTE_US;
-pub(crate) const DAY_US: i64 = 24 * HOUR_US;
+pub(crate) use super::zone_rules::DAY_US;
+use super::zone_rules::{HOUR_US, MINUTE_US, RulesMark, Segment, ZoneRules};
 
 /// How long a metric's windows are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -80,55 +77,32 @@ impl fmt::Display for WindowKind {
 #[error("unknown time zone '{0}'; an IANA name like 'UTC' or 'Europe/Berlin' is needed")]
 pub struct UnknownZone(pub String);
 
-/// A period with one UTC offset. It ends where the next one begins.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Segment {
-    start_us: i64,
-    offset_us: i64,
-}
-
 /// Local time of one zone. Times are microseconds since the Unix epoch, UTC; times too far away saturate.
 #[derive(Debug, Clone)]
 pub struct Calendar {
-    name: Arc<str>,
-    /// In order of time. Neighbours differ, and the first begins at `i64::MIN`.
-    segments: Arc<[Segment]>,
+    clocks: Arc<Clocks>,
+    /// Whose present `now()` is, on rows' own clocks.
+    caller: Option<Tz>,
+}
+
+struct Clocks {
+    name: Box<str>,
+    rules: ZoneRules,
+    is_of_own_clocks: bool,
+    mark: OnceLock<Option<RulesMark>>,
+    of_own_clocks: OnceLock<Calendar>,
+}
+
+impl fmt::Debug for Clocks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
 }
 
 impl PartialEq for Calendar {
     fn eq(&self, other: &Self) -> bool {
-        self.name == other.name
+        Arc::ptr_eq(&self.clocks, &other.clocks) || self.name() == other.name()
     }
-}
-
-/// Offsets are looked up from 1850 to 2150; the database knows no change outside.
-const SCANNED_S: std::ops::Range<i64> = -3_786_825_600..5_680_281_600;
-/// Two changes that cancel out within such a step would be missed; the database has none (tested).
-const SCAN_STEP_S: i64 = 5 * 86_400;
-
-fn offset_s(zone: Tz, at_s: i64) -> i64 {
-    let at = DateTime::from_timestamp(at_s, 0).expect("the scanned years are in chrono's range");
-    i64::from(zone.offset_from_utc_datetime(&at.naive_utc()).fix().local_minus_utc())
-}
-
-fn scan(zone: Tz, step_s: i64) -> Vec<Segment> {
-    let (mut at, mut offset) = (SCANNED_S.start, offset_s(zone, SCANNED_S.start));
-    let mut segments = vec![Segment { start_us: i64::MIN, offset_us: offset * SECOND_US }];
-    while at < SCANNED_S.end {
-        let next = at + step_s;
-        let (mut before, mut changed) = (at, next);
-        if offset_s(zone, next) == offset {
-            at = next;
-            continue;
-        }
-        while changed - before > 1 {
-            let middle = before + (changed - before) / 2;
-            if offset_s(zone, middle) == offset { before = middle } else { changed = middle }
-        }
-        (at, offset) = (changed, offset_s(zone, changed));
-        segments.push(Segment { start_us: at * SECOND_US, offset_us: offset * SECOND_US });
-    }
-    segments
 }
 
 /// The largest multiple of `length` that is not above `value`.
@@ -137,31 +111,26 @@ fn floor(value: i64, length: i64) -> i64 {
 }
 
 impl Calendar {
-    /// The calendar of an IANA zone; case matters. Takes a millisecond or so: make one and clone it.
+    /// The calendar of an IANA zone; case matters.
     pub fn new(zone: &str) -> Result<Self, UnknownZone> {
-        let parsed: Tz = zone.parse().map_err(|_| UnknownZone(zone.to_string()))?;
-        Ok(Self { name: zone.into(), segments: scan(parsed, SCAN_STEP_S).into() })
+        Ok(zone.parse::<Tz>()?.calendar().clone())
     }
 
-    /// As `new`, but each zone is looked up once in this process.
-    pub fn shared(zone: &str) -> Result<Self, UnknownZone> {
-        static KNOWN: LazyLock<RwLock<BTreeMap<String, Calendar>>> = LazyLock::new(RwLock::default);
-        // There are some 600 zones.
-        if let Some(known) = KNOWN.read().unwrap_or_else(PoisonError::into_inner).get(zone) {
-            return Ok(known.clone());
+    pub fn by_rules(name: &str, rules: ZoneRules) -> Self {
+        Self::of(name, rules, false)
+    }
+
+    fn of(name: &str, rules: ZoneRules, is_of_own_clocks: bool) -> Self {
+        let (mark, of_own_clocks) = Default::default();
+        Self {
+            clocks: Arc::new(Clocks { name: name.into(), rules, is_of_own_clocks, mark, of_own_clocks }),
+            caller: None,
         }
-        let calendar = Self::new(zone)?;
-        KNOWN.write().unwrap_or_else(PoisonError::into_inner).insert(zone.to_owned(), calendar.clone());
-        Ok(calendar)
-    }
-
-    pub fn of_zone(zone: Tz) -> Self {
-        Self::shared(zone.name()).expect("a zone is known by its name")
     }
 
     /// Clocks that are always so far ahead of UTC. It has no `zone`.
     pub fn fixed(name: &str, offset_us: i64) -> Self {
-        Self { name: name.into(), segments: [Segment { start_us: i64::MIN, offset_us }].into() }
+        Self::by_rules(name, ZoneRules::fixed(offset_us))
     }
 
     /// UTC, without a look into the database.
@@ -169,23 +138,64 @@ impl Calendar {
         Self::fixed("UTC", 0)
     }
 
+    /// For metrics with `zone_by` in a cluster with this calendar: see [`super::own_clocks`].
+    pub(super) fn of_own_clocks(&self) -> &Self {
+        if self.is_of_own_clocks() {
+            return self;
+        }
+        self.clocks.of_own_clocks.get_or_init(|| Self::of(self.name(), without_skips(self.rules()), true))
+    }
+
+    pub fn is_of_own_clocks(&self) -> bool {
+        self.clocks.is_of_own_clocks
+    }
+
+    pub fn for_caller(&self, zone: Tz) -> Self {
+        Self { caller: Some(zone), ..self.clone() }
+    }
+
+    pub(super) fn caller(&self) -> Option<Tz> {
+        self.caller
+    }
+
     pub fn name(&self) -> &str {
-        &self.name
+        &self.clocks.name
     }
 
     pub fn zone(&self) -> Tz {
-        self.name.parse().expect("a calendar is made of a known zone")
+        self.name().parse().expect("a calendar is made of a known zone")
     }
 
+    pub fn rules(&self) -> &ZoneRules {
+        &self.clocks.rules
+    }
+
+    /// Nodes whose calendars have the same cut days alike.
+    pub fn mark(&self) -> Option<RulesMark> {
+        *self.clocks.mark.get_or_init(|| self.rules().mark(self.name()))
+    }
+
+    /// With its end.
     fn segment(&self, at_us: i64) -> (Segment, i64) {
-        // The first begins at i64::MIN, so there is always one before.
-        let next = self.segments.partition_point(|segment| segment.start_us <= at_us);
-        (self.segments[next - 1], self.segments.get(next).map_or(i64::MAX, |segment| segment.start_us))
+        let place = self.rules().place(at_us);
+        (self.rules().0[place], self.rules().end_us(place))
     }
 
     /// Microseconds to add to get local time.
     pub fn offset_us(&self, at_us: i64) -> i64 {
-        self.segment(at_us).0.offset_us
+        self.rules().offset_us(at_us)
+    }
+
+    /// Will clocks be set back to what they show now?
+    pub fn comes_again(&self, at_us: i64) -> bool {
+        let (rules, place) = (self.rules(), self.rules().place(at_us));
+        rules.end_us(place).saturating_sub(at_us) <= -rules.jump_us(place + 1)
+    }
+
+    /// Have clocks shown this time before?
+    pub fn came_before(&self, at_us: i64) -> bool {
+        let (rules, place) = (self.rules(), self.rules().place(at_us));
+        at_us.saturating_sub(rules.0[place].start_us) < -rules.jump_us(place)
     }
 
     /// What clocks in the zone show, as microseconds since 1970-01-01 00:00 on those clocks.
@@ -197,12 +207,12 @@ impl Calendar {
     /// occurrence; for a time that is skipped, the instant of the change.
     pub fn instant_of_local(&self, local_us: i64) -> i64 {
         // No zone was ever more than a day off.
-        let from = local_us.saturating_sub(DAY_US);
-        let mut next = self.segments.partition_point(|segment| segment.start_us <= from);
+        let segments = &self.rules().0;
+        let mut next = self.rules().place(local_us.saturating_sub(DAY_US)) + 1;
         loop {
-            let segment = self.segments[next - 1];
+            let segment = segments[next - 1];
             let instant = local_us.saturating_sub(segment.offset_us).max(segment.start_us);
-            match self.segments.get(next) {
+            match segments.get(next) {
                 Some(later) if instant >= later.start_us => next += 1,
                 _ => return instant,
             }
@@ -227,10 +237,25 @@ impl Calendar {
     }
 
     fn clock_window(&self, length: i64, at_us: i64) -> (i64, i64) {
-        let (segment, end) = self.segment(at_us);
-        let start = floor(at_us.saturating_add(segment.offset_us), length).saturating_sub(segment.offset_us);
+        let (rules, place) = (self.rules(), self.rules().place(at_us));
+        let (segment, segment_end) = (rules.0[place], rules.end_us(place));
         // At the ends of time, additions saturate.
-        (start.max(segment.start_us).min(at_us), start.saturating_add(length).min(end))
+        let local = floor(at_us.saturating_add(segment.offset_us), length);
+        let start = local.saturating_sub(segment.offset_us);
+        let end = start.saturating_add(length);
+        // Rows' own clocks do not jump ahead with the cluster's.
+        let goes_on = |place| self.is_of_own_clocks() && rules.jump_us(place) >= 0;
+        let start = match start < segment.start_us {
+            true if goes_on(place) => self.instant_of_local(local),
+            true => segment.start_us,
+            false => start,
+        };
+        let end = match end >= segment_end {
+            true if goes_on(place + 1) && segment_end < i64::MAX => self.instant_of_local(local.saturating_add(length)),
+            true => segment_end,
+            false => end,
+        };
+        (start.min(at_us), end)
     }
 
     /// The day that `at_us` lies in. Never goes back with time, even where clocks are set back over midnight.
@@ -255,19 +280,17 @@ impl Calendar {
 struct KnownDay {
     utc_day: i64,
     offset_us: i64,
-    /// The last change of clocks before the day.
-    segment_start: i64,
     /// Where the local day ends in this UTC day, and the starts of the windows on both sides, of a day or longer.
     midnight: i64,
     before: i64,
     after: i64,
-    /// Clocks change within the day. That is rare, so the calendar is asked each time.
+    /// Clocks change within the day, or in the hour before it. That is rare, so the calendar is asked each time.
     changes: bool,
 }
 
 const KNOWN_DAYS: usize = 16;
 const UNKNOWN: KnownDay =
-    KnownDay { utc_day: i64::MIN, offset_us: 0, segment_start: 0, midnight: 0, before: 0, after: 0, changes: false };
+    KnownDay { utc_day: i64::MIN, offset_us: 0, midnight: 0, before: 0, after: 0, changes: false };
 
 /// `Calendar::window_start` for hot loops: remembers recent days, so that a call costs a few nanoseconds, in whatever
 /// order their times come.
@@ -328,12 +351,13 @@ impl WindowFinder {
         KnownDay {
             utc_day,
             offset_us: segment.offset_us,
-            segment_start: segment.start_us,
             midnight,
             before: self.calendar.window_start(kind, start),
             after: self.calendar.window_start(kind, midnight),
             // At the ends of time, additions saturate; the calendar takes care of that.
-            changes: segment_end < end || utc_day.unsigned_abs() > 100_000_000,
+            changes: segment.start_us > start.saturating_sub(HOUR_US)
+                || segment_end < end
+                || utc_day.unsigned_abs() > 100_000_000,
         }
     }
 }
@@ -343,7 +367,7 @@ impl KnownDay {
     fn clock_window(&self, length: i64, at_us: i64) -> (i64, i64) {
         let local = at_us + self.offset_us;
         let start = local - local.rem_euclid(length) - self.offset_us;
-        (start.max(self.segment_start), start + length)
+        (start, start + length)
     }
 }
 

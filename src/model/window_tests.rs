@@ -126,21 +126,12 @@ fn times_at_the_ends_of_the_world_saturate() {
     }
 }
 
-#[test]
-fn no_zone_changes_its_clocks_twice_within_a_scan_step() {
-    // All zones take minutes; these have the shortest times between changes.
-    for zone in ["Africa/Casablanca", "Africa/Cairo", "Europe/Paris", "America/Argentina/San_Luis", "Asia/Gaza"] {
-        let zone: Tz = zone.parse().expect("a known zone");
-        assert_eq!(scan(zone, SCAN_STEP_S), scan(zone, 86_400), "{zone}");
-    }
-}
-
 /// Times from 1900 to 2100, half of them near a change of clocks.
 fn zone_and_time() -> impl Strategy<Value = (usize, i64)> {
     let near = (0..ZONES.len(), any::<prop::sample::Index>(), -3 * HOUR_US..3 * HOUR_US);
     let near = near.prop_map(|(zone, index, by)| {
         let calendar = calendar(ZONES[zone]);
-        let changes = &calendar.segments[1..];
+        let changes = &calendar.rules().0[1..];
         (zone, if changes.is_empty() { by } else { changes[index.index(changes.len())].start_us + by })
     });
     let anywhere = (0..ZONES.len(), at("1900-01-01T00:00:00Z")..at("2100-01-01T00:00:00Z"));
@@ -180,11 +171,5 @@ proptest! {
                 prop_assert_eq!(finder.find(time), calendar.window_start(kind, time));
             }
         }
-    }
-
-    #[test]
-    fn offsets_are_those_of_the_database((zone, at_us) in zone_and_time()) {
-        let tz: Tz = ZONES[zone].parse().expect("a known zone");
-        prop_assert_eq!(calendar(ZONES[zone]).offset_us(at_us), offset_s(tz, at_us.div_euclid(SECOND_US)) * SECOND_US);
     }
 }

@@ -12,11 +12,13 @@ use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use tracing::info;
 
 use super::record_store;
 use crate::config::Config;
 use crate::model::definition_set::{ChangeRefusal, DefinitionSet, StoredMeaning, changes};
 use crate::model::id::Epoch;
+use crate::model::zone::ZoneDatabase;
 use crate::runtime::locks::lock;
 use crate::tiers::cold::embedded::WAS_MARKED;
 
@@ -151,6 +153,8 @@ impl DataDir {
         (state.format, state.made_with, state.keeps_rows) = (FORMAT, made_with, true);
         (state.file, state.definitions) = (Some(file_fingerprint), Some(definitions.clone()));
         write(folder, &state).map_err(io)?;
+        let ZoneDatabase { version, origin, .. } = ZoneDatabase::in_use();
+        info!(version, origin, "days are cut by these rules of time zones");
         Ok(Self {
             folder: folder.to_owned(),
             epoch: state.epoch,

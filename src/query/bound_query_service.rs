@@ -26,6 +26,7 @@ use crate::model::catalog::Catalog;
 use crate::model::expr::EvaluationContext;
 use crate::model::id::PartitionId;
 use crate::model::mode::Modes;
+use crate::model::window::Calendar;
 use crate::rpc::caller::Caller;
 use crate::runtime::clock::instant;
 
@@ -51,6 +52,9 @@ pub fn read_keys(plan: &QueryPlan, scan: &Scan, partitions: u16) -> Vec<ReadKey>
     chunks.map(|chunk| read(chunk[0].0, Some(chunk.iter().map(|(_, key)| (*key).clone()).collect()))).collect()
 }
 
+const OTHER_RULES: &str = "its days are cut by other rules of the time zone than this node has. If that lasts, update tzdata on all \
+                           nodes, and restart them";
+
 /// Rows, and what their reader should know of them.
 pub struct NotedRows {
     pub rows: RecordBatch,
@@ -64,6 +68,7 @@ pub struct BoundQuery {
     pub bound: BoundPlan,
     pub cut: Option<RetentionCut>,
     pub now_us: i64,
+    pub own_calendar: Option<Calendar>,
     pub deadline: Instant,
 }
 
@@ -75,9 +80,9 @@ impl BoundQuery {
         caller: &Caller,
         now_ms: i64,
     ) -> Result<Self, QueryError> {
-        let CallerView { bound, cut, now_us, .. } =
+        let CallerView { bound, cut, now_us, own_calendar, .. } =
             CallerView::of(&prepared, catalog, caller, now_ms.saturating_mul(1_000))?;
-        Ok(Self { prepared, bound, cut, now_us, deadline: instant() })
+        Ok(Self { prepared, bound, cut, now_us, own_calendar, deadline: instant() })
     }
 
     pub fn coverage(&self, catalog: &Catalog) -> Option<Coverage> {
@@ -126,7 +131,14 @@ impl BoundQuery {
             to_ms: end_us.div_euclid(1_000).saturating_add(1),
             beside_ms: if table.metric.zone_by.is_some() { OWN_CLOCKS_MS } else { 0 },
         };
-        let mut quality = Quality::of(evidence, scope, modes, now_ms);
+        let mut is_cut_otherwise = false;
+        let compare = |one: &&PartitionEvidence| {
+            is_cut_otherwise |= one.record.as_ref().is_some_and(|record| !record.is_cut_by(calendar.mark()));
+        };
+        let mut quality = Quality::of(evidence.into_iter().inspect(compare), scope, modes, now_ms);
+        if is_cut_otherwise && !table.is_of_rows() {
+            quality.add_unavailable(&table.name, OTHER_RULES);
+        }
         if let Some(cut) = &self.cut {
             cut.state(&self.prepared.plan, &mut quality);
         }
@@ -143,7 +155,7 @@ impl BoundQuery {
         catalog: &Catalog,
         reader: &BlockReader,
     ) -> Result<NotedRows, QueryError> {
-        let context = self.prepared.context(catalog, self.now_us);
+        let context = self.prepared.context_by(self.own_calendar.as_ref().unwrap_or(catalog.calendar()), self.now_us);
         let mut execution = Execution::new(&self.prepared.plan, &self.bound, reader.settings.rows_limit);
         for read in reads {
             if self.push(read, reader, &mut execution, &context)? == BlocksNeeded::Enough {

@@ -20,26 +20,27 @@ pub struct CallerView {
     pub cut: Option<RetentionCut>,
     /// What `now()` is.
     pub now_us: i64,
+    /// If the caller's zone matters.
+    pub own_calendar: Option<Calendar>,
     /// Also those that are not kept.
     pub days: AskedDays,
 }
 
 impl CallerView {
     pub fn of(prepared: &PreparedQuery, catalog: &Catalog, caller: &Caller, now_us: i64) -> Result<Self, QueryError> {
-        let (plan, calendar) = (&prepared.plan, catalog.calendar());
-        let own_now_us = match caller.timezone.filter(|_| plan.table.metric.zone_by.is_some()) {
-            // Windows show each row's own clocks as if they were the cluster's, and so must the time.
-            Some(zone) => calendar.instant_of_local(Calendar::of_zone(zone).local_of(now_us)),
-            None => now_us,
-        };
-        let mut bound = prepared.bind(&prepared.context(catalog, own_now_us))?;
+        let (plan, calendar) = (&prepared.plan, prepared.plan.table.metric.calendar(catalog.calendar()));
+        let zone = caller.timezone.filter(|_| plan.table.metric.zone_by.is_some());
+        // Windows show each row's own clocks as if they were the cluster's, and so must the time.
+        let own_now_us = zone.map_or(now_us, |zone| calendar.as_in(zone, now_us));
+        let own_calendar = zone.map(|zone| calendar.for_caller(zone));
+        let mut bound = prepared.bind(&prepared.context_by(own_calendar.as_ref().unwrap_or(calendar), own_now_us))?;
         if let Some(only) = &caller.only {
             bound.scan.keep_only(keys_in(&plan.table.metric.table, only)?);
         }
         let days = AskedDays::of(&bound.scan.days, calendar.day_of(own_now_us));
         // Days expire by the cluster's clocks.
         let cut = RetentionCut::apply(plan, &mut bound.scan, &prepared.context(catalog, now_us));
-        Ok(Self { bound, cut, now_us: own_now_us, days })
+        Ok(Self { bound, cut, now_us: own_now_us, own_calendar, days })
     }
 }
 

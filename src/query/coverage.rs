@@ -16,7 +16,7 @@ pub struct Coverage {
     /// The first and last `window_start`; `i64::MIN` and `MAX` if open.
     pub first_us: i64,
     pub last_us: i64,
-    /// A hash of the keys, the limit and the offset.
+    /// A hash of the keys, the limit, the offset, and the rules of the time zone.
     pub selection: u64,
 }
 
@@ -26,6 +26,7 @@ impl Coverage {
         if plan.rows_depend_on_now() || plan.table.is_of_rows() {
             return None;
         }
+        let (mark, calendar) = (calendar.mark(), plan.table.metric.calendar(calendar));
         let (kind, (from, to)) = (plan.table.window, bound.scan.windows_us.clone().into_inner());
         let first_us = match from {
             i64::MIN => i64::MIN,
@@ -36,6 +37,7 @@ impl Coverage {
         };
         let last_us = if to == i64::MAX { i64::MAX } else { calendar.window_start(kind, to) };
         let selection = xxh3_64(&codec::to_bytes(&(&bound.scan.keys, bound.slice.offset, bound.slice.limit)));
+        let selection = selection ^ mark.map_or(0, |mark| mark.digest);
         Some(Self { table: plan.table.id, first_us, last_us, selection })
     }
 }

@@ -295,7 +295,7 @@ impl Quality {
     }
 
     fn add_record(&mut self, partition: PartitionId, record: &Record, scope: QueryScope<'_>) {
-        for gap in record.missing.iter().filter(|gap| is_relevant(gap, scope)) {
+        for gap in record.missing.iter().filter(|gap| gap.marked_rules().is_none() && is_relevant(gap, scope)) {
             self.exact = false;
             self.missing_changes = self.missing_changes.saturating_add(gap.changes.unwrap_or(0));
             self.missing_unknown |= gap.changes.is_none();

@@ -278,10 +278,10 @@ impl QueryService {
             return Ok((QueryResult { rows: rows?, quality, timing: QueryTiming::default(), turn: None }, 0));
         }
         let prepared = self.prepare(&plans, request, caller).await?;
-        let CallerView { bound, cut, now_us, days } =
+        let CallerView { bound, cut, now_us, own_calendar, days } =
             CallerView::of(&prepared, catalog, caller, started.now_ms.saturating_mul(1_000))?;
         let deadline = started.at + self.settings().deadline.duration();
-        let query = BoundQuery { prepared, bound, cut, now_us, deadline };
+        let query = BoundQuery { prepared, bound, cut, now_us, own_calendar, deadline };
         // Waits for tiers and owners leave some time for the answer itself.
         let until = deadline - self.settings().deadline.duration() / COMPUTING_PART;
         let planned = instant();

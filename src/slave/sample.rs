@@ -34,7 +34,7 @@ use crate::tiers::cold::parquet_objects::unavailable;
 use crate::tiers::cold::parquet_store::ParquetStore;
 use crate::tiers::cold::{Cold, PartitionFiles};
 
-const TABLE: &str = r#"
+pub const TABLE: &str = r#"
 name = "orders"
 key = ["order_id"]
 partition_by = "merchant_id"

@@ -41,3 +41,4 @@ mod services;
 mod shop;
 mod store_away;
 mod upserts;
+mod zones;

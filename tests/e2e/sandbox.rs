@@ -60,6 +60,10 @@ impl Sandbox {
 
     /// Starts the process, without waiting until it is ready.
     pub fn spawn(&self) -> Running {
+        self.spawn_with(&[])
+    }
+
+    pub fn spawn_with(&self, variables: &[(&str, &Path)]) -> Running {
         let log = self.path("holdfast.log");
         let output = File::options().create(true).append(true).open(&log).expect("the log opens");
         let child = Command::new(BINARY)
@@ -72,6 +76,7 @@ impl Sandbox {
             .current_dir(self.folder.path())
             // The allocator must return memory at once, since tests measure what holdfast uses.
             .env("MIMALLOC_PURGE_DELAY", "0")
+            .envs(variables.iter().copied())
             .stdin(Stdio::null())
             .stdout(output.try_clone().expect("a second handle"))
             .stderr(output)

@@ -165,6 +165,10 @@ async function showChart(selection, isOwn) {
     if (value.combined === null) {
       notes.push(`${value.name} does not add up: it is shown only where a window has one row.`);
     }
+    // Such windows begin some microseconds beside the jump.
+    if (answer.rows.some(([start]) => /\.\d{6}Z$/.test(String(start)))) {
+      notes.push(`The chart has no place for the hour that clocks in ${zone} skip. The totals have it.`);
+    }
     if (!answer.rows.length && answer.quality.exact) notes.push("Nothing is counted in this span.");
     if (isOwn() && drawn?.search !== search) draw(line, null, notes, verdictOf(answer.quality));
     const lineBefore = await earlier;

@@ -357,7 +357,7 @@ impl SourceWorker {
             let has_local_times = |table: &DefinedTable| {
                 table.definition.columns.iter().any(|column| column.base().eq_ignore_ascii_case("datetime"))
             };
-            *before != parts.zone(captured).name() && of(captured).any(has_local_times)
+            *before != parts.zone(captured).name_with_rules() && of(captured).any(has_local_times)
         };
         let moved: Vec<Arc<str>> = parts.tables.iter().filter(is_moved).map(|table| table.table.name.clone()).collect();
         if !moved.is_empty() && !parts.source.snapshot {
@@ -366,7 +366,7 @@ impl SourceWorker {
         let reason = match (new.is_empty(), moved.is_empty()) {
             (true, true) => return Ok(None),
             (false, _) => "they or some columns are new in the source, or the log does not say what of them is counted",
-            (true, false) => "the zone of their datetime values has changed",
+            (true, false) => "the zone of their datetime values has changed, or its rules",
         };
         Ok(Some(Refresh { tables: new.into_iter().chain(moved).collect(), reason: reason.to_owned() }))
     }

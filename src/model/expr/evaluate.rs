@@ -18,7 +18,11 @@ use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 
 use super::node::{CompareOperator, ExprNode, TextFunction, TypedExpr};
+use super::time::DatePart;
+use super::zones::is_of_other_zone;
 use super::{EvaluationContext, EvaluationError, convert, kernels, text, time};
+use crate::model::window::Calendar;
+use crate::model::zone::Tz;
 
 impl From<ArrowError> for EvaluationError {
     fn from(error: ArrowError) -> Self {
@@ -64,6 +68,13 @@ impl Value {
         Ok(match self {
             Self::Column(array) => Self::Column(f(array)?),
             Self::Scalar(array) => Self::Scalar(f(array)?),
+        })
+    }
+
+    fn map_times(&self, f: impl Fn(i64) -> Result<i64, EvaluationError>) -> Result<Self, EvaluationError> {
+        self.map(|array| {
+            let times = array.as_primitive::<TimestampMicrosecondType>();
+            Ok(Arc::new(times.try_unary::<_, TimestampMicrosecondType, _>(f)?))
         })
     }
 
@@ -138,6 +149,10 @@ impl Input<'_> {
             },
             ExprNode::Now => Ok(timestamp_scalar(self.context.now_us)),
             ExprNode::LocalTime(local) => Ok(timestamp_scalar(self.context.calendar.instant_of_local(*local))),
+            ExprNode::Convert(from) if typed.data_type == DataType::Date32 && is_of_other_zone(from) => {
+                let (times, calendar) = self.times(from)?;
+                times.map(|array| convert::convert(array, &typed.data_type, calendar))
+            }
             ExprNode::Convert(from) => {
                 self.value(from)?.map(|array| convert::convert(array, &typed.data_type, self.context.calendar))
             }
@@ -171,25 +186,44 @@ impl Input<'_> {
             ExprNode::Coalesce(all) => self.coalesce(all),
             ExprNode::NullIf { value, other, common } => self.null_if(value, other, common),
             ExprNode::Text(function, arguments) => self.text(*function, arguments),
-            ExprNode::Shift(of, by) => self.value(of)?.map(|array| {
-                let times = array.as_primitive::<TimestampMicrosecondType>();
-                let shift = |at| time::shift(at, *by, self.context.calendar);
-                Ok(Arc::new(times.try_unary::<_, TimestampMicrosecondType, _>(shift)?))
-            }),
-            ExprNode::ChangeZone(change, of) => self.value(of)?.map(|array| {
-                let times = array.as_primitive::<TimestampMicrosecondType>();
-                Ok(Arc::new(times.unary::<_, TimestampMicrosecondType>(|at| change.apply(at, self.context.calendar))))
-            }),
-            ExprNode::Truncate(unit, of) => self
+            ExprNode::Shift(..) | ExprNode::ChangeZone(..) | ExprNode::Truncate(..) if is_of_other_zone(typed) => {
+                self.times(typed)?.0.map_times(|local| Ok(self.context.calendar.instant_of_local(local)))
+            }
+            ExprNode::Shift(..) | ExprNode::ChangeZone(..) | ExprNode::Truncate(..) => Ok(self.times(typed)?.0),
+            ExprNode::Extract(DatePart::Epoch, of) => self
                 .value(of)?
-                .map(|array| Ok(Arc::new(time::truncate(*unit, array.as_primitive(), self.context.calendar)))),
-            ExprNode::Extract(field, of) => self
-                .value(of)?
-                .map(|array| Ok(Arc::new(time::extract(*field, array.as_primitive(), self.context.calendar)))),
+                .map(|array| Ok(Arc::new(time::extract(DatePart::Epoch, array.as_primitive(), self.context.calendar)))),
+            ExprNode::Extract(field, of) => {
+                let (times, calendar) = self.times(of)?;
+                times.map(|array| Ok(Arc::new(time::extract(*field, array.as_primitive(), calendar))))
+            }
             ExprNode::Format(format, of) => {
-                self.value(of)?.map(|array| text::format_times(format, array.as_primitive(), self.context.calendar))
+                let (times, calendar) = self.times(of)?;
+                times.map(|array| text::format_times(format, array.as_primitive(), calendar))
             }
         }
+    }
+
+    /// With the calendar to read them by. Times of a named zone are given as if it were UTC, whose clocks skip none.
+    fn times(&self, typed: &TypedExpr) -> Result<(Value, &Calendar), EvaluationError> {
+        Ok(match &typed.node {
+            ExprNode::Shift(of, by) => {
+                let ((times, calendar), is_present) = (self.times(of)?, of.depends_on_now());
+                (times.map_times(|at| time::shift(at, *by, calendar, is_present))?, calendar)
+            }
+            ExprNode::Truncate(unit, of) => {
+                let (times, calendar) = self.times(of)?;
+                (times.map(|array| Ok(Arc::new(time::truncate(*unit, array.as_primitive(), calendar))))?, calendar)
+            }
+            ExprNode::ChangeZone(change, of) => {
+                let (times, calendar) = match of.node {
+                    ExprNode::LocalTime(local) => (timestamp_scalar(local), Tz::UTC.calendar()),
+                    _ => self.times(of)?,
+                };
+                (times.map_times(|at| Ok(change.shown(at, calendar)))?, Tz::UTC.calendar())
+            }
+            _ => (self.value(typed)?, self.context.calendar),
+        })
     }
 
     fn column(&self, column: usize, data_type: &DataType) -> Result<Value, EvaluationError> {

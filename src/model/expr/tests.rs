@@ -377,6 +377,33 @@ fn times_use_the_cluster_time_zone() {
 }
 
 #[test]
+fn days_and_other_zones_times_are_right_where_clocks_skip_or_repeat() {
+    let shanghai = |utc: &str| format!("(timestamp '{utc}' at time zone 'Asia/Shanghai')");
+    for (zone, time, shown) in [
+        // 6 September begins at 01:00.
+        ("America/Santiago", "date '2026-09-06' - interval '1 day'".into(), "09-05 00:00"),
+        (
+            "America/Santiago",
+            "date_trunc('day', timestamp '2026-09-06 12:00') + interval '1 month'".into(),
+            "10-06 00:00",
+        ),
+        ("America/Santiago", "date '2026-09-05' + interval '1 day'".into(), "09-06 01:00"),
+        ("America/Santiago", "timestamp '2026-09-06 01:30' + interval '1 day'".into(), "09-07 01:30"),
+        // 2 November 2025 has its first hour twice.
+        ("America/Havana", "date '2025-11-01' + interval '1 day 90 minutes'".into(), "11-02 00:30"),
+        ("Europe/Berlin", shanghai("2026-03-28T18:30:00Z"), "03-29 02:30"),
+        ("Europe/Berlin", format!("date_trunc('hour', {})", shanghai("2026-03-28T18:30:00Z")), "03-29 02:00"),
+        ("Europe/Berlin", format!("{} + interval '3 hours'", shanghai("2026-10-24T17:30:00Z")), "10-25 04:30"),
+        ("Europe/Berlin", "convert_tz('2026-03-29 02:30', 'UTC', 'Asia/Tokyo')".into(), "03-29 11:30"),
+        // Its clocks go from 23:00 to midnight.
+        ("America/Nuuk", format!("cast(date({}) as timestamp)", shanghai("2026-03-28T15:30:00Z")), "03-28 00:00"),
+    ] {
+        let found = run_in(zone, &format!("to_char({time}, 'MM-DD HH24:MI')"));
+        assert!(found.starts_with(&format!("text: {shown} |")), "{zone}: {time}: {found}");
+    }
+}
+
+#[test]
 fn intervals_move_times() {
     check(&[
         ("ts + interval '1 day 2 hours'", "timestamp: 2026-11-23T14:00:00Z | null"),

@@ -214,15 +214,18 @@ pub(super) fn extract_local(field: DatePart, local_us: i64) -> i64 {
 /// The times that RFC 3339 can express, and that rows may have: years 1 to 9999.
 const VALID_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
 
-/// Moves a time by an interval. If a month is too short for the day, its last day is used.
-pub(super) fn shift(at_us: i64, by: Interval, calendar: &Calendar) -> Result<i64, EvaluationError> {
+/// Moves a time by an interval. If a month is too short for the day, its last day is used. `is_present`: as in `Calendar::later`.
+pub(super) fn shift(at_us: i64, by: Interval, calendar: &Calendar, is_present: bool) -> Result<i64, EvaluationError> {
     let moved = if by.months == 0 && by.days == 0 { Some(at_us) } else { shift_local(at_us, by, calendar) };
-    let moved = moved.and_then(|moved| moved.checked_add(by.micros));
+    let moved = moved.and_then(|moved| calendar.later(moved, by.micros, is_present));
     moved.filter(|moved| VALID_US.contains(moved)).ok_or(EvaluationError::TimeOutOfRange)
 }
 
 fn shift_local(at_us: i64, by: Interval, calendar: &Calendar) -> Option<i64> {
-    let local = calendar.local_of(at_us);
+    let (local, before) = (calendar.local_of(at_us), calendar.local_of(at_us.saturating_sub(1)));
+    // The start of a day stays the start of a day, also if its clocks skip midnight.
+    let midnight = local.saturating_sub(local.rem_euclid(DAY_US));
+    let local = if before < midnight { midnight } else { local };
     let (year, month, day) = civil(local.div_euclid(DAY_US));
     let months = (year * 12 + month - 1).checked_add(by.months)?;
     let (year, month) = (months.div_euclid(12), months.rem_euclid(12) + 1);

@@ -15,11 +15,9 @@ use arrow::datatypes::{DataType, TimestampMicrosecondType};
 use super::node::{CompareOperator, ExprNode, TypedExpr};
 use super::time::{DatePart, extract_local};
 use super::types::Operator;
+use super::zones::is_of_other_zone;
 use super::{EvaluationContext, Expr, evaluate};
 use crate::model::window::Calendar;
-
-/// Clocks are set back by an hour.
-const REPEATED_US: i64 = 3_600_000_000 - 1;
 
 /// Rows whose first column is a time between two ends.
 pub struct TimeSpan<'a> {
@@ -144,14 +142,20 @@ impl<'a> TimeSpan<'a> {
             local().is_some_and(is_shared)
         };
         let one_day = [DatePart::Year, DatePart::DayOfYear];
+        let calendar = self.context.calendar;
+        let is_jump = |at_us: i64| calendar.offset_us(at_us) > calendar.offset_us(at_us.saturating_sub(1));
+        let has_jump = || ordered_ends(operand).is_some_and(|ends| ends.into_iter().any(is_jump));
         match &expr.node {
+            // That instant also stands for all times of the other zone that the cluster's clocks skip.
+            node if node.children().into_iter().any(is_of_other_zone) && has_jump() => false,
             ExprNode::Convert(from) => is_count(&from.data_type) && is_count(&expr.data_type),
             ExprNode::Arithmetic(Operator::Add | Operator::Subtract, ..) => is_count(&expr.data_type),
             ExprNode::Truncate(..) | ExprNode::Extract(DatePart::Epoch, _) => true,
             // The last days of a long month all become the last day of a short one, each with its own time of day.
-            ExprNode::Shift(_, by) => by.months == 0 && (by.days == 0 || local().is_some()),
+            ExprNode::Shift(_, by) => {
+                by.months == 0 && (by.days == 0 && !calendar.is_of_own_clocks() || local().is_some())
+            }
             ExprNode::ChangeZone(change, _) => ordered_ends(operand).is_some_and(|ends| {
-                let calendar = self.context.calendar;
                 let instants = ends.map(|at_us| change.instant(at_us, calendar));
                 (change.from.is_none() || !is_set_back_near(ends, calendar)) && !is_set_back_near(instants, &change.to)
             }),
@@ -183,8 +187,7 @@ fn ordered_ends(ends: &ArrayRef) -> Option<[i64; 2]> {
 }
 
 fn is_set_back_near([first, last]: [i64; 2], calendar: &Calendar) -> bool {
-    let is_set_back = |from: i64, to: i64| calendar.offset_us(to) < calendar.offset_us(from);
-    is_set_back(first, first.saturating_add(REPEATED_US)) || is_set_back(last.saturating_sub(REPEATED_US), last)
+    calendar.comes_again(first) || calendar.came_before(last)
 }
 
 fn compare(operator: CompareOperator, left: &Course, right: &Course) -> Outcomes {

@@ -1,11 +1,12 @@
 //! `at time zone` and `convert_tz`: times by other clocks than the cluster's.
 //!
 //! Invariant: there is one type of time, the instant. The result is the instant at which the cluster's clocks show what the other
-//! zone's show, so that `date`, `hour` and `to_char` give that zone's. Forms that databases read in different ways are refused.
+//! zone's show. Its parts are taken from that zone's clocks, so they are right also for a time that the cluster's skip. Forms that databases read in different ways are refused.
 
 use arrow::datatypes::DataType;
 use sqlparser::ast::{self, Value};
 
+use super::Expr;
 use super::compile::Compiler;
 use super::node::{ExprNode, TypedExpr};
 use super::types::TIMESTAMP;
@@ -25,8 +26,46 @@ impl ZoneChange {
         self.from.as_ref().map_or(at_us, |from| from.instant_of_local(cluster.local_of(at_us)))
     }
 
-    pub fn apply(&self, at_us: i64, cluster: &Calendar) -> i64 {
-        cluster.instant_of_local(self.to.local_of(self.instant(at_us, cluster)))
+    /// What `to`'s clocks show. `clocks`: the calendar that `at_us` is read by.
+    pub fn shown(&self, at_us: i64, clocks: &Calendar) -> i64 {
+        self.to.local_of(self.instant(at_us, clocks))
+    }
+}
+
+/// Is it what the clocks of a named zone show?
+pub(super) fn is_of_other_zone(time: &TypedExpr) -> bool {
+    match &time.node {
+        ExprNode::ChangeZone(..) => true,
+        ExprNode::Truncate(_, of) | ExprNode::Shift(of, _) => is_of_other_zone(of),
+        _ => false,
+    }
+}
+
+impl Expr {
+    /// The zones that it names.
+    pub fn zones(&self) -> Vec<&str> {
+        fn named(expr: &TypedExpr) -> Vec<&str> {
+            let mut zones: Vec<&str> = expr.node.children().into_iter().flat_map(named).collect();
+            if let ExprNode::ChangeZone(change, _) = &expr.node {
+                zones.extend(change.from.iter().chain([&change.to]).map(Calendar::name));
+            }
+            zones
+        }
+        named(&self.root)
+    }
+
+    /// Does it ask what clocks show at times that come from other columns than this one?
+    pub fn reads_clocks_beside(&self, column: usize) -> bool {
+        fn reads(expr: &TypedExpr, column: usize, is_on_clocks: bool) -> bool {
+            let asks = match &expr.node {
+                ExprNode::Column(read) => return is_on_clocks && *read != column,
+                ExprNode::Convert(from) => from.data_type == TIMESTAMP || expr.data_type == TIMESTAMP,
+                ExprNode::Shift(..) | ExprNode::ChangeZone(..) | ExprNode::Truncate(..) => true,
+                node => matches!(node, ExprNode::Extract(..) | ExprNode::Format(..)),
+            };
+            expr.node.children().into_iter().any(|part| reads(part, column, is_on_clocks || asks))
+        }
+        reads(&self.root, column, false)
     }
 }
 
@@ -76,7 +115,7 @@ impl Compiler<'_> {
         let name = self.zone_name(zone)?;
         match offset_us(name) {
             Some(offset_us) => Ok(Calendar::fixed(name, offset_us)),
-            None => Calendar::shared(name).or_else(|error| self.fail(zone, error.to_string())),
+            None => Calendar::new(name).or_else(|error| self.fail(zone, error.to_string())),
         }
     }
 }

@@ -43,8 +43,11 @@ type CheckQuery = (BoundQuery, i64);
 type ReadyChecks = Vec<(RangeInclusive<Check>, CheckQuery)>;
 
 fn query_at(rule: &AlertRule, check: Check) -> Result<CheckQuery, QueryError> {
-    let (CallerView { bound, cut, now_us, .. }, until_ms) = rule.at(check)?;
-    Ok((BoundQuery { prepared: rule.prepared.clone(), bound, cut, now_us, deadline: instant() }, until_ms))
+    let (CallerView { bound, cut, now_us, own_calendar, .. }, until_ms) = rule.at(check)?;
+    Ok((
+        BoundQuery { prepared: rule.prepared.clone(), bound, cut, now_us, own_calendar, deadline: instant() },
+        until_ms,
+    ))
 }
 
 /// `due`: not empty. Also gives the pause before the next attempt.

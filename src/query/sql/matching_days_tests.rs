@@ -23,7 +23,7 @@ fn bound(table: &str, condition: &str, calendar: &Calendar) -> (Arc<PreparedQuer
 
 #[test]
 fn a_condition_selects_its_days_however_it_is_written() {
-    let calendar = Calendar::shared("Europe/Berlin").expect("a zone");
+    let calendar = Calendar::new("Europe/Berlin").expect("a zone");
     let (november, all) = (TODAY - 21..=TODAY + 8, Day::MIN..=Day::MAX);
     for (condition, expected) in [
         ("date(window_start) = '2026-11-22'", TODAY..=TODAY),
@@ -61,6 +61,7 @@ fn condition() -> impl Strategy<Value = String> {
         "(window_start + interval '1 month')",
         "date_trunc('week', window_start)",
         "(window_start at time zone 'America/St_Johns')",
+        "(window_start at time zone 'Antarctica/Troll')",
         "convert_tz(window_start, 'Europe/Berlin', 'Australia/Sydney')",
     ]);
     let operator = prop::sample::select(vec!["=", "<>", "<", "<=", ">", ">="]);
@@ -95,9 +96,9 @@ proptest! {
     #[test]
     fn i1_no_day_with_a_matching_row_is_left_out(
         condition in condition(),
-        zone in prop::sample::select(vec!["UTC", "Europe/Berlin", "America/St_Johns"]),
+        zone in prop::sample::select(vec!["UTC", "Europe/Berlin", "America/St_Johns", "America/Santiago", "Antarctica/Troll"]),
     ) {
-        let calendar = Calendar::shared(zone).expect("a zone");
+        let calendar = Calendar::new(zone).expect("a zone");
         let (prepared, scan) = bound("gmv_hour", &condition, &calendar);
         let context = EvaluationContext { params: &prepared.params, now_us: 0, calendar: &calendar };
         // From 2010-08-22 on.

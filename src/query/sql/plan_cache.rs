@@ -38,14 +38,18 @@ pub struct PreparedQuery {
 impl PreparedQuery {
     fn new(text: Arc<str>, shared: SharedPlan, params: Vec<ArrayRef>, calendar: &Calendar) -> Self {
         let SharedPlan { plan, form } = shared;
-        let context = EvaluationContext { params: &params, now_us: 0, calendar };
+        let context = EvaluationContext { params: &params, now_us: 0, calendar: plan.table.metric.calendar(calendar) };
         // An error here is reported when the query is executed.
         let bound = if plan.depends_on_now() { None } else { plan.bind(&context).ok() };
         Self { text, form, plan, params, bound }
     }
 
     pub fn context<'a>(&'a self, catalog: &'a Catalog, now_us: i64) -> EvaluationContext<'a> {
-        EvaluationContext { params: &self.params, now_us, calendar: catalog.calendar() }
+        self.context_by(catalog.calendar(), now_us)
+    }
+
+    pub fn context_by<'a>(&'a self, calendar: &'a Calendar, now_us: i64) -> EvaluationContext<'a> {
+        EvaluationContext { params: &self.params, now_us, calendar: self.plan.table.metric.calendar(calendar) }
     }
 
     /// Returns everything that does not depend on rows.

@@ -57,7 +57,7 @@ impl Fold {
         (rows, weights): (&RecordBatch, Option<&[i64]>),
         tables: Option<&BTreeSet<MetricTableId>>,
     ) -> Result<(), EvaluationFailure> {
-        let Self { metrics, calendar, scratch, uncomputed, removals, .. } = self;
+        let Self { metrics, calendar, scratch, uncomputed, removals, zones, .. } = self;
         let is_wanted = |id: &MetricTableId| tables.is_none_or(|tables| tables.contains(id));
         let mut failure = None;
         // One metric after the other, so that its evaluated columns are still in the processor's cache when they are counted.
@@ -68,6 +68,7 @@ impl Fold {
                 let (part, weights) = (rows.slice(range.start, range.len()), weights.map(|all| &all[range.clone()]));
                 match fold.plan.prepare(&fold.metric, &part, weights, calendar) {
                     Ok(prepared) => {
+                        zones.named.extend(&prepared.zones);
                         for offset in (0..prepared.times.len()).step_by(ROWS_AT_ONCE) {
                             let length = ROWS_AT_ONCE.min(prepared.times.len() - offset);
                             fold.count(&prepared.slice(offset, length), calendar, scratch, tables);

@@ -14,6 +14,7 @@ pub mod removals;
 pub mod states;
 pub mod string_interner;
 pub mod uncomputed;
+pub mod zone_ledger;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -36,6 +37,7 @@ use metric_rows::{MetricRows, MetricRowsSnapshot, SettledBlock};
 use plan::{FoldPlan, PreparedRows, ResultOrigin};
 use removals::Removals;
 use uncomputed::UncomputedRows;
+use zone_ledger::ZoneLedger;
 
 /// The state of all metrics of one partition.
 #[derive(Debug)]
@@ -46,6 +48,7 @@ pub struct Fold {
     windows: HashMap<MetricTableId, (usize, usize)>,
     pub removals: Removals,
     pub uncomputed: UncomputedRows,
+    pub zones: ZoneLedger,
     scratch: Scratch,
 }
 
@@ -104,8 +107,8 @@ impl Fold {
         for (metric, fold) in metrics.iter().enumerate() {
             windows.extend(fold.windows.iter().enumerate().map(|(window, fold)| (fold.table.id, (metric, window))));
         }
-        let (removals, uncomputed, scratch) = Default::default();
-        Self { calendar, metrics, windows, removals, uncomputed, scratch }
+        let (removals, uncomputed, zones, scratch) = Default::default();
+        Self { calendar, metrics, windows, removals, uncomputed, zones, scratch }
     }
 
     /// Frees all that the metric with this table has; gives its tables. A stopped metric counts nothing, and snapshots leave it out.
@@ -117,6 +120,7 @@ impl Fold {
         *fold = MetricFold { is_stopped, ..MetricFold::new(fold.metric.clone(), tables, &self.calendar) };
         let tables: Vec<MetricTableId> = fold.tables().collect();
         self.uncomputed.clear(&tables);
+        self.zones.clear(&tables);
         tables
     }
 
@@ -141,6 +145,7 @@ impl Fold {
             }
         }
         self.uncomputed.clear(&cleared);
+        self.zones.clear(&cleared);
         cleared
     }
 
@@ -294,7 +299,7 @@ impl MetricFold {
     fn new(metric: Arc<Metric>, tables: impl Iterator<Item = Arc<MetricTable>>, calendar: &Calendar) -> Self {
         let plan = FoldPlan::new(&metric);
         let window = |table: Arc<MetricTable>| WindowFold {
-            finder: calendar.finder(table.window),
+            finder: metric.calendar(calendar).finder(table.window),
             table,
             rows: MetricRows::default(),
             states: plan.new_states(),

@@ -3,18 +3,20 @@
 //! Invariant: everything that can fail happens in `prepare`, before any state of the metric changes.
 
 use std::borrow::Cow;
-
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, NullArray, RecordBatch, StringArray};
 use arrow::buffer::{BooleanBuffer, NullBuffer, ScalarBuffer};
 use arrow::compute::FilterBuilder;
 use arrow::datatypes::{DataType, Date32Type, Field, Schema, SchemaRef, TimestampMicrosecondType};
+use hashbrown::hash_map::{Entry, HashMap};
 
 use crate::model::aggregate::{AggregateKind, AggregateStates, Update};
 use crate::model::expr::{EvaluationContext, EvaluationError, Expr};
 use crate::model::metric::{Function, Metric};
 use crate::model::window::{Calendar, UnknownZone};
+use crate::model::zone::Tz;
 
 /// One state that a metric's aggregates need; indexes into the plan's arguments and filters.
 #[derive(Debug)]
@@ -48,6 +50,8 @@ pub struct FoldPlan {
 pub struct PreparedRows<'a> {
     /// Microseconds; never null.
     pub times: ScalarBuffer<i64>,
+    /// Those that the rows name for `zone_by`.
+    pub zones: BTreeSet<Tz>,
     pub groups: Vec<ArrayRef>,
     pub weights: Option<Cow<'a, [i64]>>,
     arguments: Vec<ArrayRef>,
@@ -143,13 +147,15 @@ impl FoldPlan {
             })
         };
         let times = times(rows.column(metric.table.time), calendar);
+        let (times, zones) = match metric.zone_by {
+            Some(zone) if *metric.table.schema.field(metric.table.time).data_type() != DataType::Date32 => {
+                by_own_clocks(&times, rows.column(zone).as_string(), (metric.calendar(calendar), calendar))?
+            }
+            _ => (times, BTreeSet::new()),
+        };
         Ok(PreparedRows {
-            times: match metric.zone_by {
-                Some(zone) if *metric.table.schema.field(metric.table.time).data_type() != DataType::Date32 => {
-                    by_own_clocks(&times, rows.column(zone).as_string(), calendar)?
-                }
-                _ => times,
-            },
+            times,
+            zones,
             groups: metric.group.iter().map(|column| rows.column(*column).clone()).collect(),
             arguments: self.arguments.iter().enumerate().map(argument).collect::<Result<_, _>>()?,
             masks,
@@ -183,6 +189,7 @@ impl PreparedRows<'_> {
         let cut = |arrays: &[ArrayRef]| arrays.iter().map(|array| array.slice(offset, length)).collect();
         PreparedRows {
             times: self.times.slice(offset, length),
+            zones: BTreeSet::new(),
             groups: cut(&self.groups),
             weights: self.weights.as_deref().map(|weights| Cow::Borrowed(&weights[offset..offset + length])),
             arguments: cut(&self.arguments),
@@ -206,30 +213,27 @@ fn selected(passed: Option<&BooleanArray>, timed: Option<&NullBuffer>) -> Option
     (selected.count_set_bits() < selected.len()).then_some(selected)
 }
 
-/// The instants at which the cluster's clocks show what each row's own clocks showed. A row without a zone goes by the cluster's.
+/// The instants at which the calendar of `zone_by` shows what each row's own clocks showed, and the zones that rows name. A row without a
+/// zone goes by the cluster's.
 fn by_own_clocks(
     times: &ScalarBuffer<i64>,
     zones: &StringArray,
-    calendar: &Calendar,
-) -> Result<ScalarBuffer<i64>, UnknownZone> {
-    let mut known: Vec<(&str, Calendar)> = Vec::new();
-    let mut own = Vec::with_capacity(times.len());
-    for (at_us, zone) in times.iter().zip(zones) {
-        let Some(zone) = zone.filter(|zone| *zone != calendar.name()) else {
-            own.push(*at_us);
-            continue;
-        };
-        // A batch has rows of a few zones.
-        let found = match known.iter().position(|(name, _)| *name == zone) {
-            Some(found) => found,
-            None => {
-                known.push((zone, Calendar::shared(zone)?));
-                known.len() - 1
+    (calendar, cluster): (&Calendar, &Calendar),
+) -> Result<(ScalarBuffer<i64>, BTreeSet<Tz>), UnknownZone> {
+    let (mut own, mut named) = (Vec::with_capacity(times.len()), BTreeSet::new());
+    let mut known: HashMap<&str, &Calendar> = HashMap::from_iter([(cluster.name(), cluster)]);
+    for (at_us, name) in times.iter().zip(zones) {
+        let clocks = match known.entry(name.unwrap_or(cluster.name())) {
+            Entry::Occupied(known) => *known.get(),
+            Entry::Vacant(new) => {
+                let zone: Tz = new.key().parse()?;
+                named.insert(zone);
+                *new.insert(zone.calendar())
             }
         };
-        own.push(calendar.instant_of_local(known[found].1.local_of(*at_us)));
+        own.push(calendar.as_on(clocks, *at_us));
     }
-    Ok(own.into())
+    Ok((own.into(), named))
 }
 
 fn times(column: &ArrayRef, calendar: &Calendar) -> ScalarBuffer<i64> {

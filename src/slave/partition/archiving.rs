@@ -156,7 +156,11 @@ impl Partition {
 
     /// What the metrics in force lack of the rows that the partition has counted.
     pub(super) fn missing_history(&self) -> impl Iterator<Item = Missing> {
-        self.catalog.metric_tables().iter().flat_map(|table| self.missing_history_of(table))
+        let miscut = |table| self.state.fold.zones.missing(table, self.catalog.calendar());
+        self.catalog
+            .metric_tables()
+            .iter()
+            .flat_map(move |table| [self.missing_history_of(table), miscut(table)].concat())
     }
 
     /// The table has all rows of the days that it keeps from this one on.
@@ -186,7 +190,9 @@ impl Partition {
         let history = self.state.backfill.missing(table.id);
         if let Some(history) = history {
             if let Some(percent) = history.percent() {
-                add(None, None, format!("it is new: {percent} % of the rows from before are counted"));
+                let is_recounted = self.state.fold.zones.recounted.contains(&table.id);
+                let why = if is_recounted { "the rules of time zones have changed" } else { "it is new" };
+                add(None, None, format!("{why}: {percent} % of the rows from before are counted"));
             }
             if let Some((rows, reason)) = &history.rejected {
                 add(None, Some(*rows), format!("it cannot be computed over some rows from before: {reason}"));

@@ -158,6 +158,7 @@ impl Partition {
                 .chain(self.state.key_index.missing())
                 .chain(self.state.closed.missing(&self.catalog))
                 .chain(self.half_deleted_keys())
+                .chain(Missing::marking_rules(&self.catalog))
                 .collect(),
             missing_more: more as u64 + self.state.uncertain_requests + deficits,
             unavailable: self.withheld_reason().into_iter().map(unavailable).collect(),

@@ -32,6 +32,7 @@ mod stand_in;
 mod state_query;
 mod upserting;
 pub mod watermarks;
+mod zone_changes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -13,7 +13,7 @@ impl Partition {
         let building = self.building();
         let mut quality = self.quality_statement();
         // That a metric is new, or keeps only some days, is no trouble.
-        quality.missing.retain(|missing| !building.contains_key(&missing.table) && !missing.is_expired());
+        quality.missing.retain(|missing| !building.contains_key(&missing.table) && missing.is_trouble());
         let paused = self.pause().and_then(PauseReason::trouble).map(str::to_owned);
         PartitionReport {
             partition: self.id,

@@ -26,6 +26,7 @@ use crate::slave::closed_days::ClosedDays;
 use crate::slave::emission::events::SinkCheckpoint;
 use crate::slave::fold::Fold;
 use crate::slave::fold::removals::Removals;
+use crate::slave::fold::zone_ledger::EarlierRules;
 use crate::slave::key_index::KeyIndex;
 use crate::tiers::SINKS;
 use crate::tiers::kv::Snapshot;
@@ -115,7 +116,7 @@ pub fn encode(
             let (uncomputed, erasure) = (state.fold.uncomputed.clone(), state.erasure.clone());
             let pending = Pending { file_days, deferred, uncomputed, erasure };
             let parts = (checkpoints, removed, rows, key_index, closed, body, publication, pending);
-            let parts = codec::to_bytes(&(parts, doubts));
+            let parts = codec::to_bytes(&(parts, doubts, state.fold.zones.snapshot(catalog)));
             let parts = zstd::bulk::compress(&parts, ZSTD_LEVEL).expect("compressing in memory does not fail");
             (FORM, [number.to_le_bytes().as_slice(), &parts].concat())
         }
@@ -143,7 +144,7 @@ pub type DecodedSnapshot = (ChunkPosition, Result<SinkCheckpoints, String>, Wate
 /// The inverse of `encode`.
 pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, SnapshotError> {
     let header: SnapshotHeader = codec::decode("snapshot", bytes)?;
-    let Parts { mut checkpoints, removed, rows, key_index, closed, body, publication, pending, doubts } =
+    let Parts { mut checkpoints, removed, rows, key_index, closed, body, publication, pending, doubts, zones } =
         Parts::decode(&header)?;
     let is_changed = header.definitions != catalog.fingerprint();
     if is_changed && rows.is_none() {
@@ -163,11 +164,11 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         checkpoint.dirty.retain(|block| !is_changed || catalog.is_in_force(block.table));
     }
     (fold.removals, fold.uncomputed) = (Removals::after(removed), uncomputed);
+    let as_of_day = catalog.calendar().day_of(body.watermarks.as_of_ms().saturating_mul(1_000));
     let ((archive, mut replaced), backfill) = match rows {
         Some(rows) => (Archive::restore(catalog, (rows.archive, file_days)), rows.backfill),
         None if body.rows == 0 => Default::default(),
         None => {
-            let as_of_day = catalog.calendar().day_of(body.watermarks.as_of_ms().saturating_mul(1_000));
             let latest = fold.blocks().map(|block| block.day).max().unwrap_or(as_of_day).max(as_of_day);
             ((Archive::beginning(latest.saturating_add(1)), Default::default()), Backfill::default())
         }
@@ -203,6 +204,11 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         state.closed.doubt_erasure();
     }
     state.begin_metrics(catalog, &new);
+    if checkpoints.is_ok()
+        && state.follow_rules(catalog, &EarlierRules::new(zones, catalog.calendar()), &new, as_of_day)
+    {
+        checkpoints = Ok(SinkCheckpoints::default());
+    }
     Ok((body.position, checkpoints, body.watermarks, state))
 }
 

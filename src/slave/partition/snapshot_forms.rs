@@ -23,13 +23,16 @@ use crate::slave::closed_days::ClosedDaysSnapshot;
 use crate::slave::fold::FoldSnapshot;
 use crate::slave::fold::removals::RemovedDays;
 use crate::slave::fold::uncomputed::UncomputedRows;
+use crate::slave::fold::zone_ledger::ZoneLedgerSnapshot;
 use crate::slave::key_index::{DeferredSnapshot, DoubtsSnapshot, KeyIndexSnapshot};
 use crate::tiers::SINKS;
 use crate::tiers::archive::RowDays;
 
 /// Grows with every change of the form; frames have a version of their own. The snapshot's number, then `Parts` in their order, compressed
 /// by zstd.
-pub(super) const FORM: u32 = 12;
+pub(super) const FORM: u32 = 13;
+/// Time zones had the rules of `zone_rules::FIRST_VERSION`.
+const FORM_WITHOUT_ZONES: u32 = 12;
 /// No key had a change log.
 const FORM_WITHOUT_DOUBTS: u32 = 11;
 pub(super) const FORM_WITHOUT_PENDING: u32 = 10;
@@ -71,6 +74,7 @@ pub(super) struct Parts {
     pub publication: UnsentDefinitions,
     pub pending: Pending,
     pub doubts: DoubtsSnapshot,
+    pub zones: Option<ZoneLedgerSnapshot>,
 }
 
 /// The rows that were counted, and the metric tables that have them.
@@ -119,7 +123,7 @@ fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 impl Parts {
     fn of(checkpoints: Result<SinkCheckpoints, String>, body: Body) -> Self {
         let (removed, key_index, closed, publication, pending, doubts) = Default::default();
-        Self { checkpoints, removed, rows: None, key_index, closed, body, publication, pending, doubts }
+        Self { checkpoints, removed, rows: None, key_index, closed, body, publication, pending, doubts, zones: None }
     }
 
     pub fn decode(header: &SnapshotHeader) -> Result<Self, SnapshotError> {
@@ -153,11 +157,15 @@ impl Parts {
                     if header.form == FORM_UNCOMPRESSED { read(numbered)? } else { read(&unpacked()?)? };
                 Self { removed, rows: Some(rows), key_index, closed, publication, ..Self::of(Ok(checkpoints), body) }
             }
-            FORM_WITHOUT_DOUBTS | FORM => {
-                let ((checkpoints, removed, rows, key_index, closed, body, publication, pending), doubts) =
-                    if header.form == FORM { read(&unpacked()?)? } else { (read(&unpacked()?)?, Default::default()) };
+            FORM_WITHOUT_DOUBTS..=FORM => {
+                let (parts, doubts, zones) = match header.form {
+                    FORM_WITHOUT_DOUBTS => (read(&unpacked()?)?, Default::default(), None),
+                    FORM_WITHOUT_ZONES => read(&unpacked()?).map(|(parts, doubts)| (parts, doubts, None))?,
+                    _ => read(&unpacked()?).map(|(parts, doubts, zones)| (parts, doubts, Some(zones)))?,
+                };
+                let (checkpoints, removed, rows, key_index, closed, body, publication, pending) = parts;
                 let (checkpoints, rows) = (Ok(checkpoints), Some(rows));
-                Self { checkpoints, removed, rows, key_index, closed, body, publication, pending, doubts }
+                Self { checkpoints, removed, rows, key_index, closed, body, publication, pending, doubts, zones }
             }
             found => return Err(SnapshotError::Form { found }),
         })

@@ -143,7 +143,8 @@ impl ParquetStore {
             known = self.objects.load(partition).await?;
         }
         for _ in 0..READ_ATTEMPTS {
-            let record = known.root.state.record.clone();
+            // By other rules of the time zone, this process would take rows for those of another day.
+            let record = known.root.state.record.clone().filter(|record| record.is_cut_by(self.calendar.mark()));
             if record.is_none() || expected.is_some_and(|expected| version(&known) != Some(expected)) {
                 return Ok(ColdRead { record, rows: Vec::new() });
             }

@@ -52,6 +52,11 @@ impl ParquetStore {
         let _turn = self.objects.turn(partition).await;
         let before = self.objects.known(partition).await?;
         before.root.state.check(TIER, &sink_write)?;
+        if sink_write.record.as_ref().is_some_and(|record| !record.is_cut_by(self.calendar.mark())) {
+            let reason =
+                "its node has other rules of the time zone than the slave; update tzdata on both, and restart them";
+            return Err(TierError::Unavailable { tier: TIER, reason: reason.into() });
+        }
         let mut made = Vec::new();
         let mut root = match self.next_root(partition, &before.root, &sink_write, &mut made).await {
             Ok(root) => root,

@@ -1,0 +1,220 @@
+//! Remembers the rules of time zones that a partition's results were cut by, and finds the days that other rules would cut otherwise. Pure.
+//!
+//! Invariant: a metric's results are by this owner's rules, or it says on which days they are not. An owner with older rules than an
+//! earlier one had says where they differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Range, RangeInclusive};
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::block::{Day, MetricTableId};
+use crate::model::catalog::Catalog;
+use crate::model::days::Days;
+use crate::model::expr::Expr;
+use crate::model::metric::{Metric, MetricTable};
+use crate::model::quality::Missing;
+use crate::model::schema::ColumnType;
+use crate::model::window::Calendar;
+use crate::model::zone::{Tz, ZoneDatabase};
+use crate::model::zone_rules::{FIRST_VERSION, ZoneRules};
+
+/// Beyond the days that rows can have, and far from the ends of `Day`.
+const ALL_DAYS: RangeInclusive<Day> = -800_000..=3_000_000;
+/// The years 1 to 9999.
+const SHOWN_MS: RangeInclusive<i64> = -62_135_596_800_000..=253_402_300_799_999;
+
+#[derive(Debug, Default)]
+pub struct ZoneLedger {
+    /// The zones that rows have named for `zone_by`.
+    pub named: BTreeSet<Tz>,
+    /// Tables that this owner has begun anew for other rules.
+    pub recounted: BTreeSet<MetricTableId>,
+    doubts: Doubts,
+}
+
+/// Why some days of a metric table are not exact.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ZoneDoubt {
+    /// They were cut by other rules, and cannot be counted again.
+    Miscut,
+    /// Other rules have given instants to times that were sent without a zone. A stored row does not tell whether it was.
+    Misread,
+    /// An earlier owner had newer rules, which cut them otherwise.
+    Outdated,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct Doubts {
+    days: BTreeMap<(MetricTableId, ZoneDoubt), Days>,
+    /// The newest version of the rules that an earlier owner had, if it is newer than the one in use.
+    newer: Option<String>,
+}
+
+/// The stored form.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ZoneLedgerSnapshot {
+    version: String,
+    /// Of each zone that results depend on.
+    rules: BTreeMap<String, ZoneRules>,
+    named: Vec<String>,
+    doubts: Doubts,
+}
+
+/// The rules that stored results were cut by, against those in use.
+pub struct EarlierRules<'a> {
+    /// `None`: the results are of a release that had only `FIRST_VERSION`, and did not note the zones of rows.
+    stored: Option<ZoneLedgerSnapshot>,
+    cluster: &'a Calendar,
+}
+
+fn expressions(metric: &Metric) -> impl Iterator<Item = &Expr> {
+    metric.filter.iter().chain(metric.aggregates.iter().flat_map(|it| it.argument.iter().chain(&it.filter)))
+}
+
+fn rules_in_use<'a>(zone: &str, cluster: &'a Calendar) -> Option<&'a ZoneRules> {
+    Some(if zone == cluster.name() { cluster } else { zone.parse::<Tz>().ok()?.calendar() }.rules())
+}
+
+impl ZoneLedger {
+    pub fn snapshot(&self, catalog: &Catalog) -> ZoneLedgerSnapshot {
+        let (cluster, named) = (catalog.calendar(), self.named.iter().map(|zone| zone.name()));
+        let written = catalog.counted_tables().flat_map(|table| expressions(&table.metric)).flat_map(Expr::zones);
+        let of_tables = catalog.tables().iter().map(|table| table.zone.name());
+        let zones = written.chain(of_tables).chain(named.clone()).chain([cluster.name()]);
+        ZoneLedgerSnapshot {
+            version: ZoneDatabase::in_use().version.clone(),
+            rules: zones.filter_map(|zone| Some((zone.to_owned(), rules_in_use(zone, cluster)?.clone()))).collect(),
+            named: named.map(str::to_owned).collect(),
+            doubts: self.doubts.clone(),
+        }
+    }
+
+    /// Takes over what an earlier owner has noted of these tables.
+    pub fn go_on<'t>(&mut self, earlier: &EarlierRules<'_>, tables: impl Iterator<Item = &'t MetricTable>) {
+        let Some(ZoneLedgerSnapshot { version, named, doubts, .. }) = &earlier.stored else { return };
+        self.named.extend(named.iter().filter_map(|zone| zone.parse::<Tz>().ok()));
+        let newest = doubts.newer.as_ref().unwrap_or(version);
+        self.doubts.newer = (*newest > ZoneDatabase::in_use().version).then(|| newest.clone());
+        let is_outdated = self.doubts.newer.is_some();
+        for table in tables {
+            let lasting = doubts.of(table.id).filter(|((_, doubt), _)| is_outdated || *doubt != ZoneDoubt::Outdated);
+            self.doubts.days.extend(lasting.map(|(what, days)| (*what, days.clone())));
+            if is_outdated {
+                earlier.other_days(table).into_iter().for_each(|days| self.add(table.id, ZoneDoubt::Outdated, days));
+            }
+        }
+    }
+
+    pub fn add(&mut self, table: MetricTableId, doubt: ZoneDoubt, days: RangeInclusive<Day>) {
+        self.doubts.days.entry((table, doubt)).or_default().add(days);
+    }
+
+    /// Nothing is left of what these tables had: they count the same rows again.
+    pub fn clear(&mut self, tables: &[MetricTableId]) {
+        self.doubts.days.retain(|(table, doubt), _| *doubt != ZoneDoubt::Miscut || !tables.contains(table));
+    }
+
+    pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Vec<Missing> {
+        let start_ms = |day: Day| calendar.day_start(day).div_euclid(1_000).clamp(*SHOWN_MS.start(), *SHOWN_MS.end());
+        let gap = |doubt, (first, last)| {
+            let hours_ms = (start_ms(first), start_ms(table.window.next_first_day(last)));
+            Missing::of_table(&table.name, Some(hours_ms), None, self.reason(doubt, table))
+        };
+        self.doubts.of(table.id).flat_map(|((_, doubt), days)| days.ranges().map(|days| gap(*doubt, days))).collect()
+    }
+
+    fn reason(&self, doubt: ZoneDoubt, table: &MetricTable) -> String {
+        match doubt {
+            ZoneDoubt::Miscut => {
+                "they were counted by other rules of time zones, and the archive does not have all rows to count them \
+                                  again. Drop the metric and define it again, to go on with the rows that it has"
+                    .to_owned()
+            }
+            ZoneDoubt::Misread => format!(
+                "the rules of {} have changed for these days, so times that were sent without a zone are off. Replace such rows, if there \
+                 are any. Then drop the metric and define it again",
+                table.metric.table.zone
+            ),
+            ZoneDoubt::Outdated => format!(
+                "the slave has the rules of time zones {}, and an earlier one had {}: update its tzdata, and restart it",
+                ZoneDatabase::in_use().version,
+                self.doubts.newer.as_deref().unwrap_or_default()
+            ),
+        }
+    }
+}
+
+impl Doubts {
+    fn of(&self, table: MetricTableId) -> impl Iterator<Item = (&(MetricTableId, ZoneDoubt), &Days)> {
+        self.days.iter().filter(move |((id, _), _)| *id == table)
+    }
+}
+
+impl<'a> EarlierRules<'a> {
+    pub fn new(stored: Option<ZoneLedgerSnapshot>, cluster: &'a Calendar) -> Self {
+        Self { stored, cluster }
+    }
+
+    fn version(&self) -> &str {
+        self.stored.as_ref().map_or(FIRST_VERSION, |stored| &stored.version)
+    }
+
+    /// Is it better to count this metric again, whichever days differ? `has_failed`: it could not be computed over some rows.
+    pub fn are_unsure_of(&self, metric: &Metric, has_failed: bool) -> bool {
+        // Nobody knows the zones of its rows; or some of their names may be known by now.
+        metric.zone_by.is_some()
+            && (self.stored.is_none() || has_failed && self.version() != ZoneDatabase::in_use().version)
+    }
+
+    fn differences(&self, zone: &str) -> Vec<Range<i64>> {
+        let earlier = match &self.stored {
+            Some(stored) => stored.rules.get(zone),
+            None => ZoneRules::of_first_version(zone),
+        };
+        match (earlier, rules_in_use(zone, self.cluster)) {
+            (Some(earlier), Some(present)) => earlier.differences(present),
+            (Some(_), None) => Vec::from_iter(Some(i64::MIN..i64::MAX)),
+            (None, _) => Vec::new(),
+        }
+    }
+
+    /// The days whose blocks the rules in use may fill otherwise.
+    pub fn other_days(&self, table: &MetricTable) -> Vec<RangeInclusive<Day>> {
+        let metric = &table.metric;
+        let mut zones: BTreeSet<&str> =
+            expressions(metric).flat_map(Expr::zones).chain([self.cluster.name()]).collect();
+        let mut periods = Vec::new();
+        match &self.stored {
+            _ if metric.zone_by.is_none() => {}
+            Some(stored) => zones.extend(stored.named.iter().map(String::as_str)),
+            None => {
+                ZoneRules::first_zones().for_each(|zone| _ = zones.insert(zone));
+                // Those releases counted times that the cluster's clocks skip as the time after the jump.
+                periods.extend(self.cluster.skips(table.window).map(|at_us| at_us..at_us));
+            }
+        }
+        periods.extend(zones.into_iter().flat_map(|zone| self.differences(zone)));
+        // Any window may have rows whose other columns are of such a period.
+        let reads_other_times = expressions(metric).any(|expr| expr.reads_clocks_beside(metric.table.time));
+        if reads_other_times && periods.iter().any(|period| period.end > 0 && !period.is_empty()) {
+            return vec![ALL_DAYS];
+        }
+        self.days_around(&periods, table)
+    }
+
+    /// The days whose rows may have got other instants, if their times came without a zone.
+    pub fn misread_days(&self, table: &MetricTable) -> Vec<RangeInclusive<Day>> {
+        let rows = &table.metric.table;
+        match rows.columns[rows.time].kind {
+            ColumnType::Timestamp => self.days_around(&self.differences(rows.zone.name()), table),
+            _ => Vec::new(),
+        }
+    }
+
+    fn days_around(&self, periods: &[Range<i64>], table: &MetricTable) -> Vec<RangeInclusive<Day>> {
+        let day = |at_us| self.cluster.day_of(at_us).clamp(*ALL_DAYS.start(), *ALL_DAYS.end());
+        let beside = if table.metric.zone_by.is_some() { 2 } else { 1 };
+        periods.iter().map(|it| table.window.first_day(day(it.start) - beside)..=day(it.end) + beside).collect()
+    }
+}

@@ -1,10 +1,9 @@
 //! `holdfast ingest TABLE FILE|-`: sends a file's rows, many in each request, and several requests at a time.
 //!
 //! Invariant: each request's idempotency key is made from its content. So a retry, or a second run after the command
-//! was killed, counts nothing twice. Memory does not grow with the file.
+//! was killed, counts nothing twice. Where rows replace others, a load that has ended makes no later one a duplicate. Memory does not grow with the file.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,8 +13,7 @@ use clap::Args;
 use encoding_rs::Encoding;
 use futures::stream::{FuturesUnordered, StreamExt};
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
-use reqwest::{Response, StatusCode};
-use serde::Deserialize;
+use reqwest::{Response, StatusCode, Url};
 use tokio::sync::mpsc;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -23,25 +21,28 @@ use super::client::{Client, ServerAddress, ServerProblem, chain, read_problem, r
 use super::cut::{Cut, CutLimits, Cutter, RowFormat};
 use super::failure::{CommandFailure, Exit};
 use super::ingest_as_of::AsOf;
-use super::ingest_file::{RowFile, listed};
+use super::ingest_file::RowFile;
+use super::ingest_journal::{self, LoadJournal};
 use super::ingest_progress::LoadProgress;
 use super::ingest_rejects::Rejects;
 use super::ingest_requests::LoadRequests;
 use super::ingest_source::{OpenFile, Source};
-use super::ingest_wait::LastRows;
+use super::ingest_totals::{Acknowledged, Totals};
 use super::{Outcome, output};
 use crate::gate::parse::date_form::DateOrder;
 use crate::gate::parse::file_form::KnownForms;
 use crate::gate::parse::number_form::NumberForm;
+use crate::gate::parse::row_options::RowOptions;
 use crate::model::schema::{Table, TableConfig};
 use crate::model::units::Millis;
-use crate::runtime::clock;
+use crate::runtime::clock::{self, Clock};
 
 /// Send the rows of a file to a table.
 ///
-/// A command that was killed can be run again: requests that were counted already are recognised for a day, or until a
-/// partition has got 10,000 newer ones. Use the same --batch-rows then, and the same --id if you gave one. To count the
-/// same file a second time on purpose, give the second run an --id of its own.
+/// A command that was killed can be run again, and counts nothing twice. In a table with a key, a file can be loaded as often as you
+/// like: its rows replace those with their keys. In a table that adds all rows up, requests that were counted already are recognised for
+/// a day, or until a partition has got 10,000 newer ones, if --batch-rows and --id are the same. To add the same file a second time on
+/// purpose, give the second run an --id of its own.
 #[derive(Debug, Args)]
 pub struct Ingest {
     /// The table's name in the configuration.
@@ -75,10 +76,16 @@ pub struct Ingest {
     /// A name for this load. The same rows under another name count again.
     #[arg(long, default_value = "")]
     id: String,
-    /// As of when the rows are, such as "2026-11-22 10:03": they do not replace rows that came later, unless they have higher versions
+    /// As of when the rows are, such as "2026-11-22 10:03" or now: they do not replace rows that came later, unless they have higher versions
     /// [default: when the file was last changed].
     #[arg(long, value_name = "TIME")]
     as_of: Option<String>,
+    /// The rows have only what changes: absent columns and empty fields keep their values, NULL empties them.
+    #[arg(long)]
+    partial: bool,
+    /// Give all rows this value, such as merchant_id=42. May be repeated.
+    #[arg(long, value_name = "COLUMN=VALUE", value_parser = constant)]
+    set: Vec<(String, String)>,
     /// How long to retry a request while the server is busy or unreachable; at most 3s if it has never answered.
     #[arg(long, default_value = "60s")]
     retry_for: Millis,
@@ -93,43 +100,10 @@ pub struct Ingest {
 const BATCH_BYTES: usize = 8 << 20;
 /// A longer row means that a quote is missing.
 const ROW_BYTES: usize = 16 << 20;
-/// Names of columns that are told, if they were left out.
-const MOST_LEFT_OUT: usize = 200;
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 const LAST_BACKOFF: Duration = Duration::from_secs(5);
 /// A server that has never answered is probably not running, rather than busy.
 const NEVER_REACHED: Duration = Duration::from_secs(3);
-
-/// The server's acknowledgement.
-#[derive(Debug, Default, Deserialize)]
-struct Acknowledged {
-    accepted: u64,
-    shed: u64,
-    duplicate: u64,
-    durability: String,
-    #[serde(default)]
-    token: String,
-    #[serde(default)]
-    ignored_columns: BTreeSet<String>,
-    #[serde(default)]
-    without_time: u64,
-    #[serde(default)]
-    total_row: Option<u64>,
-}
-
-/// The result of the whole load.
-#[derive(Debug, Default)]
-struct Totals {
-    accepted: u64,
-    shed: u64,
-    duplicate: u64,
-    durability: String,
-    last_rows: LastRows,
-    ignored_columns: BTreeSet<String>,
-    without_time: u64,
-    /// The line of a last row with totals.
-    total_row: Option<u64>,
-}
 
 /// An encoding by its name on the web.
 fn encoding(name: &str) -> Result<&'static Encoding, String> {
@@ -137,35 +111,49 @@ fn encoding(name: &str) -> Result<&'static Encoding, String> {
         .ok_or_else(|| "unknown; common ones are utf-8, gbk, windows-1252, utf-16le".into())
 }
 
+fn constant(text: &str) -> Result<(String, String), String> {
+    let (column, value) = text.split_once('=').ok_or("a column and its value are needed, such as merchant_id=42")?;
+    Ok((column.to_owned(), value.to_owned()))
+}
+
 impl Ingest {
     pub async fn run(self) -> Outcome {
         let client = self.server.connect()?;
         let file = OpenFile::open(&self.file)?;
         let table = self.find_table(&client).await?;
-        let as_of = AsOf::find(self.as_of.as_deref(), &file, &table)?;
+        let (options, changed_ns) = (self.options(&table)?, file.changed_ns);
         let source = file.read(&table)?;
         let format = self.format.unwrap_or_else(|| self.found_format(&source));
         let told = KnownForms { encoding: self.encoding, numbers: self.numbers, dates: self.dates };
-        let file = RowFile::new(source, format, table.clone(), told)?;
+        let file = RowFile::new(source, format, table.clone(), (told, options))?;
+        let journal = self.journal(&table, changed_ns, file.bytes());
+        let (as_of, began_ms) =
+            (AsOf::find(self.as_of.as_deref(), (changed_ns, journal.began_ms), &table)?, journal.began_ms);
         if self.dry_run {
             return output::print(file.describe()?);
         }
         file.remarks().iter().for_each(|remark| eprintln!("{remark}"));
-        let rejects = self.skip_bad.as_ref().map(|path| Rejects::create(path, table.clone(), format, file.forms));
+        let rejects = self.skip_bad.as_ref().map(|path| Rejects::create(path, format));
         let rejects = rejects.transpose()?;
-        let (progress, parameters) = (LoadProgress::new(file.bytes()), file.parameters());
+        let (progress, check) = (LoadProgress::new(file.bytes()), file.check.clone());
+        let parameters = file.parameters().into_iter().chain(self.parameters()).collect();
         let limits = CutLimits { rows: self.batch_rows as usize, bytes: BATCH_BYTES, row_bytes: ROW_BYTES };
         let LoadRequests { cuts, rejected } =
-            LoadRequests::read(file.into_rows(), Cutter::new(format, limits), rejects);
+            LoadRequests::read(file.into_rows(), Cutter::new(format, limits), check, rejects);
         let started = clock::instant();
-        let sender = Sender { client, load: &self, format, parameters, as_of, progress, reached: Cell::new(false) };
-        let (totals, failure) = sender.send_all(cuts).await;
+        let reached = Cell::new(false);
+        let sender = Sender { client, load: &self, format, parameters, as_of, began_ms, progress, reached };
+        let (mut totals, failure) = sender.send_all(cuts).await;
+        // A load that its rows have failed is not taken up: the next one has other rows, or skips those.
+        if failure.as_ref().map_or(totals.shed == 0, |failure| failure.exit == Exit::Failed) {
+            journal.end();
+        }
         let seconds = started.elapsed().as_secs_f64();
         sender.progress.finish();
         if failure.is_none() || totals.rows() > 0 {
             output::print(totals.summary(seconds))?;
         }
-        totals.remarks(format, &table).iter().for_each(|remark| eprintln!("{remark}"));
+        totals.remarks(format, &table).iter().for_each(|remark| eprintln!("{}", output::visible(remark)));
         if let (rows @ 1.., Some(file)) = (rejected.load(Ordering::Relaxed), &self.skip_bad) {
             let (rows, file) = (output::grouped(rows), file.display());
             eprintln!(
@@ -180,11 +168,38 @@ impl Ingest {
                 Err(CommandFailure::new(Exit::Refused, format!("{shed} rows were shed and not counted; {remedy}")))
             }
             None => {
-                if !self.no_wait {
-                    totals.last_rows.wait(&sender.client, &self.table).await;
+                if !self.no_wait && totals.last_rows.wait(&sender.client, &self.table).await {
+                    totals.outcome.finish(&sender.client, &self.table).await;
+                    totals.outcome.summary().map(output::print).transpose()?;
+                    totals.outcome.warnings(&table).iter().for_each(|it| eprintln!("{}", output::visible(it)));
                 }
                 Ok(())
             }
+        }
+    }
+
+    fn options(&self, table: &Table) -> Result<RowOptions, CommandFailure> {
+        let mut options = RowOptions::new(self.partial);
+        let set = self.set.iter().try_for_each(|(column, value)| options.set(table, column, value));
+        set.map_err(|reason| CommandFailure::failed(format!("--set: {reason}")))?;
+        Ok(options)
+    }
+
+    /// The same as parameters of a URL.
+    fn parameters(&self) -> Option<String> {
+        let mut url = Url::parse("http://holdfast").expect("it is an address");
+        let set = self.set.iter().map(|(column, value)| (format!("set.{column}"), value.as_str()));
+        url.query_pairs_mut().extend_pairs(set.chain(self.partial.then(|| ("partial".to_owned(), "true"))));
+        url.query().filter(|query| !query.is_empty()).map(str::to_owned)
+    }
+
+    /// Nothing tells whether a stream is the one from before. Rows that are added up are recognised by their content alone.
+    fn journal(&self, table: &Table, changed_ns: Option<i64>, bytes: Option<u64>) -> LoadJournal {
+        let is_noted = changed_ns.is_some() && table.upsert_fingerprint.is_some() && !self.dry_run;
+        let (terms, now_ms) = ((self, TableConfig::from(table), changed_ns, bytes), Clock::System.now_ms());
+        match ingest_journal::usual_folder().filter(|_| is_noted) {
+            Some(folder) => LoadJournal::begin(&folder, (&self.file, &format!("{terms:?}")), now_ms),
+            None => LoadJournal::without_note(now_ms),
         }
     }
 
@@ -216,69 +231,16 @@ impl Ingest {
         Table::new(&config).map(Arc::new).map_err(|error| CommandFailure::failed(error.to_string()))
     }
 
-    /// The `Idempotency-Key` of a request, from the load's name, the request's number and its rows.
+    /// The `Idempotency-Key` of a request, from the load's name and options, the request's number and its rows.
     fn key(&self, cut: &Cut) -> String {
         let mut digest = Xxh3::new();
         digest.update(&(self.id.len() as u64).to_le_bytes());
         digest.update(self.id.as_bytes());
+        // The same file may be of another merchant.
+        self.parameters().into_iter().for_each(|parameters| digest.update(parameters.as_bytes()));
         digest.update(&cut.index.to_le_bytes());
         digest.update(&cut.body);
         format!("load-{:032x}", digest.digest128())
-    }
-}
-
-impl Totals {
-    fn add(&mut self, acknowledged: Acknowledged, parallel: usize) {
-        self.accepted += acknowledged.accepted;
-        self.shed += acknowledged.shed;
-        self.duplicate += acknowledged.duplicate;
-        self.without_time += acknowledged.without_time;
-        self.total_row = self.total_row.or(acknowledged.total_row);
-        let room = MOST_LEFT_OUT.saturating_sub(self.ignored_columns.len());
-        self.ignored_columns.extend(acknowledged.ignored_columns.into_iter().take(room));
-        // The load is as durable as its least durable request.
-        let weakness = |durability: &str| ["mq", "kv", "memory"].iter().position(|known| *known == durability);
-        if self.durability.is_empty() || weakness(&acknowledged.durability) > weakness(&self.durability) {
-            self.durability = acknowledged.durability;
-        }
-        self.last_rows.add(&acknowledged.token, parallel);
-    }
-
-    fn rows(&self) -> u64 {
-        self.accepted + self.shed + self.duplicate
-    }
-
-    /// What a user should know of rows that were sent.
-    fn remarks(&self, format: RowFormat, table: &Table) -> Vec<String> {
-        let mut remarks = Vec::new();
-        // Those of a CSV file were told before.
-        if format == RowFormat::Ndjson && !self.ignored_columns.is_empty() {
-            let names = listed(&self.ignored_columns.iter().collect::<Vec<_>>());
-            remarks.push(format!("left out, since '{}' has no such columns: {names}", table.name));
-        }
-        if let Some(line) = self.total_row {
-            remarks.push(format!("line {line} has totals, and was left out"));
-        }
-        if self.without_time > 0 {
-            let (rows, time) = (output::grouped(self.without_time), &table.columns[table.time].name);
-            remarks.push(format!("rows without '{time}', which are in no metric: {rows}"));
-        }
-        remarks
-    }
-
-    fn summary(&self, seconds: f64) -> String {
-        let rows = self.rows();
-        let rate = (rows as f64 / seconds.max(1e-9)) as u64;
-        let noun = if rows == 1 { "row" } else { "rows" };
-        let mut text = format!("{} {noun} in {seconds:.2} s ({} rows/s)", output::grouped(rows), output::grouped(rate));
-        let counts = [("accepted", self.accepted), ("duplicate", self.duplicate), ("shed", self.shed)];
-        for (name, count) in counts.into_iter().filter(|(name, count)| *count > 0 || *name == "accepted") {
-            text.push_str(&format!(", {} {name}", output::grouped(count)));
-        }
-        if !self.durability.is_empty() {
-            text.push_str(&format!(", durable in {}", self.durability));
-        }
-        text + "\n"
     }
 }
 
@@ -287,9 +249,10 @@ struct Sender<'a> {
     client: Client,
     load: &'a Ingest,
     format: RowFormat,
-    /// What each request says of its form.
-    parameters: String,
+    /// What each request says of its rows.
+    parameters: Vec<String>,
     as_of: AsOf,
+    began_ms: i64,
     progress: LoadProgress,
     /// Whether the server has ever answered.
     reached: Cell<bool>,
@@ -304,13 +267,17 @@ impl Sender<'_> {
         let mut totals = Totals::default();
         let mut failure = None;
         let mut under_way = FuturesUnordered::new();
-        let mut ended = false;
+        let (mut ended, mut asking) = (false, FuturesUnordered::new());
         loop {
             let room = !ended && failure.is_none() && under_way.len() < self.load.parallel as usize;
+            if asking.is_empty() && totals.outcome.is_due() && !self.load.no_wait {
+                asking.push(totals.outcome.ask(&self.client, &self.load.table));
+            }
+            let is_sending = room || !under_way.is_empty();
             tokio::select! {
                 cut = cuts.recv(), if room => match cut {
                     Some(Ok(cut)) => {
-                        let as_of = self.as_of.parameter(&cut, self.parameters.is_empty());
+                        let as_of = self.as_of.parameters(&cut, self.began_ms);
                         under_way.push(self.send(cut, as_of));
                     }
                     Some(Err(error)) => failure = Some(error),
@@ -319,19 +286,24 @@ impl Sender<'_> {
                 Some(outcome) = under_way.next() => match outcome {
                     Ok((acknowledged, bytes)) => {
                         let rows = acknowledged.accepted + acknowledged.duplicate;
-                        totals.add(acknowledged, self.load.parallel as usize);
+                        let added = totals.add(acknowledged, self.load.parallel as usize);
+                        failure = failure.or(added.err().map(CommandFailure::failed));
                         self.progress.sent(rows, bytes as u64);
                     }
                     Err(error) => failure = failure.or(Some(error)),
                 },
+                Some(answer) = asking.next(), if is_sending => {
+                    totals.outcome.take(answer);
+                }
                 else => return (totals, failure),
             }
         }
     }
 
     /// Sends one request until it is acknowledged or refused.
-    async fn send(&self, cut: Cut, as_of: String) -> Result<(Acknowledged, usize), CommandFailure> {
-        let path = format!("/api/v1/ingest/{}{}{as_of}", self.load.table, self.parameters);
+    async fn send(&self, cut: Cut, as_of: Option<String>) -> Result<(Acknowledged, usize), CommandFailure> {
+        let parameters: Vec<&str> = self.parameters.iter().chain(&as_of).map(String::as_str).collect();
+        let path = format!("/api/v1/ingest/{}?{}", self.load.table, parameters.join("&"));
         let media = match self.format {
             RowFormat::Csv => "text/csv",
             RowFormat::Ndjson => "application/x-ndjson",
@@ -400,6 +372,11 @@ impl Sender<'_> {
     /// A final refusal, with the line in the file.
     fn refused(&self, cut: &Cut, status: StatusCode, problem: &ServerProblem) -> CommandFailure {
         let mut failure = refusal(status, problem);
+        if problem.code == "idempotency-key-reused" {
+            failure.message = "this file was loaded before, and read in another way. To load it again, use --id NAME; a table that adds \
+                               all rows up then has both readings"
+                .into();
+        }
         if let Some(line) = problem.line {
             let position = format!("{}:{}", self.load.file.display(), cut.input_line(line));
             let batch = format!(

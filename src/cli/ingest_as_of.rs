@@ -1,6 +1,7 @@
 //! As of when the rows of a load are. In a table whose rows replace one another, an old file does not undo newer changes.
 //!
-//! Invariant: a row further down in a file is the later one, however its requests overtake each other.
+//! Invariant: a row further down in a file is the later one, however its requests overtake each other. Of two loads as of the same time,
+//! the one that began later wins.
 
 use std::cell::Cell;
 
@@ -8,8 +9,8 @@ use chrono::{DateTime, SecondsFormat};
 
 use super::cut::Cut;
 use super::failure::CommandFailure;
-use super::ingest_source::OpenFile;
 use crate::gate::parse::timestamp::DayCache;
+use crate::gate::serve::warnings::AS_OF_UNUSED;
 use crate::model::arrival::Arrival;
 use crate::model::schema::Table;
 use crate::runtime::clock::Clock;
@@ -19,39 +20,49 @@ const NS_OF_MS: i64 = 1_000_000;
 pub enum AsOf {
     /// The table adds all rows up.
     Unneeded,
-    /// Of the file's first line; each further one is a nanosecond later.
+    /// Of all rows of the file.
     File(Arrival),
     /// A stream's rows are as of when they are read. Of the next ones, at least.
     Live(Cell<Arrival>),
 }
 
 impl AsOf {
-    /// `told`: what the user says; else it is when the file was last changed.
-    pub fn find(told: Option<&str>, file: &OpenFile, table: &Table) -> Result<Self, CommandFailure> {
+    /// `told`: what the user says; else it is `changed_ns`, when the file was last changed. `began_ms`: when the load began.
+    pub fn find(
+        told: Option<&str>,
+        (changed_ns, began_ms): (Option<Arrival>, i64),
+        table: &Table,
+    ) -> Result<Self, CommandFailure> {
         if table.upsert_fingerprint.is_none() {
+            told.into_iter().for_each(|_| eprintln!("{AS_OF_UNUSED}"));
             return Ok(Self::Unneeded);
         }
+        // The end of that millisecond: what came within it is not later.
+        let now = began_ms.saturating_mul(NS_OF_MS) + NS_OF_MS - 1;
         if let Some(told) = told {
+            if told == "now" {
+                return Ok(Self::File(now));
+            }
             let micros = DayCache::new(table.zone).timestamp(told.as_bytes());
             let micros = micros.map_err(|error| CommandFailure::failed(format!("--as-of '{told}': {error}")))?;
             return Ok(Self::File(micros.saturating_mul(1_000)));
         }
-        let now = Clock::System.now_ms().saturating_mul(NS_OF_MS);
-        Ok(file.changed_ns.map_or_else(|| Self::Live(Cell::new(0)), |changed| Self::File(changed.min(now))))
+        Ok(changed_ns.map_or_else(|| Self::Live(Cell::new(0)), |changed| Self::File(changed.min(now))))
     }
 
-    /// The parameter of the next request, with what stands before it.
-    pub fn parameter(&self, cut: &Cut, is_first: bool) -> String {
-        let first = match self {
-            Self::Unneeded => return String::new(),
-            Self::File(first) => first.saturating_add(cut.first_line() as i64),
+    /// The parameters of the next request.
+    pub fn parameters(&self, cut: &Cut, began_ms: i64) -> Option<String> {
+        let (first, line) = match self {
+            Self::Unneeded => return None,
+            Self::File(as_of) => (*as_of, cut.first_line() as i64),
             Self::Live(next) => {
                 let first = next.get().max(Clock::System.now_ms().saturating_mul(NS_OF_MS));
                 next.set(first.saturating_add(cut.rows as i64));
-                first
+                (first, 0)
             }
         };
-        let as_of = DateTime::from_timestamp_nanos(first).to_rfc3339_opts(SecondsFormat::Nanos, true);
-        format!("{}as_of={as_of}", if is_first { '?' } else { '&' })
+        // Servers of earlier releases know no lines, and order the requests by this time alone.
+        let as_of = DateTime::from_timestamp_nanos(first.max(1).saturating_add(line));
+        Some(format!("as_of={}&load={began_ms}&line={line}", as_of.to_rfc3339_opts(SecondsFormat::Nanos, true)))
     }
 }

@@ -13,17 +13,18 @@ use encoding_rs::{Encoding, UTF_8};
 use super::cut::{CutError, CutLimits, Cutter, RowFormat};
 use super::failure::CommandFailure;
 use super::first_rows::FirstRows;
+use super::ingest_check::RowCheck;
 use super::ingest_source::Source;
 use super::table::{Align, render};
 use crate::gate::parse::csv_rows::missing_column;
 use crate::gate::parse::date_form::DateOrder;
 use crate::gate::parse::file_form::{KnownForms, unicode};
 use crate::gate::parse::number_form::NumberForm;
-use crate::gate::parse::partitioned_rows::{PushMode, RequestLimits};
 use crate::gate::parse::rewriter::{Intake, Rewriter};
-use crate::gate::parse::row_error::RowError;
-use crate::gate::parse::row_reader::{Parsed, RowReader};
+use crate::gate::parse::row_options::RowOptions;
+use crate::gate::serve::warnings::of_missing_columns;
 use crate::model::column_name::assign_names;
+use crate::model::rows::{EMPTIED_COLUMNS, weights};
 use crate::model::schema::Table;
 use crate::model::zone::Tz;
 
@@ -34,15 +35,20 @@ const SHOWN_NAMES: usize = 20;
 pub struct RowFile {
     pub table: Arc<Table>,
     pub format: RowFormat,
-    /// The forms that every request names.
-    pub forms: KnownForms,
+    /// With the forms and options that every request names.
+    pub check: RowCheck,
     source: Source,
     intake: Intake,
     is_guessed: bool,
 }
 
 impl RowFile {
-    pub fn new(source: Source, format: RowFormat, table: Arc<Table>, told: KnownForms) -> Result<Self, CommandFailure> {
+    pub fn new(
+        source: Source,
+        format: RowFormat,
+        table: Arc<Table>,
+        (told, options): (KnownForms, RowOptions),
+    ) -> Result<Self, CommandFailure> {
         let unicode = unicode(source.head().bytes);
         if format == RowFormat::Ndjson && unicode != UTF_8 {
             let reason = format!(
@@ -55,7 +61,8 @@ impl RowFile {
         let known = KnownForms { encoding: told.encoding.or(guessed), ..told };
         let intake = Intake::find(source.head(), format.into(), &table, &known);
         let forms = KnownForms { encoding: None, numbers: Some(intake.values.numbers), dates: intake.values.dates };
-        let file = Self { table, format, forms, source, intake, is_guessed: guessed.is_some() };
+        let check = RowCheck::new(table.clone(), format, forms, options);
+        let file = Self { table, format, check, source, intake, is_guessed: guessed.is_some() };
         file.check_columns()?;
         Ok(file)
     }
@@ -68,12 +75,16 @@ impl RowFile {
             return Err(CommandFailure::failed(CutError::NoHeader.to_string()));
         }
         let Ok(columns) = assign_names(&self.table.columns, names) else { return Ok(()) };
-        let matters = |index: usize| index == table.time || !table.columns[index].nullable;
+        let options = &self.check.options;
+        let is_needed = |index: usize| index == table.time && !options.is_partial || !table.columns[index].nullable;
+        let matters = |index: usize| is_needed(index) && options.constant(index).is_none();
         let missing = columns.iter().enumerate().find(|(index, at)| is_csv && at.is_none() && matters(*index));
         missing.map_or(Ok(()), |(index, _)| {
             let column = &table.columns[index].name;
             let reason = missing_column(names.iter().map(String::as_str));
-            Err(CommandFailure::failed(format!("column '{column}': {reason}")))
+            let is_update = index == table.time && table.upsert_fingerprint.is_some();
+            let partial = if is_update { ". If the file has only what changes, use --partial" } else { "" };
+            Err(CommandFailure::failed(format!("column '{column}': {reason}{partial}")))
         })
     }
 
@@ -82,8 +93,8 @@ impl RowFile {
         self.intake.form.as_ref().map_or(&[], |form| &form.names)
     }
 
-    /// What the requests say of their form, as a URL's query.
-    pub fn parameters(&self) -> String {
+    /// What the requests say of their form, as parameters of a URL.
+    pub fn parameters(&self) -> Vec<String> {
         let numbers = match self.intake.values.numbers {
             NumberForm::Usual => None,
             NumberForm::Open => Some("numbers=open"),
@@ -95,8 +106,7 @@ impl RowFile {
             DateOrder::Dmy => "dates=dmy",
             DateOrder::Mdy => "dates=mdy",
         });
-        let said: Vec<_> = numbers.into_iter().chain(dates).collect();
-        if said.is_empty() { String::new() } else { format!("?{}", said.join("&")) }
+        numbers.into_iter().chain(dates).map(str::to_owned).collect()
     }
 
     pub fn bytes(&self) -> Option<u64> {
@@ -123,12 +133,6 @@ impl RowFile {
         let left_out: Vec<_> = names.iter().enumerate().filter(is_left_out).map(|(_, name)| name).collect();
         if !left_out.is_empty() {
             remarks.push(format!("left out, since '{}' has no such columns: {}", self.table.name, listed(&left_out)));
-            let missing =
-                self.table.columns.iter().zip(&columns).filter(|(column, at)| at.is_none() && !column.dropped);
-            let missing: Vec<_> = missing.map(|(column, _)| &column.name).collect();
-            if !missing.is_empty() {
-                remarks.push(format!("not in the file, so empty: {}", listed(&missing)));
-            }
         }
         remarks
     }
@@ -174,13 +178,15 @@ impl RowFile {
             }
         }
         self.remarks().into_iter().for_each(&mut say);
-        let first = self.first_rows()?;
+        let (first, lacking) = self.first_rows()?;
+        of_missing_columns(&lacking, self.table.upsert_fingerprint.is_some()).into_iter().for_each(&mut say);
         let headings: Vec<_> = self.table.columns.iter().map(|column| (column.name.clone(), Align::Left)).collect();
         say(format!("\n{}\nnothing was sent", render(&headings, &first)));
         Ok(text)
     }
 
-    fn first_rows(&mut self) -> Result<Vec<Vec<String>>, CommandFailure> {
+    /// Their cells, and the columns that they lack.
+    fn first_rows(&mut self) -> Result<(Vec<Vec<String>>, Vec<String>), CommandFailure> {
         let limits = CutLimits { rows: SHOWN_ROWS, bytes: usize::MAX, row_bytes: usize::MAX };
         let mut text = Vec::new();
         match &mut self.intake.rewriter {
@@ -195,34 +201,25 @@ impl RowFile {
         let first = cutter.push(&text).map_err(|error| failed(&error))?.into_iter().next();
         let Some(cut) = first.map_or_else(|| cutter.finish(), |cut| Ok(Some(cut))).map_err(|error| failed(&error))?
         else {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         };
-        let parsed = check(&self.table, self.format, self.forms, &cut.body).map_err(|mut error| {
+        let parsed = self.check.read(&cut.body).map_err(|mut error| {
             error.line = cut.input_line(error.line);
             failed(&error)
         })?;
-        let Some(part) = parsed.parts.first() else { return Ok(Vec::new()) };
+        let Some(part) = parsed.parts.first() else { return Ok(Default::default()) };
         let shown = |row: usize| {
             let cell = |column: &ArrayRef| array_value_to_string(column, row).unwrap_or_default();
             part.rows.columns().iter().take(self.table.columns.len()).map(cell).collect()
         };
-        Ok((0..part.rows.num_rows()).map(shown).collect())
+        let is_shown = |row: &usize| weights(&part.rows).is_none_or(|weights| weights[*row] != EMPTIED_COLUMNS);
+        Ok(((0..part.rows.num_rows()).filter(is_shown).map(shown).collect(), parsed.lacking))
     }
 
     /// The text, as the server reads it.
     pub fn into_rows(self) -> RowText {
         RowText { rewriter: self.intake.rewriter, input: self.source.into_text(), buffer: Vec::new() }
     }
-}
-
-/// Reads a request's body as the server will.
-pub fn check(table: &Arc<Table>, format: RowFormat, forms: KnownForms, body: &[u8]) -> Result<Parsed, RowError> {
-    // The server keeps its own limits.
-    let limits = RequestLimits { row_bytes: usize::MAX, rows: u64::MAX, decoded_bytes: usize::MAX };
-    let mut reader =
-        RowReader::new(format.into(), table.clone(), 1, limits).knowing(forms).in_mode(PushMode::of(table));
-    reader.feed(body)?;
-    reader.finish()
 }
 
 /// The text of a file, rewritten where that is needed.

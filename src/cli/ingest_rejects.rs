@@ -6,49 +6,38 @@
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use super::cut::{Cut, CutLimits, Cutter, RowFormat};
 use super::failure::CommandFailure;
-use super::ingest_file::check;
-use crate::gate::parse::file_form::KnownForms;
+use super::ingest_check::RowCheck;
 use crate::gate::parse::row_error::RowError;
-use crate::model::schema::Table;
 
 /// The column that says why a row was refused.
 const REASON: &str = "_refused";
 
 pub struct Rejects {
-    table: Arc<Table>,
     format: RowFormat,
-    forms: KnownForms,
     path: PathBuf,
     file: BufWriter<File>,
     pub rows: u64,
 }
 
 impl Rejects {
-    pub fn create(
-        path: &Path,
-        table: Arc<Table>,
-        format: RowFormat,
-        forms: KnownForms,
-    ) -> Result<Self, CommandFailure> {
+    pub fn create(path: &Path, format: RowFormat) -> Result<Self, CommandFailure> {
         let file = File::create(path);
         let file = file.map_err(|error| CommandFailure::failed(format!("cannot write {}: {error}", path.display())))?;
-        Ok(Self { table, format, forms, path: path.to_owned(), file: BufWriter::new(file), rows: 0 })
+        Ok(Self { format, path: path.to_owned(), file: BufWriter::new(file), rows: 0 })
     }
 
     /// The request without the rows that the server would refuse. `None`: no row is left.
-    pub fn take_from(&mut self, mut cut: Cut) -> Result<Option<Cut>, CommandFailure> {
-        if check(&self.table, self.format, self.forms, &cut.body).is_ok() {
+    pub fn take_from(&mut self, mut cut: Cut, check: &mut RowCheck) -> Result<Option<Cut>, CommandFailure> {
+        if check.read(&cut.body).is_ok() {
             return Ok(Some(cut));
         }
         let header = cut.body.slice(..cut.body.len() - cut.input_bytes);
         if self.format == RowFormat::Csv {
             // If the header is at fault, no row can be read.
-            check(&self.table, self.format, self.forms, &header)
-                .map_err(|error| CommandFailure::failed(error.to_string()))?;
+            check.read(&header).map_err(|error| CommandFailure::failed(error.to_string()))?;
         }
         let limits = CutLimits { rows: 1, bytes: usize::MAX, row_bytes: usize::MAX };
         let mut cutter = Cutter::new(self.format, limits);
@@ -59,7 +48,7 @@ impl Rejects {
         cut.rows = 0;
         for row in rows {
             let text = &row.body[row.body.len() - row.input_bytes..];
-            match check(&self.table, self.format, self.forms, &row.body) {
+            match check.read(&row.body) {
                 // Totals are left out only at the end of a file.
                 Ok(parsed) if parsed.left_out.totals.is_none() => {
                     body.extend_from_slice(text);

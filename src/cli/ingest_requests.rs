@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use super::cut::{Cut, Cutter};
 use super::failure::CommandFailure;
+use super::ingest_check::RowCheck;
 use super::ingest_file::RowText;
 use super::ingest_rejects::Rejects;
 
@@ -21,10 +22,10 @@ pub struct LoadRequests {
 }
 
 impl LoadRequests {
-    pub fn read(text: RowText, cutter: Cutter, rejects: Option<Rejects>) -> Self {
+    pub fn read(text: RowText, cutter: Cutter, check: RowCheck, rejects: Option<Rejects>) -> Self {
         let (sender, cuts) = mpsc::channel(2);
         let rejected = Arc::new(AtomicU64::new(0));
-        let mut reading = Reading { text, rejects, rejected: rejected.clone(), sender };
+        let mut reading = Reading { text, check, rejects, rejected: rejected.clone(), sender };
         std::thread::spawn(move || {
             if let Err(failure) = reading.run(cutter) {
                 reading.sender.blocking_send(Err(failure)).unwrap_or(());
@@ -36,6 +37,7 @@ impl LoadRequests {
 
 struct Reading {
     text: RowText,
+    check: RowCheck,
     rejects: Option<Rejects>,
     rejected: Arc<AtomicU64>,
     sender: mpsc::Sender<Result<Cut, CommandFailure>>,
@@ -61,9 +63,17 @@ impl Reading {
     /// False if nobody takes requests any more.
     fn pass_on(&mut self, cut: Cut) -> Result<bool, CommandFailure> {
         let cut = match &mut self.rejects {
-            None => Some(cut),
+            None => match self.check.other_currency(&cut) {
+                Some(error) => {
+                    let (first, way_out) = (cut.first_line(), "to load the others, use --skip-bad FILE");
+                    return Err(CommandFailure::failed(format!(
+                        "{error}\nno row from line {first} on was counted; {way_out}"
+                    )));
+                }
+                None => Some(cut),
+            },
             Some(rejects) => {
-                let cut = rejects.take_from(cut)?;
+                let cut = rejects.take_from(cut, &mut self.check)?;
                 self.rejected.store(rejects.rows, Ordering::Relaxed);
                 cut
             }

@@ -19,7 +19,7 @@ use crate::runtime::clock;
 pub struct LastRows(BTreeMap<PartitionId, VecDeque<RowPlace>>);
 
 /// Keeps a token short enough for an address.
-const MOST_PLACES: usize = 512;
+pub const MOST_PLACES: usize = 512;
 /// A longer wait is explained.
 const QUIET: Duration = Duration::from_secs(2);
 const LONGEST: Duration = Duration::from_secs(30);
@@ -55,8 +55,8 @@ impl LastRows {
         places.chunks(MOST_PLACES).map(token).collect()
     }
 
-    /// Waits until answers have the rows of all requests.
-    pub async fn wait(&self, client: &Client, table: &str) {
+    /// Waits until answers have the rows of all requests. False: they may not.
+    pub async fn wait(&self, client: &Client, table: &str) -> bool {
         let started = clock::instant();
         let mut is_explained = false;
         for token in self.tokens() {
@@ -72,17 +72,20 @@ impl LastRows {
                     }
                     Ok(false) => {
                         let waited = LONGEST.as_secs();
-                        return eprintln!(
+                        eprintln!(
                             "the rows are accepted, but answers do not have them after {waited} s; `holdfast status` says why"
                         );
+                        return false;
                     }
                     Err(failure) => {
                         let reason = failure.message;
-                        return eprintln!("the rows are accepted; it is not known when answers have them: {reason}");
+                        eprintln!("the rows are accepted; it is not known when answers have them: {reason}");
+                        return false;
                     }
                 }
             }
         }
+        true
     }
 }
 

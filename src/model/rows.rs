@@ -24,6 +24,10 @@ use super::schema::Table;
 pub const WEIGHT: &str = "_weight";
 /// In a batch whose rows replace others, the weight of an update's old row. The new row follows it, and has the same arrival.
 pub const OLD_ROW: i64 = -2;
+/// In such a batch, the weight of a partial update: columns in which it has null keep their values.
+pub const PARTIAL_ROW: i64 = 3;
+/// Stands before a partial update that empties columns, and has its key, version and arrival. It has some value in each of those columns.
+pub const EMPTIED_COLUMNS: i64 = -5;
 /// Added to the size of a weight if values of the row cannot be read. Such a row counts nowhere, and is stated as missing
 /// until its source takes it away or mends it: then it comes again with the opposite weight.
 const UNREADABLE: i64 = 1 << 62;
@@ -43,9 +47,15 @@ pub fn weights(rows: &RecordBatch) -> Option<&[i64]> {
     Some(rows.column_by_name(WEIGHT)?.as_primitive::<Int64Type>().values())
 }
 
+/// Is a row with this weight only a part of the change that follows it?
+pub fn belongs_to_next(weight: i64) -> bool {
+    matches!(weight, OLD_ROW | EMPTIED_COLUMNS)
+}
+
 /// The number of rows that a batch's header and span have. Earlier releases sent no old rows, and a retry must be recognised after an upgrade.
 pub fn without_old_rows(rows: &RecordBatch) -> usize {
-    rows.num_rows() - weights(rows).map_or(0, |weights| weights.iter().filter(|weight| **weight == OLD_ROW).count())
+    rows.num_rows()
+        - weights(rows).map_or(0, |weights| weights.iter().filter(|weight| belongs_to_next(**weight)).count())
 }
 
 /// Name of the column with a row's position in its source.

@@ -51,6 +51,9 @@ pub const ANALYSIS: u16 = 40;
 /// Query nodes exchange the states of alerts.
 pub const ALERTS: u16 = 41;
 
+/// Gates ask a partition's owner what became of the rows of requests.
+pub const RECEIPTS: u16 = 50;
+
 /// Finds the link to the node that serves something now; `None` while that node is unknown.
 pub type FindLink = Arc<dyn Fn() -> Option<Arc<dyn Link>> + Send + Sync>;
 

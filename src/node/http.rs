@@ -50,6 +50,7 @@ use crate::runtime::watchdog_service;
     paths(
         gate_http::ingest,
         visible_http::visible,
+        visible_http::outcome,
         gate_http::ingest_columns,
         query_http::query,
         catalog_http::metrics_catalog,

@@ -206,6 +206,7 @@ impl RunningNode {
             handlers.insert(service::OWNER_READS, state_service::handler(roles.states.clone()));
             handlers.insert(service::CHANGES_SINCE_COLD, state_service::changes_handler(roles.states.clone()));
             handlers.insert(service::ARCHIVE, state_service::archive_handler(roles.states.clone()));
+            handlers.insert(service::RECEIPTS, state_service::receipts_handler(roles.states.clone()));
             handlers.insert(service::COPY_STATE, copy_service::handler(roles.copies.clone()));
             let stand_in = LocalTiers { kv: roles.kv_routes.store.clone(), ..tiers.local() };
             let server =

@@ -90,10 +90,12 @@ impl Roles {
         let (pushes, idles, states) = (local.clone(), local.clone(), local.clone());
         let (changes, archives, copies) = (local.clone(), local.clone(), local.clone());
         let copies = Arc::new(move |partition| copies.find(partition).map(Addr::recipient));
+        let receipts = local.clone();
         let states = LocalStates::new(
             Arc::new(move |partition| states.find(partition).map(Addr::recipient)),
             Arc::new(move |partition| changes.find(partition).map(Addr::recipient)),
             Arc::new(move |partition| archives.find(partition).map(Addr::recipient)),
+            Arc::new(move |partition| receipts.find(partition).map(Addr::recipient)),
             config.slave.state_answers,
         );
         let owners = LocalOwners {

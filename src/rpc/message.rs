@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::direct_append::DirectAppendOutcome;
 use crate::model::batch::{Batch, Chunk};
 use crate::model::id::{PartitionId, Tip};
+use crate::model::receipt::Receipt;
 use crate::model::token::RowPlace;
 use crate::runtime::byte_budget::ByteReservation;
 use crate::tiers::archive::ArchivedRows;
@@ -61,6 +62,14 @@ pub struct ReadChangesSinceCold {
 pub struct ReadArchive {
     pub partition: PartitionId,
     pub table: Arc<str>,
+}
+
+/// A gate asks a partition's owner what became of the batches that end with these rows.
+#[derive(Debug, Clone, Message, Serialize, Deserialize)]
+#[rtype(result = "Result<Vec<Receipt>, TierError>")]
+pub struct ReadReceipts {
+    pub partition: PartitionId,
+    pub last_rows: Vec<RowPlace>,
 }
 
 /// A backup asks a partition's owner for a copy of its state in the cold tier's store, until it is there. The answer is the copy's `as_of`,

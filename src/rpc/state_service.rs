@@ -8,10 +8,11 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tokio::sync::Semaphore;
 
-use super::message::{ReadArchive, ReadChangesSinceCold, ReadState};
+use super::message::{ReadArchive, ReadChangesSinceCold, ReadReceipts, ReadState};
 use super::push_service::LocalPartition;
 use crate::model::codec::CodecError;
 use crate::model::id::PartitionId;
+use crate::model::receipt::Receipt;
 use crate::model::task::Task;
 use crate::model::token::RowPlace;
 use crate::model::units::Millis;
@@ -48,6 +49,18 @@ impl Rpc for ReadArchiveRpc {
     type Reply = Result<ArchivedRows, TierError>;
 }
 
+struct ReadReceiptsRpc;
+
+impl Rpc for ReadReceiptsRpc {
+    const SERVICE: u16 = service::RECEIPTS;
+    type Request = ReadReceipts;
+    type Reply = Result<Vec<Receipt>, TierError>;
+}
+
+impl PlainMessage for ReadReceipts {}
+
+impl PlainMessage for Vec<Receipt> {}
+
 impl PlainMessage for ReadArchive {}
 
 impl PlainMessage for ArchivedRows {}
@@ -74,6 +87,7 @@ pub struct LocalStates {
     owners: LocalPartition<ReadState>,
     changes: LocalPartition<ReadChangesSinceCold>,
     archives: LocalPartition<ReadArchive>,
+    receipts: LocalPartition<ReadReceipts>,
     slots: Arc<Semaphore>,
 }
 
@@ -83,12 +97,14 @@ impl LocalStates {
         owners: LocalPartition<ReadState>,
         changes: LocalPartition<ReadChangesSinceCold>,
         archives: LocalPartition<ReadArchive>,
+        receipts: LocalPartition<ReadReceipts>,
         concurrency: usize,
     ) -> Self {
         Self {
             owners,
             changes,
             archives,
+            receipts,
             slots: Arc::new(Semaphore::new(concurrency.clamp(1, Semaphore::MAX_PERMITS))),
         }
     }
@@ -102,6 +118,12 @@ impl LocalStates {
 
     async fn archive(&self, read: ReadArchive) -> Result<ArchivedRows, TierError> {
         let owner = (self.archives)(read.partition);
+        let owner = owner.ok_or_else(|| unavailable("the partition's owner is being started"))?;
+        owner.send(read).await.map_err(unavailable)?
+    }
+
+    async fn receipts(&self, read: ReadReceipts) -> Result<Vec<Receipt>, TierError> {
+        let owner = (self.receipts)(read.partition);
         let owner = owner.ok_or_else(|| unavailable("the partition's owner is being started"))?;
         owner.send(read).await.map_err(unavailable)?
     }
@@ -144,6 +166,16 @@ impl OwnerReads for ClusterStates {
         .boxed()
     }
 
+    fn receipts(&self, partition: PartitionId, last_rows: Vec<RowPlace>) -> TierFuture<'_, Vec<Receipt>> {
+        async move {
+            let read = ReadReceipts { partition, last_rows };
+            let (task, local) = (Task::Compute(partition), self.local.receipts(read.clone()));
+            let reply = self.router.call_owner::<ReadReceiptsRpc>(&task, || read, local, self.deadline.duration());
+            reply.await.map_err(unavailable)?
+        }
+        .boxed()
+    }
+
     fn archive(&self, partition: PartitionId, table: Arc<str>) -> TierFuture<'_, ArchivedRows> {
         async move {
             let read = ReadArchive { partition, table };
@@ -176,6 +208,14 @@ pub fn archive_handler(states: LocalStates) -> Arc<dyn Handler> {
     rpc::serve::<ReadArchiveRpc>(move |read| {
         let states = states.clone();
         async move { states.archive(read).await }.boxed()
+    })
+}
+
+/// Answers the gates of other nodes.
+pub fn receipts_handler(states: LocalStates) -> Arc<dyn Handler> {
+    rpc::serve::<ReadReceiptsRpc>(move |read| {
+        let states = states.clone();
+        async move { states.receipts(read).await }.boxed()
     })
 }
 

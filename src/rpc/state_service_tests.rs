@@ -53,6 +53,7 @@ fn owner_of(partition: PartitionId) -> LocalStates {
         Arc::new(move |asked| (asked == partition).then(|| owner.clone())),
         Arc::new(|_| None),
         Arc::new(|_| None),
+        Arc::new(|_| None),
         2,
     )
 }

@@ -35,6 +35,7 @@ use crate::model::catalog::Catalog;
 use crate::model::days::Days;
 use crate::model::id::{Key, PartitionId, SourceId, Tip};
 use crate::model::quality::Record;
+use crate::model::receipt::Receipt;
 use crate::model::token::RowPlace;
 
 /// The result of a call to a tier.
@@ -106,6 +107,11 @@ pub trait OwnerReads: Send + Sync {
 
     /// Only the blocks that changed since the owner's last emission to cold. An error if cold does not have all others.
     fn changes_since_cold(&self, _: PartitionId, _: SinkQuery) -> TierFuture<'_, ChangesSinceCold> {
+        Box::pin(std::future::ready(Err(no_owner())))
+    }
+
+    /// For the batches that end with these rows. An error until all are counted.
+    fn receipts(&self, _: PartitionId, _last_rows: Vec<RowPlace>) -> TierFuture<'_, Vec<Receipt>> {
         Box::pin(std::future::ready(Err(no_owner())))
     }
 

@@ -66,11 +66,11 @@ fn exports_of_every_kind_are_loaded_right_and_only_once() {
         ("packed.csv.gz", &packed, ""),
         ("array.json", json.as_bytes(), "'customer'"),
     ] {
-        for accepted in [true, false] {
+        for is_first in [true, false] {
             let output = ingest(&sandbox, name, bytes, &[]);
             let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), stderr(&output));
             assert!(output.status.success() && stderr.contains(remark), "{name}: {stderr}");
-            assert_eq!(stdout.contains(", 0 accepted"), !accepted, "{name}: {stdout}");
+            assert_eq!(stdout.contains(" 0 changed nothing"), is_first, "{name}: {stdout}");
         }
     }
     let sql = "select shop, date_trunc('day', window_start)::date as day, orders, revenue from sales_day order by shop";

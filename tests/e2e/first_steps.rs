@@ -25,7 +25,9 @@ fn shown(commands: &str) -> Vec<&str> {
 
 fn is_shown(shown: &str, printed: &str) -> bool {
     match shown.split_once('…') {
-        Some((before, after)) => printed.starts_with(before) && printed.ends_with(after),
+        Some((before, after)) => printed
+            .strip_prefix(before)
+            .is_some_and(|rest| rest.char_indices().any(|(at, _)| is_shown(after, &rest[at..]))),
         None => shown.trim_end() == printed.trim_end(),
     }
 }
@@ -45,7 +47,7 @@ fn the_readmes_first_query_has_the_rows_in_every_fresh_start() {
         let finished = run_bounded(shell, Duration::from_secs(60));
         let printed = String::from_utf8_lossy(&finished.output.stdout).into_owned();
         // curl ends its output without a line break.
-        let printed = printed.replacen('}', "}\n", 1);
+        let printed = printed.replacen("}}", "}}\n", 1);
         let is_same = shown(&commands).len() == printed.lines().count()
             && shown(&commands).into_iter().zip(printed.lines()).all(|(shown, printed)| is_shown(shown, printed));
         assert!(is_same, "start {start} printed\n{printed}\n{}", finished.stderr());

@@ -32,6 +32,7 @@ mod lying_store;
 mod merchants;
 mod model;
 mod other_tools;
+mod outcomes;
 mod query_log;
 mod random;
 mod rows_are_kept;

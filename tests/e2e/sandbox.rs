@@ -95,6 +95,7 @@ impl Sandbox {
     pub fn run(&self, arguments: &[&str]) -> Output {
         let mut command = Command::new(BINARY);
         command.args(arguments).env("HOLDFAST_SERVER", self.url()).current_dir(self.folder.path());
+        command.env("XDG_STATE_HOME", self.path("state"));
         run_bounded(command, Duration::from_secs(120)).output
     }
 }

@@ -32,6 +32,15 @@ impl CellReader {
         Self { forms, days: DayCache::new(zone), currency: None }
     }
 
+    /// Earlier rows had this one.
+    pub fn with_currency(self, currency: Option<&str>) -> Self {
+        Self { currency: currency.map(Into::into), ..self }
+    }
+
+    pub fn currency(&self) -> Option<&str> {
+        self.currency.as_deref()
+    }
+
     #[inline]
     pub fn int(&mut self, cell: &[u8]) -> Result<Option<i64>, ValueError> {
         self.number(cell, value::int).map_err(|error| match error {

@@ -62,6 +62,10 @@ impl ColumnRows {
         Self { values, reader, valid: Vec::new() }
     }
 
+    pub fn currency(&self) -> Option<&str> {
+        self.reader.currency()
+    }
+
     /// Adds a cell. Returns how many bytes of text it had.
     #[inline]
     pub fn push(&mut self, column: &Column, cell: Option<&[u8]>) -> Result<usize, ValueError> {
@@ -174,18 +178,24 @@ impl ColumnRows {
             Values::Bool(values) => fill(values, valid, nullable, field, |cell| reader.boolean(cell)),
             Values::Timestamp(values) => fill(values, valid, nullable, field, |cell| reader.timestamp(cell)),
             Values::Date(values) => fill(values, valid, nullable, field, |cell| reader.date(cell)),
-            Values::Text(ends, bytes) => fill(ends, valid, nullable, field, |cell| {
-                bytes.extend_from_slice(CellReader::text(cell, !nullable)?);
-                Ok(Some(bytes.len()))
-            }),
+            Values::Text(ends, bytes) => {
+                let from = ends.len();
+                let is_filled = fill(ends, valid, nullable, field, |cell| {
+                    bytes.extend_from_slice(CellReader::text(cell, !nullable)?);
+                    Ok(Some(bytes.len()))
+                });
+                if !valid.is_empty() {
+                    // A null ends where the text before it does.
+                    (from.max(1)..ends.len()).for_each(|row| ends[row] = ends[row].max(ends[row - 1]));
+                }
+                is_filled
+            }
         }
     }
 
-    /// Adds `count` nulls.
-    pub fn fill_nulls(&mut self, count: usize) {
-        (0..count).for_each(|_| {
-            self.push_null();
-        });
+    /// Adds the same cell `count` times. `false` as in `fill`.
+    pub fn repeat(&mut self, column: &Column, cell: Option<&[u8]>, count: usize) -> bool {
+        (0..count).all(|_| self.push(column, cell).is_ok())
     }
 
     /// Drops all rows from `len` on.
@@ -271,8 +281,8 @@ fn fill<T: Copy + Default>(
                 *valid = vec![true; values.len()];
             }
             valid.push(false);
-            // Any value will do for a null, but a text must end where the previous one did.
-            values.push(values.last().copied().unwrap_or_default());
+            // As `push_null`: a retry must give the same bytes, wherever its body is cut.
+            values.push(T::default());
             continue;
         };
         if !valid.is_empty() {

@@ -274,9 +274,8 @@ impl CsvRows {
 
     /// Adds the plain lines at the start of `slice` if all are valid. Returns their length, or 0.
     fn plain_lines(&mut self, slice: &[u8], partitioned: &mut PartitionedRows) -> usize {
-        let Some(mapping) = self.mapping.as_ref().filter(|_| self.scanner.is_fresh() && self.totals.is_none()) else {
-            return 0;
-        };
+        let mapping = self.mapping.as_ref().filter(|_| self.scanner.is_fresh() && self.totals.is_none());
+        let Some(mapping) = mapping.filter(|mapping| partitioned.takes_lines(mapping)) else { return 0 };
         let lines = self.finder.find(slice, mapping.fields, partitioned.limits().row_bytes);
         if lines.len() == 0 || !partitioned.push_lines(&lines, mapping) {
             return 0;
@@ -332,7 +331,7 @@ impl CsvRows {
                     result => result?,
                 }
             }
-            None => self.mapping = Some(self.read_header(record, partitioned.replaces())?),
+            None => self.mapping = Some(self.read_header(record, partitioned)?),
         }
         // Only quoted fields can contain line ends.
         let quoted = self.scanner.fields.iter().any(|field| field.quoted);
@@ -370,14 +369,16 @@ impl CsvRows {
         partitioned.push(&cells, weight, 1).map_err(|error| self.rejected(&cells, error))
     }
 
-    fn read_header(&mut self, record: &[u8], replaces: bool) -> Result<FieldMapping, RowError> {
+    fn read_header(&mut self, record: &[u8], partitioned: &PartitionedRows) -> Result<FieldMapping, RowError> {
         let names: Vec<Cow<'_, [u8]>> = self.scanner.fields.iter().map(|field| field.text(record)).collect();
         let names: Vec<Cow<'_, str>> = names.iter().map(|name| String::from_utf8_lossy(name)).collect();
         let fail = |error: ColumnNameError| RowError::new(self.line, error.to_string()).showing(trim_end(record));
         let columns = assign_names(&self.table.columns, &names).map_err(fail)?;
-        let is_needed =
-            |index: usize| !self.table.columns[index].nullable || replaces && self.table.version == Some(index);
-        let missing = (0..columns.len()).find(|index| is_needed(*index) && columns[*index].is_none());
+        let is_needed = |index: usize| {
+            !self.table.columns[index].nullable || partitioned.replaces() && self.table.version == Some(index)
+        };
+        let is_absent = |index: usize| columns[index].is_none() && partitioned.options().constant(index).is_none();
+        let missing = (0..columns.len()).find(|index| is_needed(*index) && is_absent(*index));
         if let Some(column) = missing.map(|index| &self.table.columns[index]) {
             return Err(RowError::new(self.line, missing_column(names.iter().map(Cow::as_ref))).in_column(&column.name));
         }
@@ -436,6 +437,15 @@ impl RowCells for CsvCells<'_> {
         };
         Ok((!is_null).then(|| field.text(self.record)))
     }
+
+    fn lacks(&self, column: usize) -> bool {
+        self.mapping.columns[column].is_none()
+    }
+
+    fn says_null(&self, column: usize) -> bool {
+        let field = self.mapping.columns[column].map(|index| self.fields[index]);
+        field.is_some_and(|it| !it.quoted && it.from < it.to && is_null_field(&self.record[it.from..it.to]))
+    }
 }
 
 fn trim_end(record: &[u8]) -> &[u8] {
@@ -467,7 +477,10 @@ pub fn missing_column<'a>(names: impl Iterator<Item = &'a str>) -> String {
     if names.len() > SHOWN {
         names[SHOWN] = "more".to_owned();
     }
-    let known = names.join(", ");
-    let remedy = "if one of them is it, add that name to the column's `from`";
-    format!("it is missing, and rows do not count without it. Found: {known}; {remedy}")
+    let found = match names.join(", ") {
+        known if known.is_empty() => known,
+        known => format!("Found: {known}; if one of them is it, add that name to the column's `from`. "),
+    };
+    let remedy = "If all rows have the same, give it by --set COLUMN=VALUE, over HTTP by ?set.COLUMN=VALUE";
+    format!("it is missing, and rows do not count without it. {found}{remedy}")
 }

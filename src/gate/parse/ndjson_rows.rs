@@ -1,9 +1,9 @@
 //! Parses an NDJSON body (one JSON object per line), in slices that may be cut anywhere.
 //!
-//! Format: a member per column; an absent member is null, and one that means no column is left out. A string is read as CSV reads
+//! Format: a member per column, or one further in (`json_paths`); an absent member is null, and one that means no column is left out. A string is read as CSV reads
 //! its field; a number is read from its digits, never through a float. `"_op"` is `insert` (or absent), `delete` (of exactly this row) or `update`,
 //! with the whole old row in `"_before"`. If rows replace those with their keys, `delete` needs the key alone, and `update` needs
-//! `"_before"` only where the key has changed, or changes may overtake each other. Invariant: as for CSV; nothing nests deeper than `_before`.
+//! `"_before"` only where the key has changed, or changes may overtake each other. Invariant: as for CSV.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -16,6 +16,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::csv_rows::{LeftOut, MOST_IGNORED, missing_column, too_large, too_long};
+use super::json_paths::JsonPaths;
 use super::partitioned_rows::{AddRowError, PartitionedRows, RowCells};
 use super::row_error::{RowError, excerpt};
 use super::value::ValueError;
@@ -31,6 +32,7 @@ pub struct NdjsonRows {
     /// The number of the next line.
     line: u64,
     names: MemberNames,
+    paths: JsonPaths,
 }
 
 /// What members mean that are not named exactly as a column.
@@ -65,16 +67,13 @@ impl MemberNames {
     }
 
     fn missing_column(&self) -> String {
-        match self.ignored().as_slice() {
-            [] => ValueError::Null.to_string(),
-            names => missing_column(names.iter().map(String::as_str)),
-        }
+        missing_column(self.ignored().iter().map(String::as_str))
     }
 }
 
 impl NdjsonRows {
     pub fn new(table: Arc<Table>) -> Self {
-        Self { table, incomplete: Vec::new(), line: 1, names: MemberNames::default() }
+        Self { paths: JsonPaths::of(&table), table, incomplete: Vec::new(), line: 1, names: MemberNames::default() }
     }
 
     pub fn feed(&mut self, mut slice: &[u8], partitioned: &mut PartitionedRows) -> Result<(), RowError> {
@@ -96,7 +95,8 @@ impl NdjsonRows {
     pub fn finish(mut self, partitioned: &mut PartitionedRows) -> Result<LeftOut, RowError> {
         let line = std::mem::take(&mut self.incomplete);
         self.row(&line, partitioned)?;
-        Ok(LeftOut { columns: self.names.ignored(), totals: None })
+        let columns = self.names.ignored().into_iter().filter(|name| self.paths.root(name).is_none()).collect();
+        Ok(LeftOut { columns, totals: None })
     }
 
     fn buffer(&mut self, bytes: &[u8], partitioned: &PartitionedRows) -> Result<(), RowError> {
@@ -118,9 +118,14 @@ impl NdjsonRows {
         let row = self.parse(line, Place::Row)?;
         let operation = self.operation(&row)?;
         if partitioned.replaces() {
-            self.check_version(&row)?;
+            self.check_version(&row, partitioned)?;
         }
         match (operation, &row.before) {
+            (Operation::Update, Some(_)) if partitioned.options().is_partial => {
+                let message =
+                    "a partial update has no row before; send this change with its whole row, and not as partial";
+                Err(RowError::new(self.line, message).in_column("_before"))
+            }
             (Operation::Update, Some(before)) if partitioned.replaces() && self.table.version.is_none() => {
                 let before = self.parse(before.get().as_bytes(), Place::Before)?;
                 partitioned.push_old(&before).map_err(|error| self.rejected(&before, error))?;
@@ -152,9 +157,9 @@ impl NdjsonRows {
     }
 
     fn parse<'a>(&'a self, text: &'a [u8], place: Place) -> Result<JsonRow<'a>, RowError> {
-        let (table, names) = (&*self.table, &self.names);
+        let seed = RowSeed { table: &self.table, names: &self.names, paths: &self.paths, place };
         let mut json = serde_json::Deserializer::from_slice(text);
-        let row = RowSeed { table, names, place }.deserialize(&mut json).and_then(|row| json.end().map(|()| row));
+        let row = seed.deserialize(&mut json).and_then(|row| json.end().map(|()| row));
         row.map_err(|error| {
             let message = error.to_string();
             let reason = message.rsplit_once(" at line ").map_or(message.as_str(), |(reason, _)| reason);
@@ -178,8 +183,8 @@ impl NdjsonRows {
     }
 
     /// A row without its version would lose against all others, and nobody would notice. It may be null.
-    fn check_version(&self, row: &JsonRow<'_>) -> Result<(), RowError> {
-        match self.table.version.filter(|version| row.values[*version].is_none()) {
+    fn check_version(&self, row: &JsonRow<'_>, partitioned: &PartitionedRows) -> Result<(), RowError> {
+        match self.table.version.filter(|at| row.lacks(*at) && partitioned.options().constant(*at).is_none()) {
             Some(version) => {
                 let error = RowError::new(self.line, self.names.missing_column());
                 Err(error.in_column(&self.table.columns[version].name))
@@ -203,10 +208,11 @@ impl NdjsonRows {
             AddRowError::Cell(column, error) => {
                 let prefix = if row.place == Place::Before { "_before." } else { "" };
                 let name = format!("{prefix}{}", row.table.columns[column].name);
-                let error = RowError::new(self.line, error.to_string()).in_column(&name);
+                let told = RowError::new(self.line, error.to_string()).in_column(&name);
                 match row.values[column] {
-                    Some(value) => error.showing(value.get().as_bytes()),
-                    None => RowError { message: self.names.missing_column(), ..error },
+                    Some(value) => told.showing(value.get().as_bytes()),
+                    None if error == ValueError::Null => RowError { message: self.names.missing_column(), ..told },
+                    None => told,
                 }
             }
             other => too_large(self.line, &other),
@@ -278,6 +284,14 @@ impl RowCells for JsonRow<'_> {
             _ => Ok(Some(Cow::Borrowed(text))),
         }
     }
+
+    fn lacks(&self, column: usize) -> bool {
+        self.values[column].is_none()
+    }
+
+    fn says_null(&self, column: usize) -> bool {
+        self.values[column].is_some_and(|value| value.get() == "null")
+    }
 }
 
 fn wanted(kind: ColumnType) -> &'static str {
@@ -300,6 +314,7 @@ fn string(raw: &str) -> Result<Cow<'_, [u8]>, ValueError> {
 struct RowSeed<'t> {
     table: &'t Table,
     names: &'t MemberNames,
+    paths: &'t JsonPaths,
     place: Place,
 }
 
@@ -324,8 +339,16 @@ impl<'de: 't, 't> Visitor<'de> for RowSeed<'t> {
         let mut row = JsonRow { table, place, values, operation: None, before: None };
         // An exact name wins over these, wherever it stands.
         let mut loose: Vec<(usize, &RawValue)> = Vec::new();
-        while let Some(member) = members.next_key_seed(MemberSeed(self))? {
+        let mut roots = Vec::new();
+        while let Some((member, root)) = members.next_key_seed(MemberSeed(self))? {
             let value: &RawValue = members.next_value()?;
+            if let Some(root) = root.filter(|_| value.get().starts_with(['{', '[', 'n'])) {
+                roots.push((root, value));
+                // A column of the same name may be null, but no object.
+                if value.get() != "null" {
+                    continue;
+                }
+            }
             let to = match member {
                 Member::Column(index) => &mut row.values[index],
                 Member::Loose(index) => {
@@ -349,6 +372,9 @@ impl<'de: 't, 't> Visitor<'de> for RowSeed<'t> {
                 return Err(A::Error::custom(format!("two members mean the column '{column}'")));
             }
         }
+        if !roots.is_empty() {
+            self.paths.fill(&roots, &mut row.values);
+        }
         Ok(row)
     }
 }
@@ -365,35 +391,36 @@ enum Member {
 
 struct MemberSeed<'t>(RowSeed<'t>);
 
-impl<'de> DeserializeSeed<'de> for MemberSeed<'_> {
-    type Value = Member;
+impl<'de, 't> DeserializeSeed<'de> for MemberSeed<'t> {
+    /// With the name, if a path begins with it.
+    type Value = (Member, Option<&'t str>);
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Member, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
         deserializer.deserialize_str(self)
     }
 }
 
-impl Visitor<'_> for MemberSeed<'_> {
-    type Value = Member;
+impl<'t> Visitor<'_> for MemberSeed<'t> {
+    type Value = (Member, Option<&'t str>);
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a column's name")
     }
 
-    fn visit_str<E: Error>(self, name: &str) -> Result<Member, E> {
-        match (name, self.0.place) {
-            ("_op", Place::Row) => Ok(Member::Operation),
-            ("_before", Place::Row) => Ok(Member::Before),
-            _ => match self.0.table.column(name) {
-                Some(index) => Ok(Member::Column(index)),
-                None => match self.0.names.column(self.0.table, name).map_err(E::custom)? {
-                    Some(index) if self.0.table.columns[index].fits(name) == Some(NameFit::Exact) => {
-                        Ok(Member::Column(index))
-                    }
-                    Some(index) => Ok(Member::Loose(index)),
-                    None => Ok(Member::Other),
+    fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {
+        let RowSeed { table, names, paths, place } = self.0;
+        let member = match (name, place) {
+            ("_op", Place::Row) => Member::Operation,
+            ("_before", Place::Row) => Member::Before,
+            _ => match table.column(name) {
+                Some(index) => Member::Column(index),
+                None => match names.column(table, name).map_err(E::custom)? {
+                    Some(index) if table.columns[index].fits(name) == Some(NameFit::Exact) => Member::Column(index),
+                    Some(index) => Member::Loose(index),
+                    None => Member::Other,
                 },
             },
-        }
+        };
+        Ok((member, paths.root(name)))
     }
 }

@@ -13,15 +13,47 @@ use super::cell_reader::{CellReader, ValueForms};
 use super::column_builders::{ColumnRows, fixed_bytes};
 use super::csv_lines::Lines;
 use super::partition_order::RowPartitions;
+use super::row_options::{Currencies, RowOptions};
 use super::value::ValueError;
 use crate::model::batch::hours;
 use crate::model::id::PartitionId;
-use crate::model::rows::{OLD_ROW, body_schema};
-use crate::model::schema::{Column, Table};
+use crate::model::rows::{EMPTIED_COLUMNS, OLD_ROW, PARTIAL_ROW, body_schema};
+use crate::model::schema::{Column, ColumnType, Table};
 
 /// The cells of a row, by the index of the table's column. `None` is null.
 pub trait RowCells {
     fn cell(&self, column: usize) -> Result<Option<Cow<'_, [u8]>>, ValueError>;
+
+    /// Does the row lack the column altogether?
+    fn lacks(&self, _column: usize) -> bool {
+        false
+    }
+
+    /// Does it say null in so many words? An empty field does not.
+    fn says_null(&self, _column: usize) -> bool {
+        false
+    }
+}
+
+/// The columns that a partial update empties, as `EMPTIED_COLUMNS` has them.
+struct EmptiedCells<'a, C> {
+    table: &'a Table,
+    update: &'a C,
+    columns: Vec<usize>,
+}
+
+impl<C: RowCells> RowCells for EmptiedCells<'_, C> {
+    fn cell(&self, column: usize) -> Result<Option<Cow<'_, [u8]>>, ValueError> {
+        if !self.table.columns[column].nullable || self.table.version == Some(column) {
+            return self.update.cell(column);
+        }
+        let any: &[u8] = match self.table.columns[column].kind {
+            ColumnType::Timestamp => b"2000-01-01T00:00:00Z",
+            ColumnType::Date => b"2000-01-01",
+            _ => b"0",
+        };
+        Ok(self.columns.contains(&column).then_some(any.into()))
+    }
 }
 
 /// What one request may hold.
@@ -79,7 +111,10 @@ pub struct PartitionedRows {
     mode: PushMode,
     table: Arc<Table>,
     limits: RequestLimits,
+    options: RowOptions,
     columns: Vec<ColumnRows>,
+    /// For each column: has a whole row come without it?
+    is_lacking: Vec<bool>,
     /// The weight of each row; empty as long as all are +1.
     weights: Vec<i64>,
     row_partitions: RowPartitions,
@@ -88,7 +123,7 @@ pub struct PartitionedRows {
     /// The memory that a row takes, without its texts.
     row_bytes: usize,
     bytes: usize,
-    /// The old rows of updates that replace, and their bytes. They have limits of their own, so that updates are as many as plain rows.
+    /// The old rows and emptied columns of updates that replace, and their bytes. They have limits of their own, so that updates are as many as plain rows.
     old: (usize, usize),
     scratch: Vec<u8>,
 }
@@ -118,13 +153,18 @@ impl PartitionedRows {
         (table, mode): (Arc<Table>, PushMode),
         partitions: u16,
         limits: RequestLimits,
-        forms: ValueForms,
+        (forms, options): (ValueForms, RowOptions),
     ) -> Self {
         assert!(partitions > 0, "a cluster has partitions");
-        let rows = |column: &Column| ColumnRows::new(column.kind, CellReader::new(forms, table.zone));
+        let rows = |column: &Column| {
+            let currency = options.currencies.get(&column.name).map(String::as_str);
+            ColumnRows::new(column.kind, CellReader::new(forms, table.zone).with_currency(currency))
+        };
         Self {
             mode,
             columns: table.columns.iter().map(rows).collect(),
+            is_lacking: vec![false; table.columns.len()],
+            options,
             weights: Vec::new(),
             row_partitions: RowPartitions::new(partitions),
             changes: vec![0; usize::from(partitions)],
@@ -150,6 +190,22 @@ impl PartitionedRows {
         self.mode != PushMode::Add
     }
 
+    pub fn options(&self) -> &RowOptions {
+        &self.options
+    }
+
+    /// The columns that some whole row has come without.
+    pub fn lacking_columns(&self) -> Vec<String> {
+        let columns = self.table.columns.iter().enumerate();
+        let is_lacking = |at: usize| self.is_lacking[at] && self.options.constant(at).is_none();
+        columns.filter(|(at, column)| is_lacking(*at) && !column.dropped).map(|(_, it)| it.name.clone()).collect()
+    }
+
+    pub fn currencies(&self) -> Currencies {
+        let columns = self.table.columns.iter().zip(&self.columns);
+        columns.filter_map(|(column, rows)| Some((column.name.clone(), rows.currency()?.to_owned()))).collect()
+    }
+
     /// The memory of all rows so far.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -158,14 +214,38 @@ impl PartitionedRows {
     /// Adds a row with its weight. `changes`: 1, or 0 for the old row of an update.
     pub fn push(&mut self, cells: &impl RowCells, weight: i64, changes: u64) -> Result<(), AddRowError> {
         let text_bytes = self.push_cells(cells)?;
+        if weight > 0 && self.options.is_partial {
+            return self.register_partial(cells, text_bytes);
+        }
+        if weight > 0 {
+            self.is_lacking.iter_mut().enumerate().for_each(|(column, lacks)| *lacks |= cells.lacks(column));
+        }
         self.register(weight, changes, text_bytes)
+    }
+
+    /// The cells of a partial update are there, and valid. The columns that it empties have to stand before them.
+    fn register_partial(&mut self, update: &impl RowCells, text_bytes: usize) -> Result<(), AddRowError> {
+        let table = self.table.clone();
+        let is_free = |column: usize| table.version != Some(column) && self.options.constant(column).is_none();
+        let columns: Vec<usize> = (0..self.columns.len()).filter(|at| update.says_null(*at) && is_free(*at)).collect();
+        if !columns.is_empty() {
+            self.drop_cells();
+            let text_bytes = self.push_cells(&EmptiedCells { table: &table, update, columns })?;
+            self.register_old(EMPTIED_COLUMNS, text_bytes)?;
+            self.push_cells(update)?;
+        }
+        self.register(PARTIAL_ROW, 1, text_bytes)
     }
 
     /// Adds the old row of an update in a table without versions. `push_new` adds the new one.
     pub fn push_old(&mut self, before: &impl RowCells) -> Result<(), AddRowError> {
         let text_bytes = self.push_cells(before)?;
+        self.register_old(-1, text_bytes)
+    }
+
+    fn register_old(&mut self, weight: i64, text_bytes: usize) -> Result<(), AddRowError> {
         self.old = (self.old.0 + 1, self.old.1 + self.row_bytes + text_bytes);
-        self.register(-1, 0, text_bytes)
+        self.register(weight, 0, text_bytes)
     }
 
     /// If the old row has another key, it is a removal.
@@ -186,29 +266,36 @@ impl PartitionedRows {
     pub fn push_moved(&mut self, before: &impl RowCells) -> Result<(), AddRowError> {
         let (text_bytes, row) = (self.push_cells(before)?, self.row_partitions.len());
         if self.has_key_of_last(row) {
-            self.columns.iter_mut().for_each(|column| column.truncate(row));
+            self.drop_cells();
             return Ok(());
         }
         self.register(-1, 0, text_bytes)
+    }
+
+    /// Drops the cells of rows that are not registered.
+    fn drop_cells(&mut self) {
+        let rows = self.row_partitions.len();
+        self.columns.iter_mut().for_each(|column| column.truncate(rows));
     }
 
     /// Gives the bytes of their texts.
     fn push_cells(&mut self, cells: &impl RowCells) -> Result<usize, AddRowError> {
         let mut text_bytes = 0;
         for (index, (column, to)) in self.table.columns.iter().zip(&mut self.columns).enumerate() {
-            let pushed = cells.cell(index).and_then(|cell| to.push(column, cell.as_deref()));
+            let pushed = cells.cell(index).and_then(|cell| match (cell.as_deref(), self.options.constant(index)) {
+                (Some(cell), Some(constant)) if cell != constant => Err(ValueError::OtherThanSet),
+                (cell, constant) => to.push(column, cell.or(constant)),
+            });
             match pushed {
                 Ok(bytes) => text_bytes += bytes,
                 Err(error) => {
-                    let before = self.row_partitions.len();
-                    self.columns.iter_mut().for_each(|column| column.truncate(before));
+                    self.drop_cells();
                     return Err(AddRowError::Cell(index, error));
                 }
             }
         }
         if let Some(version) = self.early_version(self.row_partitions.len()) {
-            let before = self.row_partitions.len();
-            self.columns.iter_mut().for_each(|column| column.truncate(before));
+            self.drop_cells();
             return Err(AddRowError::Cell(version, ValueError::VersionAhead));
         }
         Ok(text_bytes)
@@ -237,6 +324,12 @@ impl PartitionedRows {
         Ok(())
     }
 
+    /// May `push_lines` be used for lines like these?
+    pub fn takes_lines(&self, mapping: &FieldMapping) -> bool {
+        let is_compared = |column: usize| mapping.columns[column].is_some() && self.options.constant(column).is_some();
+        !self.options.is_partial && !(0..self.columns.len()).any(is_compared)
+    }
+
     /// Adds many lines, each one change, if all are valid and within the limits: the same as `push` for each, only faster.
     /// Otherwise nothing is added, and `push` line by line finds the one at fault.
     #[must_use]
@@ -250,7 +343,7 @@ impl PartitionedRows {
         // Delimiters are ASCII, so fields are valid UTF-8 if the lines are.
         let valid = std::str::from_utf8(lines.bytes()).is_ok();
         if !(valid && self.fill(lines, mapping) && self.early_version(before).is_none()) {
-            self.columns.iter_mut().for_each(|column| column.truncate(before));
+            self.drop_cells();
             self.weights.truncate(before);
             return false;
         }
@@ -260,6 +353,9 @@ impl PartitionedRows {
             self.row_partitions.push(partition);
             self.changes[usize::from(partition.0)] += 1;
         }
+        if self.weights.is_empty() || self.weights[before..].contains(&1) {
+            self.is_lacking.iter_mut().zip(&mapping.columns).for_each(|(lacks, field)| *lacks |= field.is_none());
+        }
         let texts: usize = self.columns.iter().map(ColumnRows::text_bytes).sum();
         self.bytes = self.row_partitions.len() * self.row_bytes + texts;
         true
@@ -267,10 +363,10 @@ impl PartitionedRows {
 
     fn fill(&mut self, lines: &Lines<'_>, mapping: &FieldMapping) -> bool {
         let columns = self.table.columns.iter().zip(&mut self.columns).zip(&mapping.columns);
-        for ((column, to), field) in columns {
+        for (at, ((column, to), field)) in columns.enumerate() {
             match field {
                 Some(index) if to.fill(column, lines.field(*index)) => {}
-                None if column.nullable => to.fill_nulls(lines.len()),
+                None if to.repeat(column, self.options.constant(at), lines.len()) => {}
                 _ => return false,
             }
         }

@@ -13,6 +13,8 @@ use super::ndjson_rows::NdjsonRows;
 use super::partitioned_rows::{PartitionRows, PartitionedRows, PushMode, RequestLimits};
 use super::rewriter::{Intake, Rewriter, packed};
 use super::row_error::RowError;
+use super::row_options::{Currencies, RowOptions};
+use crate::model::rows::{EMPTIED_COLUMNS, weights};
 use crate::model::schema::Table;
 
 const BYTE_ORDER_MARK: &[u8; 3] = b"\xef\xbb\xbf";
@@ -34,7 +36,12 @@ pub struct Parsed {
     pub changes: u64,
     /// Rows without a time, which are in no metric.
     pub untimed: u64,
+    /// Changes whose version is null.
+    pub unversioned: u64,
     pub left_out: LeftOut,
+    /// The table's columns that some whole row has come without.
+    pub lacking: Vec<String>,
+    pub currencies: Currencies,
 }
 
 enum Rows {
@@ -59,6 +66,7 @@ pub struct RowReader {
     limits: RequestLimits,
     known: KnownForms,
     mode: PushMode,
+    options: RowOptions,
     /// The body's first bytes, until there are enough.
     head: Vec<u8>,
     body: Option<Body>,
@@ -66,12 +74,16 @@ pub struct RowReader {
 
 impl RowReader {
     pub fn new(format: BodyFormat, table: Arc<Table>, partitions: u16, limits: RequestLimits) -> Self {
-        let (known, mode) = (KnownForms::default(), PushMode::default());
-        Self { format, table, partitions, limits, known, mode, head: Vec::new(), body: None }
+        let (known, mode, options) = Default::default();
+        Self { format, table, partitions, limits, known, mode, options, head: Vec::new(), body: None }
     }
 
     pub fn in_mode(self, mode: PushMode) -> Self {
         Self { mode, ..self }
+    }
+
+    pub fn with_options(self, options: RowOptions) -> Self {
+        Self { options, ..self }
     }
 
     /// Takes what the sender says of the body.
@@ -105,7 +117,8 @@ impl RowReader {
             BodyFormat::Ndjson => Rows::Ndjson(NdjsonRows::new(table.clone())),
         };
         let text = head.strip_prefix(BYTE_ORDER_MARK).filter(|_| rewriter.is_none()).unwrap_or(&head);
-        let partitioned = PartitionedRows::new((table, self.mode), self.partitions, self.limits, values);
+        let forms = (values, std::mem::take(&mut self.options));
+        let partitioned = PartitionedRows::new((table, self.mode), self.partitions, self.limits, forms);
         let body = self.body.insert(Body { partitioned, rows, rewriter, rewritten: Vec::new() });
         body.feed(text)?;
         Ok(body)
@@ -122,7 +135,7 @@ impl RowReader {
         if self.body.is_none() {
             self.begin(true)?;
         }
-        self.body.expect("it has begun").finish(self.table.time)
+        self.body.expect("it has begun").finish(&self.table)
     }
 }
 
@@ -138,7 +151,7 @@ impl Body {
         self.rows.feed(&self.rewritten, &mut self.partitioned)
     }
 
-    fn finish(mut self, time: usize) -> Result<Parsed, RowError> {
+    fn finish(mut self, table: &Table) -> Result<Parsed, RowError> {
         if let Some(mut rewriter) = self.rewriter.take() {
             self.rewritten.clear();
             rewriter.finish(&mut self.rewritten);
@@ -148,11 +161,25 @@ impl Body {
             Rows::Csv(rows) => rows.finish(&mut self.partitioned)?,
             Rows::Ndjson(rows) => rows.finish(&mut self.partitioned)?,
         };
+        let (lacking, currencies) = (self.partitioned.lacking_columns(), self.partitioned.currencies());
+        let version = table.version.filter(|_| self.partitioned.replaces());
         let parts = self.partitioned.finish();
         let changes = parts.iter().map(|part| part.changes).sum();
-        let untimed = parts.iter().map(|part| part.rows.column(time).null_count() as u64).sum();
-        Ok(Parsed { changes, untimed, left_out, parts })
+        let untimed = nulls(&parts, table.time, |weight| weight == 1);
+        let unversioned = version.map_or(0, |version| nulls(&parts, version, |weight| weight != EMPTIED_COLUMNS));
+        Ok(Parsed { parts, changes, untimed, unversioned, left_out, lacking, currencies })
     }
+}
+
+/// How many rows of such weights have null in this column.
+fn nulls(parts: &[PartitionRows], column: usize, matters: impl Fn(i64) -> bool) -> u64 {
+    let of_part = |PartitionRows { rows, .. }: &PartitionRows| match (rows.column(column), weights(rows)) {
+        (values, Some(weights)) => {
+            (0..values.len()).filter(|row| values.is_null(*row) && matters(weights[*row])).count()
+        }
+        (values, None) => values.null_count(),
+    };
+    parts.iter().map(of_part).sum::<usize>() as u64
 }
 
 impl Rows {
@@ -171,6 +198,10 @@ pub mod tests;
 #[cfg(test)]
 #[path = "export_tests.rs"]
 mod export_tests;
+
+#[cfg(test)]
+#[path = "webhook_tests.rs"]
+mod webhook_tests;
 
 #[cfg(test)]
 #[path = "replacing_tests.rs"]

@@ -193,7 +193,7 @@ fn an_ndjson_update_takes_the_row_before_away_wherever_it_was() {
 #[test]
 fn a_bad_ndjson_row_is_refused_with_its_place() {
     for (row, column, message) in [
-        (r#"{"order_id":1}"#, Some("merchant_id"), "null in a key"),
+        (r#"{"order_id":1}"#, Some("merchant_id"), "?set.COLUMN=VALUE"),
         (r#"{"order_id":null,"merchant_id":7}"#, Some("order_id"), "null in a key"),
         (r#"{"nr":1,"merchant_id":7}"#, Some("order_id"), "do not count without it. Found: 'nr'"),
         (r#"{"order_id":1,"merchant_id":7,"order_id":2}"#, None, "twice"),
@@ -210,7 +210,7 @@ fn a_bad_ndjson_row_is_refused_with_its_place() {
         (
             r#"{"_op":"update","order_id":1,"merchant_id":7,"_before":{"merchant_id":7}}"#,
             Some("_before.order_id"),
-            "null",
+            "it is missing",
         ),
         (
             r#"{"_op":"update","order_id":1,"merchant_id":7,"_before":{"_before":{}}}"#,

@@ -37,6 +37,8 @@ pub enum ValueError {
     OtherMark { used: &'static str, known: &'static str },
     #[error("another currency than in the rows before; a column is added up, so it has one")]
     OtherCurrency,
+    #[error("all rows are given another value, by --set or over HTTP by ?set.; leave out one of the two")]
+    OtherThanSet,
     #[error("not a finite number")]
     NotFinite,
     #[error("not a boolean (true, false, t, f, 1, 0)")]

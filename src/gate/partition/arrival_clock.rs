@@ -2,7 +2,7 @@
 //!
 //! Invariant: later rows have a higher arrival, also after a gate whose clock was ahead, as far as kv has its rows.
 
-use crate::model::arrival::Arrival;
+use crate::model::arrival::{Arrival, Turn};
 
 const NS_OF_MS: i64 = 1_000_000;
 
@@ -22,6 +22,20 @@ impl ArrivalClock {
         let first = self.last.saturating_add(1).max(now_ms.saturating_mul(NS_OF_MS));
         self.last = first.saturating_add(i64::from(rows));
         first
+    }
+}
+
+/// Gives their turns to requests that say as of when they are, and belong to no load.
+#[derive(Debug, Default)]
+pub struct TurnClock {
+    next: i64,
+}
+
+impl TurnClock {
+    pub fn next(&mut self, now_ms: i64, rows: usize) -> Turn {
+        let first = self.next.max(Turn::at(now_ms, 0).first);
+        self.next = first + rows as i64;
+        Turn { first, line: 0 }
     }
 }
 

@@ -24,7 +24,7 @@ use crate::tiers::mq::Offset;
 #[derive(Debug, Clone)]
 pub struct IngestRequest {
     pub table: Arc<Table>,
-    /// The request's `Idempotency-Key`.
+    /// The request's `Idempotency-Key`, perhaps made that of one load by `key_of_load`.
     pub key: Option<Arc<str>>,
     /// The rows in the form of `rows::encode_rows`; if they replace others, in that of `arrival`.
     pub body: Bytes,
@@ -41,6 +41,16 @@ impl IngestRequest {
     pub fn schema(&self) -> u64 {
         self.table.upsert_fingerprint.filter(|_| self.replaces).unwrap_or(self.table.fingerprint)
     }
+}
+
+/// The same rows in a later load are another request. No sender's key has a space.
+pub fn key_of_load(key: &str, began_ms: i64) -> Arc<str> {
+    format!("{key} {began_ms}").into()
+}
+
+/// The sender's own key, if this is one of a load.
+pub(super) fn key_without_load(key: &str) -> Option<&str> {
+    key.split_once(' ').map(|(key, _)| key)
 }
 
 /// Identifies a request until it is answered. The sender chooses it.

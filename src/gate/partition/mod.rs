@@ -318,6 +318,11 @@ impl PartitionGate {
         effects: &mut Vec<Effect>,
     ) -> Result<Option<IngestAck>, IngestError> {
         self.check_capacity()?;
+        // Earlier releases did not tell loads apart. Nothing says whether such a load has ended, so this may be its retry.
+        let earlier = request.key.as_deref().and_then(events::key_without_load);
+        if self.sequencer.is_known(&request.table, earlier, self.committer.applied()) {
+            request.key = earlier.map(Into::into);
+        }
         let rows = request.rows;
         if self.outbox.is_mq_down() {
             // Rows are shed before they get positions, so that they leave no gap: the client keeps them.

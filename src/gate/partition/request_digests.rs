@@ -1,14 +1,16 @@
 //! Which rows the recent requests with a key have brought to a partition. Pure.
 //!
 //! Invariant: a request is called another one only if this gate has seen other rows under its key. The newest keys are remembered, up
-//! to a number.
+//! to a number. For all others the partition's owner is asked.
 
 use std::collections::{HashMap, VecDeque};
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::events::IngestRequest;
 use crate::model::arrival;
+use crate::model::footer::Footer;
+use crate::model::receipt::RowsDigest;
 
 #[derive(Debug)]
 pub struct RequestDigests {
@@ -33,7 +35,8 @@ impl RequestDigest {
         let key = xxh3_64_with_seed(request.key.as_ref()?.as_bytes(), table);
         // A retry may be as of another time.
         let rows = arrival::split(&request.body).filter(|_| request.replaces).map(|(rows, _)| rows);
-        Some(Self { key, rows: xxh3_64(rows.as_ref().unwrap_or(&request.body)) })
+        let (rows, footer) = Footer::split(rows.as_ref().unwrap_or(&request.body));
+        Some(Self { key, rows: footer.digest.unwrap_or_else(|| RowsDigest::of(request.schema(), &rows)).0 })
     }
 }
 

@@ -3,7 +3,7 @@
 //! Invariant: if a row is bad, no row of the request is counted. The memory of all requests together is bounded.
 //! Parsing and encoding run on threads of their own. An acknowledged row is in mq, or in kv while mq refuses rows.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix_web::http::{StatusCode, header};
@@ -11,27 +11,32 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{join_all, try_join};
-use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
-use utoipa::ToSchema;
 
-use super::gate_actor::{Durability, IngestAck, IngestError, IngestRequest};
+use super::encoded_part::{EncodedPart, PartEncoding};
+use super::gate_actor::{IngestAck, IngestError, IngestRequest};
+use super::ingest_report::{IngestReport, VisibleReport};
 use super::ingest_rpc::IngestRpcError;
 use super::ingest_service::IngestRouter;
 use super::push_mode_service::PushModes;
-use super::request_http::{FormParameters, find_table, format, idempotency_key, known_forms};
+use super::receipt_service::{ANSWER_TIME, TokenReceipts};
+use super::request_http::{FormParameters, RequestTerms, find_table, format, idempotency_key};
 use super::visibility_service::Visibility;
-use super::visible_http::{self, is_visible, visible};
-use crate::gate::parse::partitioned_rows::{PartitionRows, PushMode};
+use super::visible_http::{self, outcome, receipts_once_visible, visible, visible_report};
+use super::warnings;
+use crate::gate::parse::partitioned_rows::PushMode;
 use crate::gate::parse::row_error::{RowError, RowErrorKind};
 use crate::gate::parse::row_reader::{Parsed, RowReader};
+use crate::gate::partition::arrival_clock::TurnClock;
+use crate::gate::partition::events::key_of_load;
 use crate::gate::settings::Settings;
-use crate::model::arrival::{Arrival, with_arrival};
+use crate::model::arrival::Turn;
 use crate::model::id::PartitionId;
-use crate::model::rows::{Compression, encode_rows, without_old_rows};
+use crate::model::receipt::RowsDigest;
 use crate::model::schema::{Table, TableConfig};
 use crate::model::token::IngestToken;
 use crate::runtime::byte_budget::{ByteBudget, ByteReservation};
+use crate::runtime::locks::lock;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::present_catalog::PresentCatalog;
 use crate::runtime::problem::{Problem, ProblemDocument};
@@ -52,6 +57,7 @@ pub struct IngestState {
     memory: ByteBudget,
     pub(super) visibility: Visibility,
     push_modes: PushModes,
+    turns: Arc<Mutex<TurnClock>>,
 }
 
 impl IngestState {
@@ -64,7 +70,7 @@ impl IngestState {
         (visibility, push_modes): (Visibility, PushModes),
     ) -> Self {
         let memory = ByteBudget::new(settings.ingest_memory.bytes());
-        Self { catalog, partitions, gates, settings, metrics, memory, visibility, push_modes }
+        Self { catalog, partitions, gates, settings, metrics, memory, visibility, push_modes, turns: Arc::default() }
     }
 }
 
@@ -72,39 +78,8 @@ impl IngestState {
 pub fn routes(config: &mut web::ServiceConfig) {
     let resource = web::resource("/api/v1/ingest/{table}");
     config.service(resource.route(web::post().to(ingest)).route(web::get().to(visible)));
+    config.service(web::resource("/api/v1/ingest/{table}/outcome").route(web::get().to(outcome)));
     config.service(web::resource("/api/v1/ingest/{table}/columns").route(web::get().to(ingest_columns)));
-}
-
-/// The outcome of a request.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct IngestReport {
-    /// Changes that are accepted and will be counted.
-    pub accepted: u64,
-    /// Changes that were refused because of overload, always those of whole partitions. To deliver them, send the
-    /// request again with the same `Idempotency-Key`.
-    pub shed: u64,
-    /// Changes that were accepted before, under the same `Idempotency-Key`.
-    pub duplicate: u64,
-    /// The weakest place that holds any of the accepted changes.
-    pub durability: Durability,
-    /// Names the accepted changes. A query with it as `after` has them in its answer.
-    pub token: String,
-    /// With `wait`: are the accepted changes in answers? `false`: not yet; they stay accepted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub visible: Option<bool>,
-    /// Columns or members of the body that the table does not have. They were left out.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ignored_columns: Vec<String>,
-    /// Rows without a time, which are in no metric.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub without_time: u64,
-    /// The line of a last row with totals, which was left out.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub total_row: Option<u64>,
-}
-
-fn is_zero(count: &u64) -> bool {
-    *count == 0
 }
 
 /// The definition of a table that takes rows: its columns with their types and other names, and its zone.
@@ -122,7 +97,7 @@ pub async fn ingest_columns(
     Ok(web::Json(TableConfig::from(&*find_table(&state.catalog.now(), &table)?)))
 }
 
-/// Accepts rows.
+/// Accepts rows. A parameter `set.COLUMN=VALUE` gives all of them a value.
 #[utoipa::path(
     post,
     path = "/api/v1/ingest/{table}",
@@ -178,7 +153,7 @@ async fn accept(
 ) -> Result<IngestReport, Problem> {
     let table = find_table(&state.catalog.now(), table)?;
     let wait = visible_http::wait(request)?;
-    let (format, (forms, as_of)) = (format(request)?, known_forms(request, state.push_modes.clock.now_ms())?);
+    let (format, terms) = (format(request)?, RequestTerms::of(request, &table, state.push_modes.clock.now_ms())?);
     let key = idempotency_key(request)?;
     let limit = state.settings.request_bytes.bytes();
     let length = request.headers().get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
@@ -189,29 +164,67 @@ async fn accept(
         let detail = "no master has answered yet; no row was counted";
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "ingest-unavailable", "Ingest is unavailable", detail)
     })?;
+    let replaces = mode != PushMode::Add;
+    let RequestTerms { forms, options, as_of, load, warnings } = if replaces { terms } else { terms.for_adding()? };
+    let key = key.map(|key| load.map_or_else(|| key.clone(), |(began_ms, _)| key_of_load(&key, began_ms)));
     let mut memory = Memory::new(state);
     memory.reserve(length.unwrap_or(SLICE_BYTES)).await?;
     let reader = RowReader::new(format, table.clone(), state.partitions, state.settings.row_limits());
-    let reader = read_body(reader.knowing(forms).in_mode(mode), payload, state, &mut memory).await?;
-    let (changes, untimed, left_out, encoded) = block(move || {
-        let Parsed { changes, untimed, left_out, parts } = reader.finish()?;
-        let replaces = mode != PushMode::Add;
-        let parts = parts.into_iter().map(|part| encode(part, replaces, as_of));
-        Ok((changes, untimed, left_out, parts.collect::<Vec<_>>()))
+    let reader = reader.knowing(forms).in_mode(mode).with_options(options);
+    let reader = read_body(reader, payload, state, &mut memory).await?;
+    let (turns, now_ms) = (state.turns.clone(), state.push_modes.clock.now_ms());
+    let schema = table.upsert_fingerprint.filter(|_| replaces).unwrap_or(table.fingerprint);
+    let digested = key.as_ref().map(|_| schema);
+    let (parsed, encoded) = block(move || {
+        let mut parsed = reader.finish()?;
+        let turn = as_of.map(|_| match load {
+            Some((began_ms, line)) => Turn::at(began_ms, line),
+            None => lock(&turns).next(now_ms, parsed.parts.iter().map(|part| part.rows.num_rows()).sum()),
+        });
+        let encoding = PartEncoding { replaces, as_of, turn, digested };
+        let encoded: Vec<_> = parsed.parts.drain(..).map(|part| encoding.encode(&part)).collect();
+        Ok((parsed, encoded))
     })
     .await?;
     check_sizes(state, &encoded)?;
     let outcomes = join_all(encoded.into_iter().map(|part| send(state, &table, &key, part))).await;
-    let (mut report, token) = answer(changes, outcomes, key.is_some())?;
-    report.ignored_columns = left_out.columns;
-    report.without_time = untimed;
-    report.total_row = left_out.totals;
+    // Other requests can have the memory while this one waits.
+    drop(memory);
+    let (mut report, token) = answer(parsed.changes, &outcomes, key.is_some())?;
+    report.warnings = warnings;
+    describe(&mut report, parsed, (&table, replaces));
+    // A gate compares only the rows that it has taken itself. The keys of a load are made of their rows.
+    if report.duplicate > 0 && load.is_none() {
+        check_key(&TokenReceipts::ask(&*state.visibility.owners, &token, ANSWER_TIME).await, &outcomes)?;
+    }
     if let Some(wait) = wait {
-        // Other requests can have the memory meanwhile.
-        drop(memory);
-        report.visible = Some(is_visible(state, &table, &token, wait).await);
+        let receipts = receipts_once_visible(state, &table, &token, wait).await;
+        // Owners remember keys for longer than gates.
+        receipts.iter().try_for_each(|receipts| check_key(receipts, &outcomes))?;
+        let VisibleReport { visible, rows, warnings } = visible_report(&table, receipts);
+        (report.visible, report.rows) = (Some(visible), rows);
+        report.warnings.extend(warnings);
     }
     Ok(report)
+}
+
+/// Adds what reading the rows has shown.
+fn describe(report: &mut IngestReport, parsed: Parsed, (table, replaces): (&Table, bool)) {
+    let Parsed { untimed, unversioned, left_out, lacking, currencies, .. } = parsed;
+    report.warnings.extend(warnings::of_missing_columns(&lacking, replaces));
+    report.warnings.extend(warnings::of_null_versions(table, unversioned));
+    (report.ignored_columns, report.total_row) = (left_out.columns, left_out.totals);
+    (report.missing_columns, report.without_time, report.currencies) = (lacking, untimed, currencies);
+}
+
+/// Fails if an owner has counted other rows under the request's key.
+fn check_key(receipts: &TokenReceipts, outcomes: &[Outcome]) -> Result<(), Problem> {
+    let is_other = |part: &Outcome| part.digest.is_some_and(|digest| receipts.contradict(part.partition, digest));
+    if !outcomes.iter().any(is_other) {
+        return Ok(());
+    }
+    let is_taken = |part: &&Outcome| part.result.as_ref().is_ok_and(|ack| !ack.duplicate) && !is_other(part);
+    Err(key_reused(outcomes.iter().filter(is_taken).map(|part| part.changes).sum()))
 }
 
 /// Feeds the body to the reader in slices. While one slice is parsed, the next one is received.
@@ -284,35 +297,11 @@ async fn block<T: Send + 'static>(work: impl FnOnce() -> Result<T, RowError> + S
     web::block(work).await.map_err(failed)?.map_err(bad_row)
 }
 
-/// A partition's rows, encoded.
-struct EncodedPart {
-    partition: PartitionId,
-    changes: u64,
-    rows: u32,
-    weighted: bool,
-    replaces: bool,
-    hours: Option<(i32, i32)>,
-    body: Bytes,
-}
-
-/// `as_of`: when the first row came, if the sender says it.
-fn encode(part: PartitionRows, replaces: bool, as_of: Option<Arrival>) -> EncodedPart {
-    let rows = encode_rows(&part.rows, Compression::Lz4);
-    EncodedPart {
-        partition: part.partition,
-        changes: part.changes,
-        rows: without_old_rows(&part.rows) as u32,
-        weighted: part.weighted,
-        replaces,
-        hours: part.hours,
-        body: if replaces { with_arrival(rows, as_of) } else { rows.into() },
-    }
-}
-
 /// The outcome for one partition's rows.
 struct Outcome {
     partition: PartitionId,
     changes: u64,
+    digest: Option<RowsDigest>,
     result: Result<IngestAck, IngestRpcError>,
 }
 
@@ -333,18 +322,18 @@ fn check_sizes(state: &IngestState, parts: &[EncodedPart]) -> Result<(), Problem
 }
 
 async fn send(state: &IngestState, table: &Arc<Table>, key: &Option<Arc<str>>, part: EncodedPart) -> Outcome {
-    let EncodedPart { partition, changes, rows, weighted, replaces, hours, body } = part;
+    let EncodedPart { partition, changes, rows, weighted, replaces, hours, digest, body } = part;
     let request = IngestRequest { table: table.clone(), key: key.clone(), body, rows, weighted, replaces, hours };
-    Outcome { partition, changes, result: state.gates.ingest(partition, &request).await }
+    Outcome { partition, changes, digest, result: state.gates.ingest(partition, &request).await }
 }
 
-fn answer(changes: u64, outcomes: Vec<Outcome>, has_key: bool) -> Result<(IngestReport, IngestToken), Problem> {
+fn answer(changes: u64, outcomes: &[Outcome], has_key: bool) -> Result<(IngestReport, IngestToken), Problem> {
     let partitions = outcomes.len();
     let mut report = IngestReport::default();
     let mut token = IngestToken::default();
     let mut failures = Vec::new();
     for outcome in outcomes {
-        match outcome.result {
+        match outcome.result.clone() {
             Ok(IngestAck { duplicate, durability, last, .. }) => {
                 token.add(outcome.partition, last);
                 let counted = if duplicate { &mut report.duplicate } else { &mut report.accepted };

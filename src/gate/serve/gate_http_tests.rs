@@ -9,7 +9,7 @@ use actix_web::{App, test};
 use serde_json::Value;
 use tokio::sync::watch;
 
-use super::super::gate_actor::{GateActor, GateParts};
+use super::super::gate_actor::{Durability, GateActor, GateParts};
 use super::super::ingest_service::GateLookup;
 use super::*;
 use crate::gate::partition::load_shedder::LoadShedder;
@@ -215,6 +215,43 @@ async fn rows_as_of_the_future_are_refused_and_those_as_of_long_ago_are_the_olde
     let batches = stage.batches().await.into_iter().filter(|batch| batch.header.rows > 0);
     let arrivals: Vec<_> = batches.filter_map(|batch| Some(crate::model::arrival::split(&batch.body)?.1)).collect();
     assert_eq!(arrivals, [1]);
+}
+
+#[actix_web::test]
+async fn parameters_that_would_do_nothing_are_told_or_refused() {
+    let post = async |adding: &[&str], query: &str| {
+        let stage = stage_of(Settings::for_tests(), None, adding);
+        stage.post(&format!("orders?{query}"), &[("content-type", "text/csv")], csv(1..2)).await
+    };
+    let soon = chrono::DateTime::from_timestamp_millis(Clock::System.now_ms() + 55_000).expect("a time");
+    let soon = format!("as_of={}", soon.to_rfc3339_opts(chrono::SecondsFormat::Secs, true));
+    for (adding, query, status, words) in [
+        (&[][..], "partail=true", 200, "'partail'"),
+        (&[], &soon, 200, "ahead of the server's clock"),
+        (&[], "set.shop=7", 400, "no column 'shop'"),
+        (&["orders"], "as_of=2020-01-01T00:00:00Z", 200, "adds all rows up"),
+        (&["orders"], "partial=true", 400, "adds all rows up"),
+    ] {
+        let Answer { status: found, body, .. } = post(adding, query).await;
+        assert!(found == status && body.to_string().contains(words), "{query}: {body}");
+    }
+    assert_eq!(post(&[], "partial=false&dates=dmy").await.body.get("warnings"), None);
+}
+
+#[actix_web::test]
+async fn a_later_load_is_no_duplicate_unless_rows_are_added_up_or_the_first_named_no_load() {
+    let headers = [("content-type", "text/csv"), ("idempotency-key", "k")];
+    for (adding, queries, duplicates) in [
+        (&[][..], ["load=1", "load=1", "load=2"], [0, 1, 0]),
+        (&[], ["", "load=1", "load=2"], [0, 1, 1]),
+        (&["orders"], ["load=1", "load=1", "load=2"], [0, 1, 1]),
+    ] {
+        let stage = stage_of(Settings::for_tests(), None, adding);
+        for (query, duplicate) in queries.into_iter().zip(duplicates) {
+            let answer = stage.post(&format!("orders?{query}"), &headers, csv(1..2)).await;
+            assert_eq!(answer.body["duplicate"], duplicate, "{adding:?} {queries:?}: {}", answer.body);
+        }
+    }
 }
 
 #[actix_web::test]

@@ -2,12 +2,16 @@
 //!
 //! Invariant: `partition` makes the decisions; the code here carries them out.
 
+mod encoded_part;
 pub mod gate_actor;
 pub mod gate_http;
 pub mod gates_service;
+pub mod ingest_report;
 pub mod ingest_rpc;
 pub mod ingest_service;
 pub mod push_mode_service;
+mod receipt_service;
 pub mod request_http;
 pub mod visibility_service;
 pub mod visible_http;
+pub mod warnings;

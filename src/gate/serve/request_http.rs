@@ -1,6 +1,6 @@
-//! Reads an ingest request's table, format, idempotency key and what it says of its body's form.
+//! Reads an ingest request's table, format, idempotency key and what it says of its rows.
 //!
-//! Invariant: an unsupported request is refused before its body is read.
+//! Invariant: an unsupported request is refused before its body is read. A parameter that has no effect is told.
 
 use std::sync::Arc;
 
@@ -11,9 +11,11 @@ use encoding_rs::{Encoding, UTF_8};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
+use super::warnings;
 use crate::gate::parse::date_form::DateOrder;
 use crate::gate::parse::file_form::KnownForms;
 use crate::gate::parse::number_form::NumberForm;
+use crate::gate::parse::row_options::RowOptions;
 use crate::gate::parse::row_reader::BodyFormat;
 use crate::model::arrival::Arrival;
 use crate::model::catalog::Catalog;
@@ -23,6 +25,10 @@ use crate::runtime::problem::Problem;
 const MAX_KEY_CHARS: usize = 128;
 /// A sender's clock may be so far ahead.
 const AHEAD_MS: i64 = 60_000;
+/// From here on that is told.
+const TOLD_AHEAD_MS: i64 = 1_000;
+const PARAMETERS: [&str; 7] = ["wait", "numbers", "dates", "as_of", "partial", "load", "line"];
+const MOST_UNKNOWN: usize = 20;
 
 /// The table with this name, if it takes rows over HTTP. For an unknown name the problem lists the tables.
 pub fn find_table(catalog: &Catalog, name: &str) -> Result<Arc<Table>, Problem> {
@@ -81,7 +87,7 @@ pub fn idempotency_key(request: &HttpRequest) -> Result<Option<Arc<str>>, Proble
     }
 }
 
-/// What a request may say of its body's form.
+/// What a request may say of its rows.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct FormParameters {
@@ -92,37 +98,93 @@ pub struct FormParameters {
     /// As of when the rows are, such as `2026-11-22T10:03:04Z`: they do not replace rows that came later. Not in the future. Default: now.
     #[param(value_type = Option<String>)]
     pub as_of: Option<DateTime<FixedOffset>>,
+    /// Rows name only what changes: other columns keep their values.
+    pub partial: Option<bool>,
+    /// For `holdfast ingest`: when the load began, in Unix milliseconds. It is part of the key, and decides among loads with one `as_of`.
+    pub load: Option<i64>,
+    /// For `holdfast ingest`: the line of the file where the request begins. `as_of` is that many nanoseconds after the file's.
+    pub line: Option<i64>,
+}
+
+/// What a request says of its rows, by its parameters and by the `charset` of its `Content-Type`.
+#[derive(Debug)]
+pub struct RequestTerms {
+    pub forms: KnownForms,
+    pub options: RowOptions,
+    pub as_of: Option<Arrival>,
+    /// When its load began, and its line.
+    pub load: Option<(i64, i64)>,
+    pub warnings: Vec<String>,
+}
+
+fn bad_parameter(detail: String) -> Problem {
+    Problem::new(StatusCode::BAD_REQUEST, "bad-parameter", "Bad parameter", format!("{detail}; no row was counted"))
+}
+
+impl RequestTerms {
+    pub fn of(request: &HttpRequest, table: &Table, now_ms: i64) -> Result<Self, Problem> {
+        let unreadable = |error| {
+            bad_parameter(format!(
+                "{error}; numbers is point or comma, dates is dmy, mdy or ymd, partial is true or false, and as_of a time such as \
+                 2026-11-22T10:03:04Z"
+            ))
+        };
+        let query = request.query_string();
+        let FormParameters { numbers, dates, as_of, partial, load, line } =
+            web::Query::<FormParameters>::from_query(query).map_err(unreadable)?.into_inner();
+        let (mut options, mut unknown) = (RowOptions::new(partial == Some(true)), Vec::new());
+        for (name, value) in web::Query::<Vec<(String, String)>>::from_query(query).map_err(unreadable)?.into_inner() {
+            match name.strip_prefix("set.") {
+                Some(column) => options.set(table, column, &value).map_err(bad_parameter)?,
+                None if !PARAMETERS.contains(&name.as_str()) && unknown.len() < MOST_UNKNOWN => unknown.push(name),
+                None => {}
+            }
+        }
+        let is_ahead = as_of.is_some_and(|as_of| as_of.timestamp_millis() > now_ms + TOLD_AHEAD_MS);
+        let ahead = is_ahead.then(|| warnings::AS_OF_AHEAD.to_owned());
+        Ok(Self {
+            forms: KnownForms { encoding: charset(request)?, numbers, dates },
+            options,
+            as_of: as_of.map(|as_of| arrival(as_of, now_ms)).transpose()?,
+            load: load.map(|began_ms| (began_ms, line.unwrap_or(0))),
+            warnings: warnings::of_unknown_parameters(&unknown).into_iter().chain(ahead).collect(),
+        })
+    }
+
+    /// The same for a table that adds all rows up. There a file's rows must not count again, so loads are not told apart.
+    pub fn for_adding(mut self) -> Result<Self, Problem> {
+        if self.options.is_partial {
+            let detail =
+                "this table adds all rows up, so none can be updated in part; send the whole old row and the new one";
+            return Err(bad_parameter(detail.to_owned()));
+        }
+        self.warnings.retain(|warning| warning != warnings::AS_OF_AHEAD);
+        if self.as_of.is_some() && self.load.is_none() {
+            self.warnings.push(warnings::AS_OF_UNUSED.to_owned());
+        }
+        Ok(Self { as_of: None, load: None, ..self })
+    }
 }
 
 fn arrival(as_of: DateTime<FixedOffset>, now_ms: i64) -> Result<Arrival, Problem> {
     let ahead_ms = as_of.timestamp_millis().saturating_sub(now_ms);
     if ahead_ms > AHEAD_MS {
-        let detail = format!(
+        return Err(bad_parameter(format!(
             "as_of {} is {} s ahead of the server's clock; until then no later row could replace these. Check the sender's clock and \
-             time zone; no row was counted",
+             time zone",
             as_of.to_rfc3339(),
             ahead_ms / 1_000
-        );
-        return Err(Problem::new(StatusCode::BAD_REQUEST, "bad-parameter", "Bad parameter", detail));
+        )));
     }
     // Zero would mean now.
     Ok(as_of.timestamp_nanos_opt().unwrap_or(0).max(1))
 }
 
-/// What the request says of its body's form: the `charset` of its `Content-Type`, and its parameters. And as of when its rows are.
-pub fn known_forms(request: &HttpRequest, now_ms: i64) -> Result<(KnownForms, Option<Arrival>), Problem> {
-    let query = web::Query::<FormParameters>::from_query(request.query_string());
-    let FormParameters { numbers, dates, as_of } = query.map(web::Query::into_inner).map_err(|error| {
-        let detail = format!(
-            "{error}; numbers is point or comma, dates is dmy, mdy or ymd, and as_of a time such as 2026-11-22T10:03:04Z"
-        );
-        Problem::new(StatusCode::BAD_REQUEST, "bad-parameter", "Bad parameter", detail)
-    })?;
-    let as_of = as_of.map(|as_of| arrival(as_of, now_ms)).transpose()?;
+fn charset(request: &HttpRequest) -> Result<Option<&'static Encoding>, Problem> {
     let content_type = request.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let mut parameters = content_type.unwrap_or_default().split(';').skip(1).filter_map(|part| part.split_once('='));
     let charset = parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("charset"));
-    let Some((_, charset)) = charset else { return Ok((KnownForms { encoding: None, numbers, dates }, as_of)) };
+    let Some((_, charset)) = charset else { return Ok(None) };
     let charset = charset.trim().trim_matches('"');
     let encoding = Encoding::for_label(charset.as_bytes()).ok_or_else(|| {
         let detail =
@@ -130,5 +192,5 @@ pub fn known_forms(request: &HttpRequest, now_ms: i64) -> Result<(KnownForms, Op
         Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", "Unsupported media type", detail)
     })?;
     // Senders name UTF-8 by habit; a byte order mark tells more.
-    Ok((KnownForms { encoding: (encoding != UTF_8).then_some(encoding), numbers, dates }, as_of))
+    Ok((encoding != UTF_8).then_some(encoding))
 }

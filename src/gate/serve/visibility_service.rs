@@ -20,9 +20,9 @@ use crate::runtime::clock::instant;
 use crate::tiers::{OwnerReads, Sink, SinkQuery};
 
 /// Between looks at one partition.
-const PAUSES: Backoff = Backoff { first: Millis(10), most: Millis(200) };
+pub(super) const PAUSES: Backoff = Backoff { first: Millis(10), most: Millis(200) };
 /// Partitions that one request looks at in parallel.
-const MAX_PARALLEL: usize = 16;
+pub(super) const MAX_PARALLEL: usize = 16;
 
 /// Where answers come from.
 #[derive(Clone)]

@@ -1,4 +1,4 @@
-//! `?wait=5s` of an ingest request, and `GET /api/v1/ingest/{table}?after=TOKEN`: are the rows in answers?
+//! `?wait=5s` of an ingest request, and `GET /api/v1/ingest/{table}?after=TOKEN`: are the rows in answers, and what became of them?
 //!
 //! Invariant: a wait changes nothing about the rows. They stay accepted, however it ends.
 
@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, web};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use serde::Deserialize;
 
 use super::gate_http::IngestState;
+use super::ingest_report::{OutcomeReport, VisibleReport};
+use super::receipt_service::{ANSWER_TIME, TokenReceipts};
 use super::request_http::find_table;
+use super::warnings::OUTCOMES_UNKNOWN;
 use crate::model::schema::Table;
 use crate::model::token::IngestToken;
 use crate::model::units::Millis;
@@ -35,18 +37,21 @@ impl Parameters {
             _ => Ok(parameters.into_inner()),
         }
     }
+
+    /// The token, and how long to wait.
+    fn of_question(request: &HttpRequest) -> Result<(IngestToken, Duration), Problem> {
+        let Self { wait, after } = Self::of(request)?;
+        let token = IngestToken::from_text(&after.unwrap_or_default()).map_err(|error| {
+            let detail = format!("'after' must be the `token` of an answer to an ingest request ({error})");
+            Problem::new(StatusCode::BAD_REQUEST, "token-invalid", "Invalid token", detail)
+        })?;
+        Ok((token, wait.unwrap_or_default().duration()))
+    }
 }
 
 /// How long a request wants to wait until its rows are in answers.
 pub fn wait(request: &HttpRequest) -> Result<Option<Duration>, Problem> {
     Ok(Parameters::of(request)?.wait.map(Millis::duration))
-}
-
-/// Are the rows of a request in answers?
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct VisibleReport {
-    /// `false`: not within the time given. The rows stay accepted.
-    pub visible: bool,
 }
 
 /// Waits until answers have the rows of an earlier request.
@@ -71,16 +76,58 @@ pub async fn visible(
     state: web::Data<IngestState>,
 ) -> Result<web::Json<VisibleReport>, Problem> {
     let table = find_table(&state.catalog.now(), &table)?;
-    let Parameters { wait, after } = Parameters::of(&request)?;
-    let token = IngestToken::from_text(&after.unwrap_or_default()).map_err(|error| {
-        let detail = format!("'after' must be the `token` of an answer to an ingest request ({error})");
-        Problem::new(StatusCode::BAD_REQUEST, "token-invalid", "Invalid token", detail)
-    })?;
-    let visible = is_visible(&state, &table, &token, wait.unwrap_or_default().duration()).await;
-    Ok(web::Json(VisibleReport { visible }))
+    let (token, within) = Parameters::of_question(&request)?;
+    let receipts = receipts_once_visible(&state, &table, &token, within).await;
+    Ok(web::Json(visible_report(&table, receipts)))
 }
 
-pub async fn is_visible(state: &IngestState, table: &Table, token: &IngestToken, within: Duration) -> bool {
+/// Waits until the rows of an earlier request are counted, and says what became of them.
+#[utoipa::path(
+    get,
+    path = "/api/v1/ingest/{table}/outcome",
+    tag = "ingest",
+    params(
+        ("table" = String, Path, description = "Name of the table"),
+        ("after" = String, Query, description = "The `token` of the request"),
+        ("wait" = Option<String>, Query, description = "How long to wait, such as 5s; 60s at most"),
+    ),
+    responses(
+        (status = 200, description = "How many rows were new, replaced others, and so on", body = OutcomeReport),
+        (status = 400, description = "token-invalid, parameter-invalid", body = ProblemDocument),
+        (status = 404, description = "Unknown table", body = ProblemDocument),
+    )
+)]
+pub async fn outcome(
+    request: HttpRequest,
+    table: web::Path<String>,
+    state: web::Data<IngestState>,
+) -> Result<web::Json<OutcomeReport>, Problem> {
+    let table = find_table(&state.catalog.now(), &table)?;
+    let (token, within) = Parameters::of_question(&request)?;
+    Ok(web::Json(TokenReceipts::ask(&*state.visibility.owners, &token, within).await.report(&table)))
+}
+
+/// `None`: answers do not have the rows within this time.
+pub(super) async fn receipts_once_visible(
+    state: &IngestState,
+    table: &Table,
+    token: &IngestToken,
+    within: Duration,
+) -> Option<TokenReceipts> {
+    match is_visible(state, table, token, within).await {
+        true => Some(TokenReceipts::ask(&*state.visibility.owners, token, ANSWER_TIME).await),
+        false => None,
+    }
+}
+
+pub(super) fn visible_report(table: &Table, receipts: Option<TokenReceipts>) -> VisibleReport {
+    let Some(receipts) = receipts else { return VisibleReport::default() };
+    let OutcomeReport { counted, rows, mut warnings } = receipts.report(table);
+    warnings.extend((!counted).then(|| OUTCOMES_UNKNOWN.to_owned()));
+    VisibleReport { visible: true, rows, warnings }
+}
+
+async fn is_visible(state: &IngestState, table: &Table, token: &IngestToken, within: Duration) -> bool {
     let catalog = state.catalog.now();
     // All tables of a partition have one record. Without any metric, the rows themselves are still in answers.
     match catalog.metric_tables().first().or(catalog.row_table(&table.name)) {

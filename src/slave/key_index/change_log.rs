@@ -6,7 +6,7 @@
 //! it was cancelled, the verdict is the latest entry, as for keys without a log.
 
 use super::latest_rows::ChangeKind;
-use crate::model::arrival::Arrival;
+use crate::model::arrival::Moment;
 
 /// A longer log is cut, to half of this at least. An update is two entries.
 const MOST_ENTRIES: usize = 128;
@@ -14,7 +14,7 @@ const MOST_ENTRIES: usize = 128;
 /// A row as it came. Fields are in the order by which entries are sorted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LoggedChange<V> {
-    pub arrival: Arrival,
+    pub arrival: Moment,
     /// An update's old row has the arrival of its new one, and stands before it.
     pub is_new: bool,
     pub values: V,
@@ -33,13 +33,13 @@ pub struct ChangeLog<V> {
 /// What is known of changes that were cut off. The first entry may be the row that they led to.
 #[derive(Debug, Clone, Copy)]
 pub struct LogCut {
-    pub before: Arrival,
+    pub before: Moment,
     /// They came out of order, and some still awaited their old rows.
     pub is_doubtful: bool,
 }
 
 impl LogCut {
-    pub const NONE: Self = Self { before: Arrival::MIN, is_doubtful: false };
+    pub const NONE: Self = Self { before: Moment::MIN, is_doubtful: false };
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +62,7 @@ struct Balance {
 }
 
 impl<V: Copy + Ord> LoggedChange<V> {
-    pub fn new(arrival: Arrival, kind: ChangeKind, values: V, has_more_than_key: bool) -> Self {
+    pub fn new(arrival: Moment, kind: ChangeKind, values: V, has_more_than_key: bool) -> Self {
         let (is_new, cancels) = (kind != ChangeKind::OldRow, kind != ChangeKind::Row && has_more_than_key);
         Self { arrival, is_new, values, kind, cancels }
     }
@@ -126,7 +126,7 @@ impl<V: Copy + Ord> ChangeLog<V> {
     /// Is this entry the first half of an update? CSV writes one as a removal and, in the next line, a row.
     fn is_replaced(&self, at: usize) -> bool {
         let entry = &self.entries[at];
-        let follows = |next: &LoggedChange<V>| next.row().is_some() && next.arrival == entry.arrival.saturating_add(1);
+        let follows = |next: &LoggedChange<V>| next.row().is_some() && next.arrival == entry.arrival.plus(1);
         !entry.is_new || entry.cancels && self.entries.get(at + 1).is_some_and(follows)
     }
 

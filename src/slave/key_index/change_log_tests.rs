@@ -13,10 +13,17 @@ fn entries(changes: &[Change], as_csv: bool) -> Vec<LoggedChange<u32>> {
     for (&(old, new), arrival) in changes.iter().zip((0..).step_by(10)) {
         entries.extend(match (old, new) {
             (None, Some(_)) => None,
-            (Some(old), Some(_)) if !as_csv => Some(LoggedChange::new(arrival, ChangeKind::OldRow, old, true)),
-            _ => Some(LoggedChange::new(arrival - 1, ChangeKind::Removal, old.unwrap_or(u32::MAX), old.is_some())),
+            (Some(old), Some(_)) if !as_csv => {
+                Some(LoggedChange::new(Moment::at(arrival), ChangeKind::OldRow, old, true))
+            }
+            _ => Some(LoggedChange::new(
+                Moment::at(arrival - 1),
+                ChangeKind::Removal,
+                old.unwrap_or(u32::MAX),
+                old.is_some(),
+            )),
         });
-        entries.extend(new.map(|new| LoggedChange::new(arrival, ChangeKind::Row, new, true)));
+        entries.extend(new.map(|new| LoggedChange::new(Moment::at(arrival), ChangeKind::Row, new, true)));
     }
     entries
 }

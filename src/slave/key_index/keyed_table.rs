@@ -18,6 +18,7 @@ use super::latest_rows::{FoundRows, LatestRun, LatestRunJob, RowState, WantedBlo
 use super::logged_keys::{self, LoggedKeys};
 use super::recent_rows::{RecentRow, RecentRows};
 use super::row_key::KeyHash;
+use super::tally::{ChangeResult, Tally};
 use super::upsert_batch::{CountedRows, UpsertBatch, rank, version};
 use crate::model::id::Key;
 use crate::model::rows::body_schema;
@@ -54,6 +55,15 @@ enum Origin {
 }
 
 const ORIGINS: [Origin; 3] = [Origin::Recent, Origin::Writing, Origin::Read];
+
+/// A row of a batch that has met the row that counted for its key.
+struct Contest {
+    known: (Origin, RecentRow),
+    row: u32,
+    wins: bool,
+    /// The known row is of the same request or load, and has the same version.
+    is_repeat: bool,
+}
 
 impl KeyedTable {
     pub fn restore(
@@ -147,19 +157,16 @@ impl KeyedTable {
         (self.read, self.absent, self.unknown) = Default::default();
     }
 
-    pub fn apply(&mut self, batch: UpsertBatch) -> Vec<CountedRows> {
-        let Some(is_logged) = self.logged_rows(&batch) else { return vec![self.replace(batch)] };
+    pub fn apply(&mut self, batch: &UpsertBatch, tally: &mut Tally) -> Vec<CountedRows> {
+        let Some(is_logged) = self.logged_rows(batch) else { return vec![self.replace(batch, tally)] };
         let (plain, logged) = batch.split(&is_logged);
         let keys = is_logged.values().set_indices().map(|row| batch.hashes[row]).collect();
-        vec![self.log(&batch.table, &keys, &logged), self.replace(plain)]
+        vec![self.log(&batch.table, (&keys, &logged), tally), self.replace(&plain, tally)]
     }
 
-    /// Marks the rows whose keys have a change log, or get one. `None`: there are none. Versions order the rows of a key by themselves.
+    /// Marks the rows whose keys have a log, or get one. `None`: there are none.
     fn logged_rows(&self, batch: &UpsertBatch) -> Option<BooleanArray> {
-        if batch.table.version.is_some() {
-            return None;
-        }
-        let beginning = batch.keys_of_old_rows();
+        let beginning = batch.keys_to_log();
         if beginning.is_empty() && !ORIGINS.iter().any(|origin| self.memory(*origin).is_some_and(RecentRows::has_logs))
         {
             return None;
@@ -169,17 +176,21 @@ impl KeyedTable {
         Some(BooleanArray::new(is_logged.collect(), None)).filter(|is_logged| is_logged.true_count() > 0)
     }
 
-    /// Adds rows to the change logs of their `keys`.
-    fn log(&mut self, table: &Table, keys: &BTreeSet<KeyHash>, rows: &RecordBatch) -> CountedRows {
+    /// Adds rows to the logs of their `keys`.
+    fn log(
+        &mut self,
+        table: &Table,
+        (keys, rows): (&BTreeSet<KeyHash>, &RecordBatch),
+        tally: &mut Tally,
+    ) -> CountedRows {
         let with_log = |key: &KeyHash| {
             let (origin, place) = self.known(*key)?;
             Some(self.memory(origin)?.with_log(*key, place).map(move |place| (origin, place)))
         };
         let places: Vec<(Origin, RecentRow)> = keys.iter().filter_map(with_log).flatten().collect();
-        let known = if places.is_empty() { rows.slice(0, 0) } else { self.gather(&places) };
-        let (states, arrivals) = (places.iter().map(|it| it.1.state), places.iter().map(|it| it.1.arrival));
-        let LoggedKeys { latest, counted, doubts } =
-            logged_keys::apply(table, &with_states(table, known.columns(), states, arrivals), rows);
+        let known = self.gather(places.iter(), &RecordBatch::new_empty(table.schema.clone()));
+        let known = with_states(table, known.columns(), places.iter().map(|(_, place)| (place.state, place.arrival)));
+        let LoggedKeys { latest, counted, doubts } = logged_keys::apply(table, (&known, rows), tally);
         self.recent.add(table, &latest);
         for (key, is_doubtful) in doubts {
             let count = self.doubts.remove(&key).unwrap_or(0).saturating_add_signed(if is_doubtful { 1 } else { -1 });
@@ -189,37 +200,38 @@ impl KeyedTable {
     }
 
     /// Of keys without a log, the highest row counts.
-    fn replace(&mut self, batch: UpsertBatch) -> CountedRows {
+    fn replace(&mut self, batch: &UpsertBatch, tally: &mut Tally) -> CountedRows {
         let (table, number, is_deleted) = (&batch.table, self.recent.next_batch(), batch.deleted());
-        let mut counts = vec![true; batch.hashes.len()];
-        // Rows taken back, and those that take their place.
-        let (mut before, mut after) = (Vec::new(), Vec::new());
+        let (mut counts, mut contests) = (vec![false; batch.hashes.len()], Vec::new());
         for (row, key) in batch.hashes.iter().enumerate() {
             let (deleted, arrival) = (is_deleted(row), batch.arrival(row));
+            let (mut wins, mut had_row) = (true, false);
             if let Some((origin, place)) = self.known(*key) {
                 let is_here = origin == Origin::Recent && place.batch == number;
                 let known = if is_here { &batch.rows } else { &self.rows(origin)[place.batch as usize] };
                 let known_row = place.row as usize;
                 let old = rank(version(table, known, known_row), place.state == RowState::Deleted, place.arrival);
                 let new = rank(version(table, &batch.rows, row), deleted, arrival);
-                if new < old || new == old && !is_higher(table, (&batch.rows, row), (known, known_row)) {
-                    counts[row] = false;
-                    continue;
+                wins = new > old || new == old && is_higher(table, (&batch.rows, row), (known, known_row));
+                had_row = place.state == RowState::Counted;
+                if had_row {
+                    let is_repeat = !deleted && old.0 == new.0 && tally.is_of_load(place.arrival);
+                    contests.push(Contest { known: (origin, place), row: row as u32, wins, is_repeat });
                 }
-                match place.state {
-                    RowState::Counted if is_here => counts[known_row] = false,
-                    RowState::Counted => {
-                        before.push((origin, place));
-                        after.push(row as u32);
-                    }
-                    _ => {}
+                if wins && is_here {
+                    counts[known_row] = false;
                 }
             }
-            let state = if deleted { RowState::Deleted } else { RowState::Counted };
-            self.recent.set(*key, RecentRow { batch: number, row: row as u32, arrival, state });
-            counts[row] = !deleted;
+            if wins {
+                let state = if deleted { RowState::Deleted } else { RowState::Counted };
+                self.recent.set(*key, RecentRow { batch: number, row: row as u32, arrival, state });
+                counts[row] = !deleted;
+            }
+            if !had_row {
+                tally.count(ChangeResult { had_row, has_row: counts[row], is_changed: counts[row], holds: deleted });
+            }
         }
-        let difference = self.difference(&batch, counts, &before, &after);
+        let difference = self.difference(batch, (counts, &contests), tally);
         self.recent.push(table, &batch.rows);
         match difference {
             Some(rows) => CountedRows { rows, encoded: None },
@@ -231,35 +243,34 @@ impl KeyedTable {
     fn difference(
         &self,
         batch: &UpsertBatch,
-        mut counts: Vec<bool>,
-        before: &[(Origin, RecentRow)],
-        after: &[u32],
+        (mut counts, contests): (Vec<bool>, &[Contest]),
+        tally: &mut Tally,
     ) -> Option<RecordBatch> {
-        let table = &batch.table;
-        if before.is_empty() && counts.iter().all(|counts| *counts) {
+        let (table, is_deleted) = (&batch.table, batch.deleted());
+        if contests.is_empty() && counts.iter().all(|counts| *counts) {
             return None;
         }
         let rows = RecordBatch::try_new(table.schema.clone(), batch.rows.columns()[..table.columns.len()].to_vec())
             .expect("it has the table's columns");
-        let mut taken_back = RecordBatch::new_empty(table.schema.clone());
-        if !before.is_empty() {
-            let old = self.gather(before);
-            let new = take_record_batch(&rows, &UInt32Array::from(after.to_vec())).expect("they are in the batch");
-            let same = old
-                .columns()
-                .iter()
-                .zip(new.columns())
-                .map(|(old, new)| not_distinct(old, new).expect("columns of one type").values().clone());
-            let same = same.reduce(|one, other| &one & &other).expect("a table has columns");
-            let is_unchanged: Vec<bool> =
-                (0..after.len()).map(|at| same.value(at) && counts[after[at] as usize]).collect();
-            let unchanged = after.iter().zip(&is_unchanged).filter(|(_, is_unchanged)| **is_unchanged);
-            unchanged.for_each(|(row, _)| counts[*row as usize] = false);
-            let changed: BooleanArray = is_unchanged.iter().map(|is_unchanged| Some(!is_unchanged)).collect();
-            taken_back = filter_record_batch(&old, &changed).expect("the mask has one bit for each row");
+        let old = self.gather(contests.iter().map(|contest| &contest.known), &rows);
+        let new = UInt32Array::from_iter_values(contests.iter().map(|contest| contest.row));
+        let is_same = are_equal(&old, &take_record_batch(&rows, &new).expect("they are in the batch"));
+        let mut is_taken_back = Vec::with_capacity(contests.len());
+        for (&Contest { known: (origin, place), row, wins, is_repeat }, is_same) in contests.iter().zip(&is_same) {
+            let (row, deleted) = (row as usize, is_deleted(row as usize));
+            let holds = is_same && !deleted;
+            tally.count(ChangeResult { had_row: true, has_row: !(wins && deleted), is_changed: wins && !holds, holds });
+            if is_repeat && !is_same {
+                tally.repeats(table, &rows, row);
+            }
+            // A row of this batch has not been counted yet.
+            let replaces = wins && (origin, place.batch) != (Origin::Recent, self.recent.next_batch());
+            let stays = replaces && is_same && counts[row];
+            counts[row] &= !stays;
+            is_taken_back.push(replaces && !stays);
         }
-        let mask = BooleanArray::new(BooleanBuffer::from(counts), None);
-        let added = filter_record_batch(&rows, &mask).expect("the mask has one bit for each row");
+        let filter = |rows, mask: Vec<bool>| filter_record_batch(rows, &mask.into()).expect("one bit for each row");
+        let (taken_back, added) = (filter(&old, is_taken_back), filter(&rows, counts));
         let all = concat_batches(&table.schema, [&taken_back, &added]).expect("their texts fit one column");
         let weights = std::iter::repeat_n(-1, taken_back.num_rows()).chain(std::iter::repeat_n(1, added.num_rows()));
         let weights: ArrayRef = Arc::new(Int64Array::from_iter_values(weights));
@@ -267,18 +278,20 @@ impl KeyedTable {
         Some(RecordBatch::try_new(body_schema(table, true, false), columns).expect("one weight per row"))
     }
 
-    /// The rows at these places.
-    fn gather(&self, places: &[(Origin, RecentRow)]) -> RecordBatch {
-        let starts = ORIGINS.map(|origin| {
-            let earlier = ORIGINS.into_iter().take_while(|earlier| *earlier != origin);
-            earlier.map(|earlier| self.rows(earlier).len()).sum::<usize>()
-        });
-        let batches: Vec<&RecordBatch> = ORIGINS.into_iter().flat_map(|origin| self.rows(origin)).collect();
+    /// The rows at these places. `next`: the batch that recent rows are about to get.
+    fn gather<'a>(&self, places: impl Iterator<Item = &'a (Origin, RecentRow)>, next: &RecordBatch) -> RecordBatch {
+        let (mut batches, mut starts) = (Vec::new(), [0; ORIGINS.len()]);
+        for origin in ORIGINS {
+            starts[origin as usize] = batches.len();
+            batches.extend(self.rows(origin).iter().chain((origin == Origin::Recent).then_some(next)));
+        }
         let index = |(origin, place): &(Origin, RecentRow)| {
             (starts[*origin as usize] + place.batch as usize, place.row as usize)
         };
-        let indexes: Vec<(usize, usize)> = places.iter().map(index).collect();
-        interleave_record_batch(&batches, &indexes).expect("all have the table's columns")
+        match places.map(index).collect::<Vec<_>>().as_slice() {
+            [] => next.slice(0, 0),
+            indexes => interleave_record_batch(&batches, indexes).expect("all have the table's columns"),
+        }
     }
 
     // --- runs ---
@@ -304,6 +317,13 @@ impl KeyedTable {
         let is_due = self.tree.writing().is_none() && self.recent.bytes() >= most;
         self.tree.wake_ms(deleted_keys).into_iter().chain(is_due.then_some(i64::MIN)).min()
     }
+}
+
+/// For each row of one batch: has the other the same values in that place?
+fn are_equal(one: &RecordBatch, other: &RecordBatch) -> BooleanBuffer {
+    let columns = one.columns().iter().zip(other.columns());
+    let same = columns.map(|(one, other)| not_distinct(one, other).expect("columns of one type").values().clone());
+    same.reduce(|one, other| &one & &other).expect("a table has columns")
 }
 
 /// Rows of two senders that say the same time: their values decide, so that all owners decide alike.

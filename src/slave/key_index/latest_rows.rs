@@ -13,14 +13,16 @@ use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
 use super::latest_file::LatestFile;
 use super::recent_rows::RecentRows;
 use super::row_key::KeyHash;
-use crate::model::arrival::Arrival;
-use crate::model::rows::{OLD_ROW, WEIGHT};
+use crate::model::arrival::Moment;
+use crate::model::rows::{EMPTIED_COLUMNS, OLD_ROW, PARTIAL_ROW, WEIGHT};
 use crate::model::schema::Table;
 use crate::slave::files::run::{Run, RunJob};
 use crate::tiers::TierError;
 use crate::tiers::archive::FileError;
 
 const ARRIVAL: &str = "_arrival";
+/// A state's weight is between -8 and 7. The same number has the row's turn, in the bits above these.
+const STATE_BITS: u32 = 4;
 
 /// What the latest row of a key is to the metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +36,9 @@ pub enum RowState {
     Logged(ChangeKind),
     /// Ends a change log whose cut is doubtful. Its values mean nothing.
     DoubtfulCut,
+    /// Entries of the key's log, too: the values that a partial update sets, and the columns that it empties.
+    Partial,
+    Emptied,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,10 +52,10 @@ pub enum ChangeKind {
 impl RowState {
     /// Does it belong to the row before it?
     pub fn is_in_log(self) -> bool {
-        matches!(self, Self::Logged(_) | Self::DoubtfulCut)
+        matches!(self, Self::Logged(_) | Self::DoubtfulCut | Self::Partial | Self::Emptied)
     }
 
-    fn weight(self) -> i64 {
+    pub fn weight(self) -> i64 {
         match self {
             Self::Counted => 1,
             Self::Uncounted => 0,
@@ -59,6 +64,8 @@ impl RowState {
             Self::Logged(ChangeKind::Removal) => -3,
             Self::Logged(ChangeKind::Row) => 2,
             Self::DoubtfulCut => -4,
+            Self::Partial => PARTIAL_ROW,
+            Self::Emptied => EMPTIED_COLUMNS,
         }
     }
 
@@ -67,6 +74,8 @@ impl RowState {
             OLD_ROW => Self::Logged(ChangeKind::OldRow),
             -3 => Self::Logged(ChangeKind::Removal),
             -4 => Self::DoubtfulCut,
+            PARTIAL_ROW => Self::Partial,
+            EMPTIED_COLUMNS => Self::Emptied,
             2 => Self::Logged(ChangeKind::Row),
             1.. => Self::Counted,
             0 => Self::Uncounted,
@@ -75,36 +84,44 @@ impl RowState {
     }
 }
 
-/// The table's columns, a row's state, and its arrival.
+/// The table's columns, a row's state with its turn, and its arrival.
 pub fn latest_schema(table: &Table) -> SchemaRef {
     let more = [WEIGHT, ARRIVAL].map(|name| Arc::new(Field::new(name, DataType::Int64, false)));
     Arc::new(Schema::new(table.schema.fields().iter().cloned().chain(more).collect::<Vec<_>>()))
 }
 
-/// Rows of the table with the states and arrivals of each.
+/// Rows of the table with the state and moment of each.
 pub(super) fn with_states(
     table: &Table,
     rows: &[ArrayRef],
-    states: impl Iterator<Item = RowState>,
-    arrivals: impl Iterator<Item = Arrival>,
+    states: impl Iterator<Item = (RowState, Moment)>,
 ) -> RecordBatch {
-    let states = Int64Array::from_iter_values(states.map(RowState::weight));
-    let more: [ArrayRef; 2] = [Arc::new(states), Arc::new(Int64Array::from_iter_values(arrivals))];
+    let states = states.map(|(state, moment)| ((moment.turn << STATE_BITS) + state.weight(), moment.as_of));
+    let (states, arrivals): (Vec<i64>, Vec<i64>) = states.unzip();
+    let more = [states, arrivals].map(|values| Arc::new(Int64Array::from(values)) as ArrayRef);
     let columns = rows.iter().take(table.columns.len()).cloned().chain(more).collect();
     RecordBatch::try_new(latest_schema(table), columns).expect("columns of the table, and one value each per row")
 }
 
+fn state_and_turn(stored: i64) -> (RowState, i64) {
+    let turn = stored.saturating_add(1 << (STATE_BITS - 1)) >> STATE_BITS;
+    (RowState::of_weight(stored - (turn << STATE_BITS)), turn)
+}
+
 /// The last two columns of such rows.
-pub(super) fn states_of(table: &Table, rows: &RecordBatch) -> impl Iterator<Item = (RowState, Arrival)> {
+pub(super) fn states_of(table: &Table, rows: &RecordBatch) -> impl Iterator<Item = (RowState, Moment)> {
     let column = |index: usize| rows.column(table.columns.len() + index).as_primitive::<Int64Type>().values().clone();
     let (states, arrivals) = (column(0), column(1));
-    (0..rows.num_rows()).map(move |row| (RowState::of_weight(states[row]), arrivals[row]))
+    (0..rows.num_rows()).map(move |row| {
+        let (state, turn) = state_and_turn(states[row]);
+        (state, Moment { as_of: arrivals[row], turn })
+    })
 }
 
 /// For each of such rows: is it an entry of a change log?
 pub(super) fn is_logged(table: &Table, rows: &RecordBatch) -> impl Fn(usize) -> bool + use<> {
     let states = rows.column(table.columns.len()).as_primitive::<Int64Type>().values().clone();
-    move |row| states.get(row).is_some_and(|state| RowState::of_weight(*state).is_in_log())
+    move |row| states.get(row).is_some_and(|state| state_and_turn(*state).0.is_in_log())
 }
 
 /// Cuts such rows into parts of `size`, or of as few more as keep each change log with its key.

@@ -5,7 +5,7 @@
 //!
 //! Invariant: of the rows with one key the highest counts, by version, removal, arrival. That is a maximum: neither order nor repetition
 //! matters. A row is decided only once all is known of its key; until then it is deferred. Without versions, a key whose changes carry
-//! their old rows has a `change_log`, which decides in place of the maximum.
+//! their old rows has a `change_log`, which decides in place of the maximum. Partial updates are a maximum for each column.
 
 mod change_log;
 mod deferred_rows;
@@ -14,10 +14,12 @@ mod keyed_table;
 pub mod latest_file;
 pub mod latest_rows;
 mod logged_keys;
+mod patched_row;
 pub mod recent_rows;
 pub mod row_key;
 pub mod run_merge;
 pub mod run_service;
+mod tally;
 mod upsert_batch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +32,7 @@ use crate::model::catalog::Catalog;
 use crate::model::codec;
 use crate::model::id::Key;
 use crate::model::quality::{Missing, UPDATES_WAIT};
+use crate::model::receipt::RowOutcomes;
 use crate::model::rows::{Compression, decode_table_rows, encode_rows};
 use crate::model::schema::Table;
 use crate::runtime::backoff::Backoff;
@@ -42,6 +45,7 @@ use keyed_table::KeyedTable;
 use latest_file::LatestFile;
 use latest_rows::{FoundRows, LatestRun, LatestRunJob, WantedRows, latest_schema};
 use recent_rows::RecentRows;
+use tally::Tally;
 pub use upsert_batch::{CountedRows, UpsertBatch};
 
 /// Deferred rows may need this many times `archive_memory`. Then counting waits.
@@ -121,13 +125,16 @@ impl KeyIndex {
         }
     }
 
-    /// Defers the unread rows of a batch, and decides about the others. Gives what to count for those.
-    pub fn apply(&mut self, batch: UpsertBatch) -> Vec<CountedRows> {
+    /// Defers the unread rows of a batch, and decides about the others. Gives what to count for those, and what became of all, if
+    /// that is known.
+    pub fn apply(&mut self, batch: UpsertBatch) -> (Vec<CountedRows>, Option<RowOutcomes>) {
         let keyed = self.tables.entry(batch.table.name.clone()).or_default();
         let (batch, unread) = batch.without_unread();
         unread.iter().for_each(|rows| keyed.deferred.push(&batch.table, rows));
         keyed.deferred.settle();
-        keyed.apply(batch)
+        let mut tally = Tally::new(batch.load.clone());
+        let counted = keyed.apply(&batch, &mut tally);
+        (counted, (unread.is_none() && keyed.lost.is_none()).then_some(tally.outcomes))
     }
 
     // --- lookups ---
@@ -191,14 +198,14 @@ impl KeyIndex {
         let after_last = all().skip_while(|(table, _)| Some(&table.name) != self.tried.as_ref()).nth(1);
         let (table, rows) = after_last.or_else(|| all().next())?;
         let mut wanted = WantedRows { table: table.name.clone(), ..WantedRows::default() };
-        self.find_unread(&mut UpsertBatch::of_latest(table, rows.clone()), &mut wanted);
+        self.find_unread(&mut UpsertBatch::of_latest(table, rows), &mut wanted);
         self.tried = Some(table.name.clone());
         Some(wanted)
     }
 
     /// Takes out the deferred rows that were tried, to `apply` them.
     pub fn take_deferred(&mut self, now_ms: i64, table: &Arc<Table>, backoff: Backoff) -> Option<UpsertBatch> {
-        let mut batch = UpsertBatch::of_latest(table, self.tables.get_mut(&table.name)?.deferred.pop()?);
+        let mut batch = UpsertBatch::of_latest(table, &self.tables.get_mut(&table.name)?.deferred.pop()?);
         self.find_unread(&mut batch, &mut WantedRows::default());
         match batch.unread.len() == batch.rows.num_rows() {
             true => self.attempts.failed(now_ms, backoff),

@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 
 use super::latest_rows::{RowState, states_of, with_states};
 use super::row_key::{KeyColumns, KeyHash, Keys, hash};
-use crate::model::arrival::Arrival;
+use crate::model::arrival::Moment;
 use crate::model::schema::Table;
 
 /// A batch with fewer rows is small.
@@ -26,7 +26,7 @@ const BATCH_BYTES: usize = 1_024;
 pub struct RecentRows {
     places: HashMap<KeyHash, RecentRow, BuildHasherDefault<Hashed>>,
     /// Of the keys that have a change log: its entries, which stand behind their row.
-    logs: HashMap<KeyHash, Vec<(RowState, Arrival)>, BuildHasherDefault<Hashed>>,
+    logs: HashMap<KeyHash, Vec<(RowState, Moment)>, BuildHasherDefault<Hashed>>,
     /// With the table's columns.
     batches: Vec<RecordBatch>,
     bytes: usize,
@@ -39,7 +39,7 @@ pub struct RecentRows {
 pub struct RecentRow {
     pub batch: u32,
     pub row: u32,
-    pub arrival: Arrival,
+    pub arrival: Moment,
     pub state: RowState,
 }
 
@@ -171,8 +171,7 @@ impl RecentRows {
             [] => RecordBatch::new_empty(table.schema.clone()),
             batches => interleave_record_batch(batches, &indexes).expect("all have the table's columns"),
         };
-        let (states, arrivals) = (places.iter().map(|place| place.state), places.iter().map(|place| place.arrival));
-        with_states(table, rows.columns(), states, arrivals)
+        with_states(table, rows.columns(), places.iter().map(|place| (place.state, place.arrival)))
     }
 
     /// The inverse of `sorted`.

@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
-use arrow::datatypes::Int64Type;
+use arrow::array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
+use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::arrival::with_arrival;
+use crate::model::arrival::{Turn, with_arrival};
 use crate::model::batch::{Batch, BatchHeader, BatchTime};
+use crate::model::footer::Footer;
 use crate::model::id::{Epoch, PartitionId, SourceId};
 use crate::model::position::{Position, Span};
-use crate::model::rows::{OLD_ROW, WEIGHT, body_schema, without_old_rows};
+use crate::model::rows::{EMPTIED_COLUMNS, OLD_ROW, PARTIAL_ROW, WEIGHT, body_schema, without_old_rows};
 use crate::model::schema::TableConfig;
 use crate::model::units::Millis;
 use crate::model::window::Calendar;
@@ -30,16 +31,17 @@ fn catalog(version: &str) -> Catalog {
     Catalog::new(&[config], &[], Calendar::utc()).expect("a catalog")
 }
 
-/// Id, shop, version, amount, and weight.
+/// Id, shop, version, amount, and weight. The hundreds of the amount are the row's time, if it has any.
 type Row = (u8, i64, Option<i64>, i64, i64);
+const NO_AMOUNT: i64 = 99;
 
-fn batch(table: &Table, rows: &[Row], arrival: i64) -> Batch {
+fn batch(table: &Table, rows: &[Row], arrival: i64, turn: Option<Turn>) -> Batch {
     let columns: Vec<ArrayRef> = vec![
         Arc::new(StringArray::from_iter_values(rows.iter().map(|row| format!("order {}", row.0)))),
         Arc::new(Int64Array::from_iter_values(rows.iter().map(|row| row.1))),
         Arc::new(rows.iter().map(|row| row.2).collect::<Int64Array>()),
-        Arc::new(Int64Array::from_iter_values(rows.iter().map(|row| row.3))),
-        Arc::new(TimestampMicrosecondArray::from(vec![None; rows.len()])),
+        Arc::new(rows.iter().map(|row| Some(row.3 % 100).filter(|it| *it != NO_AMOUNT)).collect::<Int64Array>()),
+        Arc::new(rows.iter().map(|row| Some(row.3 / 100).filter(|it| *it > 0)).collect::<TimestampMicrosecondArray>()),
         Arc::new(Int64Array::from_iter_values(rows.iter().map(|row| row.4))),
     ];
     let rows = RecordBatch::try_new(body_schema(table, true, false), columns).expect("columns of the table");
@@ -54,7 +56,9 @@ fn batch(table: &Table, rows: &[Row], arrival: i64) -> Batch {
         time: BatchTime::Unknown,
         hours: None,
     };
-    Batch { header, body: with_arrival(encode_rows(&rows, Compression::Lz4), Some(arrival)) }
+    let mut body = encode_rows(&rows, Compression::Lz4);
+    Footer { digest: None, turn }.append_to(&mut body);
+    Batch { header, body: with_arrival(body, Some(arrival + turn.map_or(0, |turn| turn.line))) }
 }
 
 struct World {
@@ -65,6 +69,8 @@ struct World {
     key_index: KeyIndex,
     /// The sum of all rows to count.
     counted: Counted,
+    /// Of the last batch.
+    outcomes: Option<RowOutcomes>,
     now_ms: i64,
     epoch: Epoch,
     names: FileNames,
@@ -78,7 +84,17 @@ impl World {
     fn of(catalog: Catalog) -> Self {
         let store = Store::new();
         let (key_index, names) = (KeyIndex::default(), FileNames::new(1));
-        Self { catalog, store, hidden: None, key_index, counted: BTreeMap::new(), now_ms: 0, epoch: 1, names }
+        Self {
+            catalog,
+            store,
+            hidden: None,
+            key_index,
+            counted: BTreeMap::new(),
+            outcomes: None,
+            now_ms: 0,
+            epoch: 1,
+            names,
+        }
     }
 
     fn table(&self) -> Arc<Table> {
@@ -93,9 +109,9 @@ impl World {
     }
 
     /// Gives the batch, and what was found for it.
-    fn prepare(&mut self, rows: &[Row], arrival: i64) -> (UpsertBatch, FoundRows) {
+    fn prepare(&mut self, rows: &[Row], arrival: i64, turn: Option<Turn>) -> (UpsertBatch, FoundRows) {
         let table = self.table();
-        let mut upsert = UpsertBatch::new(&table, &batch(&table, rows, arrival)).expect("it is whole");
+        let mut upsert = UpsertBatch::new(&table, &batch(&table, rows, arrival, turn)).expect("it is whole");
         let mut wanted = WantedRows { table: table.name.clone(), ..WantedRows::default() };
         self.key_index.find_unread(&mut upsert, &mut wanted);
         let found = self.look_up(wanted, LookupFor::Chunks);
@@ -104,8 +120,20 @@ impl World {
     }
 
     fn count(&mut self, rows: &[Row], arrival: i64) {
-        let (upsert, _) = self.prepare(rows, arrival);
+        let (upsert, _) = self.prepare(rows, arrival, None);
         self.apply(upsert);
+    }
+
+    /// The request of a load that begins in this line.
+    fn load(&mut self, rows: &[Row], as_of: i64, (began_ms, line): (i64, i64)) {
+        let (upsert, _) = self.prepare(rows, as_of, Some(Turn::at(began_ms, line)));
+        self.apply(upsert);
+    }
+
+    /// New, replaced, removed, unchanged, outdated and repeated rows of the last batch.
+    fn numbers(&self) -> [u64; 6] {
+        let it = self.outcomes.as_ref().expect("no row was deferred");
+        [it.new, it.replaced, it.removed, it.unchanged, it.outdated, it.repeated]
     }
 
     /// False: no row is deferred.
@@ -118,7 +146,9 @@ impl World {
     }
 
     fn apply(&mut self, upsert: UpsertBatch) {
-        self.key_index.apply(upsert).iter().for_each(|counted| self.add(&counted.rows));
+        let (counted, outcomes) = self.key_index.apply(upsert);
+        counted.iter().for_each(|counted| self.add(&counted.rows));
+        self.outcomes = outcomes;
         self.key_index.forget_read();
     }
 
@@ -127,7 +157,10 @@ impl World {
         let weights = rows.column_by_name(WEIGHT).expect("a weight").as_primitive::<Int64Type>();
         for row in 0..rows.num_rows() {
             let name = rows.column(0).as_string::<i32>().value(row).to_owned();
-            *self.counted.entry((name, int(1, row), int(3, row))).or_default() += weights.value(row);
+            let times = rows.column(4).as_primitive::<TimestampMicrosecondType>();
+            let time = if times.is_valid(row) { times.value(row) } else { 0 };
+            let amount = if rows.column(3).is_valid(row) { int(3, row) } else { NO_AMOUNT };
+            *self.counted.entry((name, int(1, row), time * 100 + amount)).or_default() += weights.value(row);
         }
         self.counted.retain(|_, weight| *weight != 0);
     }
@@ -232,6 +265,72 @@ fn whole_changes() -> impl Strategy<Value = (Vec<Vec<Row>>, Counted)> {
     })
 }
 
+/// Whole rows, removals and partial updates of a few keys. An update sets, keeps or empties each of two columns.
+fn mixed_changes(has_versions: bool) -> impl Strategy<Value = Vec<Vec<Row>>> {
+    let change = (0u8..6, 0i64..4, 0u8..8, (0i64..4, 0i64..4)).prop_map(move |(id, version, kind, (time, amount))| {
+        let row = |time: i64, amount, weight| (id, 0, has_versions.then_some(version), time * 100 + amount, weight);
+        let emptied = row((time == 3).into(), if amount == 3 { 0 } else { NO_AMOUNT }, EMPTIED_COLUMNS);
+        let set = row(time % 3, if amount % 3 == 0 { NO_AMOUNT } else { amount }, PARTIAL_ROW);
+        match kind {
+            0 => vec![row(time, amount, 1)],
+            1 => vec![row(0, NO_AMOUNT, -1)],
+            _ if time == 3 || amount == 3 => vec![emptied, set],
+            _ => vec![set],
+        }
+    });
+    prop::collection::vec(change, 1..80)
+}
+
+/// What a database has that gets these changes by version, and else in this order.
+fn updated(changes: &[Vec<Row>]) -> Counted {
+    let mut changes = changes.to_vec();
+    changes.sort_by_key(|change| (change[0].2, change[0].2.is_some() && change[0].4 == -1));
+    let mut table: BTreeMap<u8, (i64, i64)> = BTreeMap::new();
+    for (id, _, _, both, weight) in changes.concat() {
+        let (time, amount) = (both / 100, both % 100);
+        let (known_time, known_amount) = table.remove(&id).unwrap_or((0, NO_AMOUNT));
+        let named = |time_now, amount_now| {
+            (if time > 0 { time_now } else { known_time }, if amount == NO_AMOUNT { known_amount } else { amount_now })
+        };
+        let row = match weight {
+            -1 => continue,
+            PARTIAL_ROW => named(time, amount),
+            EMPTIED_COLUMNS => named(0, NO_AMOUNT),
+            _ => (time, amount),
+        };
+        table.insert(id, row);
+    }
+    table.into_iter().map(|(id, (time, amount))| ((format!("order {id}"), 0, time * 100 + amount), 1)).collect()
+}
+
+/// Days on which orders are made, changed and removed: each day's changes in random order, and the export of its night.
+fn days() -> impl Strategy<Value = Vec<(Vec<Vec<Row>>, Vec<Row>)>> {
+    let day = prop::collection::vec((0i64..6, prop::bool::weighted(0.15)), 12);
+    prop::collection::vec(day, 1..5).prop_flat_map(|days| {
+        let (mut amounts, mut removed) = (BTreeMap::new(), BTreeSet::new());
+        let row = |id: u8, amount, weight| (id, i64::from(id % 2), None, amount, weight);
+        let day = |orders: Vec<(i64, bool)>| {
+            let mut changes = vec![vec![row(255, 0, 1)]];
+            for (id, (count, is_removed)) in (0u8..).zip(orders) {
+                for _ in 0..if removed.contains(&id) { 0 } else { count } {
+                    let old = amounts.get(&id).copied();
+                    let new = old.map_or(0, |old| old + 1);
+                    amounts.insert(id, new);
+                    changes.push(old.map(|old| row(id, old, OLD_ROW)).into_iter().chain([row(id, new, 1)]).collect());
+                }
+                if is_removed && let Some(amount) = amounts.remove(&id) {
+                    removed.insert(id);
+                    changes.push(vec![row(id, amount, -1), row(255, 0, 1)]);
+                }
+            }
+            let export: Vec<Row> =
+                amounts.iter().map(|(id, amount)| row(*id, *amount, 1)).chain([row(255, 0, 1)]).collect();
+            (Just(changes).prop_shuffle(), Just(export))
+        };
+        days.into_iter().map(day).collect::<Vec<_>>()
+    })
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
@@ -275,6 +374,96 @@ proptest! {
             prop_assert_eq!(world.key_index.missing().count(), 0);
         }
     }
+
+    #[test]
+    fn whole_changes_in_any_order_end_in_the_truth_however_often_old_exports_are_loaded(
+        days in days(),
+        size in 1usize..20,
+        steps in prop::collection::vec((0u8..15, any::<prop::sample::Index>()), 20..80),
+    ) {
+        const DAY: i64 = 100_000;
+        let (mut world, mut batches, mut loads) = (World::of(catalog("")), Vec::new(), 1..);
+        let mut load = |world: &mut World, day: usize| {
+            world.load(&days[day].1, (day as i64 + 2) * DAY - 1, (loads.next().expect("it has no end"), 2));
+        };
+        for (day, (changes, export)) in days.iter().enumerate() {
+            let (today, begin) = (batches.len(), (day as i64 + 1) * DAY);
+            batches.extend(changes.chunks(size).zip(0..).map(|(changes, at)| (changes.concat(), begin + at * 100)));
+            for (kind, which) in steps.iter().skip(day).step_by(days.len()) {
+                match kind {
+                    12.. if day > 0 => load(&mut world, which.index(day)),
+                    _ => world.step(*kind, *which, &batches),
+                }
+            }
+            batches[today..].iter().for_each(|(rows, arrival)| world.count(rows, *arrival));
+            world.recover();
+            let truth = export.iter().map(|row| ((format!("order {}", row.0), row.1, row.3), 1));
+            prop_assert_eq!(&world.counted, &truth.collect());
+            prop_assert_eq!(world.key_index.missing().count(), 0);
+        }
+        let truth = world.counted.clone();
+        (0..days.len()).rev().for_each(|day| load(&mut world, day));
+        prop_assert_eq!(&world.counted, &truth);
+        prop_assert_eq!(world.key_index.missing().count(), 0);
+    }
+
+    #[test]
+    fn partial_updates_give_the_same_rows_in_whatever_order_and_however_often_they_are_counted(
+        changes in any::<bool>().prop_flat_map(mixed_changes),
+        size in 1usize..12,
+        steps in prop::collection::vec((0u8..12, any::<prop::sample::Index>()), 20..80),
+    ) {
+        let batches: Vec<_> = changes.chunks(size).zip(1..).map(|(changes, at)| (changes.concat(), at * 100)).collect();
+        let mut world = if changes[0][0].2.is_some() { World::new() } else { World::of(catalog("")) };
+        steps.into_iter().for_each(|(kind, which)| world.step(kind, which, &batches));
+        for _ in 0..2 {
+            for (rows, arrival) in batches.iter().rev() {
+                world.count(rows, *arrival);
+                world.make_runs(&Arc::default());
+            }
+            world.recover();
+            prop_assert_eq!(&world.counted, &updated(&changes));
+        }
+    }
+}
+
+#[test]
+fn each_row_is_new_replaces_removes_changes_nothing_or_loses_with_a_log_as_without() {
+    let row = |id, amount| (id, 0, None, amount, 1);
+    let removal = |id| (id, 0, None, NO_AMOUNT, -1);
+    for has_logs in [false, true] {
+        let mut world = World::of(catalog(""));
+        let first = |id| [(id, 0, None, 50, OLD_ROW), row(id, 1)].into_iter().skip((!has_logs).into());
+        world.count(&Vec::from_iter((1..=6).flat_map(first)), 1_000);
+        assert_eq!(world.numbers(), [6, 0, 0, 0, 0, 0]);
+        world.count(&[row(1, 2), row(2, 1), removal(3), removal(9), row(7, 1)], 2_000);
+        assert_eq!(world.numbers(), [1, 1, 1, 2, 0, 0]);
+        world.count(&[row(1, 7), row(2, 1), row(3, 1), removal(4)], 500);
+        assert_eq!(world.numbers(), [0, 0, 0, 1, 3, 0]);
+        world.count(&[row(5, 2), row(6, 1), row(5, 3), row(6, 1)], 3_000);
+        assert_eq!(world.numbers(), [0, 2, 0, 2, 0, 1]);
+        assert_eq!(world.outcomes.and_then(|it| it.repeated_key).as_deref(), Some("id = order 5, shop = 0"));
+    }
+}
+
+#[test]
+fn a_later_load_wins_a_tie_and_a_key_that_repeats_within_one_is_noticed_also_from_files() {
+    let mut world = World::of(catalog(""));
+    let all = |amount| Vec::from_iter((0..=255).map(|id| (id, 0, None, amount, 1)));
+    world.load(&all(9), 1_000, (10, 5_000));
+    world.make_runs(&Arc::default());
+    world.restart();
+    world.load(&all(8)[..3], 1_000, (10, 2));
+    assert_eq!(world.numbers(), [0, 0, 0, 0, 3, 3], "earlier lines of the same load");
+    world.load(&all(1), 1_000, (11, 2));
+    assert_eq!(world.numbers(), [0, 256, 0, 0, 0, 0]);
+    assert!(world.counted.keys().all(|(.., amount)| *amount == 1));
+    (0..3).for_each(|_| world.make_runs(&Arc::default()));
+    world.store.is_away = true;
+    world.load(&all(2), 1_000, (12, 2));
+    assert_eq!(world.outcomes, None, "nothing is known of deferred rows");
+    world.recover();
+    assert_eq!(Vec::from_iter(world.counted.iter().map(|((.., amount), weight)| (*amount, *weight))), [(2, 1); 256]);
 }
 
 #[test]
@@ -283,7 +472,7 @@ fn a_store_that_is_only_busy_defers_no_row() {
     world.count(&rows, 0);
     world.make_runs(&Arc::default());
     let table = world.table();
-    let mut upsert = UpsertBatch::new(&table, &batch(&table, &rows, 1_000)).expect("it is whole");
+    let mut upsert = UpsertBatch::new(&table, &batch(&table, &rows, 1_000, None)).expect("it is whole");
     let mut wanted = |index: &KeyIndex| {
         let mut wanted = WantedRows::default();
         index.find_unread(&mut upsert, &mut wanted);
@@ -314,7 +503,7 @@ fn memory_stays_small_and_deleted_keys_leave_the_files() {
     assert!(runs(&world).iter().all(|run| run.deleted_keys == 1));
     let mut read = |id: u8| {
         world.key_index.forget_read();
-        world.prepare(&[row(id, 0)], 0).1.rows.iter().map(RecordBatch::num_rows).sum::<usize>()
+        world.prepare(&[row(id, 0)], 0, None).1.rows.iter().map(RecordBatch::num_rows).sum::<usize>()
     };
     assert!((0..100).all(|number| read(number * 2 + 1) == 0), "nothing is left of the deleted one");
     assert!((0..100).any(|number| read(number * 2) == 1));

@@ -3,18 +3,22 @@
 //! Invariant: the rank of a row follows from its values and its arrival alone, so all owners find the same row the highest.
 
 use std::collections::HashSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{DataType, Int64Type, TimestampMicrosecondType};
 
 use super::latest_rows::{RowState, states_of, with_states};
 use super::row_key::{KeyColumns, KeyHash, Keys, hash};
-use crate::model::arrival::{self, Arrival};
+use crate::model::arrival::{self, Moment};
 use crate::model::batch::Batch;
 use crate::model::codec::CodecError;
-use crate::model::rows::{OLD_ROW, body_schema, decode_table_rows, weights, without_old_rows};
+use crate::model::footer::Footer;
+use crate::model::rows::{
+    EMPTIED_COLUMNS, OLD_ROW, PARTIAL_ROW, belongs_to_next, body_schema, decode_table_rows, weights, without_old_rows,
+};
 use crate::model::schema::Table;
 use crate::tiers::archive::encoded_rows::EncodedRows;
 
@@ -27,6 +31,8 @@ pub struct UpsertBatch {
     /// As they came; `None`: they are not all the rows of one batch.
     pub encoded: Option<EncodedRows>,
     arrivals: Arrivals,
+    /// The moments of all rows of the same request, or of its whole load.
+    pub load: RangeInclusive<Moment>,
     pub keys: Keys,
     pub hashes: Vec<KeyHash>,
     /// Rows whose earlier versions are not in memory, in order.
@@ -36,8 +42,8 @@ pub struct UpsertBatch {
 #[derive(Debug)]
 enum Arrivals {
     /// Of the first row. Each further one came one later.
-    From(Arrival),
-    Each(Vec<Arrival>),
+    From(Moment),
+    Each(Vec<Moment>),
 }
 
 /// Rows to count. With weights, first the ones that are taken back; or all rows of a batch whose keys are new.
@@ -49,9 +55,9 @@ pub struct CountedRows {
 }
 
 /// Of two rows with one key the higher counts.
-pub type Rank = (Option<i64>, bool, Arrival);
+pub type Rank = (Option<i64>, bool, Moment);
 
-pub fn rank(version: Option<i64>, is_deleted: bool, arrival: Arrival) -> Rank {
+pub fn rank(version: Option<i64>, is_deleted: bool, arrival: Moment) -> Rank {
     // An old export must not bring back a row that was deleted with its version. Where there is none, the later one counts.
     (version, is_deleted && version.is_some(), arrival)
 }
@@ -76,50 +82,61 @@ impl UpsertBatch {
         let header = &batch.header;
         let malformed = |reason: &str| CodecError::malformed("rows", reason);
         let (body, arrival) = arrival::split(&batch.body).ok_or_else(|| malformed("it has no arrival"))?;
+        let (body, Footer { turn, .. }) = Footer::split(&body);
         let rows = decode_table_rows(table, &body_schema(table, header.weighted, false), &body)?;
         if without_old_rows(&rows) != header.rows as usize {
             return Err(malformed("another number of rows than the header says"));
         }
-        let arrivals = match weights(&rows).filter(|weights| weights.contains(&OLD_ROW)) {
+        let first = Moment::first(arrival, turn);
+        let arrivals = match weights(&rows).filter(|weights| weights.len() != header.rows as usize) {
             Some(weights) => {
-                let next = |at: &mut Arrival, weight: &i64| {
-                    Some(std::mem::replace(at, at.saturating_add(i64::from(*weight != OLD_ROW))))
+                let next = |at: &mut Moment, weight: &i64| {
+                    Some(std::mem::replace(at, at.plus(usize::from(!belongs_to_next(*weight)))))
                 };
-                Arrivals::Each(weights.iter().scan(arrival, next).collect())
+                Arrivals::Each(weights.iter().scan(first, next).collect())
             }
-            None => Arrivals::From(arrival),
+            None => Arrivals::From(first),
         };
-        Ok(Self::of(table, rows, Some(EncodedRows::new(header, body)), arrivals))
+        let load = match turn.filter(|turn| turn.line > 0) {
+            Some(turn) => Moment { turn: turn.first, ..first }..=Moment { turn: i64::MAX, ..first },
+            None => first..=first.plus(header.rows.saturating_sub(1) as usize),
+        };
+        Ok(Self { load, ..Self::of(table, rows, Some(EncodedRows::new(header, body)), arrivals) })
     }
 
     /// `rows`: as `latest_schema` describes them.
-    pub fn of_latest(table: &Arc<Table>, rows: RecordBatch) -> Self {
-        let arrivals = states_of(table, &rows).map(|(_, arrival)| arrival).collect();
+    pub fn of_latest(table: &Arc<Table>, rows: &RecordBatch) -> Self {
+        let states = states_of(table, rows).map(|(state, arrival)| (state.weight(), arrival));
+        let (weights, arrivals): (Vec<i64>, Vec<Moment>) = states.unzip();
+        let weights: ArrayRef = Arc::new(Int64Array::from(weights));
+        let columns = rows.columns()[..table.columns.len()].iter().cloned().chain([weights]).collect();
+        let rows = RecordBatch::try_new(body_schema(table, true, false), columns).expect("one weight per row");
         Self::of(table, rows, None, Arrivals::Each(arrivals))
     }
 
     fn of(table: &Arc<Table>, rows: RecordBatch, encoded: Option<EncodedRows>, arrivals: Arrivals) -> Self {
         let keys = KeyColumns::of(table, &rows).all(rows.num_rows());
         let hashes = (0..rows.num_rows()).map(|row| hash(keys.get(row))).collect();
-        Self { table: table.clone(), rows, encoded, arrivals, keys, hashes, unread: Vec::new() }
+        let load = Moment::MIN..=Moment::MIN;
+        Self { table: table.clone(), rows, encoded, arrivals, load, keys, hashes, unread: Vec::new() }
     }
 
     #[inline]
-    pub fn arrival(&self, row: usize) -> Arrival {
+    pub fn arrival(&self, row: usize) -> Moment {
         match &self.arrivals {
-            Arrivals::From(first) => first.saturating_add(row as i64),
+            Arrivals::From(first) => first.plus(row),
             Arrivals::Each(arrivals) => arrivals[row],
         }
     }
 
     /// The same without these rows, and these rows as `latest_schema` describes them.
     pub fn split(&self, is_taken: &BooleanArray) -> (Self, RecordBatch) {
-        let (rows, weights) = (0..self.rows.num_rows(), weights(&self.rows));
-        let states = rows.clone().map(|row| RowState::of_weight(weights.map_or(1, |weights| weights[row])));
-        let all = with_states(&self.table, self.rows.columns(), states, rows.map(|row| self.arrival(row)));
+        let weights = weights(&self.rows);
+        let state = |row: usize| (RowState::of_weight(weights.map_or(1, |weights| weights[row])), self.arrival(row));
+        let all = with_states(&self.table, self.rows.columns(), (0..self.rows.num_rows()).map(state));
         let part = |mask: &BooleanArray| filter_record_batch(&all, mask).expect("the mask has one bit for each row");
         let others = part(&BooleanArray::new(!is_taken.values(), None));
-        (Self::of_latest(&self.table, others), part(is_taken))
+        (Self { load: self.load.clone(), ..Self::of_latest(&self.table, &others) }, part(is_taken))
     }
 
     /// As `split`, for the unread rows. `None`: there are none.
@@ -139,11 +156,13 @@ impl UpsertBatch {
         move |row| weights.is_some_and(|weights| weights[row] < 0)
     }
 
-    /// The keys of old rows: those of updates, and removals that have more than their key.
-    pub fn keys_of_old_rows(&self) -> HashSet<KeyHash> {
-        let is_old = |(row, weight): &(usize, &i64)| {
-            **weight == OLD_ROW || **weight < 0 && has_more_than_key(&self.table, &self.rows, *row)
+    /// The keys that need a log: those of partial updates and, without versions, those of old rows. A removal with more than its key is one.
+    pub fn keys_to_log(&self) -> HashSet<KeyHash> {
+        let needs_log = |(row, weight): &(usize, &i64)| match **weight {
+            OLD_ROW | PARTIAL_ROW | EMPTIED_COLUMNS => true,
+            weight => weight < 0 && self.table.version.is_none() && has_more_than_key(&self.table, &self.rows, *row),
         };
-        weights(&self.rows).unwrap_or_default().iter().enumerate().filter(is_old).map(|it| self.hashes[it.0]).collect()
+        let rows = weights(&self.rows).unwrap_or_default().iter().enumerate();
+        rows.filter(needs_log).map(|(row, _)| self.hashes[row]).collect()
     }
 }

@@ -14,6 +14,7 @@ use thiserror::Error;
 
 use super::erasing::Erasure;
 use super::gap_ledger::GapLedger;
+use super::receipts::Receipts;
 use super::upserting::upsert_table;
 use crate::model::applied::{Applied, NewPart, Progress};
 use crate::model::batch::{Batch, BatchHeader, Chunk};
@@ -68,6 +69,7 @@ pub struct AggregateState {
     pub unpublished: BTreeSet<MetricTableId>,
     /// The latest row of each key.
     pub key_index: KeyIndex,
+    pub receipts: Receipts,
     /// Results that are not in the fold.
     pub closed: ClosedDays,
     /// Files of these three that count no more, and those that cannot be read.
@@ -119,6 +121,7 @@ impl AggregateState {
             backfill: Backfill::default(),
             unpublished: catalog.counted_tables().map(|table| table.id).filter(|id| catalog.is_staged(*id)).collect(),
             key_index: KeyIndex::default(),
+            receipts: Receipts::default(),
             closed: ClosedDays::default(),
             replaced: ReplacedFiles::default(),
             unreadable: UnreadableFiles::default(),
@@ -202,7 +205,10 @@ impl AggregateState {
             }
             Some(table) => {
                 let damaged = |error| CountError::Damaged { table: header.table.clone(), error };
-                self.replace_rows(upsert.map_or_else(|| UpsertBatch::new(table, batch), Ok).map_err(damaged)?);
+                let upsert = upsert.map_or_else(|| UpsertBatch::new(table, batch), Ok).map_err(damaged)?;
+                // Rows that count for the second time would all look unchanged.
+                let outcomes = self.replace_rows(upsert).filter(|_| !self.is_uncertain(header, replay));
+                self.receipts.note(batch, true, outcomes);
                 self.ledger.counted(&header.source, header.span, |_| None);
                 header.rows.into()
             }
@@ -263,6 +269,9 @@ impl AggregateState {
             return Err(CountError::OtherSchema { table: header.table.clone() });
         }
         let rows = decode(table, batch).map_err(|error| CountError::Damaged { table: header.table.clone(), error })?;
+        if *new_part == NewPart::All {
+            self.note_added(table, batch, &rows);
+        }
         let rows = match new_part {
             NewPart::Some(spans) => pick(&rows, header.span.from, spans),
             _ => rows,
@@ -347,6 +356,7 @@ impl AggregateState {
     pub fn forget_requests(&mut self, before_ms: i64, most: usize) -> Vec<SourceId> {
         let seen_ms: Vec<i64> = self.seen_requests().collect();
         let forgotten = self.applied.forget_requests(before_ms, most, |_| false);
+        self.receipts.forget(&forgotten);
         if let Some(newest) = seen_ms.into_iter().max().filter(|_| !forgotten.is_empty()) {
             // The oldest are forgotten first, so none of them was seen after the oldest that is left.
             let until = self.seen_requests().min().unwrap_or(newest);

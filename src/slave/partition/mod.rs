@@ -22,6 +22,7 @@ mod loading;
 mod loss;
 mod pause;
 pub mod phase;
+mod receipts;
 mod reconciliation;
 mod report;
 pub mod snapshot;

@@ -116,7 +116,7 @@ pub fn encode(
             let (uncomputed, erasure) = (state.fold.uncomputed.clone(), state.erasure.clone());
             let pending = Pending { file_days, deferred, uncomputed, erasure };
             let parts = (checkpoints, removed, rows, key_index, closed, body, publication, pending);
-            let parts = codec::to_bytes(&(parts, doubts, state.fold.zones.snapshot(catalog)));
+            let parts = codec::to_bytes(&(parts, (doubts, &state.receipts), state.fold.zones.snapshot(catalog)));
             let parts = zstd::bulk::compress(&parts, ZSTD_LEVEL).expect("compressing in memory does not fail");
             (FORM, [number.to_le_bytes().as_slice(), &parts].concat())
         }
@@ -144,8 +144,19 @@ pub type DecodedSnapshot = (ChunkPosition, Result<SinkCheckpoints, String>, Wate
 /// The inverse of `encode`.
 pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, SnapshotError> {
     let header: SnapshotHeader = codec::decode("snapshot", bytes)?;
-    let Parts { mut checkpoints, removed, rows, key_index, closed, body, publication, pending, doubts, zones } =
-        Parts::decode(&header)?;
+    let Parts {
+        mut checkpoints,
+        removed,
+        rows,
+        key_index,
+        closed,
+        body,
+        publication,
+        pending,
+        doubts,
+        receipts,
+        zones,
+    } = Parts::decode(&header)?;
     let is_changed = header.definitions != catalog.fingerprint();
     if is_changed && rows.is_none() {
         return Err(SnapshotError::OtherDefinitions);
@@ -189,6 +200,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         backfill,
         unpublished,
         key_index,
+        receipts,
         closed,
         replaced,
         erasure,

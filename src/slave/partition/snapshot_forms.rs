@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::erasing::Erasure;
 use super::gap_ledger::GapLedger;
+use super::receipts::Receipts;
 use super::snapshot::{ChunkPosition, SinkCheckpoints, SnapshotError};
 use super::watermarks::Watermarks;
 use crate::model::applied::Applied;
@@ -33,7 +34,7 @@ use crate::tiers::archive::RowDays;
 pub(super) const FORM: u32 = 13;
 /// Time zones had the rules of `zone_rules::FIRST_VERSION`.
 const FORM_WITHOUT_ZONES: u32 = 12;
-/// No key had a change log.
+/// No key had a change log, and no request a digest.
 const FORM_WITHOUT_DOUBTS: u32 = 11;
 pub(super) const FORM_WITHOUT_PENDING: u32 = 10;
 pub(super) const FORM_UNCOMPRESSED: u32 = 9;
@@ -74,6 +75,7 @@ pub(super) struct Parts {
     pub publication: UnsentDefinitions,
     pub pending: Pending,
     pub doubts: DoubtsSnapshot,
+    pub receipts: Receipts,
     pub zones: Option<ZoneLedgerSnapshot>,
 }
 
@@ -122,8 +124,20 @@ fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 
 impl Parts {
     fn of(checkpoints: Result<SinkCheckpoints, String>, body: Body) -> Self {
-        let (removed, key_index, closed, publication, pending, doubts) = Default::default();
-        Self { checkpoints, removed, rows: None, key_index, closed, body, publication, pending, doubts, zones: None }
+        let (removed, key_index, closed, publication, pending, doubts, receipts) = Default::default();
+        Self {
+            checkpoints,
+            removed,
+            rows: None,
+            key_index,
+            closed,
+            body,
+            publication,
+            pending,
+            doubts,
+            receipts,
+            zones: None,
+        }
     }
 
     pub fn decode(header: &SnapshotHeader) -> Result<Self, SnapshotError> {
@@ -158,14 +172,26 @@ impl Parts {
                 Self { removed, rows: Some(rows), key_index, closed, publication, ..Self::of(Ok(checkpoints), body) }
             }
             FORM_WITHOUT_DOUBTS..=FORM => {
-                let (parts, doubts, zones) = match header.form {
+                let (parts, (doubts, receipts), zones) = match header.form {
                     FORM_WITHOUT_DOUBTS => (read(&unpacked()?)?, Default::default(), None),
-                    FORM_WITHOUT_ZONES => read(&unpacked()?).map(|(parts, doubts)| (parts, doubts, None))?,
-                    _ => read(&unpacked()?).map(|(parts, doubts, zones)| (parts, doubts, Some(zones)))?,
+                    FORM_WITHOUT_ZONES => read(&unpacked()?).map(|(parts, pushed)| (parts, pushed, None))?,
+                    _ => read(&unpacked()?).map(|(parts, pushed, zones)| (parts, pushed, Some(zones)))?,
                 };
                 let (checkpoints, removed, rows, key_index, closed, body, publication, pending) = parts;
                 let (checkpoints, rows) = (Ok(checkpoints), Some(rows));
-                Self { checkpoints, removed, rows, key_index, closed, body, publication, pending, doubts, zones }
+                Self {
+                    checkpoints,
+                    removed,
+                    rows,
+                    key_index,
+                    closed,
+                    body,
+                    publication,
+                    pending,
+                    doubts,
+                    receipts,
+                    zones,
+                }
             }
             found => return Err(SnapshotError::Form { found }),
         })

@@ -11,6 +11,7 @@ use super::phase::PartitionPhase;
 use crate::model::block::{BlockKey, StoredBlock};
 use crate::model::id::Tip;
 use crate::model::quality::{EMISSION_BITS, Missing, Record};
+use crate::model::receipt::Receipt;
 use crate::model::token::RowPlace;
 use crate::tiers::cold::{ChangesSinceCold, NewerBlocks};
 use crate::tiers::{STATE, SinkName, SinkQuery, SinkRead, TierError};
@@ -62,6 +63,14 @@ impl Partition {
         let state = self.answer(&names)?;
         let places = names.into_iter().map(|name| (name.day, name.key)).collect();
         Ok(ChangesSinceCold { state, newer: NewerBlocks { than, places } })
+    }
+
+    /// For the batches that end at these places. An error until all are counted.
+    pub fn receipts(&self, last_rows: &[RowPlace]) -> Result<Vec<Receipt>, TierError> {
+        if !last_rows.iter().all(|last| last.is_counted(&self.state.applied)) {
+            return Err(unavailable("the partition's owner has not counted the rows yet"));
+        }
+        Ok(last_rows.iter().map(|last| self.state.receipts.of(last)).collect())
     }
 
     /// The record of this moment, as an answer would have it.

@@ -16,6 +16,8 @@ use super::file_tasks::FileTask;
 use crate::model::applied::NewPart;
 use crate::model::batch::{Batch, BatchHeader, Chunk};
 use crate::model::catalog::Catalog;
+use crate::model::receipt::RowOutcomes;
+use crate::model::rows::without_old_rows;
 use crate::model::schema::Table;
 use crate::slave::emission::SinkWriter;
 use crate::slave::key_index::latest_rows::{FoundRows, WantedRows};
@@ -62,19 +64,23 @@ impl AggregateState {
         Some(upsert)
     }
 
-    /// Counts rows in place of those with their keys. If a part was counted before, that does no harm.
-    pub(super) fn replace_rows(&mut self, mut upsert: UpsertBatch) {
-        let table = upsert.table.clone();
+    /// Counts rows in place of those with their keys. If a part was counted before, that does no harm. Gives what became of them, if
+    /// that is known.
+    pub(super) fn replace_rows(&mut self, mut upsert: UpsertBatch) -> Option<RowOutcomes> {
+        let (table, mut erased) = (upsert.table.clone(), 0);
         // An earlier owner may have shown what it made of these rows. So the fold must see their blocks, whatever becomes of them here.
         if let Some(is_deleted) = rows_file::of_keys(&table, &upsert.rows, &self.deleted_keys) {
             let deleted = filter_record_batch(&upsert.rows, &is_deleted).expect("the mask has one bit for each row");
             self.keep_rows(&table, &deleted, None);
+            erased = without_old_rows(&deleted) as u64;
             upsert = upsert.split(&is_deleted).0;
             self.key_index.find_unread(&mut upsert, &mut WantedRows::default());
         }
-        for CountedRows { rows, encoded } in self.key_index.apply(upsert) {
+        let (counted, outcomes) = self.key_index.apply(upsert);
+        for CountedRows { rows, encoded } in counted {
             self.keep_rows(&table, &rows, encoded);
         }
+        outcomes.map(|outcomes| RowOutcomes { erased, ..outcomes })
     }
 
     /// Adds rows to the metrics and to the archive. `encoded`: the same rows, if they came in that form.

@@ -23,8 +23,9 @@ use super::snapshot_service::{self, SnapshotCopies};
 use crate::model::actor_epoch::ActorEpoch;
 use crate::model::catalog::Catalog;
 use crate::model::id::{Epoch, PartitionId};
+use crate::model::receipt::Receipt;
 use crate::net::peers::DirectoryWatch;
-use crate::rpc::message::{CaughtUp, CopyState, PushChunk, ReadArchive, ReadChangesSinceCold, ReadState};
+use crate::rpc::message::{CaughtUp, CopyState, PushChunk, ReadArchive, ReadChangesSinceCold, ReadReceipts, ReadState};
 use crate::runtime::clock::{self, Clock, timed};
 use crate::runtime::locks::lock;
 use crate::runtime::metrics::Metrics;
@@ -398,6 +399,14 @@ impl Handler<ReadArchive> for PartitionActor {
     fn handle(&mut self, read: ReadArchive, _: &mut Context<Self>) -> Self::Result {
         assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
         self.core.archived_rows(&read.table)
+    }
+}
+
+impl Handler<ReadReceipts> for PartitionActor {
+    type Result = Result<Vec<Receipt>, TierError>;
+
+    fn handle(&mut self, read: ReadReceipts, _: &mut Context<Self>) -> Self::Result {
+        self.core.receipts(&read.last_rows)
     }
 }
 

@@ -1,0 +1,113 @@
+//! Adds up what became of the rows of a load. Owners remember that only for a while, so it is asked for as the load goes on.
+//!
+//! Invariant: numbers are shown only if they are of all rows. Memory does not grow with the file.
+
+use std::collections::VecDeque;
+
+use super::client::Client;
+use super::ingest_wait::MOST_PLACES;
+use super::output::grouped;
+use crate::gate::serve::ingest_report::OutcomeReport;
+use crate::gate::serve::warnings;
+use crate::model::id::PartitionId;
+use crate::model::receipt::RowOutcomes;
+use crate::model::schema::Table;
+use crate::model::token::{IngestToken, RowPlace};
+
+/// While owners do not answer, so many places are kept.
+const MOST_WAITING: usize = 1 << 16;
+
+#[derive(Debug, Default)]
+pub struct LoadOutcome {
+    /// The last rows of batches that were not asked about, the oldest first.
+    waiting: VecDeque<(PartitionId, RowPlace)>,
+    sum: RowOutcomes,
+    has_gaps: bool,
+}
+
+/// The answer about so many of the oldest places; `None`: the server gave none.
+pub struct OutcomeAnswer(usize, Option<OutcomeReport>);
+
+impl LoadOutcome {
+    pub fn add(&mut self, token: &str) {
+        match IngestToken::from_text(token) {
+            Ok(token) if self.waiting.len() < MOST_WAITING => self.waiting.extend(token.places()),
+            _ => self.has_gaps = true,
+        }
+    }
+
+    /// Is it worth a question before the load has ended?
+    pub fn is_due(&self) -> bool {
+        self.waiting.len() >= MOST_PLACES / 2
+    }
+
+    /// Asks about the oldest places. One question at a time.
+    pub fn ask<'a>(&self, client: &'a Client, table: &str) -> impl Future<Output = OutcomeAnswer> + use<'a> {
+        let (mut token, places) = (IngestToken::default(), self.waiting.len().min(MOST_PLACES));
+        self.waiting.iter().take(places).for_each(|(partition, place)| token.add(*partition, place.clone()));
+        let path = format!("/api/v1/ingest/{table}/outcome?after={}&wait=2s", token.to_text());
+        async move {
+            let report = async { client.send(client.get(&path)).await.ok()?.json().await.ok() };
+            OutcomeAnswer(places, report.await)
+        }
+    }
+
+    /// False: the rows are not counted yet.
+    pub fn take(&mut self, OutcomeAnswer(places, report): OutcomeAnswer) -> bool {
+        if report.as_ref().is_some_and(|report| !report.counted) {
+            return false;
+        }
+        self.waiting.drain(..places);
+        match report.and_then(|report| report.rows) {
+            Some(rows) => self.sum.add(rows),
+            None => self.has_gaps = true,
+        }
+        true
+    }
+
+    /// Asks about the rest. Answers have all rows by now.
+    pub async fn finish(&mut self, client: &Client, table: &str) {
+        while !self.waiting.is_empty() {
+            if !self.take(self.ask(client, table).await) {
+                self.has_gaps = true;
+                break;
+            }
+        }
+    }
+
+    pub fn summary(&self) -> Option<String> {
+        let RowOutcomes { new, replaced, removed, unchanged, outdated, .. } = self.sum;
+        let removed = if removed > 0 { format!("{} removed, ", grouped(removed)) } else { String::new() };
+        let [new, replaced, unchanged, outdated] = [new, replaced, unchanged, outdated].map(grouped);
+        let lost = "lost against newer ones";
+        (!self.has_gaps).then(|| {
+            format!("{new} new, {replaced} replaced others, {removed}{unchanged} changed nothing, {outdated} {lost}\n")
+        })
+    }
+
+    pub fn warnings(&self, table: &Table) -> Vec<String> {
+        let unknown = self.has_gaps.then(|| warnings::OUTCOMES_UNKNOWN.to_owned());
+        warnings::of_outcomes(table, &self.sum).into_iter().chain(unknown).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_shown_only_if_they_are_of_all_rows() {
+        let (mut outcome, mut token) = (LoadOutcome::default(), IngestToken::default());
+        token.add(PartitionId(0), RowPlace::in_request("orders", "a", 7));
+        (0..3).for_each(|_| outcome.add(&token.to_text()));
+        let answer = |counted, new: Option<u64>| {
+            let rows = new.map(|new| RowOutcomes { new, ..RowOutcomes::default() });
+            OutcomeAnswer(1, Some(OutcomeReport { counted, rows, warnings: Vec::new() }))
+        };
+        let answers = [answer(true, Some(7)), answer(false, None), answer(true, Some(1_000))];
+        assert_eq!(answers.map(|answer| outcome.take(answer)), [true, false, true]);
+        assert!(outcome.summary().is_some_and(|summary| summary.starts_with("1,007 new, 0 replaced")));
+        outcome.take(answer(true, None));
+        assert_eq!((outcome.summary(), outcome.waiting.len()), (None, 0));
+    }
+}

@@ -1,0 +1,78 @@
+//! Asks the owners of partitions for the receipts of the requests that a token names.
+//!
+//! Invariant: outcomes are given only if all are known. Every wait ends in time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::stream::{self, StreamExt};
+use tokio::time::{sleep, timeout};
+
+use super::ingest_report::OutcomeReport;
+use super::visibility_service::{MAX_PARALLEL, PAUSES};
+use super::warnings;
+use crate::model::id::PartitionId;
+use crate::model::receipt::{Receipt, RowOutcomes, RowsDigest};
+use crate::model::schema::Table;
+use crate::model::token::{IngestToken, RowPlace};
+use crate::runtime::clock::instant;
+use crate::tiers::OwnerReads;
+
+/// For owners that have counted the rows, and only have to answer.
+pub const ANSWER_TIME: Duration = Duration::from_secs(1);
+
+pub struct TokenReceipts {
+    /// Of the partitions whose owners have counted the rows.
+    found: BTreeMap<PartitionId, Vec<Receipt>>,
+    /// These are all.
+    is_counted: bool,
+}
+
+impl TokenReceipts {
+    /// Each owner is asked once at least, and again for this long.
+    pub async fn ask(owners: &dyn OwnerReads, token: &IngestToken, within: Duration) -> Self {
+        let mut wanted: BTreeMap<PartitionId, Vec<RowPlace>> = BTreeMap::new();
+        token.places().for_each(|(partition, place)| wanted.entry(partition).or_default().push(place));
+        let (until, partitions) = (instant() + within, wanted.len());
+        let ask = |(partition, last_rows): (PartitionId, Vec<RowPlace>)| async move {
+            let mut looks = 0;
+            loop {
+                if let Ok(receipts) = owners.receipts(partition, last_rows.clone()).await {
+                    return Some((partition, receipts));
+                }
+                looks += 1;
+                let pause = PAUSES.delay(looks).duration();
+                if instant() + pause >= until {
+                    return None;
+                }
+                sleep(pause).await;
+            }
+        };
+        let mut found = BTreeMap::new();
+        let all = stream::iter(wanted).map(ask).buffer_unordered(MAX_PARALLEL).for_each(|answer| {
+            found.extend(answer);
+            std::future::ready(())
+        });
+        // What has come by then is used.
+        let _ = timeout(within + ANSWER_TIME, all).await;
+        Self { is_counted: found.len() == partitions, found }
+    }
+
+    /// Has the partition counted other rows than these under the request's key?
+    pub fn contradict(&self, partition: PartitionId, sent: RowsDigest) -> bool {
+        let mut digests = self.found.get(&partition).into_iter().flatten().filter_map(|receipt| receipt.digest);
+        digests.any(|counted| counted.contradicts(sent))
+    }
+
+    /// What is known of a part of the rows is still worth its warnings.
+    pub fn report(self, table: &Table) -> OutcomeReport {
+        let (mut sum, mut is_known) = (RowOutcomes::default(), true);
+        for receipt in self.found.into_values().flatten() {
+            is_known &= receipt.outcomes.is_some();
+            sum.add(receipt.outcomes.unwrap_or_default());
+        }
+        let mut warnings = warnings::of_outcomes(table, &sum);
+        warnings.extend((self.is_counted && !is_known).then(|| warnings::OUTCOMES_UNKNOWN.to_owned()));
+        OutcomeReport { counted: self.is_counted, rows: (self.is_counted && is_known).then_some(sum), warnings }
+    }
+}

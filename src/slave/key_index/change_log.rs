@@ -59,6 +59,8 @@ struct Balance {
     awaited: Vec<usize>,
     /// Since nothing was awaited, a row has come after it was cancelled.
     is_disordered: bool,
+    /// Once all of such changes had come, several rows were left, and the latest was taken.
+    had_rivals: bool,
 }
 
 impl<V: Copy + Ord> LoggedChange<V> {
@@ -136,8 +138,9 @@ impl<V: Copy + Ord> ChangeLog<V> {
         Some((self.entries[old].values, self.entries[at].row()?))
     }
 
-    fn count(&self, Balance { left, awaited, is_disordered }: &mut Balance, at: usize) {
+    fn count(&self, Balance { left, awaited, is_disordered, had_rivals }: &mut Balance, at: usize) {
         if awaited.is_empty() {
+            *had_rivals |= *is_disordered && left.len() > 1;
             left.drain(..left.len().saturating_sub(1));
             *is_disordered = false;
         }
@@ -173,7 +176,7 @@ impl<V: Copy + Ord> ChangeLog<V> {
         let row = shown.and_then(|entry| entry.row());
         let has_rivals = balance.left.iter().any(|at| self.entries[*at].row() != row);
         if balance.left.last() == Some(&last) {
-            return LogVerdict { row, is_doubtful: has_rivals && self.goes_back(last) };
+            return LogVerdict { row, is_doubtful: (has_rivals || balance.had_rivals) && self.goes_back(last) };
         }
         // The latest row was cancelled before it came.
         let chain = self.linked_rows(self.entries[last].values);
@@ -183,15 +186,26 @@ impl<V: Copy + Ord> ChangeLog<V> {
             // Updates have led back to a row that was never sent.
             return LogVerdict { row: self.entries[last].row(), is_doubtful: false };
         }
-        LogVerdict { row, is_doubtful: has_rivals || !is_linked || self.has_repeats() }
+        let is_back = balance.had_rivals && balance.left.last().is_some_and(|at| self.was_cancelled(*at, *at));
+        LogVerdict { row, is_doubtful: has_rivals || is_back || !is_linked || self.has_repeats() }
     }
 
-    /// Is this an update that does not follow from the change before it, and brings a row that was cancelled earlier?
-    fn goes_back(&self, at: usize) -> bool {
-        let Some((old, new)) = self.update(at) else { return false };
-        let earlier = &self.entries[..at - 1];
-        let follows = earlier.last().and_then(LoggedChange::row).is_some_and(|row| row == old || row == new);
-        !follows && earlier.iter().any(|entry| entry.cancels && entry.values == new)
+    /// Does this end a run of updates that does not follow from the change before it, with a row that was cancelled before the run?
+    fn goes_back(&self, last: usize) -> bool {
+        let mut at = last;
+        while let Some((old, new)) = self.update(at) {
+            let earlier = &self.entries[..at - 1];
+            if !earlier.last().and_then(LoggedChange::row).is_some_and(|row| row == old || row == new) {
+                return self.was_cancelled(last, at - 1);
+            }
+            at -= 2;
+        }
+        false
+    }
+
+    /// Does one of the first entries cancel a row like this one?
+    fn was_cancelled(&self, at: usize, first: usize) -> bool {
+        self.entries[..first].iter().any(|entry| entry.cancels && entry.values == self.entries[at].values)
     }
 
     /// The rows that updates connect with this one.

@@ -88,6 +88,25 @@ proptest! {
     }
 
     #[test]
+    fn exports_that_overtake_changes_leave_the_right_row_or_a_doubt_which_the_next_export_ends(
+        delays in prop::collection::vec(0u32..60, 2..9),
+        exports in prop::collection::vec(0u32..120, 1..4),
+        as_csv: bool,
+    ) {
+        // A change happens at every tenth moment. An export counts as of its own, and none is older than the first row's arrival.
+        let last = delays.len() as u32 - 1;
+        let (changes, end) = history(&Vec::from_iter(0..=last), false);
+        let mut all: Vec<_> = changes.into_iter().zip(0..).map(|(change, at)| (at * 10 + delays[at as usize], change)).collect();
+        all.extend(exports.iter().map(|at| at + delays[0]).map(|at| (at, (None, Some(last.min(at / 10))))));
+        all.sort_by_key(|(at, _)| *at);
+        let mut changes: Vec<Change> = all.into_iter().map(|(_, change)| change).collect();
+        let verdict = log_of(entries(&changes, as_csv)).verdict();
+        prop_assert!(verdict.is_doubtful || verdict.row == end, "{changes:?}");
+        changes.push((None, end));
+        prop_assert_eq!(log_of(entries(&changes, as_csv)).verdict(), exactly(end), "{:?}", changes);
+    }
+
+    #[test]
     fn changes_in_order_end_in_the_latest_however_many_and_whatever_they_carry(
         steps in prop::collection::vec((prop::option::weighted(0.9, 0u32..3), prop::bool::weighted(0.7)), 1..300),
         as_csv: bool,
@@ -144,7 +163,9 @@ fn senders_that_rely_on_replacing_keep_their_results() {
 
 #[test]
 fn what_may_mean_two_things_is_in_doubt_until_the_row_is_sent_as_it_is() {
-    for (changes, row) in [("-A AB AB BA", "B?"), ("-A AB BC AB", "B?"), ("A- -B -A", "B?"), ("AB CD -C", "D?")] {
+    let retried = [("-A AB AB BA", "B?"), ("-A AB BC AB", "B?"), ("A- -B -A", "B?"), ("AB CD -C", "D?")];
+    let overtaken = [("-A -C CD AB BC", "C?"), ("-A BC -E EF CD AB DE", "E?"), ("-A BC -F F- CD AB EF DE", "F?")];
+    for (changes, row) in retried.into_iter().chain(overtaken) {
         assert_eq!((shown(changes), shown(&format!("{changes} -N"))), (row.to_owned(), "N".to_owned()), "{changes}");
     }
     assert_eq!([shown("-A CD BC"), shown("-A CD BC AB")], ["D?", "D"], "or the missing change");

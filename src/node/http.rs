@@ -140,6 +140,8 @@ const QUERY_PATHS: [&str; 7] = [
     "/api/v1/queries",
     "/api/v1/queries/{id}",
 ];
+const INGEST_PATHS: [&str; 3] =
+    ["/api/v1/ingest/{table}", "/api/v1/ingest/{table}/columns", "/api/v1/ingest/{table}/outcome"];
 
 /// Connections that may wait for a worker.
 const BACKLOG: u32 = 1_024;
@@ -182,12 +184,7 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
                 }
             })
             .configure(|config| query_routes(parts.query.clone(), config))
-            .configure(
-                parts
-                    .ingest
-                    .clone()
-                    .configure(gate_http::routes, &["/api/v1/ingest/{table}", "/api/v1/ingest/{table}/columns"]),
-            )
+            .configure(parts.ingest.clone().configure(gate_http::routes, &INGEST_PATHS))
             .configure(login_http::routes)
             .configure(assets_http::routes)
             .configure(lost_files_http::routes)

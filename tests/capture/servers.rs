@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use holdfast::capture::capture_service::CaptureHandle;
 
 use crate::services::database::{Kind, PASSWORD};
-use crate::setup::{Setup, until};
+use crate::setup::{LONG, Setup, until};
 
 const TABLE: &str = "name = 'orders'\nkey = ['order_id']\npartition_by = 'merchant_id'\ntime = 'paid_at'\n\
     columns = { order_id = 'int', merchant_id = 'int', status = 'text', amount = 'decimal(18,4)', paid_at = 'timestamp' }";
@@ -67,6 +67,27 @@ async fn no_everyday_statement_stops_a_source_or_makes_a_number_wrong() {
             refused.len()
         );
         refused.iter().for_each(|statement| println!("    {statement}"));
+        capture.stop().await;
+    }
+}
+
+#[actix_rt::test]
+async fn a_transaction_that_its_client_left_prepared_before_the_snapshot_counts() {
+    for kind in [Kind::Mysql57, Kind::Mysql8, Kind::MariaDb] {
+        let Some(server) = kind.start_if_installed(&[]) else { continue };
+        let mut setup = Setup::new(server, TABLE, CREATE);
+        let row = "(1, 42, 'paid', 500, '2026-11-22 10:00:00', null)";
+        setup.server.sql(&format!("xa start 'a'; insert into shop.orders values {row}; xa end 'a'; xa prepare 'a'"));
+        let capture = setup.start();
+        // Twice: the first time has not let the snapshot begin.
+        let asked = "show global status where variable_name in ('Com_xa_recover', 'Com_lock_tables') and value > 1";
+        let begun = Instant::now();
+        while setup.server.sql(asked).is_empty() {
+            assert!(begun.elapsed() < LONG, "{kind:?} does not wait: {:?}", capture.report());
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        setup.server.sql("xa commit 'a'");
+        setup.equals(SELECT).await;
         capture.stop().await;
     }
 }

@@ -1,13 +1,13 @@
-//! Parses the columns that `create table` and `alter table` define, and applies their changes to a table's definition.
-//! Pure.
+//! Parses the columns and constraints that `create table` and `alter table` define. Pure.
 //!
-//! Invariant: a definition has the columns in the order of the log's rows. A change that cannot be applied is an error,
-//! so that no row is read by a wrong layout.
+//! Invariant: a definition has the columns in the order of the log's rows. A column with a word that is not known here has
+//! no type, so that no value is read by it.
 
 use serde::{Deserialize, Serialize};
 
-use super::statement::Word;
+use super::statement::{Word, keyword, names, outside, parts, within};
 use crate::capture::rows::column_conversion::DeclaredColumn;
+use crate::capture::rows::column_rules::ColumnRules;
 
 /// The columns of a table at one place in the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,24 @@ pub struct TableDefinition {
     pub row_end: Option<u16>,
 }
 
+impl From<Vec<DeclaredColumn>> for TableDefinition {
+    fn from(columns: Vec<DeclaredColumn>) -> Self {
+        Self { columns, ..Self::default() }
+    }
+}
+
+impl TableDefinition {
+    pub fn find(&self, name: &str) -> Option<usize> {
+        self.columns.iter().position(|column| column.is_named(name))
+    }
+
+    /// Notes that something depends on the columns with these names.
+    pub fn refer_to(&mut self, names: &[String]) {
+        let named = self.columns.iter_mut().filter(|column| names.iter().any(|name| column.is_named(name)));
+        named.filter_map(|column| column.rules.as_mut()).for_each(|rules| rules.is_referenced = true);
+    }
+}
+
 /// Where a column is put.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
@@ -30,57 +48,98 @@ pub enum Place {
     After(String),
 }
 
+/// A column as a statement defines it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ColumnChange {
-    Added(DeclaredColumn, Place),
-    Dropped(String),
-    Renamed {
-        from: String,
-        to: String,
-    },
-    /// `change` and `modify`.
-    Replaced {
-        name: String,
-        by: DeclaredColumn,
-        place: Place,
-    },
-    /// All texts were converted to this character set.
-    Converted(Option<String>),
+pub struct ColumnClause {
+    pub column: DeclaredColumn,
+    pub place: Place,
+    /// The names that its expression and its constraints have.
+    pub referenced: Vec<String>,
+    /// Some servers make a column `not null` without being told.
+    pub may_refuse_nulls: bool,
+    /// Has it a constraint that a row can break?
+    pub may_refuse_rows: bool,
 }
 
-/// Splits words at the commas that are in no parentheses.
-pub fn parts(words: &[Word]) -> Vec<&[Word]> {
-    let mut depth = 0;
-    words
-        .split(|word| {
-            match word {
-                Word::Sign('(') => depth += 1,
-                Word::Sign(')') => depth -= 1,
-                _ => {}
-            }
-            depth == 0 && *word == Word::Sign(',')
-        })
-        .collect()
-}
+/// The words after a column's type that leave its meaning as it is.
+const ATTRIBUTES: &str = "signed unsigned zerofill binary ascii character charset set collate not null default on update \
+    current_timestamp now localtime localtimestamp auto_increment primary unique key comment visible invisible constraint \
+    check enforced generated always as stored virtual persistent column_format storage";
+/// The words that a name or a value follows.
+const BEFORE_VALUES: [&str; 7] = ["default", "set", "charset", "collate", "constraint", "column_format", "storage"];
 
-/// The words within the parentheses at the start, and those after them.
-pub fn within(words: &[Word]) -> Option<(&[Word], &[Word])> {
-    let mut depth = 0;
-    for (index, word) in words.iter().enumerate() {
-        match word {
-            Word::Sign('(') => depth += 1,
-            Word::Sign(')') => depth -= 1,
-            _ => {}
-        }
-        if depth == 0 {
-            return (index > 0).then(|| (&words[1..index], &words[index + 1..]));
-        }
+/// `name type attributes place`. Without `has_usual_types`, it gets no type.
+pub fn column(words: &[Word], has_usual_types: bool) -> Option<ColumnClause> {
+    let (name, words) = words.split_first()?;
+    let name = name.name()?.to_owned();
+    let (words, place) = without_place(words);
+    let (mut sql_type, rest) = column_type(words)?;
+    // Expressions may have any words, and so may the table of a foreign key.
+    let mut attributes = outside(rest);
+    attributes.truncate(attributes.iter().position(|word| word.keyword() == "references").unwrap_or(usize::MAX));
+    let before = |index: usize| index.checked_sub(1).map_or("", |index| keyword(&attributes, index));
+    let has = |wanted: &str| attributes.iter().any(|word| word.keyword() == wanted);
+    let has_null = |is_after: fn(&str) -> bool| {
+        (0..attributes.len()).any(|index| keyword(&attributes, index) == "null" && is_after(before(index)))
+    };
+    let is_known = |index: usize| match &attributes[index] {
+        Word::Plain(word, _) => is_listed(ATTRIBUTES, word) || BEFORE_VALUES.contains(&before(index)),
+        Word::Quoted(_) | Word::Value(_) | Word::Sign(_) => true,
+    };
+    let (says_not_null, says_null) = (has_null(|it| it == "not"), has_null(|it| it != "not" && it != "default"));
+    let is_known = has_usual_types && (0..attributes.len()).all(is_known);
+    let is_implied = has("key") || has("auto_increment") || keyword(words, 0) == "timestamp" && !says_null;
+    // MariaDB checks the texts of a `json` column.
+    let is_constraint = |word: &Word| is_listed("unique key check references serial", word.keyword());
+    let is_json = keyword(words, 0) == "json";
+    let may_refuse_rows = words.iter().any(is_constraint) || is_json && (says_not_null || has("default"));
+    let mut referenced = if has("as") || has("check") { names(rest) } else { Vec::new() };
+    referenced.extend((may_refuse_rows || is_json).then(|| name.clone()));
+    if !is_known {
+        sql_type.clear();
+    } else if has("unsigned") || has("zerofill") {
+        sql_type += " unsigned";
     }
-    None
+    let rules = ColumnRules {
+        is_not_null: says_not_null && !says_null,
+        is_auto_increment: has("auto_increment"),
+        is_generated: has("as"),
+        is_referenced: false,
+    };
+    let column = DeclaredColumn { name, sql_type, charset: charset(&attributes), rules: Some(rules) };
+    Some(ColumnClause { column, place, referenced, may_refuse_nulls: says_not_null || is_implied, may_refuse_rows })
 }
 
-fn keyword(words: &[Word], index: usize) -> &str {
-    words.get(index).map_or("", Word::keyword)
+/// Is the word one of the list, which has spaces between them?
+pub fn is_listed(list: &str, word: &str) -> bool {
+    list.split_ascii_whitespace().any(|listed| listed == word)
+}
+
+fn without_place(words: &[Word]) -> (&[Word], Place) {
+    match words {
+        [rest @ .., after, name] if after.keyword() == "after" && name.name().is_some() => {
+            (rest, Place::After(name.name().unwrap_or_default().to_owned()))
+        }
+        // A foreign key's table may have that name.
+        [.., before, _] if before.keyword() == "references" || *before == Word::Sign('.') => (words, Place::Unchanged),
+        [rest @ .., first] if first.keyword() == "first" => (rest, Place::First),
+        _ => (words, Place::Unchanged),
+    }
+}
+
+/// The type at the start, as `decimal(12,2)`, and the words after it.
+fn column_type(words: &[Word]) -> Option<(String, &[Word])> {
+    let (base, rest) = match (keyword(words, 0), keyword(words, 1)) {
+        ("", _) => return None,
+        ("double", "precision") => ("double", &words[2..]),
+        ("char" | "character", "varying") => ("varchar", &words[2..]),
+        (base, _) => (base, &words[1..]),
+    };
+    if rest.first() != Some(&Word::Sign('(')) {
+        return Some((base.to_owned(), rest));
+    }
+    let (arguments, rest) = within(rest)?;
+    Some((format!("{base}({})", arguments.iter().map(Word::in_type).collect::<String>()), rest))
 }
 
 /// Do changes of another table change rows of this one without a trace in the log?
@@ -90,6 +149,19 @@ pub fn cascades(words: &[Word]) -> bool {
         is_action && matches!(keyword(words, at + 2), "cascade" | "set")
     };
     words.iter().any(|word| word.keyword() == "references") && (0..words.len()).any(acts)
+}
+
+/// Do the words give the table a history of its rows, or change how that is kept?
+pub fn has_history(words: &[Word]) -> bool {
+    let is_it =
+        |pair: &[Word]| matches!((pair[0].keyword(), pair[1].keyword()), ("system", "versioning") | ("as", "row"));
+    words.windows(2).any(is_it)
+}
+
+/// Do the words name an engine without transactions? Some of them keep no rows.
+pub fn has_other_engine(words: &[Word]) -> bool {
+    let is_other = |at: usize| !matches!(option(words, at + 1).as_deref(), Some("innodb" | "rocksdb"));
+    (0..words.len()).any(|at| keyword(words, at) == "engine" && is_other(at))
 }
 
 /// The value of an option such as `charset = latin1`, after its name.
@@ -102,232 +174,110 @@ fn option(words: &[Word], at: usize) -> Option<String> {
 }
 
 /// The character set that the options name, directly or by a collation.
-fn charset(words: &[Word]) -> Option<String> {
+pub fn charset(words: &[Word]) -> Option<String> {
     let mut found = None;
     for index in 0..words.len() {
         match (keyword(words, index), keyword(words, index + 1)) {
             ("character" | "char", "set") => return option(words, index + 2),
             ("charset", _) => return option(words, index + 1),
-            // A collation's name begins with its character set.
+            // A collation's name begins with its character set, unless MariaDB has it for several.
             ("collate", _) => {
-                found = option(words, index + 1).and_then(|name| Some(name.split('_').next()?.to_owned()))
+                let first = option(words, index + 1).and_then(|name| Some(name.split('_').next()?.to_owned()));
+                found = first.filter(|first| !first.starts_with("uca"));
             }
-            ("ascii", _) => return Some("latin1".into()),
+            ("ascii", _) => found = Some("latin1".into()),
             _ => {}
         }
     }
     found
 }
 
-/// A column's name, type and place.
-fn column(words: &[Word]) -> Option<(DeclaredColumn, Place)> {
-    let (name, words) = words.split_first()?;
-    let (kind, mut rest) = words.split_first()?;
-    let mut sql_type = kind.name()?.to_lowercase();
-    if matches!(keyword(rest, 0), "precision" | "varying") {
-        rest = &rest[1..];
+/// What an entry in a table's list of columns is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ListEntry {
+    Column,
+    /// No row can break it.
+    Index,
+    Constraint,
+    /// MariaDB's `period for`.
+    Period,
+}
+
+impl ListEntry {
+    pub fn of(words: &[Word]) -> Self {
+        // `vector` and `period` are not reserved: a column may have these names.
+        match (keyword(words, 0), keyword(words, 1)) {
+            ("index" | "key" | "fulltext" | "spatial", _) | ("vector", "index" | "key") => Self::Index,
+            ("unique" | "primary" | "constraint" | "foreign" | "check", _) => Self::Constraint,
+            ("period", "for" | "if") => Self::Period,
+            _ => Self::Column,
+        }
     }
-    if rest.first() == Some(&Word::Sign('(')) {
-        let (arguments, after) = within(rest)?;
-        let arguments: String = arguments.iter().map(Word::in_type).collect();
-        (sql_type, rest) = (format!("{sql_type}({arguments})"), after);
-    }
-    // Expressions and comments may have any words.
-    let mut depth = 0;
-    let outside = rest.iter().filter(|word| {
-        depth += i32::from(**word == Word::Sign('(')) - i32::from(**word == Word::Sign(')'));
-        depth == 0
-    });
-    let outside: Vec<Word> = outside.cloned().collect();
-    let has = |wanted: &str| outside.iter().any(|word| word.keyword() == wanted);
-    if has("unsigned") || has("zerofill") {
-        sql_type += " unsigned";
-    }
-    let after = outside.iter().rposition(|word| word.keyword() == "after");
-    let place = match after.and_then(|at| outside.get(at + 1)?.name()) {
-        Some(name) => Place::After(name.to_owned()),
-        None if has("first") => Place::First,
-        None => Place::Unchanged,
+}
+
+/// The names that the constraints, the generated columns and the partitioning of a `create table` have.
+pub fn referenced(listed: &[Word], options: &[Word]) -> Vec<String> {
+    let of_entry = |entry: &[Word]| match ListEntry::of(entry) {
+        ListEntry::Column => column(entry, true).map_or_else(|| names(entry), |clause| clause.referenced),
+        ListEntry::Index => Vec::new(),
+        ListEntry::Constraint | ListEntry::Period => names(entry),
     };
-    Some((DeclaredColumn { name: name.name()?.to_owned(), sql_type, charset: charset(&outside) }, place))
+    let partitioning = options.iter().position(|word| word.keyword() == "partition").unwrap_or(options.len());
+    parts(listed).into_iter().flat_map(of_entry).chain(names(&options[partitioning..])).collect()
 }
 
-fn without_prefix(mut words: &[Word]) -> &[Word] {
-    // A column can have this name only in quotes.
-    if keyword(words, 0) == "column" {
-        words = &words[1..];
-    }
-    match (keyword(words, 0), keyword(words, 1), keyword(words, 2)) {
-        ("if", "not", "exists") => &words[3..],
-        ("if", "exists", _) => &words[2..],
-        _ => words,
-    }
-}
-
-const CONSTRAINTS: [&str; 10] =
-    ["index", "key", "unique", "primary", "fulltext", "spatial", "constraint", "foreign", "check", "period"];
-
-/// `add [column] a int after b`, or several columns in parentheses.
-pub fn added(words: &[Word]) -> Option<Vec<ColumnChange>> {
-    let words = without_prefix(words);
-    let listed = if words.first() == Some(&Word::Sign('(')) { parts(within(words)?.0) } else { vec![words] };
-    let columns = listed.into_iter().filter(|part| !CONSTRAINTS.contains(&keyword(part, 0)));
-    columns.map(|part| column(part).map(|(column, place)| ColumnChange::Added(column, place))).collect()
-}
-
-pub fn dropped(words: &[Word]) -> Option<Vec<ColumnChange>> {
-    Some(vec![ColumnChange::Dropped(without_prefix(words).first()?.name()?.to_owned())])
-}
-
-/// `change [column] old new int`, or `modify [column] name int`.
-pub fn replaced(words: &[Word], is_named_anew: bool) -> Option<Vec<ColumnChange>> {
-    let words = without_prefix(words);
-    let name = words.first()?.name()?.to_owned();
-    let (by, place) = column(if is_named_anew { &words[1..] } else { words })?;
-    Some(vec![ColumnChange::Replaced { name, by, place }])
-}
-
-/// `a to b`
-pub fn renamed(words: &[Word]) -> Option<Vec<ColumnChange>> {
-    let words = without_prefix(words);
-    let (from, to) = (words.first()?.name()?.to_owned(), words.get(2)?.name()?.to_owned());
-    Some(vec![ColumnChange::Renamed { from, to }])
-}
-
-pub fn converted(words: &[Word]) -> Option<Vec<ColumnChange>> {
-    Some(vec![ColumnChange::Converted(charset(words).filter(|name| name != "default"))])
-}
-
-/// What follows the name in `create table`. `None`: it has no list of columns, or one that is not understood.
-pub fn table(words: &[Word]) -> Option<TableDefinition> {
+/// What follows the name in `create table`. `None`: it is not understood, or the log may not show all of its rows.
+pub fn table(words: &[Word], has_usual_types: bool) -> Option<TableDefinition> {
     let (listed, options) = within(words).filter(|_| words.first() == Some(&Word::Sign('(')))?;
     // The columns of a query follow those in the list.
-    let is_query = options.iter().any(|word| matches!(word.keyword(), "select" | "with" | "values"));
-    let has_history = words.iter().any(|word| word.keyword() == "versioning");
-    if is_query || has_history || cascades(words) {
+    let is_query = words.iter().any(|word| matches!(word.keyword(), "select" | "table"))
+        || outside(options).iter().any(|word| word.keyword() == "values");
+    if is_query || has_history(words) || cascades(words) || has_other_engine(options) {
         return None;
     }
-    let columns = parts(listed).into_iter().filter(|part| !CONSTRAINTS.contains(&keyword(part, 0)));
-    let columns = columns.map(|part| Some(column(part)?.0)).collect::<Option<Vec<_>>>()?;
-    let charset = charset(options);
-    let columns = columns.into_iter().map(|column| column.or_charset(charset.as_ref())).collect();
-    Some(TableDefinition { columns, charset, ..TableDefinition::default() })
-}
-
-impl From<Vec<DeclaredColumn>> for TableDefinition {
-    fn from(columns: Vec<DeclaredColumn>) -> Self {
-        Self { columns, ..Self::default() }
-    }
-}
-
-impl TableDefinition {
-    pub fn find(&self, name: &str) -> Option<usize> {
-        self.columns.iter().position(|column| column.name.to_lowercase() == name.to_lowercase())
-    }
-
-    /// The definition after these changes; `None`: they do not fit it.
-    pub fn changed(&self, changes: &[ColumnChange]) -> Option<Self> {
-        let mut table = self.clone();
-        for change in changes {
-            table.change(change)?;
-        }
-        Some(table)
-    }
-
-    fn change(&mut self, change: &ColumnChange) -> Option<()> {
-        match change {
-            // As `if not exists` and `if exists` do.
-            ColumnChange::Added(column, _) if self.find(&column.name).is_some() => {}
-            ColumnChange::Added(column, place) => {
-                let column = column.clone().or_charset(self.charset.as_ref());
-                self.put(column, place, self.columns.len())?;
-            }
-            ColumnChange::Dropped(name) => {
-                if let Some(at) = self.find(name) {
-                    self.remove(at);
-                }
-            }
-            ColumnChange::Renamed { from, to } => {
-                let at = self.find(from)?;
-                self.columns[at].name.clone_from(to);
-            }
-            ColumnChange::Replaced { name, by, place } => {
-                let at = self.find(name)?;
-                let by = by.clone().or_charset(self.charset.as_ref());
-                if *place == Place::Unchanged {
-                    self.columns[at] = by;
-                } else {
-                    self.remove(at);
-                    self.put(by, place, at)?;
-                }
-            }
-            ColumnChange::Converted(charset) => {
-                let texts = self.columns.iter_mut().filter(|column| column.charset.is_some());
-                texts.for_each(|column| column.charset.clone_from(charset));
-                self.charset.clone_from(charset);
-            }
-        }
-        Some(())
-    }
-
-    fn put(&mut self, column: DeclaredColumn, place: &Place, otherwise: usize) -> Option<()> {
-        let at = match place {
-            Place::Unchanged => otherwise,
-            Place::First => 0,
-            Place::After(name) => self.find(name)? + 1,
-        };
-        self.columns.insert(at, column);
-        self.row_end = self.row_end.map(|end| end + u16::from(at <= usize::from(end)));
-        Some(())
-    }
-
-    fn remove(&mut self, at: usize) {
-        self.columns.remove(at);
-        self.row_end = self.row_end.map(|end| end - u16::from(at < usize::from(end)));
-    }
+    let charset = charset(&outside(options));
+    let columns = parts(listed).into_iter().filter(|entry| ListEntry::of(entry) == ListEntry::Column);
+    let columns = columns.map(|entry| Some(column(entry, has_usual_types)?.column.or_charset(charset.as_ref())));
+    let mut table = TableDefinition { columns: columns.collect::<Option<_>>()?, charset, ..TableDefinition::default() };
+    table.refer_to(&referenced(listed, options));
+    Some(table)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::capture::binlog::statement::words;
-    use proptest::prelude::*;
 
     #[test]
     fn a_table_as_servers_print_it_is_read() {
         let text = "CREATE TABLE `_orders_new` (\n  `id` int(10) unsigned NOT NULL AUTO_INCREMENT,\n  `my note` varchar(20) \
             CHARACTER SET latin1 DEFAULT 'a, (b' COMMENT 'first, after `id`',\n  `state` enum('a','b''c') COLLATE utf8mb4_bin NOT NULL,\n  \
-            `total` decimal(12,2) GENERATED ALWAYS AS (`id` * 2) STORED,\n  `name` text,\n  PRIMARY KEY (`id`),\n  KEY `k` (`name`(4))\n) \
-            ENGINE=InnoDB DEFAULT CHARSET=gbk COMMENT='x'";
-        let words = words(text);
-        let found = table(&words[3..]).expect("it is understood");
-        let shown: Vec<String> = found
-            .columns
-            .iter()
-            .map(|column| format!("{} {} {}", column.name, column.sql_type, column.charset.as_deref().unwrap_or("-")))
-            .collect();
+            `total` decimal(12,2) GENERATED ALWAYS AS (period * 2) STORED,\n  `name` text,\n period int, odd char(4) byte, \
+            PRIMARY KEY (`id`),\n  KEY `k` (`name`(4))\n) ENGINE=InnoDB DEFAULT CHARSET=gbk COMMENT='x' \
+            PARTITION BY RANGE (id) (PARTITION p VALUES LESS THAN (5) ENGINE = InnoDB)";
+        let found = table(&words(text)[3..], true).expect("it is understood");
+        let shown = |column: &DeclaredColumn| {
+            let rules = column.rules.expect("they are known");
+            let rules = [rules.is_not_null, rules.is_auto_increment, rules.is_generated, rules.is_referenced];
+            let rules = ["not-null", "counts", "generated", "referenced"].into_iter().zip(rules).filter(|it| it.1);
+            let charset = column.charset.as_deref().unwrap_or("-");
+            [&column.name, &column.sql_type, charset]
+                .into_iter()
+                .chain(rules.map(|it| it.0))
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
         assert_eq!(
-            shown,
+            found.columns.iter().map(shown).collect::<Vec<_>>(),
             [
-                "id int(10) unsigned -",
+                "id int(10) unsigned - not-null counts referenced",
                 "my note varchar(20) latin1",
-                "state enum('a','b''c') utf8mb4",
-                "total decimal(12,2) -",
-                "name text gbk"
+                "state enum('a','b''c') utf8mb4 not-null",
+                "total decimal(12,2) - generated",
+                "name text gbk",
+                "period int - referenced",
+                "odd  -"
             ]
         );
-    }
-
-    proptest! {
-        #[test]
-        fn no_text_panics(text in "[a-c(),'`. ]{0,30}( first| after a| on delete cascade)?") {
-            let words = words(&text);
-            let changes = [added(&words), dropped(&words), replaced(&words, true), replaced(&words, false), renamed(&words), converted(&words)];
-            let known = TableDefinition { columns: vec![DeclaredColumn { name: "a".into(), ..DeclaredColumn::default() }], ..TableDefinition::default() };
-            for changes in changes.into_iter().flatten() {
-                let _ = known.changed(&changes);
-            }
-            let _ = (table(&words), cascades(&words));
-        }
     }
 }

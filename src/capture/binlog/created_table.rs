@@ -3,8 +3,8 @@
 //!
 //! Invariant: a table whose rows can change without the log showing it is recognised, whatever rights the user has.
 
-use super::column_definition::{TableDefinition, cascades, parts, within};
-use super::statement::Word;
+use super::column_definition::{TableDefinition, cascades, referenced};
+use super::statement::{Word, parts, within};
 use crate::capture::rows::column_conversion::DeclaredColumn;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +34,13 @@ pub fn describe(columns: Vec<DeclaredColumn>, charset: Option<String>, text: &[W
         let opens = |pair: &&[Word]| matches!(pair[0], Word::Sign('(' | ',')) && pair[1] == Word::Sign('(');
         part.windows(2).filter(opens).count()
     };
-    let expressions: usize = parts.iter().filter(is_index).map(expressions).sum();
+    // MariaDB keeps the hash of a unique key that is too long for an index in a hidden column.
+    let is_hashed = |part: &&&[Word]| {
+        keyword(part, 0) == "unique"
+            && part.windows(2).any(|pair| pair[0].keyword() == "using" && pair[1].keyword() == "hash")
+    };
+    let of_indexes =
+        parts.iter().filter(is_index).map(expressions).sum::<usize>() + parts.iter().filter(is_hashed).count();
     let ends = |part: &&&[Word]| {
         part.windows(2).any(|pair| pair[0].keyword() == "row" && pair[1].keyword() == "end")
             && !matches!(keyword(part, 0).as_str(), "period" | "primary" | "unique" | "key")
@@ -47,12 +53,14 @@ pub fn describe(columns: Vec<DeclaredColumn>, charset: Option<String>, text: &[W
         words[0].keyword() == "with" && words[1].keyword() == "system" && words[2].keyword() == "versioning"
     });
     let (hidden, row_end) = match named_end {
-        _ if !has_history => (expressions, None),
-        Some(end) => (0, Some(end as u16)),
+        _ if !has_history => (of_indexes, None),
+        Some(end) => (of_indexes, Some(end as u16)),
         // Start and end of each row follow the columns.
-        None => (2, Some(columns.len() as u16 + 1)),
+        None => (2 + of_indexes, Some(columns.len() as u16 + 1)),
     };
-    CreatedTable { definition: TableDefinition { columns, charset, hidden: hidden as u16, row_end }, cascades }
+    let mut definition = TableDefinition { columns, charset, hidden: hidden as u16, row_end };
+    definition.refer_to(&referenced(listed, options));
+    CreatedTable { definition, cascades }
 }
 
 #[cfg(test)]
@@ -86,6 +94,7 @@ mod tests {
             hidden("  `ended` int,\n  KEY `k` (`id`),\n  KEY `l` (`id`,(lower(`a`)),(`b` + 1))\n) ENGINE=InnoDB"),
             (2, None)
         );
+        assert_eq!(hidden("  UNIQUE KEY `u` (`note`) USING HASH\n) ENGINE=InnoDB"), (1, None));
         assert_eq!(hidden("  `ended` int DEFAULT (uuid())\n) ENGINE=InnoDB"), (0, None));
         assert_eq!(hidden("  PRIMARY KEY (`id`)\n) ENGINE=InnoDB WITH SYSTEM VERSIONING"), (2, Some(3)));
         let named = "  `ended` timestamp(6) GENERATED ALWAYS AS ROW END INVISIBLE,\n  PERIOD FOR SYSTEM_TIME (`started`, `ended`)\n) \

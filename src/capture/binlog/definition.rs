@@ -1,16 +1,18 @@
-//! Parses logged statements that define tables, such as `alter table`, into what they change. Pure.
+//! Parses logged statements, such as `alter table`, into what they do to tables. Pure.
 //!
-//! Invariant: a statement that may change rows or their layout, and is not understood, counts as one that rewrote the
-//! table's rows. It is never taken for harmless (design I2).
+//! Invariant: a statement is harmless only if it is on a list here. Any other counts as one that rewrote the rows of all
+//! tables that it names (design I2).
 
-use super::column_definition::{self, ColumnChange, TableDefinition};
-use super::statement::Word;
+use super::alteration::{Alteration, NOT_KNOWN, Rewrite};
+use super::column_definition::{self, TableDefinition, is_listed};
+use super::logged_statement::{GARBLED, LoggedStatement};
+use super::statement::{Word, keyword, parts};
 use crate::capture::rows::table_names::TableName;
 
 /// What a statement does to a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TableChange {
-    /// A new table without rows.
+    /// A new table.
     Created {
         name: TableName,
         /// `if not exists`: then the table may be there already.
@@ -19,23 +21,37 @@ pub enum TableChange {
     },
     Dropped(TableName),
     DatabaseDropped(String),
-    /// Its columns changed. The rows did not, apart from values that no longer fit.
+    /// Its columns or constraints changed. The rows did not, apart from what no longer fits.
     Altered {
         name: TableName,
-        changes: Vec<ColumnChange>,
+        alteration: Alteration,
+        misfits: Misfits,
     },
     /// From one name to another, in this order.
     Renamed(Vec<(TableName, TableName)>),
     /// The table's rows changed, or will, and the log does not show how.
     Rewritten {
         name: TableName,
-        how: &'static str,
+        how: Rewrite,
     },
     /// Rows of any table in these databases changed, and the log has the statement in their place.
     LoggedAsText {
         databases: Vec<String>,
         text: String,
     },
+    /// Anything may have happened to the tables that this statement names.
+    Unclear(LoggedStatement),
+}
+
+/// What becomes of rows that do not fit an altered table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Misfits {
+    /// The statement fails, and is not logged.
+    Refused,
+    /// Without a strict `sql_mode`, values are made to fit.
+    Adjusted,
+    /// With `ignore`, rows that break a constraint are deleted, too.
+    Deleted,
 }
 
 /// The columns of a new table.
@@ -44,19 +60,29 @@ pub enum NewColumns {
     Known(TableDefinition),
     /// Those of another table.
     Like(TableName),
+    /// Or it has rows already.
     Unknown,
 }
 
+/// Statements that begin so change no table.
+const HARMLESS: &str = "grant revoke set flush check checksum install uninstall reset purge savepoint release xa";
+/// Nor does it change one to create, alter, rename or drop these. What triggers and routines do is logged by rows, and a
+/// temporary table only hides another of the same name.
+const NO_TABLES: &str = "user role view trigger procedure function aggregate event package server temporary";
+
 /// Reads the words of a statement one after the other.
-struct Words<'a>(&'a [Word]);
+struct Words<'a> {
+    rest: &'a [Word],
+    statement: &'a LoggedStatement,
+}
 
 impl<'a> Words<'a> {
     fn keyword(&self, index: usize) -> &'a str {
-        self.0.get(index).map_or("", Word::keyword)
+        keyword(self.rest, index)
     }
 
     fn skip(&mut self, count: usize) {
-        self.0 = &self.0[count.min(self.0.len())..];
+        self.rest = &self.rest[count.min(self.rest.len())..];
     }
 
     /// Skips these words if they are next.
@@ -68,226 +94,197 @@ impl<'a> Words<'a> {
         is_next
     }
 
+    /// Skips the next word if it is on the list.
+    fn take_any(&mut self, list: &str) -> bool {
+        is_listed(list, self.keyword(0)) && self.take(&[self.keyword(0)])
+    }
+
     fn take_if_exists(&mut self) -> bool {
         self.take(&["if", "exists"]) || self.take(&["if", "not", "exists"])
     }
 
-    /// `table` or `database.table`.
-    fn table(&mut self, database: &str) -> Option<TableName> {
-        let first = self.0.first()?.name()?.to_owned();
+    /// The words after the first such keyword.
+    fn after(&self, wanted: &str) -> Option<Self> {
+        Some(self.at(&self.rest[self.rest.iter().position(|word| word.keyword() == wanted)? + 1..]))
+    }
+
+    fn at(&self, rest: &'a [Word]) -> Self {
+        Self { rest, statement: self.statement }
+    }
+
+    fn name(&mut self) -> Option<String> {
+        let name = self.rest.first()?.name().filter(|name| !name.contains(GARBLED))?.to_owned();
         self.skip(1);
-        if self.0.first() != Some(&Word::Sign('.')) {
-            return Some(TableName::new(database, first));
+        Some(name)
+    }
+
+    /// `table` or `database.table`.
+    fn table(&mut self) -> Option<TableName> {
+        let first = self.name()?;
+        if self.rest.first() != Some(&Word::Sign('.')) {
+            return Some(TableName::new(&self.statement.database, first));
         }
-        let table = self.0.get(1)?.name()?.to_owned();
-        self.skip(2);
-        Some(TableName::new(first, table))
+        self.skip(1);
+        Some(TableName::new(first, self.name()?))
+    }
+
+    fn has_garbled_name(&self) -> bool {
+        self.rest.iter().filter_map(Word::name).any(|name| name.contains(GARBLED))
     }
 }
 
-/// `database` is the one that was in use when the statement ran.
-pub fn changes(text: &str, words: &[Word], database: &str) -> Vec<TableChange> {
-    let mut words = Words(words);
-    match words.keyword(0) {
-        "drop" => dropped(&mut words, database),
-        "truncate" => {
-            words.skip(1);
-            words.take(&["table"]);
-            rewritten(words.table(database), "was truncated")
-        }
-        "create" => created(&mut words, database),
-        "rename" if matches!(words.keyword(1), "table" | "tables") => {
-            words.skip(2);
+pub fn changes(statement: &LoggedStatement) -> Vec<TableChange> {
+    let changes = known_changes(Words { rest: &statement.words, statement });
+    let is_sure = |changes: &Vec<TableChange>| {
+        statement.is_certain || matches!(changes.as_slice(), [] | [TableChange::LoggedAsText { .. }])
+    };
+    changes.filter(is_sure).unwrap_or_else(|| vec![TableChange::Unclear(statement.clone())])
+}
+
+/// `None`: the statement is not understood.
+fn known_changes(mut words: Words<'_>) -> Option<Vec<TableChange>> {
+    let (verb, all) = (words.keyword(0), words.rest);
+    words.skip(1);
+    let replaces = verb == "create" && words.take(&["or", "replace"]);
+    match verb {
+        _ if all.is_empty() || is_listed(HARMLESS, verb) => Some(Vec::new()),
+        "analyze" if words.take_any("table tables local no_write_to_binlog") => Some(Vec::new()),
+        "create" | "alter" | "rename" | "drop" if is_no_table(&words) => Some(Vec::new()),
+        "create" | "alter" | "drop" if words.take_any("database schema") => {
             words.take_if_exists();
-            renamed(words.0, database)
+            Some(if replaces || verb == "drop" {
+                vec![TableChange::DatabaseDropped(words.name()?)]
+            } else {
+                Vec::new()
+            })
         }
-        "alter" => altered(&mut words, database),
+        "create" if words.take(&["table"]) => created(words, replaces),
+        "create" => indexed(words),
+        "alter" => altered(words),
+        "rename" if words.take_any("table tables") => renamed(words),
+        "drop" if words.take(&["index"]) => Some(vec![rebuilt(words.after("on")?.table()?, Alteration::default())]),
+        "optimize" => {
+            while words.take_any("local no_write_to_binlog") {}
+            words.take_any("table tables");
+            let table = |part| Some(rebuilt(words.at(part).table()?, Alteration::default()));
+            parts(words.rest).into_iter().map(table).collect()
+        }
+        "drop" if words.take_any("table tables") => {
+            words.take_if_exists();
+            parts(words.rest).into_iter().map(|part| words.at(part).table().map(TableChange::Dropped)).collect()
+        }
+        "truncate" => {
+            words.take(&["table"]);
+            Some(vec![TableChange::Rewritten { name: words.table()?, how: "was truncated" }])
+        }
         // A server empties its tables in memory so after a restart.
-        "delete" if words.keyword(1) == "from" && words.0.len() <= 5 => {
-            words.skip(2);
-            rewritten(words.table(database), "was emptied")
+        "delete" if all.len() <= 5 && words.take(&["from"]) => {
+            Some(vec![TableChange::Rewritten { name: words.table()?, how: "was emptied" }])
         }
-        "insert" | "update" | "delete" | "replace" | "load" | "with" | "select" | "do" | "call" | "set" => {
-            logged_as_text(text, &words, database)
+        // These are logged as text only if they changed rows: `select` by a function, MariaDB's `analyze` by what follows it.
+        "insert" | "update" | "delete" | "replace" | "load" | "with" | "select" | "do" | "call" | "analyze" => {
+            let qualifiers = all.windows(2).filter(|pair| pair[1] == Word::Sign('.')).filter_map(|pair| pair[0].name());
+            let databases = qualifiers.chain([words.statement.database.as_str()]).map(str::to_owned).collect();
+            Some(vec![TableChange::LoggedAsText { databases, text: words.statement.shown() }])
         }
-        _ => Vec::new(),
+        _ => None,
     }
 }
 
-fn rewritten(name: Option<TableName>, how: &'static str) -> Vec<TableChange> {
-    name.map(|name| TableChange::Rewritten { name, how }).into_iter().collect()
+/// `words` follow the statement's verb.
+fn is_no_table(words: &Words<'_>) -> bool {
+    // Only views and stored programs begin so.
+    is_listed(NO_TABLES, words.keyword(0)) || is_listed("algorithm definer sql", words.keyword(0))
 }
 
-/// Of the statements that are logged as text, all but `set` changed rows: also `select`, if it calls a function.
-fn logged_as_text(text: &str, words: &Words<'_>, database: &str) -> Vec<TableChange> {
-    if words.keyword(0) == "set" {
-        return Vec::new();
-    }
-    let qualifiers = words.0.windows(2).filter(|pair| pair[1] == Word::Sign('.')).filter_map(|pair| pair[0].name());
-    let mut databases: Vec<String> = qualifiers.map(str::to_owned).collect();
-    databases.push(database.to_owned());
-    vec![TableChange::LoggedAsText { databases, text: text.chars().take(300).collect() }]
-}
-
-fn dropped(words: &mut Words<'_>, database: &str) -> Vec<TableChange> {
-    words.skip(1);
-    if words.take(&["database"]) || words.take(&["schema"]) {
-        words.take_if_exists();
-        let name = words.0.first().and_then(Word::name);
-        return name.map(|name| TableChange::DatabaseDropped(name.to_owned())).into_iter().collect();
-    }
-    // A temporary table hides another one of the same name, and changes nothing of it.
-    if !words.take(&["table"]) && !words.take(&["tables"]) {
-        return Vec::new();
-    }
-    words.take_if_exists();
-    let mut dropped = Vec::new();
-    while let Some(name) = words.table(database) {
-        dropped.push(TableChange::Dropped(name));
-        if words.0.first() != Some(&Word::Sign(',')) {
-            break;
-        }
-        words.skip(1);
-    }
-    dropped
-}
-
-fn created(words: &mut Words<'_>, database: &str) -> Vec<TableChange> {
-    words.skip(1);
-    let replaces = words.take(&["or", "replace"]);
-    if !words.take(&["table"]) {
-        return Vec::new();
-    }
+fn created(mut words: Words<'_>, replaces: bool) -> Option<Vec<TableChange>> {
     let is_conditional = words.take_if_exists();
-    let Some(name) = words.table(database) else { return Vec::new() };
-    let body = words.0.strip_prefix(&[Word::Sign('(')]).unwrap_or(words.0);
-    let columns = if body.first().is_some_and(|word| word.keyword() == "like") {
-        Words(&body[1..]).table(database).map_or(NewColumns::Unknown, NewColumns::Like)
+    let name = words.table()?;
+    let mut body = words.at(words.rest.strip_prefix(&[Word::Sign('(')]).unwrap_or(words.rest));
+    let columns = if words.has_garbled_name() {
+        None
+    } else if body.take(&["like"]) {
+        body.table().map(NewColumns::Like)
     } else {
-        column_definition::table(words.0).map_or(NewColumns::Unknown, NewColumns::Known)
+        column_definition::table(words.rest, words.statement.has_usual_types).map(NewColumns::Known)
     };
     let dropped = replaces.then(|| TableChange::Dropped(name.clone()));
-    dropped.into_iter().chain([TableChange::Created { name, is_conditional, columns }]).collect()
+    let created = TableChange::Created { name, is_conditional, columns: columns.unwrap_or(NewColumns::Unknown) };
+    Some(dropped.into_iter().chain([created]).collect())
 }
 
-fn renamed(words: &[Word], database: &str) -> Vec<TableChange> {
-    let pair = |part: &[Word]| {
-        let mut words = Words(part);
-        let from = words.table(database)?;
-        // MariaDB: `rename table a wait 5 to b`.
-        let to = words.0.iter().position(|word| word.keyword() == "to")?;
-        words.skip(to + 1);
-        Some((from, words.table(database)?))
-    };
-    let pairs: Vec<_> = column_definition::parts(words).into_iter().filter_map(pair).collect();
-    if pairs.is_empty() { Vec::new() } else { vec![TableChange::Renamed(pairs)] }
-}
-
-fn altered(words: &mut Words<'_>, database: &str) -> Vec<TableChange> {
-    words.skip(1);
-    while words.take(&["online"]) || words.take(&["offline"]) || words.take(&["ignore"]) {}
-    if !words.take(&["table"]) {
-        return Vec::new();
+/// `create [unique] index i on table (…)`
+fn indexed(mut words: Words<'_>) -> Option<Vec<TableChange>> {
+    let is_unique = words.take(&["unique"]);
+    words.take_any("fulltext spatial vector");
+    let mut words = words.take(&["index"]).then(|| words.after("on"))??;
+    let (name, mut alteration) = (words.table()?, Alteration::default());
+    if is_unique {
+        alteration.constrain(words.rest);
     }
+    Some(vec![rebuilt(name, alteration)])
+}
+
+/// For statements that servers carry out as an `alter table` without a change of columns.
+fn rebuilt(name: TableName, alteration: Alteration) -> TableChange {
+    TableChange::Altered { name, alteration, misfits: Misfits::Refused }
+}
+
+fn renamed(mut words: Words<'_>) -> Option<Vec<TableChange>> {
     words.take_if_exists();
-    let Some(name) = words.table(database) else { return Vec::new() };
+    let pair = |part| {
+        let mut words = words.at(part);
+        // MariaDB: `rename table a wait 5 to b`.
+        Some((words.table()?, words.after("to")?.table()?))
+    };
+    Some(vec![TableChange::Renamed(parts(words.rest).into_iter().map(pair).collect::<Option<_>>()?)])
+}
+
+fn altered(mut words: Words<'_>) -> Option<Vec<TableChange>> {
+    let mut misfits = if words.statement.is_strict { Misfits::Refused } else { Misfits::Adjusted };
+    while words.keyword(0) != "table" {
+        if words.take(&["ignore"]) {
+            misfits = Misfits::Deleted;
+        } else if !words.take_any("online offline") {
+            return None;
+        }
+    }
+    words.skip(1);
+    words.take_if_exists();
+    let name = words.table()?;
     if words.take(&["wait"]) {
         words.skip(1);
     }
     words.take(&["nowait"]);
-    let (mut changes, mut columns) = (Vec::new(), Vec::new());
-    for part in column_definition::parts(words.0) {
-        match operation(part, database) {
-            Operation::Harmless => {}
-            Operation::Columns(changed) => columns.extend(changed),
-            Operation::Rewrites(how) => changes.push(TableChange::Rewritten { name: name.clone(), how }),
-            Operation::Exchanges(other) => {
-                let how = "exchanged a partition with another table";
-                let both = other.into_iter().chain([name.clone()]);
-                changes.extend(both.map(|name| TableChange::Rewritten { name, how }));
-            }
-            Operation::Renames(to) => changes.push(TableChange::Renamed(vec![(name.clone(), to)])),
-        }
-    }
-    if !columns.is_empty() {
-        changes.insert(0, TableChange::Altered { name, changes: columns });
-    }
-    changes
-}
-
-/// One of the operations of an `alter table`.
-enum Operation {
-    Harmless,
-    Columns(Vec<ColumnChange>),
-    Rewrites(&'static str),
-    Exchanges(Option<TableName>),
-    Renames(TableName),
-}
-
-/// Words after `add` and `drop` that are no column.
-const NO_COLUMNS: [&str; 13] = [
-    "index",
-    "key",
-    "unique",
-    "primary",
-    "fulltext",
-    "spatial",
-    "vector",
-    "constraint",
-    "foreign",
-    "check",
-    "period",
-    "partition",
-    "clustering",
-];
-
-fn operation(part: &[Word], database: &str) -> Operation {
-    let mut words = Words(part);
-    let (first, second) = (words.keyword(0), words.keyword(1));
-    let columns = |changes: Option<Vec<ColumnChange>>| match changes {
-        Some(changes) => Operation::Columns(changes),
-        None => Operation::Rewrites("was altered in a way that is not understood"),
+    let parsed = match words.has_garbled_name() {
+        true => Err(NOT_KNOWN),
+        false => Alteration::parse(words.rest, words.statement.has_usual_types),
     };
-    match first {
-        "add" | "drop" if second == "system" => Operation::Rewrites("was given, or lost, a history of its rows"),
-        "drop" | "truncate" | "discard" | "import" if second == "partition" => Operation::Rewrites("lost a partition"),
-        "discard" | "import" => Operation::Rewrites("got another tablespace"),
-        "exchange" => {
-            let table = words.0.iter().position(|word| word.keyword() == "table");
-            words.skip(table.map_or(usize::MAX, |at| at + 1));
-            Operation::Exchanges(words.table(database))
-        }
-        "add" if column_definition::cascades(part) => {
-            Operation::Rewrites("has a foreign key now whose cascading changes are not logged")
-        }
-        "add" | "drop" if NO_COLUMNS.contains(&second) => Operation::Harmless,
-        "add" => columns(column_definition::added(&part[1..])),
-        "drop" => columns(column_definition::dropped(&part[1..])),
-        "change" => columns(column_definition::replaced(&part[1..], true)),
-        "modify" => columns(column_definition::replaced(&part[1..], false)),
-        "rename" if second == "column" => columns(column_definition::renamed(&part[2..])),
-        "rename" if matches!(second, "index" | "key") => Operation::Harmless,
-        "rename" => {
-            words.skip(1);
-            if !words.take(&["to"]) && !words.take(&["as"]) && words.0.first() == Some(&Word::Sign('=')) {
-                words.skip(1);
-            }
-            words.table(database).map_or(Operation::Harmless, Operation::Renames)
-        }
-        "convert" => columns(column_definition::converted(part)),
-        // What is left changes neither rows nor columns: keys, partitions without their rows, options of the table.
-        "alter" | "order" | "force" | "enable" | "disable" | "with" | "without" | "remove" | "coalesce"
-        | "reorganize" | "rebuild" | "optimize" | "analyze" | "repair" | "check" | "partition" | "algorithm"
-        | "lock" | "default" | "character" | "charset" | "collate" | "comment" | "engine" | "row_format"
-        | "auto_increment" | "union" | "tablespace" | "validate" | "secondary_load" | "secondary_unload" => {
-            Operation::Harmless
-        }
-        _ if words.0.get(1) == Some(&Word::Sign('=')) || matches!(words.0.get(1), Some(Word::Value(_))) => {
-            Operation::Harmless
-        }
-        "" => Operation::Harmless,
-        _ => Operation::Rewrites("was altered in a way that is not understood"),
+    let mut changes = vec![match parsed {
+        Ok(alteration) => TableChange::Altered { name: name.clone(), alteration, misfits },
+        Err(how) => TableChange::Rewritten { name: name.clone(), how },
+    }];
+    for clause in parts(words.rest) {
+        changes.extend(other_table(words.at(clause), &name)?);
     }
+    Some(changes)
+}
+
+/// What a clause of `alter table` does to a table of another name.
+fn other_table(mut words: Words<'_>, altered: &TableName) -> Option<Option<TableChange>> {
+    if !is_listed("column index key", words.keyword(1)) && words.take(&["rename"]) {
+        if !words.take_any("to as") && words.rest.first() == Some(&Word::Sign('=')) {
+            words.skip(1);
+        }
+        return Some(Some(TableChange::Renamed(vec![(altered.clone(), words.table()?)])));
+    }
+    let Some(mut other) = words.after("table") else { return Some(None) };
+    let name = other.table()?;
+    Some(Some(match (words.keyword(0), words.keyword(1)) {
+        ("convert", "partition") => TableChange::Created { name, is_conditional: false, columns: NewColumns::Unknown },
+        ("convert", "table") => TableChange::Dropped(name),
+        _ => TableChange::Rewritten { name, how: "exchanged its rows with a partition of another table" },
+    }))
 }
 
 #[cfg(test)]

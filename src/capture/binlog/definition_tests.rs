@@ -1,8 +1,12 @@
 use super::*;
-use crate::capture::binlog::statement::words;
+use crate::capture::binlog::alteration::{ColumnChange, ColumnEdit};
+use crate::capture::binlog::altered_table::AlteredTable;
+use crate::capture::binlog::column_definition::ColumnClause;
+use crate::capture::rows::column_conversion::DeclaredColumn;
+use proptest::prelude::*;
 
 fn of(text: &str) -> Vec<TableChange> {
-    changes(text, &words(text), "shop")
+    changes(&LoggedStatement::usual(text))
 }
 
 fn orders() -> TableName {
@@ -12,8 +16,6 @@ fn orders() -> TableName {
 #[test]
 fn statements_that_define_no_table_change_nothing() {
     for text in [
-        "create index i on orders (at)",
-        "drop index i on orders",
         "drop temporary table orders",
         "drop trigger tr",
         "drop view v",
@@ -23,7 +25,6 @@ fn statements_that_define_no_table_change_nothing() {
         "alter database shop character set utf8mb4",
         "alter view v as select 1",
         "analyze table orders",
-        "optimize table orders",
         "grant select on shop.orders to a",
         "flush tables",
         "set password for a@b = 'c'",
@@ -34,7 +35,7 @@ fn statements_that_define_no_table_change_nothing() {
 }
 
 #[test]
-fn what_changes_neither_rows_nor_columns_is_harmless() {
+fn keys_partitions_and_options_change_no_column() {
     for operation in [
         "add index i (at)",
         "add unique key i (at), algorithm=inplace, lock=none",
@@ -70,7 +71,9 @@ fn what_changes_neither_rows_nor_columns_is_harmless() {
         "remove partitioning",
         "reorganize partition p3 into (partition a values less than (1), partition b values less than (2))",
         "coalesce partition 2",
-        "rebuild partition p2",
+        "rebuild partition p2, p1",
+        "reorganize partition a, b into (partition c values less than (2))",
+        "order by a desc, b",
         "optimize partition p2",
         "algorithm=instant",
         "key_block_size=8",
@@ -81,7 +84,10 @@ fn what_changes_neither_rows_nor_columns_is_harmless() {
         for start in
             ["alter table orders", "ALTER ONLINE TABLE `shop`.`orders` WAIT 5", "alter ignore table if exists orders"]
         {
-            assert_eq!(of(&format!("{start} {operation}")), [], "{operation}");
+            let found = of(&format!("{start} {operation}"));
+            let is_it =
+                matches!(&found[..], [TableChange::Altered { alteration, .. }] if alteration.columns.is_empty());
+            assert!(is_it, "{operation}: {found:?}");
         }
     }
 }
@@ -89,15 +95,15 @@ fn what_changes_neither_rows_nor_columns_is_harmless() {
 #[test]
 fn changed_columns_are_listed_in_order() {
     let columns = |operations: &str| match of(&format!("alter table orders {operations}")).as_slice() {
-        [TableChange::Altered { name, changes }] if *name == orders() => {
-            let shown = |change: &ColumnChange| match change {
-                ColumnChange::Added(column, place) => format!("+{} {} {place:?}", column.name, column.sql_type),
-                ColumnChange::Dropped(name) => format!("-{name}"),
-                ColumnChange::Renamed { from, to } => format!("{from}>{to}"),
-                ColumnChange::Replaced { name, by, place } => format!("{name}={} {} {place:?}", by.name, by.sql_type),
-                ColumnChange::Converted(charset) => format!("*{}", charset.as_deref().unwrap_or("?")),
+        [TableChange::Altered { name, alteration, .. }] if *name == orders() => {
+            let defined = |it: &ColumnClause| format!("{} {} {:?}", it.column.name, it.column.sql_type, it.place);
+            let shown = |change: &ColumnChange| match &change.edit {
+                ColumnEdit::Added(clause) => format!("+{}", defined(clause)),
+                ColumnEdit::Dropped(name) => format!("-{name}"),
+                ColumnEdit::Renamed { from, to } => format!("{from}>{to}"),
+                ColumnEdit::Replaced(name, clause) => format!("{name}={}", defined(clause)),
             };
-            changes.iter().map(shown).collect::<Vec<_>>().join("; ")
+            alteration.columns.iter().map(shown).collect::<Vec<_>>().join("; ")
         }
         other => panic!("{operations}: {other:?}"),
     };
@@ -111,7 +117,8 @@ fn changed_columns_are_listed_in_order() {
         ("rename column note to remark", "note>remark"),
         ("change column note remark varchar(20) after at", "note=remark varchar(20) After(\"at\")"),
         ("modify status enum('a','it''s') not null", "status=status enum('a','it''s') Unchanged"),
-        ("convert to character set utf8mb4 collate utf8mb4_unicode_ci", "*utf8mb4"),
+        ("add period int after first, drop vector remove partitioning", "+period int After(\"first\"); -vector"),
+        ("add a char varying(3) first partition by key (id)", "+a varchar(3) First"),
     ] {
         assert_eq!(columns(operations), expected, "{operations}");
     }
@@ -131,6 +138,13 @@ fn what_rewrites_rows_unseen_is_never_taken_for_harmless() {
         "alter table orders add constraint c foreign key (id) references b (id) on delete cascade",
         "alter table orders add column b int references buyers (id) on delete set null",
         "alter table orders frobnicate everything",
+        "alter table orders frobnicate = 1",
+        "alter table orders comment 'a' engine = blackhole",
+        "alter table orders partition by hash (id) (partition a engine myisam)",
+        "alter table orders repair partition p0",
+        "alter table orders reorganize partition a into (partition b values in (1))",
+        "alter table orders add period for p (a, b)",
+        "alter table orders modify a int with system versioning",
         "delete from orders",
         "DELETE FROM `shop`.`orders`",
     ] {
@@ -170,14 +184,12 @@ fn tables_are_made_dropped_and_renamed_by_their_whole_names() {
         of("RENAME TABLE shop.orders TO shop._orders_del, _orders_gho TO orders"),
         [TableChange::Renamed(vec![(orders(), name("shop", "_orders_del")), (name("shop", "_orders_gho"), orders())])]
     );
-    assert_eq!(
-        of("alter table orders rename to old.orders"),
-        [TableChange::Renamed(vec![(orders(), name("old", "orders"))])]
-    );
-    assert_eq!(
-        of("alter table orders rename as x, add index (a)"),
-        [TableChange::Renamed(vec![(orders(), name("shop", "x"))])]
-    );
+    assert_eq!(of("create or replace database shop"), [TableChange::DatabaseDropped("shop".into())]);
+    for (clauses, to) in
+        [("rename to old.orders", name("old", "orders")), ("rename as x, add index (a)", name("shop", "x"))]
+    {
+        assert_eq!(of(&format!("alter table orders {clauses}"))[1..], [TableChange::Renamed(vec![(orders(), to)])]);
+    }
     let columns = |text: &str| match of(text).pop() {
         Some(TableChange::Created { columns, .. }) => columns,
         other => panic!("{text}: {other:?}"),
@@ -188,4 +200,19 @@ fn tables_are_made_dropped_and_renamed_by_their_whole_names() {
     assert_eq!(columns("create table a (id int) select 1 as b"), NewColumns::Unknown);
     assert!(matches!(columns("create table a (id int primary key)"), NewColumns::Known(_)));
     assert_eq!(of("create or replace table orders (id int)")[0], TableChange::Dropped(orders()));
+}
+
+proptest! {
+    #[test]
+    fn no_statement_panics(
+        text in "(alter table a |create table a |rename table |create |drop table )\
+            ((add|drop|change|modify|rename|column|if|not|exists|convert|to|partition|table|first|after|int|a|b|[(),'`.=]) ){0,9}"
+    ) {
+        let known = TableDefinition::from(vec![DeclaredColumn { name: "a".into(), ..DeclaredColumn::default() }]);
+        for change in of(&text) {
+            if let TableChange::Altered { alteration, .. } = change {
+                let _ = AlteredTable::new(&known, &alteration);
+            }
+        }
+    }
 }

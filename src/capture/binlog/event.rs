@@ -70,8 +70,25 @@ pub struct BinlogEvent<'a> {
 }
 
 impl BinlogEvent<'_> {
+    /// Is it known to say nothing about rows, or does it say so itself?
     pub fn is_ignorable(&self) -> bool {
         self.flags & IGNORABLE != 0
+            || matches!(
+                self.kind,
+                kind::STOP
+                    | kind::INTVAR
+                    | kind::RAND
+                    | kind::USER_VAR
+                    | kind::FORMAT_DESCRIPTION
+                    | kind::ROWS_QUERY
+                    | kind::PREVIOUS_GTIDS
+                    | kind::TRANSACTION_CONTEXT
+                    | kind::VIEW_CHANGE
+                    | kind::MARIA_ANNOTATE_ROWS
+                    | kind::MARIA_CHECKPOINT
+                    | kind::MARIA_GTID_LIST
+                    | kind::MARIA_START_ENCRYPTION
+            )
     }
 
     /// The event's size within a compressed payload, which has no checksums.
@@ -159,7 +176,12 @@ pub fn rotate(body: &[u8]) -> Result<Rotate<'_>, Truncated> {
 pub struct StatementEvent<'a> {
     /// The database in use.
     pub database: &'a [u8],
+    /// In the client's character set.
     pub text: &'a [u8],
+    /// The settings of the client's session.
+    pub variables: &'a [u8],
+    /// It is logged all the same if it has changed something.
+    pub has_failed: bool,
 }
 
 pub fn query(body: &[u8]) -> Result<StatementEvent<'_>, Truncated> {
@@ -167,13 +189,12 @@ pub fn query(body: &[u8]) -> Result<StatementEvent<'_>, Truncated> {
     // Thread id and duration.
     input.take(8)?;
     let database = usize::from(input.u8()?);
-    // Error code.
-    input.take(2)?;
-    let variables = input.uint(2)? as usize;
-    input.take(variables)?;
+    let has_failed = input.uint(2)? != 0;
+    let length = input.uint(2)? as usize;
+    let variables = input.take(length)?;
     let database = input.take(database)?;
     input.take(1)?;
-    Ok(StatementEvent { database, text: input.0 })
+    Ok(StatementEvent { database, text: input.0, variables, has_failed })
 }
 
 /// MariaDB's GTID event precedes each transaction. Is this one an XA transaction that is only prepared?

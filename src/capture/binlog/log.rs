@@ -6,10 +6,12 @@
 
 use super::event::{self, BinlogEvent, kind};
 use super::gtid::{self, Gtid, GtidSet};
+use super::logged_statement::LoggedStatement;
 use super::payload::Payload;
 use super::position::{BinlogPosition, LogName, UNCOMMITTED, without_time};
 use super::prepared_transactions::{PreparedTransactions, RestartPoint};
 use super::rotation::rotated;
+use super::server_version::ServerVersion;
 use super::statement::{self, TransactionControl};
 use super::transaction_state::TransactionState;
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
@@ -44,6 +46,8 @@ pub struct LogStart {
 pub struct LogReader {
     start: LogStart,
     mapping: TableMapping,
+    /// Of the file that is being read.
+    server: ServerVersion,
     place: BinlogPosition,
     /// The start of the open transaction. Reading can resume here.
     transaction_start: BinlogPosition,
@@ -62,8 +66,10 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    pub fn new(start: LogStart, mapping: TableMapping) -> Self {
+    pub fn new(start: LogStart, mut mapping: TableMapping) -> Self {
+        mapping.set_can_read_again(start.can_refresh);
         Self {
+            server: ServerVersion::default(),
             place: start.place,
             transaction_start: start.place,
             size_before: BufferSize::default(),
@@ -132,7 +138,7 @@ impl LogReader {
             return self.cut_restart.clone();
         }
         let here = || RestartPoint { place: self.transaction_start, gtids: self.start.gtids.clone() };
-        self.prepared.oldest().cloned().unwrap_or_else(here)
+        self.prepared.oldest(self.transaction_start).cloned().unwrap_or_else(here)
     }
 
     /// Can servers be compared by their transactions?
@@ -207,6 +213,9 @@ impl LogReader {
     pub fn read(&mut self, event: &BinlogEvent<'_>) -> Result<(), BlockingError> {
         if let Some(payload) = self.payload {
             return self.read_packed(event, payload).map_err(|error| self.decided(error).at(payload.start));
+        }
+        if event.kind == kind::FORMAT_DESCRIPTION {
+            self.server = ServerVersion::of(event.body);
         }
         match event.kind {
             kind::HEARTBEAT | kind::HEARTBEAT_V2 => return Ok(()),
@@ -361,7 +370,8 @@ impl LogReader {
             }
             kind::MARIA_ROWS_COMPRESSED_FIRST..=kind::MARIA_ROWS_COMPRESSED_LAST => {
                 self.transaction.in_statement &= !event::ends_statement(event.body);
-                self.mapping.refuse_rows(event, "compressed rows; set log_bin_compress=OFF")?;
+                let refused = self.mapping.refuse_rows(event, "compressed rows; set log_bin_compress=OFF");
+                refused.or_else(|error| self.postpone(error, start))?;
             }
             kind::MARIA_QUERY_COMPRESSED => {
                 return Err(BlockingError::unreadable(
@@ -377,25 +387,15 @@ impl LogReader {
             kind::INCIDENT => {
                 self.check_loss(start, "the server says that its log lacks changes (an incident event)")?;
             }
-            kind::STOP
-            | kind::INTVAR
-            | kind::RAND
-            | kind::USER_VAR
-            | kind::FORMAT_DESCRIPTION
-            | kind::ROWS_QUERY
-            | kind::PREVIOUS_GTIDS
-            | kind::TRANSACTION_CONTEXT
-            | kind::VIEW_CHANGE
-            | kind::MARIA_ANNOTATE_ROWS
-            | kind::MARIA_CHECKPOINT
-            | kind::MARIA_GTID_LIST
-            | kind::MARIA_START_ENCRYPTION => {}
             _ => match event::action(event.kind) {
                 Some(action) => {
                     self.transaction.in_statement &= !event::ends_statement(event.body);
                     let place = if self.transaction.is_xa { UNCOMMITTED } else { unit };
                     let unit = RowCounter { place, rows, floor: self.start.floor };
-                    self.transaction.has_rows |= self.mapping.add_rows(event, action, unit)?;
+                    match self.mapping.add_rows(event, action, unit) {
+                        Ok(has_rows) => self.transaction.has_rows |= has_rows,
+                        Err(error) => self.postpone(error, start)?,
+                    }
                     if self.transaction.is_xa && self.open_transaction_size().bytes > MOST_PREPARED_BYTES {
                         return Err(self.mapping.all_changed("an XA transaction is too large to wait for its commit"));
                     }
@@ -410,7 +410,15 @@ impl LogReader {
         Ok(())
     }
 
+    /// Rows of an XA transaction are read even before their table's snapshot. To read the table again for an error there would
+    /// lead to the same rows, for ever.
+    fn postpone(&mut self, error: BlockingError, start: BinlogPosition) -> Result<(), BlockingError> {
+        let can_wait = self.transaction.is_xa && self.mapping.is_outdated(&error, start.position());
+        can_wait.then(|| self.prepared.postpone(&error)).ok_or(error)
+    }
+
     fn begin_transaction(&mut self, start: BinlogPosition, is_xa: bool) {
+        self.prepared.begin();
         // Complete the previous transaction, however it ended: every GTID counts when servers are compared.
         self.record_gtid();
         self.mapping.limit_table_maps();
@@ -427,11 +435,18 @@ impl LogReader {
                 self.mapping.add_taken(rows, place, self.start.floor);
             } else {
                 let start = RestartPoint { place: self.transaction_start, gtids: self.start.gtids.clone() };
-                self.prepared.add(prepared.name, start, rows);
+                self.prepared.add(prepared.name, start, rows, self.must_know_all_prepared());
             }
         }
         self.transaction.end();
         Ok(())
+    }
+
+    /// May a transaction that was prepared before this reader began have changed captured rows? A snapshot waits for such
+    /// transactions, but only the locks of later versions of MySQL prove that it has missed none. Without a snapshot, their
+    /// rows are among those that never count.
+    fn must_know_all_prepared(&self) -> bool {
+        self.start.can_refresh && !self.server.locks_for_prepared()
     }
 
     /// Rows of any captured table may have changed, and the log does not show how.
@@ -451,10 +466,10 @@ impl LogReader {
 
     fn query(&mut self, event: &BinlogEvent<'_>, start: BinlogPosition) -> Result<(), BlockingError> {
         let query = event::query(event.body).map_err(|short| damaged(event.kind, short))?;
-        let (text, database) = (String::from_utf8_lossy(query.text), String::from_utf8_lossy(query.database));
-        let words = statement::words(&text);
-        let words = statement::without_settings(&words);
-        let control = statement::transaction_control(words);
+        let logged = LoggedStatement::read(&query, self.server.is_maria);
+        let control = statement::transaction_control(&logged.words);
+        // Reading may have begun further back for a prepared transaction. The definitions have that part of the log already.
+        let is_new = start.position() >= without_time(self.start.floor);
         match control {
             TransactionControl::Begin if self.transaction.in_transaction => {}
             TransactionControl::Begin => self.begin_transaction(start, false),
@@ -471,15 +486,20 @@ impl LogReader {
             }
             TransactionControl::BeginXa => self.transaction.is_xa = true,
             TransactionControl::EndXa { is_committed } => {
-                let found = self.prepared.take(&statement::xa_name(words));
-                if let Some(rows) = found.filter(|_| is_committed) {
-                    self.mapping.add_taken(rows, start, self.start.floor);
+                let matters =
+                    |error: &BlockingError| is_committed && !self.mapping.is_outdated(error, start.position());
+                match self.prepared.take(&statement::xa_name(&logged.words), matters)? {
+                    Some(rows) if is_committed => self.mapping.add_taken(rows, start, self.start.floor),
+                    None if is_committed && is_new && self.must_know_all_prepared() => {
+                        self.check_loss(start, "an XA transaction is committed whose changes were not read")?;
+                    }
+                    _ => {}
                 }
                 self.transaction.end();
             }
             TransactionControl::Within | TransactionControl::Standalone => {
-                if start.position() > self.start.skip_to {
-                    self.mapping.apply_statement(&text, words, &database, start.position())?;
+                if is_new && start.position() > self.start.skip_to {
+                    self.mapping.apply_statement(&logged, start.position())?;
                 }
                 if control == TransactionControl::Standalone {
                     self.transaction.end();

@@ -43,8 +43,12 @@ fn log() -> LogReader {
 
 /// The table's rows before `since` are in a snapshot.
 fn log_since(since: Position) -> LogReader {
-    let column =
-        |(name, sql_type): (&str, &str)| DeclaredColumn { name: name.into(), sql_type: sql_type.into(), charset: None };
+    let column = |(name, sql_type): (&str, &str)| DeclaredColumn {
+        name: name.into(),
+        sql_type: sql_type.into(),
+        charset: None,
+        rules: None,
+    };
     let declared = [("id", "int(11)"), ("at", "timestamp")].map(column).to_vec();
     let name = TableName::new("shop", "orders");
     let mapping = Arc::new(ColumnMapping::new(&table(), &name, declared.into()).expect("it fits"));
@@ -377,6 +381,15 @@ fn read_xa(log: &mut LogReader, server: &mut Server, (name, is_committed): (u8, 
     events.iter().for_each(|(kind, body)| log.read(&server.event(*kind, body)).expect("it is read"));
 }
 
+fn read_xa_of_other_tables(log: &mut LogReader, server: &mut Server) {
+    let events = [
+        (kind::ANONYMOUS_GTID, vec![]),
+        (kind::QUERY, query("XA START X'61',X'',1")),
+        (kind::XA_PREPARE, prepare(0x61, false)),
+    ];
+    events.iter().for_each(|(kind, body)| log.read(&server.event(*kind, body)).expect("it is read"));
+}
+
 fn read_rows(log: &mut LogReader, server: &mut Server, id: i32) {
     let events: [(u8, &[u8]); 4] = [
         (kind::ANONYMOUS_GTID, &[]),
@@ -455,6 +468,67 @@ fn a_transaction_that_was_prepared_before_a_snapshot_counts_if_it_is_committed_a
         end_xa(&mut log, &mut server, "COMMIT");
         read_rows(&mut log, &mut server, 2);
         assert_eq!(ids(&weighed(&mut log)), counted);
+    }
+}
+
+#[test]
+fn the_commit_of_a_transaction_that_was_never_seen_makes_tables_be_read_again_if_it_can_matter() {
+    let commit = |mut log: LogReader, version: &str| {
+        let mut server = Server::new();
+        let description = format!("\x04\0{version:\0<50}");
+        log.read(&server.event(kind::FORMAT_DESCRIPTION, description.as_bytes())).expect("it is read");
+        end_xa(&mut log, &mut server, "ROLLBACK");
+        log.read(&server.event(kind::QUERY, &query("XA COMMIT X'61',X'',1"))).map_err(|error| error.kind)
+    };
+    for version in ["5.7.22-log", "8.0.12", "10.11.19-MariaDB-log"] {
+        assert_eq!(commit(log(), version), Err(read_again()), "{version}");
+    }
+    assert_eq!(commit(log(), "8.0.15"), Ok(()), "its snapshot has waited for all that matter");
+    assert_eq!(commit(log_since(BinlogPosition::new(4, 4).position()), "5.7.22"), Ok(()), "the snapshot has it");
+}
+
+#[test]
+fn a_prepared_transaction_of_other_tables_is_known_to_the_next_reader_unless_it_is_long_ago() {
+    let (mut log, mut server) = (log(), Server::new());
+    let begin = server.place;
+    read_xa_of_other_tables(&mut log, &mut server);
+    assert_eq!(log.restart().place, begin);
+    server.place.offset += 100 << 20;
+    read_rows(&mut log, &mut server, 1);
+    assert_eq!(log.restart().place, server.place);
+    end_xa(&mut log, &mut server, "COMMIT");
+}
+
+#[test]
+fn prepared_rows_from_before_a_snapshot_that_cannot_be_read_matter_only_if_they_are_committed_after_it() {
+    let events = [
+        (kind::ANONYMOUS_GTID, vec![]),
+        (kind::QUERY, query("XA START X'61',X'',1")),
+        (kind::TABLE_MAP, map(1, "orders")),
+        (kind::WRITE_ROWS, rows(1, false, &[1])[..15].to_vec()),
+        (kind::XA_PREPARE, prepare(0x61, false)),
+        (kind::QUERY, query("XA COMMIT X'61',X'',1")),
+    ];
+    let mut server = Server::new();
+    let ends: Vec<u32> = events.iter().map(|(kind, body)| server.event(*kind, body).end).collect();
+    let fails_at = |snapshot: u32| {
+        let (mut log, mut server) = (log_since(BinlogPosition::new(3, snapshot.into()).position()), Server::new());
+        events.iter().position(|(kind, body)| log.read(&server.event(*kind, body)).is_err())
+    };
+    assert_eq!([4, ends[4], ends[5]].map(fails_at), [Some(3), Some(5), None]);
+}
+
+#[test]
+fn a_statement_that_comes_again_after_a_lost_connection_is_not_applied_twice() {
+    let mut log = log();
+    for _ in 0..2 {
+        let mut server = Server::new();
+        read_xa_of_other_tables(&mut log, &mut server);
+        log.read(&server.event(kind::QUERY, &query("alter table orders add a int"))).expect("it is read");
+        assert_eq!(log.sources().defined()[0].definition.columns.len(), 3);
+        let at = log.complete_position();
+        log.cut(at);
+        log.reread_transaction();
     }
 }
 
@@ -755,7 +829,8 @@ fn gtids_are_recorded_when_their_transaction_is_complete() {
 #[test]
 fn every_gtid_is_recorded_however_the_transaction_ends() {
     for text in ["XA COMMIT X'61',X'',1", "XA ROLLBACK X'61',X'',1", "ROLLBACK", "SET PASSWORD FOR a@b = 'c'"] {
-        let (mut log, mut server) = (log(), Server::new());
+        // The snapshot has the rows of the XA transaction.
+        let (mut log, mut server) = (log_since(BinlogPosition::new(4, 4).position()), Server::new());
         log.read(&server.event(kind::MARIA_GTID, &[&5u64.to_le_bytes()[..], &[0; 5]].concat())).expect("it is read");
         log.read(&server.event(kind::QUERY, &query(text))).expect("it is read");
         assert_eq!(

@@ -2,6 +2,8 @@
 //!
 //! Invariant: what cannot be read is an error that names the place, and is never skipped.
 
+pub mod alteration;
+pub mod altered_table;
 pub mod cell;
 pub mod column_definition;
 pub mod created_table;
@@ -10,11 +12,13 @@ pub mod event;
 pub mod gtid;
 pub mod gtid_lookup;
 pub mod log;
+pub mod logged_statement;
 pub mod payload;
 pub mod position;
 pub mod prepared_transactions;
 pub mod rotation;
 pub mod row;
+pub mod server_version;
 pub mod statement;
 pub mod table_map;
 pub mod transaction_state;

@@ -10,9 +10,9 @@ use super::event::XaName;
 pub enum Word {
     /// Unquoted: in lower case, and as written.
     Plain(String, String),
-    /// In backticks or double quotes.
+    /// A name in backticks, or in double quotes with `ANSI_QUOTES`.
     Quoted(String),
-    /// A number, or a string in single quotes, in which a quote stands twice.
+    /// A number, or a string as servers print it: in single quotes, with each quote and backslash twice.
     Value(String),
     Sign(char),
 }
@@ -34,42 +34,59 @@ impl Word {
         }
     }
 
-    /// The word within a column's type. There a text in double quotes is a string, too.
+    /// The word within a column's type.
     pub fn in_type(&self) -> String {
         match self {
-            Self::Plain(word, _) | Self::Value(word) => word.clone(),
-            Self::Quoted(text) => string(text),
+            Self::Plain(word, _) | Self::Quoted(word) | Self::Value(word) => word.clone(),
             Self::Sign(sign) => sign.to_string(),
         }
     }
 }
 
-fn string(content: &str) -> String {
-    format!("'{}'", content.replace('\'', "''"))
+/// What decides where a statement's words end.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Quoting {
+    /// For MySQL, `/*M! … */` is a comment like any other.
+    pub is_maria: bool,
+    pub has_ansi_quotes: bool,
+    pub has_no_escapes: bool,
 }
 
+/// The words of a text with the usual quoting.
 pub fn words(text: &str) -> Vec<Word> {
+    words_with(text, Quoting::default())
+}
+
+pub fn words_with(text: &str, quoting: Quoting) -> Vec<Word> {
     let mut words = Vec::new();
-    let mut rest = text;
+    let (mut rest, mut is_in_code) = (text, false);
     while let Some(first) = rest.chars().next() {
         rest = match first {
-            _ if first.is_whitespace() => &rest[first.len_utf8()..],
+            _ if is_space(first) => &rest[1..],
             '#' => after(rest, "\n"),
-            '-' if rest.starts_with("--") => after(rest, "\n"),
-            '/' if rest.starts_with("/*!") || rest.starts_with("/*M!") => {
-                rest[2..].trim_start_matches(['M', '!']).trim_start_matches(|c: char| c.is_ascii_digit())
+            '-' if rest.starts_with("--") && rest[2..].chars().next().is_none_or(is_space) => after(rest, "\n"),
+            // A server that skips such code, since it is for other versions, logs it without the `!`.
+            '/' if rest.starts_with("/*!") || quoting.is_maria && rest.starts_with("/*M!") => {
+                is_in_code = true;
+                let code = after(rest, "!");
+                let digits = code.bytes().take(6).take_while(u8::is_ascii_digit).count();
+                if digits >= 5 { &code[digits..] } else { code }
             }
-            '/' if rest.starts_with("/*") => after(rest, "*/"),
-            '*' if rest.starts_with("*/") => &rest[2..],
+            '/' if rest.starts_with("/*") => after(&rest[2..], "*/"),
+            '*' if is_in_code && rest.starts_with("*/") => {
+                is_in_code = false;
+                &rest[2..]
+            }
             '\'' | '"' | '`' => {
-                let (content, end) = quoted(rest, first);
-                words.push(if first == '\'' { Word::Value(string(&content)) } else { Word::Quoted(content) });
+                let is_name = first == '`' || first == '"' && quoting.has_ansi_quotes;
+                let (content, end) = quoted(rest, first, !is_name && !quoting.has_no_escapes);
+                words.push(if is_name { Word::Quoted(content) } else { Word::Value(string(&content)) });
                 end
             }
             _ if is_word(first) => {
                 let end = rest.find(|c: char| !is_word(c)).unwrap_or(rest.len());
                 let word = &rest[..end];
-                words.push(if first.is_ascii_digit() && word.chars().all(|c| c.is_ascii_digit()) {
+                words.push(if word.bytes().all(|byte| byte.is_ascii_digit()) {
                     Word::Value(word.to_owned())
                 } else {
                     Word::Plain(word.to_lowercase(), word.to_owned())
@@ -78,38 +95,100 @@ pub fn words(text: &str) -> Vec<Word> {
             }
             _ => {
                 words.push(Word::Sign(first));
-                &rest[first.len_utf8()..]
+                &rest[1..]
             }
         };
     }
     words
 }
 
-fn is_word(c: char) -> bool {
-    c.is_alphanumeric() || c == '_' || c == '$' || c == '@'
+fn is_space(c: char) -> bool {
+    c == ' ' || c.is_ascii_control()
+}
+
+/// Can it be part of a name without quotes?
+pub fn is_word(c: char) -> bool {
+    !c.is_ascii() || c.is_ascii_alphanumeric() || matches!(c, '_' | '$' | '@')
 }
 
 fn after<'a>(text: &'a str, end: &str) -> &'a str {
     text.split_once(end).map_or("", |(_, rest)| rest)
 }
 
+fn string(content: &str) -> String {
+    format!("'{}'", content.replace('\\', r"\\").replace('\'', "''"))
+}
+
 /// Unescapes a quoted text. Returns its content, and the rest after the closing quote.
-fn quoted(text: &str, quote: char) -> (String, &str) {
+pub fn quoted(text: &str, quote: char, has_escapes: bool) -> (String, &str) {
     let mut content = String::new();
     let mut chars = text.char_indices().skip(1).peekable();
     while let Some((at, c)) = chars.next() {
-        if c == '\\' && quote != '`' {
-            content.extend(chars.next().map(|(_, escaped)| escaped));
+        if c == '\\' && has_escapes {
+            match chars.next().map(|(_, escaped)| escaped) {
+                Some('0') => content.push('\0'),
+                Some('b') => content.push('\u{8}'),
+                Some('n') => content.push('\n'),
+                Some('r') => content.push('\r'),
+                Some('t') => content.push('\t'),
+                Some('Z') => content.push('\u{1a}'),
+                Some(wildcard @ ('%' | '_')) => content.extend([c, wildcard]),
+                other => content.extend(other),
+            }
         } else if c != quote {
             content.push(c);
-        } else if chars.peek().is_some_and(|(_, next)| *next == quote) {
+        } else if chars.next_if(|(_, next)| *next == quote).is_some() {
             content.push(quote);
-            chars.next();
         } else {
             return (content, &text[at + c.len_utf8()..]);
         }
     }
     (content, "")
+}
+
+/// The keyword at this index, or nothing.
+pub fn keyword(words: &[Word], index: usize) -> &str {
+    words.get(index).map_or("", Word::keyword)
+}
+
+/// All words that may be names.
+pub fn names(words: &[Word]) -> Vec<String> {
+    words.iter().filter_map(Word::name).map(str::to_owned).collect()
+}
+
+/// How a word changes the depth of parentheses.
+fn nesting(word: &Word) -> i32 {
+    i32::from(*word == Word::Sign('(')) - i32::from(*word == Word::Sign(')'))
+}
+
+/// Splits words at the commas that are in no parentheses.
+pub fn parts(words: &[Word]) -> Vec<&[Word]> {
+    let mut depth = 0;
+    let is_between = |word: &Word| {
+        depth += nesting(word);
+        depth == 0 && *word == Word::Sign(',')
+    };
+    words.split(is_between).collect()
+}
+
+/// The words within the parentheses at the start, and those after them.
+pub fn within(words: &[Word]) -> Option<(&[Word], &[Word])> {
+    let mut depth = 0;
+    let end = words.iter().position(|word| {
+        depth += nesting(word);
+        depth <= 0
+    })?;
+    (end > 0).then(|| (&words[1..end], &words[end + 1..]))
+}
+
+/// The words that are in no parentheses. Of those that are, the closing parenthesis remains.
+pub fn outside(words: &[Word]) -> Vec<Word> {
+    let mut depth = 0;
+    let is_outside = |word: &&Word| {
+        depth += nesting(word);
+        depth == 0
+    };
+    words.iter().filter(is_outside).cloned().collect()
 }
 
 /// What a statement does to the transaction around it.
@@ -183,7 +262,7 @@ mod tests {
     #[test]
     fn words_are_found_between_comments_quotes_and_signs() {
         let text =
-            "/* a */ ALTER/*!40000 TABLE */ `sh``op`.\"orders\" -- b\n add Note varchar(10) DEFAULT 'it''s \\' x' # c";
+            "/* a */ ALTER/*!40000 TABLE */ `sh``op`.`orders` -- b\n add Note varchar(10) DEFAULT 'it''s \\' x' # c";
         let found = words(text);
         let shown: Vec<&str> = found.iter().map(|word| word.name().unwrap_or("?")).collect();
         assert_eq!(
@@ -191,6 +270,15 @@ mod tests {
             ["ALTER", "TABLE", "sh`op", "?", "orders", "add", "Note", "varchar", "?", "?", "?", "DEFAULT", "?"]
         );
         assert_eq!(found[0].keyword(), "alter");
+    }
+
+    #[test]
+    fn comments_begin_and_end_where_the_server_says() {
+        let found =
+            |text: &str, is_maria| names(&words_with(text, Quoting { is_maria, ..Quoting::default() })).join(" ");
+        assert_eq!(found("a--b, c -- d\ne /*/ f */ g*/*h*/i", false), "a b c e g i");
+        let versioned = "/*!50700a*/ /* 99999 b */ /*M!100100 c */ /*M 999999 d */";
+        assert_eq!((found(versioned, false), found(versioned, true)), ("a".into(), "a c".into()));
     }
 
     #[test]

@@ -28,6 +28,7 @@ fn batches(cuts: &[u128]) -> Vec<Batch> {
         name: name.into(),
         sql_type: sql_type.into(),
         charset: None,
+        rules: None,
     });
     let mapping =
         ColumnMapping::new(&table(), &TableName::new("shop", "orders"), declared.to_vec().into()).expect("it fits");

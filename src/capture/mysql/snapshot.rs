@@ -60,6 +60,12 @@ pub async fn begin(
         let (log, place) = mysql::parse_position(file, offset)?;
         return Ok(SnapshotStart { end: LogEnd { log, place, executed: String::new() }, resume });
     }
+    // Before 8.0, a prepared transaction loses its locks with its client, so the pause would not wait for it.
+    let mut resume = None;
+    if facts.version() < (8, 0) {
+        resume = Some(mysql::log_end(client, conn, facts.log_end_query()).await?);
+        wait_for_prepared(client, conn).await?;
+    }
     let pause = if tables.is_empty() { None } else { Some(WritePause::begin(client, tables, settings).await?) };
     // If anything fails from here on, the connection is dropped, which releases the lock.
     client.ask(conn.query_drop("start transaction with consistent snapshot")).await?;
@@ -67,8 +73,7 @@ pub async fn begin(
     if let Some(pause) = pause {
         pause.end(client).await?;
     }
-    // The pause began when no transaction, XA or not, had changed these tables.
-    Ok(SnapshotStart { resume: end.clone(), end })
+    Ok(SnapshotStart { resume: resume.unwrap_or_else(|| end.clone()), end })
 }
 
 /// Waits until the XA transactions have ended that are prepared now: the log has their rows further back.

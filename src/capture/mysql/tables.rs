@@ -13,6 +13,7 @@ use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError
 use crate::capture::rows::captured_table::CapturedTable;
 use crate::capture::rows::column_conversion::DeclaredColumn;
 use crate::capture::rows::column_mapping::ColumnMapping;
+use crate::capture::rows::column_rules::ColumnRules;
 use crate::capture::rows::table_names::{NameCase, TableName};
 
 /// A table of the database that belongs to a `[[table]]`.
@@ -91,18 +92,29 @@ async fn describe(
     name: &TableName,
     collation: Option<String>,
 ) -> Result<CreatedTable, WorkError> {
-    let query = "select column_name, column_type, character_set_name from information_schema.columns where table_schema = ? \
-        and table_name = ? order by ordinal_position";
-    let rows: Vec<(String, String, Option<String>)> =
-        client.ask(conn.exec(query, (&name.database, &name.table))).await?;
-    let columns =
-        rows.into_iter().map(|(name, sql_type, charset)| DeclaredColumn { name, sql_type, charset }).collect();
+    let query = "select column_name, column_type, character_set_name, is_nullable, lower(extra) from \
+        information_schema.columns where table_schema = ? and table_name = ? order by ordinal_position";
+    let column =
+        |(name, sql_type, charset, nullable, extra): (String, String, Option<String>, String, Option<String>)| {
+            // `default_generated` means only that its default is an expression.
+            let has = |wanted: &str| extra.iter().flat_map(|extra| extra.split([' ', ','])).any(|word| word == wanted);
+            let rules = ColumnRules {
+                is_not_null: nullable == "NO",
+                is_auto_increment: has("auto_increment"),
+                is_generated: has("generated"),
+                is_referenced: false,
+            };
+            DeclaredColumn { name, sql_type, charset, rules: Some(rules) }
+        };
+    let columns = client.ask(conn.exec_map(query, (&name.database, &name.table), column)).await?;
     // Foreign keys and hidden columns are in no other place that the right to select opens.
     let query = format!("show create table {}.{}", quoted(&name.database), quoted(&name.table));
     let row: Option<mysql_async::Row> = client.ask(conn.query_first(query)).await?;
-    let text: Option<String> = row.and_then(|row| row.get_opt::<String, _>(1)).and_then(Result::ok);
+    let text = row.and_then(|row| row.get_opt::<Vec<u8>, _>(1)).and_then(Result::ok);
+    let text = text.ok_or_else(|| WorkError::Failed(format!("the server does not show how {name} is defined")))?;
     let charset = collation.and_then(|name| Some(name.split('_').next()?.to_owned()));
-    Ok(created_table::describe(columns, charset, &statement::words(&text.unwrap_or_default())))
+    // The default of a binary column is printed as it is.
+    Ok(created_table::describe(columns, charset, &statement::words(&String::from_utf8_lossy(&text))))
 }
 
 pub fn quoted(name: &str) -> String {

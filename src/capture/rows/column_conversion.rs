@@ -8,25 +8,54 @@ use encoding_rs::Encoding;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::column_rules::{ColumnRules, StoredColumn};
 use crate::capture::binlog::cell::{Civil, SourceCell};
+use crate::capture::binlog::logged_statement::GARBLED;
+use crate::capture::binlog::statement::quoted;
 use crate::model::local_time::to_utc;
 use crate::model::schema::ColumnType;
 use crate::model::zone::Tz;
 
 /// A column as the database declares it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredColumn", into = "StoredColumn")]
 pub struct DeclaredColumn {
     pub name: String,
     /// The `column_type` of `information_schema`: `int(10) unsigned`, `enum('a','b')`.
     pub sql_type: String,
     pub charset: Option<String>,
+    /// `None`: not known.
+    pub rules: Option<ColumnRules>,
 }
 
 impl DeclaredColumn {
+    /// The case of letters does not matter in the names of columns.
+    pub fn is_named(&self, name: &str) -> bool {
+        self.name.chars().flat_map(char::to_lowercase).eq(name.chars().flat_map(char::to_lowercase))
+    }
+
+    fn is_text(&self) -> bool {
+        ["char", "text", "enum", "set"].iter().any(|kind| self.base().contains(kind))
+    }
+
+    /// Of a column that a statement defines: is its character set known, and does that hold its labels as they are written?
+    pub fn has_known_texts(&self) -> bool {
+        let is_held = |letter: char| match self.charset.as_deref().map(|name| text_conversion(Some(name))) {
+            _ if letter.is_ascii() => true,
+            Some(ColumnConversion::Utf8) => self.charset.as_deref() != Some("ascii") && letter < GARBLED,
+            Some(ColumnConversion::Latin1) => (0..=u8::MAX).any(|byte| latin1(byte) == letter),
+            // The Encoding Standard has more letters in gb2312 than servers do.
+            Some(ColumnConversion::Encoded(encoding)) if self.charset.as_deref() != Some("gb2312") => {
+                letter < GARBLED && !encoding.encode(letter.encode_utf8(&mut [0; 4])).2
+            }
+            _ => false,
+        };
+        !self.is_text() || self.charset.is_some() && self.sql_type.chars().all(is_held)
+    }
+
     /// Gives a text column without a character set of its own that of its table.
     pub fn or_charset(mut self, charset: Option<&String>) -> Self {
-        let is_text = ["char", "text", "enum", "set"].iter().any(|kind| self.base().contains(kind));
-        if is_text && self.charset.is_none() {
+        if self.is_text() && self.charset.is_none() {
             self.charset = charset.cloned();
         }
         self
@@ -132,6 +161,7 @@ impl ColumnConversion {
                 "MariaDB's uuid has no form that is the same everywhere; add a generated column of type char(36)",
             ),
             "tinyblob" | "blob" | "mediumblob" | "longblob" => Self::Other("it holds bytes, not text"),
+            "" => Self::Other("the log does not say its type"),
             _ => Self::Other("its type is not supported"),
         }
     }
@@ -195,32 +225,29 @@ fn text_conversion(charset: Option<&str>) -> ColumnConversion {
     )
 }
 
-/// Parses the labels `'a','b''c'`.
+/// Bytes in one of MySQL's character sets as a text, with `GARBLED` for those that are none; `None`: it is not known.
+pub fn decoded(bytes: &[u8], charset: &str) -> Option<String> {
+    match text_conversion(Some(charset)) {
+        ColumnConversion::Utf8 => Some(String::from_utf8_lossy(bytes).into_owned()),
+        ColumnConversion::Latin1 => Some(bytes.iter().copied().map(latin1).collect()),
+        ColumnConversion::Encoded(encoding) => Some(encoding.decode_without_bom_handling(bytes).0.into_owned()),
+        _ => None,
+    }
+}
+
+/// Parses the labels `'a','b''c'`. Servers drop spaces at their ends.
 fn labels(text: &str) -> Option<Vec<String>> {
-    let mut rest = text;
+    let mut rest = text.trim();
     let mut labels = Vec::new();
-    loop {
-        rest = rest.trim_start().strip_prefix('\'')?;
-        let mut label = String::new();
-        loop {
-            let quote = rest.find('\'')?;
-            label.push_str(&rest[..quote]);
-            rest = &rest[quote + 1..];
-            match rest.strip_prefix('\'') {
-                Some(after) => {
-                    label.push('\'');
-                    rest = after;
-                }
-                None => break,
-            }
-        }
-        labels.push(label);
-        rest = rest.trim_start();
-        match rest.strip_prefix(',') {
-            Some(after) => rest = after,
-            None => return rest.is_empty().then_some(labels),
+    while rest.starts_with('\'') && rest.ends_with('\'') {
+        let (label, after) = quoted(rest, '\'', true);
+        labels.push(label.trim_end_matches(' ').to_owned());
+        match after.trim_start().strip_prefix(',') {
+            Some(after) => rest = after.trim_start(),
+            None => return after.is_empty().then_some(labels),
         }
     }
+    None
 }
 
 /// The log stores integers without their sign; the column's declaration says how to read them.

@@ -5,6 +5,7 @@ fn conversion(sql_type: &str, charset: Option<&str>) -> ColumnConversion {
         name: "a".into(),
         sql_type: sql_type.into(),
         charset: charset.map(str::to_owned),
+        rules: None,
     })
 }
 
@@ -16,6 +17,7 @@ fn column_types_are_parsed() {
         ("decimal(12,2)", ColumnConversion::Decimal),
         ("double unsigned", ColumnConversion::Double),
         ("enum('a','it''s',' unsigned')", ColumnConversion::Enum(vec!["a".into(), "it's".into(), " unsigned".into()])),
+        (r"enum('a\\b','c\nd','e ')", ColumnConversion::Enum(vec![r"a\b".into(), "c\nd".into(), "e".into()])),
         ("set('x','y')", ColumnConversion::Set(vec!["x".into(), "y".into()])),
         ("timestamp(6)", ColumnConversion::Timestamp),
         ("year(4)", ColumnConversion::Year),

@@ -3,7 +3,6 @@
 //! Invariant: rows are read only if the log stores them in the way that the table's definition says.
 
 use super::column_conversion::{ColumnConversion, DeclaredColumn};
-use super::column_widening::is_widened;
 use super::table_names::TableName;
 use crate::capture::binlog::column_definition::TableDefinition;
 use crate::capture::binlog::table_map::{StorageType, TableMap};
@@ -72,25 +71,20 @@ impl ColumnMapping {
         Err(BlockingError::new(BlockingErrorKind::Server, wrong.join("; "), remedy))
     }
 
-    /// The definition to store in checkpoints. Of columns that are not used, only the names are kept: they mark the
-    /// positions.
+    /// The definition to store in checkpoints. Of columns that are not used, only the names and rules are kept.
     pub fn trimmed(&self) -> TableDefinition {
         let mut definition = self.definition.clone();
         for (index, column) in definition.columns.iter_mut().enumerate() {
             if !self.used.iter().any(|used| used.index == index) {
-                *column = DeclaredColumn { name: std::mem::take(&mut column.name), ..DeclaredColumn::default() };
+                (column.sql_type, column.charset) = (String::new(), None);
             }
         }
         definition
     }
 
-    /// Does every value that is read stay the same if the table gets the other definition?
-    pub fn keeps_values(&self, later: &Self) -> bool {
-        let column = |mapping: &Self, used: &UsedColumn| mapping.definition.columns[used.index].clone();
-        self.used
-            .iter()
-            .zip(&later.used)
-            .all(|(before, after)| is_widened(&column(self, before), &column(later, after)))
+    /// The database's columns that are read, in the order of the `[[table]]`.
+    pub fn read_columns(&self) -> impl Iterator<Item = &DeclaredColumn> {
+        self.used.iter().map(|used| &self.definition.columns[used.index])
     }
 
     /// Where the log's rows have the columns. An error says how the log differs from the definition.
@@ -165,7 +159,7 @@ mod tests {
         let column = |(name, sql_type): &(&str, &str)| DeclaredColumn {
             name: (*name).into(),
             sql_type: (*sql_type).into(),
-            charset: None,
+            ..DeclaredColumn::default()
         };
         TableDefinition { columns: columns.iter().map(column).collect(), ..TableDefinition::default() }
     }

@@ -26,6 +26,7 @@ fn mapping(table: &Table) -> ColumnMapping {
         name: name.into(),
         sql_type: sql_type.into(),
         charset: Some("utf8mb4".into()),
+        rules: None,
     });
     ColumnMapping::new(table, &TableName::new("shop", "orders"), declared.to_vec().into()).expect("it fits")
 }

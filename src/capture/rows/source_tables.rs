@@ -10,9 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::captured_table::CapturedTable;
 use super::column_mapping::ColumnMapping;
+use super::kept_rows::KeptRows;
 use super::table_names::{NameCase, TableName};
+use crate::capture::binlog::alteration::Alteration;
 use crate::capture::binlog::column_definition::TableDefinition;
-use crate::capture::binlog::definition::{NewColumns, TableChange};
+use crate::capture::binlog::definition::{Misfits, NewColumns, TableChange};
 use crate::model::position::Position;
 
 /// A table of the database, as checkpoints keep it.
@@ -54,13 +56,16 @@ const MAX_COPIES: usize = 64;
 pub struct SourceTables {
     tables: Vec<SourceTable>,
     pub case: NameCase,
+    /// If not, a doubt stops the source for good. So some things that no statement shows are assumed then, as
+    /// `docs/migrations.md` says.
+    pub can_read_again: bool,
 }
 
 type Change = Result<(), RowsChanged>;
 
 impl SourceTables {
     pub fn new(tables: Vec<SourceTable>) -> Self {
-        Self { tables, case: NameCase::Matters }
+        Self { tables, case: NameCase::Matters, can_read_again: true }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &SourceTable> {
@@ -101,15 +106,17 @@ impl SourceTables {
 
     /// Applies a change at this place of the log.
     pub fn apply(&mut self, change: TableChange, captured: &[&CapturedTable], at: Position) -> Change {
-        let target_of = |case: NameCase, name: &TableName| captured.iter().position(|table| table.has(name, case));
         let case = self.case;
         let changed = |targets: Vec<usize>, reason: String| Err(RowsChanged { targets, reason });
         match change {
             TableChange::Created { name, is_conditional, columns } => {
-                let target = target_of(case, &name);
+                let target = captured.iter().position(|table| table.has(&name, case));
                 match self.find(&name) {
-                    Some(known) if is_conditional || at < self.tables[known].since => return Ok(()),
+                    _ if target.is_some_and(|target| self.is_in_snapshot(target, at)) => return Ok(()),
+                    Some(_) if is_conditional => return Ok(()),
                     Some(known) => drop(self.tables.remove(known)),
+                    // A copy may be there from before the log was read.
+                    None if is_conditional && target.is_none() => return Ok(()),
                     None => {}
                 }
                 self.create(name, columns, target, captured, at)
@@ -132,31 +139,31 @@ impl SourceTables {
                     changed(targets, format!("the database {database} was dropped"))
                 }
             }
-            TableChange::Altered { name, changes } => {
-                let Some(known) = self.find(&name).filter(|known| at >= self.tables[*known].since) else {
-                    return Ok(());
-                };
-                let altered = match &self.tables[known].role {
-                    TableRole::Copy(definition) => definition.changed(&changes).map(TableRole::Copy),
-                    TableRole::Captured(target, mapping) => {
-                        let definition = mapping.definition.changed(&changes);
-                        fitting(definition, *target, &name, captured, mapping)
-                    }
-                };
-                match (altered, self.tables[known].role.clone()) {
-                    (Some(role), _) => self.tables[known].role = role,
-                    (None, TableRole::Captured(target, _)) => {
-                        return changed(vec![target], format!("{name} was altered in columns that are read"));
-                    }
-                    (None, TableRole::Copy(_)) => drop(self.tables.remove(known)),
+            TableChange::Altered { name, alteration, misfits } => {
+                match self.find(&name).filter(|known| at >= self.tables[*known].since) {
+                    Some(known) => self.alter(known, &alteration, misfits, captured),
+                    None => Ok(()),
                 }
-                Ok(())
             }
             TableChange::Renamed(pairs) => self.rename(&pairs, captured, at),
             TableChange::Rewritten { name, how } => match self.captured(&name, at) {
                 Some((target, _)) => changed(vec![target], format!("{name} {how}")),
-                None => Ok(()),
+                None => {
+                    self.forget_copies(|copy| copy.is(&name, case));
+                    Ok(())
+                }
             },
+            TableChange::Unclear(statement) => {
+                let text = statement.text.to_lowercase();
+                self.forget_copies(|copy| text.contains(&copy.table.to_lowercase()));
+                let is_named = |target: &usize| {
+                    captured[*target].patterns.iter().any(|pattern| pattern.may_be_named_in(&text))
+                        && !self.is_in_snapshot(*target, at)
+                };
+                let targets: Vec<usize> = (0..captured.len()).filter(is_named).collect();
+                let reason = format!("a statement is not known to be harmless: {}", statement.shown());
+                if targets.is_empty() { Ok(()) } else { changed(targets, reason) }
+            }
             TableChange::LoggedAsText { databases, text } => {
                 let is_in = |table: &SourceTable| {
                     at >= table.since && databases.iter().any(|database| case.is_same(&table.name.database, database))
@@ -181,6 +188,49 @@ impl SourceTables {
         targets
     }
 
+    fn forget_copies(&mut self, is_meant: impl Fn(&TableName) -> bool) {
+        self.tables.retain(|table| !matches!(table.role, TableRole::Copy(_)) || !is_meant(&table.name));
+    }
+
+    fn kept_rows<'a>(&self, captured: &'a CapturedTable, name: &'a TableName) -> KeptRows<'a> {
+        KeptRows { table: &captured.table, name, can_read_again: self.can_read_again }
+    }
+
+    /// The `[[table]]` of the table that this is a copy of, by its name.
+    fn original(&self, copy: &TableName) -> Option<usize> {
+        self.targets(|table| is_copy_of(copy, &table.name, self.case)).pop()
+    }
+
+    fn alter(
+        &mut self,
+        known: usize,
+        alteration: &Alteration,
+        misfits: Misfits,
+        captured: &[&CapturedTable],
+    ) -> Change {
+        let SourceTable { name, role, .. } = &self.tables[known];
+        let role = match role {
+            TableRole::Captured(target, before) => {
+                let after = self.kept_rows(captured[*target], name).altered(before, alteration, misfits);
+                let changed =
+                    |why| RowsChanged { targets: vec![*target], reason: format!("{name} was altered: {why}") };
+                Some(TableRole::Captured(*target, Arc::new(after.map_err(changed)?)))
+            }
+            TableRole::Copy(before) => self.original(name).and_then(|target| {
+                let kept = self.kept_rows(captured[target], name);
+                // Tools fill their copy by `insert ignore`.
+                let after = kept.altered(&kept.mapping(before.clone()).ok()?, alteration, Misfits::Deleted).ok()?;
+                Some(TableRole::Copy(after.definition))
+            }),
+        };
+        match role {
+            Some(role) => self.tables[known].role = role,
+            // When it takes the table's place, that is read again.
+            None => drop(self.tables.remove(known)),
+        }
+        Ok(())
+    }
+
     fn create(
         &mut self,
         name: TableName,
@@ -191,50 +241,47 @@ impl SourceTables {
     ) -> Change {
         let definition = match columns {
             NewColumns::Known(definition) => Some(definition),
-            NewColumns::Like(other) => self.find(&other).map(|known| match &self.tables[known].role {
-                TableRole::Captured(_, mapping) => mapping.definition.clone(),
-                TableRole::Copy(definition) => definition.clone(),
+            // Of a table that was read later, the definition here is not known.
+            NewColumns::Like(other) => self.find(&other).filter(|known| at >= self.tables[*known].since).map(|known| {
+                match &self.tables[known].role {
+                    TableRole::Captured(_, mapping) => mapping.definition.clone(),
+                    TableRole::Copy(definition) => definition.clone(),
+                }
             }),
             NewColumns::Unknown => None,
         };
-        let role = match target {
-            Some(target) => {
-                let definition = definition.map(|definition| self.with_charsets(definition, target));
-                let mapping = definition
-                    .and_then(|definition| ColumnMapping::new(&captured[target].table, &name, definition).ok());
-                match mapping {
-                    Some(mapping) => TableRole::Captured(target, Arc::new(mapping)),
-                    None => {
-                        return Err(RowsChanged {
-                            targets: vec![target],
-                            reason: format!("{name} is new, and the log does not say enough about its columns"),
-                        });
-                    }
-                }
+        let role = match (target, definition, self.original(&name)) {
+            (Some(target), definition, _) => {
+                let mapping = match definition.map(|definition| self.with_charsets(definition, target)) {
+                    Some(definition) => self.kept_rows(captured[target], &name).created(definition),
+                    None => Err("the log does not say enough about it".into()),
+                };
+                let changed = |why| RowsChanged { targets: vec![target], reason: format!("{name} is new: {why}") };
+                TableRole::Captured(target, Arc::new(mapping.map_err(changed)?))
             }
-            None => match definition.filter(|_| is_copy(&name.table)) {
-                Some(definition) => TableRole::Copy(definition),
-                None => return Ok(()),
-            },
+            (None, Some(definition), Some(target)) => TableRole::Copy(self.with_charsets(definition, target)),
+            (None, ..) => return Ok(()),
         };
         if self.tables.iter().filter(|table| matches!(table.role, TableRole::Copy(_))).count() >= MAX_COPIES {
-            self.tables.retain(|table| !matches!(table.role, TableRole::Copy(_)));
+            self.forget_copies(|_| true);
         }
         self.tables.push(SourceTable { name, since: at, role });
         Ok(())
     }
 
-    /// A new table's texts have the character set of its database, which the log does not name: that of the other tables
-    /// with the same columns.
+    /// A new table's texts have the character set of its database, which the log does not name. If it cannot be read, they
+    /// get that of the other tables with the same columns.
     fn with_charsets(&self, mut definition: TableDefinition, target: usize) -> TableDefinition {
         let known = self.tables.iter().find_map(|table| match &table.role {
-            TableRole::Captured(of, mapping) if *of == target => Some(&mapping.definition),
+            TableRole::Captured(of, mapping) if *of == target && !self.can_read_again => Some(&mapping.definition),
             _ => None,
         });
+        let Some(known) = known else { return definition };
         for column in &mut definition.columns {
-            let like = known.and_then(|known| known.columns.get(known.find(&column.name)?));
-            *column = std::mem::take(column).or_charset(like.and_then(|like| like.charset.as_ref()));
+            let like = known.find(&column.name).and_then(|like| known.columns[like].charset.as_ref());
+            *column = std::mem::take(column).or_charset(like);
         }
+        definition.charset = definition.charset.or_else(|| known.charset.clone());
         definition
     }
 
@@ -242,18 +289,18 @@ impl SourceTables {
         let case = self.case;
         if let [(table, away), (copy, back)] = pairs
             && table.is(back, case)
-            && is_copy_of(&copy.table, &away.table, &table.table)
+            && is_copy_of(copy, table, case)
+            && is_put_away(&away.table)
             && let (Some(known), Some(replaced)) = (self.find(table), self.find(copy))
-            && at >= self.tables[known].since
+            // What made the table be read again may not have happened to an older copy.
+            && self.tables[replaced].since >= self.tables[known].since
             && let (TableRole::Captured(target, before), TableRole::Copy(definition)) =
                 (&self.tables[known].role, &self.tables[replaced].role)
+            && let Ok(after) = self.kept_rows(captured[*target], table).replaced(before, definition.clone())
         {
-            let definition = self.with_charsets(definition.clone(), *target);
-            if let Some(role) = fitting(Some(definition), *target, table, captured, before) {
-                self.tables[known].role = role;
-                self.tables.remove(replaced);
-                return Ok(());
-            }
+            self.tables[known].role = TableRole::Captured(*target, Arc::new(after));
+            self.tables.remove(replaced);
+            return Ok(());
         }
         let mut targets = Vec::new();
         for (from, to) in pairs {
@@ -281,30 +328,19 @@ impl SourceTables {
     }
 }
 
-/// The captured table with its new definition; `None`: values that are read may have changed with it.
-fn fitting(
-    definition: Option<TableDefinition>,
-    target: usize,
-    name: &TableName,
-    captured: &[&CapturedTable],
-    before: &ColumnMapping,
-) -> Option<TableRole> {
-    let after = ColumnMapping::new(&captured[target].table, name, definition?).ok()?;
-    before.keeps_values(&after).then(|| TableRole::Captured(target, Arc::new(after)))
-}
-
-/// Is it a name that gh-ost or pt-online-schema-change gives its copy of a table?
-fn is_copy(table: &str) -> bool {
-    table.starts_with('_') && (table.ends_with("_gho") || table.ends_with("_new"))
-}
-
-/// `_orders_gho` takes the place of `orders`, which becomes `_orders_del`; or `_orders_new`, and `_orders_old`.
-fn is_copy_of(copy: &str, away: &str, table: &str) -> bool {
-    let middle = |name: &str, ends: [&str; 2]| {
-        let name = name.trim_start_matches('_');
-        ends.iter().any(|end| name.strip_suffix(end).is_some_and(|name| name.starts_with(table)))
+/// gh-ost calls its copy of `orders` `_orders_gho`, pt-online-schema-change `_orders_new`, with more underscores if that is
+/// taken.
+fn is_copy_of(copy: &TableName, table: &TableName, case: NameCase) -> bool {
+    let middle = copy.table.strip_suffix("_gho").or_else(|| copy.table.strip_suffix("_new"));
+    let is_named = |middle: &str| {
+        middle.starts_with('_') && case.is_same(middle.trim_start_matches('_'), table.table.trim_start_matches('_'))
     };
-    is_copy(copy) && middle(copy, ["_gho", "_new"]) && middle(away, ["_del", "_old"])
+    case.is_same(&copy.database, &table.database) && middle.is_some_and(is_named)
+}
+
+/// Is it a name that these tools give to the table that they have replaced?
+fn is_put_away(table: &str) -> bool {
+    table.starts_with('_') && (table.ends_with("_del") || table.ends_with("_old"))
 }
 
 #[cfg(test)]

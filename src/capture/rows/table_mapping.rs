@@ -14,9 +14,9 @@ use super::table_names::{NameCase, TableName};
 use crate::capture::binlog::cell::SourceCell;
 use crate::capture::binlog::definition;
 use crate::capture::binlog::event::{self, Action, BinlogEvent, Truncated, kind};
+use crate::capture::binlog::logged_statement::LoggedStatement;
 use crate::capture::binlog::position::BinlogPosition;
 use crate::capture::binlog::row::{RowDecodeError, RowDecoder};
-use crate::capture::binlog::statement::Word;
 use crate::capture::binlog::table_map::{self, TableMapError};
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
 use crate::model::position::Position;
@@ -94,6 +94,10 @@ impl TableMapping {
         self.sources.case = case;
     }
 
+    pub fn set_can_read_again(&mut self, can_read_again: bool) {
+        self.sources.can_read_again = can_read_again;
+    }
+
     /// The changes read since the last call; an update is one change.
     pub fn take_changes(&mut self) -> u64 {
         std::mem::take(&mut self.changes)
@@ -158,14 +162,8 @@ impl TableMapping {
     }
 
     /// Applies what a statement does to the captured tables.
-    pub fn apply_statement(
-        &mut self,
-        text: &str,
-        words: &[Word],
-        database: &str,
-        at: Position,
-    ) -> Result<(), BlockingError> {
-        for change in definition::changes(text, words, database) {
+    pub fn apply_statement(&mut self, statement: &LoggedStatement, at: Position) -> Result<(), BlockingError> {
+        for change in definition::changes(statement) {
             let captured: Vec<&CapturedTable> = self.targets.iter().map(|target| &target.captured).collect();
             self.sources.apply(change, &captured, at).map_err(|changed| self.read_again(changed))?;
             self.maps.clear();
@@ -192,6 +190,13 @@ impl TableMapping {
             (0..self.targets.len()).filter(|target| !self.sources.is_in_snapshot(*target, at)).collect();
         let reason = reason.to_owned();
         if targets.is_empty() { Ok(()) } else { Err(self.read_again(RowsChanged { targets, reason })) }
+    }
+
+    /// Does the error ask for tables to be read again that were read after this place?
+    pub fn is_outdated(&self, error: &BlockingError, at: Position) -> bool {
+        let BlockingErrorKind::Refresh { tables } = &error.kind else { return false };
+        let is_meant = |target: &usize| tables.contains(&self.targets[*target].captured.table.name);
+        (0..self.targets.len()).filter(is_meant).all(|target| self.sources.is_in_snapshot(target, at))
     }
 
     /// Reads a table map event that starts at `at`. Whether rows of an XA transaction are in a snapshot is known at its commit.
@@ -337,7 +342,10 @@ fn unreadable_event(name: &TableName, table: &Table, error: &RowDecodeError) -> 
     match error {
         RowDecodeError::Absent(index) => {
             let column = table.columns.get(*index).map_or("", |column| &column.name);
-            format!("{name}: a row has no column '{column}'; set binlog_row_image=FULL for all sessions")
+            format!(
+                "{name}: a row has no column '{column}'; set binlog_row_image=FULL for all sessions, and on MariaDB 11.8 capture \
+                 no generated column"
+            )
         }
         RowDecodeError::Short(_) | RowDecodeError::Columns { .. } | RowDecodeError::Cell(..) => {
             format!("{name}: {error}")

@@ -6,6 +6,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::capture::binlog::logged_statement::GARBLED;
+use crate::capture::binlog::statement::is_word;
+
 /// Does the server tell names apart by the case of their letters (`lower_case_table_names=0`)?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NameCase {
@@ -85,6 +88,25 @@ impl TablePattern {
 
     fn matches(&self, name: &TableName, case: NameCase) -> bool {
         fits(&self.name.database, &name.database, case) && fits(&self.name.table, &name.table, case)
+    }
+
+    /// May a statement with this text name one of its tables? Quotes and comments do not matter: they may be misread.
+    pub fn may_be_named_in(&self, text: &str) -> bool {
+        let (text, table) = (text.to_lowercase(), self.name.table.to_lowercase());
+        if self.is_excluded {
+            false
+        } else if text.contains(GARBLED) && !(self.is_exact() && self.text.is_ascii()) {
+            true
+        } else if table.contains('%') {
+            table.split('%').all(|part| text.contains(part))
+        } else {
+            // The version of an executable comment may stand right before a name.
+            let is_apart = |(at, _): (usize, &str)| {
+                !text[..at].ends_with(|c: char| is_word(c) && !c.is_ascii_digit())
+                    && !text[at + table.len()..].starts_with(is_word)
+            };
+            text.match_indices(&table).any(is_apart)
+        }
     }
 
     /// Is the table chosen by these patterns?

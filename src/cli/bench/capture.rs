@@ -96,6 +96,7 @@ fn log() -> Result<LogReader> {
         name: name.into(),
         sql_type: sql_type.into(),
         charset: Some("utf8mb4".into()),
+        rules: None,
     };
     let name = TableName::new("shop", "orders");
     let mapping =

@@ -8,6 +8,7 @@ mod direct_path;
 mod exact;
 mod faults;
 mod gates;
+mod random_migrations;
 mod read_again;
 mod server_failover;
 mod servers;

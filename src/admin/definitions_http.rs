@@ -15,9 +15,11 @@ use super::control_http::{done, read_body};
 use super::ports::{DefinitionControl, DefinitionError, DefinitionsInForce, MasterControl};
 use crate::model::alert::AlertConfig;
 use crate::model::definition_set::{DefinitionSet, SourceSelection};
+use crate::model::left_out::keep_left_out;
 use crate::model::metric::MetricConfig;
 use crate::model::schema::TableConfig;
 use crate::net::control::{MasterReply, MasterRequest};
+use crate::rpc::sources_service::{ClusterSources, SourceCall, SourceCallError};
 use crate::runtime::problem::{Problem, ProblemDocument};
 
 /// What the handlers work with.
@@ -107,13 +109,14 @@ pub async fn definitions(state: web::Data<DefinitionsState>) -> Result<web::Json
     responses(
         (status = 200, description = "They are in force", body = DefinitionChanges),
         (status = 400, description = "The body cannot be read", body = ProblemDocument),
-        (status = 409, description = "Stored rows or the serving database allow no such change, or others changed definitions meanwhile", body = ProblemDocument),
+        (status = 409, description = "Stored rows, a source or the serving database allow no such change, or others changed definitions meanwhile", body = ProblemDocument),
         (status = 422, description = "A definition is wrong; `detail` says which, and why", body = ProblemDocument),
         (status = 503, description = "No active master", body = ProblemDocument),
         (status = 504, description = "The outcome is unknown; send the same request again", body = ProblemDocument),
     ))]
 pub async fn define(
     state: web::Data<DefinitionsState>,
+    captures: web::Data<ClusterSources>,
     query: web::Query<DefineQuery>,
     body: web::Bytes,
 ) -> Result<HttpResponse, Problem> {
@@ -128,11 +131,15 @@ pub async fn define(
     let others = before.definitions.sources.iter().filter(is_left_out).cloned().collect();
     let (sources, alerts) = ([source, others].concat(), alert.unwrap_or_else(|| before.definitions.alerts.clone()));
     let wanted = DefinitionSet { tables: table, metrics: metric, sources, answering: Vec::new(), alerts };
+    let kept = keep_left_out(&before.definitions.tables, &mut wanted.tables.clone());
     let wanted = wanted.following(&before.definitions);
     let (changes, new) = state.definitions.check(wanted.clone()).await.map_err(problem)?;
-    let changes: Vec<_> =
-        changes.into_iter().map(|change| DefinitionChange { text: change.text, drops: change.drops }).collect();
-    if query.dry_run || changes.is_empty() && wanted == before.definitions {
+    let is_same = changes.is_empty() && wanted == before.definitions;
+    let unchecked = check_sources(&captures, &before.definitions, &wanted).await?;
+    let changes = changes.into_iter().map(|change| DefinitionChange { text: change.text, drops: change.drops });
+    let remarks = kept.into_iter().chain(unchecked).map(|text| DefinitionChange { text, drops: false });
+    let changes = changes.chain(remarks).collect();
+    if query.dry_run || is_same {
         return Ok(HttpResponse::Ok().json(DefinitionChanges { version: before.version, changes }));
     }
     match state.masters.ask(MasterRequest::Define(Box::new(new))).await {
@@ -154,6 +161,30 @@ pub async fn define(
         version if version > before.version => Ok(HttpResponse::Ok().json(DefinitionChanges { version, changes })),
         _ => done(MasterReply::Unknown),
     }
+}
+
+/// Refuses tables that cannot be captured. Says which sources could not be checked: that is no reason to refuse.
+async fn check_sources(
+    captures: &ClusterSources,
+    before: &DefinitionSet,
+    wanted: &DefinitionSet,
+) -> Result<Vec<String>, Problem> {
+    let mut unchecked = Vec::new();
+    if (&before.tables, &before.sources) == (&wanted.tables, &wanted.sources) {
+        return Ok(unchecked);
+    }
+    for source in captures.names.iter() {
+        match captures.call(source, SourceCall::Check(wanted.to_json())).await {
+            Ok(_) => {}
+            Err(SourceCallError::Refused(reason)) => {
+                return Err(problem(DefinitionError::Refused(format!("source '{source}': {reason}"))));
+            }
+            Err(SourceCallError::Unavailable(reason)) => {
+                unchecked.push(format!("the tables of source '{source}' could not be checked: {reason}"));
+            }
+        }
+    }
+    Ok(unchecked)
 }
 
 fn problem(error: DefinitionError) -> Problem {

@@ -273,7 +273,12 @@ impl Found<'_> {
 
     /// Answers that are not exact for other reasons than gaps.
     fn inexact_answers(&mut self) {
-        let inexact = |task: &&TaskView| task.state == TaskState::Running && task.gaps == 0 && task.inexact.is_some();
+        let inexact = |task: &&TaskView| {
+            task.kind == TaskKind::Compute
+                && task.state == TaskState::Running
+                && task.gaps == 0
+                && task.inexact.is_some()
+        };
         let inexact: Vec<&TaskView> = self.view.tasks.iter().filter(inexact).collect();
         if let Some(why) = inexact.first().and_then(|task| task.inexact.clone()) {
             let subjects: Vec<String> = inexact.iter().map(|task| subject(task)).collect();

@@ -45,6 +45,7 @@ pub mod readiness;
 mod root_cause;
 pub mod scopes;
 pub mod signed_tokens;
+pub mod sources_http;
 pub mod user_view;
 pub mod view;
 pub mod view_builder;

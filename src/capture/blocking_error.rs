@@ -70,6 +70,16 @@ pub enum WorkError {
     Fenced,
 }
 
+impl WorkError {
+    pub fn to_text(&self) -> String {
+        match self {
+            Self::Failed(reason) | Self::ServerIdConflict(reason) => reason.clone(),
+            Self::Blocked(error) | Self::TruncatedLog(error) => error.to_string(),
+            Self::Fenced => "another node captures the source".to_owned(),
+        }
+    }
+}
+
 impl From<BlockingError> for WorkError {
     fn from(stop: BlockingError) -> Self {
         Self::Blocked(stop)

@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use super::binlog::position::BinlogPosition;
 use super::blocking_error::{BlockingError, WorkError};
 use super::checkpoint::CheckpointStore;
+use super::compare::counted_service::CountedSide;
 use super::mysql::server::{self, Flavour};
 use super::mysql::settings::SourceSettings;
 use super::mysql::tables::FoundTable;
@@ -21,12 +22,15 @@ use super::mysql::{self, SourceClient};
 use super::rows::captured_table::CapturedTable;
 use super::rows::column_mapping::ColumnMapping;
 use super::settings::Settings;
+use super::source::known_tables::KnownTables;
 use super::source::source_service::supervise;
+use super::source::table_orders_service;
 use crate::model::id::Epoch;
 use crate::model::position::Position;
 use crate::model::task::SourceOrder;
 use crate::model::zone::Tz;
 use crate::rpc::message::DirectGates;
+use crate::rpc::sources_service::{SourceCall, SourceReply};
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
 use crate::tiers::mq::Mq;
@@ -49,9 +53,27 @@ pub struct CaptureParts {
     pub metrics: Metrics,
     /// By `[[table]]`: the zone in which the source's `datetime` values were read so far. Empty for a new source.
     pub known_zones: BTreeMap<String, String>,
+    /// Empty at the start.
+    pub known: KnownTables,
+    /// `None`: nothing is verified, and a table that is read again begins anew.
+    pub counted: Option<CountedSide>,
 }
 
 impl CaptureParts {
+    /// The name under which the table's rows are published.
+    pub fn stream(&self, captured: &CapturedTable) -> String {
+        format!("{}/{}", self.source.name, captured.stream())
+    }
+
+    pub fn is_parked(&self, captured: &CapturedTable) -> bool {
+        self.known.get(&captured.table.name).trouble.is_some()
+    }
+
+    /// Without a snapshot, the database has rows that never counted.
+    pub fn can_verify(&self) -> bool {
+        self.source.snapshot && self.counted.is_some()
+    }
+
     /// The zone of the table's `datetime` values, which carry none. Without a setting it stays what it was.
     pub fn zone(&self, captured: &CapturedTable) -> Tz {
         let known = self.source.datetime_zone.as_ref().or_else(|| self.known_zones.get(&*captured.table.name));
@@ -107,6 +129,10 @@ pub struct CaptureReport {
     pub changes: u64,
     /// The last row with a value that cannot be read: table, key, column and why. Answers state such rows as missing.
     pub unreadable: Option<String>,
+    /// Why the source goes on without some of its tables.
+    pub parked: Option<String>,
+    /// What a verification has found within the last minute.
+    pub differed: Option<String>,
     /// mq has every change up to here.
     #[serde(skip)]
     pub position: Position,
@@ -124,11 +150,19 @@ pub struct CaptureHandle {
     reports: watch::Receiver<CaptureReport>,
     stop_signal: watch::Sender<bool>,
     task: JoinHandle<()>,
+    parts: CaptureParts,
 }
 
 impl CaptureHandle {
     pub fn report(&self) -> CaptureReport {
-        self.reports.borrow().clone()
+        let (parked, differed) =
+            (table_orders_service::parked(&self.parts), table_orders_service::differed(&self.parts));
+        CaptureReport { parked, differed, ..self.reports.borrow().clone() }
+    }
+
+    /// Notes an order about its tables, and gives their state.
+    pub fn call(&self, call: &SourceCall) -> SourceReply {
+        table_orders_service::call(&self.parts, &self.reports.borrow(), call)
     }
 
     pub fn reports(&self) -> watch::Receiver<CaptureReport> {
@@ -165,6 +199,6 @@ pub fn start(parts: CaptureParts) -> CaptureHandle {
     let (report, reports) =
         watch::channel(CaptureReport { source: parts.source.name.clone(), ..CaptureReport::default() });
     let (end, stop_signal) = watch::channel(false);
-    let task = tokio::spawn(supervise(parts, order, report, stop_signal));
-    CaptureHandle { orders, reports, stop_signal: end, task }
+    let task = tokio::spawn(supervise(parts.clone(), order, report, stop_signal));
+    CaptureHandle { orders, reports, stop_signal: end, task, parts }
 }

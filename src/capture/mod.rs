@@ -21,6 +21,7 @@ pub mod settings;
 
 pub mod blocking_error;
 pub mod checkpoint;
+pub mod compare;
 
 pub mod mysql;
 

@@ -2,6 +2,9 @@
 //!
 //! Invariant: every queue, wait and batch of a capture has a limit here. Defaults exist in the shipped file only.
 
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
 use serde::{Deserialize, Serialize};
 
 use super::rows::row_buffer::BufferSize;
@@ -44,12 +47,33 @@ pub struct Settings {
     pub read_bytes: ByteSize,
     /// The shortest log retention that the server must have ("24h").
     pub log_kept: Millis,
+    /// How often each table is compared with its database ("6h"; 0: only when an operator asks).
+    pub verify_every: Millis,
+    /// The most rows a second that a verification reads from the database (50000; 0: no limit).
+    pub verify_rate: u64,
 }
 
 impl Settings {
     /// Is it time to publish a buffer of this size?
     pub fn is_full(&self, weighed: BufferSize) -> bool {
         weighed.rows >= self.batch_rows || weighed.bytes >= self.batch_bytes.bytes()
+    }
+
+    /// Can these rows be published together?
+    pub fn fit_one_batch(&self, batches: &[RecordBatch]) -> bool {
+        let size = |rows: &RecordBatch| BufferSize { rows: rows.num_rows(), bytes: rows.get_array_memory_size() };
+        !self.is_full(batches.iter().map(size).sum())
+    }
+
+    /// How many rows like these make a batch.
+    pub fn rows_of_a_batch(&self, rows: &RecordBatch) -> usize {
+        let row_bytes = rows.get_array_memory_size() / rows.num_rows().max(1);
+        self.batch_rows.min(self.batch_bytes.bytes() / row_bytes.max(1)).max(1)
+    }
+
+    /// The least time in which a verification may read so many rows.
+    pub fn time_to_verify(&self, rows: u64) -> Duration {
+        Duration::from_millis(rows.saturating_mul(1_000).checked_div(self.verify_rate).unwrap_or(0))
     }
 
     pub fn retry(&self) -> Backoff {
@@ -75,6 +99,8 @@ impl Settings {
             retry_most: Millis(10_000),
             read_bytes: ByteSize(4 << 20),
             log_kept: Millis(24 * 3_600_000),
+            verify_every: Millis(6 * 3_600_000),
+            verify_rate: 50_000,
         }
     }
 }

@@ -44,6 +44,7 @@ mod status_table;
 mod table;
 mod token;
 mod up;
+mod verify;
 
 use std::process::ExitCode;
 
@@ -60,7 +61,7 @@ struct Arguments {
 }
 
 const EXIT_CODES: &str = "Exit codes: 0 ok, 1 failure, 2 usage, 3 invalid config, 4 unreachable, \
-    5 refused (token, limit, required quality), 10 unhealthy (status), 130 interrupted\n\
+    5 refused (token, limit, required quality), 10 unhealthy (status, verify), 130 interrupted\n\
     (up, node: 0 after a clean stop).\n\
     Logs: HOLDFAST_LOG=info|debug|warn|…, on stderr.";
 
@@ -85,6 +86,7 @@ enum Command {
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
     Source(operate::SourceArgs),
+    Verify(verify::VerifyArgs),
     Master(operate::MasterArgs),
     #[command(subcommand)]
     Config(config::ConfigArgs),
@@ -117,6 +119,7 @@ pub fn run() -> ExitCode {
         Command::Restore(restore) => client::block_on(restore.run()),
         Command::Master(master) => client::block_on(master.run()),
         Command::Source(source) => client::block_on(source.run()),
+        Command::Verify(verify) => client::block_on(verify.run()),
         Command::Config(config) => config.run(),
         Command::Doctor(doctor) => client::block_on(doctor.run()),
         Command::Bench(bench) => bench.run(),

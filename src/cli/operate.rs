@@ -81,12 +81,14 @@ pub struct NodeForget {
     server: ServerAddress,
 }
 
-/// Tell a stopped source what to do.
+/// Tell a stopped source what to do, or have its tables read again.
 #[derive(Debug, Args)]
 pub struct SourceArgs {
     /// The name of its [[source]].
     name: String,
     order: OrderName,
+    /// For `reread`: one of its [[table]]s; default: all.
+    table: Option<String>,
     #[command(flatten)]
     server: ServerAddress,
 }
@@ -97,6 +99,8 @@ enum OrderName {
     Retry,
     /// Skip what stopped it; `holdfast status` says what is lost by that
     Pass,
+    /// Read its tables again from the database; the numbers from before answer meanwhile
+    Reread,
 }
 
 const POLL: Duration = Duration::from_millis(200);
@@ -217,13 +221,16 @@ impl MasterArgs {
 
 impl SourceArgs {
     pub async fn run(self) -> Outcome {
-        let order = match self.order {
-            OrderName::Retry => WantedOrder::Retry,
-            OrderName::Pass => WantedOrder::Pass,
+        let (client, source) = (self.server.connect()?, format!("/api/v1/sources/{}", encoded(&self.name)));
+        let order = |order| client.post(&format!("{source}/order")).json(&OrderSource { order });
+        let request = match (self.order, &self.table) {
+            (OrderName::Reread, None) => client.post(&format!("{source}/reread")),
+            (OrderName::Reread, Some(table)) => client.post(&format!("{source}/reread?table={}", encoded(table))),
+            (_, Some(_)) => return Err(CommandFailure::new(Exit::Usage, "only `reread` takes a table")),
+            (OrderName::Retry, None) => order(WantedOrder::Retry),
+            (OrderName::Pass, None) => order(WantedOrder::Pass),
         };
-        let client = self.server.connect()?;
-        let path = format!("/api/v1/sources/{}/order", encoded(&self.name));
-        client.send(client.post(&path).json(&OrderSource { order })).await?;
+        client.send(request).await?;
         output::print(format!("{} has got the order; see its state with `holdfast status`\n", self.name))
     }
 }

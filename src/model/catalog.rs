@@ -117,6 +117,7 @@ impl Catalog {
         if config.datetime_zone.is_none() {
             table.zone = self.calendar.zone();
         }
+        table.history = table.history.by(&self.calendar);
         let table = Arc::new(table);
         if config.dropped {
             self.dropped_tables.push(table);

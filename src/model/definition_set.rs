@@ -14,8 +14,10 @@ use super::alert::AlertConfig;
 use super::block::MetricTableId;
 use super::catalog::Catalog;
 use super::later_columns::{LaterColumns, later_columns};
+use super::left_out::keep_left_out;
 use super::metric::MetricConfig;
 use super::table_config::{TableConfig, is_added, is_dropped, stored_column};
+use super::table_history;
 use super::window::Calendar;
 
 /// All `[[table]]`s, `[[metric]]`s and `[[alert]]`s.
@@ -109,7 +111,8 @@ impl DefinitionSet {
     }
 
     /// These definitions, as they are put in force after others.
-    pub fn following(self, before: &Self) -> Self {
+    pub fn following(mut self, before: &Self) -> Self {
+        keep_left_out(&before.tables, &mut self.tables);
         let mut now = self.in_order_of(before);
         // Whoever puts them in force says what is wrong with them.
         let Ok(mut catalog) = Catalog::new(&now.tables, &now.metrics, Calendar::utc()) else { return now };
@@ -164,7 +167,7 @@ impl DefinitionSet {
         now: &Self,
         is_captured: impl Fn(&str) -> bool,
     ) -> Result<Vec<DescribedChange>, ChangeRefusal> {
-        let mut changes = changes(&self.meaning(), &now.meaning(), is_captured)?;
+        let mut changes = changes(&self.meaning(), &now.meaning(), &is_captured)?;
         let mut say = |text: String| changes.push(DescribedChange { text, drops: false });
         for metric in &now.metrics {
             let before = self.metrics.iter().find(|before| before.name == metric.name);
@@ -178,9 +181,10 @@ impl DefinitionSet {
         for table in &now.tables {
             let Some(before) = self.tables.iter().find(|it| it.first_name() == table.first_name()) else { continue };
             let renamed = renamed(before, table);
-            let reads_otherwise = *table != TableConfig { keep_days: table.keep_days, ..before.clone() };
+            let reads_otherwise = (&table.columns, &table.datetime_zone) != (&before.columns, &before.datetime_zone);
             if renamed.is_empty() && before.stored() == table.stored() && reads_otherwise {
-                say(format!("table '{}' reads rows in another way from now on", table.name));
+                let when = if is_captured(table.first_name()) { ", and is read again" } else { " from now on" };
+                say(format!("table '{}' reads rows in another way{when}", table.name));
             }
             renamed.into_iter().for_each(&mut say);
         }
@@ -200,6 +204,10 @@ impl DefinitionSet {
             (before != table.keep_days).then_some(DescribedChange { text, drops })
         };
         changes.extend(now.tables.iter().filter_map(retention));
+        for table in &now.tables {
+            let before = self.tables.iter().find(|it| it.first_name() == table.first_name());
+            changes.extend(before.into_iter().flat_map(|before| table_history::changes(before, table)));
+        }
         changes.extend(alert_changes(&self.alerts, &now.alerts));
         Ok(changes)
     }

@@ -13,7 +13,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::table_config::ColumnConfig;
 pub use super::table_config::TableConfig;
-use super::window::UnknownZone;
+use super::table_history::TableHistory;
+use super::window::{Calendar, UnknownZone};
 use super::zone::Tz;
 
 /// A column's type as `cluster.toml` names it.
@@ -171,6 +172,8 @@ pub struct Table {
     /// The zone of times that come without one.
     pub zone: Tz,
     pub keep_days: Option<u16>,
+    /// In a catalog its days are the cluster's. Senders have only the table's zone.
+    pub history: TableHistory,
     /// The columns as Arrow fields, without weight and position.
     pub schema: SchemaRef,
     /// Changes whenever a body encoded before could be misread.
@@ -292,6 +295,8 @@ impl Table {
         if !matches!(columns[time].kind, ColumnType::Timestamp | ColumnType::Date) {
             return Err(fail("time", format!("'{}' must be timestamp or date", config.time)));
         }
+        let history = TableHistory::new(config, columns[time].kind, &Calendar::of_zone(zone));
+        let history = history.map_err(|(field, reason)| fail(field, reason))?;
         for &index in key.iter().chain([&partition_by]) {
             columns[index].nullable = false;
         }
@@ -317,6 +322,7 @@ impl Table {
             time,
             zone,
             keep_days: config.keep_days,
+            history,
             schema,
             fingerprint,
             upsert_fingerprint,

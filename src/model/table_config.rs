@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::schema::{Column, ColumnType, Table};
+use super::table_history::day_text;
 
 /// A `[[table]]` of `cluster.toml`, before it is checked.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -30,6 +31,12 @@ pub struct TableConfig {
     /// The rows of so many days before today are kept, and no metric keeps more; `None`: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_days: Option<u16>,
+    /// If the database deletes a captured row that is older than so many days, it has archived it: the row goes on counting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archived_after_days: Option<u16>,
+    /// The first day whose rows are captured. Those of earlier days are loaded from exports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub captured_from: Option<String>,
     /// A column's type, or a table of its type, its other names, and whether it came later or was dropped.
     pub columns: toml::map::Map<String, toml::Value>,
 }
@@ -51,8 +58,10 @@ impl From<&Table> for TableConfig {
             partition_by: name(table.partition_by),
             time: name(table.time),
             datetime_zone: Some(table.zone.name().to_owned()),
-            // It says nothing about how rows are read, and senders of earlier releases refuse it.
+            // These say nothing about how rows are read, and senders of earlier releases refuse them.
             keep_days: None,
+            archived_after_days: None,
+            captured_from: table.history.captured_from().map(day_text),
             columns: table.columns.iter().map(column).collect(),
         }
     }
@@ -85,6 +94,8 @@ impl TableConfig {
             time: first_name(&self.time),
             datetime_zone: None,
             keep_days: None,
+            archived_after_days: None,
+            captured_from: None,
             columns: first.into_iter().chain(added).map(stored).collect(),
         }
     }

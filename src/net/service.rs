@@ -54,6 +54,12 @@ pub const ALERTS: u16 = 41;
 /// Gates ask a partition's owner what became of the rows of requests.
 pub const RECEIPTS: u16 = 50;
 
+/// Captures ask partitions' owners what they have counted of a table.
+pub const COUNTED: u16 = 51;
+
+/// Any node asks the capture of a source about its tables.
+pub const SOURCES: u16 = 52;
+
 /// Finds the link to the node that serves something now; `None` while that node is unknown.
 pub type FindLink = Arc<dyn Fn() -> Option<Arc<dyn Link>> + Send + Sync>;
 

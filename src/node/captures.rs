@@ -4,7 +4,7 @@
 //! that it saved, whichever master answers.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
@@ -12,23 +12,30 @@ use bytes::Bytes;
 use futures::future::{self, BoxFuture, FutureExt};
 use tracing::error;
 
+use crate::capture::blocking_error::WorkError;
 use crate::capture::capture_service::{self, CaptureHandle, CaptureParts, CaptureReport};
 use crate::capture::checkpoint::{Checkpoint, CheckpointStore};
+use crate::capture::compare::counted_service::CountedSide;
 use crate::capture::mysql::settings::{SourceSettings, captured_tables};
 use crate::capture::rows::captured_table::CapturedTable;
 use crate::capture::settings::Settings;
+use crate::capture::source::known_tables::KnownTables;
 use crate::config::{Config, SecretError};
 use crate::member::member_service::Member;
 use crate::member::task_run::TaskRun;
 use crate::model::catalog::Catalog;
 use crate::model::codec;
+use crate::model::definition_set::DefinitionSet;
 use crate::model::id::Epoch;
 use crate::model::task::{SourceOrder, Task};
 use crate::net::control::{MasterReply, MasterRequest};
+use crate::rpc::counted_service::CountedTables;
 use crate::rpc::message::DirectGates;
+use crate::rpc::sources_service::{LocalSources, SourceCall, SourceCallError, SourceReply, SourceTableStates};
 use crate::runtime::clock::Clock;
 use crate::runtime::locks::lock;
 use crate::runtime::metrics::Metrics;
+use crate::tiers::cold::Cold;
 use crate::tiers::mq::Mq;
 use crate::tiers::{TierError, TierFuture};
 
@@ -50,6 +57,9 @@ struct Shared {
     mq: Arc<dyn Mq>,
     checkpoints: Arc<MasterCheckpoints>,
     gates: OnceLock<Arc<dyn DirectGates>>,
+    owners: OnceLock<Arc<CountedTables>>,
+    cold: Arc<dyn Cold>,
+    folder: PathBuf,
     clock: Clock,
     metrics: Metrics,
     running: Mutex<BTreeMap<Arc<str>, RunningCapture>>,
@@ -60,6 +70,7 @@ struct ConfiguredSource {
     source: SourceSettings,
     password: Option<String>,
     tables: Vec<CapturedTable>,
+    catalog: Arc<Catalog>,
 }
 
 struct RunningCapture {
@@ -88,7 +99,10 @@ pub struct CaptureDeps<'a> {
     pub catalog: &'a Catalog,
     /// The folder that relative file names in the configuration start from.
     pub secrets: &'a Path,
+    /// The data folder.
+    pub folder: &'a Path,
     pub mq: Arc<dyn Mq>,
+    pub cold: Arc<dyn Cold>,
     pub clock: Clock,
     pub metrics: Metrics,
 }
@@ -106,14 +120,17 @@ struct MasterCheckpoints {
 
 impl Captures {
     pub fn new(deps: CaptureDeps<'_>) -> Result<Self, (String, SecretError)> {
-        let CaptureDeps { config, catalog, secrets, mq, clock, metrics } = deps;
+        let CaptureDeps { config, catalog, secrets, folder, mq, cold, clock, metrics } = deps;
         let configured = |source: &SourceSettings| {
             let reveal = source.password.as_ref().map(|password| password.reveal(secrets)).transpose();
             let password = reveal.map_err(|error| (source.name.clone(), error))?;
             let tables = captured_tables(source, catalog).expect("the configuration was checked");
             let tls_roots = source.tls_roots.as_ref().map(|file| secrets.join(file));
             let source = SourceSettings { tls_roots, ..source.clone() };
-            Ok((source.name.as_str().into(), ConfiguredSource { source, password, tables }))
+            Ok((
+                source.name.as_str().into(),
+                ConfiguredSource { source, password, tables, catalog: Arc::new(catalog.clone()) },
+            ))
         };
         let shared = Shared {
             sources: Mutex::new(config.sources.iter().map(configured).collect::<Result<_, _>>()?),
@@ -122,6 +139,9 @@ impl Captures {
             mq,
             checkpoints: Arc::default(),
             gates: OnceLock::new(),
+            owners: OnceLock::new(),
+            cold,
+            folder: folder.to_owned(),
             clock,
             metrics,
             running: Mutex::default(),
@@ -129,10 +149,11 @@ impl Captures {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Connects captures with the masters and the gates, which are made after them.
-    pub fn connect(&self, member: &Arc<Member>, gates: Arc<dyn DirectGates>) {
+    /// Connects captures with the masters, the gates and the slaves, which are made after them.
+    pub fn connect(&self, member: &Arc<Member>, gates: Arc<dyn DirectGates>, owners: CountedTables) {
         // Fails only if it was called before; a node calls it once.
         let _ = self.shared.gates.set(gates);
+        let _ = self.shared.owners.set(Arc::new(owners));
         let _ = self.shared.checkpoints.member.set(Arc::downgrade(member));
     }
 
@@ -144,7 +165,7 @@ impl Captures {
             match lock(&self.shared.sources).get_mut(&name) {
                 Some(known) if known.tables != tables => {
                     (known.source.tables, known.source.into) = (source.tables.clone(), source.into.clone());
-                    known.tables = tables;
+                    (known.tables, known.catalog) = (tables, Arc::new(catalog.clone()));
                 }
                 _ => continue,
             }
@@ -203,7 +224,57 @@ impl Captures {
             clock: shared.clock.clone(),
             metrics: shared.metrics.clone(),
             known_zones: BTreeMap::new(),
+            known: KnownTables::default(),
+            counted: shared.owners.get().cloned().map(|owners| CountedSide {
+                owners,
+                cold: shared.cold.clone(),
+                catalog: configured.catalog,
+                folder: shared.folder.clone(),
+            }),
         }))
+    }
+
+    /// For calls about the sources that are captured here.
+    pub fn local_sources(&self) -> LocalSources {
+        let captures = self.clone();
+        Arc::new(move |source, call| captures.clone().call(source, call).boxed())
+    }
+
+    async fn call(self, source: Arc<str>, call: SourceCall) -> SourceReply {
+        if let SourceCall::Check(definitions) = &call {
+            return self.check(&source, definitions).await.map(|()| SourceTableStates::default());
+        }
+        match lock(&self.shared.running).get(&source).map(|capture| &capture.phase) {
+            Some(CapturePhase::Running(handle)) => handle.call(&call),
+            _ => Err(SourceCallError::Unavailable(format!("the capture of {source} is being started"))),
+        }
+    }
+
+    /// Makes the checks of `holdfast doctor` for the tables that these definitions read otherwise.
+    async fn check(&self, source: &str, definitions: &str) -> Result<(), SourceCallError> {
+        let unreadable = |reason: String| SourceCallError::Unavailable(format!("its node cannot read them: {reason}"));
+        let wanted: DefinitionSet = serde_json::from_str(definitions).map_err(|error| unreadable(error.to_string()))?;
+        let known = lock(&self.shared.sources).get(source).cloned();
+        let Some((mut known, selection)) = known.zip(wanted.sources.into_iter().find(|it| it.name == source)) else {
+            return Ok(());
+        };
+        let catalog = Catalog::new(&wanted.tables, &[], known.catalog.calendar().clone());
+        let catalog = catalog.map_err(|error| unreadable(error.to_string()))?;
+        (known.source.tables, known.source.into) = (selection.tables, selection.into);
+        let mut tables = captured_tables(&known.source, &catalog).map_err(|(_, reason)| unreadable(reason))?;
+        tables.retain(|table| {
+            !known.tables.iter().any(|it| (&it.patterns, &it.table.columns) == (&table.patterns, &table.table.columns))
+        });
+        if tables.is_empty() {
+            return Ok(());
+        }
+        match capture_service::check_source(&known.source, known.password.as_deref(), &tables, &self.shared.settings)
+            .await
+        {
+            Ok(_) => Ok(()),
+            Err(WorkError::Blocked(error)) => Err(SourceCallError::Refused(error.to_string())),
+            Err(error) => Err(SourceCallError::Unavailable(error.to_text())),
+        }
     }
 
     /// `false`: this run does not capture its source any more, or too many commands wait.

@@ -29,13 +29,14 @@ use crate::admin::definitions_http::{self, DefinitionsState};
 use crate::admin::explore_http::{self, ExploreState};
 use crate::admin::lost_files_http::{self, LostFilesState};
 use crate::admin::ports::ErasureSource;
-use crate::admin::{assets_http, erasure_http, login_http};
+use crate::admin::{assets_http, erasure_http, login_http, sources_http};
 use crate::config::HttpSettings;
 use crate::gate::serve::gate_http::{self, IngestState};
 use crate::gate::serve::visible_http;
 use crate::query::alerts::alerts_http;
 use crate::query::query_log_http;
 use crate::query::{catalog_http, query_http};
+use crate::rpc::sources_service::ClusterSources;
 use crate::runtime::misdirected_http::Misdirected;
 use crate::runtime::problem::Problem;
 use crate::runtime::watchdog_service;
@@ -66,6 +67,9 @@ use crate::runtime::watchdog_service;
         control_http::drain,
         control_http::undrain,
         control_http::forget,
+        sources_http::sources,
+        sources_http::verify,
+        sources_http::reread,
         control_http::order_source,
         control_http::delete_key,
         erasure_http::erasure,
@@ -93,6 +97,7 @@ pub struct HttpParts {
     pub backups: web::Data<dyn BackupSource>,
     pub erasure: web::Data<ErasureSource>,
     pub definitions: web::Data<DefinitionsState>,
+    pub sources: web::Data<ClusterSources>,
     pub ingest: RoleRoutes<IngestState>,
     pub query: Result<QueryRole, Misdirected>,
     pub lost_files: web::Data<LostFilesState>,
@@ -163,6 +168,7 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
             .app_data(parts.erasure.clone())
             .app_data(parts.definitions.clone())
             .app_data(parts.backups.clone())
+            .app_data(parts.sources.clone())
             .app_data(document.clone())
             .wrap_fn(move |request, routes| {
                 let is_last = OpenConnections::asked(&request);
@@ -192,6 +198,7 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
             .configure(erasure_http::routes)
             .configure(definitions_http::routes)
             .configure(backup_http::routes)
+            .configure(sources_http::routes)
             .route("/openapi.json", web::get().to(openapi))
             .service(web::redirect("/docs", "/docs/"))
             .service(docs())

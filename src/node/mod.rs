@@ -24,6 +24,7 @@ mod queries;
 pub mod record_store;
 mod recovery;
 mod roles;
+mod sources;
 mod stopping;
 mod task_reports;
 mod tier_guards;
@@ -59,8 +60,10 @@ use crate::net::peers::{DirectoryWatch, Peers, TaskRouter};
 use crate::net::service::{self, Services};
 use crate::net::tcp::TcpNet;
 use crate::query::read::differences::Differences;
+use crate::rpc::counted_service::{self, CountedTables};
 use crate::rpc::direct_append_service::{self, ClusterGates};
 use crate::rpc::push_service::PushService;
+use crate::rpc::sources_service;
 use crate::rpc::{copy_service, state_service};
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
@@ -155,7 +158,7 @@ impl RunningNode {
         };
         let tiers = Tiers::open(store, deps, &identity.roles).await?;
         let captures = match identity.has(Role::Capture) {
-            true => Some(wiring::captures(&config, &catalog, &secrets, &tiers, (&clock, &metrics))?),
+            true => Some(wiring::captures(&config, &catalog, (&secrets, data.path()), &tiers, (&clock, &metrics))?),
             false => None,
         };
         let wanted = WantedRoles {
@@ -163,6 +166,7 @@ impl RunningNode {
             slave: identity.has(Role::Slave),
             captures: captures.clone(),
         };
+        let sources = sources::of_cluster(&config, captures.as_ref(), &router);
         let definitions = Arc::new(NodeDefinitions::new(loaded, data.clone(), tiers.clone(), captures.clone()));
         let roles =
             Roles::start(&config, definitions.clone(), &tiers, router.clone(), wanted.clone(), (&clock, &metrics))?;
@@ -207,12 +211,14 @@ impl RunningNode {
             handlers.insert(service::CHANGES_SINCE_COLD, state_service::changes_handler(roles.states.clone()));
             handlers.insert(service::ARCHIVE, state_service::archive_handler(roles.states.clone()));
             handlers.insert(service::RECEIPTS, state_service::receipts_handler(roles.states.clone()));
+            handlers.insert(service::COUNTED, counted_service::handler(roles.counted.clone()));
             handlers.insert(service::COPY_STATE, copy_service::handler(roles.copies.clone()));
             let stand_in = LocalTiers { kv: roles.kv_routes.store.clone(), ..tiers.local() };
             let server =
                 TierServer::start(stand_in, config.store.clone(), config.net.body).map_err(NodeError::Thread)?;
             handlers.insert(service::STAND_IN, server);
         }
+        handlers.extend(sources.local.clone().map(|local| (service::SOURCES, sources_service::handler(local))));
         if wanted.gate {
             let gates = &roles.local_gates;
             handlers.insert(service::INGEST, ingest_service::handler(definitions.for_rows.clone(), gates.lookup()));
@@ -275,7 +281,8 @@ impl RunningNode {
                 // The gate itself answers within `direct_wait`.
                 deadline: Millis(config.gate.direct_wait.0 * 2),
             });
-            captures.connect(&member, gates);
+            let (local, router) = (roles.counted.clone(), router.clone());
+            captures.connect(&member, gates, CountedTables { local, router, deadline: config.capture.answer });
         }
         let mut tasks = vec![
             actix_web::rt::spawn(observer.clone().sample()),
@@ -333,10 +340,14 @@ impl RunningNode {
                 definitions,
                 masters: Arc::new(OperatorRequests(member.clone())),
             }),
+            sources: Data::new(sources.clone()),
             ingest: wiring::ingest(&config, (&tiers, &roles), router.clone(), (&clock, &metrics), wanted.gate),
             query: queries.clone().ok_or_else(|| wiring::other_query_nodes(router.directories)),
         };
         tasks.extend(queries.iter().flat_map(|queries| queries.spawn(&roles)));
+        tasks.extend(
+            queries.iter().map(|role| actix_web::rt::spawn(sources::tell_queries(sources.clone(), role.clone()))),
+        );
         if erasure::ROLES.iter().any(|role| identity.has(*role)) {
             tasks.push(actix_web::rt::spawn(erasure.run(queries.clone())));
         }

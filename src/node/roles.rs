@@ -27,6 +27,7 @@ use crate::model::id::Epoch;
 use crate::model::task::{SourceOrder, Task};
 use crate::net::control::Directory;
 use crate::net::peers::TaskRouter;
+use crate::rpc::counted_service::ReadCounted;
 use crate::rpc::message::CopyState;
 use crate::rpc::push_service::{ClusterOwners, LocalOwners, LocalPartition};
 use crate::rpc::state_service::LocalStates;
@@ -49,6 +50,7 @@ pub struct Roles {
     pub owners: LocalOwners,
     pub states: LocalStates,
     pub copies: LocalPartition<CopyState>,
+    pub counted: LocalPartition<ReadCounted>,
     /// To kv, or to its stand-in while kv is bypassed.
     pub kv_routes: KvRoutes,
     pub definitions: Arc<NodeDefinitions>,
@@ -91,6 +93,8 @@ impl Roles {
         let (changes, archives, copies) = (local.clone(), local.clone(), local.clone());
         let copies = Arc::new(move |partition| copies.find(partition).map(Addr::recipient));
         let receipts = local.clone();
+        let counted = local.clone();
+        let counted = Arc::new(move |partition| counted.find(partition).map(Addr::recipient));
         let states = LocalStates::new(
             Arc::new(move |partition| states.find(partition).map(Addr::recipient)),
             Arc::new(move |partition| changes.find(partition).map(Addr::recipient)),
@@ -148,6 +152,7 @@ impl Roles {
             owners,
             states,
             copies,
+            counted,
             kv_routes,
             definitions,
             analysis: watch::Sender::new(None),

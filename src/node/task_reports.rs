@@ -135,12 +135,13 @@ fn gate_task(base: TaskReport, report: Option<&GateReport>, away: AwayTiers) -> 
 fn capture_task(base: TaskReport, report: Option<&(Epoch, CaptureReport)>) -> TaskReport {
     let Some((epoch, report)) = report else { return base };
     let state = match report.state {
+        "following" if report.parked.is_some() => TaskState::Failing,
         "following" => TaskState::Running,
         "pausing" | "stopped" => TaskState::Failing,
         "ended" => TaskState::Fenced,
         _ => TaskState::Catching,
     };
-    let detail = report.reason.as_ref().or(report.unreadable.as_ref());
+    let detail = [&report.reason, &report.parked, &report.unreadable].into_iter().flatten().next();
     let detail = detail.cloned().unwrap_or_else(|| report.state.to_owned());
     let as_of_ms = Some(report.at_ms).filter(|at_ms| *at_ms > 0);
     TaskReport {
@@ -150,6 +151,7 @@ fn capture_task(base: TaskReport, report: Option<&(Epoch, CaptureReport)>) -> Ta
         lag: Some(report.in_flight as u64),
         as_of_ms,
         rows: report.changes,
+        inexact: report.differed.clone(),
         ..base
     }
 }

@@ -116,12 +116,12 @@ pub fn ingest(
 pub fn captures(
     config: &Config,
     catalog: &Catalog,
-    secrets: &Path,
+    (secrets, folder): (&Path, &Path),
     tiers: &Tiers,
     (clock, metrics): (&Clock, &Metrics),
 ) -> Result<Captures, NodeError> {
-    let (mq, clock, metrics) = (tiers.mq.clone(), clock.clone(), metrics.clone());
-    let deps = captures::CaptureDeps { config, catalog, secrets, mq, clock, metrics };
+    let (mq, cold, clock, metrics) = (tiers.mq.clone(), tiers.cold.clone(), clock.clone(), metrics.clone());
+    let deps = captures::CaptureDeps { config, catalog, secrets, folder, mq, cold, clock, metrics };
     Captures::new(deps).map_err(|(name, source)| NodeError::Source { name, source })
 }
 

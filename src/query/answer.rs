@@ -123,6 +123,10 @@ fn write_quality(out: &mut Vec<u8>, quality: &Quality) {
     }
     out.extend_from_slice(b",\"age_ms\":");
     write_or_null(out, quality.age_ms, write_int);
+    if let Some(verified_ms) = quality.verified_ms {
+        out.extend_from_slice(b",\"verified_at\":");
+        write_quoted_time(out, verified_ms);
+    }
     out.extend_from_slice(b",\"served_by\":[");
     for (index, served_by) in quality.served_by.iter().enumerate() {
         out.extend_from_slice(if index == 0 { b"\"" } else { b",\"" });

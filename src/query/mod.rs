@@ -11,6 +11,7 @@
 //! of another.
 
 pub mod admission;
+mod agreements_service;
 pub mod alerts;
 pub mod answer;
 pub mod asked_days;

@@ -172,6 +172,9 @@ pub struct Quality {
     #[schema(rename = "as_of_newest", value_type = Option<String>)]
     pub as_of_newest_ms: Option<i64>,
     pub age_ms: Option<i64>,
+    /// When the rows of a captured table were last known to equal the database's. Only there if that is known.
+    #[schema(rename = "verified_at", value_type = Option<String>)]
+    pub verified_ms: Option<i64>,
     /// `local`: memory of the node that answers; `cache`, `hot`: the tiers; `state`: memory of the partitions' owners,
     /// if no tier has everything; `cold`: long spans of days, from the tier of that name;
     /// `precomputed`: computed ahead, because cold is away; `archive`: rows of a table.
@@ -282,6 +285,7 @@ impl Quality {
             as_of_ms: None,
             as_of_newest_ms: None,
             age_ms: None,
+            verified_ms: None,
             served_by: Vec::new(),
             missing_changes: 0,
             missing: Vec::new(),

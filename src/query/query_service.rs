@@ -18,6 +18,7 @@ use tokio::time::timeout;
 
 use super::QueryError;
 use super::admission::{AdmissionLimits, ClientId};
+use super::agreements_service::Agreements;
 use super::bound_query_service::{BoundQuery, read_keys};
 use super::caller_view::{CallerView, note_on_clocks};
 use super::client_turns_service::{ClientTurn, ClientTurns};
@@ -126,6 +127,7 @@ pub struct QueryService {
     pub(super) turns: ClientTurns,
     unread: ByteBudget,
     log: QueryLog,
+    pub(super) agreements: Agreements,
     modes: Arc<dyn Fn() -> Modes + Send + Sync>,
     pub(super) table_since: Arc<dyn Fn(MetricTableId) -> Epoch + Send + Sync>,
     pub(super) newest_epoch: Arc<dyn Fn() -> Epoch + Send + Sync>,
@@ -185,6 +187,7 @@ impl QueryService {
             turns,
             unread,
             log,
+            agreements: Agreements::default(),
             partitions: deps.partitions,
             modes: deps.modes,
             table_since: deps.table_since,
@@ -327,6 +330,7 @@ impl QueryService {
             let read = instant();
             let mut quality =
                 query.quality(reads.iter().map(|read| &read.evidence), catalog, self.modes(), self.now_ms());
+            quality.verified_ms = self.agreements.of(catalog, &query.prepared.plan.table.metric.table);
             if caller.only.is_some() {
                 quality.hide_counts();
             }

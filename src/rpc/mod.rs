@@ -13,8 +13,12 @@
 
 pub mod caller;
 pub mod copy_service;
+pub mod counted_service;
+pub mod counted_table;
 pub mod direct_append;
 pub mod direct_append_service;
 pub mod message;
 pub mod push_service;
+pub mod source_table;
+pub mod sources_service;
 pub mod state_service;

@@ -155,6 +155,8 @@ impl Setup {
             clock: Clock::System,
             metrics: Metrics::default(),
             known_zones: BTreeMap::new(),
+            known: Default::default(),
+            counted: None,
         });
         self.reports.push(capture.reports());
         capture

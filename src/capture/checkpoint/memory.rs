@@ -72,7 +72,7 @@ mod tests {
         let of = |incarnation| Checkpoint {
             server: "a".into(),
             incarnation,
-            generations: [("orders".to_owned(), 2)].into(),
+            generations: [("orders".to_owned(), Default::default())].into(),
             stage: Stage::Snapshot,
             open_gaps: vec![1],
         };

@@ -19,6 +19,7 @@ use super::binlog::gtid::GtidSet;
 use super::binlog::position::{BinlogPosition, LogName};
 use super::rows::captured_table::CapturedTable;
 use super::rows::source_tables::DefinedTable;
+use crate::model::block::Day;
 use crate::model::id::{self, Epoch, SourceId};
 use crate::model::position::Position;
 use crate::tiers::TierFuture;
@@ -40,7 +41,48 @@ pub struct Checkpoint {
 }
 
 /// By the name of a `[[table]]`.
-pub type Generations = BTreeMap<String, u32>;
+pub type Generations = BTreeMap<String, TableGeneration>;
+
+/// Tells the readings of a table apart.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TableGeneration {
+    /// With a higher one, the table begins anew.
+    pub number: u32,
+    /// How often it was read by difference since. It is added to the source's incarnation, so that a stream's grows with either.
+    pub readings: u32,
+}
+
+impl TableGeneration {
+    /// One that was never used. Numbers are seconds, so that none is used twice even if the masters have lost that it was.
+    pub fn anew(self, now_ms: i64) -> Self {
+        const YEAR_2026_S: i64 = 1_767_225_600;
+        let now = u32::try_from(now_ms / 1_000 - YEAR_2026_S).unwrap_or(0);
+        Self { number: now.max(self.number + 1), readings: 0 }
+    }
+
+    /// This one or a later one, whose stream comes after `seen` if the source has this incarnation.
+    pub fn after(self, seen: u64, incarnation: u64) -> Self {
+        let readings = (seen as u32 + 1).saturating_sub(incarnation as u32);
+        self.max(Self { number: id::generation(seen), readings })
+    }
+}
+
+/// By the name of a `[[table]]`.
+pub type TableReadings = BTreeMap<String, TableReading>;
+
+/// How a table was read last.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TableReading {
+    /// A hash of its configuration. `None`: it has to be read.
+    pub rules: Option<u64>,
+    /// Some reading has come to its end.
+    pub was_read: bool,
+    /// No captured row of an earlier day counts.
+    pub captured_from: Option<Day>,
+    /// When its rows were last known to equal the database's, Unix milliseconds.
+    pub agreed_ms: Option<i64>,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stage {
@@ -78,6 +120,9 @@ pub struct LogCheckpoint {
     pub direct_path_used: bool,
     /// By `[[table]]`: the zone in which its `datetime` values are read. Empty: the first release wrote the checkpoint.
     pub zones: BTreeMap<String, String>,
+    /// Stored among the zones, which earlier releases can read.
+    #[serde(skip)]
+    pub readings: TableReadings,
 }
 
 /// The id of the rows of a source's `[[table]]` in mq.
@@ -92,8 +137,25 @@ pub fn retraction_id(source: &str, table: &CapturedTable, generations: &Generati
     SourceId::retraction(&format!("{source}/{}", table.stream()), incarnation)
 }
 
+/// Set in the incarnation of corrections. They are retractions to slaves, which count them beside the stream's own rows.
+const CORRECTIONS: u64 = 1 << 31;
+
+/// The id of the rows by which verification corrects an incarnation.
+pub fn correction_id(source: &str, table: &CapturedTable, generations: &Generations, incarnation: u64) -> SourceId {
+    retraction_id(source, table, generations, incarnation | CORRECTIONS)
+}
+
+/// The incarnation with its generation, if these are the rows of that stream itself.
+pub fn stream_incarnation(source: &SourceId, stream: &str) -> Option<u64> {
+    match source {
+        SourceId::Stream { name, incarnation } if **name == *stream => Some(*incarnation),
+        SourceId::Stream { .. } | SourceId::Request(_) => None,
+    }
+}
+
 fn in_generation(table: &CapturedTable, generations: &Generations, incarnation: u64) -> u64 {
-    id::in_generation(generations.get(&*table.table.name).copied().unwrap_or(0), incarnation)
+    let TableGeneration { number, readings } = generations.get(&*table.table.name).copied().unwrap_or_default();
+    id::in_generation(number, incarnation + u64::from(readings))
 }
 
 /// Stores checkpoints. In a cluster the masters do, so that any node can take over a source.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Checkpoint, Generations, LogCheckpoint, Stage};
+use super::{Checkpoint, Generations, LogCheckpoint, Stage, TableGeneration};
 use crate::capture::binlog::column_definition::TableDefinition;
 use crate::capture::binlog::gtid::GtidSet;
 use crate::capture::binlog::position::{BinlogPosition, LogName};
@@ -30,9 +30,34 @@ enum StoredStage {
     FirstSnapshot { _mq_from: Vec<Offset> },
     FirstLog(FirstLog),
     FirstFailingOver { from: u64, log: FirstLog },
-    Snapshot { generations: Generations },
-    Log { generations: Generations, log: LogCheckpoint },
-    FailingOver { generations: Generations, from: u64, log: LogCheckpoint },
+    Snapshot { generations: Numbers },
+    Log { generations: Numbers, log: LogCheckpoint },
+    FailingOver { generations: Numbers, from: u64, log: LogCheckpoint },
+    // Some table was read by difference. Earlier releases refuse this form, and must: they would publish under a sealed id.
+    Reread { readings: Numbers, stage: Box<StoredStage> },
+}
+
+/// By the name of a `[[table]]`.
+type Numbers = BTreeMap<String, u32>;
+
+/// Behind a table's name among the zones: the value is its `TableReading`, as JSON.
+const READING: &str = "/reading";
+
+fn with_readings_stored(mut log: LogCheckpoint) -> LogCheckpoint {
+    for (table, reading) in std::mem::take(&mut log.readings) {
+        log.zones.insert(table + READING, serde_json::to_string(&reading).expect("it is plain data"));
+    }
+    log
+}
+
+fn with_readings_read(mut log: LogCheckpoint) -> LogCheckpoint {
+    for (key, value) in std::mem::take(&mut log.zones) {
+        match key.strip_suffix(READING) {
+            Some(table) => _ = log.readings.insert(table.to_owned(), serde_json::from_str(&value).unwrap_or_default()),
+            None => _ = log.zones.insert(key, value),
+        }
+    }
+    log
 }
 
 #[derive(Serialize, Deserialize)]
@@ -64,34 +89,52 @@ impl From<FirstLog> for LogCheckpoint {
             DefinedTable { name: TableName::new(database, table), definition, since: Position::ZERO }
         };
         let tables = tables.into_iter().map(table).collect();
-        let zones = BTreeMap::new();
-        Self { log, position, at_ms, resume, skip_to, tables, gtids, mq_from, direct_path_used, zones }
+        let (zones, readings) = Default::default();
+        Self { log, position, at_ms, resume, skip_to, tables, gtids, mq_from, direct_path_used, zones, readings }
+    }
+}
+
+impl StoredStage {
+    fn read(self) -> (Generations, Stage) {
+        let (numbers, stage) = match self {
+            Self::FirstSnapshot { .. } => (Numbers::new(), Stage::Snapshot),
+            Self::FirstLog(log) => (Numbers::new(), Stage::Log(log.into())),
+            Self::FirstFailingOver { from, log } => (Numbers::new(), Stage::FailingOver { from, log: log.into() }),
+            Self::Snapshot { generations } => (generations, Stage::Snapshot),
+            Self::Log { generations, log } => (generations, Stage::Log(with_readings_read(log))),
+            Self::FailingOver { generations, from, log } => {
+                (generations, Stage::FailingOver { from, log: with_readings_read(log) })
+            }
+            Self::Reread { readings, stage } => {
+                let (mut generations, stage) = stage.read();
+                readings.into_iter().for_each(|(table, count)| generations.entry(table).or_default().readings = count);
+                return (generations, stage);
+            }
+        };
+        (numbers.into_iter().map(|(table, number)| (table, TableGeneration { number, readings: 0 })).collect(), stage)
     }
 }
 
 impl From<EncodedCheckpoint> for Checkpoint {
     fn from(EncodedCheckpoint { server, incarnation, stage, open_gaps }: EncodedCheckpoint) -> Self {
-        let (generations, stage) = match stage {
-            StoredStage::FirstSnapshot { .. } => (Generations::new(), Stage::Snapshot),
-            StoredStage::FirstLog(log) => (Generations::new(), Stage::Log(log.into())),
-            StoredStage::FirstFailingOver { from, log } => {
-                (Generations::new(), Stage::FailingOver { from, log: log.into() })
-            }
-            StoredStage::Snapshot { generations } => (generations, Stage::Snapshot),
-            StoredStage::Log { generations, log } => (generations, Stage::Log(log)),
-            StoredStage::FailingOver { generations, from, log } => (generations, Stage::FailingOver { from, log }),
-        };
+        let (generations, stage) = stage.read();
         Self { server, incarnation, generations, stage, open_gaps }
     }
 }
 
 impl From<Checkpoint> for EncodedCheckpoint {
     fn from(Checkpoint { server, incarnation, generations, stage, open_gaps }: Checkpoint) -> Self {
+        let reread = generations.iter().filter(|(_, generation)| generation.readings > 0);
+        let readings: Numbers = reread.map(|(table, generation)| (table.clone(), generation.readings)).collect();
+        let generations = generations.into_iter().map(|(table, generation)| (table, generation.number)).collect();
         let stage = match stage {
             Stage::Snapshot => StoredStage::Snapshot { generations },
-            Stage::Log(log) => StoredStage::Log { generations, log },
-            Stage::FailingOver { from, log } => StoredStage::FailingOver { generations, from, log },
+            Stage::Log(log) => StoredStage::Log { generations, log: with_readings_stored(log) },
+            Stage::FailingOver { from, log } => {
+                StoredStage::FailingOver { generations, from, log: with_readings_stored(log) }
+            }
         };
+        let stage = if readings.is_empty() { stage } else { StoredStage::Reread { readings, stage: Box::new(stage) } };
         Self { server, incarnation, stage, open_gaps }
     }
 }

@@ -4,6 +4,7 @@
 //! others are retried.
 
 pub mod log;
+pub mod polite_reader;
 pub mod server;
 pub mod settings;
 pub mod snapshot;

@@ -1,7 +1,7 @@
 //! Collects the weighted rows of one table in columns, until they are cut into a batch for each partition. Pure.
 //!
 //! Invariant: each row has a weight and a position. The rows of a partition keep the source's order. A row with a value
-//! that cannot be read is marked by its weight, and never left out. No row is an object of its own.
+//! that cannot be read is marked by its weight. Only what the table's history says is left out. No row is an object of its own.
 
 use std::sync::Arc;
 
@@ -21,6 +21,7 @@ use crate::model::id::{PartitionId, partition_of_int, partition_of_text};
 use crate::model::position::{FULL_SPAN, Position};
 use crate::model::rows::{body_schema, changes, unreadable};
 use crate::model::schema::{Column, ColumnType, Table};
+use crate::model::table_history::RowTime;
 use crate::model::zone::Tz;
 
 /// Memory of a row besides its values.
@@ -128,12 +129,44 @@ impl RowBuffer {
                 wrong.get_or_insert((index, error));
             }
         }
+        if !self.table.history.is_captured(self.time(row)) {
+            self.truncate(row);
+            return Ok(());
+        }
         // The same columns are readable when the row is deleted, so that it is in the same partition then.
         let partition = self.columns[self.table.partition_by].partition(row, self.partitions, &mut self.scratch);
         self.partition_of.push(partition.0);
         self.weights.push(if wrong.is_some() { unreadable(weight) } else { weight });
         self.positions.push(position.0 as i128);
         wrong.map_or(Ok(()), Err)
+    }
+
+    /// The last row was deleted from the database at this time (Unix seconds). Forgets it if that was archiving.
+    pub fn forget_if_archived(&mut self, position: Position, deleted_s: u32) {
+        // A row that cannot be read counts nowhere, so there is nothing of it to keep.
+        if self.positions.last() == Some(&(position.0 as i128)) && self.weights.last() == Some(&-1) {
+            let row = self.weights.len() - 1;
+            if self.table.history.is_archived(self.time(row), i64::from(deleted_s) * 1_000_000) {
+                self.truncate(row);
+            }
+        }
+    }
+
+    fn time(&self, row: usize) -> Option<RowTime> {
+        let Values { data, valid } = &self.columns[self.table.time];
+        match data {
+            _ if valid.0.get(row) == Some(&false) => None,
+            Data::Timestamp(times) => Some(times[row]),
+            Data::Date(days) => Some(days[row].into()),
+            _ => None,
+        }
+    }
+
+    fn truncate(&mut self, rows: usize) {
+        self.columns.iter_mut().for_each(|column| column.truncate(rows));
+        self.weights.truncate(rows);
+        self.positions.truncate(rows);
+        self.partition_of.truncate(rows);
     }
 
     /// Gives the rows new positions, at this place of the log; `number` counts on.

@@ -298,6 +298,9 @@ impl TableMapping {
             if let Err((column, error)) = buffer.push(mapping, cells, weight, position) {
                 self.unreadable = Some(unreadable_row(name, buffer.table(), cells, column, &error));
             }
+            if action == Action::Delete {
+                buffer.forget_if_archived(position, event.timestamp);
+            }
             self.changes += u64::from(action != Action::Update || is_after);
         }
         let after = buffer.size();

@@ -260,6 +260,7 @@ impl LogFollower {
             gtids: candidate.gtids.clone(),
             mq_from: candidate.mq_from.to_vec(),
             zones: parts.zones(),
+            readings: parts.known.readings(),
             direct_path_used: candidate.at_ms <= self.direct_until_ms || !self.publisher.close_direct_path_if_clean(),
         };
         let (server, generations, open_gaps) = (self.server.clone(), self.generations.clone(), self.open_gaps.clone());

@@ -2,13 +2,20 @@
 //!
 //! Invariant: `state` decides what happens next, and the services do it.
 
+mod by_difference_service;
+pub mod changed_settings;
 mod delivery_service;
+mod fitness_service;
+pub mod known_tables;
 mod log_follower_service;
 mod operator_skip_service;
 pub(crate) mod publishing_service;
 mod reading_service;
 pub mod recently_published;
+mod row_publishing_service;
 mod server_failover_service;
 mod snapshot_service;
 pub(crate) mod source_service;
 pub mod state;
+pub(super) mod table_orders_service;
+mod verification_service;

@@ -104,6 +104,14 @@ impl BatchPublisher {
         self.send(outgoing, permit);
     }
 
+    pub async fn publish_all(&mut self, batches: Vec<OutgoingBatch>) {
+        for batch in batches {
+            self.publish(batch).await;
+        }
+        // Collect acknowledgements; whoever needs them publishes one by one.
+        while let Some(Some(_)) = futures::FutureExt::now_or_never(self.next_acked()) {}
+    }
+
     /// Resolves when there is room for a batch. Cancel-safe.
     pub async fn reserve(&self, batch: &Batch) -> MemoryPermit {
         let closed = "neither slots nor memory are ever closed";

@@ -3,6 +3,7 @@
 //! Invariant: rows that were read survive a lost connection. Before a source stops at an error, everything before the
 //! error is published and saved.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::Conn;
@@ -11,10 +12,12 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::warn;
 
+use super::fitness_service::{FitFor, misfit};
 use super::log_follower_service::{LogEndMark, LogFollower};
 use super::server_failover_service;
 use super::source_service::{SourceWorker, stop_requested};
 use super::state::SourceWork;
+use super::verification_service::TableWatcher;
 use crate::capture::binlog::gtid::GtidSet;
 use crate::capture::binlog::log::LogReader;
 use crate::capture::binlog::position::{BinlogPosition, without_time};
@@ -23,7 +26,6 @@ use crate::capture::capture_service::CaptureParts;
 use crate::capture::checkpoint::Stage;
 use crate::capture::mysql::log::{self, LogEvent, LogStream};
 use crate::capture::mysql::server;
-use crate::capture::mysql::tables::FoundTable;
 use crate::capture::mysql::{self, LogEnd, SourceClient};
 use crate::runtime::clock::{Clock, instant};
 
@@ -155,6 +157,9 @@ impl SourceWorker {
     async fn stream_log(&mut self, follower: &mut LogFollower) -> Result<SourceWork, WorkError> {
         let Some((mut stream, poller)) = self.connect(follower).await? else { return Ok(SourceWork::FailOver) };
         let settings = self.parts.settings.clone();
+        let (parts, client, followed) = (self.parts.clone(), self.client.clone(), follower.saved().clone());
+        let mut watching = JoinSet::new();
+        watching.spawn(TableWatcher { parts, client, followed }.run());
         let (mut flush, mut save) = (interval(settings.flush.duration()), interval(settings.save.duration()));
         flush.set_missed_tick_behavior(MissedTickBehavior::Delay);
         save.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -176,6 +181,7 @@ impl SourceWorker {
                     if follower.should_reread() {
                         return Ok(SourceWork::Follow);
                     }
+                    self.check_wanted_readings()?;
                     follower.note_direct_path(&self.parts);
                     let started = instant();
                     follower.flush(&self.parts, false).await;
@@ -199,6 +205,15 @@ impl SourceWorker {
         Err(WorkError::Fenced)
     }
 
+    /// Fails if tables are to be read again, and that may begin.
+    fn check_wanted_readings(&self) -> Result<(), BlockingError> {
+        let wanted = self.parts.known.each(|table| table.wants_reading.clone());
+        match wanted.values().next().filter(|_| self.parts.clock.now_ms() >= self.refresh_after_ms) {
+            Some(reason) => Err(read_again(wanted.keys().map(|table| table.as_str().into()).collect(), reason)),
+            None => Ok(()),
+        }
+    }
+
     /// Checks the server and opens its log. `None`: it is another server, and GTIDs may identify the same transactions
     /// there.
     async fn connect(&mut self, follower: &mut LogFollower) -> Result<Option<(LogStream, LogEndPoller)>, WorkError> {
@@ -218,6 +233,16 @@ impl SourceWorker {
                 under a new source name";
             return Err(BlockingError::new(BlockingErrorKind::Server, reason, remedy).into());
         }
+        for captured in self.parts.tables.iter().filter(|captured| !self.parts.is_parked(captured)) {
+            match misfit((&self.parts, &self.client), (&mut conn, &facts), captured, FitFor::Following).await? {
+                // The reading parks it.
+                Some(error) if self.parts.source.snapshot && self.parts.tables.len() > 1 => {
+                    return Err(read_again(vec![captured.table.name.clone()], &error.reason).into());
+                }
+                Some(error) => return Err(error.into()),
+                None => {}
+            }
+        }
         let (log, place) = (follower.reader.log(), follower.reader.restart().place);
         mysql::check_retained(&self.client, &mut conn, log, place).await?;
         let settings = &self.parts.settings;
@@ -233,14 +258,10 @@ impl SourceWorker {
         Ok(Some((stream, poller)))
     }
 
-    /// Checks that the server is set up for capture.
+    /// Checks that the server is set up for capture, whatever its tables are like.
     pub async fn check_server(&mut self, conn: &mut Conn) -> Result<server::Facts, WorkError> {
-        let mut facts = mysql::facts(&self.client, conn).await?;
+        let facts = mysql::facts(&self.client, conn).await?;
         self.name_case = facts.name_case();
-        for captured in &self.parts.tables {
-            let found = mysql::tables::find(&self.client, conn, captured, self.name_case, false).await?;
-            facts.tables.extend(found.iter().map(FoundTable::facts));
-        }
         server::check(&facts, self.parts.source.server_id(), self.parts.settings.log_kept)?;
         Ok(facts)
     }
@@ -263,6 +284,10 @@ impl SourceWorker {
             None
         })
     }
+}
+
+fn read_again(tables: Vec<Arc<str>>, reason: &str) -> BlockingError {
+    BlockingError::new(BlockingErrorKind::Refresh { tables }, reason, "its rows are read again from the database")
 }
 
 /// Reads an event, and those that are already buffered.

@@ -8,20 +8,19 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
+use super::changed_settings::{self, Refresh};
 use super::log_follower_service::LogFollower;
 use super::server_failover_service;
-use super::snapshot_service::{self, Refresh};
+use super::snapshot_service;
 use super::state::{Effect, Input, Skipped, SourceMachine, SourceState, SourceWork, skippable};
+use crate::capture::binlog::position::BinlogPosition;
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::capture::capture_service::{CaptureParts, CaptureReport};
-use crate::capture::checkpoint::{Checkpoint, LogCheckpoint, Stage};
+use crate::capture::checkpoint::{Checkpoint, Stage, TableReadings};
 use crate::capture::mysql::SourceClient;
 use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::rows::column_mapping::ColumnMapping;
-use crate::capture::rows::source_tables::DefinedTable;
 use crate::capture::rows::table_names::NameCase;
 use crate::capture::settings::Settings;
-use crate::model::position::Position;
 use crate::model::task::SourceOrder;
 use crate::runtime::backoff::Retry;
 use crate::runtime::clock::Clock;
@@ -45,6 +44,8 @@ pub struct SourceWorker {
     pub accepted_skip: Option<Skipped>,
     /// Tables to read again, and why.
     pub refresh: Option<Refresh>,
+    /// The place in the log that last had tables read again, and which.
+    pub refreshed_for: Option<(BinlogPosition, Vec<Arc<str>>)>,
     /// From when on tables may be read again (Unix milliseconds).
     pub refresh_after_ms: i64,
     /// The current work got further than the attempt before it.
@@ -115,6 +116,7 @@ async fn run(
         checkpoint: None,
         accepted_skip: None,
         refresh: None,
+        refreshed_for: None,
         refresh_after_ms: 0,
         made_progress: false,
         id_conflicts: (0, 0),
@@ -240,7 +242,9 @@ impl SourceWorker {
             SourceWork::LoadCheckpoint => self.load_checkpoint().await,
             SourceWork::Snapshot => snapshot_service::snapshot(self).await,
             SourceWork::Refresh => match self.refresh.take() {
-                Some(refresh) => snapshot_service::refresh(self, refresh).await,
+                Some(refresh) => {
+                    snapshot_service::refresh(self, refresh).await.inspect_err(|_| self.refreshed_for = None)
+                }
                 None => Ok(SourceWork::LoadCheckpoint),
             },
             SourceWork::Follow => self.follow().await.map_err(|error| self.read_again_if_possible(error)),
@@ -248,7 +252,17 @@ impl SourceWorker {
             SourceWork::Skip(skipped) => self.skip(skipped).await,
         };
         match result {
-            Err(WorkError::Blocked(BlockingError { kind: BlockingErrorKind::Refresh { tables }, reason, .. })) => {
+            Err(WorkError::Blocked(BlockingError {
+                kind: BlockingErrorKind::Refresh { mut tables },
+                reason,
+                place,
+                ..
+            })) => {
+                // A table that is gone has no place from which on the log counts. Only a reading of all gets past that one.
+                let cause = place.map(|place| (place, tables.clone()));
+                if cause.is_some() && std::mem::replace(&mut self.refreshed_for, cause.clone()) == cause {
+                    tables = self.parts.tables.iter().map(|captured| captured.table.name.clone()).collect();
+                }
                 self.refresh = Some(Refresh { tables, reason });
                 Ok(SourceWork::Refresh)
             }
@@ -313,61 +327,27 @@ impl SourceWorker {
         let loaded =
             self.parts.checkpoints.load(&self.parts.source.name, self.parts.epoch).await.map_err(tier_failure)?;
         let work = match loaded.as_ref().map(|checkpoint| &checkpoint.stage) {
-            None | Some(Stage::Snapshot) => SourceWork::Snapshot,
+            None | Some(Stage::Snapshot) => {
+                self.parts.known.resume(&TableReadings::new());
+                SourceWork::Snapshot
+            }
             Some(Stage::FailingOver { .. }) => SourceWork::FailOver,
             Some(Stage::Log(log)) => {
-                self.refresh = self.changed_settings(log)?;
+                // The first release kept no zones, and read all in UTC unless the source had one.
+                let first = |captured: &CapturedTable| (captured.table.name.to_string(), "UTC".to_owned());
+                self.parts.known_zones = if log.zones.is_empty() {
+                    self.parts.tables.iter().map(first).collect()
+                } else {
+                    log.zones.clone()
+                };
+                let parts = &self.parts;
+                parts.known.resume(&changed_settings::readings(log, &parts.tables));
+                let zone = |captured: &CapturedTable| parts.zone(captured).name_with_rules();
+                self.refresh = changed_settings::tables_to_read(log, &parts.tables, zone, parts.source.snapshot)?;
                 if self.refresh.is_some() { SourceWork::Refresh } else { SourceWork::Follow }
             }
         };
         self.checkpoint = loaded;
         Ok(work)
-    }
-
-    /// The `[[table]]`s to read before the log is followed: those that the checkpoint does not know, and those whose times
-    /// were read in another zone.
-    fn changed_settings(&mut self, log: &LogCheckpoint) -> Result<Option<Refresh>, BlockingError> {
-        // The first release kept no zones, and read all in UTC unless the source had one.
-        let first = |captured: &CapturedTable| (captured.table.name.to_string(), "UTC".to_owned());
-        self.parts.known_zones =
-            if log.zones.is_empty() { self.parts.tables.iter().map(first).collect() } else { log.zones.clone() };
-        let parts = &self.parts;
-        let of = |captured: &CapturedTable| {
-            let captured = captured.clone();
-            log.tables.iter().filter(move |table| captured.has(&table.name, NameCase::Ignored))
-        };
-        // Of columns that were not read, the checkpoint has no type.
-        let reads_more = |captured: &CapturedTable| {
-            let mapped =
-                |table: &DefinedTable| ColumnMapping::new(&captured.table, &table.name, table.definition.clone());
-            captured.table.columns.iter().any(|column| column.added) && of(captured).any(|table| mapped(table).is_err())
-        };
-        let is_new = |captured: &&CapturedTable| {
-            let is_known = log.zones.contains_key(&*captured.table.name) || of(captured).next().is_some();
-            !is_known || of(captured).any(|table| table.since == Position::LAST) || reads_more(captured)
-        };
-        let new: Vec<Arc<str>> = parts.tables.iter().filter(is_new).map(|table| table.table.name.clone()).collect();
-        if !new.is_empty() && !parts.source.snapshot {
-            let reason = format!("[[table]] {} is new in the source '{}'", new.join(", "), parts.source.name);
-            let remedy = "give it a [[source]] of its own, with the same url";
-            return Err(BlockingError::new(BlockingErrorKind::Server, reason, remedy));
-        }
-        let is_moved = |captured: &&CapturedTable| {
-            let Some(before) = log.zones.get(&*captured.table.name) else { return false };
-            let has_local_times = |table: &DefinedTable| {
-                table.definition.columns.iter().any(|column| column.base().eq_ignore_ascii_case("datetime"))
-            };
-            *before != parts.zone(captured).name_with_rules() && of(captured).any(has_local_times)
-        };
-        let moved: Vec<Arc<str>> = parts.tables.iter().filter(is_moved).map(|table| table.table.name.clone()).collect();
-        if !moved.is_empty() && !parts.source.snapshot {
-            return Ok(None);
-        }
-        let reason = match (new.is_empty(), moved.is_empty()) {
-            (true, true) => return Ok(None),
-            (false, _) => "they or some columns are new in the source, or the log does not say what of them is counted",
-            (true, false) => "the zone of their datetime values has changed, or its rules",
-        };
-        Ok(Some(Refresh { tables: new.into_iter().chain(moved).collect(), reason: reason.to_owned() }))
     }
 }

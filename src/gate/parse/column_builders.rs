@@ -145,9 +145,14 @@ impl ColumnRows {
 
     /// Is a number or time from this row on above `latest`?
     pub fn exceeds(&self, from: usize, latest: i64) -> bool {
-        let (Values::Int(values) | Values::Timestamp(values)) = &self.values else { return false };
-        let is_valid = |row: usize| self.valid.is_empty() || self.valid[row];
-        (from..values.len()).any(|row| values[row] > latest && is_valid(row))
+        let is_late = |row: usize, value: i64| value > latest && (self.valid.is_empty() || self.valid[row]);
+        match &self.values {
+            Values::Int(values) | Values::Timestamp(values) => {
+                (from..values.len()).any(|row| is_late(row, values[row]))
+            }
+            Values::Date(days) => (from..days.len()).any(|row| is_late(row, days[row].into())),
+            _ => false,
+        }
     }
 
     /// The partition of a row, if this is the partition column; `scratch` saves an allocation.

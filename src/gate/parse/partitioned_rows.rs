@@ -294,17 +294,21 @@ impl PartitionedRows {
                 }
             }
         }
-        if let Some(version) = self.early_version(self.row_partitions.len()) {
+        if let Some((column, error)) = self.too_late(self.row_partitions.len()) {
             self.drop_cells();
-            return Err(AddRowError::Cell(version, ValueError::VersionAhead));
+            return Err(AddRowError::Cell(column, error));
         }
         Ok(text_bytes)
     }
 
-    /// The version column if a row from this one on has a version that no later row could exceed.
-    fn early_version(&self, from: usize) -> Option<usize> {
+    /// The column in which a row from this one on has a time that is captured, or a version that no later row could exceed.
+    fn too_late(&self, from: usize) -> Option<(usize, ValueError)> {
+        let Table { time, version, history, .. } = &*self.table;
+        if history.last_loaded().is_some_and(|last| self.columns[*time].exceeds(from, last)) {
+            return Some((*time, ValueError::Captured));
+        }
         let PushMode::Replace { latest } = self.mode else { return None };
-        self.table.version.filter(|version| self.columns[*version].exceeds(from, latest))
+        version.filter(|version| self.columns[*version].exceeds(from, latest)).zip(Some(ValueError::VersionAhead))
     }
 
     /// The cells of a row are there: adds its weight and its partition.
@@ -342,7 +346,7 @@ impl PartitionedRows {
         }
         // Delimiters are ASCII, so fields are valid UTF-8 if the lines are.
         let valid = std::str::from_utf8(lines.bytes()).is_ok();
-        if !(valid && self.fill(lines, mapping) && self.early_version(before).is_none()) {
+        if !(valid && self.fill(lines, mapping) && self.too_late(before).is_none()) {
             self.drop_cells();
             self.weights.truncate(before);
             return false;

@@ -67,6 +67,8 @@ pub enum ValueError {
     TooFine,
     #[error("the version is more than a day ahead; no later row could replace this one")]
     VersionAhead,
+    #[error("rows from the table's captured_from on come from its database; --skip-bad leaves them out")]
+    Captured,
     #[error("a JSON {found} where {wanted} is wanted")]
     JsonType { found: &'static str, wanted: &'static str },
     #[error("not a valid JSON string")]

@@ -14,6 +14,7 @@ use futures::future::{join_all, try_join};
 use tokio::time::timeout;
 
 use super::encoded_part::{EncodedPart, PartEncoding};
+use super::exports_http::check_takes_exports;
 use super::gate_actor::{IngestAck, IngestError, IngestRequest};
 use super::ingest_report::{IngestReport, VisibleReport};
 use super::ingest_rpc::IngestRpcError;
@@ -152,6 +153,7 @@ async fn accept(
     state: &IngestState,
 ) -> Result<IngestReport, Problem> {
     let table = find_table(&state.catalog.now(), table)?;
+    check_takes_exports(request, &state.catalog.now(), &table).await?;
     let wait = visible_http::wait(request)?;
     let (format, terms) = (format(request)?, RequestTerms::of(request, &table, state.push_modes.clock.now_ms())?);
     let key = idempotency_key(request)?;

@@ -3,6 +3,7 @@
 //! Invariant: `partition` makes the decisions; the code here carries them out.
 
 mod encoded_part;
+mod exports_http;
 pub mod gate_actor;
 pub mod gate_http;
 pub mod gates_service;

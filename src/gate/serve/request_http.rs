@@ -41,11 +41,15 @@ pub fn find_table(catalog: &Catalog, name: &str) -> Result<Arc<Table>, Problem> 
         };
         Problem::new(StatusCode::NOT_FOUND, "unknown-table", "Unknown table", detail).with("tables", known)
     })?;
-    match catalog.stream(&table.name) {
+    match catalog.stream(&table.name).filter(|_| table.history.captured_from().is_none()) {
         None => Ok(table),
         // Captured rows would count twice, and others would leave the table's answers without a valid `as_of`.
         Some(stream) => {
-            let detail = format!("the rows of '{}' are captured from {stream}; change them there", table.name);
+            let detail = format!(
+                "the rows of '{}' are captured from {stream}; change them there. To load exports of earlier days, give the [[table]] \
+                 the first day that is captured, as captured_from = \"2025-03-01\"",
+                table.name
+            );
             Err(Problem::new(StatusCode::CONFLICT, "captured-table", "Captured table", detail))
         }
     }

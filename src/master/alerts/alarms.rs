@@ -195,8 +195,9 @@ fn unowned(group: &GroupView<'_>, required: &BTreeSet<Task>) -> Vec<Condition> {
 }
 
 /// From the owners' reports on their tasks.
-fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> [Condition; 4] {
+fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> [Condition; 5] {
     let (mut gaps, mut withheld, mut differences) = (BTreeSet::new(), vec![], BTreeSet::new());
+    let mut differed = Vec::new();
     // By reason, so that one that many tasks share is listed once.
     let mut failing: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     // A tier that is not in use has an incident of its own.
@@ -214,6 +215,9 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
             }
             if let (Task::Gate(partition) | Task::Compute(partition), true) = (task, reported.gaps > 0) {
                 gaps.insert(partition.0);
+            }
+            if let (Task::Capture(source), Some(found)) = (task, &reported.inexact) {
+                differed.push(format!("{source}: {found}"));
             }
             match state {
                 TaskState::Failing if reported.is_withheld => withheld.push(format!("{task}: {detail}")),
@@ -261,6 +265,13 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
             kind: IncidentKind::Other,
             subject: "answers".to_owned(),
             text: (!differences.is_empty()).then(difference),
+            opens_after_ms: 0,
+            closes_after_ms: 5_000,
+        },
+        Condition {
+            kind: IncidentKind::Other,
+            subject: "verification".to_owned(),
+            text: (!differed.is_empty()).then(|| listed(&differed)),
             opens_after_ms: 0,
             closes_after_ms: 5_000,
         },

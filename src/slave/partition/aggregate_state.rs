@@ -228,6 +228,11 @@ impl AggregateState {
         self.applied.newest_generation(stream).map_or(Ordering::Equal, |newest| generation.cmp(&newest))
     }
 
+    /// Has a later incarnation taken this one's place? Then it says nothing of how far its table was read, as little as an older generation.
+    pub fn is_sealed(&self, source: &SourceId) -> bool {
+        source.captured().is_some() && self.applied.get(source).is_some_and(|it| it.top() == Position::LAST)
+    }
+
     /// The rows of a captured table were read again: takes back what its older generations brought. They are complete
     /// from now on, so that nothing of them counts or is missing any more.
     fn begin_anew(&mut self, source: &SourceId, table: &str) {

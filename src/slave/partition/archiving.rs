@@ -13,9 +13,11 @@ use super::aggregate_state::AggregateState;
 use super::file_tasks::FileTask;
 use crate::model::block::{Day, MetricTableId};
 use crate::model::catalog::Catalog;
+use crate::model::id::SourceId;
 use crate::model::metric::MetricTable;
 use crate::model::quality::Missing;
 use crate::model::schema::Table;
+use crate::rpc::counted_table::{CountedTable, RowPlaces};
 use crate::slave::archive::Limits;
 use crate::tiers::TierError;
 use crate::tiers::archive::{ArchivedRows, FileError};
@@ -142,14 +144,33 @@ impl Partition {
             let reason = "the archive does not have all of these rows: they have expired, were declared lost, or came when it kept none";
             record.missing.push(Missing::of_table(table, self.hours_before(complete_from), None, reason));
         }
-        let files = archive.files().iter().filter(|file| *file.table == *table);
-        let waiting = archive.waiting().filter(|(name, _)| ***name == *table);
-        Ok(ArchivedRows {
-            record: record.into(),
+        let RowPlaces { files, waiting, deleted_keys } = self.row_places(table);
+        Ok(ArchivedRows { record: record.into(), files, waiting, deleted_keys })
+    }
+
+    fn row_places(&self, table: &str) -> RowPlaces {
+        let files = self.state.archive.files().iter().filter(|file| *file.table == *table);
+        let waiting = self.state.archive.waiting().filter(|(name, _)| ***name == *table);
+        RowPlaces {
             files: files.map(|file| file.name.clone()).collect(),
             waiting: waiting.flat_map(|(_, rows)| rows).cloned().collect(),
             deleted_keys: self.deleted_keys.clone(),
-        })
+        }
+    }
+
+    /// What a capture compares with its database, as of this moment.
+    pub fn counted_table(&mut self, table: &str, with_rows: bool) -> Result<CountedTable, TierError> {
+        self.prepare_answer(None)?;
+        let AggregateState { archive, applied, tables, ledger, .. } = &self.state;
+        let is_captured = |(source, of): &(&SourceId, &Arc<str>)| ***of == *table && source.captured().is_some();
+        let sources = applied.delta(tables.iter().filter(is_captured).map(|(source, _)| source));
+        let has_files = archive.files().iter().any(|file| *file.table == *table);
+        let has_rows = has_files || archive.waiting().any(|(name, _)| **name == *table);
+        let (unreadable, has_rejected) = ledger.rejected(table);
+        let is_empty = !has_rows && archive.complete_from(table) == Day::MIN;
+        let complete_from = if self.has_cold { archive.complete_from(table) } else { Day::MAX };
+        let rows = with_rows.then(|| self.row_places(table));
+        Ok(CountedTable { sources, is_empty, complete_from, unreadable, has_rejected, rows })
     }
 
     // --- what metrics lack ---

@@ -14,6 +14,7 @@ use super::{KvRead, Partition};
 use crate::model::block::BlockKey;
 use crate::model::gap_note::{GapNote, GapReason};
 use crate::model::id::BatchKind;
+use crate::model::position::{Position, Span};
 use crate::model::quality::{Missing, Unavailable};
 use crate::slave::emission::{EmissionInput, OwnerState, QualityStatement, SinkWriter, WriteOutcome};
 use crate::tiers::{SINKS, SinkHead, SinkName, TierError};
@@ -195,8 +196,12 @@ impl Partition {
                 let reason = match source.kind() {
                     BatchKind::MqOffsets => "mq forgot it before kv had it",
                     BatchKind::LossMarker { .. } => "kv has lost rows that mq did not have",
+                    // The first position of a reading is published last.
+                    BatchKind::Captured { .. } if span == Span::new(Position::ZERO, Position(1)) => {
+                        "the table is being read from its database, or waits for that"
+                    }
+                    BatchKind::Retraction { .. } => "counted rows differ from the database's, and are read again",
                     BatchKind::Captured { .. }
-                    | BatchKind::Retraction { .. }
                     | BatchKind::Pushed { .. }
                     | BatchKind::Request
                     | BatchKind::GapNote { .. } => "not received",

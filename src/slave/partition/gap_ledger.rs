@@ -136,6 +136,13 @@ impl GapLedger {
         self.rejected.retain(|note| *note.table != *table);
     }
 
+    /// The table's unreadable rows, and whether an earlier release has left out others.
+    pub fn rejected(&self, table: &str) -> (i64, bool) {
+        let of = |reason| self.rejected.iter().find(|note| *note.table == *table && note.reason == reason);
+        let unreadable = of(GapReason::Unreadable).and_then(|note| note.changes).map_or(0, u64::cast_signed);
+        (unreadable, of(GapReason::Rejected).is_some())
+    }
+
     pub fn len(&self) -> usize {
         self.notes.len()
     }

@@ -455,8 +455,8 @@ impl Partition {
                     self.sinks.iter_mut().for_each(|sink| sink.counted(now_ms, &batch.header.source, since_ms));
                 }
             }
-            // An older generation says nothing of how far the newest one was read.
-            if let Some(watermark_ms) = batch.header.time.watermark_ms().filter(|_| generation.is_ge()) {
+            let is_current = generation.is_ge() && !self.state.is_sealed(&batch.header.source);
+            if let Some(watermark_ms) = batch.header.time.watermark_ms().filter(|_| is_current) {
                 self.watermarks.counted(&batch.header.source, watermark_ms);
             }
         }

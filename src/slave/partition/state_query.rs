@@ -81,7 +81,7 @@ impl Partition {
     }
 
     /// Fails if the state cannot answer now.
-    fn prepare_answer(&mut self, after: Option<&RowPlace>) -> Result<(), TierError> {
+    pub(super) fn prepare_answer(&mut self, after: Option<&RowPlace>) -> Result<(), TierError> {
         match &self.phase {
             _ if self.may_emit() => {}
             phase if phase.emits() => return Err(unavailable("the partition's owner compares its state with kv")),

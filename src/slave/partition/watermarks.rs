@@ -21,7 +21,8 @@ pub struct Watermarks {
 impl Watermarks {
     pub fn new(catalog: &Catalog) -> Self {
         let streams = catalog.tables().iter().map(|table| catalog.stream(&table.name));
-        let pushed_ms = streams.clone().any(|stream| stream.is_none()).then_some(0);
+        let takes_exports = catalog.tables().iter().any(|table| table.history.captured_from().is_some());
+        let pushed_ms = (takes_exports || streams.clone().any(|stream| stream.is_none())).then_some(0);
         Self { pushed_ms, captured_ms: streams.flatten().map(|stream| (stream.clone(), 0)).collect() }
     }
 

@@ -25,6 +25,8 @@ use crate::model::catalog::Catalog;
 use crate::model::id::{Epoch, PartitionId};
 use crate::model::receipt::Receipt;
 use crate::net::peers::DirectoryWatch;
+use crate::rpc::counted_service::ReadCounted;
+use crate::rpc::counted_table::CountedTable;
 use crate::rpc::message::{CaughtUp, CopyState, PushChunk, ReadArchive, ReadChangesSinceCold, ReadReceipts, ReadState};
 use crate::runtime::clock::{self, Clock, timed};
 use crate::runtime::locks::lock;
@@ -407,6 +409,15 @@ impl Handler<ReadReceipts> for PartitionActor {
 
     fn handle(&mut self, read: ReadReceipts, _: &mut Context<Self>) -> Self::Result {
         self.core.receipts(&read.last_rows)
+    }
+}
+
+impl Handler<ReadCounted> for PartitionActor {
+    type Result = Result<CountedTable, TierError>;
+
+    fn handle(&mut self, read: ReadCounted, _: &mut Context<Self>) -> Self::Result {
+        assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
+        self.core.counted_table(&read.table, read.with_rows)
     }
 }
 

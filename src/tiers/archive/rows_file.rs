@@ -41,7 +41,7 @@ pub fn merge_in_any_order(
 }
 
 /// A row that was added with a value there is taken back without one.
-fn without_dropped_values(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+pub fn without_dropped_values(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let mut columns = rows.columns().to_vec();
     for (values, _) in columns.iter_mut().zip(&table.columns).filter(|(_, column)| column.dropped) {
         *values = new_null_array(values.data_type(), values.len());

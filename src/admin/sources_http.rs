@@ -1,0 +1,103 @@
+//! Routes about captured tables: their state, and orders to verify them or read them again.
+//!
+//! Invariant: 200 to an order means that the capture has noted it. The tables' state tells when it is done.
+
+use actix_web::http::StatusCode;
+use actix_web::web;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::rpc::source_table::SourceTableState;
+use crate::rpc::sources_service::{ClusterSources, SourceCall, SourceCallError, SourceReply};
+use crate::runtime::problem::{Problem, ProblemDocument};
+
+/// Needs `web::Data<ClusterSources>`.
+pub fn routes(config: &mut web::ServiceConfig) {
+    config
+        .route("/api/v1/sources", web::get().to(sources))
+        .route("/api/v1/sources/{name}/verify", web::post().to(verify))
+        .route("/api/v1/sources/{name}/reread", web::post().to(reread));
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SourcesDocument {
+    pub sources: Vec<SourceDocument>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SourceDocument {
+    pub name: String,
+    pub tables: Vec<SourceTableState>,
+    /// Why its capture cannot be asked. Then `tables` is empty.
+    pub unavailable: Option<String>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct OrderedTable {
+    /// A `[[table]]` of the source; without it, all of them.
+    table: Option<String>,
+}
+
+/// The captured tables: what is being done with each, and when it last agreed with its database.
+#[utoipa::path(get, path = "/api/v1/sources", tag = "cluster", responses(
+    (status = 200, description = "All sources", body = SourcesDocument),
+))]
+pub async fn sources(sources: web::Data<ClusterSources>) -> web::Json<SourcesDocument> {
+    let state = async |name: &str| {
+        let (tables, unavailable) = match sources.call(name, SourceCall::State).await {
+            Ok(states) => (states.0, None),
+            Err(SourceCallError::Unavailable(reason) | SourceCallError::Refused(reason)) => (Vec::new(), Some(reason)),
+        };
+        SourceDocument { name: name.to_owned(), tables, unavailable }
+    };
+    web::Json(SourcesDocument {
+        sources: futures::future::join_all(sources.names.iter().map(|name| state(name))).await,
+    })
+}
+
+/// Has tables compared with their database, and corrected where they differ.
+#[utoipa::path(post, path = "/api/v1/sources/{name}/verify", tag = "cluster",
+    params(("name" = String, Path, description = "The source's name"), OrderedTable),
+    responses(
+        (status = 200, description = "The capture has noted it", body = SourceDocument),
+        (status = 409, description = "Unknown source or table, or the source has `snapshot = false`", body = ProblemDocument),
+        (status = 503, description = "No node captures the source now", body = ProblemDocument),
+    ))]
+pub async fn verify(
+    sources: web::Data<ClusterSources>,
+    name: web::Path<String>,
+    query: web::Query<OrderedTable>,
+) -> Result<web::Json<SourceDocument>, Problem> {
+    noted(&name, sources.call(&name, SourceCall::Verify(query.into_inner().table)).await)
+}
+
+/// Has tables read again from their database. The numbers from before answer meanwhile.
+#[utoipa::path(post, path = "/api/v1/sources/{name}/reread", tag = "cluster",
+    params(("name" = String, Path, description = "The source's name"), OrderedTable),
+    responses(
+        (status = 200, description = "The capture has noted it", body = SourceDocument),
+        (status = 409, description = "Unknown source or table, or the source has `snapshot = false`", body = ProblemDocument),
+        (status = 503, description = "No node captures the source now", body = ProblemDocument),
+    ))]
+pub async fn reread(
+    sources: web::Data<ClusterSources>,
+    name: web::Path<String>,
+    query: web::Query<OrderedTable>,
+) -> Result<web::Json<SourceDocument>, Problem> {
+    noted(&name, sources.call(&name, SourceCall::Reread(query.into_inner().table)).await)
+}
+
+fn noted(name: &str, reply: SourceReply) -> Result<web::Json<SourceDocument>, Problem> {
+    match reply {
+        Ok(states) => Ok(web::Json(SourceDocument { name: name.to_owned(), tables: states.0, unavailable: None })),
+        Err(SourceCallError::Refused(reason)) => {
+            Err(Problem::new(StatusCode::CONFLICT, "refused", "This order is not possible", reason))
+        }
+        Err(SourceCallError::Unavailable(reason)) => {
+            let title = "The source's capture cannot be asked";
+            Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "capture-unavailable", title, reason).retry_after_s(1))
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Which rows of a partition are compared, and in which form. Pure.
+//!
+//! Invariant: both sides go through the same rules, so what holdfast leaves out on purpose is no difference.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, BooleanArray, Int64Array, RecordBatch, make_array, new_null_array};
+use arrow::compute::filter_record_batch;
+use arrow::error::ArrowError;
+
+use crate::model::id::Key;
+use crate::model::rows::{as_unreadable, body_schema, unreadable, weights};
+use crate::model::schema::Table;
+use crate::model::table_history::{RowTime, row_times};
+use crate::tiers::archive::rows_file;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ComparedSide {
+    Database,
+    Counted,
+}
+
+/// Of one partition.
+#[derive(Debug, Clone)]
+pub struct ComparedRows {
+    pub deleted_keys: Arc<BTreeSet<Key>>,
+    /// Earlier rows have expired, or are from exports.
+    pub from: RowTime,
+}
+
+impl ComparedRows {
+    /// `rows`: the table's columns, the weight, and perhaps more. Gives those that are compared, with columns and weight; and the sum of the weights of
+    /// those that cannot be read.
+    pub fn select(&self, table: &Table, rows: &RecordBatch) -> Result<(RecordBatch, i64), ArrowError> {
+        let rows =
+            RecordBatch::try_new(body_schema(table, true, false), rows.columns()[..=table.columns.len()].to_vec())?;
+        let weights = weights(&rows).unwrap_or_default();
+        let unreadable = weights.iter().filter_map(|weight| as_unreadable(*weight)).sum();
+        let is_compared = |(time, weight): (Option<RowTime>, &i64)| {
+            Some(as_unreadable(*weight).is_none() && time.is_none_or(|time| time >= self.from))
+        };
+        let mask: BooleanArray = row_times(rows.column(table.time)).into_iter().zip(weights).map(is_compared).collect();
+        let rows = rows_file::without_keys(table, &filter_record_batch(&rows, &mask)?, &self.deleted_keys)?;
+        Ok((rows_file::without_dropped_values(table, &rows)?, unreadable))
+    }
+}
+
+/// One row that changes the number of unreadable rows by so many. Its values mean nothing.
+pub fn unreadable_rows(table: &Table, count: i64) -> Result<RecordBatch, ArrowError> {
+    let mut columns: Vec<ArrayRef> = Vec::new();
+    for column in &table.columns {
+        let null = new_null_array(&column.kind.arrow(), 1);
+        columns.push(if column.nullable {
+            null
+        } else {
+            make_array(null.to_data().into_builder().nulls(None).build()?)
+        });
+    }
+    columns.push(Arc::new(Int64Array::from(vec![unreadable(count)])));
+    RecordBatch::try_new(body_schema(table, true, false), columns)
+}

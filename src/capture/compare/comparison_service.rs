@@ -1,0 +1,185 @@
+//! Holds both sides of a table's comparison in a temporary file, and gives their difference in parts that fit into memory.
+//!
+//! Invariant: the database is read once. The file has no name, so it goes with the comparison, however that ends.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use anyhow::ensure;
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
+
+use super::compared_rows::{ComparedRows, ComparedSide, unreadable_rows};
+use super::difference::difference;
+use super::range_sums::{RangeSums, ranges_of};
+use crate::capture::blocking_error::WorkError;
+use crate::model::id::PartitionId;
+use crate::model::rows::{Compression, body_schema, decode_rows, encode_rows};
+use crate::model::schema::Table;
+use crate::runtime::locks::lock;
+use crate::tiers::archive::file_service::{Compute, OffThread};
+
+/// About so many rows of both sides are in memory at a time.
+pub const GROUP_ROWS: usize = 500_000;
+
+/// Batches in a file.
+struct RowFile {
+    file: File,
+    length: u64,
+}
+
+#[derive(Clone, Copy)]
+struct StoredRows {
+    side: ComparedSide,
+    offset: u64,
+    length: usize,
+    checksum: u32,
+}
+
+impl RowFile {
+    fn new(folder: &Path) -> anyhow::Result<Self> {
+        Ok(Self { file: tempfile::tempfile_in(folder)?, length: 0 })
+    }
+
+    fn write(&mut self, side: ComparedSide, rows: &RecordBatch) -> anyhow::Result<StoredRows> {
+        let (bytes, offset) = (encode_rows(rows, Compression::Lz4), self.length);
+        self.file.write_all_at(&bytes, offset)?;
+        self.length += bytes.len() as u64;
+        Ok(StoredRows { side, offset, length: bytes.len(), checksum: crc32fast::hash(&bytes) })
+    }
+
+    fn read(&self, table: &Table, stored: &StoredRows) -> anyhow::Result<RecordBatch> {
+        let mut bytes = vec![0; stored.length];
+        self.file.read_exact_at(&mut bytes, stored.offset)?;
+        ensure!(crc32fast::hash(&bytes) == stored.checksum, "the temporary file is damaged");
+        Ok(decode_rows(&body_schema(table, true, false), &bytes.into())?)
+    }
+}
+
+struct PartitionSides {
+    compared: ComparedRows,
+    sums: RangeSums,
+    stored: Vec<StoredRows>,
+    /// The database's rows that cannot be read, less the counted ones.
+    unreadable: i64,
+}
+
+struct Sides {
+    table: Arc<Table>,
+    folder: PathBuf,
+    file: RowFile,
+    partitions: Vec<PartitionSides>,
+}
+
+/// The comparison of one table. Its work is done away from the caller's thread.
+pub struct TableComparison {
+    sides: Arc<Mutex<Sides>>,
+    group_rows: usize,
+}
+
+/// The ranges of one partition that differ.
+pub struct PartitionDifference {
+    table: Arc<Table>,
+    file: Arc<RowFile>,
+    groups: Vec<Vec<StoredRows>>,
+    unreadable: i64,
+    at_us: i64,
+}
+
+fn failure(table: &Table, error: &anyhow::Error) -> WorkError {
+    let name = &table.present_name;
+    WorkError::Failed(format!(
+        "the rows of '{name}' cannot be compared in a temporary file of the data folder: {error}"
+    ))
+}
+
+impl TableComparison {
+    pub fn new(table: Arc<Table>, folder: &Path, group_rows: usize) -> Result<Self, WorkError> {
+        let file = RowFile::new(folder).map_err(|error| failure(&table, &error))?;
+        let sides = Sides { table, folder: folder.to_owned(), file, partitions: Vec::new() };
+        Ok(Self { sides: Arc::new(Mutex::new(sides)), group_rows })
+    }
+
+    /// To be called for each partition, in their order, before it gets rows. `unreadable`: as it has counted them.
+    pub fn add_partition(&self, compared: ComparedRows, unreadable: i64) {
+        let sides =
+            PartitionSides { compared, sums: RangeSums::default(), stored: Vec::new(), unreadable: -unreadable };
+        lock(&self.sides).partitions.push(sides);
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Sides) -> anyhow::Result<T> + Send + 'static,
+    ) -> Result<T, WorkError> {
+        let sides = self.sides.clone();
+        let locked = move || {
+            let mut sides = lock(&sides);
+            work(&mut sides).map_err(|error| failure(&sides.table, &error))
+        };
+        OffThread.run(locked).await
+    }
+
+    /// Each batch has the table's columns, the weight, and perhaps more.
+    pub async fn add(&self, side: ComparedSide, batches: Vec<(PartitionId, RecordBatch)>) -> Result<(), WorkError> {
+        self.run(move |Sides { table, file, partitions, .. }| {
+            for (partition, rows) in batches {
+                let sides = &mut partitions[usize::from(partition.0)];
+                let (rows, unreadable) = sides.compared.select(table, &rows)?;
+                sides.unreadable += if side == ComparedSide::Database { unreadable } else { -unreadable };
+                if rows.num_rows() > 0 {
+                    sides.sums.add(table, side, &rows)?;
+                    sides.stored.push(file.write(side, &rows)?);
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Once both sides are whole. `at_us`: the database deleted no row later.
+    pub async fn difference(&self, partition: PartitionId, at_us: i64) -> Result<PartitionDifference, WorkError> {
+        let group_rows = self.group_rows;
+        self.run(move |Sides { table, folder, file, partitions }| {
+            let sides = &partitions[usize::from(partition.0)];
+            let group_of = sides.sums.groups(group_rows);
+            let mut groups = vec![Vec::new(); group_of.iter().flatten().max().map_or(0, |last| last + 1)];
+            let mut sorted = RowFile::new(folder)?;
+            for stored in if groups.is_empty() { &[][..] } else { &sides.stored[..] } {
+                let rows = file.read(table, stored)?;
+                let ranges = ranges_of(table, &rows)?;
+                for (group, of_group) in groups.iter_mut().enumerate() {
+                    let mask: BooleanArray = ranges.iter().map(|range| Some(group_of[*range] == Some(group))).collect();
+                    if mask.true_count() > 0 {
+                        of_group.push(sorted.write(stored.side, &filter_record_batch(&rows, &mask)?)?);
+                    }
+                }
+            }
+            let (table, file, unreadable) = (table.clone(), Arc::new(sorted), sides.unreadable);
+            Ok(PartitionDifference { table, file, groups, unreadable, at_us })
+        })
+        .await
+    }
+}
+
+impl PartitionDifference {
+    /// The next part, with the table's columns and the weight. It may be empty.
+    pub async fn next_part(&mut self) -> Result<Option<RecordBatch>, WorkError> {
+        let (table, file, at_us) = (self.table.clone(), self.file.clone(), self.at_us);
+        let part = match (self.groups.pop(), self.unreadable) {
+            (None, 0) => return Ok(None),
+            (None, _) => unreadable_rows(&table, std::mem::take(&mut self.unreadable)).map_err(anyhow::Error::from),
+            (Some(group), _) => {
+                let compare = move || {
+                    let side = |side: ComparedSide| -> anyhow::Result<Vec<RecordBatch>> {
+                        group.iter().filter(|it| it.side == side).map(|stored| file.read(&table, stored)).collect()
+                    };
+                    Ok(difference(&table, (&side(ComparedSide::Database)?, &side(ComparedSide::Counted)?), at_us)?)
+                };
+                OffThread.run(compare).await
+            }
+        };
+        part.map(Some).map_err(|error| failure(&self.table, &error))
+    }
+}

@@ -1,0 +1,94 @@
+//! holdfast's own side of a comparison: asks each partition's owner what it has counted, and reads those rows from the archive.
+//!
+//! Invariant: every wait for an owner ends. A file that cannot be read fails the comparison, and is never taken for missing rows.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::compared_rows::{ComparedRows, ComparedSide};
+use super::comparison_service::{GROUP_ROWS, TableComparison};
+use crate::capture::blocking_error::WorkError;
+use crate::model::block::Day;
+use crate::model::catalog::Catalog;
+use crate::model::id::PartitionId;
+use crate::model::schema::Table;
+use crate::rpc::counted_service::{CountedTables, ReadCounted};
+use crate::rpc::counted_table::CountedTable;
+use crate::runtime::clock::instant;
+use crate::tiers::archive::file_service::{self, OffThread};
+use crate::tiers::cold::{Cold, PartitionFiles};
+
+const POLL: Duration = Duration::from_millis(20);
+
+/// The way to the rows that are counted.
+#[derive(Clone)]
+pub struct CountedSide {
+    pub owners: Arc<CountedTables>,
+    pub cold: Arc<dyn Cold>,
+    pub catalog: Arc<Catalog>,
+    /// For temporary files.
+    pub folder: PathBuf,
+}
+
+impl CountedSide {
+    pub fn comparison(&self, table: &Arc<Table>) -> Result<TableComparison, WorkError> {
+        TableComparison::new(table.clone(), &self.folder, GROUP_ROWS)
+    }
+
+    /// What the partition has, without its rows, as soon as it is ready.
+    pub async fn once(
+        &self,
+        (table, partition): (&Table, PartitionId),
+        most: Duration,
+        is_ready: impl Fn(&CountedTable) -> bool,
+    ) -> Result<CountedTable, WorkError> {
+        let begun = instant();
+        loop {
+            let read = ReadCounted { partition, table: table.name.clone(), with_rows: false };
+            let reason = match self.owners.read(read).await {
+                Ok(counted) if is_ready(&counted) => return Ok(counted),
+                Ok(_) => "its owner is behind".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            if begun.elapsed() > most {
+                let table = &table.present_name;
+                return Err(WorkError::Failed(format!(
+                    "partition {partition} does not tell its rows of '{table}': {reason}"
+                )));
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Adds the partition with the rows that it has now, from a day on. Gives what they consist of. Partitions come in their order.
+    pub async fn add_rows(
+        &self,
+        comparison: &TableComparison,
+        (table, partition): (&Table, PartitionId),
+        from: Option<Day>,
+    ) -> Result<CountedTable, WorkError> {
+        let failed = |reason: String| {
+            WorkError::Failed(format!(
+                "the rows of '{}' in partition {partition} cannot be read: {reason}",
+                table.present_name
+            ))
+        };
+        let read = ReadCounted { partition, table: table.name.clone(), with_rows: true };
+        let mut counted = self.owners.read(read).await.map_err(|error| failed(error.to_string()))?;
+        let rows = counted.rows.take().ok_or_else(|| failed("its owner has not named them".into()))?;
+        let from = table.history.start_of(counted.complete_from.max(from.unwrap_or(Day::MIN)), self.catalog.calendar());
+        comparison.add_partition(ComparedRows { deleted_keys: rows.deleted_keys, from }, counted.unreadable);
+        for waiting in rows.waiting {
+            let waiting = waiting.decode(table).map_err(|error| failed(error.to_string()))?;
+            comparison.add(ComparedSide::Counted, vec![(partition, waiting)]).await?;
+        }
+        for name in rows.files {
+            let store = (&*self.cold as &dyn PartitionFiles, partition);
+            let read = file_service::read(store, &self.catalog, (&table.name, name), &OffThread).await;
+            let read = read.map_err(|error| failed(error.to_string()))?;
+            comparison.add(ComparedSide::Counted, vec![(partition, read)]).await?;
+        }
+        Ok(counted)
+    }
+}

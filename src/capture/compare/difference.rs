@@ -1,0 +1,133 @@
+//! The weighted rows that turn what is counted into what the database has. Pure.
+//!
+//! Invariant: a row that the database has archived stays. The rows of a key are side by side and never cut apart, so a correction replaces a row in one
+//! step.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, Decimal128Array, Int64Array, RecordBatch, UInt32Array};
+use arrow::compute::{concat_batches, take};
+use arrow::error::ArrowError;
+use arrow::util::display::array_value_to_string;
+
+use super::range_sums::{identity, row_bytes};
+use crate::capture::rows::row_buffer::PartitionBuffer;
+use crate::model::batch::hours;
+use crate::model::id::PartitionId;
+use crate::model::position::Position;
+use crate::model::rows::{as_unreadable, body_schema, weights};
+use crate::model::schema::Table;
+use crate::model::table_history::row_times;
+
+/// Of a key's text, in messages.
+const SHOWN_CHARS: usize = 80;
+
+/// Both sides and the result have the table's columns and the weight. The result is sorted by partition key. `at_us`: no row was deleted later.
+pub fn difference(
+    table: &Table,
+    (database, counted): (&[RecordBatch], &[RecordBatch]),
+    at_us: i64,
+) -> Result<RecordBatch, ArrowError> {
+    let all = concat_batches(&body_schema(table, true, false), database.iter().chain(counted))?;
+    let in_database: usize = database.iter().map(RecordBatch::num_rows).sum();
+    let (keys, values) = (row_bytes(&all, identity(table))?, row_bytes(&all, 0..table.columns.len())?);
+    let (weights, times) = (weights(&all).unwrap_or_default(), row_times(all.column(table.time)));
+    let mut order: Vec<usize> = (0..all.num_rows()).collect();
+    order.sort_unstable_by_key(|row| (keys.row(*row), values.row(*row)));
+    let (mut kept, mut changes) = (Vec::new(), Vec::new());
+    for of_key in order.chunk_by(|one, next| keys.row(*one) == keys.row(*next)) {
+        let is_gone = table.key.is_empty() || of_key.iter().all(|row| *row >= in_database);
+        let lacking = |same: &[usize]| {
+            (
+                same[0],
+                same.iter().map(|row| if *row < in_database { weights[*row] } else { -weights[*row] }).sum::<i64>(),
+            )
+        };
+        let lacking = of_key.chunk_by(|one, next| values.row(*one) == values.row(*next)).map(lacking);
+        let is_archived =
+            |(row, lacks): (usize, i64)| is_gone && lacks < 0 && table.history.is_archived(times[row], at_us);
+        // Nobody knows which of several versions the database had last.
+        if !table.key.is_empty() && lacking.clone().any(is_archived) {
+            continue;
+        }
+        for (row, lacks) in lacking.filter(|found| found.1 != 0 && !is_archived(*found)) {
+            kept.push(row as u32);
+            changes.push(lacks);
+        }
+    }
+    let kept = UInt32Array::from(kept);
+    let columns = all.columns()[..table.columns.len()].iter().map(|column| take(column, &kept, None));
+    let columns = columns.chain([Ok(Arc::new(Int64Array::from(changes)) as ArrayRef)]).collect::<Result<_, _>>()?;
+    RecordBatch::try_new(all.schema(), columns)
+}
+
+/// The stretches of a difference in which these columns stay the same.
+fn runs(rows: &RecordBatch, columns: impl Iterator<Item = usize>) -> Result<Vec<Range<usize>>, ArrowError> {
+    let values = row_bytes(rows, columns)?;
+    let starts = (0..rows.num_rows()).filter(|row| *row == 0 || values.row(*row) != values.row(row - 1));
+    let starts: Vec<usize> = starts.chain([rows.num_rows()]).collect();
+    Ok(starts.windows(2).map(|ends| ends[0]..ends[1]).collect())
+}
+
+/// Cuts a difference into parts of about `most_rows`: between partition keys where that is enough, so that each changes over at once.
+pub fn parts(table: &Table, rows: &RecordBatch, most_rows: usize) -> Result<Vec<RecordBatch>, ArrowError> {
+    let mut whole = Vec::new();
+    for run in runs(rows, [table.partition_by].into_iter())? {
+        match run.len() > most_rows {
+            true => whole.extend(runs(&rows.slice(run.start, run.len()), identity(table))?.iter().map(Range::len)),
+            false => whole.push(run.len()),
+        }
+    }
+    let (mut parts, mut start, mut length) = (Vec::new(), 0, 0);
+    for more in whole {
+        if length > 0 && length + more > most_rows {
+            parts.push(rows.slice(start, length));
+            (start, length) = (start + length, 0);
+        }
+        length += more;
+    }
+    parts.extend((length > 0).then(|| rows.slice(start, length)));
+    Ok(parts)
+}
+
+/// All rows get one position, so that they count together or not at all.
+pub fn at_position(
+    table: &Table,
+    (partition, rows): (PartitionId, &RecordBatch),
+    position: Position,
+) -> Result<PartitionBuffer, ArrowError> {
+    let positions = Decimal128Array::from_value(position.0 as i128, rows.num_rows()).with_precision_and_scale(38, 0)?;
+    let columns = rows.columns().iter().cloned().chain([Arc::new(positions) as ArrayRef]).collect();
+    let rows = RecordBatch::try_new(body_schema(table, true, true), columns)?;
+    Ok(PartitionBuffer { partition, changes: rows.num_rows() as u32, hours: hours(rows.column(table.time)), rows })
+}
+
+/// The rows that a difference adds, and those that it takes back.
+pub fn counts(rows: &RecordBatch) -> (u64, u64) {
+    let weights = weights(rows).unwrap_or_default().iter().map(|weight| as_unreadable(*weight).unwrap_or(*weight));
+    let sum = |sign: i64| weights.clone().filter(|weight| weight.signum() == sign).map(i64::unsigned_abs).sum();
+    (sum(1), sum(-1))
+}
+
+/// What is wrong with each of the first keys of a difference.
+pub fn described(table: &Table, rows: &RecordBatch, most: usize) -> Result<Vec<String>, ArrowError> {
+    let describe = |run: Range<usize>| {
+        let of_key = rows.slice(run.start, run.len());
+        if weights(&of_key).unwrap_or_default().iter().any(|weight| as_unreadable(*weight).is_some()) {
+            return Ok("rows with values that cannot be read: the database has another number of them".to_owned());
+        }
+        let value = |column: usize| {
+            let text: String = array_value_to_string(of_key.column(column), 0)?.chars().take(SHOWN_CHARS).collect();
+            Ok(format!("{}={}", table.columns[column].name, text.escape_debug()))
+        };
+        let key = identity(table).map(value).collect::<Result<Vec<String>, ArrowError>>()?;
+        let fault = match counts(&of_key) {
+            (_, 0) => "was missing",
+            (0, _) => "was counted, and the database does not have it so often",
+            _ => "had other values",
+        };
+        Ok(format!("{}: {fault}", key.join(", ")))
+    };
+    runs(rows, identity(table))?.into_iter().take(most).map(describe).collect()
+}

@@ -1,0 +1,20 @@
+//! Finds the difference between a table's rows in the database and those that holdfast has counted. Verification and reading again both publish it.
+//!
+//! ```text
+//!  database ── snapshot ──────╮                       sums of ranges ─▶ ranges that differ ─▶ difference
+//!                             ├─▶ compared_rows ─▶ ───┤                                          ▲
+//!  owners, archive ───────────┤                       ╰─ a temporary file ───────────────────────╯
+//!  mq ── later_changes ───────╯
+//! ```
+//!
+//! Invariant: both sides are of one position of the log. Memory does not grow with the table.
+
+pub mod compared_rows;
+pub mod comparison_service;
+pub mod counted_service;
+pub mod difference;
+pub mod later_changes;
+pub mod range_sums;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,144 @@
+//! Tests of the comparison, from both sides' rows to their difference.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, Date32Array, Int64Array, RecordBatch};
+use arrow::datatypes::{Date32Type, Int64Type};
+use proptest::prelude::*;
+
+use super::compared_rows::{ComparedRows, ComparedSide};
+use super::comparison_service::TableComparison;
+use super::difference::{at_position, counts, described, difference, parts};
+use super::later_changes::LaterChanges;
+use crate::capture::rows::batch_cutter::BatchCutter;
+use crate::model::catalog::Catalog;
+use crate::model::id::{Key, PartitionId, SourceId};
+use crate::model::position::Position;
+use crate::model::rows::{as_unreadable, body_schema, unreadable};
+use crate::model::schema::Table;
+use crate::model::window::{Calendar, DAY_US};
+
+/// Shop, id, day and amount.
+type Order = (i64, i64, i32, i64);
+const DAY_100_US: i64 = 100 * DAY_US;
+
+fn table(keys: &str) -> Arc<Table> {
+    let columns = "columns = { shop = 'int', id = 'int', day = 'date', amount = 'int' }";
+    let text = format!("name = 'orders'\npartition_by = 'shop'\ntime = 'day'\n{keys}\n{columns}");
+    let catalog = Catalog::new(&[toml::from_str(&text).expect("a table")], &[], Calendar::utc());
+    catalog.expect("it is consistent").tables()[0].clone()
+}
+
+fn batch(table: &Table, rows: &[(Order, i64)]) -> RecordBatch {
+    let ints =
+        |pick: fn(&(Order, i64)) -> i64| Arc::new(Int64Array::from_iter_values(rows.iter().map(pick))) as ArrayRef;
+    let days = Arc::new(Date32Array::from_iter_values(rows.iter().map(|(order, _)| order.2)));
+    let columns = vec![ints(|it| it.0.0), ints(|it| it.0.1), days, ints(|it| it.0.3), ints(|it| it.1)];
+    RecordBatch::try_new(body_schema(table, true, false), columns).expect("it has these columns")
+}
+
+fn listed(rows: &RecordBatch) -> Vec<(Order, i64)> {
+    let int = |column: usize, row| rows.column(column).as_primitive::<Int64Type>().value(row);
+    let day = |row| rows.column(2).as_primitive::<Date32Type>().value(row);
+    (0..rows.num_rows()).map(|row| ((int(0, row), int(1, row), day(row), int(3, row)), int(4, row))).collect()
+}
+
+fn summed(rows: impl IntoIterator<Item = (Order, i64)>) -> BTreeMap<Order, i64> {
+    let mut sums = BTreeMap::new();
+    rows.into_iter().for_each(|(order, weight)| *sums.entry(order).or_default() += weight);
+    sums.retain(|_, sum| *sum != 0);
+    sums
+}
+
+fn between(table: &Table, database: &[(Order, i64)], counted: &[(Order, i64)]) -> RecordBatch {
+    difference(table, (&[batch(table, database)], &[batch(table, counted)]), DAY_100_US).expect("they can be compared")
+}
+
+/// Through the file, in groups of a few rows.
+fn compared(compared: ComparedRows, unreadable: i64, sides: [&[(Order, i64)]; 2]) -> Vec<(Order, i64)> {
+    let (table, folder, partition) = (table("key = ['id']"), tempfile::tempdir().expect("a folder"), PartitionId(0));
+    let comparison = TableComparison::new(table.clone(), folder.path(), 7).expect("a file");
+    comparison.add_partition(compared, unreadable);
+    futures::executor::block_on(async {
+        for (side, rows) in [ComparedSide::Database, ComparedSide::Counted].into_iter().zip(sides) {
+            let batches = rows.chunks(9).map(|rows| (partition, batch(&table, rows))).collect();
+            comparison.add(side, batches).await.expect("they are written");
+        }
+        let (mut difference, mut all) =
+            (comparison.difference(partition, DAY_100_US).await.expect("it is read"), vec![]);
+        while let Some(rows) = difference.next_part().await.expect("it is read") {
+            all.extend(listed(&rows));
+        }
+        all
+    })
+}
+
+fn orders(weights: std::ops::Range<i64>) -> impl Strategy<Value = Vec<(Order, i64)>> {
+    prop::collection::vec(((0i64..3, 0i64..8, 0i32..2, 0i64..2), weights), 0..40)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn what_is_counted_and_the_difference_are_the_databases_rows(database in orders(1..2), counted in orders(-2..3)) {
+        let all = ComparedRows { deleted_keys: Arc::default(), from: i64::MIN };
+        let found = compared(all, 0, [&database, &counted]);
+        prop_assert_eq!(summed(found.iter().copied()).len(), found.len(), "no row is named twice, or for nothing");
+        prop_assert_eq!(summed(counted.into_iter().chain(found)), summed(database));
+    }
+
+    #[test]
+    fn a_part_has_whole_merchants_or_at_least_whole_keys(database in orders(1..2), counted in orders(1..2), most in 1usize..30) {
+        let table = table("key = ['id']");
+        let whole = between(&table, &database, &counted);
+        let parts: Vec<_> = parts(&table, &whole, most).expect("it can be cut").iter().map(listed).collect();
+        prop_assert_eq!(parts.concat(), listed(&whole));
+        for pair in parts.windows(2) {
+            let ((last, _), (next, _)) = (pair[0][pair[0].len() - 1], pair[1][0]);
+            let of_shop = listed(&whole).iter().filter(|(order, _)| order.0 == last.0).count();
+            prop_assert!(last.0 != next.0 || of_shop > most && last.1 != next.1, "{last:?} and {next:?} are apart");
+        }
+    }
+}
+
+#[test]
+fn deleted_merchants_and_expired_days_are_no_difference_and_unreadable_rows_are_counted() {
+    let rules = ComparedRows { deleted_keys: Arc::new(BTreeSet::from([Key::int(2)])), from: 50 };
+    let database = [((2, 1, 60, 5), 1), ((1, 2, 49, 5), 1), ((1, 3, 50, 5), 1), ((1, 4, 60, 0), unreadable(1))];
+    let found = compared(rules, 3, [&database, &[((1, 5, 10, 5), 1)]]);
+    assert_eq!((found[0], as_unreadable(found[1].1), found.len()), (((1, 3, 50, 5), 1), Some(-2), 2));
+}
+
+#[test]
+fn an_archived_row_stays_unless_the_database_has_its_key() {
+    let keyed = table("key = ['id']\narchived_after_days = 30");
+    let counted = [((1, 1, 10, 5), 1), ((1, 2, 10, 5), 1), ((1, 3, 10, 5), 2), ((1, 4, 90, 5), 1)];
+    let database = [((1, 2, 10, 6), 1), ((1, 3, 10, 5), 1)];
+    let found = between(&keyed, &database, &counted);
+    let wanted = [((1, 2, 10, 5), -1), ((1, 2, 10, 6), 1), ((1, 3, 10, 5), -1), ((1, 4, 90, 5), -1)];
+    assert_eq!((listed(&found), counts(&found)), (wanted.to_vec(), (1, 3)));
+    assert_eq!(described(&keyed, &found, 1).expect("they can be shown"), ["shop=1, id=2: had other values"]);
+    let keyless = table("key = []\narchived_after_days = 30");
+    assert_eq!(listed(&between(&keyless, &database, &counted)), [wanted[1], wanted[3]]);
+}
+
+#[test]
+fn changes_after_the_snapshot_are_undone_once_however_mq_has_them() {
+    let (table, partition) = (table("key = ['id']"), PartitionId(0));
+    let source = SourceId::Stream { name: "db/shop.orders".into(), incarnation: 1 };
+    let published = |from: u128, at: u128, to: u128| {
+        let rows = at_position(&table, (partition, &batch(&table, &[((1, at as i64, 0, 0), 1)])), Position(at));
+        let mut cutter = BatchCutter::new(vec![(source.clone(), table.clone(), Position(from))], 1, 0);
+        cutter.cut(0, Position(to), 1, vec![vec![rows.expect("rows")]], false).remove(0).batch
+    };
+    let mut later = LaterChanges::new(source.clone(), Position(10), Position(40));
+    let mut undone = Vec::new();
+    for (from, at, to) in [(0, 10, 12), (20, 25, 30), (20, 25, 28), (30, 41, 50), (12, 20, 20)] {
+        assert!(!later.is_complete());
+        undone.extend(later.undo(&table, &published(from, at, to)).expect("it can be read").iter().flat_map(listed));
+    }
+    assert!(later.is_complete());
+    assert_eq!(undone, [((1, 25, 0, 0), -1), ((1, 20, 0, 0), -1)]);
+}

@@ -1,0 +1,156 @@
+//! Reads a table again by publishing only what differs from the rows that are counted, so that these answer meanwhile, and its history stays.
+//!
+//! The reading gets the next incarnation of the table's stream. Empty batches *seal* all earlier ones: they cover what is not counted of them, so that
+//! nothing more of them counts. Then the partitions' rows stand still, and are compared with a snapshot of the database.
+//!
+//! Invariant: an interrupted reading needs no repair: the next one compares whatever is counted by then. A table whose history outlives its source never
+//! begins anew while it has rows.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tracing::warn;
+
+use super::publishing_service::BatchPublisher;
+use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
+use crate::capture::capture_service::CaptureParts;
+use crate::capture::checkpoint::retraction::{OPENING_SPAN, beyond};
+use crate::capture::checkpoint::retraction_service::partitions;
+use crate::capture::checkpoint::{Checkpoint, TableGeneration, correction_id, source_id, stream_incarnation};
+use crate::capture::compare::comparison_service::TableComparison;
+use crate::capture::compare::counted_service::CountedSide;
+use crate::capture::rows::batch_cutter::OutgoingBatch;
+use crate::capture::rows::captured_table::CapturedTable;
+use crate::model::applied::{NewPart, Progress};
+use crate::model::batch::Batch;
+use crate::model::block::Day;
+use crate::model::id::{PartitionId, SourceId};
+use crate::model::position::{FULL_SPAN, Position, Span};
+use crate::model::schema::Table;
+use crate::model::table_history::day_text;
+use crate::rpc::counted_table::CountedTable;
+
+/// For owners that are being started.
+const OWNER_WAIT: Duration = Duration::from_secs(5);
+/// For an owner to count what mq has.
+pub const COUNTING_WAIT: Duration = Duration::from_secs(60);
+
+/// How a table's rows get to the partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadingWay {
+    /// All of them, in a new generation. What earlier ones have brought is gone at once.
+    Anew,
+    /// Those that differ, in the generation that is counted.
+    ByDifference,
+    /// None: it cannot be captured. It keeps its rows, and its gap stays open.
+    Parked,
+}
+
+/// Chooses the way, and the generation for it. `counted`: `None` if its rows cannot be had.
+pub async fn choose(
+    parts: &CaptureParts,
+    counted: Option<&CountedSide>,
+    (captured, before): (&CapturedTable, &Checkpoint),
+) -> Result<(ReadingWay, TableGeneration), WorkError> {
+    let (table, known) = (&captured.table, parts.known.get(&captured.table.name));
+    let generation = before.generations.get(&*table.name).copied().unwrap_or_default();
+    let anew = (ReadingWay::Anew, generation.anew(parts.clock.now_ms()));
+    let way = if known.trouble.is_some() { ReadingWay::Parked } else { ReadingWay::ByDifference };
+    // Partitions remember each id for good, and an outage may cost many attempts.
+    let unused = u32::from(known.has_unused_ids);
+    let mut next = TableGeneration { readings: generation.readings + 1 - unused, ..generation };
+    let Some(counted) = counted else { return Ok(if known.trouble.is_some() { (way, next) } else { anew }) };
+    let today = counted.catalog.calendar().day_of(parts.clock.now_ms() * 1_000);
+    let needed = counted.catalog.first_row_day(&table.name, today).max(table.history.captured_from());
+    let (stream, mut is_empty, mut complete_from, mut has_rejected) = (parts.stream(captured), true, Day::MIN, false);
+    for partition in partitions(parts) {
+        let found = match counted.once((table, partition), OWNER_WAIT, |_| true).await {
+            Ok(found) => found,
+            Err(error) if table.history.outlives_source() || way == ReadingWay::Parked => return Err(error),
+            Err(error) => {
+                warn!(source = parts.source.name, ?error, "the table begins anew, since its rows cannot be compared");
+                return Ok(anew);
+            }
+        };
+        (is_empty, has_rejected) = (is_empty && found.is_empty, has_rejected || found.has_rejected);
+        complete_from = complete_from.max(found.complete_from);
+        // The masters may have lost the checkpoint that knew of them.
+        let seen = found.sources.iter().filter_map(|(source, _)| stream_incarnation(source, &stream));
+        next = seen.fold(next, |next, seen| next.after(seen, before.incarnation + u64::from(unused)));
+    }
+    let is_whole = complete_from <= needed.unwrap_or(Day::MIN);
+    match way {
+        ReadingWay::Parked => Ok((way, next)),
+        _ if is_empty => Ok((ReadingWay::Anew, next.anew(parts.clock.now_ms()))),
+        _ if table.history.outlives_source() && !is_whole => Err(lacks_rows(table, complete_from).into()),
+        _ if table.history.outlives_source() || is_whole && !has_rejected => Ok((way, next)),
+        _ => Ok((ReadingWay::Anew, next.anew(parts.clock.now_ms()))),
+    }
+}
+
+fn lacks_rows(table: &Table, complete_from: Day) -> BlockingError {
+    let reason =
+        format!("'{}' must be read again, and the archive lacks rows to keep its history by", table.present_name);
+    let remedy = match complete_from {
+        Day::MAX => "give the cluster a cold tier, or remove archived_after_days".to_owned(),
+        day => format!("set captured_from = \"{}\" to leave earlier days as they are", day_text(day)),
+    };
+    BlockingError::new(BlockingErrorKind::Server, reason, remedy)
+}
+
+pub fn progress<'a>(found: &'a CountedTable, source: &SourceId) -> Option<&'a Progress> {
+    found.sources.iter().find(|(known, _)| known == source).map(|(_, progress)| progress)
+}
+
+/// Covers a span of a source in one partition, and says nothing of the time.
+pub fn empty_batch(table: &Table, partition: PartitionId, source: SourceId, span: Span) -> OutgoingBatch {
+    let mut header = Batch::without_rows(source, span, 0.into()).header;
+    (header.table, header.schema) = (table.name.clone(), table.fingerprint);
+    (header.weighted, header.positioned) = (true, true);
+    OutgoingBatch { table: 0, partition, batch: Batch { header, body: Bytes::new() }, changes: 0 }
+}
+
+/// Seals the table's earlier incarnations, and begins a comparison with the rows that they have brought. mq has the opening of `begun`.
+pub async fn counted_rows(
+    parts: &CaptureParts,
+    counted: &CountedSide,
+    captured: &CapturedTable,
+    (before, begun): (&Checkpoint, &Checkpoint),
+) -> Result<TableComparison, WorkError> {
+    let (table, name, stream) = (&captured.table, &parts.source.name, parts.stream(captured));
+    let current = source_id(name, captured, &begun.generations, begun.incarnation);
+    // A former owner may still publish under these, though no partition has seen them.
+    let previous = [source_id, correction_id].map(|id| id(name, captured, &before.generations, before.incarnation));
+    let previous = if previous[0] == current { &[][..] } else { &previous[..] };
+    let is_open = |(source, progress): &&(SourceId, Progress)| *source != current && progress.high() < Position::LAST;
+    let has_opening =
+        |found: &CountedTable| progress(found, &current).is_some_and(|it| it.admit(OPENING_SPAN) == NewPart::None);
+    let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
+    for partition in partitions(parts) {
+        let found = counted.once((table, partition), COUNTING_WAIT, has_opening).await?;
+        let newest = found.sources.iter().filter_map(|(source, _)| stream_incarnation(source, &stream)).max();
+        if newest > stream_incarnation(&current, &stream) {
+            return Err(WorkError::Failed(format!("another owner reads '{}' again", table.present_name)));
+        }
+        let uncounted = found.sources.iter().filter(is_open).flat_map(|(source, progress)| {
+            let spans = progress.gaps().chain([beyond(progress.top())]).filter(|span| !span.is_empty());
+            spans.map(move |span| (source.clone(), span))
+        });
+        let unseen = previous.iter().filter(|it| progress(&found, it).is_none()).map(|it| (it.clone(), FULL_SPAN));
+        for (source, span) in uncounted.chain(unseen).collect::<Vec<_>>() {
+            publisher.publish(empty_batch(table, partition, source, span)).await;
+        }
+    }
+    publisher.drain().await;
+    let is_sealed = |found: &CountedTable| has_opening(found) && !found.sources.iter().any(|it| is_open(&it));
+    // Without a record of it, the table was never captured, or its masters are new. Either way, earlier days are from exports.
+    let from = parts.known.get(&table.name).reading.map_or(table.history.captured_from(), |it| it.captured_from);
+    let comparison = counted.comparison(table)?;
+    for partition in partitions(parts) {
+        counted.once((table, partition), COUNTING_WAIT, is_sealed).await?;
+        if !is_sealed(&counted.add_rows(&comparison, (table, partition), from).await?) {
+            return Err(WorkError::Failed(format!("partition {partition} has gone back to an earlier state")));
+        }
+    }
+    Ok(comparison)
+}

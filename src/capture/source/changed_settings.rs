@@ -1,0 +1,173 @@
+//! Which `[[table]]`s have to be read before the log is followed from a checkpoint, because that knows them otherwise, or not at all. Pure.
+//!
+//! Invariant: any change of what a table's rows or columns are read from reads it again.
+
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
+use crate::capture::checkpoint::{LogCheckpoint, TableReading, TableReadings};
+use crate::capture::rows::captured_table::CapturedTable;
+use crate::capture::rows::column_mapping::ColumnMapping;
+use crate::capture::rows::source_tables::DefinedTable;
+use crate::capture::rows::table_names::NameCase;
+use crate::model::position::Position;
+
+/// Why tables are read again, and which.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refresh {
+    pub tables: Vec<Arc<str>>,
+    pub reason: String,
+}
+
+/// Changes with anything in the configuration that decides which rows and values a table gets.
+pub fn rules(captured: &CapturedTable) -> u64 {
+    let patterns: Vec<&str> = captured.patterns.iter().map(|pattern| &*pattern.text).collect();
+    let columns = captured.table.columns.iter().filter(|column| !column.from.is_empty());
+    let columns: Vec<(&str, &[String])> = columns.map(|column| (column.first_name(), &column.from[..])).collect();
+    let described = serde_json::to_vec(&(patterns, columns, captured.table.history.captured_from()));
+    xxh3_64(&described.expect("texts and numbers are JSON"))
+}
+
+fn defined<'a>(log: &'a LogCheckpoint, captured: &'a CapturedTable) -> impl Iterator<Item = &'a DefinedTable> {
+    log.tables.iter().filter(|table| captured.has(&table.name, NameCase::Ignored))
+}
+
+/// How the checkpoint's tables were read. A table that is not captured now misses changes from here on.
+pub fn readings(log: &LogCheckpoint, tables: &[CapturedTable]) -> TableReadings {
+    let mut readings = log.readings.clone();
+    for (name, reading) in &mut readings {
+        reading.rules = reading.rules.filter(|_| tables.iter().any(|captured| *captured.table.name == **name));
+    }
+    // Earlier releases kept none. The first one kept no zones either, and no table could leave its source.
+    for captured in tables {
+        let name = &*captured.table.name;
+        let was_followed = log.zones.is_empty() || log.zones.contains_key(name);
+        if log.zones.contains_key(name) || defined(log, captured).next().is_some() {
+            let is_same = was_followed && captured.table.history.captured_from().is_none();
+            let reading =
+                TableReading { rules: is_same.then(|| rules(captured)), was_read: true, ..Default::default() };
+            readings.entry(name.to_owned()).or_insert(reading);
+        }
+    }
+    readings
+}
+
+/// `zone`: in which the table's `datetime` values are read now. `can_read`: the source counts the rows that are there.
+pub fn tables_to_read(
+    log: &LogCheckpoint,
+    tables: &[CapturedTable],
+    zone: impl Fn(&CapturedTable) -> String,
+    can_read: bool,
+) -> Result<Option<Refresh>, BlockingError> {
+    let (readings, mut found, mut reasons) = (readings(log, tables), Vec::new(), Vec::new());
+    for captured in tables {
+        let (name, reading) = (&captured.table.name, readings.get(&*captured.table.name));
+        let read_by = reading.and_then(|reading| reading.rules);
+        // Of columns that were not read, the checkpoint has no type.
+        let is_unread =
+            |it: &DefinedTable| ColumnMapping::new(&captured.table, &it.name, it.definition.clone()).is_err();
+        let has_local_times = |table: &DefinedTable| {
+            table.definition.columns.iter().any(|column| column.base().eq_ignore_ascii_case("datetime"))
+        };
+        let is_moved = log.zones.get(&**name).is_some_and(|before| *before != zone(captured));
+        let reason = match () {
+            () if read_by.is_none() => "is new in the source, or was not followed all the time",
+            () if defined(log, captured).any(|it| it.since == Position::LAST) => "was not read to its end",
+            () if defined(log, captured).any(is_unread) => "has columns that were not read so far",
+            () if reading.and_then(|it| it.captured_from) != captured.table.history.captured_from() => {
+                "is captured from another day on"
+            }
+            // Without a reading, these hold for changes from now on.
+            () if !can_read => continue,
+            () if read_by != Some(rules(captured)) => "is read from other tables or columns",
+            () if is_moved && defined(log, captured).any(has_local_times) => {
+                "has another zone for its datetime values, or other rules for it"
+            }
+            () => continue,
+        };
+        found.push(name.clone());
+        reasons.push(format!("[[table]] {name} {reason}"));
+    }
+    match reasons.join("; ") {
+        reason if reason.is_empty() => Ok(None),
+        reason if can_read => Ok(Some(Refresh { tables: found, reason })),
+        reason => {
+            let remedy = "with snapshot = false it cannot be read: take the change back, or give it a [[source]] of its \
+                own, with the same url";
+            Err(BlockingError::new(BlockingErrorKind::Server, reason, remedy))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::capture::binlog::position::{BinlogPosition, LogName};
+    use crate::capture::checkpoint::{Checkpoint, Stage, TableGeneration};
+    use crate::capture::rows::table_names::TablePattern;
+    use crate::model::codec;
+    use crate::model::schema::Table;
+
+    fn captured(name: &str, amount: &str) -> CapturedTable {
+        let columns = format!("columns = {{ m = 'int', at = 'date', amount = {{ type = 'int', from = [{amount}] }} }}");
+        let text = format!("name = '{name}'\nkey = []\npartition_by = 'm'\ntime = 'at'\n{columns}");
+        let table = Table::new(&toml::from_str(&text).expect("a table")).expect("it is consistent");
+        CapturedTable {
+            table: table.into(),
+            patterns: vec![TablePattern::parse(&format!("shop.{name}")).expect("a name")],
+        }
+    }
+
+    /// As the last release saved it for `orders` and `items`.
+    fn earlier() -> LogCheckpoint {
+        LogCheckpoint {
+            log: LogName { prefix: "binlog".into() },
+            position: Position::ZERO,
+            at_ms: 0,
+            resume: BinlogPosition::default(),
+            skip_to: Position::ZERO,
+            tables: Vec::new(),
+            gtids: None,
+            mq_from: Vec::new(),
+            direct_path_used: false,
+            zones: ["orders", "items"].map(|table| (table.to_owned(), "UTC".to_owned())).into(),
+            readings: TableReadings::new(),
+        }
+    }
+
+    /// As it is saved and loaded after these tables were followed.
+    fn after_following(log: LogCheckpoint, tables: &[CapturedTable]) -> LogCheckpoint {
+        let log = LogCheckpoint { readings: readings(&log, tables), ..log };
+        let generations = [("orders".to_owned(), TableGeneration { number: 7, readings: 2 })].into();
+        let (server, stage) = ("a".to_owned(), Stage::Log(log.clone()));
+        let saved = Checkpoint { server, incarnation: 1, generations, stage, open_gaps: Vec::new() };
+        assert_eq!(codec::decode("a checkpoint", &codec::encode(&saved)), Ok(saved));
+        log
+    }
+
+    fn to_read(log: &LogCheckpoint, tables: &[CapturedTable]) -> Vec<Arc<str>> {
+        let found = tables_to_read(log, tables, |_| "UTC".to_owned(), true).expect("they can be read");
+        found.map(|refresh| refresh.tables).unwrap_or_default()
+    }
+
+    #[test]
+    fn only_tables_that_are_new_come_back_or_have_other_names_for_columns_are_read() {
+        let both = [captured("orders", "'gross'"), captured("items", "")];
+        assert_eq!(to_read(&earlier(), &both), [], "an upgrade reads nothing");
+        let log = after_following(earlier(), &both);
+        assert_eq!(to_read(&log, &both), []);
+        assert_eq!(to_read(&log, &[captured("orders", "'net'"), captured("items", "")]), ["orders".into()]);
+        assert_eq!(to_read(&log, &[captured("refunds", "")]), ["refunds".into()]);
+        assert_eq!(to_read(&after_following(log, &both[..1]), &both), ["items".into()]);
+    }
+
+    #[test]
+    fn a_source_that_cannot_read_its_tables_stops_only_for_one_that_would_lack_rows() {
+        let log = after_following(earlier(), &[captured("orders", "'gross'")]);
+        let check = |table| tables_to_read(&log, &[table], |_| "UTC".to_owned(), false).map_err(|error| error.kind);
+        assert_eq!(check(captured("orders", "'net'")), Ok(None));
+        assert_eq!(check(captured("refunds", "")), Err(BlockingErrorKind::Server));
+    }
+}

@@ -1,0 +1,63 @@
+//! What a source knows of its `[[table]]`s besides their rows: how each was read, when it last agreed, and what it waits for.
+//!
+//! Invariant: an order stays noted until its work has begun. Only what a finished reading has put in force is in `TableReading`.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use crate::capture::checkpoint::{TableReading, TableReadings};
+use crate::rpc::source_table::Verification;
+use crate::runtime::locks::lock;
+
+#[derive(Debug, Clone, Default)]
+pub struct KnownTable {
+    /// `None`: no checkpoint has it.
+    pub reading: Option<TableReading>,
+    /// Why it cannot be captured. The source goes on without it.
+    pub trouble: Option<String>,
+    /// Why it is to be read again.
+    pub wants_reading: Option<String>,
+    pub wants_verification: bool,
+    pub is_verifying: bool,
+    pub verification: Option<Verification>,
+    /// When a verification last found a difference (Unix milliseconds), and which.
+    pub difference: Option<(i64, String)>,
+    /// The last attempt to read it has published no row, so the next one goes on under its ids.
+    pub has_unused_ids: bool,
+    /// Since when this process follows it, Unix milliseconds.
+    pub watched_since_ms: Option<i64>,
+}
+
+/// By the name of the `[[table]]`. A source's pieces of work and its handle share it.
+#[derive(Debug, Clone, Default)]
+pub struct KnownTables(Arc<Mutex<BTreeMap<String, KnownTable>>>);
+
+impl KnownTables {
+    pub fn get(&self, table: &str) -> KnownTable {
+        lock(&self.0).get(table).cloned().unwrap_or_default()
+    }
+
+    pub fn change(&self, table: &str, change: impl FnOnce(&mut KnownTable)) {
+        change(lock(&self.0).entry(table.to_owned()).or_default());
+    }
+
+    /// What `pick` gives of each table.
+    pub fn each<T>(&self, pick: impl Fn(&KnownTable) -> Option<T>) -> BTreeMap<String, T> {
+        lock(&self.0).iter().filter_map(|(name, table)| Some((name.clone(), pick(table)?))).collect()
+    }
+
+    /// For checkpoints.
+    pub fn readings(&self) -> TableReadings {
+        self.each(|table| table.reading)
+    }
+
+    /// Takes over what a checkpoint says. A verification may be newer than it.
+    pub fn resume(&self, readings: &TableReadings) {
+        let mut tables = lock(&self.0);
+        readings.keys().for_each(|name| _ = tables.entry(name.clone()).or_default());
+        for (name, table) in tables.iter_mut() {
+            let agreed_ms = table.reading.and_then(|reading| reading.agreed_ms);
+            table.reading = readings.get(name).map(|it| TableReading { agreed_ms: it.agreed_ms.max(agreed_ms), ..*it });
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Brings the rows of a snapshot to the partitions: all of them, or those that differ from what is counted.
+//!
+//! Invariant: a table's gap opens before any of its rows is published, and closes after mq has the last. That of a parked table stays open.
+
+use mysql_async::Conn;
+use tracing::warn;
+
+use super::by_difference_service::{self, ReadingWay};
+use super::log_follower_service::batch_cutter;
+use super::publishing_service::BatchPublisher;
+use super::snapshot_service::save_checkpoint;
+use super::source_service::SourceWorker;
+use super::verification_service::{arrow_failure, deleted_until_us};
+use crate::capture::blocking_error::WorkError;
+use crate::capture::capture_service::CaptureParts;
+use crate::capture::checkpoint::Checkpoint;
+use crate::capture::checkpoint::retraction::{CLOSING_SPAN, OPENING_SPAN};
+use crate::capture::checkpoint::retraction_service::{StreamIncarnation, partitions};
+use crate::capture::compare::compared_rows::ComparedSide;
+use crate::capture::compare::comparison_service::TableComparison;
+use crate::capture::compare::difference;
+use crate::capture::mysql::snapshot as rows_of;
+use crate::capture::rows::batch_cutter::BatchCutter;
+use crate::capture::rows::captured_table::CapturedTable;
+use crate::capture::rows::column_mapping::ColumnMapping;
+use crate::capture::rows::row_buffer::{PartitionBuffer, RowBuffer};
+use crate::capture::rows::table_mapping::unreadable_row;
+use crate::capture::rows::table_names::TableName;
+use crate::model::position::Position;
+use crate::runtime::metrics::SourceLabel;
+
+/// A snapshot that is being published.
+pub struct RowPublishing {
+    cutter: BatchCutter,
+    publisher: BatchPublisher,
+    tables: Vec<ReadTable>,
+    /// The last position that was given out.
+    last: Position,
+    /// Before the snapshot began, Unix milliseconds.
+    opened_ms: i64,
+}
+
+struct ReadTable {
+    way: ReadingWay,
+    buffer: RowBuffer,
+    /// If it is read by difference.
+    comparison: Option<TableComparison>,
+}
+
+impl RowPublishing {
+    /// Gives the tables new ids, opens their gaps, and fetches the counted rows of those that are read by difference.
+    pub async fn begin(
+        worker: &mut SourceWorker,
+        mut before: Checkpoint,
+        captured: &[CapturedTable],
+    ) -> Result<Self, WorkError> {
+        let mut comparable = vec![true; captured.len()];
+        'choice: loop {
+            let (mut begun, mut tables, parts) = (before.clone(), Vec::new(), worker.parts.clone());
+            for (captured, is_comparable) in captured.iter().zip(&comparable) {
+                let counted = parts.counted.as_ref().filter(|_| *is_comparable);
+                let (way, generation) = by_difference_service::choose(&parts, counted, (captured, &before)).await?;
+                begun.generations.insert(captured.table.name.to_string(), generation);
+                let buffer = RowBuffer::new(captured.table.clone(), parts.partitions, parts.zone(captured));
+                tables.push(ReadTable { way, buffer, comparison: None });
+            }
+            // Save before publishing: the next attempt must use other ids.
+            save_checkpoint(worker, begun.clone()).await?;
+            let note_ids = |tables: &[ReadTable], are_unused: bool| {
+                for ReadTable { way, buffer, .. } in tables {
+                    let are_unused = are_unused && *way != ReadingWay::Anew;
+                    parts.known.change(&buffer.table().name, |table| table.has_unused_ids = are_unused);
+                }
+            };
+            note_ids(&tables, true);
+            let of = StreamIncarnation { generations: &begun.generations, incarnation: begun.incarnation };
+            let cutter = batch_cutter(&parts, of, captured.iter().map(|table| (table, OPENING_SPAN.to)));
+            let (mut publisher, opened_ms) =
+                (BatchPublisher::new(parts.mq.clone(), parts.settings.clone()), parts.clock.now_ms());
+            publisher.publish_all(cutter.empty_batches(OPENING_SPAN, opened_ms)).await;
+            publisher.drain().await;
+            for (index, (table, captured)) in tables.iter_mut().zip(captured).enumerate() {
+                let Some(counted) = parts.counted.as_ref().filter(|_| table.way == ReadingWay::ByDifference) else {
+                    continue;
+                };
+                match by_difference_service::counted_rows(&parts, counted, captured, (&before, &begun)).await {
+                    Ok(comparison) => table.comparison = Some(comparison),
+                    Err(error) if captured.table.history.outlives_source() => return Err(error),
+                    // Today's numbers must not wait for cold (design I12).
+                    Err(error) => {
+                        let (source, reason) = (&parts.source.name, error.to_text());
+                        warn!(source, reason, "the table begins anew, since its rows cannot be compared");
+                        (comparable[index], before) = (false, begun);
+                        continue 'choice;
+                    }
+                }
+            }
+            note_ids(&tables, false);
+            return Ok(Self { cutter, publisher, tables, last: OPENING_SPAN.to, opened_ms });
+        }
+    }
+
+    /// Reads a table of the database for the `[[table]]` with this index.
+    pub async fn read(
+        &mut self,
+        worker: &SourceWorker,
+        conn: &mut Conn,
+        (name, mapping): (&TableName, &ColumnMapping),
+        index: usize,
+    ) -> Result<(), WorkError> {
+        let mut rows = rows_of::rows(&worker.client, conn, name, mapping).await?;
+        while let Some(row) = rows.next(&worker.client).await? {
+            let cells = rows_of::cells(&row, mapping);
+            self.last = self.last.plus(1);
+            let buffer = &mut self.tables[index].buffer;
+            if let Err((column, error)) = buffer.push(mapping, &cells, 1, self.last) {
+                let row = unreadable_row(name, buffer.table(), &cells, column, &error);
+                worker.report.send_modify(|report| report.unreadable = Some(row));
+            }
+            if worker.parts.settings.is_full(buffer.size()) {
+                self.cut(worker, index).await?;
+            }
+        }
+        self.cut(worker, index).await
+    }
+
+    async fn cut(&mut self, worker: &SourceWorker, index: usize) -> Result<(), WorkError> {
+        let ReadTable { buffer, comparison, .. } = &mut self.tables[index];
+        let rows = buffer.size().rows as u64;
+        let label = SourceLabel { source: worker.parts.source.name.clone() };
+        worker.parts.metrics.changes_ingested.get_or_create(&label).inc_by(rows);
+        worker.report.send_modify(|report| report.changes += rows);
+        let cut = buffer.cut();
+        match comparison {
+            Some(comparison) => {
+                comparison
+                    .add(ComparedSide::Database, cut.into_iter().map(|it| (it.partition, it.rows)).collect())
+                    .await
+            }
+            None => {
+                self.publish(&worker.parts, index, cut).await;
+                Ok(())
+            }
+        }
+    }
+
+    async fn publish(&mut self, parts: &CaptureParts, index: usize, rows: Vec<PartitionBuffer>) {
+        let mut of_tables = vec![Vec::new(); self.tables.len()];
+        of_tables[index] = rows;
+        let batches = self.cutter.cut(parts.clock.now_ms(), self.last, self.opened_ms, of_tables, false);
+        self.publisher.publish_all(batches).await;
+    }
+
+    /// Publishes the differences, and closes the gaps. The snapshot is of this position, and has what was committed by `at_ms`.
+    pub async fn finish(mut self, parts: &CaptureParts, position: Position, at_ms: i64) -> Result<(), WorkError> {
+        for index in 0..self.tables.len() {
+            let Some(comparison) = self.tables[index].comparison.take() else { continue };
+            let table = self.tables[index].buffer.table().clone();
+            for partition in partitions(parts) {
+                let mut difference = comparison.difference(partition, deleted_until_us(parts)).await?;
+                while let Some(rows) = difference.next_part().await? {
+                    let most_rows = parts.settings.rows_of_a_batch(&rows);
+                    for rows in difference::parts(&table, &rows, most_rows).map_err(arrow_failure)? {
+                        self.last = self.last.plus(1);
+                        let rows =
+                            difference::at_position(&table, (partition, &rows), self.last).map_err(arrow_failure)?;
+                        self.publish(parts, index, vec![rows]).await;
+                    }
+                }
+            }
+        }
+        let none = vec![Vec::new(); self.tables.len()];
+        self.publisher.publish_all(self.cutter.cut(parts.clock.now_ms(), position, at_ms, none, true)).await;
+        self.publisher.drain().await;
+        let mut closing = self.cutter.empty_batches(CLOSING_SPAN, at_ms);
+        closing.retain(|batch| self.tables[batch.table].way != ReadingWay::Parked);
+        self.publisher.publish_all(closing).await;
+        self.publisher.drain().await;
+        Ok(())
+    }
+}

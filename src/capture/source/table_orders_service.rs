@@ -1,0 +1,68 @@
+//! What operators see of a source's tables, and their orders to verify or read them.
+//!
+//! Invariant: an order that cannot be carried out is refused with the reason, not noted.
+
+use super::known_tables::KnownTable;
+use crate::capture::capture_service::{CaptureParts, CaptureReport};
+use crate::capture::rows::captured_table::CapturedTable;
+use crate::model::table_history::day_text;
+use crate::rpc::source_table::{SourceTableState, TableActivity};
+use crate::rpc::sources_service::{SourceCall, SourceCallError, SourceReply, SourceTableStates};
+
+/// A difference is reported for so long, so that its incident opens and reaches the webhook.
+const REPORTED_MS: i64 = 60_000;
+
+pub fn call(parts: &CaptureParts, report: &CaptureReport, call: &SourceCall) -> SourceReply {
+    if let SourceCall::Verify(table) | SourceCall::Reread(table) = call {
+        let verifies = matches!(call, SourceCall::Verify(_));
+        for captured in ordered(parts, table.as_deref()).map_err(SourceCallError::Refused)? {
+            parts.known.change(&captured.table.name, |table| match verifies {
+                true => table.wants_verification = true,
+                false => table.wants_reading = Some("an operator has ordered it".into()),
+            });
+        }
+    }
+    Ok(SourceTableStates(parts.tables.iter().map(|captured| state(parts, report, captured)).collect()))
+}
+
+fn ordered<'a>(parts: &'a CaptureParts, table: Option<&str>) -> Result<Vec<&'a CapturedTable>, String> {
+    let source = &parts.source.name;
+    if !parts.source.snapshot {
+        return Err(format!(
+            "{source} has snapshot = false: its tables have rows that never counted, so they cannot be compared"
+        ));
+    }
+    let meant: Vec<_> = parts.tables.iter().filter(|it| table.is_none_or(|table| it.table.is_named(table))).collect();
+    if meant.is_empty() {
+        let names: Vec<&str> = parts.tables.iter().map(|captured| &*captured.table.present_name).collect();
+        return Err(format!("{source} captures no such [[table]]; it has {}", names.join(", ")));
+    }
+    Ok(meant)
+}
+
+fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable) -> SourceTableState {
+    let KnownTable { reading, trouble, wants_reading, wants_verification, is_verifying, verification, .. } =
+        parts.known.get(&captured.table.name);
+    let (reading, reason) = (reading.unwrap_or_default(), trouble.or_else(|| report.reason.clone()));
+    let activity = match () {
+        () if reason.is_some() => TableActivity::Stopped,
+        () if wants_reading.is_some() || reading.rules.is_none() => TableActivity::Reading,
+        () if wants_verification || is_verifying => TableActivity::Verifying,
+        () => TableActivity::Following,
+    };
+    let (table, captured_from) = (captured.table.present_name.to_string(), reading.captured_from.map(day_text));
+    SourceTableState { table, activity, reason, agreed_ms: reading.agreed_ms, verification, captured_from }
+}
+
+pub fn parked(parts: &CaptureParts) -> Option<String> {
+    let parked = parts.known.each(|table| table.trouble.clone());
+    let said: Vec<String> = parked.iter().map(|(table, why)| format!("'{table}' is not captured: {why}")).collect();
+    (!said.is_empty()).then(|| format!("{}. The other tables go on", said.join("; ")))
+}
+
+pub fn differed(parts: &CaptureParts) -> Option<String> {
+    let since_ms = parts.clock.now_ms() - REPORTED_MS;
+    let found = parts.known.each(|table| table.difference.clone().filter(|(found_ms, _)| *found_ms > since_ms));
+    let said: Vec<String> = found.iter().map(|(table, (_, what))| format!("'{table}' {what}")).collect();
+    (!said.is_empty()).then(|| said.join("; "))
+}

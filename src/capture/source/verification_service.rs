@@ -1,0 +1,306 @@
+//! Compares the captured tables with their database while the log is followed, and corrects what differs.
+//!
+//! Invariant: both sides are of one position of the log, so a busy table shows no difference. A partition's correction is one batch at the position after
+//! its last one, so it counts once, whoever else found the same.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use arrow::error::ArrowError;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::by_difference_service::{COUNTING_WAIT, empty_batch, progress};
+use super::fitness_service;
+use super::known_tables::KnownTable;
+use super::publishing_service::BatchPublisher;
+use super::source_service::tier_failure;
+use crate::capture::binlog::position::BinlogPosition;
+use crate::capture::blocking_error::WorkError;
+use crate::capture::capture_service::CaptureParts;
+use crate::capture::checkpoint::retraction_service::{mq_ends, partitions};
+use crate::capture::checkpoint::{Checkpoint, correction_id, source_id};
+use crate::capture::compare::compared_rows::ComparedSide;
+use crate::capture::compare::comparison_service::TableComparison;
+use crate::capture::compare::counted_service::CountedSide;
+use crate::capture::compare::difference;
+use crate::capture::compare::later_changes::LaterChanges;
+use crate::capture::mysql::polite_reader::PoliteReader;
+use crate::capture::mysql::snapshot as rows_of;
+use crate::capture::mysql::tables::{self, FoundTable};
+use crate::capture::mysql::{self, SourceClient};
+use crate::capture::rows::batch_cutter::BatchCutter;
+use crate::capture::rows::captured_table::CapturedTable;
+use crate::capture::rows::column_mapping::ColumnMapping;
+use crate::capture::rows::row_buffer::RowBuffer;
+use crate::model::applied::Progress;
+use crate::model::block::Day;
+use crate::model::id::{PartitionId, SourceId};
+use crate::model::position::{Position, Span};
+use crate::model::rows::body_schema;
+use crate::rpc::counted_table::CountedTable;
+use crate::rpc::source_table::Verification;
+use crate::runtime::clock::instant;
+use crate::tiers::mq::Offset;
+
+const POLL: Duration = Duration::from_millis(50);
+/// After a start or a failure, the next verification that nobody has asked for waits so long at most.
+const FIRST_WAIT_MS: i64 = 300_000;
+const MOST_NAMED: usize = 1_000;
+/// The database's clock, by which deletes count as archiving, may be so far ahead.
+const CLOCK_SLACK_US: i64 = 3_600_000_000;
+
+/// The last moment at which the database may have deleted a row so far.
+pub fn deleted_until_us(parts: &CaptureParts) -> i64 {
+    parts.clock.now_ms() * 1_000 + CLOCK_SLACK_US
+}
+
+pub fn arrow_failure(error: ArrowError) -> WorkError {
+    WorkError::Failed(format!("rows cannot be compared: {error}"))
+}
+
+/// Looks after the tables beside the log's follower, and ends with it.
+pub struct TableWatcher {
+    pub parts: CaptureParts,
+    pub client: SourceClient,
+    /// Says which server is followed, and under which ids.
+    pub followed: Checkpoint,
+}
+
+impl TableWatcher {
+    pub async fn run(self) {
+        let mut looked_at = instant();
+        loop {
+            sleep(POLL).await;
+            for captured in self.parts.tables.iter().filter(|captured| self.is_due(captured)) {
+                self.verify(captured).await;
+            }
+            if looked_at.elapsed() >= self.parts.settings.retry_most.duration() {
+                fitness_service::look_at_parked(&self.parts, &self.client).await;
+                looked_at = instant();
+            }
+        }
+    }
+
+    fn is_due(&self, captured: &CapturedTable) -> bool {
+        let (every_ms, now_ms) = (self.parts.settings.verify_every.as_i64(), self.parts.clock.now_ms());
+        let mut is_due = false;
+        self.parts.known.change(&captured.table.name, |table| {
+            let tried_ms = table.verification.as_ref().map(|last| last.ended_ms);
+            let tried_ms = tried_ms.unwrap_or(*table.watched_since_ms.get_or_insert(now_ms));
+            let agreed_ms = table.reading.and_then(|reading| reading.agreed_ms).unwrap_or(0);
+            let due_ms = agreed_ms.saturating_add(every_ms).max(tried_ms + every_ms.min(FIRST_WAIT_MS));
+            let is_wanted = table.wants_verification || every_ms > 0 && now_ms >= due_ms && self.parts.can_verify();
+            is_due = is_wanted && table.trouble.is_none() && table.wants_reading.is_none();
+        });
+        is_due
+    }
+
+    async fn verify(&self, captured: &CapturedTable) {
+        let (known, name, source) = (&self.parts.known, &*captured.table.name, &self.parts.source.name);
+        known.change(name, |table| (table.wants_verification, table.is_verifying) = (false, true));
+        let mut found = Verification { began_ms: self.parts.clock.now_ms(), ..Verification::default() };
+        let outcome = self.compare(captured, &mut found).await;
+        found.ended_ms = self.parts.clock.now_ms();
+        found.error = outcome.as_ref().err().map(WorkError::to_text);
+        found.is_read_again = matches!(outcome, Ok(Some(_)));
+        let Verification { rows, missing, surplus, .. } = found;
+        match &found.error {
+            Some(reason) => warn!(source, table = name, reason, "the table could not be verified"),
+            None if !found.has_differences() => info!(source, table = name, rows, "the table agrees with the database"),
+            None => {}
+        }
+        if found.has_differences() {
+            let first = &found.differences[..found.differences.len().min(10)];
+            warn!(source, table = name, missing, surplus, ?first, "the table differed from the database");
+            let what = format!(
+                "differed from its database, and is corrected: {missing} rows were missing, {surplus} too many. Look for writes \
+                 with sql_log_bin=0. First: {}",
+                first.first().map_or("", String::as_str)
+            );
+            known.change(name, |table| table.difference = Some((found.ended_ms, what)));
+        }
+        known.change(name, |table| {
+            match (outcome, &mut table.reading) {
+                (Ok(None), Some(reading)) => reading.agreed_ms = Some(found.began_ms),
+                (Ok(reason), _) => table.wants_reading = reason.or(table.wants_reading.take()),
+                (Err(_), _) => {}
+            }
+            (table.is_verifying, table.verification) = (false, Some(found));
+        });
+    }
+
+    fn id(&self, captured: &CapturedTable) -> SourceId {
+        source_id(&self.parts.source.name, captured, &self.followed.generations, self.followed.incarnation)
+    }
+
+    /// Gives the reason why the whole table has to be read again, if it has.
+    async fn compare(&self, captured: &CapturedTable, found: &mut Verification) -> Result<Option<String>, WorkError> {
+        let (parts, client, table) = (&self.parts, &self.client, &captured.table);
+        let counted = parts.counted.as_ref().ok_or_else(|| WorkError::Failed("no partition can be asked".into()))?;
+        let mut conn = client.connect().await?;
+        let facts = mysql::facts(client, &mut conn).await?;
+        if facts.identity() != self.followed.server {
+            return Err(WorkError::Failed("the url leads to another server than the one whose log is followed".into()));
+        }
+        let sources = tables::find(client, &mut conn, captured, facts.name_case(), false).await?;
+        let names: Vec<_> = sources.iter().map(|source| source.name.clone()).collect();
+        // Changes after the snapshot are published later than this.
+        let mq_from = mq_ends(parts).await?;
+        let place = rows_of::begin(client, &mut conn, &facts, &names, &parts.settings).await?.end.place;
+        if tables::find(client, &mut conn, captured, facts.name_case(), false).await? != sources {
+            return Err(WorkError::Failed("tables were made, altered or dropped while the snapshot began".into()));
+        }
+        let mut reader = PoliteReader::new(client, conn, &names);
+        let comparison = counted.comparison(table)?;
+        let mut corrected = Vec::new();
+        let read = reader.read(async |conn| {
+            for (partition, offset) in partitions(parts).zip(mq_from) {
+                match self.add_counted((counted, &comparison), captured, (partition, offset), place).await? {
+                    Some(position) => corrected.push(position),
+                    None => return Ok(false),
+                }
+            }
+            self.add_database(&comparison, conn, captured, sources, found).await.map(|()| true)
+        });
+        if !read.await? {
+            return Ok(Some("some of its changes were never counted".into()));
+        }
+        reader.end().await;
+        self.correct((counted, &comparison), captured, &corrected, found).await
+    }
+
+    /// Adds the partition's rows as they were at this place. Gives the position of its last correction; `None`: it has a gap that does not close.
+    async fn add_counted(
+        &self,
+        (counted, comparison): (&CountedSide, &TableComparison),
+        captured: &CapturedTable,
+        (partition, mut offset): (PartitionId, Offset),
+        place: BinlogPosition,
+    ) -> Result<Option<Position>, WorkError> {
+        let (parts, table, id) = (&self.parts, &*captured.table, self.id(captured));
+        let top = |found: &CountedTable| progress(found, &id).map_or(Position::ZERO, Progress::top);
+        let has_reached = |found: &CountedTable| top(found) >= place.position() && top(found) < Position::LAST;
+        let is_whole =
+            |found: &CountedTable| has_reached(found) && found.sources.iter().all(|(_, it)| it.beyond().is_empty());
+        if counted.once((table, partition), COUNTING_WAIT, has_reached).await?.complete_from == Day::MAX {
+            return Err(WorkError::Failed("the cluster keeps no rows to compare; give it a cold tier".into()));
+        }
+        if counted.once((table, partition), COUNTING_WAIT, is_whole).await.is_err() {
+            return counted.once((table, partition), Duration::ZERO, has_reached).await.map(|_| None);
+        }
+        let found = counted.add_rows(comparison, (table, partition), table.history.captured_from()).await?;
+        let unknown = || WorkError::Failed(format!("mq does not have the latest changes of partition {partition}"));
+        if !is_whole(&found) {
+            return Err(unknown());
+        }
+        // Heartbeats at the snapshot's own place may be older than `offset`.
+        let mut later = LaterChanges::new(id.clone(), place.idle_position(i64::MAX), top(&found));
+        while !later.is_complete() {
+            let read =
+                parts.mq.read(partition, offset, parts.settings.read_bytes.bytes()).await.map_err(tier_failure)?;
+            offset = read.batches.last().ok_or_else(unknown)?.0 + 1;
+            let undone = read.batches.iter().filter_map(|(_, batch)| later.undo(table, batch).transpose());
+            let undone = undone.collect::<Result<Vec<_>, _>>().map_err(|error| WorkError::Failed(error.to_string()))?;
+            // The log's batches are small, and each costs the comparison more than its rows.
+            let undone = concat_batches(&body_schema(table, true, true), &undone).map_err(arrow_failure)?;
+            comparison.add(ComparedSide::Counted, vec![(partition, undone)]).await?;
+        }
+        Ok(Some(progress(&found, &self.correction_id(captured)).map_or(Position::ZERO, Progress::high)))
+    }
+
+    fn correction_id(&self, captured: &CapturedTable) -> SourceId {
+        correction_id(&self.parts.source.name, captured, &self.followed.generations, self.followed.incarnation)
+    }
+
+    /// Reads the snapshot's rows, no faster than is allowed.
+    async fn add_database(
+        &self,
+        comparison: &TableComparison,
+        conn: &mut mysql_async::Conn,
+        captured: &CapturedTable,
+        sources: Vec<FoundTable>,
+        found: &mut Verification,
+    ) -> Result<(), WorkError> {
+        let (parts, begun) = (&self.parts, instant());
+        let mut buffer = RowBuffer::new(captured.table.clone(), parts.partitions, parts.zone(captured));
+        let cut = |buffer: &mut RowBuffer| buffer.cut().into_iter().map(|part| (part.partition, part.rows)).collect();
+        for source in sources {
+            let mapping = ColumnMapping::new(&captured.table, &source.name, source.created.definition)?;
+            let mut rows = rows_of::rows(&self.client, conn, &source.name, &mapping).await?;
+            while let Some(row) = rows.next(&self.client).await? {
+                found.rows += 1;
+                // A row that cannot be read is marked, as it was when it was counted.
+                let _ = buffer.push(&mapping, &rows_of::cells(&row, &mapping), 1, Position::ZERO.plus(found.rows));
+                if found.rows.is_multiple_of(parts.settings.batch_rows.max(1) as u64)
+                    || parts.settings.is_full(buffer.size())
+                {
+                    comparison.add(ComparedSide::Database, cut(&mut buffer)).await?;
+                    sleep(parts.settings.time_to_verify(found.rows).saturating_sub(begun.elapsed())).await;
+                }
+            }
+        }
+        comparison.add(ComparedSide::Database, cut(&mut buffer)).await
+    }
+
+    /// Publishes what differs, and waits until it is counted. `corrected`: by partition, the position of its last correction.
+    async fn correct(
+        &self,
+        (counted, comparison): (&CountedSide, &TableComparison),
+        captured: &CapturedTable,
+        corrected: &[Position],
+        found: &mut Verification,
+    ) -> Result<Option<String>, WorkError> {
+        let (parts, table, id) = (&self.parts, &captured.table, self.correction_id(captured));
+        let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
+        let mut published = Vec::new();
+        for (partition, last) in partitions(parts).zip(corrected) {
+            let (mut difference, mut all) =
+                (comparison.difference(partition, deleted_until_us(parts)).await?, Vec::new());
+            while let Some(rows) = difference.next_part().await? {
+                let (missing, surplus) = difference::counts(&rows);
+                (found.missing, found.surplus) = (found.missing + missing, found.surplus + surplus);
+                let named = difference::described(table, &rows, MOST_NAMED - found.differences.len());
+                found.differences.extend(named.map_err(arrow_failure)?);
+                all.extend((rows.num_rows() > 0).then_some(rows));
+                if !parts.settings.fit_one_batch(&all) {
+                    // The reading may have to wait. Until it seals this id, a gap behind any correction states the difference.
+                    for (partition, last) in partitions(parts).zip(corrected) {
+                        let behind = Span::new(last.plus(2), last.plus(3));
+                        publisher.publish(empty_batch(table, partition, id.clone(), behind)).await;
+                    }
+                    publisher.drain().await;
+                    return Ok(Some("verification has found more differences than one batch can correct".into()));
+                }
+            }
+            let Some(schema) = all.first().map(RecordBatch::schema) else { continue };
+            let rows = concat_batches(&schema, &all).map_err(arrow_failure)?;
+            let rows = difference::at_position(table, (partition, &rows), last.plus(1)).map_err(arrow_failure)?;
+            let mut cutter = BatchCutter::new(vec![(id.clone(), Arc::clone(table), *last)], parts.partitions, i64::MAX);
+            // The cutter's heartbeats would take the positions of other partitions' corrections.
+            let batches = cutter.cut(0, last.plus(1), 0, vec![vec![rows]], false);
+            for batch in batches.into_iter().filter(|batch| batch.partition == partition) {
+                publisher.publish(batch).await;
+            }
+            published.push((partition, last.plus(1)));
+        }
+        publisher.drain().await;
+        for (partition, position) in published {
+            let has_it = |found: &CountedTable| progress(found, &id).is_some_and(|it| it.high() >= position);
+            counted.once((table, partition), COUNTING_WAIT, has_it).await?;
+        }
+        Ok(None)
+    }
+}
+
+impl Drop for TableWatcher {
+    /// A verification that is cut off begins again with the next follower.
+    fn drop(&mut self) {
+        for captured in &self.parts.tables {
+            let again = |table: &mut KnownTable| table.wants_verification |= std::mem::take(&mut table.is_verifying);
+            self.parts.known.change(&captured.table.name, again);
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Which old rows of a captured table do not follow its database: those that it has archived, and those that come from exports. Pure.
+//!
+//! Invariant: a row is captured or loaded, never both: its time decides. A row without a time is captured, and never archived.
+
+use arrow::array::{ArrayRef, AsArray};
+use arrow::datatypes::{Date32Type, TimestampMicrosecondType};
+use chrono::NaiveDate;
+
+use super::block::Day;
+use super::definition_set::DescribedChange;
+use super::schema::ColumnType;
+use super::table_config::TableConfig;
+use super::window::{Calendar, DAY_US};
+
+/// A value of a table's time column: days or microseconds since the Unix epoch, as its type has it.
+pub type RowTime = i64;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TableHistory {
+    /// Rows of earlier days are loaded from exports. With the day's first time.
+    captured_from: Option<(Day, RowTime)>,
+    archived_after_days: Option<u16>,
+    has_dates: bool,
+}
+
+/// `None`: it is not written as `2025-01-31`.
+pub fn parse_day(text: &str) -> Option<Day> {
+    let date = NaiveDate::parse_from_str(text, "%Y-%m-%d").ok().filter(|_| text.len() == 10)?;
+    Some(Date32Type::from_naive_date(date))
+}
+
+pub fn day_text(day: Day) -> String {
+    Date32Type::to_naive_date_opt(day).map_or_else(|| format!("day {day}"), |date| date.to_string())
+}
+
+/// The values of a time column.
+pub fn row_times(column: &ArrayRef) -> Vec<Option<RowTime>> {
+    match column.as_primitive_opt::<Date32Type>() {
+        Some(days) => days.iter().map(|day| day.map(RowTime::from)).collect(),
+        None => column.as_primitive::<TimestampMicrosecondType>().iter().collect(),
+    }
+}
+
+/// What a change of these keys does to rows that are there.
+pub fn changes(before: &TableConfig, now: &TableConfig) -> Vec<DescribedChange> {
+    let mut changes = Vec::new();
+    let mut say =
+        |text: String, drops| changes.push(DescribedChange { text: format!("table '{}' {text}", now.name), drops });
+    match (before.archived_after_days, now.archived_after_days) {
+        (before, now) if before == now => {}
+        (_, None) => say("counts all deletes, and loses the rows that its database has archived".into(), true),
+        (Some(before), Some(days)) if days > before => {
+            say(format!("keeps deleted rows that are older than {days} days, and loses younger archived ones"), true);
+        }
+        (_, Some(days)) => say(format!("keeps deleted rows that are older than {days} days"), false),
+    }
+    if let Some(day) = now.captured_from.as_ref().filter(|_| now.captured_from != before.captured_from) {
+        say(
+            format!("is captured from {day} on: it loses captured rows of earlier days, and takes exports of them"),
+            true,
+        );
+    }
+    changes
+}
+
+impl TableHistory {
+    /// An error has the key that is wrong, and why.
+    pub fn new(config: &TableConfig, time: ColumnType, calendar: &Calendar) -> Result<Self, (&'static str, String)> {
+        if config.archived_after_days == Some(0) {
+            return Err(("archived_after_days", "with 0, no delete would count; give at least 1".into()));
+        }
+        let (archived_after_days, has_dates) = (config.archived_after_days, time == ColumnType::Date);
+        let mut history = Self { captured_from: None, archived_after_days, has_dates };
+        if let Some(text) = &config.captured_from {
+            let day = parse_day(text).ok_or(("captured_from", format!("'{text}' is not a day such as 2025-01-31")))?;
+            history.captured_from = Some((day, 0));
+        }
+        Ok(history.by(calendar))
+    }
+
+    /// With this calendar's days.
+    pub fn by(self, calendar: &Calendar) -> Self {
+        Self { captured_from: self.captured_from().map(|day| (day, self.start_of(day, calendar))), ..self }
+    }
+
+    /// May holdfast have rows that the database cannot give again?
+    pub fn outlives_source(&self) -> bool {
+        self.captured_from.is_some() || self.archived_after_days.is_some()
+    }
+
+    pub fn captured_from(&self) -> Option<Day> {
+        self.captured_from.map(|(day, _)| day)
+    }
+
+    /// The latest time that a row of an export may have.
+    pub fn last_loaded(&self) -> Option<RowTime> {
+        self.captured_from.map(|(_, first)| first - 1)
+    }
+
+    /// The first time of a day.
+    pub fn start_of(&self, day: Day, calendar: &Calendar) -> RowTime {
+        match day {
+            Day::MIN => RowTime::MIN,
+            Day::MAX => RowTime::MAX,
+            _ if self.has_dates => day.into(),
+            _ => calendar.day_start(day),
+        }
+    }
+
+    pub fn is_captured(&self, time: Option<RowTime>) -> bool {
+        self.captured_from.zip(time).is_none_or(|((_, first), time)| time >= first)
+    }
+
+    /// Is it archiving if a captured row of this time is deleted at that moment (Unix microseconds)?
+    pub fn is_archived(&self, time: Option<RowTime>, deleted_us: i64) -> bool {
+        let Some((days, time)) = self.archived_after_days.zip(time) else { return false };
+        let limit_us = deleted_us - i64::from(days) * DAY_US;
+        self.is_captured(Some(time)) && time < if self.has_dates { limit_us.div_euclid(DAY_US) } else { limit_us }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn history(time: ColumnType, keys: &str) -> Result<TableHistory, (&'static str, String)> {
+        let text = format!("name = 't'\nkey = []\npartition_by = 'm'\ntime = 'at'\n{keys}\ncolumns = {{}}");
+        let calendar = Calendar::new("Asia/Tokyo").expect("a zone");
+        TableHistory::new(&toml::from_str(&text).expect("a table"), time, &calendar)
+    }
+
+    #[test]
+    fn capture_begins_at_the_clusters_midnight() {
+        let of = |time| history(time, "captured_from = '1970-01-11'").expect("it is valid");
+        let (times, dates, midnight) = (of(ColumnType::Timestamp), of(ColumnType::Date), 10 * DAY_US - 9 * DAY_US / 24);
+        assert_eq!([Some(midnight - 1), Some(midnight), None].map(|time| times.is_captured(time)), [false, true, true]);
+        assert_eq!([9, 10].map(|day| dates.is_captured(Some(day))), [false, true]);
+    }
+
+    #[test]
+    fn only_captured_rows_that_are_old_enough_are_archived() {
+        let dates = history(ColumnType::Date, "captured_from = '1970-01-11'\narchived_after_days = 30").expect("valid");
+        let archived =
+            [Some(9), Some(10), Some(69), Some(70), None].map(|day| dates.is_archived(day, 100 * DAY_US + 5));
+        assert_eq!(archived, [false, true, true, false, false]);
+    }
+
+    #[test]
+    fn what_is_no_day_or_no_age_is_refused() {
+        for keys in ["captured_from = '1.1.2025'", "captured_from = '2025-1-1'", "archived_after_days = 0"] {
+            assert!(history(ColumnType::Date, keys).is_err(), "{keys}");
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! When each captured table last agreed with its database, as far as this node has heard.
+//!
+//! Invariant: a table that is not captured has no such time, and its queries take no lock for it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use super::query_service::QueryService;
+use crate::model::catalog::Catalog;
+use crate::model::schema::Table;
+use crate::runtime::locks::lock;
+
+/// Unix milliseconds, by a table's first name.
+#[derive(Debug, Default)]
+pub struct Agreements(Mutex<BTreeMap<Arc<str>, i64>>);
+
+impl Agreements {
+    pub fn of(&self, catalog: &Catalog, table: &Table) -> Option<i64> {
+        catalog.stream(&table.name).and_then(|_| lock(&self.0).get(&table.name).copied())
+    }
+}
+
+impl QueryService {
+    /// `table`: its present name.
+    pub fn agreed(&self, table: &str, at_ms: i64) {
+        if let Some(table) = self.present.now().table(table) {
+            lock(&self.agreements.0).insert(table.name.clone(), at_ms);
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Calls to the node that captures a source: the state of its tables, orders about them, and checks of new definitions.
+//!
+//! Invariant: every call ends by its deadline. An order is only noted; the tables' state tells what became of it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+
+use super::source_table::SourceTableState;
+use crate::model::task::Task;
+use crate::net::envelope::PlainMessage;
+use crate::net::link::Handler;
+use crate::net::peers::TaskRouter;
+use crate::net::rpc::{self, Rpc};
+use crate::net::service;
+
+const DEADLINE: Duration = Duration::from_secs(3);
+/// A check talks to the database.
+const CHECK_DEADLINE: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SourceCall {
+    State,
+    /// Of one `[[table]]`, or of all.
+    Verify(Option<String>),
+    Reread(Option<String>),
+    /// Can the tables of this `DefinitionSet` (JSON) be captured?
+    Check(String),
+}
+
+/// Why a call was not carried out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SourceCallError {
+    /// It may work later.
+    Unavailable(String),
+    Refused(String),
+}
+
+pub type SourceReply = Result<SourceTableStates, SourceCallError>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceTableStates(pub Vec<SourceTableState>);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct AddressedCall {
+    source: Arc<str>,
+    call: SourceCall,
+}
+
+impl PlainMessage for AddressedCall {}
+
+impl PlainMessage for SourceTableStates {}
+
+struct SourceRpc;
+
+impl Rpc for SourceRpc {
+    const SERVICE: u16 = service::SOURCES;
+    type Request = AddressedCall;
+    type Reply = SourceReply;
+}
+
+/// The captures in this process.
+pub type LocalSources = Arc<dyn Fn(Arc<str>, SourceCall) -> BoxFuture<'static, SourceReply> + Send + Sync>;
+
+/// The captures of all sources.
+#[derive(Clone)]
+pub struct ClusterSources {
+    /// Of the configuration's `[[source]]`s.
+    pub names: Arc<[Arc<str>]>,
+    /// `None`: this node has not the role.
+    pub local: Option<LocalSources>,
+    pub router: TaskRouter,
+}
+
+impl ClusterSources {
+    pub async fn call(&self, source: &str, call: SourceCall) -> SourceReply {
+        let Some(source) = self.names.iter().find(|name| ***name == *source).cloned() else {
+            return Err(SourceCallError::Refused(format!("there is no source '{source}'")));
+        };
+        let deadline = if matches!(call, SourceCall::Check(_)) { CHECK_DEADLINE } else { DEADLINE };
+        let request = AddressedCall { source: source.clone(), call: call.clone() };
+        let local = async {
+            match &self.local {
+                Some(local) => local(source.clone(), call).await,
+                None => Err(SourceCallError::Unavailable(format!("it is not known yet which node captures {source}"))),
+            }
+        };
+        let task = Task::Capture(source.clone());
+        let reply = self.router.call_owner::<SourceRpc>(&task, || request, local, deadline).await;
+        reply.map_err(|error| SourceCallError::Unavailable(error.to_string()))?
+    }
+}
+
+/// Answers other nodes.
+pub fn handler(local: LocalSources) -> Arc<dyn Handler> {
+    rpc::serve::<SourceRpc>(move |AddressedCall { source, call }| local(source, call))
+}

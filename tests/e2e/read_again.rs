@@ -1,0 +1,157 @@
+//! A captured table is read again without its numbers dropping, and keeps the history that its database has given up.
+//!
+//! Invariant: all totals that are answered meanwhile are looked at, not only the last.
+
+use crate::captured_shop::{CapturedShop, LONG};
+use crate::services::database::Kind;
+use crate::services::eventually;
+
+const ITEMS: &str = r#"
+[[table]]
+name = "items"
+key = ["id"]
+partition_by = "shop"
+time = "at"
+columns = { id = "int", shop = "int", at = "timestamp" }
+"#;
+const CREATE_ITEMS: &str = "create table shop.items (id int primary key, shop int, order_id int, at timestamp null); \
+    insert into shop.items values (1, 1, 1, now())";
+const CASCADE: &str =
+    "alter table shop.items add constraint c foreign key (order_id) references shop.orders (id) on delete cascade";
+const COUNT_ITEMS: &str = "select count(*) from items";
+
+fn with_items(config: &str) -> String {
+    config.replace(r#"["shop.orders"]"#, r#"["shop.orders", "shop.items"]"#) + ITEMS
+}
+
+fn with_keys(config: &str, keys: &str) -> String {
+    config.replacen("time = \"at\"", &format!("time = \"at\"\n{keys}"), 1)
+}
+
+fn assert_done((code, said): (i32, String)) {
+    assert_eq!(code, 0, "{said}");
+}
+
+#[test]
+fn the_numbers_from_before_answer_while_a_table_is_read_again() {
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, "batch_rows = 20", |config| config) else { return };
+    let assert_within = |totals: Vec<i64>, least: i64, most: i64| {
+        assert!(totals.iter().all(|total| (least..=most).contains(total)), "{totals:?}");
+    };
+    let added =
+        shop.config.replace(r#"at = "timestamp" }"#, r#"at = "timestamp", net = { type = "int", added = true } }"#);
+    assert_within(shop.totals_while_read_again(|| assert_done(shop.apply(&added))), 10_000, 10_000);
+    assert_eq!(shop.server.client.settled_number("select sum(net) from orders"), 7_000);
+    shop.unlogged("update orders set amount = 11 where id < 100");
+    assert_within(shop.totals_while_read_again(|| assert_done(shop.run(&["source", "db", "reread"]))), 10_000, 10_100);
+    shop.assert_equal();
+    let narrowed = || drop(shop.database.sql("alter table shop.orders modify amount tinyint"));
+    assert_within(shop.totals_while_read_again(narrowed), 10_100, 10_100);
+}
+
+#[test]
+fn a_table_whose_columns_are_read_from_others_is_read_again() {
+    let named = |config: &str, amount: &str, other: &str| {
+        let columns = format!(
+            r#"paid = {{ type = "int", from = ["{amount}"] }}, other = {{ type = "int", from = ["{other}"] }}"#
+        );
+        config.replace(r#"amount = "int""#, &columns).replace("sum(amount)", "sum(paid)")
+    };
+    let Some(mut shop) = CapturedShop::start(Kind::MariaDb, "", |config| config) else { return };
+    shop.server.kill();
+    std::fs::remove_dir_all(shop.sandbox.path("data")).expect("it is there");
+    shop.sandbox.configure(&named(&shop.config, "amount", "net"));
+    shop.server = shop.sandbox.start();
+    assert_eq!(shop.total(), 10_000);
+    shop.totals_while_read_again(|| assert_done(shop.apply(&named(&shop.config, "net", "amount"))));
+    assert_eq!(shop.total(), 7_000, "both columns were read before, so their types do not show the change");
+}
+
+#[test]
+fn a_reading_that_is_killed_again_and_again_ends_right() {
+    let Some(mut shop) = CapturedShop::start(Kind::MariaDb, "batch_rows = 10", |config| config) else { return };
+    for polls in [0, 1, 3, 6] {
+        shop.database.sql("set binlog_format = STATEMENT; use shop; update orders set amount = amount + 1");
+        let mut seen = 0;
+        eventually("it is under way, or done", LONG, || {
+            let answer = shop.answer();
+            seen += i32::from(answer.is_some_and(|(_, is_exact)| !is_exact));
+            seen > polls || answer == Some((shop.in_database("select sum(amount) from shop.orders"), true))
+        });
+        shop.server.kill();
+        shop.server = shop.sandbox.start();
+    }
+    shop.assert_equal();
+    assert_done(shop.run(&["verify"]));
+}
+
+#[test]
+fn a_table_that_cannot_be_captured_is_refused_or_parked_and_one_that_comes_back_catches_up() {
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, "", |config| config) else { return };
+    let (both, items) = (with_items(&shop.config), || shop.server.client.settled_number(COUNT_ITEMS));
+    shop.database.sql(&format!("{CREATE_ITEMS}; {CASCADE}"));
+    let (code, said) = shop.apply(&both);
+    assert!(code != 0 && said.contains("foreign key c"), "{said}");
+    shop.database.sql("alter table shop.items drop foreign key c");
+    assert_done(shop.apply(&both));
+    eventually("its rows count", LONG, || items() == 1);
+
+    let (code, said) = shop.apply(&shop.config);
+    assert!(code == 0 && said.contains("table 'items' is left out, and keeps its rows"), "{said}");
+    shop.database
+        .sql("insert into shop.items values (2, 2, 2, now()); update shop.orders set amount = 11 where id = 1");
+    shop.assert_equal();
+    assert_done(shop.apply(&both));
+    eventually("it has caught up", LONG, || items() == 2);
+
+    shop.database.sql(&format!("{CASCADE}; delete from shop.orders where id = 2"));
+    shop.assert_equal();
+    assert!(!shop.server.client.query(COUNT_ITEMS).answer().exact, "it may have changed unseen");
+    eventually("status names it", LONG, || shop.run(&["status"]).1.contains("'items' is not captured"));
+    shop.database.sql("alter table shop.items drop foreign key c");
+    assert_eq!(items(), 1);
+}
+
+#[test]
+fn rows_that_the_database_archives_go_on_counting_through_verifying_and_reading_again() {
+    let archiving = |config: String| with_keys(&config, "archived_after_days = 50");
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, "", archiving) else { return };
+    shop.database
+        .sql("delete from shop.orders where id >= 900 or id = 1; update shop.orders set amount = 15 where id = 800");
+    assert_eq!(shop.total(), 9_995, "an old order may still change, and a young one be deleted");
+    shop.unlogged("delete from orders where id >= 850");
+    assert_done(shop.run(&["verify"]));
+    let totals = shop.totals_while_read_again(|| assert_done(shop.run(&["source", "db", "reread", "orders"])));
+    assert!(totals.iter().all(|total| *total == 9_995), "{totals:?}");
+    let (code, said) = shop.apply(&shop.config.replace("archived_after_days = 50", ""));
+    assert!(code == 0 && said.contains("loses the rows that its database has archived"), "{said}");
+    eventually("they are gone", LONG, || shop.run(&["verify"]).0 == 0);
+    shop.assert_equal();
+}
+
+#[test]
+fn exports_of_earlier_days_count_beside_captured_rows_and_none_twice() {
+    let Some(mut shop) = CapturedShop::start(Kind::MariaDb, "", |config| config) else { return };
+    let export =
+        shop.database.sql("set time_zone = '+00:00'; select concat_ws(',', id, shop, amount, at) from shop.orders");
+    let export = format!("id,shop,amount,at\n2000,1,5,2020-01-01 10:00:00\n{export}");
+    std::fs::write(shop.sandbox.path("export.csv"), export).expect("writing the export");
+    let (code, said) = shop.run(&["ingest", "orders", "export.csv"]);
+    assert!(code != 0 && said.contains("captured_from"), "{said}");
+    let day = shop.database.sql("set time_zone = '+00:00'; select date(at) from shop.orders where id = 500");
+    assert_done(shop.apply(&with_keys(&shop.config, &format!("captured_from = '{}'", day.trim()))));
+    assert_ne!(shop.run(&["ingest", "orders", "export.csv"]).0, 0, "the database brings some of its rows");
+    for id in ["first", "second"] {
+        assert_done(shop.run(&["ingest", "orders", "export.csv", "--id", id, "--skip-bad", &format!("{id}.csv")]));
+        assert_eq!(shop.total(), 10_005);
+    }
+    shop.database.sql("delete from shop.orders where id >= 900 or id = 1");
+    assert_done(shop.run(&["verify"]));
+    shop.totals_while_read_again(|| assert_done(shop.run(&["source", "db", "reread"])));
+    assert_eq!(shop.total(), 9_995, "earlier days do not follow the database");
+    assert!(shop.apply(&shop.config).1.contains("stays captured from"));
+    shop.server.kill();
+    shop.server = shop.sandbox.start();
+    assert_done(shop.run(&["verify"]));
+    assert_eq!(shop.total(), 9_995);
+}

@@ -323,19 +323,31 @@ impl Aggregate {
         let argument_type = argument.as_ref().map_or(&DataType::Int64, Expr::data_type);
         let place = call.argument.as_ref().map_or_else(|| ast.span(), Spanned::span);
         let output = output_type(call.function, argument_type).map_err(|reason| SqlError::at(text, place, reason))?;
-        if let (Function::Sum | Function::Avg, DataType::Decimal128(precision, scale)) = (call.function, argument_type)
-            && *precision > MAX_COLUMN_PRECISION
-        {
-            let message = format!(
-                "this is {}; a sum has room for many rows only up to {MAX_COLUMN_PRECISION} digits: \
-                 cast it, like cast(… as decimal({MAX_COLUMN_PRECISION},{}))",
-                type_name(argument_type),
-                (*scale).min(10),
-            );
-            return Err(SqlError::at(text, place, message));
-        }
+        let argument = match (call.function, &call.argument, argument_type) {
+            (Function::Sum | Function::Avg, Some(ast), DataType::Decimal128(precision, scale))
+                if *precision > MAX_COLUMN_PRECISION =>
+            {
+                Some(summand(ast, *scale, &scope(table, text))?)
+            }
+            _ => argument,
+        };
         Ok(Self { name: alias.value.into(), function: call.function, argument, filter, output })
     }
+}
+
+/// Compiles an argument whose type has more digits than a column, such as `quantity * price`. A sum has room for many rows only if each has
+/// no more, so a value that needs more is an error in its row. No digit is cut.
+fn summand(ast: &ast::Expr, scale: i8, scope: &NameScope<'_>) -> Result<Expr, SqlError> {
+    /// With fewer before the point, everyday amounts would be such errors.
+    const WHOLE_DIGITS: i8 = 10;
+    if scale > MAX_COLUMN_PRECISION as i8 - WHOLE_DIGITS {
+        let message = format!(
+            "this has {scale} digits after the point; a sum has room for many rows only up to {MAX_COLUMN_PRECISION} digits: \
+             cast it, like cast(… as decimal({MAX_COLUMN_PRECISION},10))"
+        );
+        return Err(SqlError::at(scope.text, ast.span(), message));
+    }
+    Expr::compile_to(ast, scope, &DataType::Decimal128(MAX_COLUMN_PRECISION, scale))
 }
 
 const NOT_AN_AGGREGATE: &str = "a metric selects aggregates: count, sum, avg, min, max or count(distinct …)";

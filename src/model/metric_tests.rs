@@ -126,7 +126,7 @@ fn a_wrong_definition_names_the_metric_the_key_and_the_place() {
         ("count(*) as n, 5", "expected the end"),
         ("count(*) filter (where amount) as n", "a condition is bool"),
         ("count(*) filter (where paid_at < now()) as n", "now()"),
-        ("sum(amount * amount * amount) as n", "28 digits"),
+        ("sum(amount * 0.00000000000000001) as n", "28 digits"),
         ("sum(sum(amount)) as n", "aggregate"),
         ("*", "an aggregate like"),
         ("", "expected"),
@@ -140,6 +140,21 @@ fn a_wrong_definition_names_the_metric_the_key_and_the_place() {
     assert!(refused(|metric| metric.select.clear()).contains("at least one"));
     assert!(refused(|metric| metric.table = "order".into()).contains("table: there is no table 'order'"));
     assert!(refused(|metric| metric.name = "g m v".into()).contains("name: "));
+}
+
+#[test]
+fn a_summand_with_more_digits_than_a_column_is_narrowed_and_all_others_keep_their_types() {
+    let table = Table::new(&orders()).expect("a table");
+    for (call, argument, output) in [
+        ("sum(buyer_id * amount)", "decimal(28,2)", "decimal(38,2)"),
+        ("avg(amount * amount * amount)", "decimal(28,6)", "decimal(38,10)"),
+        ("sum(amount * amount)", "decimal(24,4)", "decimal(38,4)"),
+        ("max(buyer_id * amount)", "decimal(31,2)", "decimal(31,2)"),
+    ] {
+        let aggregate = Aggregate::parse(&format!("{call} as x"), &table).expect(call);
+        let found = [aggregate.argument.as_ref().expect("an argument").data_type(), &aggregate.output];
+        assert_eq!(found.map(type_name), [argument, output], "{call}");
+    }
 }
 
 #[test]

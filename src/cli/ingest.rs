@@ -26,6 +26,7 @@ use super::ingest_journal::{self, LoadJournal};
 use super::ingest_progress::LoadProgress;
 use super::ingest_rejects::Rejects;
 use super::ingest_requests::LoadRequests;
+use super::ingest_source::notes::SourceNotes;
 use super::ingest_source::{OpenFile, Source};
 use super::ingest_totals::{Acknowledged, Totals};
 use super::{Outcome, output};
@@ -47,11 +48,14 @@ use crate::runtime::clock::{self, Clock};
 pub struct Ingest {
     /// The table's name in the configuration.
     table: String,
-    /// A CSV file with a header row, JSON, or a spreadsheet (.xlsx); packed by gzip or not; - reads stdin.
+    /// A CSV file with a header row, JSON, a workbook (.xlsx), or Parquet; packed by gzip or not; - reads stdin.
     file: PathBuf,
     /// The file's format [default: found by its name and its first letter].
     #[arg(long)]
     format: Option<RowFormat>,
+    /// The sheet of a workbook, also a hidden one; may be repeated [default: all visible ones with the table's columns].
+    #[arg(long, value_name = "NAME")]
+    sheet: Vec<String>,
     /// Show how the file is read, and its first rows, and send nothing.
     #[arg(long)]
     dry_run: bool,
@@ -106,7 +110,7 @@ const LAST_BACKOFF: Duration = Duration::from_secs(5);
 const NEVER_REACHED: Duration = Duration::from_secs(3);
 
 /// An encoding by its name on the web.
-fn encoding(name: &str) -> Result<&'static Encoding, String> {
+pub fn encoding(name: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label(name.as_bytes())
         .ok_or_else(|| "unknown; common ones are utf-8, gbk, windows-1252, utf-16le".into())
 }
@@ -122,7 +126,8 @@ impl Ingest {
         let file = OpenFile::open(&self.file)?;
         let table = self.find_table(&client).await?;
         let (options, changed_ns) = (self.options(&table)?, file.changed_ns);
-        let source = file.read(&table)?;
+        let (source, notes) = file.read(&table, &self.sheet)?;
+        notes.tell(self.skip_bad.is_some())?;
         let format = self.format.unwrap_or_else(|| self.found_format(&source));
         let told = KnownForms { encoding: self.encoding, numbers: self.numbers, dates: self.dates };
         let file = RowFile::new(source, format, table.clone(), (told, options))?;
@@ -134,7 +139,7 @@ impl Ingest {
         }
         file.remarks().iter().for_each(|remark| eprintln!("{remark}"));
         let rejects = self.skip_bad.as_ref().map(|path| Rejects::create(path, format));
-        let rejects = rejects.transpose()?;
+        let rejects = rejects.map(|rejects| notes.reject_into(rejects?)).transpose()?;
         let (progress, check) = (LoadProgress::new(file.bytes()), file.check.clone());
         let parameters = file.parameters().into_iter().chain(self.parameters()).collect();
         let limits = CutLimits { rows: self.batch_rows as usize, bytes: BATCH_BYTES, row_bytes: ROW_BYTES };
@@ -142,7 +147,7 @@ impl Ingest {
             LoadRequests::read(file.into_rows(), Cutter::new(format, limits), check, rejects);
         let started = clock::instant();
         let reached = Cell::new(false);
-        let sender = Sender { client, load: &self, format, parameters, as_of, began_ms, progress, reached };
+        let sender = Sender { client, load: &self, format, parameters, as_of, began_ms, notes, progress, reached };
         let (mut totals, failure) = sender.send_all(cuts).await;
         // A load that its rows have failed is not taken up: the next one has other rows, or skips those.
         if failure.as_ref().map_or(totals.shed == 0, |failure| failure.exit == Exit::Failed) {
@@ -253,6 +258,7 @@ struct Sender<'a> {
     parameters: Vec<String>,
     as_of: AsOf,
     began_ms: i64,
+    notes: SourceNotes,
     progress: LoadProgress,
     /// Whether the server has ever answered.
     reached: Cell<bool>,
@@ -378,7 +384,7 @@ impl Sender<'_> {
                 .into();
         }
         if let Some(line) = problem.line {
-            let position = format!("{}:{}", self.load.file.display(), cut.input_line(line));
+            let position = self.notes.place(cut.input_line(line));
             let batch = format!(
                 "no row of this request was counted ({} rows from line {}, request {}); to load the others, use --skip-bad FILE",
                 output::grouped(cut.rows as u64),

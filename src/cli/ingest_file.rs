@@ -15,6 +15,7 @@ use super::failure::CommandFailure;
 use super::first_rows::FirstRows;
 use super::ingest_check::RowCheck;
 use super::ingest_source::Source;
+use super::ingest_source::encoding::by_column_names;
 use super::table::{Align, render};
 use crate::gate::parse::csv_rows::missing_column;
 use crate::gate::parse::date_form::DateOrder;
@@ -49,6 +50,7 @@ impl RowFile {
         table: Arc<Table>,
         (told, options): (KnownForms, RowOptions),
     ) -> Result<Self, CommandFailure> {
+        let told = source.forms(told);
         let unicode = unicode(source.head().bytes);
         if format == RowFormat::Ndjson && unicode != UTF_8 {
             let reason = format!(
@@ -58,6 +60,7 @@ impl RowFile {
             return Err(CommandFailure::failed(reason));
         }
         let guessed = told.encoding.is_none().then(|| legacy_encoding(source.head().bytes, table.zone)).flatten();
+        let guessed = guessed.map(|guess| by_column_names(guess, source.head().bytes, &table));
         let known = KnownForms { encoding: told.encoding.or(guessed), ..told };
         let intake = Intake::find(source.head(), format.into(), &table, &known);
         let forms = KnownForms { encoding: None, numbers: Some(intake.values.numbers), dates: intake.values.dates };
@@ -277,7 +280,7 @@ fn domain(zone: Tz) -> Option<&'static [u8]> {
 const EAST_ASIAN: [&[u8]; 5] = [b"cn", b"hk", b"tw", b"jp", b"kr"];
 
 /// The encoding of a text that is no Unicode, by its letters.
-fn legacy_encoding(head: &[u8], zone: Tz) -> Option<&'static Encoding> {
+pub fn legacy_encoding(head: &[u8], zone: Tz) -> Option<&'static Encoding> {
     if Encoding::for_bom(head).is_some() || head.iter().take(64).any(|byte| *byte == 0) {
         return None;
     }

@@ -67,7 +67,7 @@ impl Rejects {
         Ok((cut.rows > 0).then_some(cut))
     }
 
-    fn write(&mut self, header: &[u8], row: &[u8], error: &RowError) -> Result<(), CommandFailure> {
+    pub fn write(&mut self, header: &[u8], row: &[u8], error: &RowError) -> Result<(), CommandFailure> {
         let (header, row) = (header.trim_ascii(), row.trim_ascii());
         let written = match self.format {
             RowFormat::Csv => {

@@ -24,7 +24,7 @@ pub struct LoadRequests {
 impl LoadRequests {
     pub fn read(text: RowText, cutter: Cutter, check: RowCheck, rejects: Option<Rejects>) -> Self {
         let (sender, cuts) = mpsc::channel(2);
-        let rejected = Arc::new(AtomicU64::new(0));
+        let rejected = Arc::new(AtomicU64::new(rejects.as_ref().map_or(0, |rejects| rejects.rows)));
         let mut reading = Reading { text, check, rejects, rejected: rejected.clone(), sender };
         std::thread::spawn(move || {
             if let Err(failure) = reading.run(cutter) {

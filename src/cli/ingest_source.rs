@@ -1,16 +1,25 @@
-//! Opens what `holdfast ingest` reads: a file or stdin, packed by gzip or not, text or a spreadsheet.
+//! Opens what `holdfast ingest` and `holdfast init` read: a file or stdin, packed by gzip or not; text, a workbook or Parquet.
 //!
-//! Invariant: text is passed on byte for byte. Only a spreadsheet is read into memory as a whole.
+//! Invariant: text is passed on byte for byte. Workbooks and Parquet become CSV in which each typed value can mean nothing else.
+
+pub mod cells;
+pub mod encoding;
+pub mod notes;
+pub mod parquet;
+mod sheets;
+pub mod workbook;
 
 use std::fs::File;
-use std::io::{self, Cursor, IsTerminal, Read};
+use std::io::{self, Cursor, IsTerminal, Read, Seek};
 use std::path::Path;
-use std::sync::Arc;
 
-use calamine::{Data, Range, Reader, Sheets};
-use chrono::{DateTime, NaiveDate, TimeDelta, Utc};
+use chrono::{DateTime, Utc};
+use encoding_rs::UTF_8;
 use flate2::read::MultiGzDecoder;
 
+use self::notes::SourceNotes;
+use self::parquet::ParquetRows;
+use self::workbook::Workbook;
 use super::failure::CommandFailure;
 use crate::gate::parse::file_form::{FileForm, FileHead, KnownForms};
 use crate::gate::parse::rewriter::packed;
@@ -19,13 +28,15 @@ use crate::model::schema::{Column, Table};
 /// So much of a text shows how it is written.
 const HEAD_BYTES: usize = 4 << 20;
 const PART_BYTES: usize = 256 << 10;
-const SPREADSHEET_BYTES: u64 = 1 << 30;
-/// Titles above the header take fewer rows.
-const MOST_ROWS_ABOVE: usize = 30;
+/// So many bytes show the kind of a file.
+const MAGIC_BYTES: usize = 5;
+const GZIP: &[u8] = &[0x1f, 0x8b];
 
-/// What a file holds.
+type Stream = Box<dyn Read + Send>;
+
+/// What a file holds, as text.
 pub struct Source {
-    text: Box<dyn Read + Send>,
+    text: Stream,
     /// The first bytes of the text.
     head: Vec<u8>,
     is_whole: bool,
@@ -35,10 +46,20 @@ pub struct Source {
     pub origin: Option<String>,
 }
 
+/// What a file holds, once it is unpacked.
+pub enum SourceContent {
+    /// With its length, if known.
+    Text(Stream, Option<u64>),
+    Workbook(Workbook),
+    Parquet(ParquetRows),
+}
+
 /// A file that was opened.
 pub struct OpenFile {
     name: String,
-    input: Box<dyn Read + Send>,
+    input: Stream,
+    /// The same, if it can be read in any order.
+    on_disk: Option<File>,
     bytes: Option<u64>,
     /// When it was last changed, Unix nanoseconds; `None`: it is a stream.
     pub changed_ns: Option<i64>,
@@ -50,43 +71,71 @@ impl OpenFile {
             if io::stdin().is_terminal() {
                 eprintln!("reading rows from the terminal; end with Ctrl-D");
             }
-            return Ok(Self { name: "stdin".into(), input: Box::new(io::stdin()), bytes: None, changed_ns: None });
+            let input = Box::new(io::stdin());
+            return Ok(Self { name: "stdin".into(), input, on_disk: None, bytes: None, changed_ns: None });
         }
         let name = file.display().to_string();
-        let cannot = |error: io::Error| CommandFailure::failed(format!("cannot read {name}: {error}"));
+        let cannot = |error: io::Error| unreadable(&name, &error);
         let opened = File::open(file).map_err(cannot)?;
         let metadata = opened.metadata().map_err(cannot)?;
         if metadata.is_dir() {
             return Err(CommandFailure::failed(format!("{name} is a folder")));
         }
+        let on_disk = metadata.is_file().then(|| opened.try_clone()).transpose().map_err(cannot)?;
         let bytes = metadata.is_file().then_some(metadata.len());
         let changed = metadata.modified().ok().filter(|_| metadata.is_file());
         let changed_ns = changed.map(|changed| DateTime::<Utc>::from(changed).timestamp_nanos_opt().unwrap_or(0));
-        Ok(Self { name, input: Box::new(opened), bytes, changed_ns })
+        Ok(Self { name, input: Box::new(opened), on_disk, bytes, changed_ns })
     }
 
-    /// Unpacks the file. Of a spreadsheet it takes the sheet that has the table's columns.
-    pub fn read(self, table: &Table) -> Result<Source, CommandFailure> {
-        let cannot =
-            |error: &dyn ToString| CommandFailure::failed(format!("cannot read {}: {}", self.name, error.to_string()));
-        let (start, input) = peek(self.input, 4).map_err(|error| cannot(&error))?;
-        let (input, bytes, origin): (Box<dyn Read + Send>, _, _) = match packed(&start) {
-            None => (input, self.bytes, None),
-            Some(_) if start.starts_with(&[0x1f, 0x8b]) => (Box::new(MultiGzDecoder::new(input)), None, None),
-            Some(_) => {
-                let mut whole = Vec::new();
-                input.take(SPREADSHEET_BYTES).read_to_end(&mut whole).map_err(|error| cannot(&error))?;
-                let (name, text) = sheet(whole, table).map_err(|error| cannot(&error))?;
-                let bytes = text.len() as u64;
-                (Box::new(Cursor::new(text)), Some(bytes), Some(format!("sheet '{name}'")))
+    /// Unpacks the file, and finds its kind by its first bytes. `sheets`: those that the user names.
+    pub fn content(self, sheets: &[String]) -> Result<SourceContent, CommandFailure> {
+        let Self { name, input, mut on_disk, mut bytes, .. } = self;
+        let cannot = |error: &dyn ToString| unreadable(&name, error);
+        let (mut start, mut input) = peek(input).map_err(|error| cannot(&error))?;
+        if start.starts_with(GZIP) {
+            (start, input) = peek(Box::new(MultiGzDecoder::new(input))).map_err(|error| cannot(&error))?;
+            (on_disk, bytes) = (None, None);
+        }
+        let (is_workbook, is_parquet) = (packed(&start).is_some(), parquet::begins_like_parquet(&start));
+        if start.starts_with(GZIP) {
+            return Err(cannot(&"what it holds is packed by gzip; unpack it first"));
+        }
+        if !is_workbook && !sheets.is_empty() {
+            return Err(cannot(&"it is no workbook, so it has no sheets: leave out --sheet"));
+        }
+        if !is_workbook && !is_parquet {
+            return Ok(SourceContent::Text(input, bytes));
+        }
+        // Both kinds have their table of contents at the end.
+        let file = on_disk.map_or_else(|| spool(input), Ok).map_err(|error| cannot(&error))?;
+        let content = match is_parquet {
+            true => ParquetRows::open(file).map(SourceContent::Parquet),
+            false => Workbook::open(file).map(SourceContent::Workbook),
+        };
+        content.map_err(|error| cannot(&error))
+    }
+
+    /// The table's rows as text, and what that text does not show.
+    pub fn read(self, table: &Table, sheets: &[String]) -> Result<(Source, SourceNotes), CommandFailure> {
+        let (name, is_stream) = (self.name.clone(), self.bytes.is_none());
+        let cannot = |error: &dyn ToString| unreadable(&name, error);
+        let mut notes = SourceNotes::new(if name == "stdin" { "-" } else { &name });
+        let (input, bytes, origin): (Stream, _, _) = match self.content(sheets)? {
+            SourceContent::Text(input, bytes) => (input, bytes, None),
+            SourceContent::Workbook(book) => {
+                let (text, origin) = sheets::as_csv(book, table, sheets, &mut notes).map_err(|error| cannot(&error))?;
+                let bytes = text.metadata().map_err(|error| cannot(&error))?.len();
+                (Box::new(text), Some(bytes), Some(origin))
+            }
+            SourceContent::Parquet(rows) => {
+                let text = rows.into_csv(table, &mut notes).map_err(|error| cannot(&error))?;
+                (Box::new(text), None, Some("Parquet".to_owned()))
             }
         };
-        let is_enough = |head: &[u8]| self.bytes.is_none() && shows_rows(head, table);
+        let is_enough = |head: &[u8]| is_stream && origin.is_none() && shows_rows(head, table);
         let (head, is_whole, text) = read_head(input, is_enough).map_err(|error| cannot(&error))?;
-        match packed(&head) {
-            Some(kind) => Err(cannot(&format!("what it holds is {kind}; unpack it first"))),
-            None => Ok(Source { text, head, is_whole, bytes, origin }),
-        }
+        Ok((Source { text, head, is_whole, bytes, origin }, notes))
     }
 }
 
@@ -99,23 +148,49 @@ impl Source {
         begins_like_json(&self.head)
     }
 
-    pub fn into_text(self) -> Box<dyn Read + Send> {
+    /// What the user says of the file's forms, as far as it applies to the text.
+    pub fn forms(&self, told: KnownForms) -> KnownForms {
+        if self.origin.is_none() {
+            return told;
+        }
+        if told.encoding.is_some_and(|encoding| encoding != UTF_8) {
+            eprintln!("--encoding was not used: this kind of file says itself how its text is written");
+        }
+        KnownForms { encoding: Some(UTF_8), ..told }
+    }
+
+    pub fn into_text(self) -> Stream {
         self.text
     }
 }
 
+pub fn unreadable(name: &str, error: &dyn ToString) -> CommandFailure {
+    CommandFailure::failed(format!("cannot read {name}: {}", error.to_string()))
+}
+
 /// The first few bytes, and a reader that begins with them again.
-fn peek(mut input: Box<dyn Read + Send>, most: usize) -> io::Result<(Vec<u8>, Box<dyn Read + Send>)> {
+fn peek(mut input: Stream) -> io::Result<(Vec<u8>, Stream)> {
     let mut start = Vec::new();
-    input.by_ref().take(most as u64).read_to_end(&mut start)?;
+    input.by_ref().take(MAGIC_BYTES as u64).read_to_end(&mut start)?;
     Ok((start.clone(), Box::new(Cursor::new(start).chain(input))))
 }
 
+/// Copies a stream to a file that is gone once it is closed.
+fn spool(mut input: Stream) -> io::Result<File> {
+    let mut file = temporary_file()?;
+    io::copy(&mut input, &mut file)?;
+    file.rewind()?;
+    Ok(file)
+}
+
+fn temporary_file() -> io::Result<File> {
+    tempfile::tempfile().map_err(|error| {
+        io::Error::other(format!("no temporary file can be made ({error}); name another folder in TMPDIR"))
+    })
+}
+
 /// The first part of a text, whether it is all, and a reader that begins with it again.
-fn read_head(
-    mut input: Box<dyn Read + Send>,
-    is_enough: impl Fn(&[u8]) -> bool,
-) -> io::Result<(Vec<u8>, bool, Box<dyn Read + Send>)> {
+fn read_head(mut input: Stream, is_enough: impl Fn(&[u8]) -> bool) -> io::Result<(Vec<u8>, bool, Stream)> {
     let (mut head, mut part) = (Vec::new(), vec![0; PART_BYTES]);
     let is_whole = loop {
         match input.read(&mut part) {
@@ -143,58 +218,7 @@ fn shows_rows(head: &[u8], table: &Table) -> bool {
 }
 
 /// No CSV begins so.
-fn begins_like_json(head: &[u8]) -> bool {
+pub fn begins_like_json(head: &[u8]) -> bool {
     let text = head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(head).trim_ascii_start();
     text.starts_with(b"{") || text.starts_with(b"[")
 }
-
-/// The sheet that names most of the table's columns, as CSV.
-fn sheet(bytes: Vec<u8>, table: &Table) -> Result<(String, Vec<u8>), String> {
-    let bytes: Arc<[u8]> = bytes.into();
-    let unread = |error: calamine::Error| format!("it is no spreadsheet that can be read ({error})");
-    let mut book: Sheets<_> = calamine::open_workbook_auto_from_rs(Cursor::new(bytes)).map_err(unread)?;
-    let sheets = book.sheet_names().into_iter().map(|name| Ok((book.worksheet_range(&name).map_err(unread)?, name)));
-    let sheets: Vec<(Range<Data>, String)> = sheets.collect::<Result<_, String>>()?;
-    // Of equals the first.
-    let found = sheets.into_iter().rev().max_by_key(|(range, _)| named_columns(range, table));
-    let (range, name) = found.ok_or("it has no sheet")?;
-    let mut writer = csv::WriterBuilder::new().from_writer(Vec::new());
-    for row in range.rows() {
-        writer.write_record(row.iter().map(cell)).map_err(|error| error.to_string())?;
-    }
-    Ok((name, writer.into_inner().map_err(|error| error.to_string())?))
-}
-
-fn named_columns(range: &Range<Data>, table: &Table) -> usize {
-    let named = |row: &[Data]| {
-        let names: Vec<String> = row.iter().map(cell).collect();
-        table.columns.iter().filter(|column| names.iter().any(|name| column.fits(name).is_some())).count()
-    };
-    range.rows().take(MOST_ROWS_ABOVE).map(named).max().unwrap_or(0)
-}
-
-/// A cell as text.
-fn cell(cell: &Data) -> String {
-    /// Spreadsheets keep so many digits of a number.
-    const DIGITS: f64 = 1e15;
-    match cell {
-        // A longer number has lost its last digits. The exponent says so, and is refused where they matter.
-        Data::Float(number) if number.abs() >= DIGITS => format!("{number:.5E}").replace('E', "E+"),
-        // What was computed is rounded as the spreadsheet shows it.
-        Data::Float(number) => format!("{number:.14e}").parse::<f64>().unwrap_or(*number).to_string(),
-        Data::DateTime(time) if time.is_datetime() => {
-            let (year, month, day, hour, minute, second, millis) = time.to_ymd_hms_milli();
-            // Whole seconds are often stored as a little less.
-            let seconds =
-                u32::from(hour) * 3_600 + u32::from(minute) * 60 + u32::from(second) + u32::from(millis >= 500);
-            let day = NaiveDate::from_ymd_opt(year.into(), month.into(), day.into());
-            let time = day.and_then(|day| day.and_hms_opt(0, 0, 0)).map(|day| day + TimeDelta::seconds(seconds.into()));
-            time.map_or_else(|| cell.to_string(), |time| time.format("%Y-%m-%d %H:%M:%S").to_string())
-        }
-        other => other.to_string(),
-    }
-}
-
-#[cfg(test)]
-#[path = "ingest_source_tests.rs"]
-mod tests;

@@ -30,6 +30,7 @@ mod ingest_requests;
 mod ingest_source;
 mod ingest_totals;
 mod ingest_wait;
+mod init;
 mod node;
 mod operate;
 mod output;
@@ -67,6 +68,7 @@ const EXIT_CODES: &str = "Exit codes: 0 ok, 1 failure, 2 usage, 3 invalid config
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    Init(init::Init),
     Up(up::Up),
     Node(node::NodeArgs),
     Ingest(ingest::Ingest),
@@ -100,6 +102,7 @@ pub fn run() -> ExitCode {
     crate::model::zone::ZoneDatabase::take_from(crate::config::zone_files::newest);
     let arguments = Arguments::parse();
     let outcome = match arguments.command {
+        Command::Init(init) => client::block_on(init.run()),
         Command::Up(up) => up.run(),
         Command::Node(node) => node.run(),
         Command::Ingest(ingest) => client::block_on(ingest.run()),

@@ -24,7 +24,7 @@ const MAX_HEADER_FIELDS: usize = 4_096;
 /// Empty fields that a row may have behind those of the header.
 const SPARE_FIELDS: usize = 64;
 /// How a row of totals begins, in lower case.
-const TOTALS: [&str; 17] = [
+pub const TOTALS: [&str; 17] = [
     "total",
     "grand total",
     "subtotal",

@@ -1,0 +1,229 @@
+//! `holdfast init SOURCE`: looks at a database or a file, and writes a configuration that counts its rows.
+//!
+//! Invariant: what is written passes `config check`, and has no password. Every guess, and all that is left out, is told. The source is
+//! only read.
+
+mod address;
+mod database;
+mod file;
+mod meaning;
+mod names;
+mod profile;
+mod proposal;
+mod survey;
+mod text;
+
+use std::fs;
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use encoding_rs::Encoding;
+
+use self::address::DatabaseAddress;
+use self::database::{CaptureAccess, SourceDatabase};
+use self::file::FileHints;
+use self::proposal::{ColumnChoices, TableProposal};
+use self::text::shell_word;
+use super::failure::{CommandFailure, Exit};
+use super::{Outcome, output};
+use crate::config::{ConfigFile, Layers, Loaded};
+use crate::gate::parse::date_form::DateOrder;
+use crate::gate::parse::file_form::KnownForms;
+use crate::gate::parse::number_form::NumberForm;
+use crate::model::window::Calendar;
+
+/// Write a configuration for a database or a file: its columns and key, whose rows they are, their time, and a first metric.
+///
+/// What is guessed is told, with the flag that decides it. A database's password is read from HOLDFAST_DB_PASSWORD, or from
+/// --password-file; the configuration only says where it is.
+#[derive(Debug, Args)]
+pub struct Init {
+    /// mysql://user@host:3306/database, or a file: CSV, JSON, a workbook or Parquet.
+    source: String,
+    /// The database's table; may be repeated [default: the one that looks most like sales]. For a file: the name of its table.
+    #[arg(long, value_name = "NAME")]
+    table: Vec<String>,
+    #[command(flatten)]
+    choices: ColumnChoices,
+    /// Where days begin, and the zone of times without one, such as Europe/Berlin [default: UTC].
+    #[arg(long, value_name = "ZONE")]
+    timezone: Option<String>,
+    /// The configuration to write; - prints it.
+    #[arg(long, default_value = "holdfast.toml", value_name = "FILE")]
+    output: PathBuf,
+    /// Replace that file, if it is there.
+    #[arg(long)]
+    force: bool,
+    /// A file with the database's password.
+    #[arg(long, value_name = "FILE", help_heading = "Databases", conflicts_with_all = OF_FILES)]
+    password_file: Option<PathBuf>,
+    /// Encrypt the connection, and check the server's certificate.
+    #[arg(long, help_heading = "Databases", conflicts_with_all = OF_FILES)]
+    tls: bool,
+    /// A PEM file with the authority of that certificate, if it is a private one.
+    #[arg(long, value_name = "FILE", help_heading = "Databases", requires = "tls")]
+    tls_roots: Option<PathBuf>,
+    /// The sheet of a workbook; may be repeated [default: the visible one with most columns, and those like it].
+    #[arg(long, value_name = "NAME", help_heading = "Files")]
+    sheet: Vec<String>,
+    /// The order of dates like 03/04/2026, where the file leaves it open.
+    #[arg(long, help_heading = "Files")]
+    dates: Option<DateOrder>,
+    /// The decimal mark, where the file leaves it open: point for 1,234.50, comma for 1.234,50.
+    #[arg(long, help_heading = "Files")]
+    numbers: Option<NumberForm>,
+    /// The encoding of a CSV file, such as gbk or windows-1252 [default: found in the file].
+    #[arg(long, value_parser = super::ingest::encoding, help_heading = "Files")]
+    encoding: Option<&'static Encoding>,
+}
+
+const OF_FILES: [&str; 4] = ["sheet", "dates", "numbers", "encoding"];
+
+/// A configuration, and what is to be said with it.
+struct Draft {
+    cluster: String,
+    /// The `[[source]]`s.
+    sources: String,
+    tables: Vec<TableProposal>,
+    remarks: Vec<String>,
+}
+
+impl Init {
+    pub async fn run(self) -> Outcome {
+        Calendar::new(self.zone()).map_err(|error| usage(format!("--timezone: {error}")))?;
+        if !self.force && !self.prints() && self.output.exists() {
+            return Err(self.is_there());
+        }
+        match DatabaseAddress::parse(&self.source).map_err(usage)? {
+            Some(address) => self.for_database(address).await,
+            None => self.for_file(),
+        }
+    }
+
+    fn zone(&self) -> &str {
+        self.timezone.as_deref().unwrap_or("UTC")
+    }
+
+    fn prints(&self) -> bool {
+        self.output.as_os_str() == "-"
+    }
+
+    fn for_file(&self) -> Outcome {
+        if self.password_file.is_some() || self.tls {
+            return Err(usage("--password-file and --tls are for databases, whose address begins with mysql://"));
+        }
+        let path = Path::new(&self.source);
+        let name = match self.table.as_slice() {
+            [] => file::table_name(path),
+            [name] => name.clone(),
+            _ => return Err(usage("a file has one table, so --table can be given once")),
+        };
+        let told = KnownForms { encoding: self.encoding, numbers: self.numbers, dates: self.dates };
+        let hints = FileHints { sheets: &self.sheet, told, zone: self.zone(), choices: &self.choices };
+        let (survey, flags) = file::survey(path, name, &hints)?;
+        let table = TableProposal::new(survey, &self.choices, &[]).map_err(CommandFailure::failed)?;
+        let ingest = format!("holdfast ingest {} {}{flags}", table.name, shell_word(&self.source));
+        let draft =
+            Draft { cluster: table.name.clone(), sources: String::new(), tables: vec![table], remarks: Vec::new() };
+        self.write(&draft)?;
+        self.say(&format!("{}{}", self.summary(&draft), self.next_commands(&draft, None, Some(ingest))))
+    }
+
+    async fn for_database(&self, address: DatabaseAddress) -> Outcome {
+        if !self.sheet.is_empty() || self.dates.is_some() || self.numbers.is_some() || self.encoding.is_some() {
+            return Err(usage("--sheet, --dates, --numbers and --encoding are for files"));
+        }
+        // The configuration may be written to another folder.
+        let absolute =
+            |file: &Option<PathBuf>| file.as_ref().map(|file| std::path::absolute(file).unwrap_or(file.clone()));
+        let access = CaptureAccess::new(address, absolute(&self.password_file), self.tls, absolute(&self.tls_roots))?;
+        let mut database = SourceDatabase::connect(&access).await?;
+        let mut remarks = Vec::new();
+        let (mut tables, mut names) = (Vec::<TableProposal>::new(), Vec::new());
+        for (name, survey) in database.survey(&self.table, &self.choices, &mut remarks).await? {
+            let taken: Vec<&str> = tables.iter().map(|table| table.name.as_str()).collect();
+            let table = TableProposal::new(survey, &self.choices, &taken);
+            tables.push(
+                table.map_err(|reason| CommandFailure::failed(format!("{name}: {reason}\n{}", remarks.join("\n"))))?,
+            );
+            names.push(name);
+        }
+        let grants = database.grants(&names);
+        let sources = text::sources(&access, &names, &tables, &grants);
+        let mut draft = Draft { cluster: names::plain_name(&names[0].database, "shop"), sources, tables, remarks };
+        let loaded = self.write(&draft)?;
+        let readiness = access.check(&loaded).await;
+        draft.remarks.extend(readiness.iter().flatten().cloned().chain(access.remark()));
+        let export = access.export();
+        let rights = format!("\nCapture needs these rights:\n  {}\n", grants.join("\n  "));
+        self.say(&format!("{}{rights}{}", self.summary(&draft), self.next_commands(&draft, export, None)))?;
+        readiness.map(drop).map_err(|reason| {
+            let doctor = format!("holdfast doctor --config {}", self.config_word());
+            CommandFailure::failed(format!("capture cannot start yet: {reason}\n`{doctor}` checks again"))
+        })
+    }
+
+    /// Checks the configuration as `up` will, and writes it.
+    fn write(&self, draft: &Draft) -> Result<Loaded, CommandFailure> {
+        let text = text::configuration(&draft.cluster, self.zone(), &draft.sources, &draft.tables);
+        let file = ConfigFile { file: self.output.clone(), text: text.clone() };
+        let loaded = Loaded::new(Layers::new(Some(file), [])).map_err(|error| {
+            CommandFailure::new(Exit::InvalidConfig, format!("nothing was written, since it would not run: {error}"))
+        })?;
+        if self.prints() {
+            return output::print(text).map(|()| loaded);
+        }
+        let mut options = fs::File::options();
+        options.write(true).create(true).truncate(true).create_new(!self.force);
+        match options.open(&self.output).and_then(|mut file| file.write_all(text.as_bytes())) {
+            Ok(()) => Ok(loaded),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(self.is_there()),
+            Err(error) => Err(CommandFailure::failed(format!("cannot write {}: {error}", self.output.display()))),
+        }
+    }
+
+    fn is_there(&self) -> CommandFailure {
+        let file = self.output.display();
+        CommandFailure::failed(format!("{file} is there already; --force replaces it, and --output names another file"))
+    }
+
+    fn summary(&self, draft: &Draft) -> String {
+        let mut text = if self.prints() { String::new() } else { format!("wrote {}\n", self.output.display()) };
+        text.extend(draft.tables.iter().map(text::summary));
+        let zone = "days begin in UTC, and times without a zone are read as UTC; --timezone names another, and a data folder keeps it";
+        let zone = self.timezone.is_none().then_some(zone);
+        let of_tables = draft.tables.iter().flat_map(|table| &table.remarks);
+        let remarks: Vec<&str> = of_tables.chain(&draft.remarks).map(String::as_str).chain(zone).collect();
+        if !remarks.is_empty() {
+            text.push_str(&format!("\nGood to know:\n  - {}\n", remarks.join("\n  - ")));
+        }
+        text
+    }
+
+    fn config_word(&self) -> String {
+        if self.prints() { "FILE".into() } else { shell_word(&self.output.to_string_lossy()) }
+    }
+
+    fn next_commands(&self, draft: &Draft, before: Option<String>, load: Option<String>) -> String {
+        let up = format!("holdfast up --config {} --data {}-data", self.config_word(), draft.cluster);
+        let query = |table: &TableProposal| {
+            format!("holdfast query \"select * from {}_day order by window_start desc limit 20\"", table.name)
+        };
+        let first: Vec<String> = before.into_iter().chain([up]).collect();
+        let then: Vec<String> = load.into_iter().chain(draft.tables.iter().map(query)).collect();
+        format!("\nNext:\n  {}\nand in another terminal:\n  {}\n", first.join("\n  "), then.join("\n  "))
+    }
+
+    fn say(&self, text: &str) -> Outcome {
+        if !self.prints() {
+            return output::print_data(text);
+        }
+        eprint!("{}", output::visible(text));
+        Ok(())
+    }
+}
+
+fn usage(message: impl Into<String>) -> CommandFailure {
+    CommandFailure::new(Exit::Usage, message)
+}

@@ -1,0 +1,72 @@
+//! Makes names that a configuration and SQL can have out of those in files and databases. Pure.
+//!
+//! Invariant: a name that is plain already stays, and no two are the same.
+
+use sqlparser::ast;
+use sqlparser::keywords::{RESERVED_FOR_COLUMN_ALIAS, RESERVED_FOR_TABLE_ALIAS};
+
+use crate::model::expr::parse_whole;
+use crate::model::metric::WINDOW_START;
+
+/// Leaves room for a number, and for `_hour`.
+const LONGEST: usize = 56;
+
+/// The words of a name in lower case, those of `camelCase` apart.
+pub fn words(name: &str) -> Vec<String> {
+    let (mut words, mut was_lower) = (vec![String::new()], false);
+    for c in name.chars() {
+        if !c.is_alphanumeric() || c.is_uppercase() && was_lower {
+            words.push(String::new());
+        }
+        if c.is_alphanumeric() {
+            words.last_mut().expect("there is always one").extend(c.to_lowercase());
+        }
+        was_lower = c.is_lowercase();
+    }
+    words.retain(|word| !word.is_empty());
+    words
+}
+
+/// `Paid at` becomes `paid_at`. A name without Latin letters becomes `fallback`.
+pub fn plain_name(name: &str, fallback: &str) -> String {
+    let words: Vec<String> = words(name).iter().map(|word| word.chars().filter_map(latin).collect()).collect();
+    let mut plain = words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join("_");
+    if !plain.starts_with(|c: char| c.is_ascii_alphabetic()) {
+        plain = if plain.is_empty() { fallback.to_owned() } else { format!("{fallback}_{plain}") };
+    }
+    plain.truncate(LONGEST);
+    plain
+}
+
+fn latin(c: char) -> Option<String> {
+    const ACCENTED: [(&str, &str); 12] = [
+        ("äæ", "ae"),
+        ("öœø", "oe"),
+        ("ü", "ue"),
+        ("ß", "ss"),
+        ("àáâãåą", "a"),
+        ("çćč", "c"),
+        ("èéêëęě", "e"),
+        ("ìíîïı", "i"),
+        ("ñń", "n"),
+        ("òóôõ", "o"),
+        ("ùúû", "u"),
+        ("śšş", "s"),
+    ];
+    let plain = || ACCENTED.iter().find(|(letters, _)| letters.contains(c)).map(|(_, plain)| (*plain).to_owned());
+    if c.is_ascii() { Some(c.to_string()) } else { plain() }
+}
+
+/// The name, with a number behind it if it is taken.
+pub fn unique(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
+    let mut numbered = std::iter::once(name.to_owned()).chain((2..).map(|number| format!("{name}_{number}")));
+    numbered.find(|name| name != WINDOW_START && !is_taken(name)).expect("numbers do not end")
+}
+
+/// The name in SQL: in quotes if it would be taken for a keyword.
+pub fn sql_name(name: &str) -> String {
+    let mut reserved = RESERVED_FOR_COLUMN_ALIAS.iter().chain(RESERVED_FOR_TABLE_ALIAS);
+    let is_plain = matches!(parse_whole(name), Ok(ast::Expr::Identifier(_)))
+        && !reserved.any(|keyword| format!("{keyword:?}").eq_ignore_ascii_case(name));
+    if is_plain { name.to_owned() } else { format!("\"{name}\"") }
+}

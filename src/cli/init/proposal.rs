@@ -1,0 +1,344 @@
+//! Proposes a table and its first metric from a survey. Pure.
+//!
+//! Invariant: a flag beats a guess, and each guess is marked as one. A file's key is proposed only if no row that was seen repeats it: a
+//! wrong key would let rows replace each other. The metric leaves no row out by its values.
+
+use clap::Args;
+
+use super::meaning;
+use super::names::{plain_name, sql_name, unique};
+use super::survey::{SurveyedColumn, TableSurvey};
+use crate::cli::ingest_file::listed;
+use crate::model::schema::ColumnType;
+
+/// What the user decides.
+#[derive(Debug, Default, Args)]
+pub struct ColumnChoices {
+    /// The column that says whose row it is: metrics are kept for each of its values [default: guessed].
+    #[arg(long, value_name = "COLUMN")]
+    pub merchant: Option<String>,
+    /// The column that decides the hour and day in which a row counts [default: guessed].
+    #[arg(long, value_name = "COLUMN")]
+    pub time: Option<String>,
+    /// The columns that tell a merchant's rows apart, or "" for none [default: the primary key; in a file, an id that never repeats].
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
+    pub key: Option<Vec<String>>,
+    /// What the first metric adds up: a column, or an expression such as "quantity * price" [default: guessed].
+    #[arg(long, value_name = "COLUMN")]
+    pub amount: Option<String>,
+}
+
+/// Does a flag's value mean this column?
+pub fn means(flag: Option<&str>, column: &str) -> bool {
+    flag.is_some_and(|flag| {
+        flag.trim().to_lowercase() == column.trim().to_lowercase() || flag == plain_name(column, "column")
+    })
+}
+
+/// A value, and how it came about.
+pub struct Decided<T> {
+    pub value: T,
+    pub reason: String,
+}
+
+pub struct ProposedColumn {
+    pub name: String,
+    /// Its name in the source.
+    pub from: String,
+    pub kind: ColumnType,
+}
+
+pub struct TableProposal {
+    pub name: String,
+    pub columns: Vec<ProposedColumn>,
+    /// Columns of the source, each with the reason.
+    pub left_out: Vec<(String, String)>,
+    pub key: Decided<Vec<String>>,
+    pub merchant: Decided<String>,
+    pub time: Decided<String>,
+    pub select: Decided<Vec<String>>,
+    pub group_by: Vec<String>,
+    pub has_hours: bool,
+    pub remarks: Vec<String>,
+}
+
+/// A survey whose columns have got their names.
+struct Proposer<'a> {
+    survey: TableSurvey,
+    names: Vec<String>,
+    choices: &'a ColumnChoices,
+}
+
+fn decided<T>(value: T, reason: impl Into<String>) -> Decided<T> {
+    Decided { value, reason: reason.into() }
+}
+
+impl TableProposal {
+    /// `taken`: the names of other tables.
+    pub fn new(survey: TableSurvey, choices: &ColumnChoices, taken: &[&str]) -> Result<Self, String> {
+        let name = unique(&plain_name(&survey.name, "orders"), |name| taken.contains(&name));
+        let mut proposer = Proposer { names: column_names(&survey.columns), survey, choices };
+        let time = proposer.time()?;
+        let merchant = proposer.merchant()?;
+        let key = proposer.key(merchant.value)?;
+        let groups = proposer.groups(merchant.value);
+        let group_names = |name: &str| groups.iter().chain([&merchant.value]).any(|at| proposer.names[*at] == name);
+        let (sum, reason) = proposer.sum()?;
+        let mut select = vec![format!("count(*) as {}", unique("row_count", group_names))];
+        select.extend(
+            sum.map(|(argument, alias)| format!("sum({argument}) as {}", sql_name(&unique(&alias, group_names)))),
+        );
+        let Proposer { survey, names, .. } = proposer;
+        let named = |columns: &[usize]| columns.iter().map(|at| names[*at].clone()).collect::<Vec<_>>();
+        let mut proposal = Self {
+            name,
+            columns: Vec::new(),
+            left_out: Vec::new(),
+            has_hours: survey.columns[time.value].kind == Ok(ColumnType::Timestamp),
+            key: decided(named(&key.value), key.reason),
+            merchant: decided(names[merchant.value].clone(), merchant.reason),
+            time: decided(names[time.value].clone(), time.reason),
+            select: decided(select, reason),
+            group_by: named(&groups),
+            remarks: survey.remarks,
+        };
+        for (at, (column, name)) in survey.columns.into_iter().zip(names).enumerate() {
+            let is_needed = key.value.contains(&at) || [merchant.value, time.value].contains(&at);
+            match (column.kind, column.is_unwanted.filter(|_| !is_needed)) {
+                (Err(reason), _) => proposal.left_out.push((column.name, reason)),
+                (_, Some(reason)) => proposal.left_out.push((column.name, reason.into())),
+                (Ok(kind), None) => {
+                    proposal.remarks.extend(column.remark.map(|remark| format!("'{}' {remark}", column.name)));
+                    proposal.columns.push(ProposedColumn { name, from: column.name, kind });
+                }
+            }
+        }
+        Ok(proposal)
+    }
+}
+
+/// Plain names keep theirs, so that none of the others takes it.
+fn column_names(columns: &[SurveyedColumn]) -> Vec<String> {
+    let mut names: Vec<String> = Vec::new();
+    for (at, column) in columns.iter().enumerate() {
+        let is_others = |name: &str| name != column.name && columns.iter().any(|other| other.name == name);
+        let fallback =
+            if column.name.starts_with(|c: char| c.is_ascii_digit()) { "column" } else { &fallback(column, at) };
+        names.push(unique(&plain_name(&column.name, fallback), |name| {
+            is_others(name) || names.iter().any(|it| it == name)
+        }));
+    }
+    names
+}
+
+/// For a name in another script.
+fn fallback(column: &SurveyedColumn, at: usize) -> String {
+    let name = &column.name;
+    let meanings = [
+        ("merchant", meaning::merchant(name).is_some()),
+        ("id", meaning::row_id(name, "").is_some()),
+        ("amount", meaning::amount(name).is_some()),
+        ("status", meaning::status(name).is_some()),
+        ("time", column.is_time()),
+    ];
+    meanings.into_iter().find(|(_, is_it)| *is_it).map_or_else(|| format!("column_{}", at + 1), |(name, _)| name.into())
+}
+
+impl Proposer<'_> {
+    /// The column that a flag names.
+    fn named(&self, flag: &str, name: &str) -> Result<usize, String> {
+        let columns = &self.survey.columns;
+        let exact = (0..columns.len()).find(|at| columns[*at].name == name || self.names[*at] == name);
+        let found = exact.or_else(|| columns.iter().position(|column| means(Some(name), &column.name)));
+        let at = found
+            .ok_or_else(|| format!("--{flag}: there is no column '{name}'; there are {}", self.listed(|_| true)))?;
+        match &columns[at].kind {
+            Ok(_) => Ok(at),
+            Err(reason) => Err(format!("--{flag}: '{name}' cannot be read: {reason}")),
+        }
+    }
+
+    fn listed(&self, is_wanted: impl Fn(&SurveyedColumn) -> bool) -> String {
+        let names: Vec<&str> =
+            self.survey.columns.iter().filter(|it| is_wanted(it)).map(|it| it.name.as_str()).collect();
+        if names.is_empty() { "none".into() } else { listed(&names) }
+    }
+
+    /// The columns that have a rank, the likeliest first.
+    fn ranked<R: Ord>(&self, rank: impl Fn(&SurveyedColumn) -> Option<R>) -> Vec<usize> {
+        let usable = self.survey.columns.iter().enumerate().filter(|(_, column)| column.is_unwanted.is_none());
+        let mut ranked: Vec<(R, usize)> = usable.filter_map(|(at, column)| Some((rank(column)?, at))).collect();
+        ranked.sort();
+        ranked.into_iter().map(|(_, at)| at).collect()
+    }
+
+    fn guessed(&self, flag: &str, others: &[usize]) -> String {
+        let others: Vec<&str> = others.iter().map(|at| self.names[*at].as_str()).collect();
+        let others = if others.is_empty() { String::new() } else { format!(", such as {}", listed(&others)) };
+        format!("guessed; --{flag} names another{others}")
+    }
+
+    fn time(&mut self) -> Result<Decided<usize>, String> {
+        let ranked = self.ranked(|column| {
+            let rank = meaning::time(&column.name);
+            let is_time = column.is_time() || column.may_be_time && meaning::is_time(&column.name);
+            is_time.then_some((rank == meaning::LATER_TIME, column.may_be_null, rank))
+        });
+        let time = match (&self.choices.time, ranked.as_slice()) {
+            (Some(name), _) => decided(self.named("time", name)?, "as --time says"),
+            (None, [first, others @ ..]) => decided(*first, self.guessed("time", others)),
+            (None, []) => {
+                return Err(format!(
+                    "no column has dates or times, and each row counts in an hour or a day. If one has them as numbers, name it by \
+                     --time COLUMN. The columns are {}{}",
+                    self.listed(|_| true),
+                    self.survey
+                        .columns
+                        .iter()
+                        .filter(|column| meaning::is_time(&column.name))
+                        .filter_map(|column| { Some(format!("\n'{}' {}", column.name, column.remark.as_ref()?)) })
+                        .collect::<String>()
+                ));
+            }
+        };
+        let times = self.listed(SurveyedColumn::is_time);
+        let column = &mut self.survey.columns[time.value];
+        if !column.is_time() && !column.may_be_time {
+            let why = column.remark.as_ref().map(|remark| format!(" (it {remark})")).unwrap_or_default();
+            return Err(format!("--time: '{}' has no dates or times{why}; these have: {times}", column.name));
+        }
+        if !column.is_time() {
+            (column.kind, column.remark) =
+                (Ok(ColumnType::Timestamp), Some("has numbers, which are read as times".into()));
+        }
+        if column.may_be_null {
+            self.survey.remarks.push(format!("rows without '{}' are in no metric", column.name));
+        }
+        Ok(time)
+    }
+
+    fn merchant(&mut self) -> Result<Decided<usize>, String> {
+        let merchants = self.ranked(|column| meaning::merchant(&column.name).filter(|_| column.is_int_or_text()));
+        let divisions = self.ranked(|column| {
+            meaning::division(&column.name).filter(|_| column.is_int_or_text() && !column.may_be_null)
+        });
+        let mut possible = self.listed(|column| column.is_int_or_text() && !column.may_be_null);
+        let is_sometimes_empty = |column: &SurveyedColumn| column.is_int_or_text() && column.may_be_null;
+        if self.survey.columns.iter().any(is_sometimes_empty) {
+            possible.push_str(&format!("; and, though rows may lack them, {}", self.listed(is_sometimes_empty)));
+        }
+        let merchant = match (&self.choices.merchant, merchants.as_slice(), divisions.as_slice()) {
+            (Some(name), ..) => decided(self.named("merchant", name)?, "as --merchant says"),
+            (None, [first, others @ ..], _) => decided(*first, self.guessed("merchant", others)),
+            (None, [], [first, others @ ..]) => decided(
+                *first,
+                format!("no column looks like a merchant, so this stands in: {}", self.guessed("merchant", others)),
+            ),
+            (None, [], []) => {
+                return Err(format!(
+                    "no column looks like a merchant. Name one by --merchant COLUMN: metrics are kept for each of its values, and \
+                     queries can add them up. With a single shop, take one with few values that a row keeps. Possible: {possible}"
+                ));
+            }
+        };
+        let column = &self.survey.columns[merchant.value];
+        if !column.is_int_or_text() {
+            return Err(format!(
+                "--merchant: '{}' has neither whole numbers nor texts. Possible: {possible}",
+                column.name
+            ));
+        }
+        if column.may_be_null {
+            self.survey.remarks.push(match self.survey.declared_key {
+                Some(_) => format!("'{}' may be null; answers state rows without it as missing", column.name),
+                None => {
+                    format!("rows without '{}' are refused; ingest's --skip-bad FILE loads the others", column.name)
+                }
+            });
+        }
+        Ok(merchant)
+    }
+
+    fn key(&mut self, merchant: usize) -> Result<Decided<Vec<usize>>, String> {
+        let repeats = |key: &[usize]| self.survey.repeats(&[key, &[merchant]].concat());
+        if let Some(names) = &self.choices.key {
+            let key = names.iter().filter(|name| !name.is_empty()).map(|name| self.named("key", name));
+            let key = key.collect::<Result<Vec<_>, _>>()?;
+            if !key.is_empty() && repeats(&key) {
+                self.survey
+                    .remarks
+                    .push("rows of the file have the same key: of these, only the last would count".into());
+            }
+            return Ok(decided(key, "as --key says"));
+        }
+        if let Some(declared) = &self.survey.declared_key {
+            // Changes in the log have their whole old rows, so they count rightly without a key.
+            return Ok(match declared.iter().map(|name| self.named("key", name)).collect::<Result<Vec<_>, _>>() {
+                Ok(key) if key.is_empty() => decided(key, "the table has none, and capture needs none"),
+                Ok(key) => decided(key, "the table's own"),
+                Err(_) => decided(Vec::new(), "a column of the table's own cannot be read, and capture needs none"),
+            });
+        }
+        let ids =
+            self.ranked(|column| meaning::row_id(&column.name, &self.survey.name).filter(|_| column.is_int_or_text()));
+        let is_whole = |at: &&usize| **at != merchant && !self.survey.columns[**at].may_be_null;
+        Ok(match (ids.iter().filter(is_whole).find(|at| !repeats(&[**at])), ids.first()) {
+            (Some(id), _) => decided(
+                vec![*id],
+                "guessed, since no row repeats it; a later file's row with the same one replaces it. --key names another",
+            ),
+            (None, id) => {
+                let why = id.map_or("no column looks like an id".into(), |id| {
+                    format!("'{}' repeats or is empty", self.names[*id])
+                });
+                decided(
+                    Vec::new(),
+                    format!("{why}, so every row counts, also one that two files have. --key names a key"),
+                )
+            }
+        })
+    }
+
+    /// Refunds and other currencies are kept apart, rather than left out by a guess.
+    fn groups(&self, merchant: usize) -> Vec<usize> {
+        let first = |rank: fn(&str) -> Option<usize>| {
+            self.ranked(|column| rank(&column.name).filter(|_| column.is_int_or_text())).first().copied()
+        };
+        [first(meaning::status), first(meaning::currency)].into_iter().flatten().filter(|at| *at != merchant).collect()
+    }
+
+    /// The argument of the sum and its name, and how they came about.
+    fn sum(&self) -> Result<(Option<(String, String)>, String), String> {
+        let ranked =
+            |rank: fn(&str) -> Option<usize>| self.ranked(|column| rank(&column.name).filter(|_| column.is_number()));
+        // A sum of doubles would depend on the order of rows.
+        let term = |at: usize| match self.survey.columns[at].kind {
+            Ok(ColumnType::Double) => format!("cast({} as decimal(18,6))", sql_name(&self.names[at])),
+            _ => sql_name(&self.names[at]),
+        };
+        let of_column = |at: usize| Some((term(at), self.names[at].clone()));
+        if let Some(amount) = &self.choices.amount {
+            let sum = match self.named("amount", amount) {
+                Ok(at) if self.survey.columns[at].is_number() => of_column(at),
+                Err(_) if amount.contains(['*', '+', '-', '/', '(']) => Some((amount.clone(), "amount".into())),
+                _ => {
+                    return Err(format!(
+                        "--amount: '{amount}' is no column with numbers; these are: {}",
+                        self.listed(|it| it.is_number())
+                    ));
+                }
+            };
+            return Ok((sum, "as --amount says".into()));
+        }
+        let (amounts, prices) = (ranked(meaning::amount), ranked(meaning::price));
+        Ok(match (amounts.as_slice(), ranked(meaning::quantity).first(), prices.first()) {
+            ([first, others @ ..], ..) => (of_column(*first), self.guessed("amount", others)),
+            ([], Some(quantity), Some(price)) => (
+                Some((format!("{} * {}", term(*quantity), term(*price)), "amount".into())),
+                self.guessed("amount", &[]),
+            ),
+            ([], None, Some(price)) => (of_column(*price), self.guessed("amount", &[])),
+            ([], _, None) => (None, "no column looks like an amount; --amount names one".into()),
+        })
+    }
+}

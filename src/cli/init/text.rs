@@ -1,0 +1,135 @@
+//! Writes a proposal as a commented configuration, and as a summary. Pure.
+//!
+//! Invariant: a name from a file or a database stays text: in TOML's strings and comments, and in a shell's words.
+
+use super::database::CaptureAccess;
+use super::proposal::{ProposedColumn, TableProposal};
+use crate::capture::rows::table_names::TableName;
+use crate::config::Secret;
+
+/// Where comments behind values begin.
+const COMMENT_COLUMN: usize = 36;
+
+fn string(text: &str) -> String {
+    // JSON's escapes are TOML's, and keep it on one line.
+    serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
+}
+
+fn list(texts: &[impl AsRef<str>]) -> String {
+    format!("[{}]", texts.iter().map(|text| string(text.as_ref())).collect::<Vec<_>>().join(", "))
+}
+
+fn comment(text: &str) -> String {
+    format!("# {}\n", text.replace(char::is_control, " "))
+}
+
+fn setting(key: &str, value: String, why: &str) -> String {
+    format!("{:COMMENT_COLUMN$} {}", format!("{key} = {value}"), comment(why))
+}
+
+/// One argument of a command.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "_-./:@+,".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+pub fn configuration(cluster: &str, zone: &str, sources: &str, tables: &[TableProposal]) -> String {
+    let mut text = comment(
+        "Written by `holdfast init`. It holds only what differs from the defaults; `holdfast config show` prints all.",
+    );
+    text.push_str(&format!("\n[cluster]\nname = {}\n", string(cluster)));
+    text.push_str(&setting(
+        "timezone",
+        string(zone),
+        "Where days begin, and the zone of times without one. Fixed for a data folder.",
+    ));
+    text.push_str(sources);
+    for proposal in tables {
+        text.extend([table(proposal), metric(proposal)]);
+    }
+    text
+}
+
+/// A source for each table: each can then be changed or stopped by itself, and its name in the database may be any.
+pub fn sources(access: &CaptureAccess, names: &[TableName], tables: &[TableProposal], grants: &[String]) -> String {
+    let mut text = format!("\n{}", comment("Capture needs these rights:"));
+    text.extend(grants.iter().map(|grant| comment(&format!("  {grant}"))));
+    for (name, table) in names.iter().zip(tables) {
+        // That name is of rows that come over HTTP.
+        let source = if table.name == "push" { "push_table" } else { &table.name };
+        text.push_str("\n[[source]]\n");
+        text.push_str(&setting("name", string(source), "Keep it: under another name its rows would count once more."));
+        text.push_str(&format!("kind = \"mysql\"\nurl = {}\n", string(&access.settings.url)));
+        match &access.secret {
+            Some(Secret::Variable(name)) => text.push_str(&format!("password = {{ env = {} }}\n", string(name))),
+            Some(Secret::File(file)) => {
+                text.push_str(&format!("password = {{ file = {} }}\n", string(&file.to_string_lossy())))
+            }
+            Some(Secret::Text(_)) | None => {}
+        }
+        if access.settings.tls {
+            text.push_str("tls = true\n");
+        }
+        text.extend(
+            access.settings.tls_roots.iter().map(|file| format!("tls_roots = {}\n", string(&file.to_string_lossy()))),
+        );
+        let part = |part: &str| match part.chars().all(|c| c.is_alphanumeric() || c == '_') {
+            true => part.to_owned(),
+            false => format!("`{part}`"),
+        };
+        let pattern = format!("{}.{}", part(&name.database), part(&name.table));
+        text.push_str(&format!("tables = {}\ninto = {}\n", list(&[pattern]), string(&table.name)));
+    }
+    text
+}
+
+fn table(proposal: &TableProposal) -> String {
+    let TableProposal { name, key, merchant, time, .. } = proposal;
+    let mut text = format!("\n[[table]]\nname = {}\n", string(name));
+    text.push_str(&setting("key", list(&key.value), &format!("Tells a merchant's rows apart: {}.", key.reason)));
+    text.push_str(&setting("partition_by", string(&merchant.value), &format!("The merchant: {}.", merchant.reason)));
+    text.push_str(&setting(
+        "time",
+        string(&time.value),
+        &format!("The hour and day in which a row counts: {}.", time.reason),
+    ));
+    text.push_str("\n[table.columns]\n");
+    for ProposedColumn { name, from, kind } in &proposal.columns {
+        text.push_str(&match name == from {
+            true => format!("{name} = \"{kind}\"\n"),
+            false => format!("{name} = {{ type = \"{kind}\", from = {} }}\n", list(&[from])),
+        });
+    }
+    text.extend(proposal.left_out.iter().map(|(name, reason)| comment(&format!("Left out: '{name}': {reason}."))));
+    text
+}
+
+fn metric(proposal: &TableProposal) -> String {
+    let name = &proposal.name;
+    let windows: &[&str] = if proposal.has_hours { &["hour", "day"] } else { &["day"] };
+    let queried = windows.iter().map(|window| format!("{name}_{window}")).collect::<Vec<_>>().join(" and ");
+    [
+        "\n[[metric]]\n".to_owned(),
+        setting("name", string(name), &format!("Queried as {queried}.")),
+        format!("table = {}\n", string(name)),
+        comment("All rows count. To count some only: where = \"status = 'paid'\""),
+        setting("group_by", list(&proposal.group_by), "The merchant always comes first, by itself."),
+        format!("select = {}\n", list(&proposal.select.value)),
+        setting("windows", list(windows), "One or more of minute, hour, day, week, month."),
+    ]
+    .concat()
+}
+
+pub fn summary(proposal: &TableProposal) -> String {
+    let TableProposal { name, key, merchant, time, select, group_by, .. } = proposal;
+    let line = |what: &str, value: &str, why: &str| format!("  {what:9} {value}  ({why})\n");
+    let groups: Vec<&str> = std::iter::once(&merchant.value).chain(group_by).map(String::as_str).collect();
+    let metric = format!("{} by {}", select.value.join(", "), groups.join(", "));
+    let mut text = format!("\ntable {name}, {} columns\n", proposal.columns.len());
+    text.push_str(&line("merchant", &merchant.value, &merchant.reason));
+    text.push_str(&line("time", &time.value, &time.reason));
+    text.push_str(&line("key", &if key.value.is_empty() { "none".into() } else { key.value.join(", ") }, &key.reason));
+    text.push_str(&line("metric", &metric, &select.reason));
+    text.extend(proposal.left_out.iter().map(|(name, reason)| line("left out", &format!("'{name}'"), reason)));
+    text
+}

@@ -25,7 +25,7 @@ use crate::tiers::archive::file_service::{Compute, OffThread};
 pub const GROUP_ROWS: usize = 500_000;
 
 /// Batches in a file.
-struct RowFile {
+struct BatchFile {
     file: File,
     length: u64,
 }
@@ -38,7 +38,7 @@ struct StoredRows {
     checksum: u32,
 }
 
-impl RowFile {
+impl BatchFile {
     fn new(folder: &Path) -> anyhow::Result<Self> {
         Ok(Self { file: tempfile::tempfile_in(folder)?, length: 0 })
     }
@@ -69,7 +69,7 @@ struct PartitionSides {
 struct Sides {
     table: Arc<Table>,
     folder: PathBuf,
-    file: RowFile,
+    file: BatchFile,
     partitions: Vec<PartitionSides>,
 }
 
@@ -82,7 +82,7 @@ pub struct TableComparison {
 /// The ranges of one partition that differ.
 pub struct PartitionDifference {
     table: Arc<Table>,
-    file: Arc<RowFile>,
+    file: Arc<BatchFile>,
     groups: Vec<Vec<StoredRows>>,
     unreadable: i64,
     at_us: i64,
@@ -97,7 +97,7 @@ fn failure(table: &Table, error: &anyhow::Error) -> WorkError {
 
 impl TableComparison {
     pub fn new(table: Arc<Table>, folder: &Path, group_rows: usize) -> Result<Self, WorkError> {
-        let file = RowFile::new(folder).map_err(|error| failure(&table, &error))?;
+        let file = BatchFile::new(folder).map_err(|error| failure(&table, &error))?;
         let sides = Sides { table, folder: folder.to_owned(), file, partitions: Vec::new() };
         Ok(Self { sides: Arc::new(Mutex::new(sides)), group_rows })
     }
@@ -145,7 +145,7 @@ impl TableComparison {
             let sides = &partitions[usize::from(partition.0)];
             let group_of = sides.sums.groups(group_rows);
             let mut groups = vec![Vec::new(); group_of.iter().flatten().max().map_or(0, |last| last + 1)];
-            let mut sorted = RowFile::new(folder)?;
+            let mut sorted = BatchFile::new(folder)?;
             for stored in if groups.is_empty() { &[][..] } else { &sides.stored[..] } {
                 let rows = file.read(table, stored)?;
                 let ranges = ranges_of(table, &rows)?;

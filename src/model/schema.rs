@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::table_config::ColumnConfig;
 pub use super::table_config::TableConfig;
 use super::table_history::TableHistory;
-use super::window::{Calendar, UnknownZone};
+use super::window::UnknownZone;
 use super::zone::Tz;
 
 /// A column's type as `cluster.toml` names it.
@@ -256,7 +256,7 @@ impl Table {
             return Err(fail("keep_days", KEEP_A_DAY.into()));
         }
         let zone = config.datetime_zone.as_deref().unwrap_or("UTC");
-        let zone = zone.parse().map_err(|_| fail("datetime_zone", UnknownZone(zone.to_owned()).to_string()))?;
+        let zone: Tz = zone.parse().map_err(|_| fail("datetime_zone", UnknownZone(zone.to_owned()).to_string()))?;
         let find = |field, name: &String| {
             let found = columns.iter().position(|column| column.name == *name);
             let found = found.ok_or_else(|| fail(field, format!("no column '{name}'")))?;
@@ -295,7 +295,7 @@ impl Table {
         if !matches!(columns[time].kind, ColumnType::Timestamp | ColumnType::Date) {
             return Err(fail("time", format!("'{}' must be timestamp or date", config.time)));
         }
-        let history = TableHistory::new(config, columns[time].kind, &Calendar::of_zone(zone));
+        let history = TableHistory::new(config, columns[time].kind, zone.calendar());
         let history = history.map_err(|(field, reason)| fail(field, reason))?;
         for &index in key.iter().chain([&partition_by]) {
             columns[index].nullable = false;

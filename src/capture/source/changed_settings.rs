@@ -147,20 +147,20 @@ mod tests {
         log
     }
 
-    fn to_read(log: &LogCheckpoint, tables: &[CapturedTable]) -> Vec<Arc<str>> {
+    fn to_read(log: &LogCheckpoint, tables: &[CapturedTable]) -> String {
         let found = tables_to_read(log, tables, |_| "UTC".to_owned(), true).expect("they can be read");
-        found.map(|refresh| refresh.tables).unwrap_or_default()
+        found.map(|refresh| refresh.tables.join(" ")).unwrap_or_default()
     }
 
     #[test]
     fn only_tables_that_are_new_come_back_or_have_other_names_for_columns_are_read() {
         let both = [captured("orders", "'gross'"), captured("items", "")];
-        assert_eq!(to_read(&earlier(), &both), [], "an upgrade reads nothing");
+        assert_eq!(to_read(&earlier(), &both), "", "an upgrade reads nothing");
         let log = after_following(earlier(), &both);
-        assert_eq!(to_read(&log, &both), []);
-        assert_eq!(to_read(&log, &[captured("orders", "'net'"), captured("items", "")]), ["orders".into()]);
-        assert_eq!(to_read(&log, &[captured("refunds", "")]), ["refunds".into()]);
-        assert_eq!(to_read(&after_following(log, &both[..1]), &both), ["items".into()]);
+        assert_eq!(to_read(&log, &both), "");
+        assert_eq!(to_read(&log, &[captured("orders", "'net'"), captured("items", "")]), "orders");
+        assert_eq!(to_read(&log, &[captured("refunds", "")]), "refunds");
+        assert_eq!(to_read(&after_following(log, &both[..1]), &both), "items");
     }
 
     #[test]

@@ -254,7 +254,7 @@ impl SourceDatabase {
             self.rows(query, &[database]).await?;
         for (_, table, name, sql_type, charset, nullable) in columns.into_iter().filter(|row| row.0 == database) {
             if let Some(columns) = tables.get_mut(&table) {
-                columns.push((DeclaredColumn { name, sql_type, charset }, nullable == "YES"));
+                columns.push((DeclaredColumn { name, sql_type, charset, rules: None }, nullable == "YES"));
             }
         }
         match tables.is_empty() {

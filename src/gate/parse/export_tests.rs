@@ -149,3 +149,14 @@ fn packed_bodies_are_refused_by_name() {
         assert!(error.message.contains(name), "{error}");
     }
 }
+
+#[test]
+fn a_json_number_has_a_decimal_point_however_texts_write_numbers() {
+    let known = KnownForms { numbers: Some(NumberForm::Comma), ..KnownForms::default() };
+    let amount = |written: &str| {
+        let body = format!(r#"{{"order_id":1,"shop":"a","amount":{written}}}"#);
+        rows(&read_as(BodyFormat::Ndjson, known, body.as_bytes()).expect("it is a number")).remove(0)
+    };
+    assert_eq!([amount("1.250"), amount("-0.500")], [amount(r#""1,25""#), amount(r#""-0,5""#)]);
+    assert_eq!(amount(r#""1.250""#), amount("1250"));
+}

@@ -281,6 +281,7 @@ impl RowCells for JsonRow<'_> {
             (b't' | b'f', ColumnType::Bool) => Ok(Some(Cow::Borrowed(text))),
             (b't' | b'f', _) => mismatch("boolean", wanted(kind)),
             (_, ColumnType::Bool) => mismatch("number", wanted(kind)),
+            (_, ColumnType::Int | ColumnType::Decimal { .. } | ColumnType::Double) => Ok(Some(unambiguous(text))),
             _ => Ok(Some(Cow::Borrowed(text))),
         }
     }
@@ -291,6 +292,17 @@ impl RowCells for JsonRow<'_> {
 
     fn says_null(&self, column: usize) -> bool {
         self.values[column].is_some_and(|value| value.get() == "null")
+    }
+}
+
+/// The point of a JSON number stands before decimals, however the request's texts write numbers. With three digits behind it, it would
+/// pass for a mark between thousands.
+fn unambiguous(number: &[u8]) -> Cow<'_, [u8]> {
+    match number.split_last_chunk::<4>() {
+        Some((whole, [b'.', decimals @ ..])) if decimals.iter().all(u8::is_ascii_digit) => {
+            Cow::Owned([whole, &decimals[..], &b"e-3"[..]].concat())
+        }
+        _ => Cow::Borrowed(number),
     }
 }
 

@@ -26,12 +26,12 @@ pub struct CountedTable {
     /// An earlier release has left rows out. Only a new generation ends that gap.
     pub has_rejected: bool,
     /// If they were asked for.
-    pub rows: Option<RowPlaces>,
+    pub rows: Option<CountedPlaces>,
 }
 
 /// Where a partition's rows of a table are.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct RowPlaces {
+pub struct CountedPlaces {
     pub files: Vec<Arc<str>>,
     pub waiting: Vec<EncodedRows>,
     /// Rows of these count no more, though files may have some.

@@ -17,7 +17,7 @@ use crate::model::id::SourceId;
 use crate::model::metric::MetricTable;
 use crate::model::quality::Missing;
 use crate::model::schema::Table;
-use crate::rpc::counted_table::{CountedTable, RowPlaces};
+use crate::rpc::counted_table::{CountedPlaces, CountedTable};
 use crate::slave::archive::Limits;
 use crate::tiers::TierError;
 use crate::tiers::archive::{ArchivedRows, FileError};
@@ -144,14 +144,14 @@ impl Partition {
             let reason = "the archive does not have all of these rows: they have expired, were declared lost, or came when it kept none";
             record.missing.push(Missing::of_table(table, self.hours_before(complete_from), None, reason));
         }
-        let RowPlaces { files, waiting, deleted_keys } = self.row_places(table);
+        let CountedPlaces { files, waiting, deleted_keys } = self.row_places(table);
         Ok(ArchivedRows { record: record.into(), files, waiting, deleted_keys })
     }
 
-    fn row_places(&self, table: &str) -> RowPlaces {
+    fn row_places(&self, table: &str) -> CountedPlaces {
         let files = self.state.archive.files().iter().filter(|file| *file.table == *table);
         let waiting = self.state.archive.waiting().filter(|(name, _)| ***name == *table);
-        RowPlaces {
+        CountedPlaces {
             files: files.map(|file| file.name.clone()).collect(),
             waiting: waiting.flat_map(|(_, rows)| rows).cloned().collect(),
             deleted_keys: self.deleted_keys.clone(),

@@ -18,6 +18,7 @@ use super::record_store;
 use crate::config::Config;
 use crate::model::definition_set::{ChangeRefusal, DefinitionSet, StoredMeaning, changes};
 use crate::model::id::Epoch;
+use crate::model::left_out::keep_left_out;
 use crate::model::zone::ZoneDatabase;
 use crate::runtime::locks::lock;
 use crate::tiers::cold::embedded::WAS_MARKED;
@@ -130,6 +131,7 @@ impl DataDir {
         let is_file_edited = known.as_ref().is_some_and(|state| state.file != Some(file_fingerprint));
         let in_force = known.as_ref().filter(|_| !is_file_edited).and_then(|state| state.definitions.clone());
         let before = known.as_ref().and_then(|state| state.definitions.as_ref());
+        let kept = before.filter(|_| is_file_edited).map(|it| keep_left_out(&it.tables, &mut file.tables.clone()));
         let file = before.map(|before| file.clone().following(before)).unwrap_or(file);
         let definitions = in_force.unwrap_or(file);
         let made_with = made_with(config, &definitions);
@@ -158,7 +160,7 @@ impl DataDir {
         Ok(Self {
             folder: folder.to_owned(),
             epoch: state.epoch,
-            changes: changes.into_iter().map(|change| change.text).collect(),
+            changes: changes.into_iter().map(|change| change.text).chain(kept.unwrap_or_default()).collect(),
             definitions,
             is_file_edited,
             file: file_fingerprint,
@@ -391,8 +393,13 @@ mod tests {
         let marked = with(marked.into());
         let changes = DataDir::open(folder.path(), &marked).expect("rows from before are null in it").changes;
         assert!(changes.iter().any(|text| text.contains("more columns: coupon")), "{changes:?}");
-        let message = DataDir::open(folder.path(), &config(&[])).expect_err("rows have it").to_string();
-        assert!(message.contains("column 'coupon' is missing"), "{message}");
+        let before = DataDir::open(folder.path(), &config(&[])).expect("the file from before can be used again");
+        assert!(before.definitions.tables[0].columns.contains_key("coupon"), "rows have it");
+        assert!(
+            matches!(&before.changes[..], [text] if text.contains("is left out, and stays")),
+            "{:?}",
+            before.changes
+        );
     }
 
     #[test]

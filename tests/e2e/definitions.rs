@@ -243,7 +243,7 @@ fn definitions_change_while_rows_come_and_other_answers_stay_exact() {
     running = sandbox.start();
     assert_eq!(running.client.settled_number("select sum(orders) from coupons_day"), sent + 1);
     let (is_fine, text) = run(&["definitions", "diff", "--config", "holdfast.toml"]);
-    assert!(!is_fine && text.contains("definition of table 'orders'"), "rows have coupons by now: {text}");
+    assert!(is_fine && text.contains("is left out, and stays"), "rows have coupons by now: {text}");
 }
 
 /// Puts definitions in force; gives what the command says.

@@ -89,7 +89,7 @@ class Run:
         is_maria = options.server.startswith("mariadb")
         names = [f"orders{index:02}" for index in range(options.tables)]
         self.tables = [MigratedTable(name, options.seed, self.database, is_maria=is_maria) for name in names]
-        self.accepted = self.readings = self.wrong = self.crashes = self.logged = 0
+        self.accepted = self.readings = self.wrong = self.damaged = self.crashes = self.logged = 0
 
     def set_up_session(self) -> None:
         # Names in the log would hide columns that are followed wrongly. Not every server has each of these.
@@ -165,7 +165,13 @@ class Run:
     def compare(self, tables: list[MigratedTable]) -> None:
         changed_at = datetime.now(UTC)
         for table in tables:
-            answered, expected = self.answer(table, changed_at), self.truth(table)
+            expected = self.truth(table)
+            if any("\N{REPLACEMENT CHARACTER}" in str(value) for row in expected for value in row):
+                # `convert to` has left a label that is no text, so there is no right answer.
+                self.damaged += 1
+                table.age = LIFE
+                continue
+            answered = self.answer(table, changed_at)
             if answered != expected:
                 self.wrong += 1
                 print(f"a wrong exact answer after {self.accepted} statements:", *table.history, sep="\n  ")
@@ -257,7 +263,8 @@ def main() -> int:
             run.holdfast.end_all()
     print(
         f"{options.server}, seed {options.seed}, {time.monotonic() - began:.0f} s: {run.accepted} statements accepted "
-        f"({sum(table.refused for table in run.tables)} refused, {run.crashes} crashed the server), "
+        f"({sum(table.refused for table in run.tables)} refused, {run.crashes} crashed the server, "
+        f"{run.damaged} damaged a label), "
         f"{run.readings} caused a reading, {run.wrong} wrong exact answers"
     )
     if failure or run.wrong:

@@ -127,6 +127,14 @@ pub async fn define(
         let detail = format!("version {} is in force by now; look at it, and try again", before.version);
         return Err(Problem::new(StatusCode::CONFLICT, "refused", "The definitions have changed meanwhile", detail));
     }
+    let is_known = |source: &SourceSelection| captures.names.iter().any(|name| **name == source.name);
+    let (source, unknown): (Vec<_>, Vec<_>) = source.into_iter().partition(is_known);
+    let unknown = unknown.iter().map(|source| {
+        format!(
+            "source '{}' is not captured yet: a new [[source]] needs a restart of the nodes, with it in their files",
+            source.name
+        )
+    });
     let is_left_out = |known: &&SourceSelection| !source.iter().any(|source| source.name == known.name);
     let others = before.definitions.sources.iter().filter(is_left_out).cloned().collect();
     let (sources, alerts) = ([source, others].concat(), alert.unwrap_or_else(|| before.definitions.alerts.clone()));
@@ -137,7 +145,7 @@ pub async fn define(
     let is_same = changes.is_empty() && wanted == before.definitions;
     let unchecked = check_sources(&captures, &before.definitions, &wanted).await?;
     let changes = changes.into_iter().map(|change| DefinitionChange { text: change.text, drops: change.drops });
-    let remarks = kept.into_iter().chain(unchecked).map(|text| DefinitionChange { text, drops: false });
+    let remarks = kept.into_iter().chain(unknown).chain(unchecked).map(|text| DefinitionChange { text, drops: false });
     let changes = changes.chain(remarks).collect();
     if query.dry_run || is_same {
         return Ok(HttpResponse::Ok().json(DefinitionChanges { version: before.version, changes }));

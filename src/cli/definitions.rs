@@ -70,6 +70,11 @@ impl DefinitionsArgs {
 impl DefinitionFile {
     async fn load(&self) -> Result<(Client, DefinitionsDocument), CommandFailure> {
         let definitions = self.file.load()?.config.definitions();
+        if !definitions.sources.is_empty() {
+            eprintln!(
+                "note: of a [[source]], only `tables` and `into` change in this way; its other keys need a restart"
+            );
+        }
         let (client, mut wanted) = (self.server.connect()?, DefinitionsDocument::of(None, definitions));
         // A file without alerts drops those that there are.
         if wanted.alert.is_none() && in_force(&client).await?.alert.is_some() {

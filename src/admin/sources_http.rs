@@ -73,7 +73,8 @@ pub async fn verify(
     noted(&name, sources.call(&name, SourceCall::Verify(query.into_inner().table)).await)
 }
 
-/// Has tables read again from their database. The numbers from before answer meanwhile.
+/// Has tables read again from their database. The numbers from before answer meanwhile. A table that is still `waiting` when the
+/// capture's node ends needs the order again.
 #[utoipa::path(post, path = "/api/v1/sources/{name}/reread", tag = "cluster",
     params(("name" = String, Path, description = "The source's name"), OrderedTable),
     responses(

@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 
 use super::client::{Client, ServerAddress};
 use super::failure::{CommandFailure, Exit};
-use super::{Outcome, output, status};
+use super::{Outcome, output, status, verify};
 use crate::admin::control_http::{HoldTier, OrderSource, WantedMode, WantedOrder};
 use crate::admin::view::{ClusterView, NodeState, NodeView, TaskKind};
 use crate::config::address::HostPort;
@@ -231,6 +231,9 @@ impl SourceArgs {
             (OrderName::Pass, None) => order(WantedOrder::Pass),
         };
         client.send(request).await?;
+        if self.order == OrderName::Reread {
+            verify::wait_for_reading(&client, &self.name, self.table.as_deref()).await?;
+        }
         output::print(format!("{} has got the order; see its state with `holdfast status`\n", self.name))
     }
 }

@@ -60,6 +60,24 @@ async fn sources(client: &Client) -> Result<Vec<SourceDocument>, CommandFailure>
     Ok(response.json::<SourcesDocument>().await.map_err(|error| client.unreachable(&error))?.sources)
 }
 
+/// Waits until the masters know of the readings that were ordered, so that these outlast the capture's node.
+pub async fn wait_for_reading(client: &Client, source: &str, table: Option<&str>) -> Result<(), CommandFailure> {
+    loop {
+        let found = sources(client).await?.into_iter().find(|it| it.name == source);
+        let Some(SourceDocument { mut tables, unavailable: None, .. }) = found else {
+            return Err(CommandFailure::failed("its capture was started again; repeat the command"));
+        };
+        tables.retain(|state| table.is_none_or(|table| table.eq_ignore_ascii_case(&state.table)));
+        if let Some((table, reason)) = tables.iter().find_map(|state| Some((&state.table, state.reason.as_ref()?))) {
+            return Err(CommandFailure::failed(format!("'{table}' cannot be read now: {reason}")));
+        }
+        if tables.iter().all(|state| state.activity != TableActivity::Waiting) {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL / 10).await;
+    }
+}
+
 /// The names of source and table.
 fn meant(sources: &[SourceDocument], wanted: Option<&str>) -> Result<Vec<(String, String)>, CommandFailure> {
     let all = sources.iter().flat_map(|source| source.tables.iter().map(|it| (source.name.clone(), it.table.clone())));
@@ -92,7 +110,7 @@ async fn verify(client: &Client, source: &str, table: &str) -> Result<Verificati
         match activity {
             TableActivity::Following => return verification.filter(|it| Some(it) != before.as_ref()).ok_or_else(moved),
             TableActivity::Stopped => return Err(CommandFailure::failed(reason.unwrap_or_default())),
-            TableActivity::Verifying | TableActivity::Reading => {}
+            TableActivity::Verifying | TableActivity::Waiting | TableActivity::Reading => {}
         }
     }
 }

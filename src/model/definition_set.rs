@@ -191,6 +191,12 @@ impl DefinitionSet {
         for source in &now.sources {
             if self.sources.iter().any(|before| before.name == source.name && before != source) {
                 say(format!("source '{}' captures {}", source.name, source.tables.join(", ")));
+                let into = now.tables.iter().find(|table| source.into.as_ref() == Some(&table.name));
+                if let Some((name, days)) = into.and_then(|table| Some((&table.name, table.archived_after_days?))) {
+                    say(format!(
+                        "table '{name}' keeps its rows that are older than {days} days, also those of tables that leave the source"
+                    ));
+                }
             }
         }
         let retention = |table: &TableConfig| {
@@ -204,12 +210,18 @@ impl DefinitionSet {
             (before != table.keep_days).then_some(DescribedChange { text, drops })
         };
         changes.extend(now.tables.iter().filter_map(retention));
-        for table in &now.tables {
-            let before = self.tables.iter().find(|it| it.first_name() == table.first_name());
-            changes.extend(before.into_iter().flat_map(|before| table_history::changes(before, table)));
-        }
+        changes.extend(self.history_changes(now));
         changes.extend(alert_changes(&self.alerts, &now.alerts));
         Ok(changes)
+    }
+
+    /// What changes in the history that tables keep beyond their sources.
+    pub fn history_changes(&self, now: &Self) -> Vec<DescribedChange> {
+        let of_table = |table: &TableConfig| {
+            let before = self.tables.iter().find(|it| it.first_name() == table.first_name());
+            before.map(|before| table_history::changes(before, table)).unwrap_or_default()
+        };
+        now.tables.iter().flat_map(of_table).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariant: no row is lost by leaving something out. Where it may be a renaming that lacks its `was`, nothing is kept, so that the change is refused.
 
 use super::table_config::{TableConfig, is_added, is_dropped};
+use super::table_history::NEVER_ARCHIVED;
 
 /// Adds to `now` what it lacks of `before`, and says what.
 pub fn keep_left_out(before: &[TableConfig], now: &mut Vec<TableConfig>) -> Vec<String> {
@@ -14,6 +15,16 @@ pub fn keep_left_out(before: &[TableConfig], now: &mut Vec<TableConfig>) -> Vec<
         match now.iter_mut().find(|table| table.first_name() == earlier.first_name()) {
             Some(table) => {
                 keep_columns(earlier, table, &mut kept);
+                if let Some(days) = earlier
+                    .archived_after_days
+                    .filter(|days| table.archived_after_days.is_none() && *days != NEVER_ARCHIVED)
+                {
+                    kept.push(format!(
+                        "table '{}' stays with archived_after_days = {days}; {NEVER_ARCHIVED} drops its archived rows",
+                        table.name
+                    ));
+                    table.archived_after_days = Some(days);
+                }
                 // Days are written so that they compare as texts do.
                 if let Some(day) =
                     earlier.captured_from.as_ref().filter(|_| table.captured_from < earlier.captured_from)
@@ -68,9 +79,10 @@ mod tests {
 
     #[test]
     fn the_file_from_before_leaves_new_tables_columns_and_loaded_days_as_they_are() {
-        let before = vec![table("orders", "captured_from = '2025-01-01'", COUPON), table("items", "", "")];
+        let history = "captured_from = '2025-01-01'\narchived_after_days = 9";
+        let before = vec![table("orders", history, COUPON), table("items", "", "")];
         let mut now = vec![table("orders", "", "")];
-        assert_eq!(keep_left_out(&before, &mut now).len(), 3);
+        assert_eq!(keep_left_out(&before, &mut now).len(), 4);
         assert_eq!(now, before);
     }
 

@@ -15,6 +15,9 @@ use super::window::{Calendar, DAY_US};
 /// A value of a table's time column: days or microseconds since the Unix epoch, as its type has it.
 pub type RowTime = i64;
 
+/// As `archived_after_days`: all deletes count. Leaving the key out changes nothing, so that no history is lost by mistake.
+pub const NEVER_ARCHIVED: u16 = u16::MAX;
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TableHistory {
     /// Rows of earlier days are loaded from exports. With the day's first time.
@@ -48,7 +51,11 @@ pub fn changes(before: &TableConfig, now: &TableConfig) -> Vec<DescribedChange> 
         |text: String, drops| changes.push(DescribedChange { text: format!("table '{}' {text}", now.name), drops });
     match (before.archived_after_days, now.archived_after_days) {
         (before, now) if before == now => {}
-        (_, None) => say("counts all deletes, and loses the rows that its database has archived".into(), true),
+        // It stays, since it is only left out.
+        (_, None) => {}
+        (_, Some(NEVER_ARCHIVED)) => {
+            say("counts all deletes, and loses the rows that its database has archived".into(), true);
+        }
         (Some(before), Some(days)) if days > before => {
             say(format!("keeps deleted rows that are older than {days} days, and loses younger archived ones"), true);
         }
@@ -69,6 +76,12 @@ impl TableHistory {
         if config.archived_after_days == Some(0) {
             return Err(("archived_after_days", "with 0, no delete would count; give at least 1".into()));
         }
+        if config.archived_after_days.is_some() && config.key.is_empty() {
+            return Err((
+                "archived_after_days",
+                "without a key, a changed row cannot be told from an archived one".into(),
+            ));
+        }
         let (archived_after_days, has_dates) = (config.archived_after_days, time == ColumnType::Date);
         let mut history = Self { captured_from: None, archived_after_days, has_dates };
         if let Some(text) = &config.captured_from {
@@ -85,7 +98,21 @@ impl TableHistory {
 
     /// May holdfast have rows that the database cannot give again?
     pub fn outlives_source(&self) -> bool {
-        self.captured_from.is_some() || self.archived_after_days.is_some()
+        self.captured_from.is_some() || self.archives()
+    }
+
+    pub fn archived_after_days(&self) -> Option<u16> {
+        self.archived_after_days
+    }
+
+    pub fn archives(&self) -> bool {
+        self.archived_after_days.is_some_and(|days| days != NEVER_ARCHIVED)
+    }
+
+    /// May these be one time, read in two zones?
+    pub fn are_close(&self, one: Option<RowTime>, other: Option<RowTime>) -> bool {
+        let two_days = if self.has_dates { 2 } else { 2 * DAY_US.unsigned_abs() };
+        one.zip(other).is_some_and(|(one, other)| one.abs_diff(other) <= two_days)
     }
 
     pub fn captured_from(&self) -> Option<Day> {
@@ -113,7 +140,7 @@ impl TableHistory {
 
     /// Is it archiving if a captured row of this time is deleted at that moment (Unix microseconds)?
     pub fn is_archived(&self, time: Option<RowTime>, deleted_us: i64) -> bool {
-        let Some((days, time)) = self.archived_after_days.zip(time) else { return false };
+        let Some((days, time)) = self.archived_after_days.filter(|_| self.archives()).zip(time) else { return false };
         let limit_us = deleted_us - i64::from(days) * DAY_US;
         self.is_captured(Some(time)) && time < if self.has_dates { limit_us.div_euclid(DAY_US) } else { limit_us }
     }
@@ -124,7 +151,7 @@ mod tests {
     use super::*;
 
     fn history(time: ColumnType, keys: &str) -> Result<TableHistory, (&'static str, String)> {
-        let text = format!("name = 't'\nkey = []\npartition_by = 'm'\ntime = 'at'\n{keys}\ncolumns = {{}}");
+        let text = format!("name = 't'\nkey = ['m']\npartition_by = 'm'\ntime = 'at'\n{keys}\ncolumns = {{}}");
         let calendar = Calendar::new("Asia/Tokyo").expect("a zone");
         TableHistory::new(&toml::from_str(&text).expect("a table"), time, &calendar)
     }

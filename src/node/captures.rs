@@ -19,6 +19,7 @@ use crate::capture::compare::counted_service::CountedSide;
 use crate::capture::mysql::settings::{SourceSettings, captured_tables};
 use crate::capture::rows::captured_table::CapturedTable;
 use crate::capture::settings::Settings;
+use crate::capture::source::by_difference_service::check_pushed_rows;
 use crate::capture::source::known_tables::KnownTables;
 use crate::config::{Config, SecretError};
 use crate::member::member_service::Member;
@@ -26,10 +27,10 @@ use crate::member::task_run::TaskRun;
 use crate::model::catalog::Catalog;
 use crate::model::codec;
 use crate::model::definition_set::DefinitionSet;
-use crate::model::id::Epoch;
+use crate::model::id::{Epoch, PartitionId};
 use crate::model::task::{SourceOrder, Task};
 use crate::net::control::{MasterReply, MasterRequest};
-use crate::rpc::counted_service::CountedTables;
+use crate::rpc::counted_service::{CountedTables, ReadCounted};
 use crate::rpc::message::DirectGates;
 use crate::rpc::sources_service::{LocalSources, SourceCall, SourceCallError, SourceReply, SourceTableStates};
 use crate::runtime::clock::Clock;
@@ -268,6 +269,11 @@ impl Captures {
         if tables.is_empty() {
             return Ok(());
         }
+        for captured in tables.iter().filter(|_| known.source.snapshot) {
+            if self.has_only_pushed_rows(&captured.table.name).await {
+                check_pushed_rows(&captured.table).map_err(|error| SourceCallError::Refused(error.to_string()))?;
+            }
+        }
         match capture_service::check_source(&known.source, known.password.as_deref(), &tables, &self.shared.settings)
             .await
         {
@@ -275,6 +281,19 @@ impl Captures {
             Err(WorkError::Blocked(error)) => Err(SourceCallError::Refused(error.to_string())),
             Err(error) => Err(SourceCallError::Unavailable(error.to_text())),
         }
+    }
+
+    /// `false` also if it is not known: the capture asks again.
+    async fn has_only_pushed_rows(&self, table: &Arc<str>) -> bool {
+        let Some(owners) = self.shared.owners.get() else { return false };
+        let mut has_rows = false;
+        for partition in (0..self.shared.partitions).map(PartitionId) {
+            match owners.read(ReadCounted { partition, table: table.clone(), with_rows: false }).await {
+                Ok(found) if found.sources.is_empty() => has_rows |= !found.is_empty,
+                _ => return false,
+            }
+        }
+        has_rows
     }
 
     /// `false`: this run does not capture its source any more, or too many commands wait.

@@ -133,6 +133,7 @@ impl DataDir {
         let before = known.as_ref().and_then(|state| state.definitions.as_ref());
         let kept = before.filter(|_| is_file_edited).map(|it| keep_left_out(&it.tables, &mut file.tables.clone()));
         let file = before.map(|before| file.clone().following(before)).unwrap_or(file);
+        let of_history = before.filter(|_| is_file_edited).map(|before| before.history_changes(&file));
         let definitions = in_force.unwrap_or(file);
         let made_with = made_with(config, &definitions);
         let mut state = known.unwrap_or_else(|| State {
@@ -157,10 +158,11 @@ impl DataDir {
         write(folder, &state).map_err(io)?;
         let ZoneDatabase { version, origin, .. } = ZoneDatabase::in_use();
         info!(version, origin, "days are cut by these rules of time zones");
+        let changes = changes.into_iter().chain(of_history.unwrap_or_default());
         Ok(Self {
             folder: folder.to_owned(),
             epoch: state.epoch,
-            changes: changes.into_iter().map(|change| change.text).chain(kept.unwrap_or_default()).collect(),
+            changes: changes.map(|change| change.text).chain(kept.unwrap_or_default()).collect(),
             definitions,
             is_file_edited,
             file: file_fingerprint,

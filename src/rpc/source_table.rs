@@ -26,7 +26,9 @@ pub enum TableActivity {
     Following,
     /// It is compared with the database, or waits for that. Its changes are followed meanwhile.
     Verifying,
-    /// Its rows are read from the database, or wait for that.
+    /// It is to be read again. Only the node that captures it knows that so far.
+    Waiting,
+    /// Its rows are read from the database.
     Reading,
     Stopped,
 }
@@ -43,6 +45,8 @@ pub struct Verification {
     pub surplus: u64,
     /// The first 1,000 of them, by their keys.
     pub differences: Vec<String>,
+    /// Further rows that only holdfast has. They stay, since an earlier release may have taken them over HTTP.
+    pub left: u64,
     /// Too much differed to go on, or changes were missing: the whole table is read again.
     pub is_read_again: bool,
     /// Why it could not be finished.

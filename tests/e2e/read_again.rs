@@ -47,6 +47,9 @@ fn the_numbers_from_before_answer_while_a_table_is_read_again() {
     shop.assert_equal();
     let narrowed = || drop(shop.database.sql("alter table shop.orders modify amount tinyint"));
     assert_within(shop.totals_while_read_again(narrowed), 10_100, 10_100);
+    shop.unlogged("update orders set shop = shop + 1 where id between 500 and 519");
+    assert_within(shop.totals_while_read_again(|| assert_done(shop.run(&["source", "db", "reread"]))), 10_100, 10_300);
+    shop.assert_equal();
 }
 
 #[test]
@@ -123,10 +126,43 @@ fn rows_that_the_database_archives_go_on_counting_through_verifying_and_reading_
     assert_done(shop.run(&["verify"]));
     let totals = shop.totals_while_read_again(|| assert_done(shop.run(&["source", "db", "reread", "orders"])));
     assert!(totals.iter().all(|total| *total == 9_995), "{totals:?}");
+    shop.unlogged("update orders set shop = shop + 1 where id between 600 and 609");
+    assert_eq!((shop.run(&["verify"]).0, shop.total()), (10, 9_995), "they have moved, and were not archived");
     let (code, said) = shop.apply(&shop.config.replace("archived_after_days = 50", ""));
-    assert!(code == 0 && said.contains("loses the rows that its database has archived"), "{said}");
-    eventually("they are gone", LONG, || shop.run(&["verify"]).0 == 0);
+    assert!(code == 0 && said.contains("stays with archived_after_days = 50; 65535 drops"), "{said}");
+    shop.totals_while_read_again(|| {
+        let (code, said) = shop.apply(&shop.config.replace("archived_after_days = 50", "archived_after_days = 65535"));
+        assert!(code == 0 && said.contains("loses the rows that its database has archived"), "{said}");
+    });
     shop.assert_equal();
+}
+
+#[test]
+fn a_table_with_loaded_rows_is_captured_only_from_a_day_that_is_given() {
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, "", |config| config + ITEMS) else { return };
+    shop.database.sql(CREATE_ITEMS);
+    let export = "id,shop,at\n7,1,2020-01-01 10:00:00\n1,1,2024-01-01 10:00:00\n";
+    std::fs::write(shop.sandbox.path("items.csv"), export).expect("writing the export");
+    assert_done(shop.run(&["ingest", "items", "items.csv"]));
+    let both = shop.config.replace(r#"["shop.orders"]"#, r#"["shop.orders", "shop.items"]"#);
+    let (code, said) = shop.apply(&both);
+    assert!(code != 0 && said.contains("loaded or pushed") && said.contains("captured_from"), "{said}");
+    assert_done(shop.apply(&format!("{both}captured_from = '2023-01-01'")));
+    let young = "select count(*) from items where at > '2025-01-01'";
+    eventually("it is read", LONG, || shop.server.client.settled_number(young) == 1);
+    assert_eq!(shop.server.client.settled_number("select sum(id) from items"), 8);
+}
+
+#[test]
+fn a_reading_that_was_ordered_outlasts_a_kill_and_a_new_source_waits_for_a_restart() {
+    let Some(mut shop) = CapturedShop::start(Kind::MariaDb, "verify_every = '0s'", |config| config) else { return };
+    let (code, said) = shop.apply(&shop.config.replace(r#"name = "db""#, r#"name = "other""#));
+    assert!(code == 0 && said.contains("source 'other' is not captured yet"), "{said}");
+    shop.unlogged("delete from orders where id = 2");
+    assert_done(shop.run(&["source", "db", "reread"]));
+    shop.server.kill();
+    shop.server = shop.sandbox.start();
+    eventually("it is read", LONG, || shop.answer() == Some((9_990, true)));
 }
 
 #[test]
@@ -154,4 +190,6 @@ fn exports_of_earlier_days_count_beside_captured_rows_and_none_twice() {
     shop.server = shop.sandbox.start();
     assert_done(shop.run(&["verify"]));
     assert_eq!(shop.total(), 9_995);
+    shop.database.sql("update shop.orders set at = now() where id = 800");
+    eventually("status names it", LONG, || shop.run(&["status"]).1.contains("moved across captured_from"));
 }

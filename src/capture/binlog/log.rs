@@ -17,7 +17,7 @@ use super::transaction_state::TransactionState;
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
 use crate::capture::rows::row_buffer::{BufferSize, PartitionBuffer};
 use crate::capture::rows::source_tables::SourceTables;
-use crate::capture::rows::table_mapping::{RowCounter, TableMapping, TargetTable, damaged};
+use crate::capture::rows::table_mapping::{NotableRows, RowCounter, TableMapping, TargetTable, damaged};
 use crate::capture::rows::table_names::NameCase;
 use crate::model::position::Position;
 
@@ -103,9 +103,8 @@ impl LogReader {
         self.mapping.set_name_case(case);
     }
 
-    /// The last row since the last call that has a value that cannot be read.
-    pub fn take_unreadable(&mut self) -> Option<String> {
-        self.mapping.take_unreadable()
+    pub fn notable_rows(&mut self) -> &mut NotableRows {
+        &mut self.mapping.notable
     }
 
     pub fn log(&self) -> &LogName {

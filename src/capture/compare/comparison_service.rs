@@ -11,8 +11,9 @@ use anyhow::ensure;
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 
+use super::archiving_rule::ArchivingRule;
 use super::compared_rows::{ComparedRows, ComparedSide, unreadable_rows};
-use super::difference::difference;
+use super::difference::{difference, moved};
 use super::range_sums::{RangeSums, ranges_of};
 use crate::capture::blocking_error::WorkError;
 use crate::model::id::PartitionId;
@@ -85,7 +86,7 @@ pub struct PartitionDifference {
     file: Arc<BatchFile>,
     groups: Vec<Vec<StoredRows>>,
     unreadable: i64,
-    at_us: i64,
+    archived: ArchivingRule,
 }
 
 fn failure(table: &Table, error: &anyhow::Error) -> WorkError {
@@ -139,8 +140,25 @@ impl TableComparison {
     }
 
     /// Once both sides are whole. `at_us`: the database deleted no row later.
-    pub async fn difference(&self, partition: PartitionId, at_us: i64) -> Result<PartitionDifference, WorkError> {
-        let group_rows = self.group_rows;
+    pub async fn archiving_rule(&self, at_us: i64) -> Result<ArchivingRule, WorkError> {
+        let (table, partitions) = self.run(|sides| Ok((sides.table.clone(), sides.partitions.len()))).await?;
+        let (unmoved, mut all) = (ArchivingRule { at_us, moved: Arc::default() }, Vec::new());
+        for partition in (0..partitions).filter(|_| table.history.archives()) {
+            let mut difference = self.difference(PartitionId(partition as u16), &unmoved).await?;
+            while let Some(rows) = difference.next_part().await? {
+                all.extend(moved(&table, &rows, at_us).map_err(|error| failure(&table, &error.into()))?);
+            }
+        }
+        all.sort_unstable();
+        Ok(ArchivingRule { at_us, moved: all.into() })
+    }
+
+    pub async fn difference(
+        &self,
+        partition: PartitionId,
+        archived: &ArchivingRule,
+    ) -> Result<PartitionDifference, WorkError> {
+        let (group_rows, archived) = (self.group_rows, archived.clone());
         self.run(move |Sides { table, folder, file, partitions }| {
             let sides = &partitions[usize::from(partition.0)];
             let group_of = sides.sums.groups(group_rows);
@@ -157,7 +175,7 @@ impl TableComparison {
                 }
             }
             let (table, file, unreadable) = (table.clone(), Arc::new(sorted), sides.unreadable);
-            Ok(PartitionDifference { table, file, groups, unreadable, at_us })
+            Ok(PartitionDifference { table, file, groups, unreadable, archived })
         })
         .await
     }
@@ -166,7 +184,7 @@ impl TableComparison {
 impl PartitionDifference {
     /// The next part, with the table's columns and the weight. It may be empty.
     pub async fn next_part(&mut self) -> Result<Option<RecordBatch>, WorkError> {
-        let (table, file, at_us) = (self.table.clone(), self.file.clone(), self.at_us);
+        let (table, file, archived) = (self.table.clone(), self.file.clone(), self.archived.clone());
         let part = match (self.groups.pop(), self.unreadable) {
             (None, 0) => return Ok(None),
             (None, _) => unreadable_rows(&table, std::mem::take(&mut self.unreadable)).map_err(anyhow::Error::from),
@@ -175,7 +193,7 @@ impl PartitionDifference {
                     let side = |side: ComparedSide| -> anyhow::Result<Vec<RecordBatch>> {
                         group.iter().filter(|it| it.side == side).map(|stored| file.read(&table, stored)).collect()
                     };
-                    Ok(difference(&table, (&side(ComparedSide::Database)?, &side(ComparedSide::Counted)?), at_us)?)
+                    Ok(difference(&table, (&side(ComparedSide::Database)?, &side(ComparedSide::Counted)?), &archived)?)
                 };
                 OffThread.run(compare).await
             }

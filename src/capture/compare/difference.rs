@@ -6,11 +6,12 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, Decimal128Array, Int64Array, RecordBatch, UInt32Array};
-use arrow::compute::{concat_batches, take};
+use arrow::array::{ArrayRef, BooleanArray, Decimal128Array, Int64Array, RecordBatch, UInt32Array};
+use arrow::compute::{concat_batches, filter_record_batch, not, take};
 use arrow::error::ArrowError;
 use arrow::util::display::array_value_to_string;
 
+use super::archiving_rule::{ArchivingRule, RowVersion, traces};
 use super::range_sums::{identity, row_bytes};
 use crate::capture::rows::row_buffer::PartitionBuffer;
 use crate::model::batch::hours;
@@ -23,37 +24,32 @@ use crate::model::table_history::row_times;
 /// Of a key's text, in messages.
 const SHOWN_CHARS: usize = 80;
 
-/// Both sides and the result have the table's columns and the weight. The result is sorted by partition key. `at_us`: no row was deleted later.
+/// Both sides and the result have the table's columns and the weight. The result is sorted by partition key.
 pub fn difference(
     table: &Table,
     (database, counted): (&[RecordBatch], &[RecordBatch]),
-    at_us: i64,
+    archived: &ArchivingRule,
 ) -> Result<RecordBatch, ArrowError> {
     let all = concat_batches(&body_schema(table, true, false), database.iter().chain(counted))?;
     let in_database: usize = database.iter().map(RecordBatch::num_rows).sum();
     let (keys, values) = (row_bytes(&all, identity(table))?, row_bytes(&all, 0..table.columns.len())?);
     let (weights, times) = (weights(&all).unwrap_or_default(), row_times(all.column(table.time)));
+    let traces = if table.history.archives() { traces(table, &all)? } else { Vec::new() };
     let mut order: Vec<usize> = (0..all.num_rows()).collect();
     order.sort_unstable_by_key(|row| (keys.row(*row), values.row(*row)));
-    let (mut kept, mut changes) = (Vec::new(), Vec::new());
+    let version = |same: &[usize]| RowVersion {
+        row: same[0],
+        time: times[same[0]],
+        lacking: same.iter().map(|row| if *row < in_database { weights[*row] } else { -weights[*row] }).sum(),
+        is_in_database: same.iter().any(|row| *row < in_database),
+    };
+    let (mut kept, mut changes, mut versions) = (Vec::new(), Vec::new(), Vec::new());
     for of_key in order.chunk_by(|one, next| keys.row(*one) == keys.row(*next)) {
-        let is_gone = table.key.is_empty() || of_key.iter().all(|row| *row >= in_database);
-        let lacking = |same: &[usize]| {
-            (
-                same[0],
-                same.iter().map(|row| if *row < in_database { weights[*row] } else { -weights[*row] }).sum::<i64>(),
-            )
-        };
-        let lacking = of_key.chunk_by(|one, next| values.row(*one) == values.row(*next)).map(lacking);
-        let is_archived =
-            |(row, lacks): (usize, i64)| is_gone && lacks < 0 && table.history.is_archived(times[row], at_us);
-        // Nobody knows which of several versions the database had last.
-        if !table.key.is_empty() && lacking.clone().any(is_archived) {
-            continue;
-        }
-        for (row, lacks) in lacking.filter(|found| found.1 != 0 && !is_archived(*found)) {
-            kept.push(row as u32);
-            changes.push(lacks);
+        versions.extend(of_key.chunk_by(|one, next| values.row(*one) == values.row(*next)).map(version));
+        archived.keep(table, &traces, &mut versions);
+        for version in versions.drain(..).filter(|version| version.lacking != 0) {
+            kept.push(version.row as u32);
+            changes.push(version.lacking);
         }
     }
     let kept = UInt32Array::from(kept);
@@ -68,6 +64,27 @@ fn runs(rows: &RecordBatch, columns: impl Iterator<Item = usize>) -> Result<Vec<
     let starts = (0..rows.num_rows()).filter(|row| *row == 0 || values.row(*row) != values.row(row - 1));
     let starts: Vec<usize> = starts.chain([rows.num_rows()]).collect();
     Ok(starts.windows(2).map(|ends| ends[0]..ends[1]).collect())
+}
+
+/// For each row of a difference, whether all rows of its key have weights of this sign: 1 for a new key, −1 for one that is gone.
+fn has_only(table: &Table, rows: &RecordBatch, sign: i64) -> Result<Vec<bool>, ArrowError> {
+    let weights = weights(rows).unwrap_or_default();
+    let has_sign = |weight: &i64| as_unreadable(*weight).is_none() && weight.signum() == sign;
+    let of_key = |run: Range<usize>| std::iter::repeat_n(weights[run.clone()].iter().all(has_sign), run.len());
+    Ok(runs(rows, identity(table))?.into_iter().flat_map(of_key).collect())
+}
+
+/// The traces of the old rows of a difference whose keys are new. They may have had another partition key.
+pub fn moved(table: &Table, rows: &RecordBatch, at_us: i64) -> Result<Vec<u64>, ArrowError> {
+    let are_new = has_only(table, rows, 1)?.into_iter().zip(row_times(rows.column(table.time)));
+    let are_moved = are_new.map(|(is_new, time)| is_new && table.history.is_archived(time, at_us));
+    Ok(traces(table, rows)?.into_iter().zip(are_moved).filter_map(|(trace, is_it)| is_it.then_some(trace)).collect())
+}
+
+/// A difference without the keys that only holdfast has, and the rows of those.
+pub fn split_removals(table: &Table, rows: &RecordBatch) -> Result<(RecordBatch, RecordBatch), ArrowError> {
+    let are_gone = BooleanArray::from(has_only(table, rows, -1)?);
+    Ok((filter_record_batch(rows, &not(&are_gone)?)?, filter_record_batch(rows, &are_gone)?))
 }
 
 /// Cuts a difference into parts of about `most_rows`: between partition keys where that is enough, so that each changes over at once.

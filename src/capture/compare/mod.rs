@@ -7,8 +7,10 @@
 //!  mq ── later_changes ───────╯
 //! ```
 //!
-//! Invariant: both sides are of one position of the log. Memory does not grow with the table.
+//! Invariant: both sides are of one position of the log. Memory does not grow with the table, apart from 8 bytes for each missing row that is old
+//! enough to be archived.
 
+pub mod archiving_rule;
 pub mod compared_rows;
 pub mod comparison_service;
 pub mod counted_service;

@@ -7,9 +7,10 @@ use arrow::array::{ArrayRef, AsArray, Date32Array, Int64Array, RecordBatch};
 use arrow::datatypes::{Date32Type, Int64Type};
 use proptest::prelude::*;
 
+use super::archiving_rule::ArchivingRule;
 use super::compared_rows::{ComparedRows, ComparedSide};
 use super::comparison_service::TableComparison;
-use super::difference::{at_position, counts, described, difference, parts};
+use super::difference::{at_position, counts, described, difference, moved, parts, split_removals};
 use super::later_changes::LaterChanges;
 use crate::capture::rows::batch_cutter::BatchCutter;
 use crate::model::catalog::Catalog;
@@ -21,6 +22,7 @@ use crate::model::window::{Calendar, DAY_US};
 
 /// Shop, id, day and amount.
 type Order = (i64, i64, i32, i64);
+type Orders<'a> = &'a [Order];
 const DAY_100_US: i64 = 100 * DAY_US;
 
 fn table(keys: &str) -> Arc<Table> {
@@ -52,7 +54,14 @@ fn summed(rows: impl IntoIterator<Item = (Order, i64)>) -> BTreeMap<Order, i64> 
 }
 
 fn between(table: &Table, database: &[(Order, i64)], counted: &[(Order, i64)]) -> RecordBatch {
-    difference(table, (&[batch(table, database)], &[batch(table, counted)]), DAY_100_US).expect("they can be compared")
+    let sides = [[batch(table, database)], [batch(table, counted)]];
+    let with = |moved: Vec<u64>| {
+        let archived = ArchivingRule { at_us: DAY_100_US, moved: moved.into() };
+        difference(table, (&sides[0], &sides[1]), &archived).expect("they can be compared")
+    };
+    let mut traces = moved(table, &with(Vec::new()), DAY_100_US).expect("they can be compared");
+    traces.sort_unstable();
+    with(traces)
 }
 
 /// Through the file, in groups of a few rows.
@@ -65,8 +74,9 @@ fn compared(compared: ComparedRows, unreadable: i64, sides: [&[(Order, i64)]; 2]
             let batches = rows.chunks(9).map(|rows| (partition, batch(&table, rows))).collect();
             comparison.add(side, batches).await.expect("they are written");
         }
+        let archived = comparison.archiving_rule(DAY_100_US).await.expect("it is read");
         let (mut difference, mut all) =
-            (comparison.difference(partition, DAY_100_US).await.expect("it is read"), vec![]);
+            (comparison.difference(partition, &archived).await.expect("it is read"), vec![]);
         while let Some(rows) = difference.next_part().await.expect("it is read") {
             all.extend(listed(&rows));
         }
@@ -112,7 +122,7 @@ fn deleted_merchants_and_expired_days_are_no_difference_and_unreadable_rows_are_
 }
 
 #[test]
-fn an_archived_row_stays_unless_the_database_has_its_key() {
+fn an_old_row_stays_unless_the_database_has_another_version_of_it() {
     let keyed = table("key = ['id']\narchived_after_days = 30");
     let counted = [((1, 1, 10, 5), 1), ((1, 2, 10, 5), 1), ((1, 3, 10, 5), 2), ((1, 4, 90, 5), 1)];
     let database = [((1, 2, 10, 6), 1), ((1, 3, 10, 5), 1)];
@@ -120,8 +130,37 @@ fn an_archived_row_stays_unless_the_database_has_its_key() {
     let wanted = [((1, 2, 10, 5), -1), ((1, 2, 10, 6), 1), ((1, 3, 10, 5), -1), ((1, 4, 90, 5), -1)];
     assert_eq!((listed(&found), counts(&found)), (wanted.to_vec(), (1, 3)));
     assert_eq!(described(&keyed, &found, 1).expect("they can be shown"), ["shop=1, id=2: had other values"]);
-    let keyless = table("key = []\narchived_after_days = 30");
-    assert_eq!(listed(&between(&keyless, &database, &counted)), [wanted[1], wanted[3]]);
+}
+
+#[test]
+fn an_old_row_is_taken_back_only_for_one_that_takes_its_place() {
+    let table = table("key = ['id']\narchived_after_days = 30");
+    let (old, shard) = ((1, 1, 10, 5), (1, 1, 20, 5));
+    // What is counted, what the database has, and what stays besides.
+    let cases: [(&str, Orders<'_>, Orders<'_>, Orders<'_>); 7] = [
+        ("its id is used again", &[old], &[(1, 1, 99, 7)], &[old]),
+        ("its id was used again", &[old, (1, 1, 99, 7)], &[(1, 1, 99, 8)], &[old]),
+        ("another shard has its id", &[old, shard], &[(1, 1, 20, 6)], &[old]),
+        ("it has another time", &[old], &[shard], &[]),
+        ("another zone makes it young", &[(1, 1, 69, 5)], &[(1, 1, 70, 5)], &[]),
+        ("it has another merchant", &[old, (3, 1, 10, 6)], &[(2, 1, 10, 5)], &[(3, 1, 10, 6)]),
+        ("it was inserted again", &[old, (1, 1, 10, 6)], &[(1, 1, 10, 6)], &[]),
+    ];
+    let once = |orders: &[Order]| orders.iter().map(|order| (*order, 1)).collect::<Vec<_>>();
+    for (case, counted, database, archived) in cases {
+        let corrected = [once(counted), listed(&between(&table, &once(database), &once(counted)))].concat();
+        assert_eq!(summed(corrected), summed(once(&[database, archived].concat())), "{case}");
+    }
+}
+
+#[test]
+fn only_keys_that_the_database_lacks_are_removals() {
+    let table = table("key = ['id']");
+    let (changed, new) = (((1, 1, 10, 6), 1), ((1, 3, 10, 5), 1));
+    let whole = between(&table, &[changed, new], &[((1, 1, 10, 5), 1), ((1, 2, 10, 5), 2)]);
+    let (rows, removals) = split_removals(&table, &whole).expect("it has these columns");
+    assert_eq!(listed(&rows), [((1, 1, 10, 5), -1), changed, new]);
+    assert_eq!(listed(&removals), [((1, 2, 10, 5), -2)]);
 }
 
 #[test]

@@ -49,6 +49,11 @@ impl BatchCutter {
         Self { tables: tables.into_iter().map(sent).collect(), heartbeat_ms, last_heartbeat_ms: i64::MIN }
     }
 
+    /// The id of the table with this index.
+    pub fn source(&self, table: usize) -> &SourceId {
+        &self.tables[table].source
+    }
+
     /// Is a heartbeat due for partitions without changes?
     pub fn is_heartbeat_due(&self, now_ms: i64) -> bool {
         now_ms.saturating_sub(self.last_heartbeat_ms) >= self.heartbeat_ms

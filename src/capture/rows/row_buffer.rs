@@ -141,10 +141,15 @@ impl RowBuffer {
         wrong.map_or(Ok(()), Err)
     }
 
+    /// Has the last row this position?
+    pub fn ends_at(&self, position: Position) -> bool {
+        self.positions.last() == Some(&(position.0 as i128))
+    }
+
     /// The last row was deleted from the database at this time (Unix seconds). Forgets it if that was archiving.
     pub fn forget_if_archived(&mut self, position: Position, deleted_s: u32) {
         // A row that cannot be read counts nowhere, so there is nothing of it to keep.
-        if self.positions.last() == Some(&(position.0 as i128)) && self.weights.last() == Some(&-1) {
+        if self.ends_at(position) && self.weights.last() == Some(&-1) {
             let row = self.weights.len() - 1;
             if self.table.history.is_archived(self.time(row), i64::from(deleted_s) * 1_000_000) {
                 self.truncate(row);

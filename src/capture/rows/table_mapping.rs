@@ -60,8 +60,16 @@ pub struct TableMapping {
     size: BufferSize,
     changes: u64,
     definitions_changed: bool,
-    /// The last row with a value that cannot be read, and why.
-    unreadable: Option<String>,
+    pub notable: NotableRows,
+}
+
+/// Rows that an operator should hear of; of each kind the last one.
+#[derive(Debug, Default)]
+pub struct NotableRows {
+    /// It has a value that cannot be read; with the reason.
+    pub unreadable: Option<String>,
+    /// An update has moved it across `captured_from`; with the name of its `[[table]]`.
+    pub crossing: Option<(Arc<str>, String)>,
 }
 
 impl TableMapping {
@@ -74,7 +82,7 @@ impl TableMapping {
             size: BufferSize::default(),
             changes: 0,
             definitions_changed: false,
-            unreadable: None,
+            notable: NotableRows::default(),
         }
     }
 
@@ -101,11 +109,6 @@ impl TableMapping {
     /// The changes read since the last call; an update is one change.
     pub fn take_changes(&mut self) -> u64 {
         std::mem::take(&mut self.changes)
-    }
-
-    /// The last row since the last call that has a value that cannot be read.
-    pub fn take_unreadable(&mut self) -> Option<String> {
-        self.unreadable.take()
     }
 
     pub fn size(&self) -> BufferSize {
@@ -277,7 +280,7 @@ impl TableMapping {
         let buffer = &mut self.targets[*target].buffer;
         let before = buffer.size();
         // If a row cannot be decoded, the rows before it are never cut: the event was not passed.
-        let mut failed = None;
+        let (mut failed, mut was_captured) = (None, None);
         while let Some((is_after, mut cells)) = reader.read_next().unwrap_or_else(|error| {
             failed = Some(error);
             None
@@ -296,7 +299,13 @@ impl TableMapping {
             }
             let weight = if action == Action::Delete || action == Action::Update && !is_after { -1 } else { 1 };
             if let Err((column, error)) = buffer.push(mapping, cells, weight, position) {
-                self.unreadable = Some(unreadable_row(name, buffer.table(), cells, column, &error));
+                self.notable.unreadable = Some(unreadable_row(name, buffer.table(), cells, column, &error));
+            }
+            let is_captured = buffer.ends_at(position);
+            if action == Action::Update && !is_after {
+                was_captured = Some(is_captured);
+            } else if was_captured.take() == Some(!is_captured) {
+                self.notable.crossing = Some((buffer.table().name.clone(), row_name(name, buffer.table(), cells)));
             }
             if action == Action::Delete {
                 buffer.forget_if_archived(position, event.timestamp);
@@ -336,9 +345,12 @@ pub fn unreadable_row(
     column: usize,
     error: &impl std::fmt::Display,
 ) -> String {
+    format!("{}: {}: {error}", row_name(name, table, cells), table.columns[column].name)
+}
+
+fn row_name(name: &TableName, table: &Table, cells: &[SourceCell<'_>]) -> String {
     let key = |index: &usize| format!("{}={}", table.columns[*index].name, cells[*index].shown());
-    let key: Vec<String> = table.key.iter().map(key).collect();
-    format!("{name}, {}: {}: {error}", key.join(", "), table.columns[column].name)
+    format!("{name}, {}", table.key.iter().map(key).collect::<Vec<_>>().join(", "))
 }
 
 fn unreadable_event(name: &TableName, table: &Table, error: &RowDecodeError) -> String {

@@ -27,7 +27,7 @@ use crate::model::block::Day;
 use crate::model::id::{PartitionId, SourceId};
 use crate::model::position::{FULL_SPAN, Position, Span};
 use crate::model::schema::Table;
-use crate::model::table_history::day_text;
+use crate::model::table_history::{NEVER_ARCHIVED, day_text};
 use crate::rpc::counted_table::CountedTable;
 
 /// For owners that are being started.
@@ -63,6 +63,7 @@ pub async fn choose(
     let today = counted.catalog.calendar().day_of(parts.clock.now_ms() * 1_000);
     let needed = counted.catalog.first_row_day(&table.name, today).max(table.history.captured_from());
     let (stream, mut is_empty, mut complete_from, mut has_rejected) = (parts.stream(captured), true, Day::MIN, false);
+    let mut was_captured = false;
     for partition in partitions(parts) {
         let found = match counted.once((table, partition), OWNER_WAIT, |_| true).await {
             Ok(found) => found,
@@ -74,9 +75,13 @@ pub async fn choose(
         };
         (is_empty, has_rejected) = (is_empty && found.is_empty, has_rejected || found.has_rejected);
         complete_from = complete_from.max(found.complete_from);
+        was_captured |= !found.sources.is_empty();
         // The masters may have lost the checkpoint that knew of them.
         let seen = found.sources.iter().filter_map(|(source, _)| stream_incarnation(source, &stream));
         next = seen.fold(next, |next, seen| next.after(seen, before.incarnation + u64::from(unused)));
+    }
+    if !is_empty && !was_captured {
+        check_pushed_rows(table)?;
     }
     let is_whole = complete_from <= needed.unwrap_or(Day::MIN);
     match way {
@@ -88,11 +93,23 @@ pub async fn choose(
     }
 }
 
+/// For a table that has rows, and was never captured: only an operator knows which of them the database takes over.
+pub fn check_pushed_rows(table: &Table) -> Result<(), BlockingError> {
+    if table.history.captured_from().is_some() {
+        return Ok(());
+    }
+    let reason =
+        format!("'{}' has rows that were loaded or pushed, and the database may have them, too", table.present_name);
+    let remedy = "give the [[table]] a day such as captured_from = \"2025-03-01\": rows of earlier days stay, and the database's \
+        replace the others";
+    Err(BlockingError::new(BlockingErrorKind::Server, reason, remedy))
+}
+
 fn lacks_rows(table: &Table, complete_from: Day) -> BlockingError {
     let reason =
         format!("'{}' must be read again, and the archive lacks rows to keep its history by", table.present_name);
     let remedy = match complete_from {
-        Day::MAX => "give the cluster a cold tier, or remove archived_after_days".to_owned(),
+        Day::MAX => format!("give the cluster a cold tier, or set archived_after_days = {NEVER_ARCHIVED}"),
         day => format!("set captured_from = \"{}\" to leave earlier days as they are", day_text(day)),
     };
     BlockingError::new(BlockingErrorKind::Server, reason, remedy)

@@ -26,7 +26,8 @@ pub fn rules(captured: &CapturedTable) -> u64 {
     let patterns: Vec<&str> = captured.patterns.iter().map(|pattern| &*pattern.text).collect();
     let columns = captured.table.columns.iter().filter(|column| !column.from.is_empty());
     let columns: Vec<(&str, &[String])> = columns.map(|column| (column.first_name(), &column.from[..])).collect();
-    let described = serde_json::to_vec(&(patterns, columns, captured.table.history.captured_from()));
+    let history = &captured.table.history;
+    let described = serde_json::to_vec(&(patterns, columns, history.captured_from(), history.archived_after_days()));
     xxh3_64(&described.expect("texts and numbers are JSON"))
 }
 
@@ -81,7 +82,7 @@ pub fn tables_to_read(
             }
             // Without a reading, these hold for changes from now on.
             () if !can_read => continue,
-            () if read_by != Some(rules(captured)) => "is read from other tables or columns",
+            () if read_by != Some(rules(captured)) => "is read from other tables or columns, or archives otherwise",
             () if is_moved && defined(log, captured).any(has_local_times) => {
                 "has another zone for its datetime values, or other rules for it"
             }

@@ -1,6 +1,6 @@
 //! What a source knows of its `[[table]]`s besides their rows: how each was read, when it last agreed, and what it waits for.
 //!
-//! Invariant: an order stays noted until its work has begun. Only what a finished reading has put in force is in `TableReading`.
+//! Invariant: an order stays noted until its work has begun, and one to read until a checkpoint has it. Only what a finished reading has put in force is in `TableReading`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -20,7 +20,7 @@ pub struct KnownTable {
     pub wants_verification: bool,
     pub is_verifying: bool,
     pub verification: Option<Verification>,
-    /// When a verification last found a difference (Unix milliseconds), and which.
+    /// When a difference from the database was last found (Unix milliseconds), and which.
     pub difference: Option<(i64, String)>,
     /// The last attempt to read it has published no row, so the next one goes on under its ids.
     pub has_unused_ids: bool,

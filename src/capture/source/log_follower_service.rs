@@ -195,6 +195,13 @@ impl LogFollower {
             let label = SourceLabel { source: parts.source.name.clone() };
             parts.metrics.changes_ingested.get_or_create(&label).inc_by(changes);
         }
+        if let Some((table, row)) = self.reader.notable_rows().crossing.take() {
+            let what = format!(
+                "has a row whose time has moved across captured_from: {row}. Delete it from the loaded days if it was there, or load \
+                 it if it is there now"
+            );
+            parts.known.change(&table, |table| table.difference = Some((now_ms, what)));
+        }
         // Split a transaction by its size alone. If the server crashes in the middle of it, any owner that reads it,
         // even from an older checkpoint, splits it in the same way, and so knows whether a part was published as
         // committed.
@@ -355,7 +362,7 @@ impl LogFollower {
 
     pub fn report(&mut self, report: &watch::Sender<CaptureReport>) {
         let changes = std::mem::take(&mut self.unreported_changes);
-        let unreadable = self.reader.take_unreadable();
+        let unreadable = self.reader.notable_rows().unreadable.take();
         if let Some(row) = &unreadable {
             warn!(row, "a row has a value that cannot be read; it is missing until it is mended in the source");
         }

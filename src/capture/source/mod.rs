@@ -2,7 +2,7 @@
 //!
 //! Invariant: `state` decides what happens next, and the services do it.
 
-mod by_difference_service;
+pub mod by_difference_service;
 pub mod changed_settings;
 mod delivery_service;
 mod fitness_service;

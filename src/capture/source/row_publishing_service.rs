@@ -2,10 +2,11 @@
 //!
 //! Invariant: a table's gap opens before any of its rows is published, and closes after mq has the last. That of a parked table stays open.
 
+use arrow::array::RecordBatch;
 use mysql_async::Conn;
 use tracing::warn;
 
-use super::by_difference_service::{self, ReadingWay};
+use super::by_difference_service::{self, COUNTING_WAIT, ReadingWay, progress};
 use super::log_follower_service::batch_cutter;
 use super::publishing_service::BatchPublisher;
 use super::snapshot_service::save_checkpoint;
@@ -26,7 +27,9 @@ use crate::capture::rows::column_mapping::ColumnMapping;
 use crate::capture::rows::row_buffer::{PartitionBuffer, RowBuffer};
 use crate::capture::rows::table_mapping::unreadable_row;
 use crate::capture::rows::table_names::TableName;
+use crate::model::id::PartitionId;
 use crate::model::position::Position;
+use crate::rpc::counted_table::CountedTable;
 use crate::runtime::metrics::SourceLabel;
 
 /// A snapshot that is being published.
@@ -151,23 +154,66 @@ impl RowPublishing {
         self.publisher.publish_all(batches).await;
     }
 
+    /// Removals come last, as far as a batch for each partition holds them: a row that has moved to another partition is never missing.
+    async fn publish_difference(
+        &mut self,
+        parts: &CaptureParts,
+        index: usize,
+        comparison: &TableComparison,
+    ) -> Result<(), WorkError> {
+        let table = self.tables[index].buffer.table().clone();
+        let archived = comparison.archiving_rule(deleted_until_us(parts)).await?;
+        let (mut held, mut published) = (Vec::new(), Vec::new());
+        for partition in partitions(parts) {
+            let mut difference = comparison.difference(partition, &archived).await?;
+            let (mut removals, before) = (Vec::new(), self.last);
+            while let Some(all) = difference.next_part().await? {
+                let (others, more) = difference::split_removals(&table, &all).map_err(arrow_failure)?;
+                removals.push(more);
+                let is_held = parts.settings.fit_one_batch(&removals);
+                removals.truncate(removals.len() - usize::from(!is_held));
+                self.publish_rows(parts, index, (partition, if is_held { &others } else { &all })).await?;
+            }
+            published.extend((self.last > before).then_some((partition, self.last)));
+            held.extend(removals.into_iter().filter(|rows| rows.num_rows() > 0).map(|rows| (partition, rows)));
+        }
+        if let Some(counted) = parts.counted.as_ref().filter(|_| !held.is_empty()) {
+            self.publisher.drain().await;
+            let id = self.cutter.source(index).clone();
+            for (partition, last) in published {
+                let has_all = |found: &CountedTable| progress(found, &id).is_some_and(|it| it.top() >= last);
+                // An owner that is away must not hold up the reading.
+                if counted.once((&table, partition), COUNTING_WAIT, has_all).await.is_err() {
+                    break;
+                }
+            }
+        }
+        for (partition, rows) in held {
+            self.publish_rows(parts, index, (partition, &rows)).await?;
+        }
+        Ok(())
+    }
+
+    async fn publish_rows(
+        &mut self,
+        parts: &CaptureParts,
+        index: usize,
+        (partition, rows): (PartitionId, &RecordBatch),
+    ) -> Result<(), WorkError> {
+        let table = self.tables[index].buffer.table().clone();
+        for rows in difference::parts(&table, rows, parts.settings.rows_of_a_batch(rows)).map_err(arrow_failure)? {
+            self.last = self.last.plus(1);
+            let rows = difference::at_position(&table, (partition, &rows), self.last).map_err(arrow_failure)?;
+            self.publish(parts, index, vec![rows]).await;
+        }
+        Ok(())
+    }
+
     /// Publishes the differences, and closes the gaps. The snapshot is of this position, and has what was committed by `at_ms`.
     pub async fn finish(mut self, parts: &CaptureParts, position: Position, at_ms: i64) -> Result<(), WorkError> {
         for index in 0..self.tables.len() {
             let Some(comparison) = self.tables[index].comparison.take() else { continue };
-            let table = self.tables[index].buffer.table().clone();
-            for partition in partitions(parts) {
-                let mut difference = comparison.difference(partition, deleted_until_us(parts)).await?;
-                while let Some(rows) = difference.next_part().await? {
-                    let most_rows = parts.settings.rows_of_a_batch(&rows);
-                    for rows in difference::parts(&table, &rows, most_rows).map_err(arrow_failure)? {
-                        self.last = self.last.plus(1);
-                        let rows =
-                            difference::at_position(&table, (partition, &rows), self.last).map_err(arrow_failure)?;
-                        self.publish(parts, index, vec![rows]).await;
-                    }
-                }
-            }
+            self.publish_difference(parts, index, &comparison).await?;
         }
         let none = vec![Vec::new(); self.tables.len()];
         self.publisher.publish_all(self.cutter.cut(parts.clock.now_ms(), position, at_ms, none, true)).await;

@@ -13,6 +13,7 @@ use tracing::{info, warn};
 
 use super::changed_settings::{Refresh, rules};
 use super::fitness_service::park_misfits;
+use super::known_tables::KnownTable;
 use super::log_follower_service::batch_cutter;
 use super::publishing_service::BatchPublisher;
 use super::row_publishing_service::RowPublishing;
@@ -105,15 +106,14 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
     let others: Vec<DefinedTable> = log.tables.iter().filter(|table| !is_meant(table)).cloned().collect();
     // Whoever goes on after a crash reads them in any case.
     for captured in &meant {
-        worker.parts.known.change(&captured.table.name, |table| {
-            table.wants_reading = None;
-            table.reading.iter_mut().for_each(|reading| reading.rules = None);
-        });
+        let forget_rules = |table: &mut KnownTable| table.reading.iter_mut().for_each(|reading| reading.rules = None);
+        worker.parts.known.change(&captured.table.name, forget_rules);
     }
     let mut unread = LogCheckpoint { readings: worker.parts.known.readings(), ..log.clone() };
     unread.tables.iter_mut().filter(|table| is_meant(table)).for_each(|table| table.since = Position::LAST);
     let before = Checkpoint { stage: Stage::Log(unread), ..worker.checkpoint.clone().expect("it was there") };
     save_checkpoint(worker, before.clone()).await?;
+    meant.iter().for_each(|it| worker.parts.known.change(&it.table.name, |table| table.wants_reading = None));
     let mq_from = retraction_service::mq_ends(&worker.parts).await?;
     let read = read_tables(worker, (&mut conn, &facts), before, &meant).await;
     let (parts, now_ms) = (&worker.parts, worker.parts.clock.now_ms());

@@ -46,7 +46,8 @@ fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable)
     let (reading, reason) = (reading.unwrap_or_default(), trouble.or_else(|| report.reason.clone()));
     let activity = match () {
         () if reason.is_some() => TableActivity::Stopped,
-        () if wants_reading.is_some() || reading.rules.is_none() => TableActivity::Reading,
+        () if wants_reading.is_some() => TableActivity::Waiting,
+        () if reading.rules.is_none() => TableActivity::Reading,
         () if wants_verification || is_verifying => TableActivity::Verifying,
         () => TableActivity::Following,
     };

@@ -91,7 +91,9 @@ impl TableWatcher {
             let tried_ms = table.verification.as_ref().map(|last| last.ended_ms);
             let tried_ms = tried_ms.unwrap_or(*table.watched_since_ms.get_or_insert(now_ms));
             let agreed_ms = table.reading.and_then(|reading| reading.agreed_ms).unwrap_or(0);
-            let due_ms = agreed_ms.saturating_add(every_ms).max(tried_ms + every_ms.min(FIRST_WAIT_MS));
+            let has_left_rows = table.verification.as_ref().is_some_and(|last| last.left > 0);
+            let pause_ms = if has_left_rows { every_ms } else { every_ms.min(FIRST_WAIT_MS) };
+            let due_ms = agreed_ms.saturating_add(every_ms).max(tried_ms.saturating_add(pause_ms));
             let is_wanted = table.wants_verification || every_ms > 0 && now_ms >= due_ms && self.parts.can_verify();
             is_due = is_wanted && table.trouble.is_none() && table.wants_reading.is_none();
         });
@@ -102,7 +104,16 @@ impl TableWatcher {
         let (known, name, source) = (&self.parts.known, &*captured.table.name, &self.parts.source.name);
         known.change(name, |table| (table.wants_verification, table.is_verifying) = (false, true));
         let mut found = Verification { began_ms: self.parts.clock.now_ms(), ..Verification::default() };
-        let outcome = self.compare(captured, &mut found).await;
+        let mut outcome = self.compare(captured, &mut found).await;
+        if found.left > 0 && outcome == Ok(None) {
+            let what = format!(
+                "has {} rows that its database lacks. An earlier release counted them, so they may have been loaded or pushed, \
+                 and they stay. `holdfast source {source} reread {}` removes them; archived_after_days keeps old ones for good",
+                found.left, captured.table.present_name
+            );
+            known.change(name, |table| table.difference = Some((self.parts.clock.now_ms(), what.clone())));
+            outcome = Err(WorkError::Failed(format!("the table {what}")));
+        }
         found.ended_ms = self.parts.clock.now_ms();
         found.error = outcome.as_ref().err().map(WorkError::to_text);
         found.is_read_again = matches!(outcome, Ok(Some(_)));
@@ -255,11 +266,16 @@ impl TableWatcher {
     ) -> Result<Option<String>, WorkError> {
         let (parts, table, id) = (&self.parts, &captured.table, self.correction_id(captured));
         let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
+        let archived = comparison.archiving_rule(deleted_until_us(parts)).await?;
+        // Earlier releases let a table keep the rows that were pushed before it was captured.
+        let may_remove = parts.known.get(&table.name).reading.is_some_and(|reading| reading.agreed_ms.is_some());
         let mut published = Vec::new();
         for (partition, last) in partitions(parts).zip(corrected) {
-            let (mut difference, mut all) =
-                (comparison.difference(partition, deleted_until_us(parts)).await?, Vec::new());
+            let (mut difference, mut all) = (comparison.difference(partition, &archived).await?, Vec::new());
             while let Some(rows) = difference.next_part().await? {
+                let (others, removals) = difference::split_removals(table, &rows).map_err(arrow_failure)?;
+                let (rows, left) = if may_remove { (rows, 0) } else { (others, difference::counts(&removals).1) };
+                found.left += left;
                 let (missing, surplus) = difference::counts(&rows);
                 (found.missing, found.surplus) = (found.missing + missing, found.surplus + surplus);
                 let named = difference::described(table, &rows, MOST_NAMED - found.differences.len());

@@ -135,7 +135,7 @@ async fn a_transaction_that_was_prepared_before_the_snapshot_counts() {
     setup.server.sql("xa start 'a'; insert into shop.kinds (shop) values (4), (5); xa end 'a'; xa prepare 'a'");
     let capture = setup.start();
     crate::services::eventually("the capture looks for it", std::time::Duration::from_secs(10), || {
-        !setup.server.sql("show global status like 'com_xa_recover'").ends_with("\t0")
+        !setup.server.sql("show global status like 'com_xa_recover'").trim_end().ends_with("\t0")
     });
     setup.server.sql("xa commit 'a'");
     setup.equals(SELECT_KINDS).await;

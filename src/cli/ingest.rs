@@ -25,7 +25,7 @@ use super::ingest_file::RowFile;
 use super::ingest_journal::{self, LoadJournal};
 use super::ingest_progress::LoadProgress;
 use super::ingest_rejects::Rejects;
-use super::ingest_requests::LoadRequests;
+use super::ingest_requests::{LoadRequest, LoadRequests};
 use super::ingest_source::notes::SourceNotes;
 use super::ingest_source::{OpenFile, Source};
 use super::ingest_totals::{Acknowledged, Totals};
@@ -138,7 +138,7 @@ impl Ingest {
             return output::print(file.describe()?);
         }
         file.remarks().iter().for_each(|remark| eprintln!("{remark}"));
-        let rejects = self.skip_bad.as_ref().map(|path| Rejects::create(path, format));
+        let rejects = self.skip_bad.as_ref().map(|path| Rejects::create(path, &self.file, format));
         let rejects = rejects.map(|rejects| notes.reject_into(rejects?)).transpose()?;
         let (progress, check) = (LoadProgress::new(file.bytes()), file.check.clone());
         let parameters = file.parameters().into_iter().chain(self.parameters()).collect();
@@ -160,9 +160,9 @@ impl Ingest {
         }
         totals.remarks(format, &table).iter().for_each(|remark| eprintln!("{}", output::visible(remark)));
         if let (rows @ 1.., Some(file)) = (rejected.load(Ordering::Relaxed), &self.skip_bad) {
-            let (rows, file) = (output::grouped(rows), file.display());
+            let (rows, file, flag) = (output::grouped(rows), file.display(), sender.as_of.flag());
             eprintln!(
-                "rows that could not be read: {rows}; they are in {file} with the reasons, and can be loaded once mended"
+                "rows that could not be read: {rows}; they are in {file} with the reasons, and can be loaded once mended{flag}"
             );
         }
         match failure {
@@ -268,21 +268,23 @@ impl Sender<'_> {
     /// Sends all requests. Stops at the first failure, but waits for running requests, so that the totals are right.
     async fn send_all(
         &self,
-        mut cuts: mpsc::Receiver<Result<Cut, CommandFailure>>,
+        mut cuts: mpsc::Receiver<Result<LoadRequest, CommandFailure>>,
     ) -> (Totals, Option<CommandFailure>) {
         let mut totals = Totals::default();
         let mut failure = None;
         let mut under_way = FuturesUnordered::new();
-        let (mut ended, mut asking) = (false, FuturesUnordered::new());
+        let (mut ended, mut is_held, mut asking) = (false, false, FuturesUnordered::new());
         loop {
-            let room = !ended && failure.is_none() && under_way.len() < self.load.parallel as usize;
+            is_held &= !under_way.is_empty();
+            let room = !ended && !is_held && failure.is_none() && under_way.len() < self.load.parallel as usize;
             if asking.is_empty() && totals.outcome.is_due() && !self.load.no_wait {
                 asking.push(totals.outcome.ask(&self.client, &self.load.table));
             }
             let is_sending = room || !under_way.is_empty();
             tokio::select! {
                 cut = cuts.recv(), if room => match cut {
-                    Some(Ok(cut)) => {
+                    Some(Ok(LoadRequest { cut, is_suspect })) => {
+                        is_held = is_suspect;
                         let as_of = self.as_of.parameters(&cut, self.began_ms);
                         under_way.push(self.send(cut, as_of));
                     }

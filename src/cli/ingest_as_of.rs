@@ -16,6 +16,8 @@ use crate::model::schema::Table;
 use crate::runtime::clock::Clock;
 
 const NS_OF_MS: i64 = 1_000_000;
+/// The clock of a file server may be so far ahead.
+const CLOCK_SLACK_NS: i64 = 2_000 * NS_OF_MS;
 
 pub enum AsOf {
     /// The table adds all rows up.
@@ -47,7 +49,23 @@ impl AsOf {
             let micros = micros.map_err(|error| CommandFailure::failed(format!("--as-of '{told}': {error}")))?;
             return Ok(Self::File(micros.saturating_mul(1_000)));
         }
+        if changed_ns.is_some_and(|changed| changed > now + CLOCK_SLACK_NS) {
+            eprintln!(
+                "the file's time of change is in the future, so its rows count as of now; --as-of TIME says when they are from"
+            );
+        }
         Ok(changed_ns.map_or_else(|| Self::Live(Cell::new(0)), |changed| Self::File(changed.min(now))))
+    }
+
+    /// The end of a sentence about loading more rows of the same time.
+    pub fn flag(&self) -> String {
+        let as_of = match self {
+            Self::Unneeded => return String::new(),
+            Self::File(as_of) => *as_of,
+            Self::Live(next) => next.get(),
+        };
+        let as_of = DateTime::from_timestamp_nanos(as_of).to_rfc3339_opts(SecondsFormat::Micros, true);
+        format!(". Add --as-of {as_of} then, so that they undo no later change")
     }
 
     /// The parameters of the next request.

@@ -1,4 +1,4 @@
-//! Reads the requests of a load as the server will, for what the server cannot see in one of them: a second currency.
+//! Reads the requests of a load as the server will, for what its answers would show too late: a second currency, and the request that ends the load.
 //!
 //! Invariant: only rows that can be read set a column's currency.
 
@@ -42,13 +42,19 @@ impl RowCheck {
         Ok(parsed)
     }
 
-    /// The first row of the next request whose currency is another one. All other faults are the server's to name.
-    pub fn other_currency(&mut self, cut: &Cut) -> Option<RowError> {
-        if self.rows >= TELLING_ROWS && self.options.currencies.is_empty() {
-            return None;
+    /// Is the server likely to refuse the next request of a table that adds rows up? An error names its first row whose currency is another one. All
+    /// other faults are the server's to name.
+    pub fn is_suspect(&mut self, cut: &Cut) -> Result<bool, RowError> {
+        let adds_up = self.table.upsert_fingerprint.is_none();
+        if self.rows >= TELLING_ROWS && self.options.currencies.is_empty() && !adds_up {
+            return Ok(false);
         }
         self.rows += cut.rows;
-        let error = self.read(&cut.body).err().filter(|it| it.message == ValueError::OtherCurrency.to_string())?;
-        Some(RowError { line: cut.input_line(error.line), ..error })
+        match self.read(&cut.body) {
+            Err(error) if error.message == ValueError::OtherCurrency.to_string() => {
+                Err(RowError { line: cut.input_line(error.line), ..error })
+            }
+            read => Ok(read.is_err() && adds_up),
+        }
     }
 }

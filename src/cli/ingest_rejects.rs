@@ -3,8 +3,9 @@
 //! Invariant: the same file gives the same requests, so a second run counts nothing twice. Lines keep their numbers. The file of
 //! refused rows can be mended and loaded.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{BufWriter, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::cut::{Cut, CutLimits, Cutter, RowFormat};
@@ -23,7 +24,16 @@ pub struct Rejects {
 }
 
 impl Rejects {
-    pub fn create(path: &Path, format: RowFormat) -> Result<Self, CommandFailure> {
+    /// `loaded`: the file that the rows are from.
+    pub fn create(path: &Path, loaded: &Path, format: RowFormat) -> Result<Self, CommandFailure> {
+        let identity = |path: &Path| path.metadata().ok().filter(Metadata::is_file).map(|it| (it.dev(), it.ino()));
+        let loaded = if loaded == Path::new("-") { Path::new("/dev/stdin") } else { loaded };
+        if identity(path).is_some_and(|it| Some(it) == identity(loaded)) {
+            let path = path.display();
+            return Err(CommandFailure::failed(format!(
+                "--skip-bad would overwrite {path}, which is being loaded; name another file"
+            )));
+        }
         let file = File::create(path);
         let file = file.map_err(|error| CommandFailure::failed(format!("cannot write {}: {error}", path.display())))?;
         Ok(Self { format, path: path.to_owned(), file: BufWriter::new(file), rows: 0 })

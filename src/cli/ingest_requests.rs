@@ -15,9 +15,15 @@ use super::ingest_rejects::Rejects;
 
 const READ_BYTES: usize = 1 << 20;
 
+pub struct LoadRequest {
+    pub cut: Cut,
+    /// Later requests wait for its answer. If they were counted, taking its bad line out would shift their rows, and those would count again.
+    pub is_suspect: bool,
+}
+
 /// The requests of a file, and how many rows were taken out of them.
 pub struct LoadRequests {
-    pub cuts: mpsc::Receiver<Result<Cut, CommandFailure>>,
+    pub cuts: mpsc::Receiver<Result<LoadRequest, CommandFailure>>,
     pub rejected: Arc<AtomicU64>,
 }
 
@@ -40,7 +46,7 @@ struct Reading {
     check: RowCheck,
     rejects: Option<Rejects>,
     rejected: Arc<AtomicU64>,
-    sender: mpsc::Sender<Result<Cut, CommandFailure>>,
+    sender: mpsc::Sender<Result<LoadRequest, CommandFailure>>,
 }
 
 impl Reading {
@@ -62,22 +68,20 @@ impl Reading {
 
     /// False if nobody takes requests any more.
     fn pass_on(&mut self, cut: Cut) -> Result<bool, CommandFailure> {
-        let cut = match &mut self.rejects {
-            None => match self.check.other_currency(&cut) {
-                Some(error) => {
+        let request = match &mut self.rejects {
+            None => {
+                let is_suspect = self.check.is_suspect(&cut).map_err(|error| {
                     let (first, way_out) = (cut.first_line(), "to load the others, use --skip-bad FILE");
-                    return Err(CommandFailure::failed(format!(
-                        "{error}\nno row from line {first} on was counted; {way_out}"
-                    )));
-                }
-                None => Some(cut),
-            },
+                    CommandFailure::failed(format!("{error}\nno row from line {first} on was counted; {way_out}"))
+                })?;
+                Some(LoadRequest { cut, is_suspect })
+            }
             Some(rejects) => {
                 let cut = rejects.take_from(cut, &mut self.check)?;
                 self.rejected.store(rejects.rows, Ordering::Relaxed);
-                cut
+                cut.map(|cut| LoadRequest { cut, is_suspect: false })
             }
         };
-        Ok(cut.is_none_or(|cut| self.sender.blocking_send(Ok(cut)).is_ok()))
+        Ok(request.is_none_or(|request| self.sender.blocking_send(Ok(request)).is_ok()))
     }
 }

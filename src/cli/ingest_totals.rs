@@ -109,7 +109,7 @@ impl Totals {
         if self.duplicate > 0 {
             let rows = output::grouped(self.duplicate);
             remarks.push(format!(
-                "rows that were loaded before, and do not count again: {rows}. To make them count, use --id NAME"
+                "rows that were loaded before, and do not count again: {rows}. To count them a second time, use --id NAME"
             ));
         }
         remarks.extend(self.warnings.iter().cloned());

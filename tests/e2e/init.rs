@@ -154,6 +154,16 @@ fn a_column_gets_the_type_that_all_its_values_fit() {
 }
 
 #[test]
+fn a_time_that_is_named_utc_is_read_so_in_any_zone() {
+    let sandbox = Sandbox::new("");
+    for (name, is_utc) in [("Created (UTC)", true), ("date_created_gmt", true), ("Created", false)] {
+        fs::write(sandbox.path("a.csv"), format!("shop,{name}\na,2026-11-22 23:30\n")).expect("writing the file");
+        let said = shell(&sandbox, "holdfast init a.csv --timezone Europe/Berlin --output -", 0);
+        assert_eq!(said.contains("\ndatetime_zone = \"UTC\""), is_utc, "{said}");
+    }
+}
+
+#[test]
 fn what_a_file_leaves_open_is_asked_for_and_the_flag_settles_it() {
     let sandbox = Sandbox::new("");
     for (text, question, flags) in [

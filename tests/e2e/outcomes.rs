@@ -270,3 +270,30 @@ fn a_webhook_counts_as_it_comes_with_its_shop_in_the_address() {
     }
     assert_eq!(shop.rows("select id, status, amount from orders where shop = 42"), json!([[7, "paid", "12.50"]]));
 }
+
+#[test]
+fn a_bad_line_can_be_taken_out_of_a_file_whose_rows_are_added_up() {
+    let shop = Shop::start();
+    let good = |rows: usize| "1,2026-11-22\n".repeat(rows);
+    shop.write(&format!("shop,day\n{}1,soon\n{}", good(3), good(20)));
+    assert_eq!(shop.try_load("visits", &["--batch-rows", "2", "--parallel", "16"]).0, Some(1));
+    assert_eq!(shop.running.client.settled_number("select count(*) from visits"), 2, "no later request was sent");
+    shop.write(&format!("shop,day\n{}", good(23)));
+    assert_eq!(shop.try_load("visits", &["--batch-rows", "2"]).0, Some(0));
+    assert_eq!(shop.running.client.settled_number("select count(*) from visits"), 23);
+}
+
+#[test]
+fn mended_rows_undo_no_later_change_and_are_not_overwritten_by_their_own_load() {
+    let shop = Shop::start();
+    shop.write(&format!("{HEADER}1,1,paid,5,2026-11-22\n2,1,paid,x,2026-11-22\n"));
+    let (_, said) = shop.try_load("orders", &["--skip-bad", "bad.csv"]);
+    let as_of = said.split("--as-of ").nth(1).and_then(|rest| rest.split(' ').next()).expect(&said);
+    shop.write(&format!("{HEADER}2,1,refunded,7,2026-11-22\n"));
+    shop.load(&["--as-of", "now"], &["1 new"]);
+    shop.write(&std::fs::read_to_string(shop.sandbox.path("bad.csv")).expect("it is there").replace(",x,", ",7,"));
+    let (code, said) = shop.try_load("orders", &["--skip-bad", "./rows.csv"]);
+    assert!(code == Some(1) && said.contains("would overwrite"), "{said}");
+    shop.load(&["--as-of", as_of], &["1 lost against newer ones"]);
+    assert_eq!(shop.sales(1), json!(["1", "5.00"]));
+}

@@ -3,6 +3,7 @@
 //! Invariant: a name from a file or a database stays text: in TOML's strings and comments, and in a shell's words.
 
 use super::database::CaptureAccess;
+use super::names::words;
 use super::proposal::{ProposedColumn, TableProposal};
 use crate::capture::rows::table_names::TableName;
 use crate::config::Secret;
@@ -93,6 +94,14 @@ fn table(proposal: &TableProposal) -> String {
         string(&time.value),
         &format!("The hour and day in which a row counts: {}.", time.reason),
     ));
+    let says_utc = |column: &ProposedColumn| words(&column.from).iter().any(|word| word == "utc" || word == "gmt");
+    if proposal.columns.iter().any(|column| column.name == time.value && says_utc(column)) {
+        text.push_str(&setting(
+            "datetime_zone",
+            string("UTC"),
+            "The zone of times without one, as that column's name says.",
+        ));
+    }
     text.push_str("\n[table.columns]\n");
     for ProposedColumn { name, from, kind } in &proposal.columns {
         text.push_str(&match name == from {

@@ -27,7 +27,9 @@ pub fn of_outcomes(table: &Table, outcomes: &RowOutcomes) -> Vec<String> {
              them with a higher one",
             table.columns[version].name
         ),
-        None => "To make them count, load them with --as-of now, or send them over HTTP without as_of".to_owned(),
+        None => {
+            "To make them count, load them with --as-of now, or send them in a new request without as_of".to_owned()
+        }
     };
     let all = [
         (repeated, of_repeated),

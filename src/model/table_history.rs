@@ -63,7 +63,10 @@ pub fn changes(before: &TableConfig, now: &TableConfig) -> Vec<DescribedChange> 
     }
     if let Some(day) = now.captured_from.as_ref().filter(|_| now.captured_from != before.captured_from) {
         say(
-            format!("is captured from {day} on: it loses captured rows of earlier days, and takes exports of them"),
+            format!(
+                "is captured from {day} on: the database's rows replace all rows of these days. Earlier days take exports, and lose \
+             their captured rows unless the table has loaded ones, too"
+            ),
             true,
         );
     }

@@ -27,10 +27,10 @@ use crate::member::task_run::TaskRun;
 use crate::model::catalog::Catalog;
 use crate::model::codec;
 use crate::model::definition_set::DefinitionSet;
-use crate::model::id::{Epoch, PartitionId};
+use crate::model::id::Epoch;
 use crate::model::task::{SourceOrder, Task};
 use crate::net::control::{MasterReply, MasterRequest};
-use crate::rpc::counted_service::{CountedTables, ReadCounted};
+use crate::rpc::counted_service::CountedTables;
 use crate::rpc::message::DirectGates;
 use crate::rpc::sources_service::{LocalSources, SourceCall, SourceCallError, SourceReply, SourceTableStates};
 use crate::runtime::clock::Clock;
@@ -226,12 +226,7 @@ impl Captures {
             metrics: shared.metrics.clone(),
             known_zones: BTreeMap::new(),
             known: KnownTables::default(),
-            counted: shared.owners.get().cloned().map(|owners| CountedSide {
-                owners,
-                cold: shared.cold.clone(),
-                catalog: configured.catalog,
-                folder: shared.folder.clone(),
-            }),
+            counted: self.counted(configured.catalog),
         }))
     }
 
@@ -244,6 +239,16 @@ impl Captures {
     async fn call(self, source: Arc<str>, call: SourceCall) -> SourceReply {
         if let SourceCall::Check(definitions) = &call {
             return self.check(&source, definitions).await.map(|()| SourceTableStates::default());
+        }
+        let known = lock(&self.shared.sources).get(&source).cloned();
+        if let (SourceCall::Reread(table), Some(known)) = (&call, known) {
+            let meant: Vec<_> = known
+                .tables
+                .iter()
+                .filter(|it| table.as_ref().is_none_or(|name| it.table.is_named(name)))
+                .cloned()
+                .collect();
+            self.check_readable(&known, &meant).await?;
         }
         match lock(&self.shared.running).get(&source).map(|capture| &capture.phase) {
             Some(CapturePhase::Running(handle)) => handle.call(&call),
@@ -269,11 +274,7 @@ impl Captures {
         if tables.is_empty() {
             return Ok(());
         }
-        for captured in tables.iter().filter(|_| known.source.snapshot) {
-            if self.has_only_pushed_rows(&captured.table.name).await {
-                check_pushed_rows(&captured.table).map_err(|error| SourceCallError::Refused(error.to_string()))?;
-            }
-        }
+        self.check_readable(&known, &tables).await?;
         match capture_service::check_source(&known.source, known.password.as_deref(), &tables, &self.shared.settings)
             .await
         {
@@ -283,17 +284,24 @@ impl Captures {
         }
     }
 
-    /// `false` also if it is not known: the capture asks again.
-    async fn has_only_pushed_rows(&self, table: &Arc<str>) -> bool {
-        let Some(owners) = self.shared.owners.get() else { return false };
-        let mut has_rows = false;
-        for partition in (0..self.shared.partitions).map(PartitionId) {
-            match owners.read(ReadCounted { partition, table: table.clone(), with_rows: false }).await {
-                Ok(found) if found.sources.is_empty() => has_rows |= !found.is_empty,
-                _ => return false,
+    /// Refuses what would stop the source. If owners do not answer, the capture asks them again.
+    async fn check_readable(&self, source: &ConfiguredSource, tables: &[CapturedTable]) -> Result<(), SourceCallError> {
+        let Some(counted) = self.counted(source.catalog.clone()).filter(|_| source.source.snapshot) else {
+            return Ok(());
+        };
+        for captured in tables {
+            if let Err(WorkError::Blocked(error)) =
+                check_pushed_rows(&counted, &captured.table, self.shared.partitions).await
+            {
+                return Err(SourceCallError::Refused(error.to_string()));
             }
         }
-        has_rows
+        Ok(())
+    }
+
+    fn counted(&self, catalog: Arc<Catalog>) -> Option<CountedSide> {
+        let Shared { owners, cold, folder, .. } = &*self.shared;
+        Some(CountedSide { owners: owners.get()?.clone(), cold: cold.clone(), catalog, folder: folder.clone() })
     }
 
     /// `false`: this run does not capture its source any more, or too many commands wait.

@@ -19,6 +19,8 @@ pub struct CountedTable {
     pub sources: AppliedDelta,
     /// It has no rows, and never had any.
     pub is_empty: bool,
+    /// Some of its rows were loaded or pushed. Of rows that an earlier release has added up, that is not known.
+    pub has_pushed: bool,
     /// The archive has all counted rows from this day on. `Day::MAX`: the cluster keeps no rows.
     pub complete_from: Day,
     /// Rows with values that cannot be read. Only their number is kept.

@@ -45,7 +45,7 @@ pub struct Verification {
     pub surplus: u64,
     /// The first 1,000 of them, by their keys.
     pub differences: Vec<String>,
-    /// Further rows that only holdfast has. They stay, since an earlier release may have taken them over HTTP.
+    /// Further rows that only holdfast has. They stay, since they may have been loaded or pushed.
     pub left: u64,
     /// Too much differed to go on, or changes were missing: the whole table is read again.
     pub is_read_again: bool,

@@ -154,6 +154,21 @@ fn a_table_with_loaded_rows_is_captured_only_from_a_day_that_is_given() {
 }
 
 #[test]
+fn rows_that_were_loaded_while_a_table_was_not_captured_stay_when_it_comes_back() {
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, "", |config| config + ITEMS) else { return };
+    shop.database.sql(CREATE_ITEMS);
+    assert_done(shop.apply(&shop.config.replace(r#"["shop.orders"]"#, r#"["shop.items"]"#)));
+    std::fs::write(shop.sandbox.path("old.csv"), "id,shop,amount,at\n2000,1,5,2020-01-01 10:00:00\n")
+        .expect("writing the export");
+    assert_done(shop.run(&["ingest", "orders", "old.csv"]));
+    let (code, said) = shop.apply(&shop.config);
+    assert!(code != 0 && said.contains("loaded or pushed"), "{said}");
+    shop.database.sql("delete from shop.orders where id = 1");
+    assert_done(shop.apply(&with_keys(&shop.config, "captured_from = '2021-01-01'")));
+    eventually("it is read", LONG, || shop.answer() == Some((9_995, true)));
+}
+
+#[test]
 fn a_reading_that_was_ordered_outlasts_a_kill_and_a_new_source_waits_for_a_restart() {
     let Some(mut shop) = CapturedShop::start(Kind::MariaDb, "verify_every = '0s'", |config| config) else { return };
     let (code, said) = shop.apply(&shop.config.replace(r#"name = "db""#, r#"name = "other""#));

@@ -61,6 +61,19 @@ impl CountedSide {
         }
     }
 
+    /// Has the table rows that did not come from a database? `most`: the wait for each owner.
+    pub async fn has_pushed_rows(&self, table: &Table, partitions: u16, most: Duration) -> Result<bool, WorkError> {
+        let (mut has_rows, mut was_captured) = (false, false);
+        for partition in (0..partitions).map(PartitionId) {
+            let found = self.once((table, partition), most, |_| true).await?;
+            if found.has_pushed {
+                return Ok(true);
+            }
+            (has_rows, was_captured) = (has_rows || !found.is_empty, was_captured || !found.sources.is_empty());
+        }
+        Ok(has_rows && !was_captured)
+    }
+
     /// Adds the partition with the rows that it has now, from a day on. Gives what they consist of. Partitions come in their order.
     pub async fn add_rows(
         &self,

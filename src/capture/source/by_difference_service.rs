@@ -63,7 +63,6 @@ pub async fn choose(
     let today = counted.catalog.calendar().day_of(parts.clock.now_ms() * 1_000);
     let needed = counted.catalog.first_row_day(&table.name, today).max(table.history.captured_from());
     let (stream, mut is_empty, mut complete_from, mut has_rejected) = (parts.stream(captured), true, Day::MIN, false);
-    let mut was_captured = false;
     for partition in partitions(parts) {
         let found = match counted.once((table, partition), OWNER_WAIT, |_| true).await {
             Ok(found) => found,
@@ -75,13 +74,12 @@ pub async fn choose(
         };
         (is_empty, has_rejected) = (is_empty && found.is_empty, has_rejected || found.has_rejected);
         complete_from = complete_from.max(found.complete_from);
-        was_captured |= !found.sources.is_empty();
         // The masters may have lost the checkpoint that knew of them.
         let seen = found.sources.iter().filter_map(|(source, _)| stream_incarnation(source, &stream));
         next = seen.fold(next, |next, seen| next.after(seen, before.incarnation + u64::from(unused)));
     }
-    if !is_empty && !was_captured {
-        check_pushed_rows(table)?;
+    if !is_empty && way != ReadingWay::Parked {
+        check_pushed_rows(counted, table, parts.partitions).await?;
     }
     let is_whole = complete_from <= needed.unwrap_or(Day::MIN);
     match way {
@@ -93,16 +91,18 @@ pub async fn choose(
     }
 }
 
-/// For a table that has rows, and was never captured: only an operator knows which of them the database takes over.
-pub fn check_pushed_rows(table: &Table) -> Result<(), BlockingError> {
-    if table.history.captured_from().is_some() {
+/// The way out for a table that has both pushed and captured rows.
+pub const SEPARATE_PUSHED_ROWS: &str = "give the [[table]] a day such as captured_from = \"2025-03-01\": rows of earlier days stay, and the \
+    database's replace the others";
+
+/// Refuses to read a table with pushed rows: only an operator knows which of them the database takes over.
+pub async fn check_pushed_rows(counted: &CountedSide, table: &Table, partitions: u16) -> Result<(), WorkError> {
+    if table.history.captured_from().is_some() || !counted.has_pushed_rows(table, partitions, Duration::ZERO).await? {
         return Ok(());
     }
     let reason =
-        format!("'{}' has rows that were loaded or pushed, and the database may have them, too", table.present_name);
-    let remedy = "give the [[table]] a day such as captured_from = \"2025-03-01\": rows of earlier days stay, and the database's \
-        replace the others";
-    Err(BlockingError::new(BlockingErrorKind::Server, reason, remedy))
+        format!("'{}' has rows that were loaded or pushed, and reading it would remove them", table.present_name);
+    Err(BlockingError::new(BlockingErrorKind::Server, reason, SEPARATE_PUSHED_ROWS).into())
 }
 
 fn lacks_rows(table: &Table, complete_from: Day) -> BlockingError {
@@ -162,6 +162,9 @@ pub async fn counted_rows(
     let is_sealed = |found: &CountedTable| has_opening(found) && !found.sources.iter().any(|it| is_open(&it));
     // Without a record of it, the table was never captured, or its masters are new. Either way, earlier days are from exports.
     let from = parts.known.get(&table.name).reading.map_or(table.history.captured_from(), |it| it.captured_from);
+    // Captured rows of earlier days cannot be told from pushed ones, so all stay.
+    let is_mixed = from.is_none() && counted.has_pushed_rows(table, parts.partitions, COUNTING_WAIT).await?;
+    let from = if is_mixed { table.history.captured_from() } else { from };
     let comparison = counted.comparison(table)?;
     for partition in partitions(parts) {
         counted.once((table, partition), COUNTING_WAIT, is_sealed).await?;

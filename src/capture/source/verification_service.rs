@@ -12,7 +12,7 @@ use arrow::error::ArrowError;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::by_difference_service::{COUNTING_WAIT, empty_batch, progress};
+use super::by_difference_service::{COUNTING_WAIT, SEPARATE_PUSHED_ROWS, empty_batch, progress};
 use super::fitness_service;
 use super::known_tables::KnownTable;
 use super::publishing_service::BatchPublisher;
@@ -40,6 +40,7 @@ use crate::model::block::Day;
 use crate::model::id::{PartitionId, SourceId};
 use crate::model::position::{Position, Span};
 use crate::model::rows::body_schema;
+use crate::model::schema::Table;
 use crate::rpc::counted_table::CountedTable;
 use crate::rpc::source_table::Verification;
 use crate::runtime::clock::instant;
@@ -104,16 +105,7 @@ impl TableWatcher {
         let (known, name, source) = (&self.parts.known, &*captured.table.name, &self.parts.source.name);
         known.change(name, |table| (table.wants_verification, table.is_verifying) = (false, true));
         let mut found = Verification { began_ms: self.parts.clock.now_ms(), ..Verification::default() };
-        let mut outcome = self.compare(captured, &mut found).await;
-        if found.left > 0 && outcome == Ok(None) {
-            let what = format!(
-                "has {} rows that its database lacks. An earlier release counted them, so they may have been loaded or pushed, \
-                 and they stay. `holdfast source {source} reread {}` removes them; archived_after_days keeps old ones for good",
-                found.left, captured.table.present_name
-            );
-            known.change(name, |table| table.difference = Some((self.parts.clock.now_ms(), what.clone())));
-            outcome = Err(WorkError::Failed(format!("the table {what}")));
-        }
+        let outcome = self.compare(captured, &mut found).await;
         found.ended_ms = self.parts.clock.now_ms();
         found.error = outcome.as_ref().err().map(WorkError::to_text);
         found.is_read_again = matches!(outcome, Ok(Some(_)));
@@ -267,14 +259,14 @@ impl TableWatcher {
         let (parts, table, id) = (&self.parts, &captured.table, self.correction_id(captured));
         let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
         let archived = comparison.archiving_rule(deleted_until_us(parts)).await?;
-        // Earlier releases let a table keep the rows that were pushed before it was captured.
-        let may_remove = parts.known.get(&table.name).reading.is_some_and(|reading| reading.agreed_ms.is_some());
+        let way_to_remove = self.way_to_remove(counted, table).await?;
         let mut published = Vec::new();
         for (partition, last) in partitions(parts).zip(corrected) {
             let (mut difference, mut all) = (comparison.difference(partition, &archived).await?, Vec::new());
             while let Some(rows) = difference.next_part().await? {
                 let (others, removals) = difference::split_removals(table, &rows).map_err(arrow_failure)?;
-                let (rows, left) = if may_remove { (rows, 0) } else { (others, difference::counts(&removals).1) };
+                let (rows, left) =
+                    if way_to_remove.is_none() { (rows, 0) } else { (others, difference::counts(&removals).1) };
                 found.left += left;
                 let (missing, surplus) = difference::counts(&rows);
                 (found.missing, found.surplus) = (found.missing + missing, found.surplus + surplus);
@@ -307,7 +299,27 @@ impl TableWatcher {
             let has_it = |found: &CountedTable| progress(found, &id).is_some_and(|it| it.high() >= position);
             counted.once((table, partition), COUNTING_WAIT, has_it).await?;
         }
-        Ok(None)
+        let Some(way) = way_to_remove.filter(|_| found.left > 0) else { return Ok(None) };
+        let what = format!(
+            "has {} rows that its database lacks. They stay, since they may have been loaded or pushed; {way}",
+            found.left
+        );
+        parts.known.change(&table.name, |table| table.difference = Some((parts.clock.now_ms(), what.clone())));
+        Err(WorkError::Failed(format!("the table {what}")))
+    }
+
+    /// What an operator has to do before keys that the database lacks are removed. Earlier releases let captured tables keep pushed rows.
+    async fn way_to_remove(&self, counted: &CountedSide, table: &Table) -> Result<Option<String>, WorkError> {
+        let parts = &self.parts;
+        if table.history.captured_from().is_none()
+            && counted.has_pushed_rows(table, parts.partitions, COUNTING_WAIT).await?
+        {
+            return Ok(Some(SEPARATE_PUSHED_ROWS.to_owned()));
+        }
+        let has_agreed = parts.known.get(&table.name).reading.is_some_and(|reading| reading.agreed_ms.is_some());
+        let (source, name) = (&parts.source.name, &table.present_name);
+        // Where rows are added up, they kept no record of that.
+        Ok((!has_agreed).then(|| format!("`holdfast source {source} reread {name}` removes them")))
     }
 }
 

@@ -256,6 +256,10 @@ impl KeyIndex {
     }
 
     /// Did the last attempt to write recent rows fail?
+    pub fn has_table(&self, table: &str) -> bool {
+        self.tables.contains_key(table)
+    }
+
     pub fn is_failing(&self) -> bool {
         self.tables.values().any(|table| table.tree.is_failing())
     }

@@ -243,6 +243,7 @@ impl AggregateState {
         self.is_rewritten |= !files.is_empty();
         self.replaced.add(files);
         self.ledger.begin_anew(table);
+        self.receipts.pushed_tables.remove(table);
         let stream = source.captured().map(|(stream, _)| stream);
         let is_old = |known: &&SourceId| known.captured().map(|(stream, _)| stream) == stream;
         let old: Vec<SourceId> = self.applied.iter().map(|(source, _)| source).filter(is_old).cloned().collect();

@@ -161,7 +161,7 @@ impl Partition {
     /// What a capture compares with its database, as of this moment.
     pub fn counted_table(&mut self, table: &str, with_rows: bool) -> Result<CountedTable, TierError> {
         self.prepare_answer(None)?;
-        let AggregateState { archive, applied, tables, ledger, .. } = &self.state;
+        let AggregateState { archive, applied, tables, ledger, receipts, key_index, .. } = &self.state;
         let is_captured = |(source, of): &(&SourceId, &Arc<str>)| ***of == *table && source.captured().is_some();
         let sources = applied.delta(tables.iter().filter(is_captured).map(|(source, _)| source));
         let has_files = archive.files().iter().any(|file| *file.table == *table);
@@ -169,8 +169,10 @@ impl Partition {
         let (unreadable, has_rejected) = ledger.rejected(table);
         let is_empty = !has_rows && archive.complete_from(table) == Day::MIN;
         let complete_from = if self.has_cold { archive.complete_from(table) } else { Day::MAX };
+        // Snapshots of earlier releases have only the index.
+        let has_pushed = has_rows && (receipts.pushed_tables.contains(table) || key_index.has_table(table));
         let rows = with_rows.then(|| self.row_places(table));
-        Ok(CountedTable { sources, is_empty, complete_from, unreadable, has_rejected, rows })
+        Ok(CountedTable { sources, is_empty, has_pushed, complete_from, unreadable, has_rejected, rows })
     }
 
     // --- what metrics lack ---

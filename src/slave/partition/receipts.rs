@@ -4,8 +4,9 @@
 //! Invariant: digests last as long as `Applied` has their keys, and are in snapshots. Outcomes are of the latest batches that this owner has
 //! counted, and of no others (design I6).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,8 @@ const MOST_OUTCOMES: usize = if cfg!(test) { 4 } else { 2_048 };
 pub struct Receipts {
     /// By the lower half of the request's id.
     digests: BTreeMap<u64, RowsDigest>,
+    /// The tables that have pushed rows. Their rows do not show that.
+    pub pushed_tables: BTreeSet<Arc<str>>,
     /// By a hash of the place of the batch's last row; the oldest first.
     #[serde(skip)]
     outcomes: VecDeque<(u64, Option<RowOutcomes>)>,
@@ -50,6 +53,7 @@ impl Receipts {
     /// This batch was counted. `replaces`: its rows replace others.
     pub fn note(&mut self, batch: &Batch, replaces: bool, outcomes: Option<RowOutcomes>) {
         let source = &batch.header.source;
+        self.pushed_tables.insert(batch.header.table.clone());
         if let Some(id) = request_id(source) {
             let rows = arrival::split(&batch.body).filter(|_| replaces).map(|(rows, _)| rows);
             match Footer::split(rows.as_ref().unwrap_or(&batch.body)).1.digest {

@@ -77,7 +77,7 @@ struct State {
     /// Slaves keep the rows that they count. Those of earlier releases did not.
     #[serde(default)]
     keeps_rows: bool,
-    /// Of the definitions in the configuration file at the last start.
+    /// Of the definitions in the configuration file at the last start. `None`: the masters may not have them yet.
     #[serde(default)]
     file: Option<u64>,
     /// The definitions that were in force last. Operators may have changed them since that start.
@@ -154,7 +154,7 @@ impl DataDir {
         }
         state.epoch += 1;
         (state.format, state.made_with, state.keeps_rows) = (FORMAT, made_with, true);
-        (state.file, state.definitions) = (Some(file_fingerprint), Some(definitions.clone()));
+        (state.file, state.definitions) = ((!is_file_edited).then_some(file_fingerprint), Some(definitions.clone()));
         write(folder, &state).map_err(io)?;
         let ZoneDatabase { version, origin, .. } = ZoneDatabase::in_use();
         info!(version, origin, "days are cut by these rules of time zones");
@@ -169,6 +169,12 @@ impl DataDir {
             state: Mutex::new(state),
             _lock: lock,
         })
+    }
+
+    /// The node has joined its masters. Until then an edited file counts as edited at each start, so that one which fails does not lose it.
+    pub fn has_joined(&self) -> io::Result<()> {
+        let mut state = lock(&self.state);
+        if state.file.replace(self.file).is_none() { write(&self.folder, &state) } else { Ok(()) }
     }
 
     /// Remembers the definitions that are in force from now on.
@@ -420,6 +426,12 @@ mod tests {
         let data = DataDir::open(folder.path(), &edited).expect("another file");
         assert!(data.is_file_edited && data.definitions == edited.definitions());
         assert!(data.changes.iter().any(|text| text.contains("'live' is dropped")), "{:?}", data.changes);
+        drop(data);
+        let data = DataDir::open(folder.path(), &edited).expect("the same file");
+        assert!(data.is_file_edited, "that start has ended before the masters knew of it");
+        data.has_joined().expect("it is ours");
+        drop(data);
+        assert!(!DataDir::open(folder.path(), &edited).expect("the same file").is_file_edited);
     }
 
     #[test]

@@ -41,7 +41,7 @@ use std::time::Duration;
 use actix_web::dev::ServerHandle;
 use actix_web::web::Data;
 use tokio::task::JoinHandle;
-use tracing::info;
+use tracing::{info, warn};
 
 use self::tiers::{Store, Tiers};
 use crate::admin::admin_http::AdminState;
@@ -411,6 +411,10 @@ impl RunningNode {
     pub async fn ready(&self) {
         while !(self.is_settled() && self.observer.is_caught_up().await) {
             tokio::time::sleep(READY_POLL).await;
+        }
+        let data = self.data.clone();
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || data.has_joined()).await {
+            warn!(%error, "cannot note in the data folder that the edited configuration is in force");
         }
         self.readiness.set_running();
     }

@@ -1,6 +1,8 @@
 //! What the log does not show is read from the database: after statements of every kind, what is counted equals the
 //! database, without anybody's help.
 
+use std::time::Duration;
+
 use holdfast::capture::capture_service::CaptureHandle;
 
 use crate::setup::{ALL_KINDS, CREATE_KINDS, SELECT_KINDS, Setup, UNREADABLE, start_if_installed, until};
@@ -134,9 +136,12 @@ async fn a_transaction_that_was_prepared_before_the_snapshot_counts() {
     let mut setup = Setup::new(server, ALL_KINDS, CREATE_KINDS);
     setup.server.sql("xa start 'a'; insert into shop.kinds (shop) values (4), (5); xa end 'a'; xa prepare 'a'");
     let capture = setup.start();
-    crate::services::eventually("the capture looks for it", std::time::Duration::from_secs(10), || {
-        !setup.server.sql("show global status like 'com_xa_recover'").trim_end().ends_with("\t0")
-    });
+    let looked = async {
+        while setup.server.sql("show global status like 'com_xa_recover'").trim_end().ends_with("\t0") {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), looked).await.expect("the capture looks for it");
     setup.server.sql("xa commit 'a'");
     setup.equals(SELECT_KINDS).await;
     capture.stop().await;

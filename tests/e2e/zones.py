@@ -97,7 +97,8 @@ def the_rows_own_windows():
             day = expected[name, local.date().isoformat()]
             day[0] += 1
             day[1] += 2**local.hour
-    send(rows)
+    # Zone by zone, each request would change all closed days of the year.
+    send(sorted(rows, key=lambda row: row[2]))
     since, hours, days = time.time(), {}, {}
     # A bit for each hour.
     bits = " ".join(f"when {hour} then {2**hour}" for hour in range(24))

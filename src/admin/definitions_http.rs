@@ -18,6 +18,7 @@ use crate::model::definition_set::{DefinitionSet, SourceSelection};
 use crate::model::left_out::keep_left_out;
 use crate::model::metric::MetricConfig;
 use crate::model::schema::TableConfig;
+use crate::model::view::View;
 use crate::net::control::{MasterReply, MasterRequest};
 use crate::rpc::sources_service::{ClusterSources, SourceCall, SourceCallError};
 use crate::runtime::problem::{Problem, ProblemDocument};
@@ -57,13 +58,18 @@ pub struct DefinitionsDocument {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<Object>>)]
     pub alert: Option<Vec<AlertConfig>>,
+    /// All views. Left out in a `PUT`: they stay as they are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<Object>>)]
+    pub view: Option<Vec<View>>,
 }
 
 impl DefinitionsDocument {
     pub fn of(version: Option<u64>, definitions: DefinitionSet) -> Self {
-        let DefinitionSet { tables: table, metrics: metric, sources: source, alerts, .. } = definitions;
-        // Earlier releases refuse the key.
-        Self { version, table, metric, source, alert: (!alerts.is_empty()).then_some(alerts) }
+        let DefinitionSet { tables: table, metrics: metric, sources: source, alerts, views, .. } = definitions;
+        // Earlier releases refuse these keys.
+        let view = (!views.is_empty()).then_some(views);
+        Self { version, table, metric, source, alert: (!alerts.is_empty()).then_some(alerts), view }
     }
 }
 
@@ -120,7 +126,7 @@ pub async fn define(
     query: web::Query<DefineQuery>,
     body: web::Bytes,
 ) -> Result<HttpResponse, Problem> {
-    let DefinitionsDocument { version, table, metric, source, alert } =
+    let DefinitionsDocument { version, table, metric, source, alert, view } =
         read_body(&body, r#"{"table": […], "metric": […]}, as GET gives it"#)?;
     let before = state.definitions.in_force();
     if version.is_some_and(|version| version != before.version) {
@@ -138,7 +144,8 @@ pub async fn define(
     let is_left_out = |known: &&SourceSelection| !source.iter().any(|source| source.name == known.name);
     let others = before.definitions.sources.iter().filter(is_left_out).cloned().collect();
     let (sources, alerts) = ([source, others].concat(), alert.unwrap_or_else(|| before.definitions.alerts.clone()));
-    let wanted = DefinitionSet { tables: table, metrics: metric, sources, answering: Vec::new(), alerts };
+    let views = view.unwrap_or_else(|| before.definitions.views.clone());
+    let wanted = DefinitionSet { tables: table, metrics: metric, sources, answering: Vec::new(), alerts, views };
     let kept = keep_left_out(&before.definitions.tables, &mut wanted.tables.clone());
     let wanted = wanted.following(&before.definitions);
     let (changes, new) = state.definitions.check(wanted.clone()).await.map_err(problem)?;

@@ -11,18 +11,18 @@ use super::{Outcome, output};
 use crate::admin::definitions_http::{DefinitionChanges, DefinitionsDocument};
 use crate::model::definition_set::DefinitionSet;
 
-/// Show or change what a running cluster counts: its tables, metrics and alerts.
+/// Show or change what a running cluster counts: its tables, metrics, views and alerts.
 #[derive(Debug, Subcommand)]
 pub enum DefinitionsArgs {
     /// Print the definitions in force, as TOML.
     Show(ServerAddress),
     /// Say what `apply` would change.
     Diff(DefinitionFile),
-    /// Put the tables, metrics and alerts of a file in force, while all goes on.
+    /// Put the tables, metrics, views and alerts of a file in force, while all goes on.
     Apply {
         #[command(flatten)]
         wanted: DefinitionFile,
-        /// Also drop metrics and alerts that the file does not have, and what it marks as dropped.
+        /// Also drop metrics, views and alerts that the file does not have, and what it marks as dropped.
         #[arg(long)]
         yes: bool,
     },
@@ -41,10 +41,15 @@ impl DefinitionsArgs {
         match self {
             Self::Show(server) => {
                 let found = in_force(&server.connect()?).await?;
-                let alerts = found.alert.unwrap_or_default();
+                let (alerts, views) = (found.alert.unwrap_or_default(), found.view.unwrap_or_default());
                 // Only the tables of each source are known here, and a `[[source]]` needs more.
-                let definitions =
-                    DefinitionSet { tables: found.table, metrics: found.metric, alerts, ..DefinitionSet::default() };
+                let definitions = DefinitionSet {
+                    tables: found.table,
+                    metrics: found.metric,
+                    alerts,
+                    views,
+                    ..DefinitionSet::default()
+                };
                 let text = toml::to_string(&definitions).map_err(|error| CommandFailure::failed(error.to_string()))?;
                 output::print(text)
             }
@@ -76,10 +81,10 @@ impl DefinitionFile {
             );
         }
         let (client, mut wanted) = (self.server.connect()?, DefinitionsDocument::of(None, definitions));
-        // A file without alerts drops those that there are.
-        if wanted.alert.is_none() && in_force(&client).await?.alert.is_some() {
-            wanted.alert = Some(Vec::new());
-        }
+        // A file without alerts or views drops those that there are.
+        let present = in_force(&client).await?;
+        wanted.alert = wanted.alert.or(present.alert.map(|_| Vec::new()));
+        wanted.view = wanted.view.or(present.view.map(|_| Vec::new()));
         Ok((client, wanted))
     }
 }

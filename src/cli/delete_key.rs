@@ -43,12 +43,38 @@ pub struct DeleteKeyArgs {
 
 #[derive(Debug, Deserialize)]
 struct Definitions {
+    tables: Vec<TableOwner>,
+    metrics: Vec<MetricOrigin>,
     metric_tables: Vec<MetricTableColumns>,
+}
+
+#[derive(Debug, Deserialize)]
+struct TableOwner {
+    name: String,
+    /// Empty: its rows have no owner.
+    partition_by: String,
+}
+
+#[derive(Debug, Deserialize)]
+struct MetricOrigin {
+    name: String,
+    table: String,
+}
+
+impl Definitions {
+    /// Leaves out the results of tables without an owner, and gives the names of these tables.
+    fn keep_owned(&mut self) -> Vec<String> {
+        let left: Vec<_> = self.tables.extract_if(.., |it| it.partition_by.is_empty()).map(|it| it.name).collect();
+        self.metrics.retain(|metric| !left.contains(&metric.table));
+        self.metric_tables.retain(|table| self.metrics.iter().any(|metric| metric.name == table.metric));
+        left
+    }
 }
 
 #[derive(Debug, Deserialize)]
 struct MetricTableColumns {
     name: String,
+    metric: String,
     /// `window_start`, then the partition key.
     columns: Vec<ColumnType>,
 }
@@ -74,7 +100,11 @@ impl DeleteKeyArgs {
             return self.show_status(&client).await;
         }
         let response = client.send(client.get("/api/v1/metrics-catalog")).await?;
-        let definitions: Definitions = response.json().await.map_err(|error| client.unreachable(&error))?;
+        let mut definitions: Definitions = response.json().await.map_err(|error| client.unreachable(&error))?;
+        let left = definitions.keep_owned().join(", ");
+        if !left.is_empty() {
+            eprintln!("note: tables without `partition_by` keep all their rows; delete them at their source: {left}");
+        }
         let questions =
             definitions.metric_tables.iter().filter_map(|table| Some((&*table.name, question(&self.key, table)?)));
         let questions: Vec<(&str, String)> = questions.collect();
@@ -191,7 +221,7 @@ mod tests {
         let asked = |key: &str, kind: &str| {
             let column = |name: &str, kind: &str| ColumnType { name: name.into(), kind: kind.into() };
             let columns = vec![column("window_start", "timestamp"), column("site", kind)];
-            question(key, &MetricTableColumns { name: "visits_day".into(), columns })
+            question(key, &MetricTableColumns { name: "visits_day".into(), metric: "visits".into(), columns })
         };
         let form = |value: &str| Some(format!("select count(*) as n from visits_day where site = {value}"));
         assert_eq!(asked("42", "int"), form("42"));

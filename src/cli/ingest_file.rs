@@ -79,7 +79,8 @@ impl RowFile {
         }
         let Ok(columns) = assign_names(&self.table.columns, names) else { return Ok(()) };
         let options = &self.check.options;
-        let is_needed = |index: usize| index == table.time && !options.is_partial || !table.columns[index].nullable;
+        let needs_time = table.has_time() && !options.is_partial;
+        let is_needed = |index: usize| index == table.time && needs_time || !table.columns[index].nullable;
         let matters = |index: usize| is_needed(index) && options.constant(index).is_none();
         let missing = columns.iter().enumerate().find(|(index, at)| is_csv && at.is_none() && matters(*index));
         missing.map_or(Ok(()), |(index, _)| {
@@ -171,6 +172,7 @@ impl RowFile {
         if let Ok(columns) = assign_names(&self.table.columns, names) {
             let from = |at: &Option<usize>| at.map_or("-".to_owned(), |at| names[at].trim().to_owned());
             let rows: Vec<Vec<String>> = (self.table.columns.iter().zip(&columns))
+                .filter(|(column, _)| !column.dropped)
                 .map(|(column, at)| vec![column.name.clone(), column.kind.to_string(), from(at)])
                 .collect();
             if !names.is_empty() {
@@ -183,7 +185,8 @@ impl RowFile {
         self.remarks().into_iter().for_each(&mut say);
         let (first, lacking) = self.first_rows()?;
         of_missing_columns(&lacking, self.table.upsert_fingerprint.is_some()).into_iter().for_each(&mut say);
-        let headings: Vec<_> = self.table.columns.iter().map(|column| (column.name.clone(), Align::Left)).collect();
+        let shown = self.table.columns.iter().filter(|column| !column.dropped);
+        let headings: Vec<_> = shown.map(|column| (column.name.clone(), Align::Left)).collect();
         say(format!("\n{}\nnothing was sent", render(&headings, &first)));
         Ok(text)
     }
@@ -213,7 +216,8 @@ impl RowFile {
         let Some(part) = parsed.parts.first() else { return Ok(Default::default()) };
         let shown = |row: usize| {
             let cell = |column: &ArrayRef| array_value_to_string(column, row).unwrap_or_default();
-            part.rows.columns().iter().take(self.table.columns.len()).map(cell).collect()
+            let columns = part.rows.columns().iter().zip(&self.table.columns);
+            columns.filter(|(_, column)| !column.dropped).map(|(values, _)| cell(values)).collect()
         };
         let is_shown = |row: &usize| weights(&part.rows).is_none_or(|weights| weights[*row] != EMPTIED_COLUMNS);
         Ok(((0..part.rows.num_rows()).filter(is_shown).map(shown).collect(), parsed.lacking))

@@ -163,9 +163,9 @@ pub(super) fn check_access(http: &HttpSettings) -> Result<(), Mistake> {
     Ok(())
 }
 
-/// A bound token sees the rows with its key in every table, so all tables must be partitioned by the same column.
+/// A bound token sees the rows with its key in every table that has an owner, so those must be partitioned by the same column.
 pub(super) fn check_bound_tokens(http: &HttpSettings, catalog: &Catalog) -> Result<(), Mistake> {
-    let columns = || catalog.tables().iter().map(|table| &table.columns[table.partition_by]);
+    let columns = || catalog.owner_columns();
     for (index, token) in http.tokens.iter().enumerate() {
         let Some(key) = &token.key else { continue };
         let wrong = columns().find_map(|column| {

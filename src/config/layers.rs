@@ -97,9 +97,10 @@ impl Layers {
         let mut merged = parse("cluster.toml (built in)", DEFAULTS)?;
         if let Some(source) = &self.source {
             let layer = parse(&source.name(), &source.text)?;
-            // Shipped metrics use the shipped tables, which the user's tables replace.
+            // Shipped metrics and views use the shipped tables, which the user's tables replace.
             if layer.contains_key("table") {
                 merged.insert("metric".into(), Value::Array(Vec::new()));
+                merged.remove("view");
             }
             overlay(&mut merged, layer);
         }

@@ -10,6 +10,7 @@ mod error;
 mod http;
 mod layers;
 mod tiers;
+mod views;
 pub mod zone_files;
 
 use std::net::SocketAddr;
@@ -31,6 +32,7 @@ use crate::model::definition_set::{DefinitionSet, SourceSelection};
 use crate::model::metric::{MetricConfig, MetricError};
 use crate::model::schema::TableConfig;
 use crate::model::units::Millis;
+use crate::model::view::View;
 use crate::model::window::Calendar;
 use crate::net::wire::handshake::{MAX_NAME_BYTES, is_valid_name};
 use crate::runtime::backoff::Backoff;
@@ -69,6 +71,8 @@ pub struct Config {
     pub metrics: Vec<MetricConfig>,
     #[serde(rename = "alert", default, skip_serializing_if = "Vec::is_empty")]
     pub alert_rules: Vec<AlertConfig>,
+    #[serde(rename = "view", default, skip_serializing_if = "Vec::is_empty")]
+    pub views: Vec<View>,
     /// As in `DefinitionSet`. No file has them.
     #[serde(skip)]
     pub answering: Vec<MetricConfig>,
@@ -88,6 +92,7 @@ impl Config {
             sources,
             answering: self.answering.clone(),
             alerts: self.alert_rules.clone(),
+            views: self.views.clone(),
         }
     }
 
@@ -173,8 +178,8 @@ impl Loaded {
 
     /// The same configuration with other tables and metrics. An error names the definition and what is wrong.
     pub fn with_definitions(&self, definitions: DefinitionSet) -> Result<Self, String> {
-        let DefinitionSet { tables, metrics, sources, answering, alerts: alert_rules } = definitions;
-        let mut config = Config { tables, metrics, answering, alert_rules, ..self.config.clone() };
+        let DefinitionSet { tables, metrics, sources, answering, alerts: alert_rules, views } = definitions;
+        let mut config = Config { tables, metrics, answering, alert_rules, views, ..self.config.clone() };
         for captured in sources {
             if let Some(source) = config.sources.iter_mut().find(|source| source.name == captured.name) {
                 (source.tables, source.into) = (captured.tables, captured.into);
@@ -262,6 +267,7 @@ fn check(config: &Config) -> Result<Catalog, Mistake> {
             Mistake::new(place, reason)
         })?;
     }
+    views::add(&config.views, &mut catalog)?;
     http::check_bound_tokens(&config.http, &catalog)?;
     alerts::check(config, &catalog)?;
     Ok(catalog)

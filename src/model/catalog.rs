@@ -1,4 +1,4 @@
-//! All tables and metrics of a cluster, checked together.
+//! All tables, metrics and views of a cluster, checked together.
 //!
 //! Invariant: every metric's table exists; no two tables and no two metrics have the same name, ignoring case.
 
@@ -10,7 +10,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::block::{Day, MetricTableId};
 use super::metric::{Metric, MetricConfig, MetricError, MetricTable};
-use super::schema::{SchemaError, Table, TableConfig};
+use super::schema::{Column, SchemaError, Table, TableConfig, is_plain_name};
+use super::view::View;
 use super::window::Calendar;
 
 /// Which definition is wrong, which of its keys, and why.
@@ -39,6 +40,7 @@ pub struct Catalog {
     staged_tables: Vec<Arc<MetricTable>>,
     /// The rows of each table.
     row_tables: Vec<Arc<MetricTable>>,
+    views: Vec<Arc<View>>,
     /// By captured table, the name of the stream that its changes come in.
     streams: BTreeMap<Arc<str>, Arc<str>>,
     fingerprint: u64,
@@ -61,11 +63,16 @@ impl Catalog {
             metric_tables: Vec::new(),
             staged_tables: Vec::new(),
             row_tables: Vec::new(),
+            views: Vec::new(),
             streams: BTreeMap::new(),
             fingerprint: 0,
         };
         for config in tables {
             catalog.add_table(config).map_err(CatalogError::Table)?;
+        }
+        for table in &catalog.tables {
+            let wrong = |reason| SchemaError { table: table.present_name.to_string(), field: "parent", reason };
+            catalog.check_parent(table).map_err(|reason| CatalogError::Table(wrong(reason)))?;
         }
         for config in metrics {
             let fail = |(field, error)| CatalogError::Metric { metric: config.name.clone(), field, error };
@@ -126,6 +133,55 @@ impl Catalog {
         self.row_tables.push(Arc::new(MetricTable::of_rows(&table)));
         self.tables.push(table);
         Ok(())
+    }
+
+    fn check_parent(&self, child: &Table) -> Result<(), String> {
+        let Some(link) = &child.parent else { return Ok(()) };
+        let parent = self.parent_of(child).ok_or_else(|| format!("there is no table '{}'", link.table))?;
+        let ancestors = std::iter::successors(Some(parent), |table| self.parent_of(table));
+        if ancestors.take(self.tables.len()).any(|ancestor| ancestor.name == child.name) {
+            return Err("a table cannot be its own parent, nor its parent's".into());
+        }
+        let Column { name, kind, .. } = &child.columns[link.column];
+        match parent.key.iter().any(|column| parent.columns[*column].kind == *kind) {
+            true => Ok(()),
+            false => Err(format!("'{name}' is {kind}, and the key of '{}' has no such column", link.table)),
+        }
+    }
+
+    pub fn parent_of(&self, child: &Table) -> Option<&Arc<Table>> {
+        self.table(&child.parent.as_ref()?.table)
+    }
+
+    /// An error says what is wrong with its name.
+    pub fn add_view(&mut self, view: View) -> Result<(), &'static str> {
+        if !is_plain_name(&view.name) {
+            return Err("a name is letters, digits and underscores, not starting with a digit");
+        }
+        let is_metric = self.counted_tables().any(|table| table.name.eq_ignore_ascii_case(&view.name));
+        if is_metric || self.table(&view.name).is_some() || self.view(&view.name).is_some() {
+            return Err("a table, a metric table or another view has this name");
+        }
+        self.views.push(Arc::new(view));
+        Ok(())
+    }
+
+    pub fn views(&self) -> &[Arc<View>] {
+        &self.views
+    }
+
+    pub fn view(&self, name: &str) -> Option<&Arc<View>> {
+        find(&self.views, name, |view| &view.name)
+    }
+
+    /// Of each table with an owner, the column that tokens' keys mean.
+    pub fn owner_columns(&self) -> impl Iterator<Item = &Column> {
+        self.tables.iter().filter(|table| table.has_owner()).map(|table| &table.columns[table.partition_by])
+    }
+
+    /// Are these results of a table without an owner? A deleted key means none of them.
+    pub fn has_no_owner(&self, id: MetricTableId) -> bool {
+        self.counted_tables().any(|table| table.id == id && !table.metric.table.has_owner())
     }
 
     fn add_metric(&mut self, config: &MetricConfig) -> Result<(), (&'static str, MetricError)> {
@@ -230,7 +286,7 @@ impl Catalog {
         Some(metrics.filter_map(needed).fold(rows.first_stored_day(today)?, Day::min))
     }
 
-    /// Changes with any change of a definition.
+    /// Changes with any change of a table or a metric. Views are not part of it: nothing stored depends on them.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }

@@ -18,9 +18,10 @@ use super::left_out::keep_left_out;
 use super::metric::MetricConfig;
 use super::table_config::{TableConfig, is_added, is_dropped, stored_column};
 use super::table_history;
+use super::view::{self, View};
 use super::window::Calendar;
 
-/// All `[[table]]`s, `[[metric]]`s and `[[alert]]`s.
+/// All `[[table]]`s, `[[metric]]`s, `[[view]]`s and `[[alert]]`s.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DefinitionSet {
@@ -36,6 +37,8 @@ pub struct DefinitionSet {
     pub answering: Vec<MetricConfig>,
     #[serde(rename = "alert", default, skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<AlertConfig>,
+    #[serde(rename = "view", default, skip_serializing_if = "Vec::is_empty")]
+    pub views: Vec<View>,
 }
 
 /// The tables of a database that are captured.
@@ -186,6 +189,11 @@ impl DefinitionSet {
                 let when = if is_captured(table.first_name()) { ", and is read again" } else { " from now on" };
                 say(format!("table '{}' reads rows in another way{when}", table.name));
             }
+            if before.parent != table.parent {
+                let parent =
+                    table.parent.as_ref().map_or("no parent".into(), |it| format!("the parent '{}'", it.table));
+                say(format!("table '{}' has {parent}", table.name));
+            }
             renamed.into_iter().for_each(&mut say);
         }
         for source in &now.sources {
@@ -212,6 +220,7 @@ impl DefinitionSet {
         changes.extend(now.tables.iter().filter_map(retention));
         changes.extend(self.history_changes(now));
         changes.extend(alert_changes(&self.alerts, &now.alerts));
+        changes.extend(view::changes(&self.views, &now.views));
         Ok(changes)
     }
 
@@ -225,10 +234,13 @@ impl DefinitionSet {
     }
 }
 
-/// Of two `DefinitionSet`s as JSON. Slaves need not hear of such a change.
-pub fn differ_only_in_alerts(one: &str, other: &str) -> bool {
-    let without =
-        |text| serde_json::from_str(text).ok().map(|set| DefinitionSet { alerts: Vec::new(), ..set }.to_json());
+/// Of two `DefinitionSet`s as JSON. Slaves need not hear of a change of alerts or views.
+pub fn differ_only_in_queries(one: &str, other: &str) -> bool {
+    let without = |text| {
+        serde_json::from_str(text)
+            .ok()
+            .map(|set| DefinitionSet { alerts: Vec::new(), views: Vec::new(), ..set }.to_json())
+    };
     without(one).is_some_and(|one| Some(one) == without(other))
 }
 
@@ -486,7 +498,7 @@ mod tests {
     #[test]
     fn stored_rows_keep_their_meaning() {
         let (before, mut now) = (set(""), set(""));
-        now.tables[0].time = "id".into();
+        now.tables[0].time = Some("id".into());
         assert!(matches!(before.changes(&now, |_| false), Err(ChangeRefusal::OtherMeaning { .. })));
         let mut now = set("");
         now.tables[0].datetime_zone = Some("Asia/Shanghai".into());

@@ -109,6 +109,18 @@ impl MetricTable {
         }
     }
 
+    /// The columns that SQL shows, in the order of `select *`.
+    pub fn visible_columns(&self) -> Vec<usize> {
+        let table = &self.metric.table;
+        let mut visible: Vec<usize> = (usize::from(!table.has_time())..self.schema.fields().len()).collect();
+        if self.is_of_rows() && !(table.has_time() && table.has_owner()) {
+            // Unlike a metric table it does not begin with time and owner, so the definition's order is the expected one.
+            let defined = table.columns_of_rows();
+            visible.sort_by_key(|column| defined[*column]);
+        }
+        visible
+    }
+
     /// The first day that answers have; `None`: all are kept. A week or month of which some days are kept is kept whole.
     pub fn first_kept_day(&self, today: Day) -> Option<Day> {
         Some(self.window.first_day(today.saturating_sub(self.metric.keep_days?.into())))
@@ -151,6 +163,12 @@ impl Metric {
     pub fn new(config: &MetricConfig, table: &Arc<Table>) -> Result<Self, FieldError> {
         if !is_plain_name(&config.name) {
             return Err(plain("name", "a name is letters, digits and underscores, not starting with a digit"));
+        }
+        if !table.has_time() {
+            let name = &table.present_name;
+            let reason =
+                format!("table '{name}' has no `time`, so it has no windows; ask for its rows, or define a [[view]]");
+            return Err(plain("table", reason));
         }
         let filter = config.filter.as_deref().map(|text| parse_filter(text, table)).transpose();
         let filter = filter.map_err(|error| ("where", error.into()))?;

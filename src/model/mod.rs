@@ -43,6 +43,7 @@ pub mod table_history;
 pub mod task;
 pub mod token;
 pub mod units;
+pub mod view;
 pub mod window;
 pub mod zone;
 pub mod zone_rules;

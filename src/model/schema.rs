@@ -38,6 +38,15 @@ pub enum ColumnType {
 
 pub(super) const KEEP_A_DAY: &str = "at least one day before today must be kept; without keep_days all are";
 
+/// Stands in for the time column of a table that has none. It is like a dropped one: always null, and never shown.
+pub const NO_TIME: &str = "_no_time";
+const DROPPED: &str = " (dropped)";
+
+/// Is this the name of a field that only keeps a column's place?
+pub fn is_hidden_field(name: &str) -> bool {
+    name.ends_with(DROPPED)
+}
+
 /// The largest precision of a decimal column.
 pub const MAX_COLUMN_PRECISION: u8 = 28;
 
@@ -119,7 +128,7 @@ impl<'de> Deserialize<'de> for ColumnType {
 pub struct SchemaError {
     pub table: String,
     /// The key of the definition that is wrong: `name`, `key`, `version`, `partition_by`, `time`, `datetime_zone`,
-    /// `keep_days` or `columns`.
+    /// `parent`, `keep_days` or `columns`.
     pub field: &'static str,
     pub reason: String,
 }
@@ -142,6 +151,11 @@ pub struct Column {
 }
 
 impl Column {
+    fn no_time() -> Self {
+        let (name, kind) = (NO_TIME.to_owned(), ColumnType::Date);
+        Self { name, was: None, from: Vec::new(), kind, nullable: true, added: false, dropped: true }
+    }
+
     pub fn first_name(&self) -> &str {
         self.was.as_deref().unwrap_or(&self.name)
     }
@@ -152,9 +166,17 @@ impl Column {
     }
 
     fn field(&self) -> Field {
-        let name = if self.dropped { format!("{} (dropped)", self.name) } else { self.name.clone() };
+        let name = if self.dropped { format!("{}{DROPPED}", self.name) } else { self.name.clone() };
         Field::new(name, self.kind.arrow(), self.nullable)
     }
+}
+
+/// The table to whose rows those of another one belong.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ParentLink {
+    pub table: String,
+    /// The child's column that has the parent's key.
+    pub column: usize,
 }
 
 /// A checked table definition. Columns are in the order of the definition; those that were added later stand behind the others.
@@ -167,8 +189,12 @@ pub struct Table {
     /// Indexes into `columns`.
     pub key: Vec<usize>,
     pub version: Option<usize>,
+    /// The owner's column. Without an owner, the one that names the parent, or else one of the key.
     pub partition_by: usize,
+    has_owner: bool,
+    /// Without a time, the column `NO_TIME`.
     pub time: usize,
+    pub parent: Option<ParentLink>,
     /// The zone of times that come without one.
     pub zone: Tz,
     pub keep_days: Option<u16>,
@@ -185,6 +211,15 @@ pub struct Table {
 }
 
 impl Table {
+    /// Does the partition column say whose rows they are? Only then tokens' keys and deleted keys mean its values.
+    pub fn has_owner(&self) -> bool {
+        self.has_owner
+    }
+
+    pub fn has_time(&self) -> bool {
+        !self.columns[self.time].dropped
+    }
+
     /// The fingerprint before any column was added. It stays, so that metrics do.
     pub fn first_fingerprint(&self) -> u64 {
         self.earlier.first().map_or(self.fingerprint, |(first, _)| *first)
@@ -238,6 +273,8 @@ impl Table {
                 ColumnConfig::read(column).map_err(|reason| fail("columns", format!("column '{name}': {reason}")))?;
             columns.push(Column { name: name.clone(), was, from, kind, nullable: true, added, dropped });
         }
+        let first_columns = columns.iter().filter(|column| !column.added).count();
+        columns.extend(config.time.is_none().then(Column::no_time));
         columns.sort_by_key(|column| column.added);
         let has_namesake = |column: &&Column| {
             let mut others = columns.iter().filter(|other| other.name != column.name);
@@ -251,6 +288,12 @@ impl Table {
         }
         if let Some((name, other, shared)) = shared_name(&columns) {
             return Err(fail("columns", format!("column '{name}': '{shared}' in its 'from' also means '{other}'")));
+        }
+        if let Some(setting) = config.setting_without_time() {
+            return Err(fail(
+                setting,
+                "it goes by the rows' time; name that column in `time`, or leave this out".into(),
+            ));
         }
         if config.keep_days == Some(0) {
             return Err(fail("keep_days", KEEP_A_DAY.into()));
@@ -271,8 +314,15 @@ impl Table {
             }
         };
         let key = config.key.iter().map(|name| find("key", name)).collect::<Result<Vec<_>, _>>()?;
-        let partition_by = find("partition_by", &config.partition_by)?;
-        let time = find("time", &config.time)?;
+        let unpartitioned =
+            "without `partition_by` or `parent`, the key needs an int or text column to spread the rows by";
+        let (partitioned_by, name) = config.partitioning().ok_or_else(|| fail("key", unpartitioned.into()))?;
+        let partition_by = find(partitioned_by, name)?;
+        let time = config.time.as_ref().map_or(Ok(first_columns), |name| find("time", name))?;
+        let parent = match &config.parent {
+            Some(parent) => Some(ParentLink { table: parent.table.clone(), column: find("parent", &parent.column)? }),
+            None => None,
+        };
         let version = config.version.as_ref().map(|name| find("version", name)).transpose()?;
         if let Some(column) = version {
             let name = &columns[column].name;
@@ -290,10 +340,10 @@ impl Table {
             }
         }
         if !matches!(columns[partition_by].kind, ColumnType::Int | ColumnType::Text) {
-            return Err(fail("partition_by", format!("'{}' must be int or text", config.partition_by)));
+            return Err(fail(partitioned_by, format!("'{name}' must be int or text")));
         }
         if !matches!(columns[time].kind, ColumnType::Timestamp | ColumnType::Date) {
-            return Err(fail("time", format!("'{}' must be timestamp or date", config.time)));
+            return Err(fail("time", format!("'{}' must be timestamp or date", columns[time].name)));
         }
         let history = TableHistory::new(config, columns[time].kind, zone.calendar());
         let history = history.map_err(|(field, reason)| fail(field, reason))?;
@@ -305,7 +355,8 @@ impl Table {
         let form = |columns: &[Column]| {
             let described: String =
                 columns.iter().map(|c| format!("{} {} {};", c.first_name(), c.kind, c.nullable)).collect();
-            let keyed = format!("{described} {:?} {:?} {:?}", stored.key, stored.partition_by, stored.version);
+            let keyed =
+                format!("{described} {:?} {:?} {:?}", stored.key, columns[partition_by].first_name(), stored.version);
             let upsert_fingerprint = (!key.is_empty()).then(|| xxh3_64(keyed.as_bytes()));
             (xxh3_64(described.as_bytes()), upsert_fingerprint)
         };
@@ -319,7 +370,9 @@ impl Table {
             key,
             version,
             partition_by,
+            has_owner: config.partition_by.is_some(),
             time,
+            parent,
             zone,
             keep_days: config.keep_days,
             history,

@@ -24,6 +24,7 @@ fn similar<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Vec<&'a str>
 
 /// The end of a message about an unknown name: the one that was probably meant, and all that there are.
 pub fn advice<'a>(name: &str, known: impl Iterator<Item = &'a str> + Clone) -> String {
+    let known = known.filter(|name| !super::schema::is_hidden_field(name));
     let meant = similar(name, known.clone()).first().map(|one| format!("; did you mean '{one}'?")).unwrap_or_default();
     let listed: Vec<&str> = known.clone().take(MAX_LISTED).collect();
     if listed.is_empty() {

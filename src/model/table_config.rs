@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::schema::{Column, ColumnType, Table};
+use super::schema::{Column, ColumnType, NO_TIME, Table};
 use super::table_history::day_text;
 
 /// A `[[table]]` of `cluster.toml`, before it is checked.
@@ -23,8 +23,13 @@ pub struct TableConfig {
     /// Of two rows with one key the one with the higher value counts, whenever it comes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    pub partition_by: String,
-    pub time: String,
+    /// The column that says whose rows they are. `None`: they have no owner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition_by: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<ParentConfig>,
     /// IANA name of the zone of times that come without one. `None`: the cluster's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub datetime_zone: Option<String>,
@@ -41,6 +46,15 @@ pub struct TableConfig {
     pub columns: toml::map::Map<String, toml::Value>,
 }
 
+/// Each row belongs to a row of another table, as an item does to its order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ParentConfig {
+    pub table: String,
+    /// The child's column that has the parent's key.
+    pub column: String,
+}
+
 impl From<&Table> for TableConfig {
     fn from(table: &Table) -> Self {
         let name = |index: usize| table.columns[index].name.clone();
@@ -55,14 +69,15 @@ impl From<&Table> for TableConfig {
             dropped: false,
             key: table.key.iter().map(|index| name(*index)).collect(),
             version: table.version.map(name),
-            partition_by: name(table.partition_by),
-            time: name(table.time),
+            partition_by: table.has_owner().then(|| name(table.partition_by)),
+            time: table.has_time().then(|| name(table.time)),
+            parent: table.parent.as_ref().map(|it| ParentConfig { table: it.table.clone(), column: name(it.column) }),
             datetime_zone: Some(table.zone.name().to_owned()),
             // These say nothing about how rows are read, and senders of earlier releases refuse them.
             keep_days: None,
             archived_after_days: None,
             captured_from: table.history.captured_from().map(day_text),
-            columns: table.columns.iter().map(column).collect(),
+            columns: table.columns.iter().filter(|column| column.name != NO_TIME).map(column).collect(),
         }
     }
 }
@@ -77,12 +92,37 @@ impl TableConfig {
         self.columns.get(column).and_then(|column| column.get("was")?.as_str()).unwrap_or(column)
     }
 
+    /// The column that decides a row's partition, with the setting that names it.
+    pub(super) fn partitioning(&self) -> Option<(&'static str, &String)> {
+        let by_parent = || Some(("parent", &self.parent.as_ref()?.column));
+        let by_key = || Some(("key", self.partitioning_key()?));
+        self.partition_by.as_ref().map(|name| ("partition_by", name)).or_else(by_parent).or_else(by_key)
+    }
+
+    fn partitioning_key(&self) -> Option<&String> {
+        let kind = |name: &String| Some(ColumnConfig::read(self.columns.get(name)?).ok()?.kind);
+        self.key.iter().find(|name| matches!(kind(name), Some(ColumnType::Int | ColumnType::Text)))
+    }
+
+    /// A setting that goes by the rows' time, if they have none.
+    pub(super) fn setting_without_time(&self) -> Option<&'static str> {
+        let settings = [
+            ("keep_days", self.keep_days.is_some()),
+            ("archived_after_days", self.archived_after_days.is_some()),
+            ("captured_from", self.captured_from.is_some()),
+        ];
+        settings.into_iter().find(|(_, is_set)| *is_set && self.time.is_none()).map(|(name, _)| name)
+    }
+
     /// The part that the meaning of stored rows depends on: with first names, and without what only says how to read rows that come in.
     pub fn stored(&self) -> Self {
         let first_name = |name: &String| self.first_name_of(name).to_owned();
         let stored = |(name, column): (&String, &toml::Value)| {
             (first_name(name), stored_column(column, is_added(column), is_dropped(column)))
         };
+        // It matters only as far as it decides the rows' partitions.
+        let decides = |it: &&ParentConfig| self.partition_by.is_none() && Some(&it.column) != self.partitioning_key();
+        let parent = self.parent.as_ref().filter(decides);
         let (added, first): (Vec<_>, Vec<_>) = self.columns.iter().partition(|(_, column)| is_added(column));
         Self {
             name: self.first_name().to_owned(),
@@ -90,8 +130,9 @@ impl TableConfig {
             dropped: self.dropped,
             key: self.key.iter().map(first_name).collect(),
             version: self.version.as_ref().map(first_name),
-            partition_by: first_name(&self.partition_by),
-            time: first_name(&self.time),
+            partition_by: self.partition_by.as_ref().map(first_name),
+            time: self.time.as_ref().map(first_name),
+            parent: parent.map(|parent| ParentConfig { table: String::new(), column: first_name(&parent.column) }),
             datetime_zone: None,
             keep_days: None,
             archived_after_days: None,

@@ -104,6 +104,7 @@ fn out_of_reach(config: &Config) -> Vec<KeyPlace> {
             "later rows",
             "rows that come after the deletion count for nothing, but pass through mq and kv like all others",
         ),
+        ("tables without an owner", "nothing says whose their rows are; delete them at their source"),
         ("disks", "the blocks of deleted files, until the file system uses them again"),
         ("logs", "they may quote a row that could not be counted"),
         ("the key", "masters and nodes keep its value, to refuse its rows"),

@@ -46,6 +46,12 @@ impl CallerView {
 
 /// The keys as values of the table's partition column, sorted.
 fn keys_in(table: &Table, only: &KeySet) -> Result<Vec<Key>, QueryError> {
+    if !table.has_owner() {
+        return Err(QueryError::Keys(format!(
+            "the rows of '{}' have no owner, so they cannot be kept to some keys; ask a view that has an `owner`",
+            table.present_name
+        )));
+    }
     let column = &table.columns[table.partition_by];
     if let (Some(value), ColumnType::Int) = (only.sole_int(), column.kind) {
         return Ok(vec![Key::int(value)]);
@@ -62,9 +68,9 @@ fn keys_in(table: &Table, only: &KeySet) -> Result<Vec<Key>, QueryError> {
     Ok(keys)
 }
 
-/// A token's keys hold for every table, so they must mean one thing. Tables may be added long after the token was made.
+/// A token's keys hold for every table with an owner, so they must mean one thing. Tables may be added long after the token was made.
 pub fn check_token_keys(catalog: &Catalog, token: &Caller) -> Result<(), QueryError> {
-    let mut columns = catalog.tables().iter().map(|table| &table.columns[table.partition_by].name);
+    let mut columns = catalog.owner_columns().map(|column| &column.name);
     let (Some(_), Some(first)) = (&token.only, columns.next()) else { return Ok(()) };
     match columns.find(|other| *other != first) {
         Some(other) => Err(QueryError::Keys(format!(

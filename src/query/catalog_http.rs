@@ -1,6 +1,6 @@
 //! `GET /api/v1/metrics-catalog`: tables, metrics and their columns, for programs.
 //!
-//! Invariant: it has definitions only. A condition on the partition key is shown only to callers who may see all keys.
+//! Invariant: it has definitions only. A condition on the partition key, and whatever has no owner, is shown only to callers who may see all keys.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::sql::column_meaning::combined;
 use crate::model::catalog::Catalog;
 use crate::model::expr::type_name;
 use crate::model::metric::{Metric, MetricTable};
-use crate::model::schema::ColumnType;
+use crate::model::schema::{Column, ColumnType, Table};
 use crate::rpc::caller::Caller;
 
 /// A column with its type: int, decimal(p,s), double, text, bool, timestamp or date.
@@ -40,7 +40,9 @@ pub struct CatalogDocument {
 pub struct TableDocument {
     pub name: String,
     pub key: Vec<String>,
+    /// The column that says whose rows they are. Empty: they have no owner.
     pub partition_by: String,
+    /// Empty: the rows have no time.
     pub time: String,
     pub columns: Vec<ColumnDocument>,
 }
@@ -97,14 +99,16 @@ pub async fn metrics_catalog(request: HttpRequest, service: web::Data<QueryServi
 impl CatalogDocument {
     fn of(catalog: &Catalog, sees_all: bool) -> Self {
         let column = |name: &str, kind: ColumnType| ColumnDocument { name: name.to_owned(), kind: kind.to_string() };
-        let tables = catalog.tables().iter().map(|table| TableDocument {
+        let is_shown = |table: &Table| sees_all || table.has_owner();
+        let name_if = |is_there: bool, column: &Column| if is_there { column.name.clone() } else { String::new() };
+        let tables = catalog.tables().iter().filter(|table| is_shown(table)).map(|table| TableDocument {
             name: table.present_name.to_string(),
             key: table.key.iter().map(|index| table.columns[*index].name.clone()).collect(),
-            partition_by: table.columns[table.partition_by].name.clone(),
-            time: table.columns[table.time].name.clone(),
+            partition_by: name_if(table.has_owner(), &table.columns[table.partition_by]),
+            time: name_if(table.has_time(), &table.columns[table.time]),
             columns: table.columns.iter().filter(|one| !one.dropped).map(|one| column(&one.name, one.kind)).collect(),
         });
-        let metrics = catalog.metrics().iter().map(|metric| MetricDocument {
+        let metrics = catalog.metrics().iter().filter(|metric| is_shown(&metric.table)).map(|metric| MetricDocument {
             name: metric.name.to_string(),
             table: metric.table.present_name.to_string(),
             group_by: metric.group.iter().map(|index| metric.table.columns[*index].name.clone()).collect(),
@@ -121,12 +125,12 @@ impl CatalogDocument {
                 .then(|| metric.filter_text.clone().unwrap_or_else(|| "true".into())),
             zone_by: metric.zone_by.map(|column| metric.table.columns[column].name.clone()),
         });
-        let metric_tables = catalog.metric_tables().iter().map(|table| MetricTableDocument::of(table));
+        let metric_tables = catalog.metric_tables().iter().filter(|table| is_shown(&table.metric.table));
         Self {
             timezone: catalog.calendar().name().to_owned(),
             tables: tables.collect(),
             metrics: metrics.collect(),
-            metric_tables: metric_tables.collect(),
+            metric_tables: metric_tables.map(|table| MetricTableDocument::of(table)).collect(),
         }
     }
 }

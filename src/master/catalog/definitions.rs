@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::command::Effect;
 use super::{ClusterCatalog, nothing};
 use crate::model::block::MetricTableId;
-use crate::model::definition_set::{ConfiguredTables, NewDefinitions, differ_only_in_alerts};
+use crate::model::definition_set::{ConfiguredTables, NewDefinitions, differ_only_in_queries};
 use crate::model::id::Epoch;
 
 /// Every node gets them with each directory.
@@ -56,7 +56,7 @@ impl ClusterCatalog {
         let (version, before) = (self.definitions.version, self.definition_text.take());
         let file = file.or(before.as_ref().map(|before| before.file)).unwrap_or_default();
         let is_same = before.as_ref().is_some_and(|before| before.text == text);
-        let counts_the_same = before.filter(|before| is_same || differ_only_in_alerts(&before.text, &text));
+        let counts_the_same = before.filter(|before| is_same || differ_only_in_queries(&before.text, &text));
         let since = counts_the_same.map_or(self.last_epoch + 1, |before| before.since);
         self.define_all(tables, effects);
         if !is_same && self.definitions.version == version {

@@ -61,7 +61,8 @@ struct Conditions {
 impl Planner<'_> {
     fn plan(&self, query: SelectClauses, conditions: Vec<ast::Expr>) -> Result<QueryPlan, SqlError> {
         let Conditions { pruning, day_filter, filter } = self.conditions(conditions)?;
-        let mut outputs = Outputs::of(self.text, query.items, &self.table.schema);
+        let visible = self.table.schema.project(&self.table.visible_columns()).expect("they are the schema's own");
+        let mut outputs = Outputs::of(self.text, query.items, &visible);
         let mut keys = self.group_keys(query.group_by, &outputs)?;
         let mut order = Vec::with_capacity(query.order_by.len());
         for item in query.order_by {

@@ -37,9 +37,9 @@ pub async fn make(access: &FileAccess<'_, impl Compute>, job: StateRunJob) -> Re
             let pages = |run: &StateRun| run.files.iter().flat_map(|file| file.pages()).map(|(page, _)| page).collect();
             let mut merge = StateMerge::new(table, runs.iter().map(pages));
             let (mut parts, mut rows) = (Vec::new(), 0);
+            let is_deleted = |key: &_| deleted_keys.contains(key) && !access.catalog.has_no_owner(table);
             while let Some(states) = next(access, &mut merge).await? {
-                let is_gone =
-                    |(place, rows): &(BlockPlace, u32)| deleted_keys.contains(&place.1) || are_oldest && *rows == 0;
+                let is_gone = |(place, rows): &(BlockPlace, u32)| is_deleted(&place.1) || are_oldest && *rows == 0;
                 let kept = states.filter(|block| !is_gone(block));
                 rows += kept.rows.num_rows();
                 parts.push(Arc::new(kept));

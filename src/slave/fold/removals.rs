@@ -24,6 +24,8 @@ pub struct Removals {
     /// By metric table, the first day that is kept.
     first_days: HashMap<MetricTableId, Day>,
     keys: Arc<BTreeSet<Key>>,
+    /// Their partition keys are something else than `keys`.
+    without_owner: BTreeSet<MetricTableId>,
     removed: RemovedDays,
     /// Grows whenever something else is not to be kept.
     version: u64,
@@ -57,7 +59,9 @@ impl Removals {
         }
         (self.today, self.keys) = (Some(today), keys.clone());
         self.version += 1;
-        let kept = tables.filter_map(|table| Some((table.id, table.first_stored_day(today)?)));
+        let tables: Vec<&MetricTable> = tables.collect();
+        self.without_owner = tables.iter().filter(|it| !it.metric.table.has_owner()).map(|it| it.id).collect();
+        let kept = tables.iter().filter_map(|table| Some((table.id, table.first_stored_day(today)?)));
         self.first_days = kept.collect();
         !self.is_empty()
     }
@@ -80,7 +84,11 @@ impl Removals {
     }
 
     pub fn includes(&self, table: MetricTableId, day: Day, key: &Key) -> bool {
-        self.keys.contains(key) || self.is_too_old(table, day)
+        self.is_deleted(table, key) || self.is_too_old(table, day)
+    }
+
+    fn is_deleted(&self, table: MetricTableId, key: &Key) -> bool {
+        self.keys.contains(key) && !self.without_owner.contains(&table)
     }
 
     fn is_too_old(&self, table: MetricTableId, day: Day) -> bool {
@@ -94,7 +102,7 @@ impl Removals {
             *before = day.saturating_add(1).max(*before);
             return true;
         }
-        self.keys.contains(key)
+        self.is_deleted(table, key)
     }
 
     /// What a record says of the days that this table has lost.

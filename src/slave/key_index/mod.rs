@@ -314,7 +314,7 @@ impl KeyIndex {
 
     /// Takes the rows of these partition keys out of memory.
     pub fn erase(&mut self, catalog: &Catalog, keys: &BTreeSet<Key>) {
-        for table in catalog.tables() {
+        for table in catalog.tables().iter().filter(|table| table.has_owner()) {
             self.tables.get_mut(&table.name).into_iter().for_each(|keyed| keyed.erase(table, keys));
         }
     }

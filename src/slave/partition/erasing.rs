@@ -115,7 +115,9 @@ impl Partition {
         self.collect();
         let is_clean = |name: SinkName| {
             let lacks = self.sinks[name as usize].lacks();
-            lacks.is_some_and(|(_, mut blocks)| !blocks.any(|block| self.deleted_keys.contains(&block.key)))
+            lacks.is_some_and(|(_, mut blocks)| {
+                !blocks.any(|block| self.deleted_keys.contains(&block.key) && !self.catalog.has_no_owner(block.table))
+            })
         };
         let are_told = self.removed_keys().len() >= self.state.erasure.keys;
         let is_cold_clean = !self.has_cold || is_clean(SinkName::Cold);

@@ -57,9 +57,9 @@ pub fn with_first_names(table: &Table, rows: &RecordBatch) -> Result<RecordBatch
     RecordBatch::try_new(Arc::new(Schema::new(fields.collect::<Vec<_>>())), rows.columns().to_vec())
 }
 
-/// For each row: is it of one of these partition keys? `None`: no row is.
+/// For each row: is it of one of these owners? `None`: no row is.
 pub fn of_keys(table: &Table, rows: &RecordBatch, keys: &BTreeSet<Key>) -> Option<BooleanArray> {
-    if keys.is_empty() {
+    if keys.is_empty() || !table.has_owner() {
         return None;
     }
     let (mut ints, mut texts) = (BTreeSet::new(), BTreeSet::new());

@@ -1,0 +1,26 @@
+//! Adds the `[[view]]`s to the catalog, and checks them against it.
+//!
+//! Invariant: every view of a checked configuration can be planned, so nothing that a view reads can be dropped.
+
+use super::Mistake;
+use super::error::{PathStep, path};
+use crate::model::catalog::Catalog;
+use crate::model::view::View;
+
+/// Each is planned whenever definitions change, and for each listing of columns.
+const MOST_VIEWS: usize = 1_000;
+
+pub fn add(views: &[View], catalog: &mut Catalog) -> Result<(), Mistake> {
+    let mistake = |index: usize, key: &str, reason: &str| {
+        let mut place = path(["view"]);
+        place.0.extend([PathStep::Index(index), PathStep::Key(key.to_owned())]);
+        Mistake::new(place, format!("view '{}': {reason}", views[index].name))
+    };
+    if views.len() > MOST_VIEWS {
+        return Err(mistake(MOST_VIEWS, "name", &format!("at most {MOST_VIEWS} views; one can serve all merchants")));
+    }
+    for (index, view) in views.iter().enumerate() {
+        catalog.add_view(view.clone()).map_err(|reason| mistake(index, "name", reason))?;
+    }
+    Ok(())
+}

@@ -1,4 +1,4 @@
-//! Takes deleted partition keys out of a query node's examples of queries.
+//! Takes deleted partition keys out of a query node's examples of queries, and out of its cached rows.
 //!
 //! Invariant: no example stays that names such a key, or whose caller is bound to it.
 
@@ -14,6 +14,7 @@ impl QueryService {
                 || written.iter().any(|key| names(sql, key))
         };
         self.log().forget_examples(is_about);
+        self.reader.rows.purge();
     }
 }
 

@@ -31,6 +31,7 @@ use super::read::permit::{LazyPermit, QuerySlots};
 use super::read::reader_service::BlockReader;
 use super::read::reading::{PartitionRead, ReadRequirement};
 use super::read::rows_service::AskedRows;
+use super::read::scan::cache::RowsCache;
 use super::read::single_flight::SingleFlight;
 use super::read::waiting_service::{pause_unless_late, rows_that_wait};
 use super::settings::Settings;
@@ -172,6 +173,7 @@ impl QueryService {
             cold: deps.cold,
             owners: deps.owners,
             blocks: LocalBlocks::new(&settings),
+            rows: RowsCache::new(settings.rows_memory.bytes()),
             single_flight: SingleFlight::default(),
             cache_failed: AtomicBool::new(false),
             cold_failed: AtomicBool::new(false),

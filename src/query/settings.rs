@@ -26,6 +26,8 @@ pub struct Settings {
     pub plan_memory: ByteSize,
     /// Memory for decoded blocks and recent reads.
     pub block_memory: ByteSize,
+    /// Memory for decoded columns of archived rows.
+    pub rows_memory: ByteSize,
     /// Memory for answers that clients have not read yet. Further large answers are refused.
     pub unread_memory: ByteSize,
     /// How long a read is reused from local memory.
@@ -95,6 +97,7 @@ impl Settings {
             deadline: Millis(5_000),
             plan_memory: ByteSize(1 << 20),
             block_memory: ByteSize(16 << 20),
+            rows_memory: ByteSize(16 << 20),
             unread_memory: ByteSize(64 << 20),
             local_max_age: Millis(0),
             uncached_max_age: Millis(0),

@@ -11,6 +11,8 @@ pub mod permit;
 pub mod reader_service;
 pub mod reading;
 pub mod rows_service;
+pub mod scan;
+mod scan_service;
 pub mod shared_rows;
 pub mod single_flight;
 pub mod waiting_service;

@@ -13,6 +13,7 @@ use super::blocks::{BlockOrigin, DecodedBlock, LocalBlocks, ReadKey};
 use super::cold_reading::{ColdAnswer, ColdReading, ColdStep};
 use super::permit::LazyPermit;
 use super::reading::{self, PartitionRead, PartitionReading, ReadRequirement, ReadStep, no_answer};
+use super::scan::cache::RowsCache;
 use super::single_flight::{self, SingleFlight};
 use crate::model::id::PartitionId;
 use crate::model::units::Millis;
@@ -29,6 +30,7 @@ pub struct BlockReader {
     pub cold: Arc<dyn Cold>,
     pub owners: Arc<dyn OwnerReads>,
     pub blocks: LocalBlocks,
+    pub rows: RowsCache,
     pub single_flight: SingleFlight,
     /// Did the last read of the cache fail?
     pub cache_failed: AtomicBool,

@@ -40,6 +40,7 @@ fn reader(world: &World, local_max_age_ms: u64) -> BlockReader {
         cold: world.cold.clone(),
         owners: Arc::new(()),
         blocks: LocalBlocks::new(&settings),
+        rows: RowsCache::new(settings.rows_memory.bytes()),
         single_flight: SingleFlight::default(),
         cache_failed: AtomicBool::new(false),
         cold_failed: AtomicBool::new(false),

@@ -16,6 +16,7 @@ use tokio::time::timeout_at;
 use super::blocks::ReadKey;
 use super::reader_service::BlockReader;
 use super::reading::{PartitionRead, ReadBlocks};
+pub use super::scan_service::RowsMoment;
 use crate::model::block::Day;
 use crate::model::catalog::Catalog;
 use crate::model::metric::MetricTable;
@@ -31,7 +32,8 @@ use crate::tiers::cold::PartitionFiles;
 use crate::tiers::{STATE, TierError};
 
 /// How often to begin anew because a file was merged into another meanwhile.
-const ATTEMPTS: usize = 3;
+pub(super) const ATTEMPTS: usize = 3;
+pub(super) const ANOTHER_OWNER: &str = "the partition has another owner by now";
 
 /// What one query asks of all partitions.
 pub struct AskedRows<'a> {
@@ -57,7 +59,7 @@ impl BlockReader {
         let showing = |state| {
             self.read_rows_now(asked, key.clone()).map_ok(move |mut read| {
                 if read.evidence.record.as_ref().is_some_and(|record| !record.shows(state)) {
-                    read.evidence.caveat = Some("the partition has another owner by now".into());
+                    read.evidence.caveat = Some(ANOTHER_OWNER.into());
                 }
                 read
             })
@@ -67,7 +69,6 @@ impl BlockReader {
 
     async fn read_rows_now(&self, asked: &AskedRows<'_>, key: ReadKey) -> Result<PartitionRead, QueryError> {
         let read = timeout_at(asked.until.into(), self.rows_of(asked, &key)).await;
-        let late = || FileError::Tier(TierError::Unavailable { tier: STATE, reason: "no answer in time".into() });
         let (record, rows, caveat) = match read.unwrap_or_else(|_| Err(late())) {
             Ok(None) => return Err(QueryError::ScanLimit(self.settings.scan_limit.bytes())),
             Ok(Some((record, rows))) => (Some(record), vec![rows], None),
@@ -129,6 +130,10 @@ impl BlockReader {
             return Ok(Some((record, OffThread.run(join).await.map_err(lost)?)));
         }
     }
+}
+
+pub(super) fn late() -> FileError {
+    FileError::Tier(TierError::Unavailable { tier: STATE, reason: "no answer in time".into() })
 }
 
 /// `kept`: the first day, and its start. Rows without a time stay.

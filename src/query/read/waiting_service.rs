@@ -83,18 +83,29 @@ impl BlockReader {
         (place, until): (RowPlace, Instant),
         read: impl Fn((Epoch, u64)) -> Read,
     ) -> Result<PartitionRead, QueryError> {
+        let whole = |read: PartitionRead| match &read.evidence.caveat {
+            None => Ok(read),
+            Some(caveat) => Err(caveat.reason.clone()),
+        };
+        self.retry_once_counted(key, (place, until), |state| read(state).map_ok(whole)).await
+    }
+
+    /// As `once_counted`. The inner error of `read` is the reason to try again.
+    pub(super) async fn retry_once_counted<T, Read: Future<Output = Result<Result<T, String>, QueryError>>>(
+        &self,
+        key: &ReadKey,
+        (place, until): (RowPlace, Instant),
+        read: impl Fn((Epoch, u64)) -> Read,
+    ) -> Result<T, QueryError> {
         let mut attempts = 0;
         loop {
             // Asked each time: another owner numbers its states anew.
             let owner = self.owners.read(key.partition, SinkQuery::record_only(key.table), Some(place.clone())).await;
             let reason = match owner.map(|state| state.record) {
-                Ok(Some(record)) => {
-                    let read = read(state_of(record.version)).await?;
-                    match &read.evidence.caveat {
-                        None => return Ok(read),
-                        Some(caveat) => caveat.reason.clone(),
-                    }
-                }
+                Ok(Some(record)) => match read(state_of(record.version)).await? {
+                    Ok(read) => return Ok(read),
+                    Err(reason) => reason,
+                },
                 Ok(None) => "the partition's owner has no record yet".to_owned(),
                 Err(error) => error.to_string(),
             };

@@ -2,27 +2,22 @@
 //!
 //! Invariant: a file that was made is whole, and in the store. No row is taken from a file that fails its checksum.
 
-use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, LazyLock};
 
-use arrow::array::{Array, BooleanArray, RecordBatch};
-use arrow::compute::{concat_batches, prep_null_mask_filter};
+use arrow::array::RecordBatch;
 use bytes::Bytes;
 use tokio::runtime::{Builder, Runtime};
 
-use super::encoded_rows::EncodedRows;
+use super::opened_rows::{OpenedRows, failed};
 use super::row_filter::RowFilter;
-use super::{
-    FileContent, FileError, FileJob, FileKind, FileOutcome, JobRows, MadeFile, checksum_in, file_name, rows_file,
-};
+use super::{FileContent, FileError, FileJob, FileKind, FileOutcome, JobRows, MadeFile, file_name, rows_file};
 use crate::model::catalog::Catalog;
-use crate::model::codec::{self, CodecError};
+use crate::model::codec::CodecError;
 use crate::model::id::PartitionId;
-use crate::model::rows::body_schema;
 use crate::model::schema::Table;
-use crate::tiers::cold::parquet_file::{self, Effort, ParquetFile};
-use crate::tiers::cold::{Columns, PartitionFiles};
+use crate::tiers::cold::PartitionFiles;
+use crate::tiers::cold::parquet_file::{self, Effort};
 
 /// Runs work that takes long: away from the caller's thread, or, in a simulation, at once.
 pub trait Compute {
@@ -82,7 +77,9 @@ async fn encode(
     let (table, calendar, stem) = (find_table(catalog, &table)?, catalog.calendar().clone(), name.clone());
     let encode = move || {
         let (all, kind, effort) = match rows {
-            JobRows::Waiting(batches) => (joined(&table, &batches)?, FileKind::Unsorted, Effort::Quick),
+            JobRows::Waiting(batches) => {
+                (OpenedRows::of_batches(&table, &batches)?.all()?, FileKind::Unsorted, Effort::Quick)
+            }
             JobRows::Files(_) => {
                 (rows_file::merge(&table, &merged, &deleted_keys).map_err(failed)?, FileKind::Merged, Effort::Small)
             }
@@ -121,43 +118,19 @@ pub async fn read_some(
 ) -> Result<RecordBatch, FileError> {
     let table = find_table(catalog, table)?;
     let bytes = store.file(partition, name.clone()).await?.ok_or_else(|| FileError::missing(&name))?;
-    let (kind, checksum) = (FileKind::of(&name), checksum_in(&name));
+    let file_name = name.clone();
     let decode = move || {
-        if checksum.is_some_and(|checksum| checksum != crc32fast::hash(&bytes)) {
-            return Err(CodecError::Checksum { what: "rows" });
-        }
-        if kind != FileKind::Batches {
-            let file = ParquetFile::open_rows(bytes, &table)?;
-            let Some(filter) = filter else { return file.all() };
-            let keys = file.columns(Columns::of([table.partition_by]))?;
-            let rows = match filter.keys_asked_for(keys.column(table.partition_by)) {
-                Some(asked) => file.ranges(ranges(&asked))?,
-                None => file.all()?,
-            };
-            return filter.apply(&table, &rows).map_err(failed);
-        }
-        let batches: Vec<EncodedRows> = codec::decode("rows", &bytes)?;
-        let rows = joined(&table, &batches)?;
-        filter.map_or(Ok(rows.clone()), |filter| filter.apply(&table, &rows)).map_err(failed)
+        let file = OpenedRows::of_file(&table, &file_name, bytes)?;
+        let Some(filter) = filter else { return file.all() };
+        let rows = match filter.keys_asked_for(&file.column(table.partition_by)?) {
+            Some(asked) => file.filter(&asked)?,
+            None => file.all()?,
+        };
+        filter.apply(&table, &rows).map_err(failed)
     };
     // The Parquet reader may panic over a damaged file that has no checksum.
     let decode = move || catch_unwind(AssertUnwindSafe(decode)).unwrap_or_else(|_| Err(failed("it is damaged")));
     compute.run(decode).await.map_err(|error| FileError::unreadable(&name, error))
-}
-
-fn joined(table: &Table, batches: &[EncodedRows]) -> Result<RecordBatch, CodecError> {
-    let decoded = batches.iter().map(|rows| rows.decode(table)).collect::<Result<Vec<_>, _>>()?;
-    concat_batches(&body_schema(table, true, false), &decoded).map_err(failed)
-}
-
-fn failed(error: impl ToString) -> CodecError {
-    CodecError::malformed("rows", error)
-}
-
-/// The stretches of rows that are asked for.
-fn ranges(asked: &BooleanArray) -> Vec<Range<usize>> {
-    let asked = if asked.null_count() > 0 { prep_null_mask_filter(asked) } else { asked.clone() };
-    asked.values().set_slices().map(|(from, to)| from..to).collect()
 }
 
 /// `name`: the table's first one.

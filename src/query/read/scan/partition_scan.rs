@@ -1,0 +1,286 @@
+//! One scan of one partition's archive, a segment at each step. Pure.
+//!
+//! Invariant: a row is given as often as the sum of its weights says. A step that needs a file changes nothing, and is repeated with it.
+
+use std::mem::take;
+use std::ops::RangeInclusive;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use arrow::array::{AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow::compute::concat_batches;
+use arrow::datatypes::{DataType, Int64Type, SchemaRef};
+use bytes::Bytes;
+use hashbrown::HashMap;
+
+use super::cache::RowsCacheLease;
+use super::keys::SortedKeys;
+use super::segment::{ArchiveSegment, SegmentError, SegmentSummary, times_of};
+use crate::model::block::Day;
+use crate::model::metric::MetricTable;
+use crate::model::schema::Table;
+use crate::model::window::Calendar;
+use crate::query::read::blocks::ReadKey;
+use crate::tiers::archive::{ArchivedRows, FileError};
+
+/// Files of the first pass stay for the second, up to this size in all.
+const HELD_BYTES: usize = 16 << 20;
+/// A lookup with fewer rows gives them as one batch: each batch costs its reader time.
+const FEW_ROWS: usize = 4_096;
+
+/// What to scan.
+pub struct ScanRequest {
+    pub key: ReadKey,
+    table: Arc<Table>,
+    /// Of `table`.
+    columns: Vec<usize>,
+    schema: SchemaRef,
+    /// As `times_of` gives them: the times that have not expired, and those of them that are asked for.
+    kept_times: RangeInclusive<i64>,
+    asked_times: RangeInclusive<i64>,
+}
+
+impl ScanRequest {
+    /// `columns`: of the schema of `rows`. `first_day`: earlier ones have expired.
+    pub fn new((rows, columns): (&MetricTable, &[usize]), key: ReadKey, first_day: Day, calendar: &Calendar) -> Self {
+        let table = rows.metric.table.clone();
+        let start = |day: Day| match day {
+            Day::MIN => i64::MIN,
+            Day::MAX => i64::MAX,
+            _ if *table.schema.field(table.time).data_type() == DataType::Date32 => day.into(),
+            _ => calendar.day_start(day),
+        };
+        let last = if *key.days.end() == Day::MAX { i64::MAX } else { start(key.days.end() + 1).saturating_sub(1) };
+        let (kept_times, asked_times) = (start(first_day)..=i64::MAX, start(first_day.max(*key.days.start()))..=last);
+        let schema = Arc::new(rows.schema.project(columns).expect("a plan names only its table's columns"));
+        let stored = table.columns_of_rows();
+        let columns = columns.iter().map(|column| stored[*column]).collect();
+        Self { key, table, columns, schema, kept_times, asked_times }
+    }
+}
+
+#[derive(Debug, PartialEq)]
+pub enum ScanStep {
+    Continue,
+    /// The next step needs this file.
+    Fetch(Arc<str>),
+    Done(Vec<RecordBatch>),
+}
+
+pub struct PartitionScan {
+    request: Arc<ScanRequest>,
+    /// Without deleted ones. `None`: all.
+    keys: Option<SortedKeys>,
+    deleted_keys: SortedKeys,
+    /// Ahead of the first pass.
+    unseen: Vec<ArchiveSegment>,
+    /// Ahead of the second.
+    chosen: Vec<(ArchiveSegment, Arc<SegmentSummary>)>,
+    fetched_bytes: usize,
+    /// Does any segment have some, chosen or not?
+    has_removals: bool,
+    /// By a row's digest: how often it is still to be left out.
+    removals: HashMap<u128, u64>,
+    /// Their partition keys: by segment, and after the first pass together.
+    found_keys: Vec<SortedKeys>,
+    removed_keys: SortedKeys,
+    batches: Vec<RecordBatch>,
+    batch_bytes: usize,
+}
+
+impl PartitionScan {
+    pub fn new(request: Arc<ScanRequest>, archived: &ArchivedRows, cache: &RowsCacheLease) -> Self {
+        let deleted = &*archived.deleted_keys;
+        let asked = request.key.keys.as_ref();
+        Self {
+            keys: asked.map(|keys| SortedKeys::new(keys.iter().filter(|key| !deleted.contains(*key)))),
+            deleted_keys: if asked.is_none() { SortedKeys::new(deleted) } else { SortedKeys::default() },
+            unseen: ArchiveSegment::all(&request.table, request.key.partition, archived, cache),
+            chosen: Vec::new(),
+            fetched_bytes: 0,
+            has_removals: false,
+            removals: HashMap::new(),
+            found_keys: Vec::new(),
+            removed_keys: SortedKeys::default(),
+            batches: Vec::new(),
+            batch_bytes: 0,
+            request,
+        }
+    }
+
+    /// Of the rows so far; until the end also of the removals.
+    pub fn bytes(&self) -> usize {
+        self.batch_bytes + self.removals.len() * size_of::<(u128, u64)>()
+    }
+
+    /// `file`: the one that the last step asked for.
+    pub fn step(&mut self, file: Option<Bytes>) -> Result<ScanStep, FileError> {
+        self.fetched_bytes += file.as_ref().map_or(0, Bytes::len);
+        if let Some(mut segment) = self.unseen.pop() {
+            let Some(summary) = attempt(&mut segment, file, |segment| self.survey(segment))? else {
+                let name = segment.name().clone();
+                self.unseen.push(segment);
+                return Ok(ScanStep::Fetch(name));
+            };
+            if self.fetched_bytes > HELD_BYTES {
+                segment.close();
+            }
+            self.chosen.extend(summary.map(|summary| (segment, summary)));
+            if self.unseen.is_empty() {
+                self.removed_keys = SortedKeys::union(take(&mut self.found_keys));
+            }
+            return Ok(ScanStep::Continue);
+        }
+        let Some((mut segment, summary)) = self.chosen.pop() else { return Ok(ScanStep::Done(self.finish())) };
+        if attempt(&mut segment, file, |segment| self.read(segment, &summary))?.is_some() {
+            return Ok(ScanStep::Continue);
+        }
+        let name = segment.name().clone();
+        self.chosen.push((segment, summary));
+        Ok(ScanStep::Fetch(name))
+    }
+
+    /// The first pass. `None`: the segment has nothing that is asked for.
+    fn survey(&mut self, segment: &mut ArchiveSegment) -> Result<Option<Arc<SegmentSummary>>, SegmentError> {
+        let (summary, asked) = (segment.summary()?, &self.request.asked_times);
+        self.has_removals |= summary.has_removals;
+        let overlaps = |times: &RangeInclusive<i64>| times.start() <= asked.end() && asked.start() <= times.end();
+        let has_times = summary.has_null_times || summary.times.as_ref().is_some_and(overlaps);
+        if !has_times || self.keys.as_ref().is_some_and(|keys| !keys.has_any_within(&summary.key_bounds)) {
+            return Ok(None);
+        }
+        if summary.has_removals {
+            let found = segment.removals()?;
+            let keys = found.index.keys.intersection(self.keys.as_ref().unwrap_or(&found.index.keys));
+            for row in found.index.rows_of(&keys).into_iter().map(|row| row as usize) {
+                *self.removals.entry(found.digests[row]).or_default() += found.weights[row].unsigned_abs();
+            }
+            self.found_keys.push(keys);
+        }
+        Ok(Some(summary))
+    }
+
+    /// The second pass. Here and below, `None` stands for all rows of the segment.
+    fn read(&mut self, segment: &mut ArchiveSegment, summary: &SegmentSummary) -> Result<(), SegmentError> {
+        let count = |rows: &Option<UInt32Array>| rows.as_ref().map_or(summary.count as usize, UInt32Array::len);
+        let mut rows = self.of_keys(segment, summary)?;
+        if count(&rows) > 0 {
+            rows = self.of_times(segment, summary, rows)?;
+        }
+        if count(&rows) == 0 {
+            return Ok(());
+        }
+        // Before removals are used up, since this may need the file.
+        let columns = self.request.columns.iter().map(|column| segment.column(*column, self.keys.is_some()));
+        let columns = columns.collect::<Result<Vec<_>, _>>()?;
+        let rows = self.netted(segment, summary, rows)?;
+        if count(&rows) > 0 {
+            let columns = columns.iter().map(|column| column.take(rows.as_ref())).collect::<Result<_, _>>()?;
+            let options = RecordBatchOptions::new().with_row_count(Some(count(&rows)));
+            let batch = RecordBatch::try_new_with_options(self.request.schema.clone(), columns, &options)?;
+            self.batch_bytes += batch.get_array_memory_size();
+            self.batches.push(batch);
+        }
+        Ok(())
+    }
+
+    fn of_keys(&self, segment: &mut ArchiveSegment, summary: &SegmentSummary) -> Selection {
+        if let Some(keys) = &self.keys {
+            return Ok(Some(segment.index()?.rows_of(keys).into()));
+        }
+        let mut deleted = rows_of(segment, summary, &self.deleted_keys)?;
+        deleted.sort_unstable();
+        let others = (0..summary.count).filter(|row| deleted.binary_search(row).is_err());
+        Ok((!deleted.is_empty()).then(|| others.collect::<Vec<_>>().into()))
+    }
+
+    /// Rows without a time stay.
+    fn of_times(&self, segment: &mut ArchiveSegment, summary: &SegmentSummary, rows: Option<UInt32Array>) -> Selection {
+        // Rows of other days may stay if that spares a copy; but not if their removals may be in a segment that was ruled out.
+        let is_strict = rows.is_some() || self.has_removals;
+        let wanted = if is_strict { &self.request.asked_times } else { &self.request.kept_times };
+        if summary.times.as_ref().is_none_or(|times| wanted.contains(times.start()) && wanted.contains(times.end())) {
+            return Ok(rows);
+        }
+        let times = times_of(&segment.column(self.request.table.time, false)?.take(rows.as_ref())?);
+        let within = times.iter().enumerate().filter(|(_, time)| time.is_none_or(|time| wanted.contains(&time)));
+        Ok(Some(within.map(|(at, _)| row_at(rows.as_ref(), at)).collect::<Vec<_>>().into()))
+    }
+
+    /// Each row as often as its weight says, less its removals.
+    fn netted(
+        &mut self,
+        segment: &mut ArchiveSegment,
+        summary: &SegmentSummary,
+        rows: Option<UInt32Array>,
+    ) -> Selection {
+        let may_lose_rows = !self.removals.is_empty() && !rows_of(segment, summary, &self.removed_keys)?.is_empty();
+        if !may_lose_rows && !summary.is_weighted {
+            return Ok(rows);
+        }
+        let digests = may_lose_rows.then(|| segment.digests()).transpose()?;
+        let weights = summary.is_weighted.then(|| segment.column(self.request.table.columns.len(), true));
+        let weights = weights.transpose()?.map(|weights| weights.take(rows.as_ref())).transpose()?;
+        let weights = weights.as_ref().map(|weights| weights.as_primitive::<Int64Type>().values());
+        let count = rows.as_ref().map_or(summary.count as usize, UInt32Array::len);
+        let mut live = Vec::with_capacity(count);
+        for at in 0..count {
+            let row = row_at(rows.as_ref(), at);
+            let weight = weights.map_or(1, |weights| u64::try_from(weights[at]).unwrap_or(0));
+            let removed = digests.as_ref().map_or(0, |digests| self.cancel(digests[row as usize], weight));
+            live.extend(std::iter::repeat_n(row, (weight - removed) as usize));
+        }
+        Ok(if !summary.is_weighted && live.len() == count { rows } else { Some(live.into()) })
+    }
+
+    /// Uses up removals of a row, and gives their number.
+    fn cancel(&mut self, digest: u128, most: u64) -> u64 {
+        let Some(left) = self.removals.get_mut(&digest) else { return 0 };
+        let used = most.min(*left);
+        *left -= used;
+        if *left == 0 {
+            self.removals.remove(&digest);
+        }
+        used
+    }
+
+    fn finish(&mut self) -> Vec<RecordBatch> {
+        self.removals = HashMap::new();
+        let batches = take(&mut self.batches);
+        let count: usize = batches.iter().map(RecordBatch::num_rows).sum();
+        match self.keys.is_some() && batches.len() > 1 && count < FEW_ROWS {
+            true => concat_batches(&self.request.schema, &batches).map_or(batches, |joined| vec![joined]),
+            false => batches,
+        }
+    }
+}
+
+type Selection = Result<Option<UInt32Array>, SegmentError>;
+
+fn row_at(rows: Option<&UInt32Array>, at: usize) -> u32 {
+    rows.map_or(at as u32, |rows| rows.value(at))
+}
+
+fn rows_of(
+    segment: &mut ArchiveSegment,
+    summary: &SegmentSummary,
+    keys: &SortedKeys,
+) -> Result<Vec<u32>, SegmentError> {
+    Ok(if keys.has_any_within(&summary.key_bounds) { segment.index()?.rows_of(keys) } else { Vec::new() })
+}
+
+/// `None`: the work needs the segment's file.
+fn attempt<T>(
+    segment: &mut ArchiveSegment,
+    file: Option<Bytes>,
+    work: impl FnOnce(&mut ArchiveSegment) -> Result<T, SegmentError>,
+) -> Result<Option<T>, FileError> {
+    let work = || file.map_or(Ok(()), |file| segment.open(file)).and_then(|()| work(segment));
+    match catch_unwind(AssertUnwindSafe(work)) {
+        Ok(Ok(done)) => Ok(Some(done)),
+        Ok(Err(SegmentError::NotFetched)) => Ok(None),
+        Ok(Err(error)) => Err(FileError::unreadable(segment.name(), error)),
+        // The Parquet reader may panic over a damaged file that has no checksum.
+        Err(_) => Err(FileError::unreadable(segment.name(), "it is damaged")),
+    }
+}

@@ -1,0 +1,214 @@
+//! A file of an archive, or a run of its waiting rows. Each part comes from the cache, or is decoded into it. Pure.
+//!
+//! Invariant: a segment's id changes with its rows, and with the definition that they are read by.
+
+use std::any::Any;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, new_empty_array};
+use arrow::compute::{concat, max, min};
+use arrow::datatypes::{Date32Type, Int64Type, TimestampMicrosecondType};
+use arrow::error::ArrowError;
+use arrow::row::{RowConverter, SortField};
+use bytes::Bytes;
+use thiserror::Error;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128, xxh3_128_with_seed};
+
+use super::cache::{ArchiveId, RowsCacheLease, SegmentPart};
+use super::column::CachedColumn;
+use super::keys::{RowsByKey, SortedKeys};
+use crate::model::codec::CodecError;
+use crate::model::id::PartitionId;
+use crate::model::schema::Table;
+use crate::tiers::archive::ArchivedRows;
+use crate::tiers::archive::encoded_rows::EncodedRows;
+use crate::tiers::archive::opened_rows::OpenedRows;
+
+/// A run of waiting batches ends with so many rows. New rows change only the last run.
+const RUN_ROWS: u32 = 4_096;
+
+#[derive(Debug, Error)]
+pub(super) enum SegmentError {
+    #[error("its file is not fetched")]
+    NotFetched,
+    #[error(transparent)]
+    Codec(#[from] CodecError),
+    #[error(transparent)]
+    Arrow(#[from] ArrowError),
+}
+
+/// What rules a segment out, or spares work on it.
+pub(super) struct SegmentSummary {
+    pub count: u32,
+    pub key_bounds: SortedKeys,
+    /// As `times_of` gives them. `None`: no row has a time.
+    pub times: Option<RangeInclusive<i64>>,
+    pub has_null_times: bool,
+    /// Some weight is not 1.
+    pub is_weighted: bool,
+    pub has_removals: bool,
+}
+
+/// The rows with a negative weight.
+pub(super) struct SegmentRemovals {
+    pub index: RowsByKey,
+    pub digests: Vec<u128>,
+    pub weights: Vec<i64>,
+}
+
+enum Origin {
+    File(Arc<str>),
+    Waiting(Vec<EncodedRows>),
+}
+
+pub(super) struct ArchiveSegment {
+    archive: ArchiveId,
+    id: u128,
+    origin: Origin,
+    table: Arc<Table>,
+    cache: RowsCacheLease,
+    opened: Option<OpenedRows>,
+}
+
+impl ArchiveSegment {
+    /// The cache forgets the archive's other segments.
+    pub fn all(table: &Arc<Table>, partition: PartitionId, rows: &ArchivedRows, cache: &RowsCacheLease) -> Vec<Self> {
+        let (archive, definition) = ((partition, xxh3_64(table.name.as_bytes())), definition_hash(table));
+        let segment = |identity: &[u8], origin| {
+            let id = xxh3_128_with_seed(identity, definition);
+            Self { archive, id, origin, table: table.clone(), cache: cache.clone(), opened: None }
+        };
+        let files = rows.files.iter().map(|name| segment(name.as_bytes(), Origin::File(name.clone())));
+        let mut count = 0;
+        let ends_run = |batch: &EncodedRows| {
+            count = if count < RUN_ROWS { count + batch.count } else { batch.count };
+            count >= RUN_ROWS
+        };
+        let waiting = rows.waiting.split_inclusive(ends_run).map(|run| {
+            let digests: Vec<u8> = run.iter().flat_map(|batch| batch.digest().to_le_bytes()).collect();
+            segment(&digests, Origin::Waiting(run.to_vec()))
+        });
+        let segments: Vec<Self> = files.chain(waiting).collect();
+        cache.keep_only(archive, &segments.iter().map(|segment| segment.id).collect());
+        segments
+    }
+
+    /// Of its file, or else of its table.
+    pub fn name(&self) -> &Arc<str> {
+        match &self.origin {
+            Origin::File(name) => name,
+            Origin::Waiting(_) => &self.table.present_name,
+        }
+    }
+
+    pub fn open(&mut self, file: Bytes) -> Result<(), SegmentError> {
+        self.opened = Some(OpenedRows::of_file(&self.table, self.name(), file)?);
+        Ok(())
+    }
+
+    pub fn close(&mut self) {
+        self.opened = None;
+    }
+
+    pub fn summary(&mut self) -> Result<Arc<SegmentSummary>, SegmentError> {
+        self.part(SegmentPart::Summary, |table, rows| {
+            let (times, weights) = (times_of(&rows.column(table.time)?), rows.column(table.columns.len())?);
+            let weights = weights.as_primitive::<Int64Type>().values();
+            let summary = SegmentSummary {
+                count: weights.len() as u32,
+                key_bounds: SortedKeys::bounds(&rows.column(table.partition_by)?),
+                times: min(&times).zip(max(&times)).map(|(first, last)| first..=last),
+                has_null_times: times.null_count() > 0,
+                is_weighted: weights.iter().any(|weight| *weight != 1),
+                has_removals: weights.iter().any(|weight| *weight < 0),
+            };
+            Ok((summary.key_bounds.bytes(), summary))
+        })
+    }
+
+    pub fn index(&mut self) -> Result<Arc<RowsByKey>, SegmentError> {
+        self.part(SegmentPart::Index, |table, rows| {
+            let index = RowsByKey::new(&rows.column(table.partition_by)?);
+            Ok((index.bytes(), index))
+        })
+    }
+
+    pub fn removals(&mut self) -> Result<Arc<SegmentRemovals>, SegmentError> {
+        self.part(SegmentPart::Removals, |table, rows| {
+            let weights = rows.column(table.columns.len())?;
+            let removed = rows.filter(&BooleanArray::from_unary(weights.as_primitive::<Int64Type>(), |it| it < 0))?;
+            let (index, digests) = (RowsByKey::new(removed.column(table.partition_by)), digests(table, &removed)?);
+            let weights = removed.column(table.columns.len()).as_primitive::<Int64Type>().values().to_vec();
+            let bytes = index.bytes() + size_of_val(&*digests) + size_of_val(&*weights);
+            Ok((bytes, SegmentRemovals { index, digests, weights }))
+        })
+    }
+
+    /// One for each row. With them a removal finds its row, though the cache has only some of the columns.
+    pub fn digests(&mut self) -> Result<Arc<Vec<u128>>, SegmentError> {
+        self.part(SegmentPart::Digests, |table, rows| {
+            let digests = digests(table, &rows.all()?)?;
+            Ok((size_of_val(&*digests), digests))
+        })
+    }
+
+    /// `column`: one of the table's, or the weight behind them.
+    pub fn column(&mut self, column: usize, may_be_packed: bool) -> Result<Arc<CachedColumn>, SegmentError> {
+        let part = SegmentPart::Column(column);
+        let found = self.part(part, |_, rows| {
+            let values = rows.column(column)?;
+            // A copy of just its size: a decoder's buffers have spare room, or are shared with other columns.
+            let values = concat(&[&values, &new_empty_array(values.data_type())])?;
+            let values = if may_be_packed { CachedColumn::packed(values) } else { CachedColumn::Plain(values) };
+            Ok((values.bytes(), values))
+        })?;
+        if may_be_packed || matches!(*found, CachedColumn::Plain(_)) {
+            return Ok(found);
+        }
+        let plain = Arc::new(CachedColumn::Plain(found.take(None)?));
+        self.cache.insert((self.archive, self.id, part), plain.clone(), plain.bytes());
+        Ok(plain)
+    }
+
+    /// `decode`: gives the part's size, too.
+    fn part<T: Any + Send + Sync>(
+        &mut self,
+        part: SegmentPart,
+        decode: impl FnOnce(&Table, &OpenedRows) -> Result<(usize, T), SegmentError>,
+    ) -> Result<Arc<T>, SegmentError> {
+        let key = (self.archive, self.id, part);
+        if let Some(known) = self.cache.get(key) {
+            return Ok(known);
+        }
+        if let (None, Origin::Waiting(batches)) = (&self.opened, &self.origin) {
+            self.opened = Some(OpenedRows::of_batches(&self.table, batches)?);
+        }
+        let (bytes, value) = decode(&self.table, self.opened.as_ref().ok_or(SegmentError::NotFetched)?)?;
+        let value = Arc::new(value);
+        self.cache.insert(key, value.clone(), bytes);
+        Ok(value)
+    }
+}
+
+fn definition_hash(table: &Table) -> u64 {
+    let dropped = table.columns.iter().map(|column| usize::from(column.dropped));
+    let shape: Vec<u8> = dropped.chain([table.time, table.partition_by]).flat_map(usize::to_le_bytes).collect();
+    xxh3_64_with_seed(&shape, table.fingerprint)
+}
+
+/// Days for a column of dates, else Unix microseconds.
+pub(super) fn times_of(column: &ArrayRef) -> Int64Array {
+    match column.as_primitive_opt::<Date32Type>() {
+        Some(days) => days.unary(i64::from),
+        None => column.as_primitive::<TimestampMicrosecondType>().reinterpret_cast(),
+    }
+}
+
+/// Without dropped columns: a row that was added with a value there is taken back without one.
+fn digests(table: &Table, rows: &RecordBatch) -> Result<Vec<u128>, ArrowError> {
+    let present = rows.columns().iter().zip(&table.columns).filter(|(_, column)| !column.dropped);
+    let columns: Vec<ArrayRef> = present.map(|(values, _)| values.clone()).collect();
+    let fields = columns.iter().map(|values| SortField::new(values.data_type().clone())).collect();
+    Ok(RowConverter::new(fields)?.convert_columns(&columns)?.iter().map(|row| xxh3_128(row.as_ref())).collect())
+}

@@ -1,0 +1,211 @@
+//! Runs scans of archived rows: asks the owner, fetches what the cache lacks, and decodes on other threads.
+//!
+//! Invariant: all rows that one `RowsMoment` gives of a partition are of one moment of its owner.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+
+use arrow::array::RecordBatch;
+use bytes::Bytes;
+use tokio::sync::OnceCell;
+use tokio::time::timeout_at;
+
+use super::blocks::ReadKey;
+use super::reader_service::BlockReader;
+use super::rows_service::{ANOTHER_OWNER, ATTEMPTS, AskedRows, late};
+use super::scan::cache::RowsCacheLease;
+use super::scan::partition_scan::{PartitionScan, ScanRequest, ScanStep};
+use crate::model::block::Day;
+use crate::model::id::{Epoch, PartitionId};
+use crate::query::QueryError;
+use crate::query::quality::{PartitionEvidence, ServedBy};
+use crate::runtime::locks::lock;
+use crate::tiers::archive::file_service::{Compute, OffThread};
+use crate::tiers::archive::{ArchivedRows, FileError};
+
+/// Pins each partition's archive at its first scan. One for each query and table.
+#[derive(Default)]
+pub struct RowsMoment(Mutex<BTreeMap<PartitionId, Arc<OnceCell<Arc<Pinned>>>>>);
+
+struct Pinned {
+    archived: ArchivedRows,
+    cache: RowsCacheLease,
+}
+
+type Scanned = (Arc<Pinned>, Vec<RecordBatch>);
+
+enum Failure {
+    Query(QueryError),
+    File(FileError),
+    AnotherOwner,
+}
+
+/// Tells a caveat, the inner error, from an error of the whole query.
+fn or_caveat(scanned: Result<Scanned, Failure>) -> Result<Result<Scanned, String>, QueryError> {
+    match scanned {
+        Ok(scanned) => Ok(Ok(scanned)),
+        Err(Failure::Query(error)) => Err(error),
+        Err(Failure::File(error)) => Ok(Err(error.to_string())),
+        Err(Failure::AnotherOwner) => Ok(Err(ANOTHER_OWNER.into())),
+    }
+}
+
+impl BlockReader {
+    /// The live rows of exactly the keys and at least the days of `key`, in any order. `columns`: of the schema of `asked.table`.
+    ///
+    /// A partition that cannot be read gives a caveat and no rows; or an error, if it must show the rows of a request.
+    pub async fn scan_rows(
+        &self,
+        asked: &AskedRows<'_>,
+        moment: &RowsMoment,
+        key: ReadKey,
+        columns: &[usize],
+    ) -> Result<(PartitionEvidence, Vec<RecordBatch>), QueryError> {
+        let (partition, first_day) = (key.partition, asked.first_day.unwrap_or(Day::MIN));
+        let request = Arc::new(ScanRequest::new((asked.table, columns), key, first_day, asked.catalog.calendar()));
+        let pin = lock(&moment.0).entry(partition).or_default().clone();
+        let (request, pin) = (&request, &*pin);
+        let scan = |shows| async move {
+            let scanned = timeout_at(asked.until.into(), self.scan_at_pin(asked, request, pin, shows)).await;
+            or_caveat(scanned.unwrap_or_else(|_| Err(Failure::File(late()))))
+        };
+        let scanned = match asked.after.and_then(|token| token.place_in(partition)) {
+            Some(place) => Ok(self.retry_once_counted(&request.key, (place, asked.until), |it| scan(Some(it))).await?),
+            None => scan(None).await?,
+        };
+        let (record, caveat, batches) = match scanned {
+            Ok((pinned, batches)) => (Some(pinned.archived.record.clone()), None, batches),
+            Err(reason) => (None, Some(reason.into()), Vec::new()),
+        };
+        let served_by = record.is_some().then_some(ServedBy::Archive);
+        Ok((PartitionEvidence { partition, served_by, record, caveat }, batches))
+    }
+
+    /// The first scan that succeeds sets the pin. Others wait for it.
+    async fn scan_at_pin(
+        &self,
+        asked: &AskedRows<'_>,
+        request: &Arc<ScanRequest>,
+        pin: &OnceCell<Arc<Pinned>>,
+        shows: Option<(Epoch, u64)>,
+    ) -> Result<Scanned, Failure> {
+        let mut first = None;
+        let scan_first = async {
+            let (pinned, batches) = self.scan_now(asked, request, shows).await?;
+            first = Some(batches);
+            Ok::<_, Failure>(pinned)
+        };
+        let pinned = pin.get_or_try_init(|| scan_first).await?.clone();
+        match first {
+            Some(batches) => Ok((pinned, batches)),
+            None => self.scan(asked, request, pinned).await,
+        }
+    }
+
+    /// `shows`: a state of the owner that the rows must have.
+    async fn scan_now(
+        &self,
+        asked: &AskedRows<'_>,
+        request: &Arc<ScanRequest>,
+        shows: Option<(Epoch, u64)>,
+    ) -> Result<Scanned, Failure> {
+        let mut attempt = 1;
+        loop {
+            let cache = self.rows.lease();
+            let archived = self.owners.archive(request.key.partition, asked.table.metric.table.name.clone()).await;
+            let archived = archived.map_err(|error| Failure::File(error.into()))?;
+            if shows.is_some_and(|state| !archived.record.shows(state)) {
+                return Err(Failure::AnotherOwner);
+            }
+            match self.scan(asked, request, Arc::new(Pinned { archived, cache })).await {
+                Err(Failure::File(FileError::Unreadable { .. })) if attempt < ATTEMPTS => attempt += 1,
+                scanned => return scanned,
+            }
+        }
+    }
+
+    async fn scan(
+        &self,
+        asked: &AskedRows<'_>,
+        request: &Arc<ScanRequest>,
+        pinned: Arc<Pinned>,
+    ) -> Result<Scanned, Failure> {
+        let (limit, partition) = (self.settings.scan_limit.bytes(), request.key.partition);
+        let mut charge = Charge { total: &asked.read_bytes, bytes: 0 };
+        // Goes with this future, which tells the other thread to stop.
+        let waiting = Arc::new(());
+        let (mut begun, mut file) = (None, None);
+        loop {
+            let (request, at, caller) = (request.clone(), pinned.clone(), Arc::downgrade(&waiting));
+            let (scan, fetched, room) = (begun.take(), file.take(), limit.saturating_sub(charge.of_others()));
+            let work = move || {
+                let mut scan = scan.unwrap_or_else(|| PartitionScan::new(request, &at.archived, &at.cache));
+                advance(&mut scan, fetched, room, &caller).map(|step| (scan, step))
+            };
+            let (scan, step) = OffThread.run(work).await.map_err(Failure::File)?;
+            if charge.set(scan.bytes()) > limit {
+                return Err(Failure::Query(QueryError::ScanLimit(limit)));
+            }
+            begun = Some(scan);
+            match step {
+                ScanStep::Continue => {}
+                ScanStep::Fetch(name) => file = Some(self.fetch(partition, name).await.map_err(Failure::File)?),
+                ScanStep::Done(batches) => {
+                    charge.keep();
+                    return Ok((pinned, batches));
+                }
+            }
+        }
+    }
+
+    async fn fetch(&self, partition: PartitionId, name: Arc<str>) -> Result<Bytes, FileError> {
+        self.cold.file(partition, name.clone()).await?.ok_or_else(|| FileError::missing(&name))
+    }
+}
+
+/// Until the scan ends, needs a file, has more than `room` bytes, or has lost its caller.
+fn advance(
+    scan: &mut PartitionScan,
+    mut file: Option<Bytes>,
+    room: usize,
+    caller: &Weak<()>,
+) -> Result<ScanStep, FileError> {
+    let mut step = ScanStep::Continue;
+    while step == ScanStep::Continue && scan.bytes() <= room && caller.strong_count() > 0 {
+        step = scan.step(file.take())?;
+    }
+    Ok(step)
+}
+
+/// A scan's part of what its query has read. A scan that fails gives it back.
+struct Charge<'a> {
+    total: &'a AtomicUsize,
+    bytes: usize,
+}
+
+impl Charge<'_> {
+    fn of_others(&self) -> usize {
+        self.total.load(Ordering::Relaxed).saturating_sub(self.bytes)
+    }
+
+    /// Gives the total.
+    fn set(&mut self, bytes: usize) -> usize {
+        self.total.fetch_sub(std::mem::replace(&mut self.bytes, bytes), Ordering::Relaxed);
+        self.total.fetch_add(bytes, Ordering::Relaxed) + bytes
+    }
+
+    fn keep(&mut self) {
+        self.bytes = 0;
+    }
+}
+
+impl Drop for Charge<'_> {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+#[cfg(test)]
+#[path = "scan_service_tests.rs"]
+mod tests;

@@ -42,10 +42,8 @@ def load(server: Holdfast, sizes: dict[str, int]) -> None:
     database, mark = reference.connect(), server.folder / "data" / "limits-loaded"
     for table, count in sizes.items():
         if not mark.exists():
-            file = server.folder / "rows.parquet"
             columns = "i as id, i % 1000 as merchant_id, i * 7919 % 1000003 as n, current_date::timestamp as at"
-            database.execute(f"copy (select {columns} from range({count}) t(i)) to '{file}'")
-            server.ingest(table, file)
+            server.ingest(table, database.sql(f"select {columns} from range({count}) t(i)"))
         server.wait_for_rows(table, count)
     mark.touch()
 

@@ -2,6 +2,7 @@
 
 import functools
 import importlib
+import json
 import site
 import subprocess
 from datetime import date, datetime
@@ -33,6 +34,13 @@ def connect() -> Any:
     database.execute("set default_null_order = 'nulls_last_on_asc_first_on_desc'; set timezone = 'UTC'")
     database.execute("set enable_progress_bar = false")
     return database
+
+
+def create(database: Any, table: str, columns: dict[str, str], rows: list[Json]) -> None:
+    """`columns` has holdfast's names of types."""
+    shape = json.dumps([{name: "bigint" if kind == "int" else kind for name, kind in columns.items()}])
+    select = f"select unnest(from_json_strict(?, '{shape}'), recursive := true)"
+    database.execute(f"create table {table} as {select}", [json.dumps(rows)])
 
 
 def typed_rows(answer: Json) -> list[Row]:

@@ -13,6 +13,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -78,10 +79,14 @@ class Holdfast:
         if rows and not (answer := self.post(f"/api/v1/ingest/{table}?wait=30s", rows)).get("visible"):
             raise SystemExit(f"rows of {table} are not counted: {answer}")
 
-    def ingest(self, table: str, file: Path) -> None:
+    def ingest(self, table: str, relation: Any) -> None:
+        """Loads a relation of DuckDB, through a CSV file."""
+        file = self.folder / f"{table}.csv"
+        relation.write_csv(str(file))
         command = [str(self.binary), "ingest", table, str(file), "--server", f"http://127.0.0.1:{self.port}"]
         environment = os.environ | {"XDG_STATE_HOME": str(self.folder)}
         done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+        file.unlink()
         if done.returncode != 0:
             raise SystemExit(f"{file.name} is not loaded: {done.stderr}")
 
@@ -130,6 +135,28 @@ def running(binary: Path, config: str, *flags: str, kept: Path | None = None) ->
             finally:
                 server.process.kill()
                 server.process.wait()
+
+
+@contextmanager
+def demo(binary: Path, days: int, *flags: str) -> Iterator[Holdfast]:
+    """The demo with so many days of history, all counted, and without new orders."""
+    with folder_for(None) as folder:
+        # The demo makes up for the time since it last ran.
+        (folder / "data").mkdir()
+        (folder / "data" / "demo-sold-until").write_text(str(int(time.time() - days * 86_400) * 1000))
+        with running(binary, "", "--demo", "--demo-rate", "0", *flags, kept=folder) as server:
+            server.wait("the demo's history", lambda: "has sent its history" in server.log())
+            sent = time.time()
+
+            def is_counted(table: str) -> bool:
+                answer = server.ask(f"select count(*) from {table}", require="exact")
+                if answer.get("status", 503) != 503:
+                    raise SystemExit(f"{table} cannot be counted: {answer}\n{server.log()[-2000:]}")
+                return "rows" in answer and datetime.fromisoformat(answer["quality"]["as_of"]).timestamp() > sent
+
+            tables = ["gmv_day", "gmv_hour", "products", "refunds", "orders", "order_items"]
+            server.wait("the history to be counted", lambda: all(map(is_counted, tables)))
+            yield server
 
 
 def kind_of(answer: Json) -> str:

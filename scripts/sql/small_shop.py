@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 from random import Random
 from typing import Any
 
+import reference
 from running import Holdfast, Json
 
 MONEY = "decimal(12,2)"
@@ -135,9 +136,7 @@ class Shop:
     def copy(self, database: Any) -> None:
         """Gives DuckDB the rows as they are in the end, and the metric and the views over them."""
         for name, table in TABLES.items():
-            shape = json.dumps([{column: "bigint" if kind == "int" else kind for column, kind in table.items()}])
-            rows = f"select unnest(from_json_strict(?, '{shape}'), recursive := true)"
-            database.execute(f"create table {name} as {rows}", [json.dumps(self.rows[name])])
+            reference.create(database, name, table, self.rows[name])
         for window in ("day", "hour"):
             database.execute(
                 f"create table gmv_{window} as select date_trunc('{window}', paid_at)::timestamp as window_start, "

@@ -49,7 +49,7 @@ def load(server: Holdfast, database: Any) -> None:
     started, mark = time.monotonic(), server.folder / "data" / "tpch-loaded"
     for table in KEYS:
         if not mark.exists():
-            server.ingest(table, server.folder / f"{table}.parquet")
+            server.ingest(table, database.table(table))
         server.wait_for_rows(table, database.execute(f"select count(*) from {table}").fetchone()[0])
     mark.touch()
     print(f"all rows are there after {time.monotonic() - started:.1f} s")

@@ -86,6 +86,11 @@ impl Stage {
         Self { world, owner, catalog, table, made: AtomicUsize::new(0) }
     }
 
+    fn define(&mut self, definitions: &str) {
+        self.catalog = catalog_of(definitions, Calendar::utc()).into();
+        self.table = MetricTable::of_rows(&self.catalog.tables()[0]);
+    }
+
     fn reader(&self) -> &BlockReader {
         &self.world.service.reader
     }
@@ -101,7 +106,7 @@ impl Stage {
                 ("id", _) => Arc::new(Int64Array::from_iter_values(sales.map(|it| it.id))),
                 ("shop", DataType::Int64) => Arc::new(Int64Array::from_iter_values(sales.map(|it| it.shop))),
                 ("shop", _) => Arc::new(StringArray::from_iter_values(sales.map(|it| it.shop.to_string()))),
-                ("at", DataType::Date32) => Arc::new(Date32Array::from_iter(sales.map(|it| it.day))),
+                (_, DataType::Date32) => Arc::new(Date32Array::from_iter(sales.map(|it| it.day))),
                 ("at", _) => Arc::new(TimestampMicrosecondArray::from_iter(sales.map(time))),
                 ("amount", kind) => {
                     Arc::new(Decimal128Array::from_iter(sales.map(|it| it.amount)).with_data_type(kind.clone()))
@@ -308,8 +313,7 @@ async fn a_removal_finds_its_row_after_columns_were_dropped_and_added() {
     let dropped = PLAIN.replace("'text'", "{ type = 'text', dropped = true }");
     let added = format!("{dropped}, more = {{ type = 'text', added = true }}");
     for (columns, removed, last, expected) in [(dropped, 3, 3, &["1,0.05", "2,0.05"][..]), (added, 2, 4, &["1,"])] {
-        stage.catalog = catalog_of(&definitions(&columns), Calendar::utc()).into();
-        stage.table = MetricTable::of_rows(&stage.catalog.tables()[0]);
+        stage.define(&definitions(&columns));
         stage.add([Sale { weight: -1, note: None, ..sale(removed) }]);
         assert_eq!(stage.lines(&RowsMoment::default(), &[ID, last]).await, expected);
     }
@@ -349,4 +353,20 @@ async fn a_scan_without_a_caller_decodes_nothing() {
     let mut scan = PartitionScan::new(request.into(), &lock(&stage.owner.0), &stage.reader().rows.lease());
     assert_eq!(advance(&mut scan, None, usize::MAX, &Weak::new()), Ok(ScanStep::Continue));
     assert_eq!(stage.reader().rows.bytes(), 0);
+}
+
+#[actix_web::test]
+async fn deleted_keys_and_days_take_nothing_from_a_table_without_owner_and_time() {
+    let mut stage = Stage::new(PLAIN, |_| {});
+    stage.define("metric = []\n[[table]]\nname = 'sales'\nkey = ['id']\ncolumns = { id = 'int' }");
+    stage.add([1, 2].map(|id| Sale { day: None, ..sale(id) }));
+    stage.flush().await;
+    stage.add([Sale { day: None, weight: -1, ..sale(2) }]);
+    lock(&stage.owner.0).deleted_keys = BTreeSet::from([Key::int(1)]).into();
+    for keys in [None, Some(vec![Key::int(1), Key::int(2)])] {
+        let key = ReadKey { days: 5..=6, ..stage.key(keys) };
+        let (_, rows) =
+            stage.reader().scan_rows(&stage.asked(), &RowsMoment::default(), key, &[1]).await.expect("rows");
+        assert_eq!(lines(&rows), ["1"]);
+    }
 }

@@ -90,11 +90,12 @@ pub struct PartitionScan {
 
 impl PartitionScan {
     pub fn new(request: Arc<ScanRequest>, archived: &ArchivedRows, cache: &RowsCacheLease) -> Self {
-        let deleted = &*archived.deleted_keys;
+        // A deleted merchant 42 is not order 42.
+        let deleted = if request.table.has_owner() { archived.deleted_keys.clone() } else { Arc::default() };
         let asked = request.key.keys.as_ref();
         Self {
             keys: asked.map(|keys| SortedKeys::new(keys.iter().filter(|key| !deleted.contains(*key)))),
-            deleted_keys: if asked.is_none() { SortedKeys::new(deleted) } else { SortedKeys::default() },
+            deleted_keys: if asked.is_none() { SortedKeys::new(&*deleted) } else { SortedKeys::default() },
             unseen: ArchiveSegment::all(&request.table, request.key.partition, archived, cache),
             chosen: Vec::new(),
             fetched_bytes: 0,

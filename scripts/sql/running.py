@@ -142,8 +142,8 @@ def demo(binary: Path, days: int, *flags: str) -> Iterator[Holdfast]:
     """The demo with so many days of history, all counted, and without new orders."""
     with folder_for(None) as folder:
         # The demo makes up for the time since it last ran.
-        (folder / "data").mkdir()
-        (folder / "data" / "demo-sold-until").write_text(str(int(time.time() - days * 86_400) * 1000))
+        with running(binary, "", kept=folder):
+            (folder / "data" / "demo-sold-until").write_text(str(int(time.time() - days * 86_400) * 1000))
         with running(binary, "", "--demo", "--demo-rate", "0", *flags, kept=folder) as server:
             server.wait("the demo's history", lambda: "has sent its history" in server.log())
             sent = time.time()

@@ -1,6 +1,7 @@
 """A small shop for generated queries: with nulls, equal values, an empty table, and changed and deleted rows."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta
 from random import Random
 from typing import Any
@@ -130,8 +131,9 @@ class Shop:
 
     def send(self, server: Holdfast) -> None:
         for changes in self.rounds:
-            for table, rows in changes.items():
-                server.send(table, rows)
+            # Each request waits until its rows are in answers.
+            with ThreadPoolExecutor() as pool:
+                list(pool.map(server.send, changes, changes.values()))
 
     def copy(self, database: Any) -> None:
         """Gives DuckDB the rows as they are in the end, and the metric and the views over them."""

@@ -22,10 +22,10 @@ LEFT_OUT = "too large, or not answered by DuckDB"
 def judge(server: Holdfast, database: Any, query: Select) -> tuple[str, str, str]:
     """The verdict, the kind of trouble, and its details."""
     try:
-        rows = database.execute(query.sql.replace(AS_DOUBLE, "::double")).fetchmany(MOST_ROWS)
+        rows = database.execute(query.sql.replace(AS_DOUBLE, "::double")).fetchall()
     except reference.duckdb().Error:
         return LEFT_OUT, "", ""
-    if len(rows) == MOST_ROWS:
+    if len(rows) > MOST_ROWS:
         return LEFT_OUT, "", ""
     answer = server.ask(query.sql)
     if "rows" not in answer:

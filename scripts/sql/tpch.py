@@ -50,7 +50,7 @@ def load(server: Holdfast, database: Any) -> None:
     for table in KEYS:
         if not mark.exists():
             server.ingest(table, database.table(table))
-        server.wait_for_rows(table, database.execute(f"select count(*) from {table}").fetchone()[0])
+        server.wait_for_rows(table, database.execute(f"select count(*) from {table}").fetchall()[0][0])
     mark.touch()
     print(f"all rows are there after {time.monotonic() - started:.1f} s")
 

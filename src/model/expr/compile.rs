@@ -29,7 +29,7 @@ pub(super) fn compile(ast: &ast::Expr, scope: &NameScope<'_>) -> Result<TypedExp
 
 pub(super) fn compile_to(ast: &ast::Expr, scope: &NameScope<'_>, to: &DataType) -> Result<TypedExpr, SqlError> {
     let mut compiler = Compiler { scope, depth: 0 };
-    let typed = compiler.expr(ast)?;
+    let typed = compiler.expr_beside(ast, to)?;
     compiler.coerce(typed, to, ast)
 }
 
@@ -104,7 +104,7 @@ impl Compiler<'_> {
             }
             Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, format: None } => {
                 let to = types::type_named(data_type).or_else(|reason| self.fail(ast, reason))?;
-                let typed = self.expr(expr)?;
+                let typed = self.expr_beside(expr, &to)?;
                 self.cast(typed, &to, expr)
             }
             Cast { .. } => self.fail(ast, "only the form cast(… as …) is supported"),
@@ -202,7 +202,7 @@ impl Compiler<'_> {
     }
 
     pub(super) fn number(&mut self, ast: &ast::Expr) -> Result<TypedExpr, SqlError> {
-        let typed = self.expr(ast)?;
+        let typed = self.expr_beside(ast, &DataType::Int64)?;
         match &typed.data_type {
             DataType::Null => self.convert(typed, &DataType::Int64, ast),
             data_type if is_number(data_type) => Ok(typed),
@@ -211,7 +211,7 @@ impl Compiler<'_> {
     }
 
     pub(super) fn time(&mut self, ast: &ast::Expr) -> Result<TypedExpr, SqlError> {
-        let typed = self.expr(ast)?;
+        let typed = self.expr_beside(ast, &TIMESTAMP)?;
         self.coerce(typed, &TIMESTAMP, ast)
     }
 

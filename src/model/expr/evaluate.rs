@@ -185,6 +185,10 @@ impl Input<'_> {
             }
             ExprNode::Coalesce(all) => self.coalesce(all),
             ExprNode::NullIf { value, other, common } => self.null_if(value, other, common),
+            ExprNode::Call(kernel, arguments) => {
+                let values = arguments.iter().map(|argument| self.value(argument)).collect::<Result<Vec<_>, _>>()?;
+                kernel.evaluate(&values, self.count(), self.context.calendar)
+            }
             ExprNode::Text(function, arguments) => self.text(*function, arguments),
             ExprNode::Shift(..) | ExprNode::ChangeZone(..) | ExprNode::Truncate(..) if is_of_other_zone(typed) => {
                 self.times(typed)?.0.map_times(|local| Ok(self.context.calendar.instant_of_local(local)))

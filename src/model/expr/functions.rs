@@ -2,11 +2,15 @@
 //!
 //! Invariant: an argument that decides the result's type (digits to round to, units of time) is a literal.
 
+use std::collections::BTreeSet;
+
 use arrow::datatypes::DataType;
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, UnaryOperator, Value};
 
 use super::compile::Compiler;
 use super::node::{ExprNode, Rounding, TextFunction, TypedExpr};
+use super::scalar::{self, ArgumentType, ScalarKernel};
+use super::scalar_texts::concat_ws;
 use super::time::{DatePart, TruncateTo};
 use super::time_format::TimeFormat;
 use super::types::{self, Operator, TIMESTAMP, is_number};
@@ -15,7 +19,8 @@ use crate::model::sql_error::SqlError;
 
 const KNOWN: &str = "abs, ceil, coalesce, concat, convert_tz, current_date, date, date_add, date_format, date_part, \
                      date_sub, date_trunc, datediff, day, dayname, extract, floor, hour, if, ifnull, length, lower, minute, month, \
-                     monthname, now, nullif, quarter, round, second, substr, to_char, trim, upper, year";
+                     monthname, now, nullif, quarter, round, second, substr, to_char, trim, upper, year, concat_ws, div, greatest, \
+    least, mod, str_to_date, timestampdiff, trunc, truncate, unix_timestamp";
 
 impl Compiler<'_> {
     pub(super) fn function(&mut self, call: &ast::Function, ast: &ast::Expr) -> Result<TypedExpr, SqlError> {
@@ -93,10 +98,37 @@ impl Compiler<'_> {
             ("to_char", [of, pattern]) => self.format(TimeFormat::of_postgres, of, pattern, ast),
             ("monthname", [of]) => self.formatted(TimeFormat::month_name(), of, ast),
             ("dayname", [of]) => self.formatted(TimeFormat::weekday_name(), of, ast),
-            (name, _) if KNOWN.split(", ").any(|known| known == name) => {
-                self.fail(ast, format!("{name} does not take this number of arguments"))
+            _ => self.further_function(&name, &arguments, ast),
+        }
+    }
+
+    /// Names with `mysql_` have MySQL's meaning where databases differ. Its dialect is translated into them.
+    fn further_function(
+        &mut self,
+        name: &str,
+        arguments: &[&ast::Expr],
+        ast: &ast::Expr,
+    ) -> Result<TypedExpr, SqlError> {
+        match (name, arguments) {
+            ("greatest" | "least" | "mysql_greatest" | "mysql_least", [_, ..]) => self.extreme(name, arguments, ast),
+            ("div", [left, right]) => self.div(left, right, ast),
+            ("mod", [left, right]) => self.binary(left, &ast::BinaryOperator::Modulo, right, ast),
+            ("trunc", [of]) => self.truncate(of, 0, ast),
+            ("trunc" | "truncate", [of, digits]) => self.truncate(of, self.literal_int(digits)?, ast),
+            ("concat_ws", [_, _, ..]) => {
+                let texts =
+                    arguments.iter().map(|it| self.argument(ArgumentType::Text, it)).collect::<Result<_, _>>()?;
+                self.call(ScalarKernel::Columns(concat_ws), texts, ast)
             }
-            _ => self.fail(ast, format!("unknown function '{name}'; known: {KNOWN}")),
+            ("unix_timestamp", [of]) => self.extract("epoch", of, ast),
+            ("str_to_date", [text, pattern]) => self.str_to_date(text, pattern, ast),
+            ("timestampdiff", &[unit, from, to]) => self.timestamp_diff([unit, from, to], ast),
+            ("mysql_literal", [text, _]) => self.expr(text),
+            ("mysql_text", [of]) => self.mysql_text(of),
+            _ => match scalar::functions().find(|(known, types, _)| *known == name && types.len() == arguments.len()) {
+                Some(function) => self.declared_function(function, arguments, ast),
+                None => self.fail(ast, unknown(name)),
+            },
         }
     }
 
@@ -130,7 +162,7 @@ impl Compiler<'_> {
     }
 
     /// The arguments of a plain call. Calls with `filter`, `over` and the like are refused.
-    fn arguments<'e>(
+    pub(super) fn arguments<'e>(
         &self,
         call: &'e ast::Function,
         name: &str,
@@ -158,7 +190,7 @@ impl Compiler<'_> {
         plain.collect()
     }
 
-    fn literal_text(&self, ast: &ast::Expr) -> Result<String, SqlError> {
+    pub(super) fn literal_text(&self, ast: &ast::Expr) -> Result<String, SqlError> {
         match ast {
             ast::Expr::Value(value) if matches!(value.value, Value::SingleQuotedString(_)) => {
                 Ok(value.value.clone().into_string().unwrap_or_default())
@@ -290,5 +322,14 @@ impl Compiler<'_> {
         let data_type = value.data_type.clone();
         let node = ExprNode::NullIf { value: Box::new(value), other: Box::new(other), common };
         self.make(node, data_type, true, ast)
+    }
+}
+
+fn unknown(name: &str) -> String {
+    let declared = scalar::functions().map(|(name, ..)| *name).filter(|name| !name.starts_with("mysql_"));
+    let known: BTreeSet<&str> = KNOWN.split(", ").chain(declared).collect();
+    match known.contains(name) {
+        true => format!("{name} does not take this number of arguments"),
+        false => format!("unknown function '{name}'; known: {}", Vec::from_iter(known).join(", ")),
     }
 }

@@ -21,9 +21,14 @@ mod literal;
 mod node;
 mod operators;
 mod parser;
+mod scalar;
+mod scalar_numbers;
+mod scalar_texts;
+mod scalar_times;
 mod text;
 mod time;
 mod time_format;
+mod time_parsing;
 mod time_span;
 mod types;
 mod unify;
@@ -41,11 +46,12 @@ use super::sql_error::SqlError;
 use super::window::{Calendar, UnknownZone};
 use node::TypedExpr;
 
-pub use literal::literal_array;
+pub use literal::{literal_array, local_time};
 pub use node::CompareOperator;
 pub use parser::{expect_end, parse_whole, parser};
 pub use time_span::TimeSpan;
 pub use types::type_name;
+pub use zones::named_calendar;
 
 /// What names mean in an expression.
 pub struct NameScope<'a> {

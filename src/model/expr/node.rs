@@ -5,6 +5,7 @@
 use arrow::array::ArrayRef;
 use arrow::datatypes::DataType;
 
+use super::scalar::ScalarKernel;
 use super::time::{DatePart, Interval, TruncateTo};
 use super::time_format::TimeFormat;
 use super::types::{Operator, exact_digits};
@@ -97,6 +98,7 @@ pub(super) enum ExprNode {
         common: DataType,
     },
     Text(TextFunction, Vec<TypedExpr>),
+    Call(ScalarKernel, Vec<TypedExpr>),
     /// Moves a timestamp by an interval.
     Shift(Box<TypedExpr>, Interval),
     ChangeZone(ZoneChange, Box<TypedExpr>),
@@ -123,7 +125,9 @@ impl ExprNode {
             | Self::Format(_, one) => vec![one.as_ref()],
             Self::Arithmetic(_, left, right) | Self::Compare(_, left, right) => vec![left.as_ref(), right.as_ref()],
             Self::Like { value, pattern, .. } => vec![value.as_ref(), pattern.as_ref()],
-            Self::And(all) | Self::Or(all) | Self::Coalesce(all) | Self::Text(_, all) => all.iter().collect(),
+            Self::And(all) | Self::Or(all) | Self::Coalesce(all) | Self::Text(_, all) | Self::Call(_, all) => {
+                all.iter().collect()
+            }
             Self::NullIf { value, other, .. } => vec![value.as_ref(), other.as_ref()],
             Self::Between(three) => three.iter().collect(),
             Self::InList(value, list) => std::iter::once(value.as_ref()).chain(list).collect(),
@@ -140,7 +144,7 @@ impl ExprNode {
             Self::Convert(from) => !is_widening(&from.data_type, data_type),
             Self::Arithmetic(..) | Self::Negate(_) | Self::Absolute(_) => *data_type != DataType::Float64,
             Self::Round(_, from, _) => from.data_type != DataType::Float64,
-            Self::Shift(..) => true,
+            Self::Shift(..) | Self::Call(..) => true,
             _ => false,
         }
     }
@@ -150,6 +154,7 @@ impl ExprNode {
         match self {
             Self::Column(_) | Self::Param(_) | Self::Now | Self::LocalTime(_) => true,
             Self::Shift(..) | Self::ChangeZone(..) | Self::Truncate(..) | Self::Extract(..) | Self::Format(..) => true,
+            Self::Call(kernel, arguments) => kernel.reads_clocks(arguments),
             // Converting to or from timestamps depends on the time zone.
             Self::Convert(from) => {
                 matches!(from.data_type, DataType::Timestamp(..)) || matches!(data_type, DataType::Timestamp(..))

@@ -94,6 +94,9 @@ impl Compiler<'_> {
         right: &ast::Expr,
         ast: &ast::Expr,
     ) -> Result<Option<TypedExpr>, SqlError> {
+        if let Some(shifted) = self.computed_shift(operator, left, right)? {
+            return Ok(Some(shifted));
+        }
         let (time, interval) = match (self.interval(left)?, self.interval(right)?) {
             (None, None) => return Ok(None),
             (None, Some(interval)) => (left, interval),

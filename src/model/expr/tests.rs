@@ -487,7 +487,22 @@ fn functions_of_mysql_work_where_their_meaning_is_certain() {
 }
 
 #[test]
+fn further_functions_keep_types_and_limits() {
+    check(&[
+        ("greatest(d, 13)", "decimal(12,2): 13.00 | 13.00"),
+        ("mysql_least(d, 13)", "decimal(12,2): 12.50 | null"),
+        ("div(-d, i)", "int: -1 | null"),
+        ("trunc(-d)", "decimal(12,0): -12 | null"),
+        ("left('äbc', -1) || right('äbc', -1)", "text: äbbc | äbbc"),
+        ("ts - interval (i) month", "timestamp: 2026-04-22T12:00:00Z | null"),
+        ("i = mysql_literal('7', 7)", "bool: true | false"),
+        ("repeat('x', 9999999999)", "column 1: texts grow to more than 1048576 bytes"),
+    ]);
+}
+
+#[test]
 fn errors_point_into_the_text() {
+    assert!(run_in("UTC", "middle(i)").starts_with("column 1: unknown function 'middle'; known: abs, ceil, chr, "));
     check(&[
         ("i + ", "column 4: expected an expression, found the end"),
         ("i + * 2", "column 5: expected an expression, found *"),
@@ -499,10 +514,6 @@ fn errors_point_into_the_text() {
         ("t = 5", "column 5: this is int, which cannot be combined with text"),
         ("i = '5'", "column 5: this is text, which cannot be combined with int"),
         ("lower(i)", "column 7: text is needed, this is int"),
-        (
-            "median(i)",
-            "column 1: unknown function 'median'; known: abs, ceil, coalesce, concat, convert_tz, current_date, date, date_add, date_format, date_part, date_sub, date_trunc, datediff, day, dayname, extract, floor, hour, if, ifnull, length, lower, minute, month, monthname, now, nullif, quarter, round, second, substr, to_char, trim, upper, year",
-        ),
         ("abs(i, 2)", "column 1: abs does not take this number of arguments"),
         ("1 + sum(i)", "column 5: the aggregate sum is not allowed here"),
         ("i in (select 1)", "column 1: subqueries are not supported"),

@@ -5,19 +5,24 @@
 use std::sync::Arc;
 
 use arrow::array::types::Int64Type;
-use arrow::array::{Array, AsArray, Date32Array, TimestampMicrosecondArray};
+use arrow::array::{Array, AsArray, BooleanArray, Date32Array, TimestampMicrosecondArray};
 use arrow::datatypes::DataType;
 use sqlparser::ast;
 
 use super::compile::Compiler;
 use super::literal::{self, ParsedTime};
 use super::node::{ExprNode, TypedExpr};
-use super::types::{self, TIMESTAMP, is_time, type_name};
+use super::types::{self, TIMESTAMP, is_number, is_time, type_name};
+use crate::model::aggregate_call::function_name;
 use crate::model::sql_error::SqlError;
 
 /// Can the text still become a time? Only literals and parameters can.
 fn is_untyped_text(typed: &TypedExpr) -> bool {
     typed.data_type == DataType::Utf8 && matches!(typed.node, ExprNode::Literal(_) | ExprNode::Param(_))
+}
+
+fn goes_with(typed: &TypedExpr, beside: &DataType) -> bool {
+    typed.data_type == *beside || is_number(&typed.data_type) && is_number(beside)
 }
 
 fn literal_text(typed: &TypedExpr) -> Option<&str> {
@@ -49,10 +54,41 @@ impl Compiler<'_> {
     }
 
     pub(super) fn unified_list(&mut self, all: &[&ast::Expr]) -> Result<Vec<TypedExpr>, SqlError> {
-        let typed = all.iter().map(|ast| self.expr(ast)).collect::<Result<Vec<_>, _>>()?;
+        let mut typed = all.iter().map(|ast| self.expr(ast)).collect::<Result<Vec<_>, _>>()?;
+        let decisive = typed.iter().find(|it| !is_untyped_text(it) && it.data_type != DataType::Null);
+        if let Some(beside) = decisive.map(|it| it.data_type.clone()) {
+            for (typed, ast) in typed.iter_mut().zip(all) {
+                if let Some(other) = self.other_reading(ast)?.filter(|other| goes_with(other, &beside)) {
+                    *typed = other;
+                }
+            }
+        }
         let to = self.common_type(&typed, all)?;
         let to = if to == DataType::Null { DataType::Boolean } else { to };
         typed.into_iter().zip(all).map(|(typed, ast)| self.coerce(typed, &to, ast)).collect()
+    }
+
+    /// Compiles what will meet a value of the type `beside`. `mysql_literal(text, other)` is a text that MySQL reads as a number beside
+    /// numbers, or as a time of the session's zone beside times. Beside a bool, 0 and 1 are bools, which MySQL's clients write so.
+    pub(super) fn expr_beside(&mut self, ast: &ast::Expr, beside: &DataType) -> Result<TypedExpr, SqlError> {
+        self.other_reading(ast)?.filter(|other| goes_with(other, beside)).map_or_else(|| self.expr(ast), Ok)
+    }
+
+    fn other_reading(&mut self, ast: &ast::Expr) -> Result<Option<TypedExpr>, SqlError> {
+        match ast {
+            ast::Expr::Function(call) if function_name(call).as_deref() == Some("mysql_literal") => {
+                match self.arguments(call, "mysql_literal", ast)?.as_slice() {
+                    [_, other] => self.expr(other).map(Some),
+                    _ => Ok(None),
+                }
+            }
+            ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digit, _), .. })
+                if digit == "0" || digit == "1" =>
+            {
+                Ok(Some(TypedExpr::literal(Arc::new(BooleanArray::from(vec![digit == "1"])))))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// The type to which all can be converted; `Null` if all are untyped nulls.

@@ -11,7 +11,7 @@ use super::compile::Compiler;
 use super::node::{ExprNode, TypedExpr};
 use super::types::TIMESTAMP;
 use crate::model::sql_error::SqlError;
-use crate::model::window::Calendar;
+use crate::model::window::{Calendar, UnknownZone};
 
 #[derive(Debug, Clone)]
 pub(super) struct ZoneChange {
@@ -61,6 +61,7 @@ impl Expr {
                 ExprNode::Column(read) => return is_on_clocks && *read != column,
                 ExprNode::Convert(from) => from.data_type == TIMESTAMP || expr.data_type == TIMESTAMP,
                 ExprNode::Shift(..) | ExprNode::ChangeZone(..) | ExprNode::Truncate(..) => true,
+                ExprNode::Call(kernel, arguments) => kernel.reads_clocks(arguments),
                 node => matches!(node, ExprNode::Extract(..) | ExprNode::Format(..)),
             };
             expr.node.children().into_iter().any(|part| reads(part, column, is_on_clocks || asks))
@@ -112,12 +113,13 @@ impl Compiler<'_> {
     }
 
     fn calendar(&self, zone: &ast::Expr) -> Result<Calendar, SqlError> {
-        let name = self.zone_name(zone)?;
-        match offset_us(name) {
-            Some(offset_us) => Ok(Calendar::fixed(name, offset_us)),
-            None => Calendar::new(name).or_else(|error| self.fail(zone, error.to_string())),
-        }
+        named_calendar(self.zone_name(zone)?).or_else(|error| self.fail(zone, error.to_string()))
     }
+}
+
+/// By an IANA name, or an offset such as `+08:00`.
+pub fn named_calendar(name: &str) -> Result<Calendar, UnknownZone> {
+    offset_us(name).map_or_else(|| Calendar::new(name), |offset_us| Ok(Calendar::fixed(name, offset_us)))
 }
 
 /// Was it made from what some clocks show, and not from an instant?

@@ -257,6 +257,7 @@ fn check(config: &Config) -> Result<Catalog, Mistake> {
         .map_err(|error| Mistake::new(path(["cluster", "timezone"]), error.to_string()))?;
     let mut catalog =
         Catalog::new(&config.tables, &config.metrics, calendar).map_err(|error| definition_mistake(config, error))?;
+    catalog.name_database(&cluster.name);
     for earlier in &config.answering {
         catalog.keep_answering(earlier);
     }

@@ -31,6 +31,8 @@ pub enum CatalogError {
 /// The checked definitions, and the calendar of their windows.
 #[derive(Debug, Clone)]
 pub struct Catalog {
+    /// The name under which SQL tools see all tables: the cluster's.
+    database: Arc<str>,
     calendar: Calendar,
     tables: Vec<Arc<Table>>,
     dropped_tables: Vec<Arc<Table>>,
@@ -56,6 +58,7 @@ fn find<'a, T>(all: &'a [Arc<T>], name: &str, name_of: impl Fn(&T) -> &str) -> O
 impl Catalog {
     pub fn new(tables: &[TableConfig], metrics: &[MetricConfig], calendar: Calendar) -> Result<Self, CatalogError> {
         let mut catalog = Self {
+            database: "holdfast".into(),
             calendar,
             tables: Vec::new(),
             dropped_tables: Vec::new(),
@@ -219,6 +222,14 @@ impl Catalog {
         self.counted_tables().for_each(|table| hasher.update(&table.id.0.to_le_bytes()));
         hasher.update(self.calendar.name().as_bytes());
         hasher.digest()
+    }
+
+    pub fn name_database(&mut self, name: &str) {
+        self.database = name.into();
+    }
+
+    pub fn database(&self) -> &str {
+        &self.database
     }
 
     pub fn calendar(&self) -> &Calendar {

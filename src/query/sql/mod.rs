@@ -4,6 +4,7 @@
 
 pub mod catalog_listing;
 pub mod column_meaning;
+pub mod information_schema;
 pub mod matching_days;
 pub mod normalised_sql;
 pub mod outputs;
@@ -16,3 +17,4 @@ pub mod pruning;
 pub mod query_form;
 pub mod rewrite;
 pub mod tables;
+pub mod visible_tables;

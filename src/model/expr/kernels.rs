@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow::array::types::{ArrowPrimitiveType, Decimal128Type, Float64Type, Int64Type};
 use arrow::array::{Array, ArrayRef, AsArray, PrimitiveArray, PrimitiveBuilder};
-
+use arrow::buffer::NullBuffer;
 use arrow::datatypes::{DataType, i256};
 
 use super::EvaluationError;
@@ -121,6 +121,9 @@ fn decimal_arithmetic(
     to: &DataType,
 ) -> Result<PrimitiveArray<Decimal128Type>, EvaluationError> {
     let (s1, s2, scale) = (scale_of(left.array().data_type()), scale_of(right.array().data_type()), scale_of(to));
+    if let Some(result) = small_decimal_arithmetic(operator, left, right, to) {
+        return Ok(result);
+    }
     let fits = fits(to);
     let too_large = || overflow(operator.noun(), to);
     let checked = |value: Option<i128>| match value.filter(|value| fits(*value)) {
@@ -148,6 +151,54 @@ fn decimal_arithmetic(
             _ => checked(l.checked_rem(r)),
         }
     })
+}
+
+/// Nearly all operands fit in 64 bits. Then 128 bits cannot overflow, and the loop needs no branch. `None`: it is not that simple.
+fn small_decimal_arithmetic(
+    operator: Operator,
+    left: &Value,
+    right: &Value,
+    to: &DataType,
+) -> Option<PrimitiveArray<Decimal128Type>> {
+    let factor = |of: &Value| 10_i64.checked_pow(u32::try_from(scale_of(to) - scale_of(of.array().data_type())).ok()?);
+    let times = |one: i64, other: i64| i128::from(one) * i128::from(other);
+    let (f1, f2) = match operator {
+        Operator::Multiply => return small_binary(left, right, fits(to), times),
+        Operator::Add => (factor(left)?, factor(right)?),
+        Operator::Subtract => (factor(left)?, -factor(right)?),
+        Operator::Divide | Operator::Remainder => return None,
+    };
+    small_binary(left, right, fits(to), |l, r| times(l, f1) + times(r, f2))
+}
+
+fn small_binary(
+    left: &Value,
+    right: &Value,
+    fits: impl Fn(i128) -> bool,
+    f: impl Fn(i64, i64) -> i128,
+) -> Option<PrimitiveArray<Decimal128Type>> {
+    let [lefts, rights] = [left, right].map(|side| side.array().as_primitive::<Decimal128Type>());
+    let mut is_right = true;
+    let mut apply = |l: i128, r: i128| {
+        let result = f(l as i64, r as i64);
+        is_right &= (i128::from(l as i64) == l) & (i128::from(r as i64) == r) & fits(result);
+        result
+    };
+    let (values, nulls): (Vec<i128>, _) = match (left.is_scalar(), right.is_scalar()) {
+        (true, false) => {
+            let l = lefts.iter().next()??;
+            (rights.values().iter().map(|r| apply(l, *r)).collect(), rights.nulls().cloned())
+        }
+        (false, true) => {
+            let r = rights.iter().next()??;
+            (lefts.values().iter().map(|l| apply(*l, r)).collect(), lefts.nulls().cloned())
+        }
+        _ => {
+            let pairs = lefts.values().iter().zip(rights.values());
+            (pairs.map(|(l, r)| apply(*l, *r)).collect(), NullBuffer::union(lefts.nulls(), rights.nulls()))
+        }
+    };
+    is_right.then(|| PrimitiveArray::new(values.into(), nulls))
 }
 
 /// `left * 10^widen / right`, rounded half away from zero.

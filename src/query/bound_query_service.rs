@@ -23,7 +23,6 @@ use super::sql::plan_cache::PreparedQuery;
 use super::sql::pruning::Scan;
 use crate::model::block::Day;
 use crate::model::catalog::Catalog;
-use crate::model::expr::EvaluationContext;
 use crate::model::id::PartitionId;
 use crate::model::mode::Modes;
 use crate::model::window::Calendar;
@@ -157,8 +156,12 @@ impl BoundQuery {
     ) -> Result<NotedRows, QueryError> {
         let context = self.prepared.context_by(self.own_calendar.as_ref().unwrap_or(catalog.calendar()), self.now_us);
         let mut execution = Execution::new(&self.prepared.plan, &self.bound, reader.settings.rows_limit);
+        // Without groups the first rows may be enough.
+        let run_bytes = if self.prepared.plan.grouping.is_some() { GROUPED_RUN_BYTES } else { ROWS_RUN_BYTES };
         for read in reads {
-            if self.push(read, reader, &mut execution, &context)? == BlocksNeeded::Enough {
+            if self.each_block(read, reader, run_bytes, |block| execution.push(block, &context))?
+                == BlocksNeeded::Enough
+            {
                 break;
             }
         }
@@ -166,18 +169,19 @@ impl BoundQuery {
         Ok(NotedRows { rows: execution.finish(&context)?, notes })
     }
 
-    fn push(
+    /// Decodes a read, small blocks by `run_bytes` at once.
+    pub fn each_block(
         &self,
         read: &PartitionRead,
         reader: &BlockReader,
-        execution: &mut Execution<'_>,
-        context: &EvaluationContext<'_>,
+        run_bytes: usize,
+        mut push: impl FnMut(&Block) -> Result<BlocksNeeded, QueryError>,
     ) -> Result<BlocksNeeded, QueryError> {
         match &read.blocks {
             ReadBlocks::Recent(recent) => {
                 for block in &recent.blocks {
                     self.check_deadline(reader)?;
-                    if execution.push(&block.block, context)? == BlocksNeeded::Enough {
+                    if push(&block.block)? == BlocksNeeded::Enough {
                         return Ok(BlocksNeeded::Enough);
                     }
                 }
@@ -185,25 +189,23 @@ impl BoundQuery {
             ReadBlocks::Cold { rows, newer } => {
                 for rows in rows {
                     self.check_deadline(reader)?;
-                    if execution.push(&Block::from(rows.clone()), context)? == BlocksNeeded::Enough {
+                    if push(&Block::from(rows.clone()))? == BlocksNeeded::Enough {
                         return Ok(BlocksNeeded::Enough);
                     }
                 }
                 for run in runs(newer, GROUPED_RUN_BYTES) {
                     let block = reader.blocks.decode(BlockOrigin::State, run, &self.prepared.plan.table.schema)?;
-                    if execution.push(&block.block, context)? == BlocksNeeded::Enough {
+                    if push(&block.block)? == BlocksNeeded::Enough {
                         return Ok(BlocksNeeded::Enough);
                     }
                 }
             }
             ReadBlocks::Stored { origin, blocks, .. } => {
-                // Without groups the first rows may be enough.
-                let run_bytes = if self.prepared.plan.grouping.is_some() { GROUPED_RUN_BYTES } else { ROWS_RUN_BYTES };
                 let mut rows = Vec::new();
                 for run in runs(blocks, run_bytes) {
                     self.check_deadline(reader)?;
                     let block = reader.blocks.decode(*origin, run, &self.prepared.plan.table.schema)?;
-                    if execution.push(&block.block, context)? == BlocksNeeded::Enough {
+                    if push(&block.block)? == BlocksNeeded::Enough {
                         return Ok(BlocksNeeded::Enough);
                     }
                     rows.push(block);

@@ -47,10 +47,7 @@ impl CallerView {
 /// The keys as values of the table's partition column, sorted.
 fn keys_in(table: &Table, only: &KeySet) -> Result<Vec<Key>, QueryError> {
     if !table.has_owner() {
-        return Err(QueryError::Keys(format!(
-            "the rows of '{}' have no owner, so they cannot be kept to some keys; ask a view that has an `owner`",
-            table.present_name
-        )));
+        return Err(QueryError::no_owner(&table.present_name));
     }
     let column = &table.columns[table.partition_by];
     if let (Some(value), ColumnType::Int) = (only.sole_int(), column.kind) {

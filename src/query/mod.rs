@@ -6,6 +6,8 @@
 //!                       ╰─ quality record ─▶ quality         afterwards: query_log, by the text without its values
 //! ```
 //!
+//! What that planner refuses, such as a join, goes to `relational`, which reads by the same code.
+//!
 //! Invariant: an answer says `exact` only if every partition that it touched has a quality record that covers all
 //! blocks read, and that lists no gap in what was asked (design I1). Blocks of one sink are never paired with a record
 //! of another.
@@ -23,10 +25,14 @@ pub mod engine;
 pub mod formula;
 mod local_files_service;
 mod offload_service;
+mod plan_reads_service;
 pub mod precomputed;
 mod present_definitions_service;
 pub mod quality;
 pub mod query_log;
+mod query_thread_service;
+pub mod relational;
+mod relational_service;
 pub mod retention;
 pub mod settings;
 pub mod text;
@@ -78,6 +84,8 @@ pub enum QueryError {
     RowsLimit(usize),
     #[error("the query reads more than {0} bytes: narrow it by partition key or window_start")]
     ScanLimit(usize),
+    #[error("the query needs more than {0} bytes of memory: narrow it, or raise [query] work_memory")]
+    WorkMemory(usize),
     #[error("the query took longer than {0} ms: narrow it by partition key or window_start")]
     Deadline(u64),
     #[error("{}", .0.reason)]
@@ -99,6 +107,17 @@ pub enum QueryError {
 }
 
 impl QueryError {
+    /// For a caller with keys, of a table or a view.
+    fn no_owner(name: &str) -> Self {
+        Self::Keys(format!(
+            "the rows of '{name}' have no owner, so they cannot be kept to some keys; ask a view that has an `owner`"
+        ))
+    }
+
+    fn is_in_text(&self) -> bool {
+        matches!(self, Self::Sql(_) | Self::UnknownTable { .. })
+    }
+
     /// May the same query succeed later?
     pub fn is_retryable(&self) -> bool {
         matches!(

@@ -257,6 +257,32 @@ impl Quality {
         quality
     }
 
+    /// Adds another read of the same answer. What both report counts once.
+    pub fn merge(&mut self, other: Self) {
+        let newest =
+            [self.as_of_ms, self.as_of_newest_ms, other.as_of_ms, other.as_of_newest_ms].into_iter().max().flatten();
+        // An unknown time is the least.
+        self.as_of_ms = self.as_of_ms.min(other.as_of_ms);
+        self.as_of_newest_ms = newest.filter(|newest| self.as_of_ms.is_some_and(|oldest| *newest > oldest));
+        self.age_ms = self.age_ms.zip(other.age_ms).map(|(own, more)| own.max(more));
+        self.exact &= other.exact;
+        // Of gaps that are not listed, nobody can tell whether they are the same.
+        self.missing_unknown |= other.missing_unknown || other.missing_more > 0;
+        let new: Vec<_> = other.missing.into_iter().filter(|gap| !self.missing.contains(gap)).collect();
+        self.missing_changes = new.iter().filter_map(|gap| gap.changes).fold(self.missing_changes, u64::saturating_add);
+        self.missing.extend(new);
+        self.missing_more = self.missing_more.max(other.missing_more) + cut_off(&mut self.missing);
+        add_new(&mut self.unavailable, other.unavailable);
+        self.unavailable_more = self.unavailable_more.max(other.unavailable_more) + cut_off(&mut self.unavailable);
+        add_new(&mut self.served_by, other.served_by);
+        self.served_by.sort_unstable();
+        self.add_notes(other.notes);
+    }
+
+    pub fn add_notes(&mut self, notes: impl IntoIterator<Item = String>) {
+        add_new(&mut self.notes, notes);
+    }
+
     pub fn add_unavailable(&mut self, what: &str, reason: &str) {
         self.add_unavailable_days(what, reason, ALL_DAYS);
     }
@@ -356,6 +382,19 @@ impl Quality {
         let part = self.unavailable.first().map(|part| format!("{}: {}", part.what, part.reason));
         part.or_else(gap).unwrap_or_else(|| "gaps are known that are not listed".to_owned())
     }
+}
+
+pub fn add_new<T: PartialEq>(all: &mut Vec<T>, more: impl IntoIterator<Item = T>) {
+    for one in more {
+        if !all.contains(&one) {
+            all.push(one);
+        }
+    }
+}
+
+/// Gives how many are not listed any more.
+fn cut_off<T>(listed: &mut Vec<T>) -> u64 {
+    listed.drain(listed.len().min(MAX_LISTED)..).count() as u64
 }
 
 /// Does the gap affect what was asked for?

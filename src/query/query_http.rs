@@ -311,6 +311,9 @@ pub fn problem(error: QueryError) -> Problem {
         QueryError::Value(_) => new(StatusCode::BAD_REQUEST, "sql-value", "Impossible value"),
         QueryError::RowsLimit(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "answer-too-large", "Answer too large"),
         QueryError::ScanLimit(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "scan-too-large", "Too much to read"),
+        QueryError::WorkMemory(_) => {
+            new(StatusCode::UNPROCESSABLE_ENTITY, "query-memory", "Query needs too much memory")
+        }
         QueryError::Deadline(_) => new(StatusCode::SERVICE_UNAVAILABLE, "query-deadline", "Query took too long"),
         QueryError::Refused(refusal) => {
             let problem = new(StatusCode::TOO_MANY_REQUESTS, "query-limit", "Too many queries");

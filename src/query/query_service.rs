@@ -124,7 +124,9 @@ pub struct QueryService {
     /// For queries that read from hot.
     pub(super) hot_slots: QuerySlots,
     /// Queries over many keys and days take much memory and time: the others wait.
-    broad: Semaphore,
+    pub(super) broad: Semaphore,
+    /// The same for queries beyond one table.
+    pub(super) working: Arc<Semaphore>,
     pub(super) turns: ClientTurns,
     unread: ByteBudget,
     log: QueryLog,
@@ -140,8 +142,8 @@ pub struct QueryService {
 /// When a query started.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Started {
-    at: Instant,
-    now_ms: i64,
+    pub at: Instant,
+    pub now_ms: i64,
 }
 
 /// This part of a query's deadline is left for the answer itself.
@@ -165,6 +167,7 @@ impl QueryService {
         let plans = RwLock::new(Arc::new(PlanCache::new(deps.catalog.now(), &settings)));
         let unread = ByteBudget::new(settings.unread_memory.bytes());
         let broad = Semaphore::new(settings.broad_in_flight.clamp(1, Semaphore::MAX_PERMITS));
+        let working = Arc::new(Semaphore::new(settings.work_in_flight.clamp(1, Semaphore::MAX_PERMITS)));
         let turns = ClientTurns::new(settings.client_expensive_in_flight);
         let log = QueryLog::new(settings.log_entries, deps.clock.now_ms());
         let reader = Arc::new(BlockReader {
@@ -186,6 +189,7 @@ impl QueryService {
             slots,
             hot_slots,
             broad,
+            working,
             turns,
             unread,
             log,
@@ -282,62 +286,41 @@ impl QueryService {
             let quality = Quality::current((self.modes)(), started.now_ms);
             return Ok((QueryResult { rows: rows?, quality, timing: QueryTiming::default(), turn: None }, 0));
         }
-        let prepared = self.prepare(&plans, request, caller).await?;
+        let prepared = match self.prepare(&plans, request, caller).await {
+            Err(refusal) if refusal.is_in_text() => {
+                // Boxed, since every query's future would have room for it otherwise.
+                return Box::pin(self.execute_relational((request, refusal), (catalog, caller), started)).await;
+            }
+            prepared => prepared?,
+        };
         let CallerView { bound, cut, now_us, own_calendar, days } =
             CallerView::of(&prepared, catalog, caller, started.now_ms.saturating_mul(1_000))?;
         let deadline = started.at + self.settings().deadline.duration();
         let query = BoundQuery { prepared, bound, cut, now_us, own_calendar, deadline };
-        // Waits for tiers and owners leave some time for the answer itself.
-        let until = deadline - self.settings().deadline.duration() / COMPUTING_PART;
-        let planned = instant();
-        let max_age_ms = request.requirement.max_age_ms.map(|limit| i64::try_from(limit).unwrap_or(i64::MAX));
-        let must_be_complete = request.requirement.exact || request.requirement.max_missing.is_some();
+        let (until, planned) = (self.end_of_waits(started), instant());
         let is_of_rows = query.prepared.plan.table.is_of_rows();
         if is_of_rows && !caller.sees_rows {
             return Err(QueryError::RowsForbidden);
         }
-        let is_broad = !is_of_rows && query.is_broad(self.settings());
-        let columns = Columns::of(query.prepared.plan.columns());
-        let mut read_requirement = ReadRequirement {
-            max_age_ms,
-            must_be_complete,
-            skip_cache: false,
-            shows: None,
-            since: (self.table_since)(query.prepared.plan.table.id),
-            is_broad,
-            accepts_old_cold: false,
-            columns,
-        };
+        let mut read_requirement = self.read_requirement(&query, request, query.prepared.plan.columns());
         let mut turn = if query.is_expensive(self.settings()) { self.turn(request, caller).await } else { None };
         let at_once = match &turn {
             Some(turn) if turn.is_of_flood() => 1,
             _ if is_of_rows => ROW_READS,
             _ => MAX_PARALLEL_READS,
         };
-        let _broad = if is_broad { self.broad.acquire().await.ok() } else { None };
+        let _broad = if read_requirement.is_broad { self.broad.acquire().await.ok() } else { None };
         loop {
-            // The slot for hot is released before the rows are processed, which costs hot nothing.
-            let to_hot = self.hot_slots.lazy_permit(request.client);
             let reads = match is_of_rows {
-                true => self.read_rows(&query, (request.after, until), at_once).await,
-                false => self.read_all(&query, read_requirement, (request.after, until), &to_hot, at_once).await,
+                true => self.read_rows(&query, (request.after, until), at_once).await?,
+                false => self.read_results(&query, read_requirement, (request, until), at_once).await?,
             };
-            let has_older = is_broad && !read_requirement.accepts_old_cold;
-            if has_older && reads.as_ref().is_err_and(|error| self.is_too_much_without_cold(error)) {
-                read_requirement.accepts_old_cold = true;
-                continue;
-            }
-            let reads = reads.map_err(|error| self.blame_cold(&query, is_broad, error))?;
-            drop(to_hot);
             let read = instant();
             let mut quality =
                 query.quality(reads.iter().map(|read| &read.evidence), catalog, self.modes(), self.now_ms());
             quality.verified_ms = self.agreements.of(catalog, &query.prepared.plan.table.metric.table);
             if caller.only.is_some() {
                 quality.hide_counts();
-            }
-            if let Some(error) = days_only_in_cold(&reads) {
-                return Err(error);
             }
             if let Some(error) = request.after.and_then(|token| rows_that_wait(token, &quality)) {
                 pause_unless_late(until, error).await?;
@@ -377,6 +360,51 @@ impl QueryService {
             };
             self.log.record(started.now_ms, answered);
             return Ok((QueryResult { rows: rows.rows, quality, timing, turn }, owner));
+        }
+    }
+
+    /// Waits for tiers and owners leave some time for the answer itself.
+    pub(super) fn end_of_waits(&self, started: Started) -> Instant {
+        let deadline = self.settings().deadline.duration();
+        started.at + deadline - deadline / COMPUTING_PART
+    }
+
+    pub(super) fn read_requirement(
+        &self,
+        query: &BoundQuery,
+        request: QueryRequest<'_>,
+        columns: impl Iterator<Item = usize>,
+    ) -> ReadRequirement {
+        let (table, required) = (&query.prepared.plan.table, request.requirement);
+        ReadRequirement {
+            max_age_ms: required.max_age_ms.map(|limit| i64::try_from(limit).unwrap_or(i64::MAX)),
+            must_be_complete: required.exact || required.max_missing.is_some(),
+            skip_cache: false,
+            shows: None,
+            since: (self.table_since)(table.id),
+            is_broad: !table.is_of_rows() && query.is_broad(self.settings()),
+            accepts_old_cold: false,
+            columns: Columns::of(columns),
+        }
+    }
+
+    /// For a metric table.
+    pub(super) async fn read_results(
+        &self,
+        query: &BoundQuery,
+        mut requirement: ReadRequirement,
+        (request, until): (QueryRequest<'_>, Instant),
+        at_once: usize,
+    ) -> Result<Vec<PartitionRead>, QueryError> {
+        loop {
+            // The slot for hot is released before the rows are processed, which costs hot nothing.
+            let to_hot = self.hot_slots.lazy_permit(request.client);
+            let has_older = requirement.is_broad && !requirement.accepts_old_cold;
+            match self.read_all(query, requirement, (request.after, until), &to_hot, at_once).await {
+                Err(error) if has_older && self.is_too_much_without_cold(&error) => requirement.accepts_old_cold = true,
+                Err(error) => return Err(self.blame_cold(query, requirement.is_broad, error)),
+                Ok(reads) => return days_only_in_cold(&reads).map_or(Ok(reads), Err),
+            }
         }
     }
 

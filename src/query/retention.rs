@@ -19,7 +19,7 @@ pub struct RetentionCut {
     /// The first that is kept.
     pub first_day: Day,
     /// The query asks for earlier days, not just for all that there are.
-    is_asked_for: bool,
+    pub is_asked_for: bool,
 }
 
 impl RetentionCut {

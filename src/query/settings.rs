@@ -20,6 +20,10 @@ pub struct Settings {
     pub rows_limit: usize,
     /// The most bytes of blocks that one query may read.
     pub scan_limit: ByteSize,
+    /// Memory for the joins, groups, sorts and windows of one query beyond a single table.
+    pub work_memory: ByteSize,
+    /// Such queries that run at the same time. Others wait.
+    pub work_in_flight: usize,
     /// The longest time that one query may take.
     pub deadline: Millis,
     /// Memory for plans: by exact text, and by text without literals.
@@ -94,6 +98,8 @@ impl Settings {
             nesting_limit: 40,
             rows_limit: 10_000,
             scan_limit: ByteSize(64 << 20),
+            work_memory: ByteSize(64 << 20),
+            work_in_flight: 2,
             deadline: Millis(5_000),
             plan_memory: ByteSize(1 << 20),
             block_memory: ByteSize(16 << 20),

@@ -148,6 +148,11 @@ impl Expr {
         self.root.depends_on_now()
     }
 
+    /// Can a value of a column cause an error? Its constants may fail all the same.
+    pub fn can_fail_for_a_row(&self) -> bool {
+        self.root.can_fail_for_a_row()
+    }
+
     /// The column's index, if the expression is just a column.
     pub fn as_column(&self) -> Option<usize> {
         match self.root.node {

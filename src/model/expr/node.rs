@@ -202,6 +202,15 @@ impl TypedExpr {
         self.node.children().into_iter().for_each(|child| child.collect_columns(columns));
     }
 
+    pub(super) fn can_fail_for_a_row(&self) -> bool {
+        if !self.node.can_fail_itself(&self.data_type) {
+            return self.can_fail && self.node.children().into_iter().any(Self::can_fail_for_a_row);
+        }
+        let mut columns = Vec::new();
+        self.collect_columns(&mut columns);
+        !columns.is_empty()
+    }
+
     pub(super) fn depends_on_now(&self) -> bool {
         matches!(self.node, ExprNode::Now) || self.node.children().into_iter().any(Self::depends_on_now)
     }

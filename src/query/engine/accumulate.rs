@@ -22,6 +22,9 @@ const MAX_DECIMAL: u128 = 99_999_999_999_999_999_999_999_999_999_999_999_999;
 pub struct Accumulator {
     output: DataType,
     state: State,
+    groups: usize,
+    /// Of the extremes that are texts.
+    text_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -57,7 +60,67 @@ impl Accumulator {
             }
             Function::Min | Function::Max => State::Extreme { codes: Vec::new(), largest: function == Function::Max },
         };
-        Self { output: output.clone(), state }
+        Self { output: output.clone(), state, groups: 0, text_bytes: 0 }
+    }
+
+    /// For a sum or an average that was added up elsewhere.
+    pub fn with_sums(mut self, added: Sums) -> Self {
+        if let State::Sum(sums) | State::Avg { sums, .. } = &mut self.state {
+            (self.groups, *sums) = (added.sums.len(), added);
+        }
+        self
+    }
+
+    /// Makes room for at least so many groups.
+    pub fn resize(&mut self, groups: usize) {
+        self.groups = self.groups.max(groups);
+        match &mut self.state {
+            State::Count(counts) | State::CountDistinct { counts, .. } => counts.resize(self.groups, 0),
+            State::Sum(sums) | State::Avg { sums, .. } => sums.resize(self.groups),
+            State::Extreme { codes, .. } => codes.resize(self.groups, None),
+            State::ExtremeText { texts, .. } => texts.resize(self.groups, None),
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        match &self.state {
+            State::Count(counts) => size_of_val(&counts[..]),
+            State::CountDistinct { counts, distinct } => size_of_val(&counts[..]) + distinct.bytes(),
+            State::Sum(sums) | State::Avg { sums, .. } => size_of_val(&sums.sums[..]) + size_of_val(&sums.counts[..]),
+            State::Extreme { codes, .. } => size_of_val(&codes[..]),
+            State::ExtremeText { texts, .. } => size_of_val(&texts[..]) + self.text_bytes,
+        }
+    }
+
+    /// Adds what the same aggregate has of other rows. `ids`: for each of its groups, the same one of `groups` here.
+    pub fn merge(&mut self, other: Self, ids: &[u32], groups: usize) -> Result<(), QueryError> {
+        fn keep_best<T: Ord>(own: &mut [Option<T>], other: Vec<Option<T>>, ids: &[u32], largest: bool) {
+            for (id, value) in ids.iter().zip(other) {
+                let both = own[*id as usize].take().into_iter().chain(value);
+                own[*id as usize] = if largest { both.max() } else { both.min() };
+            }
+        }
+        let add =
+            |own: &mut [i64], other: Vec<i64>| ids.iter().zip(other).for_each(|(id, more)| own[*id as usize] += more);
+        self.resize(groups);
+        self.text_bytes += other.text_bytes;
+        match (&mut self.state, other.state) {
+            (State::Count(own), State::Count(other)) => add(own, other),
+            (State::Sum(own), State::Sum(other)) | (State::Avg { sums: own, .. }, State::Avg { sums: other, .. }) => {
+                add(&mut own.counts, other.counts);
+                for (id, more) in ids.iter().zip(other.sums) {
+                    own.sums[*id as usize] = own.sums[*id as usize].checked_add(more).ok_or_else(overflow)?;
+                }
+            }
+            (State::Extreme { codes, largest }, State::Extreme { codes: other, .. }) => {
+                keep_best(codes, other, ids, *largest)
+            }
+            (State::ExtremeText { texts, largest }, State::ExtremeText { texts: other, .. }) => {
+                keep_best(texts, other, ids, *largest)
+            }
+            _ => return Err(QueryError::Internal("distinct counts cannot be merged".into())),
+        }
+        Ok(())
     }
 
     /// Adds rows; `filter` says which of them count. `small` is called for sums: does `sums::are_small` hold for the
@@ -71,24 +134,18 @@ impl Accumulator {
     ) -> Result<(), QueryError> {
         let filtered = grouped_rows.filtered(argument, filter);
         let grouped_rows = filtered.as_ref().map_or(grouped_rows, OwnedGroupedRows::as_rows);
-        let (GroupedRows { selected, group_ids, group_sizes }, group_count) =
-            (grouped_rows, grouped_rows.group_sizes.len());
+        let GroupedRows { selected, group_ids, group_sizes } = grouped_rows;
+        self.resize(group_sizes.len());
         match &mut self.state {
-            State::Count(counts) => {
-                counts.resize(group_count, 0);
-                counts.iter_mut().zip(group_sizes).for_each(|(count, more)| *count += more);
-            }
+            State::Count(counts) => grouped_rows.add_sizes(counts),
             State::CountDistinct { counts, distinct } => {
-                counts.resize(group_count, 0);
                 let argument = argument.expect("a distinct count has an argument");
-                distinct.add(group_ids, argument, selected, |group| counts[group as usize] += 1);
+                distinct.add(group_ids, argument, selected, |group, _| counts[group as usize] += 1);
             }
             State::Sum(sums) | State::Avg { sums, .. } => {
-                sums.resize(group_count);
                 add_to_sums(sums, grouped_rows, argument.expect("a sum has an argument"), small)?;
             }
             State::Extreme { codes, largest } => {
-                codes.resize(group_count, None);
                 let mut values = Vec::new();
                 codes::encode(argument.expect("an extreme has an argument"), &mut LongTexts::default(), &mut values);
                 let largest = *largest;
@@ -100,13 +157,13 @@ impl Accumulator {
                 });
             }
             State::ExtremeText { texts, largest } => {
-                texts.resize(group_count, None);
                 let values = argument.expect("an extreme has an argument").as_string::<i32>();
                 let largest = *largest;
                 selected.for_each(|place, row| {
                     let (best, value) = (&mut texts[group_ids[place] as usize], values.value(row));
                     if best.as_deref().is_none_or(|best| if largest { value > best } else { value < best }) {
-                        *best = Some(value.into());
+                        self.text_bytes += value.len();
+                        self.text_bytes -= best.replace(value.into()).map_or(0, |earlier| earlier.len());
                     }
                 });
             }
@@ -125,14 +182,11 @@ impl Accumulator {
     }
 
     /// The aggregate's value for each group.
-    pub fn finish(self, group_count: usize) -> Result<ArrayRef, QueryError> {
+    pub fn finish(mut self, group_count: usize) -> Result<ArrayRef, QueryError> {
+        self.resize(group_count);
         Ok(match self.state {
-            State::Count(mut counts) | State::CountDistinct { mut counts, .. } => {
-                counts.resize(group_count, 0);
-                Arc::new(Int64Array::from(counts))
-            }
-            State::Sum(mut sums) => {
-                sums.resize(group_count);
+            State::Count(counts) | State::CountDistinct { counts, .. } => Arc::new(Int64Array::from(counts)),
+            State::Sum(sums) => {
                 let sum = |(sum, count): (i128, i64)| match count {
                     0 => Ok(None),
                     _ if sum.unsigned_abs() > MAX_DECIMAL => Err(overflow()),
@@ -141,8 +195,7 @@ impl Accumulator {
                 let sums = sums.sums.into_iter().zip(sums.counts).map(sum).collect::<Result<Decimal128Array, _>>()?;
                 Arc::new(sums.with_data_type(self.output))
             }
-            State::Avg { mut sums, scale } => {
-                sums.resize(group_count);
+            State::Avg { sums, scale } => {
                 let DataType::Decimal128(_, to_scale) = self.output else {
                     unreachable!("an average is a decimal, not {}", self.output)
                 };
@@ -151,14 +204,8 @@ impl Accumulator {
                     (sums.sums.into_iter().zip(sums.counts)).map(average).collect::<Result<Decimal128Array, _>>()?;
                 Arc::new(averages.with_data_type(self.output))
             }
-            State::Extreme { mut codes, .. } => {
-                codes.resize(group_count, None);
-                codes::decode(&self.output, codes.into_iter(), &LongTexts::default())
-            }
-            State::ExtremeText { mut texts, .. } => {
-                texts.resize(group_count, None);
-                Arc::new(texts.into_iter().collect::<StringArray>())
-            }
+            State::Extreme { codes, .. } => codes::decode(&self.output, codes.into_iter(), &LongTexts::default()),
+            State::ExtremeText { texts, .. } => Arc::new(texts.into_iter().collect::<StringArray>()),
         })
     }
 }
@@ -178,7 +225,7 @@ fn add_to_sums(
     added.map_err(|_| overflow())
 }
 
-fn overflow() -> QueryError {
+pub fn overflow() -> QueryError {
     QueryError::Value("a sum has more than 38 digits".to_owned())
 }
 

@@ -16,6 +16,8 @@ use hashbrown::HashMap;
 
 /// Texts up to this length are packed into their code. Longer ones get an id.
 const MAX_PACKED_BYTES: usize = 15;
+/// What a long text takes beside its characters.
+const LONG_TEXT_BYTES: usize = 80;
 /// Marks the code of a long text, in the byte where packed texts have their length.
 const LONG_TEXT_TAG: u128 = 0x10 << 120;
 
@@ -24,15 +26,23 @@ const LONG_TEXT_TAG: u128 = 0x10 << 120;
 pub struct LongTexts {
     ids: HashMap<Arc<str>, u32>,
     texts: Vec<Arc<str>>,
+    /// About what they take in memory.
+    pub bytes: usize,
 }
 
 impl LongTexts {
+    /// The length of the text with this code; 0 if it is packed.
+    pub fn length(&self, code: i128) -> usize {
+        if code as u128 >> 120 == LONG_TEXT_TAG >> 120 { self.texts[code as u32 as usize].len() } else { 0 }
+    }
+
     fn id_of(&mut self, text: &str) -> u32 {
         if let Some(id) = self.ids.get(text) {
             return *id;
         }
         let id = u32::try_from(self.texts.len()).expect("a query reads fewer than 2^32 rows");
         let shared: Arc<str> = text.into();
+        self.bytes += text.len() + LONG_TEXT_BYTES;
         self.texts.push(shared.clone());
         self.ids.insert(shared, id);
         id

@@ -62,6 +62,10 @@ impl DenseIds {
         self.codes.len()
     }
 
+    pub fn bytes(&self) -> usize {
+        self.codes.capacity() * size_of::<i128>() + self.table.allocation_size()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.codes.is_empty()
     }

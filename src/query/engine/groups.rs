@@ -82,6 +82,10 @@ impl GroupColumn {
         }
     }
 
+    fn bytes(&self) -> usize {
+        self.ids.bytes() + self.long.bytes + self.scratch.capacity() * size_of::<i128>()
+    }
+
     fn values(&self, ids: impl Iterator<Item = u32>) -> ArrayRef {
         codes::decode(&self.data_type, ids.map(|id| self.ids.code(id)), &self.long)
     }
@@ -176,20 +180,40 @@ impl QueryGroups {
         }
     }
 
+    pub fn bytes(&self) -> usize {
+        self.columns.iter().map(GroupColumn::bytes).chain(self.pairs.iter().map(DenseIds::bytes)).sum()
+    }
+
+    /// About what `values` takes. That may be much more than `bytes`, since many groups can have one long text.
+    pub fn values_bytes(&self) -> usize {
+        let fixed = self.len() * self.columns.len() * size_of::<i128>();
+        if self.columns.iter().all(|column| column.long.bytes == 0) {
+            return fixed;
+        }
+        let long = self.for_columns(|column, ids| match column.long.bytes {
+            0 => 0,
+            _ => ids.iter().filter_map(|id| column.ids.code(*id)).map(|code| column.long.length(code)).sum(),
+        });
+        fixed + long.into_iter().sum::<usize>()
+    }
+
     /// The group columns, with one row for each group.
     pub fn values(&self) -> Vec<ArrayRef> {
+        self.for_columns(|column, ids| column.values(ids.iter().copied()))
+    }
+
+    /// `each` gets a column, and the id of each group's value in it.
+    fn for_columns<T>(&self, each: impl Fn(&GroupColumn, &[u32]) -> T) -> Vec<T> {
         let mut ids: Vec<u32> = (0..self.len() as u32).collect();
-        let mut arrays = Vec::with_capacity(self.columns.len());
+        let mut found = Vec::with_capacity(self.columns.len());
         for (column, pairs) in self.columns.iter().skip(1).zip(&self.pairs).rev() {
             let pair = |id: u32| pairs.code(id).expect("a pair is not null") as u64;
-            arrays.push(column.values(ids.iter().map(|id| pair(*id) as u32)));
+            found.push(each(column, &ids.iter().map(|id| pair(*id) as u32).collect::<Vec<_>>()));
             ids.iter_mut().for_each(|id| *id = (pair(*id) >> 32) as u32);
         }
-        if let Some(first) = self.columns.first() {
-            arrays.push(first.values(ids.into_iter()));
-        }
-        arrays.reverse();
-        arrays
+        found.extend(self.columns.first().map(|first| each(first, &ids)));
+        found.reverse();
+        found
     }
 }
 
@@ -206,16 +230,20 @@ impl Distinct {
         Self { column: GroupColumn::new(data_type), seen: DenseIds::default(), scratch: Vec::new() }
     }
 
-    /// Calls `new` with the group of each value that is new to its group. `groups` has one entry for each selected row.
-    pub fn add(&mut self, groups: &[u32], array: &dyn Array, selected: &Selection, mut new: impl FnMut(u32)) {
+    pub fn bytes(&self) -> usize {
+        self.column.bytes() + self.seen.bytes()
+    }
+
+    /// Calls `new` with the group and the row of each value that is new to its group. `groups` has one entry for each selected row.
+    pub fn add(&mut self, groups: &[u32], array: &dyn Array, selected: &Selection, mut new: impl FnMut(u32, usize)) {
         self.column.value_ids(array, selected, &mut self.scratch);
-        for (group, id) in groups.iter().zip(&self.scratch) {
+        selected.for_each(|place, row| {
             let before = self.seen.len();
-            self.seen.id_of(i128::from(u64::from(*group) << 32 | u64::from(*id)));
+            self.seen.id_of(i128::from(u64::from(groups[place]) << 32 | u64::from(self.scratch[place])));
             if self.seen.len() > before {
-                new(*group);
+                new(groups[place], row);
             }
-        }
+        });
     }
 }
 

@@ -32,12 +32,12 @@ const MIN_KEPT_ROWS: usize = 4_096;
 
 /// Memory limit of an answer in progress. It may exceed the blocks read: a query can repeat a constant text in each
 /// row, or name a column a thousand times.
-const MAX_ANSWER_BYTES: usize = if cfg!(test) { 1 << 20 } else { 128 << 20 };
+pub const MAX_ANSWER_BYTES: usize = if cfg!(test) { 1 << 20 } else { 128 << 20 };
 /// Limit for texts that are computed for grouping or aggregation. Groups keep only some of them.
 const MAX_GROUPED_BYTES: usize = 4 * MAX_ANSWER_BYTES;
 
 /// The most notes on an answer.
-const MAX_NOTES: usize = 4;
+pub const MAX_NOTES: usize = 4;
 
 /// Does the query need more blocks?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -156,7 +156,9 @@ impl<'a> Execution<'a> {
         let apply = calls.filter_map(|(call, accumulator)| {
             call.caution.as_ref().filter(|caution| accumulator.most_values() >= caution.least_values)
         });
-        apply.map(|caution| caution.note.clone()).take(MAX_NOTES).collect()
+        let mut notes = Vec::new();
+        super::quality::add_new(&mut notes, apply.map(|caution| caution.note.clone()).take(MAX_NOTES));
+        notes
     }
 
     pub fn finish(self, context: &EvaluationContext<'_>) -> Result<RecordBatch, QueryError> {

@@ -55,6 +55,7 @@ impl<'a> SortColumn<'a> {
         Self { key, nulls: array.logical_nulls().filter(|nulls| nulls.null_count() > 0), direction }
     }
 
+    #[inline]
     fn compare(&self, a: usize, b: usize) -> Ordering {
         if let Some(nulls) = &self.nulls {
             let null_order = match (nulls.is_null(a), nulls.is_null(b)) {
@@ -75,16 +76,28 @@ impl<'a> SortColumn<'a> {
     }
 }
 
+/// Compares rows by their sort keys.
+pub struct RowComparator<'a>(Vec<SortColumn<'a>>);
+
+impl<'a> RowComparator<'a> {
+    pub fn new(keys: &'a [(ArrayRef, SortOrder)]) -> Self {
+        Self(keys.iter().map(|(array, direction)| SortColumn::new(array, *direction)).collect())
+    }
+
+    #[inline]
+    pub fn compare(&self, a: u32, b: u32) -> Ordering {
+        let mut orders = self.0.iter().map(|column| column.compare(a as usize, b as usize));
+        orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+    }
+}
+
 /// The indexes of the rows in the slice, in order. Without `keys`, rows keep their order.
 pub fn sorted_rows(keys: &[(ArrayRef, SortOrder)], rows: usize, slice: Slice) -> Vec<u32> {
     let mut indexes: Vec<u32> = (0..rows as u32).collect();
     let end = slice.end().min(rows);
     if !keys.is_empty() && end > 0 {
-        let columns: Vec<_> = keys.iter().map(|(array, direction)| SortColumn::new(array, *direction)).collect();
-        let compare = |a: &u32, b: &u32| {
-            let mut orders = columns.iter().map(|column| column.compare(*a as usize, *b as usize));
-            orders.find(|order| order.is_ne()).unwrap_or_else(|| a.cmp(b))
-        };
+        let order = RowComparator::new(keys);
+        let compare = |a: &u32, b: &u32| order.compare(*a, *b).then(a.cmp(b));
         if end < rows {
             indexes.select_nth_unstable_by(end - 1, compare);
             indexes.truncate(end);

@@ -84,7 +84,7 @@ pub struct GroupedRows<'a> {
     pub selected: &'a Selection,
     /// The group id of each selected row.
     pub group_ids: &'a [u32],
-    /// The number of selected rows in each group.
+    /// The number of selected rows in each group. Empty: they were not counted, since there are more groups than rows.
     pub group_sizes: &'a [i64],
 }
 
@@ -112,6 +112,14 @@ impl OwnedGroupedRows {
 }
 
 impl GroupedRows<'_> {
+    /// Adds the number of rows to each group's count.
+    pub fn add_sizes(self, counts: &mut [i64]) {
+        match self.group_sizes {
+            [] => self.group_ids.iter().for_each(|group| counts[*group as usize] += 1),
+            sizes => counts.iter_mut().zip(sizes).for_each(|(count, more)| *count += more),
+        }
+    }
+
     /// The rows where `argument` is not null and `filter` is true; `None`: all of them.
     pub fn filtered(self, argument: Option<&dyn Array>, filter: Option<&BooleanArray>) -> Option<OwnedGroupedRows> {
         let nulls = argument.and_then(|array| array.logical_nulls()).filter(|nulls| nulls.null_count() > 0);
@@ -130,7 +138,10 @@ impl GroupedRows<'_> {
                 group_ids.push(self.group_ids[place]);
             }
         });
-        let counts = count_by_group(&group_ids, self.group_sizes.len());
+        let counts = match self.group_sizes.len() {
+            0 => Vec::new(),
+            groups => count_by_group(&group_ids, groups),
+        };
         Some(OwnedGroupedRows { selected: Selection::Rows(rows), group_ids, group_sizes: counts })
     }
 }

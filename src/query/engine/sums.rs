@@ -77,9 +77,7 @@ impl Sums {
 
     /// Adds the values of the selected rows. `small`: `are_small` is true for all `values`, selected or not.
     pub fn add<V: Addend>(&mut self, grouped_rows: GroupedRows<'_>, values: &[V], small: bool) -> Result<(), Overflow> {
-        for (count, more) in self.counts.iter_mut().zip(grouped_rows.group_sizes) {
-            *count += more;
-        }
+        grouped_rows.add_sizes(&mut self.counts);
         let few = self.sums.len() <= MAX_LANE_GROUPS && grouped_rows.group_ids.len() <= MAX_LANE_ROWS;
         if !small || !few {
             return self.add_each(grouped_rows, |row| values[row].wide());

@@ -50,7 +50,26 @@ pub struct NormalisedSql {
 }
 
 impl NormalisedSql {
+    /// Of a single `select`.
     pub fn of<'a>(text: impl Into<QueryText<'a>>, limits: TextLimits) -> Result<Self, SqlError> {
+        let text = text.into();
+        let sql = Self::of_any(text, limits)?;
+        let is_wrong = |(index, token): &(usize, &TokenWithSpan)| match keyword(token) {
+            Some(Keyword::SELECT) => *index > 0,
+            Some(Keyword::VALUES) if *index > 0 => sql.tokens[index - 1].token == Token::LParen,
+            _ => *index == 0,
+        };
+        match sql.tokens.iter().enumerate().find(is_wrong) {
+            Some((_, token)) => Err(SqlError::at(
+                text.sql,
+                token.span,
+                "one select only: with, subqueries and set operations are not supported here",
+            )),
+            None => Ok(sql),
+        }
+    }
+
+    pub fn of_any<'a>(text: impl Into<QueryText<'a>>, limits: TextLimits) -> Result<Self, SqlError> {
         let text = text.into();
         let mut tokens = tokens(text.sql)?;
         check(text.sql, &tokens, limits)?;
@@ -176,6 +195,8 @@ struct LiteralContext {
     depth: usize,
     /// In the list of `group by` or `order by`. Numbers there are ordinals, and expressions must match as written.
     in_by: bool,
+    /// For each open subquery: its depth, and `in_by` outside of it.
+    subqueries: Vec<(usize, bool)>,
     /// The depth of the parentheses around a type's size: `decimal(12, 2)`.
     in_size: Option<usize>,
     previous: PrecedingToken,
@@ -220,11 +241,17 @@ impl LiteralContext {
                 if self.in_size == Some(self.depth) {
                     self.in_size = None;
                 }
+                if let Some((_, outside)) = self.subqueries.pop_if(|(depth, _)| *depth == self.depth) {
+                    self.in_by = outside;
+                }
                 self.depth = self.depth.saturating_sub(1);
                 PrecedingToken::Other
             }
             Token::Word(word) => {
-                if self.depth == 0 {
+                if word.keyword == Keyword::SELECT && !self.is_between_clauses() {
+                    self.subqueries.push((self.depth, self.in_by));
+                }
+                if self.is_between_clauses() {
                     self.enter_clause(word.keyword);
                 }
                 PrecedingToken::word(word)
@@ -234,10 +261,22 @@ impl LiteralContext {
         (self.before_previous, self.previous) = (self.previous, preceding);
     }
 
+    fn is_between_clauses(&self) -> bool {
+        self.depth == self.subqueries.last().map_or(0, |(depth, _)| *depth)
+    }
+
     fn enter_clause(&mut self, keyword: Keyword) {
         match keyword {
             Keyword::GROUP | Keyword::ORDER => self.in_by = true,
-            Keyword::HAVING | Keyword::LIMIT | Keyword::OFFSET | Keyword::WHERE | Keyword::FROM => self.in_by = false,
+            Keyword::SELECT
+            | Keyword::QUALIFY
+            | Keyword::WINDOW
+            | Keyword::FETCH
+            | Keyword::HAVING
+            | Keyword::LIMIT
+            | Keyword::OFFSET
+            | Keyword::WHERE
+            | Keyword::FROM => self.in_by = false,
             _ => {}
         }
     }
@@ -275,13 +314,12 @@ fn check(text: &str, tokens: &[TokenWithSpan], limits: TextLimits) -> Result<(),
     if let Some(token) = tokens.iter().filter(|token| !value(&token.token)).nth(limits.tokens) {
         return refuse(token, &format!("the query has more than {} names, keywords and signs", limits.tokens));
     }
-    match keyword(first) {
-        Some(Keyword::SELECT) => {}
-        Some(Keyword::WITH) => return refuse(first, "common table expressions are not supported"),
-        _ => return refuse(first, "only select is supported"),
+    let begins = matches!(keyword(first), Some(Keyword::SELECT | Keyword::WITH | Keyword::VALUES | Keyword::EXPLAIN));
+    if !begins && first.token != Token::LParen {
+        return refuse(first, "only select is supported");
     }
     let mut depth = 0usize;
-    for (index, token) in tokens.iter().enumerate().skip(1) {
+    for (index, token) in tokens.iter().enumerate() {
         let next = tokens.get(index + 1).map(|next| &next.token);
         match &token.token {
             Token::LParen => {
@@ -294,9 +332,6 @@ fn check(text: &str, tokens: &[TokenWithSpan], limits: TextLimits) -> Result<(),
             // The parser does not limit how deep types nest in brackets.
             Token::LBracket | Token::LBrace => return refuse(token, "brackets are not supported"),
             Token::Word(_) => match keyword(token) {
-                Some(Keyword::SELECT) => {
-                    return refuse(token, "one select only: subqueries and set operations are not supported");
-                }
                 Some(Keyword::ARRAY | Keyword::STRUCT | Keyword::MAP) => {
                     return refuse(token, "arrays, maps and structs are not supported");
                 }
@@ -304,7 +339,6 @@ fn check(text: &str, tokens: &[TokenWithSpan], limits: TextLimits) -> Result<(),
                 Some(Keyword::POSITION) if matches!(next, Some(Token::LParen)) => {
                     return refuse(token, "'position (' is not supported");
                 }
-                Some(Keyword::VALUES) if depth > 0 => return refuse(token, "'values' is not supported here"),
                 _ => {}
             },
             _ => {}
@@ -377,7 +411,7 @@ mod tests {
             ("", 1, "empty"),
             ("  -- nothing", 1, "empty"),
             ("insert into t values (1)", 1, "only select"),
-            ("with a as (select 1) select 1", 1, "common table expressions"),
+            ("with a as (select 1) select 1", 1, "one select only"),
             ("select a from t where b = $1", 27, "parameters"),
             ("select (select 1)", 9, "one select only"),
             ("select a from t union select a from t", 23, "one select only"),

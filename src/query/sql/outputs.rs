@@ -19,7 +19,7 @@ const MAX_REPLACED_PARTS: usize = 10_000;
 pub struct OutputColumn {
     pub name: String,
     /// The name was given with `as`.
-    has_alias: bool,
+    pub has_alias: bool,
     pub ast: Expr,
 }
 
@@ -47,7 +47,7 @@ impl OrderTarget {
 
 /// All columns of an answer, in order.
 pub struct Outputs<'a> {
-    text: &'a str,
+    pub text: &'a str,
     pub columns: Vec<OutputColumn>,
 }
 
@@ -144,7 +144,7 @@ impl<'a> Outputs<'a> {
 }
 
 /// The name of a column without alias, as Postgres chooses it.
-fn name_of(expr: &Expr) -> Option<String> {
+pub fn name_of(expr: &Expr) -> Option<String> {
     match without_parentheses(expr) {
         Expr::Identifier(name) => Some(name.value.clone()),
         Expr::Function(call) => function_name(call),

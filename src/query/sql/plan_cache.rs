@@ -44,6 +44,11 @@ impl PreparedQuery {
         Self { text, form, plan, params, bound }
     }
 
+    /// For a plan that is bound once.
+    pub fn of_plan(text: Arc<str>, form: QueryForm, plan: QueryPlan, params: Vec<ArrayRef>) -> Self {
+        Self { text, form, plan: Arc::new(plan), params, bound: None }
+    }
+
     pub fn context<'a>(&'a self, catalog: &'a Catalog, now_us: i64) -> EvaluationContext<'a> {
         self.context_by(catalog.calendar(), now_us)
     }
@@ -86,7 +91,7 @@ const VALUE_BYTES: usize = 256;
 
 /// Enough stack for the deepest tree that the limits allow. Functions over trees recurse, also those of the parser's
 /// own types.
-const PLANNER_STACK_BYTES: usize = 64 << 20;
+pub const PLANNER_STACK_BYTES: usize = 64 << 20;
 
 fn text_bytes(text: &str) -> usize {
     text.len() * 4 + TEXT_BYTES
@@ -154,7 +159,9 @@ impl PlanCache {
 
     /// Adds the position to an error about a value, if the compiler finds it; otherwise returns `error`.
     pub fn explain(&self, text: QueryText<'_>, error: QueryError) -> QueryError {
-        let QueryError::Value(_) = error else { return error };
+        if !matches!(error, QueryError::Value(_)) || self.prepare(text).is_err() {
+            return error;
+        }
         stacker::grow(PLANNER_STACK_BYTES, || self.explain_value(text, error))
     }
 

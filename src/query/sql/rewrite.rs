@@ -3,13 +3,13 @@
 //! Invariant: every part of an expression that the compiler looks at is visited, and `check_depth` measures it before
 //! any recursion. Parts of unsupported forms are not visited; for those, planning runs on a large stack (`plan_cache`).
 
-use sqlparser::ast::{BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned};
+use sqlparser::ast::{BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned, WindowType};
 use sqlparser::tokenizer::Span;
 
 use crate::model::sql_error::SqlError;
 
 /// The direct parts of an expression. Unsupported forms count as leaves: the compiler refuses them.
-fn children(expr: &mut Expr) -> Vec<&mut Expr> {
+pub fn children(expr: &mut Expr) -> Vec<&mut Expr> {
     match expr {
         Expr::Nested(one)
         | Expr::IsNull(one)
@@ -25,10 +25,13 @@ fn children(expr: &mut Expr) -> Vec<&mut Expr> {
         | Expr::Extract { expr: one, .. }
         | Expr::Ceil { expr: one, .. }
         | Expr::Floor { expr: one, .. }
+        | Expr::InSubquery { expr: one, .. }
         | Expr::Collate { expr: one, .. } => vec![one],
         Expr::Interval(interval) => vec![&mut interval.value],
         Expr::AtTimeZone { timestamp, time_zone } => vec![timestamp, time_zone],
         Expr::BinaryOp { left, right, .. }
+        | Expr::AnyOp { left, right, .. }
+        | Expr::AllOp { left, right, .. }
         | Expr::IsDistinctFrom(left, right)
         | Expr::IsNotDistinctFrom(left, right) => {
             vec![left, right]
@@ -66,7 +69,12 @@ fn children(expr: &mut Expr) -> Vec<&mut Expr> {
                     }
                 }
             });
-            arguments.chain(function.filter.as_deref_mut()).collect()
+            let (partition, order) = match &mut function.over {
+                Some(WindowType::WindowSpec(window)) => (&mut window.partition_by[..], &mut window.order_by[..]),
+                _ => Default::default(),
+            };
+            let order = function.within_group.iter_mut().chain(order).map(|key| &mut key.expr);
+            arguments.chain(function.filter.as_deref_mut()).chain(partition).chain(order).collect()
         }
         _ => Vec::new(),
     }

@@ -1,0 +1,204 @@
+//! The reads of a relational plan. Each is bound as a single-table query is: by its conditions, its caller's keys, and `keep_days`.
+//!
+//! Invariant: the answer is exact only if all reads are. A metric table is read once for all its scans, so they see one moment.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+
+use super::asked_days::AskedDays;
+use super::bound_query_service::{BoundQuery, GROUPED_RUN_BYTES, read_keys};
+use super::caller_view::note_on_clocks;
+use super::engine::BlocksNeeded;
+use super::quality::{PartitionEvidence, Quality};
+use super::query_thread_service::{QueryThread, ThreadRequest};
+use super::relational::RelationalPlan;
+use super::relational::budget::HeldMemory;
+use super::relational::plan::TableScan;
+use super::relational::run::TableReader;
+use super::sql::plan_cache::PreparedQuery;
+use super::sql::pruning::Scan;
+use super::sql::query_form::QueryForm;
+use super::{QueryError, text};
+use crate::model::block::Day;
+use crate::model::id::Key;
+use crate::model::window::Calendar;
+use crate::rpc::caller::Caller;
+
+pub struct PlanReads<'a> {
+    thread: &'a QueryThread,
+    /// One for each scan.
+    queries: Vec<BoundQuery>,
+    /// All tables that have a time go by each row's own clocks.
+    has_own_clocks: bool,
+    results: HashMap<Arc<str>, Arc<TableRead>>,
+    /// For the decoded `results`.
+    held: HeldMemory<'a>,
+    quality: Option<Quality>,
+    notes: Vec<String>,
+}
+
+struct TableRead {
+    evidence: Vec<PartitionEvidence>,
+    rows: Vec<RecordBatch>,
+}
+
+impl<'a> PlanReads<'a> {
+    pub fn new(
+        thread: &'a QueryThread,
+        plan: &RelationalPlan,
+        (form, text): (&QueryForm, &Arc<str>),
+    ) -> Result<Self, QueryError> {
+        let (catalog, mut queries, mut notes) = (&thread.catalog, Vec::new(), Vec::new());
+        let has_own_clocks =
+            plan.scans().all(|it| it.table.metric.zone_by.is_some() || !it.table.metric.table.has_time());
+        for scan in plan.scans() {
+            thread.budget.check()?;
+            let (metric, read) = (&scan.table.metric, plan.read_plan(scan, catalog)?);
+            if metric.zone_by.is_some() && !has_own_clocks {
+                let (name, zone) = (&scan.table.name, catalog.calendar().name());
+                notes.push(format!(
+                    "{name} goes by each row's own clocks, but the other tables, now() and current_date by {zone}"
+                ));
+            } else if metric.table.has_time() {
+                notes.extend(note_on_clocks(&read, &thread.caller, catalog.calendar()));
+            }
+            let mut caller = Caller::clone(&thread.caller);
+            // The planner allows a table without an owner only in a view, which keeps the caller to its rows.
+            caller.only = caller.only.filter(|_| metric.table.has_owner());
+            caller.timezone = caller.timezone.filter(|_| has_own_clocks);
+            let prepared = PreparedQuery::of_plan(text.clone(), form.clone(), read, plan.params.clone());
+            let mut query = BoundQuery::at(Arc::new(prepared), catalog, &caller, thread.now_ms)?;
+            if let Some(cut) = &mut query.cut {
+                cut.is_asked_for |= plan.facts.asks_for_days_of.contains(&scan.table.name);
+            }
+            queries.push(BoundQuery { deadline: thread.deadline, ..query });
+        }
+        let (results, held) = (HashMap::new(), thread.budget.nothing());
+        Ok(Self { thread, queries, has_own_clocks, results, held, quality: None, notes })
+    }
+
+    /// The calendar and the present time that the query's expressions go by.
+    pub fn clocks(&self) -> (Calendar, i64) {
+        let cluster = self.thread.catalog.calendar();
+        match self.queries.iter().find(|it| self.has_own_clocks && it.prepared.plan.table.metric.zone_by.is_some()) {
+            Some(BoundQuery { prepared, own_calendar, now_us, .. }) => {
+                (prepared.plan.table.metric.calendar(own_calendar.as_ref().unwrap_or(cluster)).clone(), *now_us)
+            }
+            None => (cluster.clone(), self.thread.now_ms.saturating_mul(1_000)),
+        }
+    }
+
+    /// For the query log. `None`: nothing was read.
+    pub fn days(&self) -> Option<AskedDays> {
+        let timed = self.queries.iter().filter(|query| query.prepared.plan.table.metric.table.has_time());
+        let days = timed.map(|query| query.bound.scan.days.clone()).reduce(|all, more| hull(&all, &more));
+        let (calendar, now_us) = self.clocks();
+        self.quality.as_ref().map(|_| AskedDays::of(&days.unwrap_or(Day::MIN..=Day::MAX), calendar.day_of(now_us)))
+    }
+
+    pub fn into_quality(self, notes: Vec<String>) -> Quality {
+        let mut quality = self.quality.unwrap_or_else(|| Quality::current(self.thread.modes, self.thread.now_ms));
+        quality.add_notes(notes.into_iter().chain(self.notes));
+        quality
+    }
+
+    /// For `explain`.
+    pub fn describe(&self, scan: &TableScan) -> String {
+        let query = if scan.table.is_of_rows() { self.queries[scan.index].clone() } else { self.for_all_scans(scan).0 };
+        let (read, key) = (&query.bound.scan, scan.table.schema.field(1).name());
+        let tier = match scan.table.is_of_rows() {
+            _ if read.is_empty() => return "nowhere: no row can match".into(),
+            true => "the archive",
+            false if query.is_broad(&self.thread.reader.settings) => "cold",
+            false => "the cache or hot",
+        };
+        let keys = read.keys.as_ref().map_or("every".into(), |keys| keys.len().to_string());
+        let days = match read.days.clone().into_inner() {
+            _ if !scan.table.metric.table.has_time() => String::new(),
+            (Day::MIN, Day::MAX) => ", all days".into(),
+            (Day::MIN, last) => format!(", until {}", text::day(last)),
+            (first, Day::MAX) => format!(", from {} on", text::day(first)),
+            (first, last) => format!(", {} to {}", text::day(first), text::day(last)),
+        };
+        format!("{tier}: {keys} {key}{days}")
+    }
+
+    /// The read, and its columns, that has what all scans of this metric table need.
+    fn for_all_scans(&self, scan: &TableScan) -> (BoundQuery, Vec<usize>) {
+        let (mut all, mut columns) = (self.queries[scan.index].clone(), BTreeSet::new());
+        for other in self.queries.iter().filter(|other| other.prepared.plan.table.name == scan.table.name) {
+            columns.extend(other.prepared.plan.columns());
+            widen(&mut all.bound.scan, &other.bound.scan);
+        }
+        (all, columns.into_iter().collect())
+    }
+
+    fn fetch(&mut self, query: &BoundQuery, columns: Vec<usize>) -> Result<Arc<TableRead>, QueryError> {
+        let reads = self.thread.ask(|reply| ThreadRequest::Read { query: query.clone(), columns, reply })??;
+        let mut rows = Vec::new();
+        for read in &reads {
+            query.each_block(read, &self.thread.reader, GROUPED_RUN_BYTES, |block| {
+                // Rows have counted against `scan_limit` as they are; results only as they are stored.
+                self.held.add(if query.prepared.plan.table.is_of_rows() { 0 } else { block.size() })?;
+                rows.push(block.rows.clone());
+                Ok(BlocksNeeded::More)
+            })?;
+        }
+        Ok(Arc::new(TableRead { evidence: reads.into_iter().map(|read| read.evidence).collect(), rows }))
+    }
+
+    fn results(&mut self, scan: &TableScan) -> Result<Arc<TableRead>, QueryError> {
+        if let Some(known) = self.results.get(&scan.table.name) {
+            return Ok(known.clone());
+        }
+        let (query, columns) = self.for_all_scans(scan);
+        let read = self.fetch(&query, columns)?;
+        self.results.insert(scan.table.name.clone(), read.clone());
+        Ok(read)
+    }
+}
+
+impl TableReader for PlanReads<'_> {
+    fn is_narrow(&self, scan: &TableScan) -> bool {
+        self.queries[scan.index].bound.scan.keys.is_some()
+    }
+
+    fn read(
+        &mut self,
+        scan: &TableScan,
+        places: &[usize],
+        keys: Option<Vec<Key>>,
+    ) -> Result<Vec<RecordBatch>, QueryError> {
+        let (thread, mut query) = (self.thread, self.queries[scan.index].clone());
+        keys.into_iter().for_each(|keys| query.bound.scan.keep_only(keys));
+        let is_of_rows = scan.table.is_of_rows();
+        let read = if is_of_rows { self.fetch(&query, places.to_vec())? } else { self.results(scan)? };
+        let own = (!is_of_rows).then(|| read_keys(&query.prepared.plan, &query.bound.scan, thread.partitions));
+        let is_own = |it: &&PartitionEvidence| {
+            own.as_ref().is_none_or(|own| own.iter().any(|key| key.partition == it.partition))
+        };
+        let quality = query.quality(read.evidence.iter().filter(is_own), &thread.catalog, thread.modes, thread.now_ms);
+        match &mut self.quality {
+            Some(all) => all.merge(quality),
+            None => self.quality = Some(quality),
+        }
+        read.rows.iter().map(|rows| Ok(if is_of_rows { rows.clone() } else { rows.project(places)? })).collect()
+    }
+}
+
+fn hull<T: Ord + Copy>(one: &RangeInclusive<T>, other: &RangeInclusive<T>) -> RangeInclusive<T> {
+    *one.start().min(other.start())..=*one.end().max(other.end())
+}
+
+fn widen(scan: &mut Scan, other: &Scan) {
+    if scan.is_empty() {
+        *scan = other.clone();
+    } else if !other.is_empty() {
+        let both = scan.keys.take().zip(other.keys.clone());
+        scan.keys = both.map(|(own, more)| own.into_iter().chain(more).collect::<BTreeSet<_>>().into_iter().collect());
+        (scan.days, scan.windows_us) = (hull(&scan.days, &other.days), hull(&scan.windows_us, &other.windows_us));
+    }
+}

@@ -1,0 +1,142 @@
+//! The thread of one query beyond a single table: it plans, waits for its turn, and runs the plan.
+//!
+//! Invariant: it does no IO itself, and gives way to all other threads of the process.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
+
+use arrow::array::{RecordBatch, StringArray};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+
+use super::QueryError;
+use super::asked_days::AskedDays;
+use super::bound_query_service::BoundQuery;
+use super::client_turns_service::ClientTurn;
+use super::plan_reads_service::PlanReads;
+use super::quality::Quality;
+use super::read::reader_service::BlockReader;
+use super::read::reading::PartitionRead;
+use super::relational::budget::{WorkBudget, stopped};
+use super::relational::run::{RunLimits, run};
+use super::relational::{PlanningInput, RelationalPlan, explain, syntax};
+use super::sql::normalised_sql::NormalisedSql;
+use super::sql::parameters::QueryText;
+use super::sql::plan_cache::PLANNER_STACK_BYTES;
+use super::sql::query_form::QueryForm;
+use crate::model::catalog::Catalog;
+use crate::model::expr::EvaluationContext;
+use crate::model::mode::Modes;
+use crate::model::schema::Table;
+use crate::rpc::caller::Caller;
+use crate::runtime::clock::instant;
+
+/// The threads that one query computes on. Each has groups of its own, so more would cost memory and merging.
+static THREADS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from).min(8));
+
+pub struct QueryThread {
+    pub sql: String,
+    pub params: Option<String>,
+    /// What the planner of single tables has said.
+    pub refusal: QueryError,
+    pub catalog: Arc<Catalog>,
+    pub caller: Arc<Caller>,
+    pub reader: Arc<BlockReader>,
+    pub partitions: u16,
+    pub modes: Modes,
+    pub now_ms: i64,
+    pub deadline: Instant,
+    pub budget: Arc<WorkBudget>,
+    pub requests: mpsc::Sender<ThreadRequest>,
+}
+
+pub enum ThreadRequest {
+    /// The client's turn, and a place among `work_in_flight`.
+    Turn(oneshot::Sender<(Option<Arc<ClientTurn>>, Option<OwnedSemaphorePermit>)>),
+    /// Rows come with only these columns; results with all, of which only these need have values.
+    Read { query: BoundQuery, columns: Vec<usize>, reply: oneshot::Sender<Result<Vec<PartitionRead>, QueryError>> },
+}
+
+pub struct ComputedAnswer {
+    pub rows: RecordBatch,
+    pub quality: Quality,
+    /// Those that were read, or whose metrics were.
+    pub tables: Vec<Arc<Table>>,
+    pub form: QueryForm,
+    pub text: Arc<str>,
+    /// `None`: nothing was read.
+    pub days: Option<AskedDays>,
+    pub planned: Instant,
+}
+
+/// Of two errors of syntax, that of the parser that got further is given.
+pub fn plan_text(
+    text: QueryText<'_>,
+    refusal: &QueryError,
+    input: &PlanningInput<'_>,
+) -> Result<(NormalisedSql, RelationalPlan), QueryError> {
+    let sql = NormalisedSql::of_any(text, input.limits)?;
+    let error = match RelationalPlan::new(text.sql, &sql, input) {
+        Ok(plan) => return Ok((sql, plan)),
+        Err(error) => error,
+    };
+    let tokens = sql.with_parameters().unwrap_or(sql.tokens);
+    match (syntax::parse(text.sql, tokens, input.limits.nesting), refusal) {
+        (Err(own), QueryError::Sql(other))
+            if (other.line, other.column) >= (own.line, own.column)
+                && NormalisedSql::of(text, input.limits).is_ok() =>
+        {
+            Err(refusal.clone())
+        }
+        _ => Err(error),
+    }
+}
+
+impl QueryThread {
+    pub fn start(self, done: oneshot::Sender<Result<ComputedAnswer, QueryError>>) -> Result<(), QueryError> {
+        let thread = std::thread::Builder::new().name("query".into()).stack_size(PLANNER_STACK_BYTES);
+        let started = thread.spawn(move || drop(done.send(self.answer())));
+        started.map(drop).map_err(|error| QueryError::Internal(format!("cannot start a thread for the query: {error}")))
+    }
+
+    pub fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> ThreadRequest) -> Result<T, QueryError> {
+        let (reply, replied) = oneshot::channel();
+        self.requests.blocking_send(request(reply)).map_err(|_| stopped())?;
+        replied.blocking_recv().map_err(|_| stopped())
+    }
+
+    fn answer(&self) -> Result<ComputedAnswer, QueryError> {
+        let input = PlanningInput {
+            catalog: &self.catalog,
+            caller: &self.caller,
+            limits: (&self.reader.settings).into(),
+            now_us: self.now_ms.saturating_mul(1_000),
+            budget: &self.budget,
+            is_of_view: false,
+        };
+        let (sql, plan) =
+            plan_text(QueryText { sql: &self.sql, params: self.params.as_deref() }, &self.refusal, &input)?;
+        self.compute(&sql, &plan).map_err(|error| match error {
+            // With the literals in their places, planning may find where the value is.
+            QueryError::Value(_) => RelationalPlan::as_written(&self.sql, &sql, &input).err().unwrap_or(error),
+            other => other,
+        })
+    }
+
+    fn compute(&self, sql: &NormalisedSql, plan: &RelationalPlan) -> Result<ComputedAnswer, QueryError> {
+        let (form, text) = (QueryForm::of(sql), sql.with_values(&self.sql));
+        let (mut reads, planned) = (PlanReads::new(self, plan, (&form, &text))?, instant());
+        let (rows, notes) = if plan.is_explain {
+            let lines = StringArray::from(explain::lines(plan, &|scan| reads.describe(scan)));
+            (RecordBatch::try_new(plan.schema(), vec![Arc::new(lines)])?, Vec::new())
+        } else {
+            // A driver's `select 1` must not wait behind reports.
+            let _turn = plan.may_be_expensive().then(|| self.ask(ThreadRequest::Turn)).transpose()?;
+            let (calendar, now_us) = reads.clocks();
+            let context = EvaluationContext { params: &plan.params, now_us, calendar: &calendar };
+            let limits = RunLimits { budget: &self.budget, threads: *THREADS, rows: self.reader.settings.rows_limit };
+            run(plan, &mut reads, &context, limits)?
+        };
+        let tables = plan.scans().filter(|_| !plan.is_explain).map(|scan| scan.table.metric.table.clone()).collect();
+        Ok(ComputedAnswer { rows, days: reads.days(), quality: reads.into_quality(notes), tables, form, text, planned })
+    }
+}

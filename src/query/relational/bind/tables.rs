@@ -1,0 +1,136 @@
+//! Finds what a name in `from` means, and checks that the caller may read it. Pure.
+//!
+//! Invariant: a caller with keys reaches a table without an owner only through a view, and gets only the view's rows of those keys.
+
+use std::sync::Arc;
+
+use arrow::datatypes::DataType;
+use sqlparser::ast::{self, Ident, ObjectName, Spanned, Value};
+
+use super::{Binder, Planned, TextScope};
+use crate::model::id::{Key, KeyValue};
+use crate::model::metric::MetricTable;
+use crate::model::view::View;
+use crate::query::QueryError;
+use crate::query::relational::columns::QueryColumn;
+use crate::query::relational::plan::{PlanOperator, Relation, TableScan};
+use crate::query::relational::syntax::parse;
+use crate::query::relational::trees::written;
+use crate::query::relational::{VIEW_LIMITS, owner_place};
+use crate::query::sql::normalised_sql::NormalisedSql;
+use crate::query::sql::{information_schema, tables};
+use crate::rpc::caller::KeySet;
+
+const MAX_NESTED_VIEWS: usize = 16;
+
+pub fn is_information_schema(name: &Ident) -> bool {
+    name.value.eq_ignore_ascii_case("information_schema")
+}
+
+impl<'a> Binder<'a> {
+    /// Also gives the name that its columns go by.
+    pub(super) fn table(&mut self, name: &ObjectName) -> Planned<(Relation, Ident)> {
+        self.grow(0, name.span())?;
+        let parts: Option<Vec<&Ident>> = name.0.iter().map(|part| part.as_ident()).collect();
+        match parts.as_deref() {
+            Some([name]) if name.quote_style != Some('\'') => Ok((self.named(name)?, (*name).clone())),
+            Some([schema, name]) if is_information_schema(schema) => Ok((self.listing(name)?, (*name).clone())),
+            _ => self.fail(name.span(), "a table has a plain name, without a schema"),
+        }
+    }
+
+    fn named(&mut self, name: &Ident) -> Planned<Relation> {
+        let catalog = self.input.catalog;
+        if let Some(&(_, index)) = self.scope.with.iter().rfind(|(known, _)| known.eq_ignore_ascii_case(&name.value)) {
+            let Relation { names, columns, .. } = &self.facts.shared[index];
+            let columns: Vec<_> = columns.iter().map(|column| self.facts.columns.add_like(*column)).collect();
+            let plan = PlanOperator::Shared { index, columns: columns.clone() }.over([]);
+            return Ok(Relation { plan, names: names.clone(), columns });
+        }
+        match catalog.view(&name.value) {
+            Some(view) => self.view(view, name),
+            None => self.scan(tables::find(name, catalog, self.scope.text)?),
+        }
+    }
+
+    fn listing(&mut self, name: &Ident) -> Planned<Relation> {
+        // It lists the columns of views, so planning would never end.
+        if self.input.is_of_view || !self.views.is_empty() {
+            return self.fail(name.span, "a view cannot read information_schema");
+        }
+        let Some(rows) = information_schema::table(&name.value, self.input.catalog, self.input.caller) else {
+            return self.fail(name.span, format!("information_schema has no table '{}'", name.value));
+        };
+        let fields = rows.schema_ref().fields().iter();
+        let columns = fields.map(|field| QueryColumn::new(field.name(), field.data_type().clone()));
+        let (names, columns): (_, Vec<_>) = columns.map(|it| (it.name.clone(), self.facts.columns.add(it))).unzip();
+        Ok(Relation { plan: PlanOperator::Values { columns: columns.clone(), rows }.over([]), names, columns })
+    }
+
+    fn scan(&mut self, table: &Arc<MetricTable>) -> Planned<Relation> {
+        let caller = self.input.caller;
+        if caller.only.is_some() && !table.metric.table.has_owner() && self.views.is_empty() {
+            return Err(QueryError::no_owner(&table.metric.table.present_name));
+        }
+        if table.is_of_rows() && !caller.sees_rows {
+            return Err(QueryError::RowsForbidden);
+        }
+        let mut all = Vec::new();
+        for (place, field) in table.schema.fields().iter().enumerate() {
+            let mut column = QueryColumn::new(field.name(), field.data_type().clone());
+            column.origin = Some((table.clone(), place));
+            column.time_of.extend(table.metric.keep_days.filter(|_| place == 0).map(|_| table.name.clone()));
+            all.push(self.facts.columns.add(column));
+        }
+        let visible = table.visible_columns().into_iter();
+        let (names, columns) = visible.map(|place| (table.schema.field(place).name().clone(), all[place])).unzip();
+        let scan = TableScan { table: table.clone(), columns: all, conditions: Vec::new(), index: 0 };
+        Ok(Relation { plan: PlanOperator::Scan(scan).over([]), names, columns })
+    }
+
+    fn view(&mut self, view: &'a View, name: &Ident) -> Planned<Relation> {
+        let (only, limits) = (self.input.caller.only.as_ref(), VIEW_LIMITS);
+        if only.is_some() && view.owner.is_none() && self.views.is_empty() {
+            return Err(QueryError::no_owner(&view.name));
+        }
+        if self.views.contains(&&*view.name) {
+            return self.fail(name.span, format!("the view '{}' reads itself", view.name));
+        }
+        if self.views.len() == MAX_NESTED_VIEWS {
+            return self.fail(name.span, format!("views are nested deeper than {MAX_NESTED_VIEWS}"));
+        }
+        let tokens = NormalisedSql::of_any(&view.sql, limits)?.tokens;
+        self.grow(tokens.len(), name.span)?;
+        let query = parse(&view.sql, tokens, limits.nesting)?.query;
+        let outside = std::mem::replace(&mut self.scope, TextScope { text: &view.sql, ..TextScope::default() });
+        self.views.push(&view.name);
+        let relation = self.query(*query);
+        self.views.pop();
+        self.scope = outside;
+        let mut relation = relation?;
+        if let Some(only) = only {
+            self.keep_rows_of(only, view, &mut relation)?;
+        }
+        Ok(relation)
+    }
+
+    fn keep_rows_of(&mut self, only: &KeySet, view: &View, relation: &mut Relation) -> Planned<()> {
+        let Some(place) = owner_place(view, relation, &self.facts.columns)? else { return Ok(()) };
+        let owner = relation.columns[place];
+        let literal = |key: &Key| match (key.value(), &self.facts.columns[owner].data_type) {
+            (KeyValue::Int(value), DataType::Int64) => Ok(Value::Number(value.to_string(), false)),
+            (KeyValue::Int(value), _) => Ok(Value::SingleQuotedString(value.to_string())),
+            (KeyValue::Text(text), DataType::Utf8) => Ok(Value::SingleQuotedString(text.to_owned())),
+            (KeyValue::Text(text), _) => {
+                Err(QueryError::Keys(format!("the key '{text}' is no whole number, as {} is", relation.names[place])))
+            }
+        };
+        let list: Vec<_> = only.keys().iter().map(|key| literal(key).map(ast::Expr::value)).collect::<Planned<_>>()?;
+        let is_own = match list.is_empty() {
+            true => written("false"),
+            false => ast::Expr::InList { expr: Box::new(owner.ast()), list, negated: false },
+        };
+        relation.plan.restrict(vec![self.compiler().predicate(is_own)?]);
+        Ok(())
+    }
+}

@@ -1,0 +1,243 @@
+//! Queries beyond one table: joins, subqueries, set operations, windows, views. Pure.
+//!
+//! ```text
+//! text ─▶ syntax ─▶ bind ─▶ pushdown ─▶ plan ─▶ run ─▶ rows
+//!                                               ╰─ TableReader: the readers of single-table queries
+//! ```
+//!
+//! Invariant: a query that both paths can answer has the same names, types and values on both.
+
+mod bind;
+pub mod budget;
+pub mod columns;
+pub mod explain;
+pub mod plan;
+mod pushdown;
+pub mod run;
+mod scalar;
+pub mod syntax;
+mod trees;
+
+use std::sync::Arc;
+
+use arrow::array::ArrayRef;
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use sqlparser::ast::{self, BinaryOperator, Ident};
+use sqlparser::tokenizer::{Span, TokenWithSpan};
+
+use super::QueryError;
+use super::sql::normalised_sql::{NormalisedSql, TextLimits};
+use super::sql::parse::{SelectClauses, SelectItem};
+use super::sql::plan::QueryPlan;
+use super::sql::plan_cache::PLANNER_STACK_BYTES;
+use super::sql::planner;
+use crate::model::catalog::Catalog;
+use crate::model::expr::{EvaluationContext, type_name};
+use crate::model::sql_error::SqlError;
+use crate::model::suggestions::advice;
+use crate::model::view::View;
+use crate::rpc::caller::Caller;
+use bind::PlanFacts;
+use budget::WorkBudget;
+use columns::QueryColumns;
+use plan::{PlanNode, PlanOperator, Relation, TableScan};
+use pushdown::Pushdown;
+use scalar::ScalarCompiler;
+
+/// For the texts of views. They are the same on all nodes, whatever their settings.
+const VIEW_LIMITS: TextLimits = TextLimits { tokens: 2_000, nesting: 40 };
+
+pub struct PlanningInput<'a> {
+    pub catalog: &'a Catalog,
+    pub caller: &'a Caller,
+    pub limits: TextLimits,
+    pub now_us: i64,
+    pub budget: &'a WorkBudget,
+    /// The text is a view's.
+    pub is_of_view: bool,
+}
+
+/// The plan of one query for one caller. It needs a stack of `PLANNER_STACK_BYTES`.
+#[derive(Debug)]
+pub struct RelationalPlan {
+    pub result: Relation,
+    pub facts: PlanFacts,
+    /// The values of the literals.
+    pub params: Vec<ArrayRef>,
+    pub is_explain: bool,
+}
+
+impl RelationalPlan {
+    /// Literals are typed as in single-table queries: as parameters, unless planning needs their values.
+    pub fn new(text: &str, sql: &NormalisedSql, input: &PlanningInput<'_>) -> Result<Self, QueryError> {
+        // The parser would take a text for a name, too, but no placeholder.
+        sql.with_parameters().map(|tokens| syntax::parse(text, tokens, input.limits.nesting)).transpose()?;
+        match Self::of_tokens(text, sql.with_placeholders(), sql.literals.clone(), input) {
+            Ok(plan) if !plan.is_explain => Ok(plan),
+            _ => Self::as_written(text, sql, input),
+        }
+    }
+
+    pub fn as_written(text: &str, sql: &NormalisedSql, input: &PlanningInput<'_>) -> Result<Self, QueryError> {
+        Self::of_tokens(text, sql.tokens.clone(), Vec::new(), input)
+    }
+
+    fn of_tokens(
+        text: &str,
+        tokens: Vec<TokenWithSpan>,
+        params: Vec<ArrayRef>,
+        input: &PlanningInput<'_>,
+    ) -> Result<Self, QueryError> {
+        let parsed = syntax::parse(text, tokens, input.limits.nesting)?;
+        let context = &EvaluationContext { params: &params, now_us: input.now_us, calendar: input.catalog.calendar() };
+        let types = types_of(&params);
+        let (mut result, mut facts) = bind::bind(text, *parsed.query, input, (context, &types))?;
+        inline_sole_uses(&mut result.plan, &mut facts.shared);
+        let compiler = ScalarCompiler { columns: &facts.columns, text, params: &types, context, is_private: false };
+        let (mut pushdown, mut scans) = (Pushdown::new(compiler, input.budget), 0);
+        for relation in facts.shared.iter_mut().chain([&mut result]) {
+            pushdown.push(&mut relation.plan, Vec::new())?;
+            number_scans(&mut relation.plan, &mut scans);
+        }
+        Ok(Self { result, facts, params, is_explain: parsed.is_explain })
+    }
+
+    pub fn schema(&self) -> SchemaRef {
+        if self.is_explain {
+            return Arc::new(Schema::new(vec![Field::new("plan", DataType::Utf8, true)]));
+        }
+        let named = self.result.names.iter().zip(&self.result.columns);
+        let fields = named.map(|(name, column)| Field::new(name, self.facts.columns[*column].data_type.clone(), true));
+        Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+    }
+
+    fn roots(&self) -> impl Iterator<Item = &PlanNode> {
+        self.facts.shared.iter().chain([&self.result]).map(|relation| &relation.plan)
+    }
+
+    /// Does it read a table, or multiply rows?
+    pub fn may_be_expensive(&self) -> bool {
+        let mut nodes = self.roots().flat_map(PlanNode::nodes);
+        nodes.any(|node| {
+            node.inputs.len() > 1 || matches!(node.operator, PlanOperator::Scan(_) | PlanOperator::Group(_))
+        })
+    }
+
+    /// In the order of their indexes.
+    pub fn scans(&self) -> impl Iterator<Item = &TableScan> {
+        self.roots().flat_map(PlanNode::scans)
+    }
+
+    /// The single-table plan with a scan's conditions. It says which keys and days are read.
+    pub fn read_plan(&self, scan: &TableScan, catalog: &Catalog) -> Result<QueryPlan, QueryError> {
+        let name = |column| {
+            let place = scan.columns.iter().position(|it| *it == column)?;
+            Some(ast::Expr::Identifier(Ident::new(scan.table.schema.field(place).name())))
+        };
+        let conditions = scan.conditions.iter().map(|condition| trees::substituted(&condition.scalar.ast, &name));
+        let used = scan.columns.iter().filter(|column| self.facts.columns[**column].is_used).filter_map(|it| name(*it));
+        // So that the note on whose clocks `now()` goes by is given.
+        let items = used.chain(self.facts.depends_on_now.then(|| trees::written("now()")));
+        let clauses = SelectClauses {
+            distinct: None,
+            items: items.map(|expr| SelectItem::Expr { expr, alias: None }).collect(),
+            table: Ident::new(&*scan.table.name),
+            table_alias: None,
+            selection: trees::chain(conditions, &BinaryOperator::And),
+            group_by: Vec::new(),
+            having: None,
+            order_by: Vec::new(),
+            limit: None,
+            offset: None,
+        };
+        planner::plan("", clauses, types_of(&self.params), catalog, usize::MAX)
+    }
+}
+
+fn types_of(params: &[ArrayRef]) -> Vec<DataType> {
+    params.iter().map(|param| param.data_type().clone()).collect()
+}
+
+/// A `with` query that is used once takes the place of its use, so that conditions reach it. Unused ones go.
+fn inline_sole_uses(plan: &mut PlanNode, shared: &mut [Relation]) {
+    fn count(plan: &PlanNode, uses: &mut [usize]) {
+        for node in plan.nodes() {
+            if let PlanOperator::Shared { index, .. } = node.operator {
+                uses[index] += 1;
+            }
+        }
+    }
+    fn inline(plan: &mut PlanNode, shared: &mut [Relation], uses: &[usize]) {
+        if let PlanOperator::Shared { index, columns } = &plan.operator
+            && uses[*index] == 1
+        {
+            let sole = std::mem::take(&mut shared[*index]);
+            *plan = PlanOperator::Union { columns: columns.clone(), sources: vec![sole.columns] }.over([sole.plan]);
+        }
+        plan.inputs.iter_mut().for_each(|input| inline(input, shared, uses));
+    }
+    let mut uses = vec![0; shared.len()];
+    count(plan, &mut uses);
+    // Each uses only those before it.
+    for (index, relation) in shared.iter_mut().enumerate().rev() {
+        if uses[index] == 0 { *relation = Relation::default() } else { count(&relation.plan, &mut uses) }
+    }
+    for index in 0..shared.len() {
+        let (earlier, rest) = shared.split_at_mut(index);
+        inline(&mut rest[0].plan, earlier, &uses);
+    }
+    inline(plan, shared, &uses);
+}
+
+fn number_scans(plan: &mut PlanNode, count: &mut usize) {
+    if let PlanOperator::Scan(scan) = &mut plan.operator {
+        scan.index = std::mem::replace(count, *count + 1);
+    }
+    plan.inputs.iter_mut().for_each(|input| number_scans(input, count));
+}
+
+/// Checks a view, and gives its columns.
+pub fn view_schema(view: &View, catalog: &Catalog) -> Result<SchemaRef, QueryError> {
+    let refuse = |message: String| Err(SqlError::at(&view.sql, Span::empty(), message).into());
+    stacker::grow(PLANNER_STACK_BYTES, || {
+        let sql = NormalisedSql::of_any(&view.sql, VIEW_LIMITS)?;
+        let (caller, budget) = (Caller::local(), WorkBudget::new(0));
+        let input = PlanningInput {
+            catalog,
+            caller: &caller,
+            limits: VIEW_LIMITS,
+            now_us: 0,
+            budget: &budget,
+            is_of_view: true,
+        };
+        let plan = RelationalPlan::as_written(&view.sql, &sql, &input)?;
+        let names = &plan.result.names;
+        if plan.is_explain {
+            return refuse("a view is a select, without explain".into());
+        }
+        if let Some(twice) =
+            names.iter().find(|name| names.iter().filter(|it| it.eq_ignore_ascii_case(name)).count() > 1)
+        {
+            return refuse(format!("two columns are called '{twice}': rename one with as"));
+        }
+        owner_place(view, &plan.result, &plan.facts.columns)?;
+        Ok(plan.schema())
+    })
+}
+
+/// Which of a view's columns says whose its rows are.
+fn owner_place(view: &View, result: &Relation, columns: &QueryColumns) -> Result<Option<usize>, SqlError> {
+    let Some(owner) = &view.owner else { return Ok(None) };
+    let refuse = |message: String| Err(SqlError::at(&view.sql, Span::empty(), message));
+    let Some(place) = result.names.iter().position(|name| name.eq_ignore_ascii_case(owner)) else {
+        let known = advice(owner, result.names.iter().map(String::as_str));
+        return refuse(format!("the owner '{owner}' is no column of the view{known}"));
+    };
+    match &columns[result.columns[place]].data_type {
+        DataType::Int64 | DataType::Utf8 => Ok(Some(place)),
+        other => refuse(format!("the owner '{owner}' is {}; keys are int or text", type_name(other))),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,253 @@
+//! Runs a plan. Pure.
+//!
+//! Each operator gives a pipeline. Filters, expressions and the larger side of a join only add a step to it; groups, sorts, windows and the
+//! smaller side of a join run it.
+//!
+//! Invariant: only the columns that the result needs are read and computed. A `with` query is computed once.
+
+mod aggregation;
+mod batch;
+mod frames;
+mod hash_index;
+mod inner_join;
+mod join;
+mod key_filter;
+mod percentile;
+mod pipeline;
+mod sort;
+mod subquery;
+mod window;
+mod workspace;
+
+use std::collections::BTreeMap;
+
+use arrow::array::RecordBatch;
+
+use super::RelationalPlan;
+use super::budget::WorkBudget;
+use super::columns::{ColumnNumber, ColumnSet};
+use super::plan::{PlanNode, PlanOperator, TableScan};
+use super::scalar::Scalar;
+use crate::model::expr::{EvaluationContext, EvaluationError};
+use crate::model::id::Key;
+use crate::query::QueryError;
+use crate::query::engine::{MAX_ANSWER_BYTES, MAX_NOTES};
+use batch::{LazyBatch, bytes_of};
+use key_filter::JoinKeyFilter;
+use pipeline::RowPipeline;
+use workspace::Workspace;
+
+/// With more keys it is faster to read all rows, if that is allowed.
+const MAX_LOOKED_UP: usize = 10_000;
+
+/// Where a plan's rows come from.
+pub trait TableReader {
+    /// Does the scan read only some partition keys?
+    fn is_narrow(&self, scan: &TableScan) -> bool;
+
+    /// At least the rows that meet the scan's conditions and have one of `keys`, with the columns in these places. Each table is read at one
+    /// moment.
+    fn read(
+        &mut self,
+        scan: &TableScan,
+        places: &[usize],
+        keys: Option<Vec<Key>>,
+    ) -> Result<Vec<RecordBatch>, QueryError>;
+}
+
+pub struct RunLimits<'a> {
+    pub budget: &'a WorkBudget,
+    pub threads: usize,
+    /// Of the answer.
+    pub rows: usize,
+}
+
+type Opened<'a> = Result<RowPipeline<'a>, QueryError>;
+
+struct Runner<'a> {
+    plan: &'a RelationalPlan,
+    reader: &'a mut dyn TableReader,
+    work: Workspace<'a>,
+    shared: BTreeMap<usize, RowPipeline<'a>>,
+    /// Of the correlated subqueries that run now.
+    outer_values: BTreeMap<ColumnNumber, LazyBatch>,
+    notes: Vec<String>,
+}
+
+/// The answer, and the notes on it.
+pub fn run(
+    plan: &RelationalPlan,
+    reader: &mut dyn TableReader,
+    context: &EvaluationContext<'_>,
+    limits: RunLimits<'_>,
+) -> Result<(RecordBatch, Vec<String>), QueryError> {
+    let work = Workspace { columns: &plan.facts.columns, context, budget: limits.budget, threads: limits.threads };
+    let mut runner =
+        Runner { plan, reader, work, shared: BTreeMap::new(), outer_values: BTreeMap::new(), notes: Vec::new() };
+    let needed = plan.result.columns.iter().copied().collect();
+    let rows = runner.open(&plan.result.plan, &needed, &[])?;
+    let mut rows = work.collect_first(rows, &needed, limits.rows.saturating_add(1))?.rows;
+    if rows.len() > limits.rows {
+        return Err(QueryError::RowsLimit(limits.rows));
+    }
+    let columns = rows.columns(&plan.result.columns, work.budget)?;
+    if columns.iter().map(bytes_of).sum::<usize>() > MAX_ANSWER_BYTES {
+        return Err(EvaluationError::TooLarge(MAX_ANSWER_BYTES).into());
+    }
+    runner.notes.truncate(MAX_NOTES);
+    Ok((RecordBatch::try_new(plan.schema(), columns)?, runner.notes))
+}
+
+impl<'a> Runner<'a> {
+    /// The rows of `node`, with at least the `needed` columns. Rows that `filters` would drop may be left out.
+    fn open(&mut self, node: &'a PlanNode, needed: &ColumnSet, filters: &[JoinKeyFilter]) -> Opened<'a> {
+        let (work, budget) = (self.work, self.work.budget);
+        budget.check()?;
+        let read = needed | &node.operator.reads();
+        match &node.operator {
+            PlanOperator::Scan(scan) => self.scan(scan, &read, filters),
+            PlanOperator::Values { columns, rows } => Ok(RowPipeline::new([numbered(columns, rows)], budget)),
+            PlanOperator::Shared { index, columns } => self.shared(*index, columns),
+            PlanOperator::OuterValues { of, outer, number } => {
+                let pairs: Vec<_> = outer.iter().map(|column| (*column, *column)).chain([(*number, *of)]).collect();
+                Ok(RowPipeline::new([self.outer_values[of].renamed(&pairs)], budget))
+            }
+            PlanOperator::Filter(conditions) => {
+                Ok(work.filtered(self.first_input(node, &read, filters)?.0, conditions))
+            }
+            PlanOperator::Compute(computed) => self.compute(node, computed, needed, filters),
+            PlanOperator::InnerJoin(on) => self.inner_join(&node.inputs, on, needed, filters),
+            PlanOperator::OuterJoin { on, is_full } => {
+                let left = self.first_input(node, &read, filters)?;
+                self.outer_join(left, &node.inputs[1], (on, *is_full), &read)
+            }
+            PlanOperator::Group(group) => {
+                let (rows, _) = self.first_input(node, &node.operator.reads(), filters)?;
+                self.group(rows, group, node.inputs.get(1))
+            }
+            PlanOperator::Window(window) => {
+                let (rows, columns) = self.first_input(node, &read, filters)?;
+                Ok(work.pipeline(window::apply(work, work.collect(rows, &columns)?, window, &mut self.notes)?))
+            }
+            PlanOperator::Sort { order, slice, per } => {
+                let (rows, columns) = self.first_input(node, &read, filters)?;
+                Ok(work.pipeline(sort::Sorter { work, order, slice: *slice, per }.apply(rows, &columns)?))
+            }
+            PlanOperator::Union { columns, sources } => self.union(node, (columns, sources), needed, filters),
+            PlanOperator::Subquery(subquery) => {
+                let outer = self.first_input(node, &read, filters)?;
+                self.subquery(outer, &node.inputs[1], subquery)
+            }
+        }
+    }
+
+    /// Also gives those of the `wanted` columns that it has.
+    fn first_input(
+        &mut self,
+        node: &'a PlanNode,
+        wanted: &ColumnSet,
+        filters: &[JoinKeyFilter],
+    ) -> Result<(RowPipeline<'a>, ColumnSet), QueryError> {
+        let needed = wanted & &node.inputs[0].columns();
+        Ok((self.open(&node.inputs[0], &needed, &filters_below(node, 0, filters))?, needed))
+    }
+
+    fn scan(&mut self, scan: &'a TableScan, needed: &ColumnSet, filters: &[JoinKeyFilter]) -> Opened<'a> {
+        let read = scan.columns.iter().copied().enumerate().filter(|(_, column)| needed.contains(column));
+        let (places, columns): (Vec<_>, Vec<_>) = read.unzip();
+        let by_key = filters.iter().filter(|filter| Some(filter.column) == scan.lookup_column());
+        let batches = match by_key.map(|filter| &filter.keys).min_by_key(|keys| keys.len()) {
+            Some(keys) if keys.len() <= MAX_LOOKED_UP => self.reader.read(scan, &places, Some(keys.sorted())),
+            keys => match (self.reader.read(scan, &places, None), keys) {
+                (Err(QueryError::ScanLimit(_)), Some(keys)) => self.reader.read(scan, &places, Some(keys.sorted())),
+                (all, _) => all,
+            },
+        };
+        let batches: Vec<_> = batches?.iter().map(|rows| numbered(&columns, rows)).collect();
+        let mut rows = self.work.filtered(RowPipeline::new(batches, self.work.budget), &scan.conditions);
+        filters.iter().for_each(|filter| rows.filter_first(filter));
+        Ok(rows)
+    }
+
+    fn shared(&mut self, index: usize, columns: &[ColumnNumber]) -> Opened<'a> {
+        let relation = &self.plan.facts.shared[index];
+        if !self.shared.contains_key(&index) {
+            let needed = relation.columns.iter().copied().collect();
+            let rows = self.open(&relation.plan, &needed, &[])?;
+            self.shared.insert(index, self.work.pipeline(self.work.collect(rows, &needed)?));
+        }
+        let pairs: Vec<_> = columns.iter().copied().zip(relation.columns.iter().copied()).collect();
+        Ok(self.shared[&index].clone().then(move |batch, next| next(batch.renamed(&pairs))))
+    }
+
+    fn compute(
+        &mut self,
+        node: &'a PlanNode,
+        computed: &'a [(ColumnNumber, Scalar)],
+        needed: &ColumnSet,
+        filters: &[JoinKeyFilter],
+    ) -> Opened<'a> {
+        let (mut needed, mut wanted, work) = (needed.clone(), Vec::new(), self.work);
+        for (column, scalar) in computed.iter().rev() {
+            if needed.contains(column) {
+                needed.extend(&scalar.inputs);
+                wanted.push((*column, scalar));
+            }
+        }
+        Ok(self.first_input(node, &needed, filters)?.0.then(move |mut batch, next| {
+            let mut held = work.budget.nothing();
+            for (column, scalar) in wanted.iter().rev() {
+                let values = work.values(scalar, &mut batch)?;
+                held.add(bytes_of(&values))?;
+                batch.add(*column, values);
+            }
+            next(batch)
+        }))
+    }
+
+    fn union(
+        &mut self,
+        node: &'a PlanNode,
+        (columns, sources): (&[ColumnNumber], &[Vec<ColumnNumber>]),
+        needed: &ColumnSet,
+        filters: &[JoinKeyFilter],
+    ) -> Opened<'a> {
+        let mut all = RowPipeline::new([], self.work.budget);
+        for (index, (input, source)) in node.inputs.iter().zip(sources).enumerate() {
+            let pairs = columns.iter().copied().zip(source.iter().copied());
+            let pairs: Vec<_> = pairs.filter(|(column, _)| needed.contains(column)).collect();
+            let rows =
+                self.open(input, &pairs.iter().map(|pair| pair.1).collect(), &filters_below(node, index, filters))?;
+            all.append(rows.then(move |batch, next| next(batch.renamed(&pairs))));
+        }
+        Ok(all)
+    }
+}
+
+fn numbered(columns: &[ColumnNumber], rows: &RecordBatch) -> LazyBatch {
+    LazyBatch::new(rows.num_rows(), columns.iter().copied().zip(rows.columns().iter().cloned()))
+}
+
+/// The column of an input by which its rows may be dropped, if those of `node` may be by `column`.
+fn column_below(node: &PlanNode, input: usize, column: ColumnNumber) -> Option<ColumnNumber> {
+    match &node.operator {
+        PlanOperator::Union { columns, sources } => Some(sources[input][columns.iter().position(|it| *it == column)?]),
+        PlanOperator::InnerJoin(_) => node.inputs[input].columns().get(&column).copied(),
+        _ => node.passes_down().filter(|_| input == 0)?.get(&column).copied(),
+    }
+}
+
+fn filters_below(node: &PlanNode, input: usize, filters: &[JoinKeyFilter]) -> Vec<JoinKeyFilter> {
+    let below =
+        |it: &JoinKeyFilter| Some(JoinKeyFilter { column: column_below(node, input, it.column)?, ..it.clone() });
+    filters.iter().filter_map(below).collect()
+}
+
+/// The scans that can look their rows up by the values that `column` of `node` may have.
+pub fn lookups(node: &PlanNode, column: ColumnNumber) -> Vec<&TableScan> {
+    if let PlanOperator::Scan(scan) = &node.operator {
+        return Vec::from_iter((scan.lookup_column() == Some(column)).then_some(scan));
+    }
+    let below = |(index, input)| Some(lookups(input, column_below(node, index, column)?));
+    node.inputs.iter().enumerate().filter_map(below).flatten().collect()
+}

@@ -1,0 +1,119 @@
+//! Exact medians and percentiles: all values are kept, and the one of the wanted rank is selected. Pure.
+//!
+//! Invariant: a value between two exact numbers is rounded as an average is, half away from zero.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Decimal128Array, Float64Array, UInt32Array};
+use arrow::compute::{and, filter, is_not_null};
+use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type, i256};
+
+use super::batch::{bytes_of, gather};
+use super::workspace::joined;
+use crate::query::QueryError;
+use crate::query::engine::order::{RowComparator, SortOrder};
+use crate::query::relational::budget::WorkBudget;
+use crate::query::relational::plan::PercentileRank;
+
+const WHOLE: i128 = PercentileRank::WHOLE;
+
+pub struct GroupedValues {
+    rank: PercentileRank,
+    output: DataType,
+    /// Without nulls.
+    values: Vec<ArrayRef>,
+    groups: Vec<u32>,
+    value_bytes: usize,
+}
+
+/// The rows of the two values that a percentile lies between, and how far it is from the first, in parts of `WHOLE`.
+#[derive(Clone, Copy)]
+struct Between {
+    low: usize,
+    high: usize,
+    part: i128,
+}
+
+impl GroupedValues {
+    pub fn new(rank: PercentileRank, output: DataType) -> Self {
+        Self { rank, output, values: Vec::new(), groups: Vec::new(), value_bytes: 0 }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.value_bytes + self.groups.capacity() * size_of::<u32>()
+    }
+
+    pub fn add(&mut self, groups: &[u32], values: &ArrayRef, wanted: Option<&BooleanArray>) -> Result<(), QueryError> {
+        let known = is_not_null(values)?;
+        let counts = wanted.map_or(Ok(known.clone()), |wanted| and(&known, wanted))?;
+        if counts.true_count() > 0 {
+            let values = filter(values, &counts)?;
+            self.groups.extend(counts.values().set_indices().map(|row| groups[row]));
+            self.value_bytes += bytes_of(&values);
+            self.values.push(values);
+        }
+        Ok(())
+    }
+
+    /// `ids`: for each group of `other`, the same one here.
+    pub fn merge(&mut self, other: Self, ids: &[u32]) {
+        self.groups.extend(other.groups.into_iter().map(|group| ids[group as usize]));
+        self.values.extend(other.values);
+        self.value_bytes += other.value_bytes;
+    }
+
+    pub fn finish(self, groups: usize, budget: &WorkBudget) -> Result<ArrayRef, QueryError> {
+        let _held = budget.hold(self.value_bytes + self.groups.len() * 20 + groups * 64)?;
+        let keys =
+            [(joined(&self.values, &self.output)?, SortOrder { descending: self.rank.descending, nulls_first: false })];
+        let (order, values) = (RowComparator::new(&keys), &keys[0].0);
+        let (mut rows, ends) = super::sort::by_group(&self.groups, groups);
+        let (mut found, mut start) = (Vec::with_capacity(groups), 0);
+        for end in ends {
+            budget.check()?;
+            found.push(self.select(&mut rows[start..end as usize], &order));
+            start = end as usize;
+        }
+        if !self.rank.interpolates {
+            return gather(values, &found.iter().map(|it| it.map(|it| it.low as u32)).collect::<UInt32Array>(), budget);
+        }
+        if let Some(doubles) = values.as_primitive_opt::<Float64Type>() {
+            let between = |Between { low, high, part }| match (doubles.value(low), doubles.value(high)) {
+                (low, high) if low == high => low,
+                (low, high) => low + (high - low) * (part as f64 / WHOLE as f64),
+            };
+            return Ok(Arc::new(found.into_iter().map(|it| it.map(between)).collect::<Float64Array>()));
+        }
+        let exact = found.into_iter().map(|it| it.map(|it| interpolated(values, it, &self.output)).transpose());
+        Ok(Arc::new(exact.collect::<Result<Decimal128Array, _>>()?.with_data_type(self.output)))
+    }
+
+    fn select(&self, rows: &mut [u32], order: &RowComparator<'_>) -> Option<Between> {
+        let (last, fraction) = (rows.len().checked_sub(1)? as i128, self.rank.fraction);
+        let (place, part) = match self.rank.interpolates {
+            true => (last * fraction / WHOLE, last * fraction % WHOLE),
+            false => (((last + 1) * fraction - 1).max(0) / WHOLE, 0),
+        };
+        let (_, low, later) = rows.select_nth_unstable_by(place as usize, |a, b| order.compare(*a, *b));
+        let high = if part > 0 { later.iter().min_by(|a, b| order.compare(**a, **b)) } else { None };
+        Some(Between { low: *low as usize, high: *high.unwrap_or(low) as usize, part })
+    }
+}
+
+fn interpolated(
+    values: &ArrayRef,
+    Between { low, high, part }: Between,
+    output: &DataType,
+) -> Result<i128, QueryError> {
+    let scale = |of: &DataType| if let DataType::Decimal128(_, scale) = of { *scale } else { 0 };
+    let wide = i256::from_i128;
+    let value = |row| match values.as_primitive_opt::<Int64Type>() {
+        Some(ints) => wide(ints.value(row).into()),
+        None => wide(values.as_primitive::<Decimal128Type>().value(row)),
+    };
+    let weighted = value(low) * wide(WHOLE - part) + value(high) * wide(part);
+    let unit = WHOLE / 10i128.pow((scale(output) - scale(values.data_type())) as u32);
+    let rounded = (weighted + weighted.signum() * wide(unit / 2)) / wide(unit);
+    let fitting = rounded.to_i128().filter(|value| value.unsigned_abs() < 10u128.pow(38));
+    fitting.ok_or_else(|| QueryError::Value("a percentile has more than 38 digits".into()))
+}

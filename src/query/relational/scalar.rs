@@ -1,0 +1,151 @@
+//! Expressions and conditions over numbered columns. Pure.
+//!
+//! Invariant: `model::expr` types and computes every value, as it does for metrics and single-table queries.
+
+use std::sync::Arc;
+
+use arrow::array::{RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use sqlparser::ast::{self, BinaryOperator, Spanned, UnaryOperator};
+
+use super::columns::{ColumnNumber, ColumnSet, QueryColumns};
+use super::trees::{call, columns_in};
+use crate::model::expr::{EvaluationContext, Expr, NameScope, type_name};
+use crate::model::sql_error::SqlError;
+use crate::query::sql::rewrite::without_parentheses;
+
+#[derive(Debug, Clone)]
+pub struct Scalar {
+    pub ast: Arc<ast::Expr>,
+    pub expr: Expr,
+    /// The columns of `schema`, over which `expr` is compiled.
+    pub inputs: Vec<ColumnNumber>,
+    pub schema: SchemaRef,
+    /// It is part of a view, and may meet rows that the caller must not see. Its errors show no values.
+    pub is_private: bool,
+}
+
+impl Scalar {
+    pub fn as_column(&self) -> Option<ColumnNumber> {
+        self.expr.as_column().map(|place| self.inputs[place])
+    }
+
+    pub fn is_over(&self, columns: &ColumnSet) -> bool {
+        self.inputs.iter().all(|input| columns.contains(input))
+    }
+
+    /// Is it true if all its columns are null? `None`: it fails.
+    fn holds_for_nulls(&self, context: &EvaluationContext<'_>) -> Option<bool> {
+        let nulls = self.schema.fields().iter().map(|field| new_null_array(field.data_type(), 1)).collect();
+        let one = RecordBatchOptions::new().with_row_count(Some(1));
+        let row = RecordBatch::try_new_with_options(self.schema.clone(), nulls, &one).ok()?;
+        Some(self.expr.evaluate_filter(&row, context).ok()?.value(0))
+    }
+}
+
+/// One of the conditions that `and` joins.
+#[derive(Debug, Clone)]
+pub struct Predicate {
+    pub scalar: Scalar,
+    /// The sides of an equality between columns, converted to one type.
+    pub sides: Option<[Scalar; 2]>,
+    /// No row can make it fail, so it may be checked earlier than written.
+    pub is_safe: bool,
+    /// It only saves work, since a later condition implies it. If it fails, rows pass.
+    pub is_hint: bool,
+    pub rejects_nulls: bool,
+}
+
+impl Predicate {
+    pub fn as_hint(&self) -> Self {
+        Self { is_hint: true, ..self.clone() }
+    }
+
+    /// The sides, if it equates something of `first` with something of `second`; in this order.
+    pub fn keys(&self, first: &ColumnSet, second: &ColumnSet) -> Option<(&Scalar, &Scalar)> {
+        let [left, right] = self.sides.as_ref()?;
+        [(left, right), (right, left)].into_iter().find(|(one, other)| one.is_over(first) && other.is_over(second))
+    }
+
+    /// Both ways round, if it equates two columns of one type.
+    pub fn equal_columns(&self) -> Vec<(ColumnNumber, ColumnNumber)> {
+        let pair = self.sides.as_ref().and_then(|[left, right]| left.as_column().zip(right.as_column()));
+        pair.map_or_else(Vec::new, |(left, right)| vec![(left, right), (right, left)])
+    }
+}
+
+/// Compiles trees whose names are resolved.
+#[derive(Clone, Copy)]
+pub struct ScalarCompiler<'a> {
+    pub columns: &'a QueryColumns,
+    pub text: &'a str,
+    pub params: &'a [DataType],
+    pub context: &'a EvaluationContext<'a>,
+    pub is_private: bool,
+}
+
+impl ScalarCompiler<'_> {
+    /// `to`: a type to convert to, as a comparison would.
+    pub fn scalar(&self, mut ast: ast::Expr, to: Option<&DataType>) -> Result<Scalar, SqlError> {
+        let inputs: Vec<_> = columns_in(&mut ast).into_iter().collect();
+        let field = |input: &ColumnNumber| Field::new(input.to_string(), self.columns[*input].data_type.clone(), true);
+        let schema = Arc::new(Schema::new(inputs.iter().map(field).collect::<Vec<_>>()));
+        let scope = NameScope { schema: &schema, text: self.text, params: self.params, allow_now: true };
+        let expr = to.map_or_else(|| Expr::compile(&ast, &scope), |to| Expr::compile_to(&ast, &scope, to))?;
+        Ok(Scalar { ast: Arc::new(ast), expr, inputs, schema, is_private: self.is_private })
+    }
+
+    pub fn common_type(&self, all: Vec<ast::Expr>) -> Result<DataType, SqlError> {
+        Ok(self.scalar(call("coalesce", all), None)?.expr.data_type().clone())
+    }
+
+    pub fn condition(&self, ast: ast::Expr) -> Result<Scalar, SqlError> {
+        let scalar = self.scalar(ast, None)?;
+        match scalar.expr.data_type() {
+            DataType::Boolean => Ok(scalar),
+            other => {
+                let message = format!("a condition is bool, this is {}", type_name(other));
+                Err(SqlError::at(self.text, scalar.ast.span(), message))
+            }
+        }
+    }
+
+    pub fn predicate(&self, ast: ast::Expr) -> Result<Predicate, SqlError> {
+        let scalar = self.condition(ast)?;
+        let sides = match without_parentheses(&scalar.ast) {
+            ast::Expr::BinaryOp { left, op: BinaryOperator::Eq, right }
+                if !is_constant(left) && !is_constant(right) =>
+            {
+                let to = self.common_type(vec![*left.clone(), *right.clone()])?;
+                Some([self.scalar(*left.clone(), Some(&to))?, self.scalar(*right.clone(), Some(&to))?])
+            }
+            _ => None,
+        };
+        // This computes its constants, too, which may fail.
+        let for_nulls = scalar.holds_for_nulls(self.context);
+        let is_safe = for_nulls.is_some() && only_compares(&scalar.ast) && !scalar.expr.can_fail_for_a_row();
+        Ok(Predicate { scalar, sides, is_safe, is_hint: false, rejects_nulls: for_nulls == Some(false) })
+    }
+}
+
+fn is_constant(expr: &ast::Expr) -> bool {
+    columns_in(&mut expr.clone()).is_empty()
+}
+
+fn only_compares(expr: &ast::Expr) -> bool {
+    use BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
+    use ast::Expr::*;
+    match expr {
+        Identifier(_) | Value(_) => true,
+        Nested(one) | IsNull(one) | IsNotNull(one) | UnaryOp { op: UnaryOperator::Not, expr: one } => {
+            only_compares(one)
+        }
+        BinaryOp { left, op: And | Or | Eq | NotEq | Lt | LtEq | Gt | GtEq, right } => {
+            only_compares(left) && only_compares(right)
+        }
+        Between { expr, low, high, .. } => [expr, low, high].into_iter().all(|part| only_compares(part)),
+        InList { expr, list, .. } => only_compares(expr) && list.iter().all(only_compares),
+        Like { expr, pattern, .. } | ILike { expr, pattern, .. } => only_compares(expr) && is_constant(pattern),
+        other => is_constant(other),
+    }
+}

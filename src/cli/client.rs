@@ -240,13 +240,14 @@ pub async fn read_problem(response: Response) -> ServerProblem {
 }
 
 /// Codes of problems that mean a limit or a required quality.
-const REFUSALS: [&str; 9] = [
+const REFUSALS: [&str; 10] = [
     "cold-unavailable",
     "quality-not-met",
     "answers-unread",
     "rows-not-visible-yet",
     "answer-too-large",
     "scan-too-large",
+    "query-memory",
     "query-too-long",
     "query-deadline",
     "request-too-large",

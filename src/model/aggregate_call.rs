@@ -89,7 +89,9 @@ impl AggregateCall {
         };
         let fail = |message: String| Err(SqlError::at(text, call.span(), message));
         if call.over.is_some() {
-            return fail(format!("{name}(…) over (…) is not supported: there are no window functions"));
+            return fail(format!(
+                "{name}(…) over (…) is not supported here: metrics and alerts have no window functions"
+            ));
         }
         if !call.within_group.is_empty() || call.null_treatment.is_some() || call.uses_odbc_syntax {
             return fail(format!("this form of {name}(…) is not supported"));

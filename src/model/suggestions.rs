@@ -14,7 +14,7 @@ pub fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str> + Clone) -> 
 }
 
 /// The known names that may have been meant.
-fn similar<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+pub fn similar<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let wanted = name.to_ascii_lowercase();
     let mut ranked: Vec<(usize, &str)> = known.map(|one| (distance(&wanted, &one.to_ascii_lowercase()), one)).collect();
     ranked.sort();

@@ -185,6 +185,9 @@ impl TableReader for PlanReads<'_> {
             Some(all) => all.merge(quality),
             None => self.quality = Some(quality),
         }
+        if is_of_rows && read.rows.is_empty() && !read.evidence.is_empty() {
+            return Ok(vec![RecordBatch::new_empty(scan.table.schema.clone()).project(places)?]);
+        }
         read.rows.iter().map(|rows| Ok(if is_of_rows { rows.clone() } else { rows.project(places)? })).collect()
     }
 }

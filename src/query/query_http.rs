@@ -152,7 +152,7 @@ pub struct QueryAnswer {
         (status = 404, description = "metric-table-unknown", body = ProblemDocument),
         (status = 406, description = "form-unknown", body = ProblemDocument),
         (status = 413, description = "query-too-long", body = ProblemDocument),
-        (status = 422, description = "answer-too-large, scan-too-large", body = ProblemDocument),
+        (status = 422, description = "answer-too-large, scan-too-large, query-memory", body = ProblemDocument),
         (status = 429, description = "query-limit", body = ProblemDocument),
         (status = 503, description = "quality-not-met, query-deadline, answers-unread, rows-not-visible-yet",
             body = ProblemDocument),

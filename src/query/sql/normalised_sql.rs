@@ -60,11 +60,7 @@ impl NormalisedSql {
             _ => *index == 0,
         };
         match sql.tokens.iter().enumerate().find(is_wrong) {
-            Some((_, token)) => Err(SqlError::at(
-                text.sql,
-                token.span,
-                "one select only: with, subqueries and set operations are not supported here",
-            )),
+            Some((_, token)) => Err(SqlError::at(text.sql, token.span, "one select only: this is not supported here")),
             None => Ok(sql),
         }
     }

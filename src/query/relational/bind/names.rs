@@ -47,9 +47,10 @@ impl VisibleNames {
         self.columns.iter().filter(is_of)
     }
 
+    /// Case matters only between columns that differ in nothing else: MySQL's clients quote names in any case.
     pub fn find<'a>(&'a self, table: Option<&'a Ident>, name: &Ident) -> Vec<&'a VisibleName> {
         let exact: Vec<_> = self.all_of(table).filter(|it| it.name == name.value).collect();
-        if !exact.is_empty() || name.quote_style.is_some() {
+        if !exact.is_empty() {
             return exact;
         }
         self.all_of(table).filter(|it| it.name.eq_ignore_ascii_case(&name.value)).collect()

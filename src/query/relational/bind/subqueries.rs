@@ -216,9 +216,11 @@ impl Binder<'_> {
             return Ok((SubqueryResult::In { output, value, among }, output.at(place)));
         }
         // Any other comparison holds for some value if it holds for the least or the greatest.
+        let cast = if to == DataType::Boolean { "::int" } else { "" };
+        let (value, ordered) = (format!("{value}{cast}"), written(&format!("{among}{cast}")));
         let calls = [
-            self.plain_call(Function::Min, among.at(place))?,
-            self.plain_call(Function::Max, among.at(place))?,
+            self.plain_call(Function::Min, ordered.clone())?,
+            self.plain_call(Function::Max, ordered)?,
             self.plain_call(Function::Count, among.at(place))?,
             self.plain_call(Function::Count, written("1"))?,
         ];

@@ -10,14 +10,17 @@ use sqlparser::ast::{self, Ident, ObjectName, Spanned, Value};
 use super::{Binder, Planned, TextScope};
 use crate::model::id::{Key, KeyValue};
 use crate::model::metric::MetricTable;
+use crate::model::sql_error::SqlError;
+use crate::model::suggestions::{advice, similar};
 use crate::model::view::View;
 use crate::query::QueryError;
 use crate::query::relational::columns::QueryColumn;
 use crate::query::relational::plan::{PlanOperator, Relation, TableScan};
 use crate::query::relational::syntax::parse;
 use crate::query::relational::trees::written;
-use crate::query::relational::{VIEW_LIMITS, owner_place};
+use crate::query::relational::{PlanningInput, VIEW_LIMITS, owner_place};
 use crate::query::sql::normalised_sql::NormalisedSql;
+use crate::query::sql::visible_tables::{self, VisibleTable};
 use crate::query::sql::{information_schema, tables};
 use crate::rpc::caller::KeySet;
 
@@ -49,8 +52,22 @@ impl<'a> Binder<'a> {
         }
         match catalog.view(&name.value) {
             Some(view) => self.view(view, name),
-            None => self.scan(tables::find(name, catalog, self.scope.text)?),
+            None => self.scan(tables::find(name, catalog, self.scope.text).map_err(|error| self.unknown(name, error))?),
         }
+    }
+
+    /// `error` knows only metric tables. Another name may have been meant.
+    fn unknown(&self, name: &Ident, error: QueryError) -> QueryError {
+        let PlanningInput { catalog, caller, .. } = self.input;
+        let visible = visible_tables::all(catalog, caller);
+        let known = visible.iter().map(VisibleTable::name).chain(self.scope.with.iter().map(|with| &*with.0));
+        let near = similar(&name.value, known.clone());
+        if near.first().is_none_or(|meant| catalog.metric_table(meant).is_some()) {
+            return error;
+        }
+        let message = format!("there is no table '{}'{}", name.value, advice(&name.value, known));
+        let near = near.into_iter().map(str::to_owned).collect();
+        QueryError::UnknownTable { error: SqlError::at(self.scope.text, name.span, message), near }
     }
 
     fn listing(&mut self, name: &Ident) -> Planned<Relation> {

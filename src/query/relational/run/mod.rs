@@ -164,6 +164,7 @@ impl<'a> Runner<'a> {
             },
         };
         let batches: Vec<_> = batches?.iter().map(|rows| numbered(&columns, rows)).collect();
+        batches.first().map(|first| self.work.check_constants(&scan.conditions, first)).transpose()?;
         let mut rows = self.work.filtered(RowPipeline::new(batches, self.work.budget), &scan.conditions);
         filters.iter().for_each(|filter| rows.filter_first(filter));
         Ok(rows)

@@ -131,6 +131,16 @@ impl<'a> Workspace<'a> {
         Ok(passes)
     }
 
+    /// As in single-table queries, an invalid constant is an error even if earlier conditions leave no row.
+    pub fn check_constants(&self, conditions: &[Predicate], rows: &LazyBatch) -> Result<(), QueryError> {
+        for condition in conditions.iter().filter(|condition| !condition.is_safe && !condition.is_hint) {
+            // With rows, `case` or `or` may spare the constant.
+            let holds = |most| self.holds(&condition.scalar, &mut rows.slice(0, most));
+            holds(0).or_else(|error| holds(BATCH_ROWS).map_err(|_| error))?;
+        }
+        Ok(())
+    }
+
     pub fn filtered(
         self,
         rows: RowPipeline<'a>,

@@ -5,6 +5,7 @@
 use std::f64::consts::TAU;
 use std::ops::Range;
 
+use super::demo_details::OrderDetails;
 use super::shop::{Order, Random};
 use crate::model::window::Calendar;
 
@@ -28,9 +29,9 @@ pub fn paid_per_second(at_ms: i64, calendar: &Calendar) -> f64 {
     PAID_PER_SECOND * of_day * of_week * of_season * (0.93 + 0.14 * Random(day as u64).fraction())
 }
 
-/// The orders that were paid in this time, as CSV.
-pub fn paid_orders(span_ms: &Range<i64>, calendar: &Calendar) -> String {
-    let mut csv = String::from(Order::CSV_HEADER);
+/// The orders that were paid in this time, as CSV, and their details as they are at `now_ms`.
+pub fn paid_orders(span_ms: &Range<i64>, now_ms: i64, calendar: &Calendar) -> (String, OrderDetails) {
+    let (mut csv, mut details) = (String::from(Order::CSV_HEADER), OrderDetails::default());
     for minute in span_ms.start.div_euclid(MINUTE_MS)..=span_ms.end.div_euclid(MINUTE_MS) {
         let (start_ms, mut random) = (minute * MINUTE_MS, Random(minute as u64));
         let count = paid_per_second(start_ms, calendar) * 60.0 * (0.5 + random.fraction()) + random.fraction();
@@ -41,11 +42,12 @@ pub fn paid_orders(span_ms: &Range<i64>, calendar: &Calendar) -> String {
                 start_ms + random.below(MINUTE_MS as u64) as i64,
             );
             if span_ms.contains(&at_ms) {
+                details.add_past(&order, at_ms, now_ms);
                 csv.push_str(&order.paid(at_ms).csv_line());
             }
         }
     }
-    csv
+    (csv, details)
 }
 
 #[cfg(test)]
@@ -56,7 +58,7 @@ mod tests {
     const MONDAY_MS: i64 = 1_795_392_000_000;
 
     fn orders(from_ms: i64, length_ms: i64) -> Vec<String> {
-        let csv = paid_orders(&(from_ms..from_ms + length_ms), &Calendar::utc());
+        let (csv, _) = paid_orders(&(from_ms..from_ms + length_ms), i64::MAX, &Calendar::utc());
         let mut lines: Vec<String> = csv.lines().skip(1).map(str::to_owned).collect();
         lines.sort();
         lines

@@ -14,6 +14,7 @@ mod declare_lost;
 mod definitions;
 mod delete_key;
 mod demo;
+mod demo_details;
 mod demo_history;
 mod doctor;
 mod failure;

@@ -4,22 +4,43 @@
 //! bounded by the rate of orders and their delays.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use chrono::{DateTime, SecondsFormat};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 const MERCHANTS: u64 = 50;
 const BUYERS: u64 = 5_000;
 const CHANNELS: [&str; 4] = ["app", "web", "store", "phone"];
 
+/// Written as a decimal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Cents(pub u64);
+
+impl fmt::Display for Cents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{:02}", self.0 / 100, self.0 % 100)
+    }
+}
+
+impl Serialize for Cents {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+pub fn written_time(at_ms: i64) -> Option<String> {
+    DateTime::from_timestamp_millis(at_ms).map(|at| at.to_rfc3339_opts(SecondsFormat::Millis, true))
+}
+
 /// A row of the table `orders`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Order {
-    order_id: u64,
-    merchant_id: u64,
-    status: &'static str,
+    pub order_id: u64,
+    pub merchant_id: u64,
+    pub status: &'static str,
     channel: &'static str,
-    amount: String,
+    pub amount: Cents,
     buyer_id: u64,
     paid_at: Option<String>,
 }
@@ -36,15 +57,14 @@ impl Order {
             merchant_id: 1 + (popularity.powi(3) * MERCHANTS as f64) as u64,
             status: "placed",
             channel: CHANNELS[(random.fraction().powf(1.8) * CHANNELS.len() as f64) as usize],
-            amount: format!("{}.{:02}", cents / 100, cents % 100),
+            amount: Cents(cents),
             buyer_id: 1 + random.below(BUYERS),
             paid_at: None,
         }
     }
 
     pub fn paid(self, at_ms: i64) -> Self {
-        let paid_at = DateTime::from_timestamp_millis(at_ms).map(|at| at.to_rfc3339_opts(SecondsFormat::Millis, true));
-        Self { status: "paid", paid_at, ..self }
+        Self { status: "paid", paid_at: written_time(at_ms), ..self }
     }
 
     pub fn csv_line(&self) -> String {
@@ -64,7 +84,7 @@ pub struct OrderChange {
     #[serde(rename = "_before", skip_serializing_if = "Option::is_none")]
     before: Option<Order>,
     #[serde(flatten)]
-    order: Order,
+    pub order: Order,
 }
 
 /// The shop.

@@ -75,7 +75,7 @@ impl Up {
         let (client, sold_until) = (Client::new(&node.url(), Some(token))?, node.data().join(SOLD_UNTIL_FILE));
         if !with_history {
             eprintln!(
-                "this data folder was used before, so the demo adds new orders only; for its history, give another --data"
+                "this data folder was used before, so the demo adds new orders only; for its history, items and refunds, give another --data"
             );
         }
         let sold_until = with_history.then_some(sold_until);
@@ -83,7 +83,7 @@ impl Up {
         Ok(())
     }
 
-    /// `shop_token`: what the demo's shop sends, where tokens are needed.
+    /// `shop_token`: what the demo's shop sends, where tokens are needed. It defines tables, too.
     fn load(&self, shop_token: &str) -> Result<Loaded, CommandFailure> {
         let mut overrides = Vec::new();
         if let Some(http) = self.http {
@@ -102,7 +102,7 @@ impl Up {
             http.is_demo = true;
             if http.needs_tokens() {
                 let (name, token) = ("demo shop".into(), Secret::Text(shop_token.into()));
-                http.tokens.push(TokenSettings { name, token, scopes: vec![TokenScope::Ingest], key: None });
+                http.tokens.push(TokenSettings { name, token, scopes: vec![TokenScope::Admin], key: None });
             }
         }
         Ok(loaded)

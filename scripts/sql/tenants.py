@@ -21,25 +21,30 @@ tokens = [
     {{ name = "metrics", token = "{WITHOUT_ROWS}", scopes = ["query"], key = 1 }},
 ]
 """
-# Each is a way for a restriction to come too late, or not at all.
-VIEWS = """
-[[view]]
-name = "everybody"
-sql = "select count(*) as orders, max(code) as code from orders"
-[[view]]
-name = "all_items"
-owner = "merchant_id"
-sql = "select o.merchant_id, i.code, i.quantity from items i left join orders o on o.order_id = i.order_id"
-[[view]]
-name = "codes"
-owner = "seller"
-sql = "select merchant_id as seller, code from sales union all select merchant_id, code from orders"
-"""
+LINES = "from orders o join items i using (order_id)"
+# In each view a restriction could come too late, or not at all.
+OWNED = {
+    "all_items": "select merchant_id, i.code, quantity from items i left join orders o using (order_id)",
+    "both_sides": "select merchant_id, i.code, quantity from items i full join orders o using (order_id)",
+    "codes": "select merchant_id, code, quantity from sales union all select merchant_id, code, 1 from orders",
+    "casting": f"select merchant_id, i.code, quantity {LINES} where cast(i.code as int) > 0",
+    "computing": "select merchant_id, i.code, quantity from orders "
+    "join (select order_id, code, quantity + 1 as quantity from items) i using (order_id)",
+    "grouped": "select merchant_id, i.code, quantity from orders "
+    "join (select order_id, code, max(quantity) as quantity from items group by 1, 2) i using (order_id)",
+    "looked_up": "select merchant_id, code, "
+    "(select max(cast(code as int)) from items where order_id = o.order_id) as quantity from orders o",
+    "counted": f"select merchant_id, i.code, count(*) over () as quantity {LINES}",
+    "largest": f"select merchant_id, i.code, quantity {LINES} order by 3 desc nulls last, 2 limit 5",
+    "totals": f"select merchant_id, max(i.code) as code, count(*) as quantity {LINES} group by rollup (merchant_id)",
+}
+VIEWS = "".join(f'[[view]]\nname = "{it}"\nowner = "merchant_id"\nsql = "{sql}"\n' for it, sql in OWNED.items())
+VIEWS += '[[view]]\nname = "everybody"\nsql = "select count(*) as orders, max(code) as code from orders"\n'
 WRITTEN = [
-    *(f"select * from {it}" for it in [*small_shop.SOURCES, "everybody", "all_items", "codes"]),
+    *(f"select * from {it}" for it in [*small_shop.SOURCES, "everybody", *OWNED]),
     *(f"select * from information_schema.{it}" for it in ["tables", "columns", "views", "schemata", "statistics"]),
-    *(f"select count(*) from {it} where cast(code as int) > 0" for it in ["orders", "sales", "all_items", "codes"]),
-    *(f"select count(*) from {it} where quantity + 1 > 0" for it in ["items", "sales", "all_items"]),
+    *(f"select count(*) from {it} where cast(code as int) > 0" for it in ["orders", "sales", *OWNED]),
+    *(f"select count(*) from {it} where quantity + 1 > 0" for it in ["items", "sales", *OWNED]),
     "select * from all_items where merchant_id is null or merchant_id <> 1",
     "select * from sales where order_id = 900 and cast(code as int) = 1",
     "select (select code from sales where order_id = 900)",
@@ -107,11 +112,14 @@ def main() -> int:
     options = parser.parse_args()
     config, findings = TOKENS + small_shop.config() + VIEWS, Findings()
     asked = questions(options.seed, options.queries)
+    own = small_shop.Shop(options.seed, range(20), range(1, 2)).with_products()
+    # So that no range of the tenant's orders leaves the others out.
+    own.add("orders", {"order_id": 1000, "merchant_id": 1})
     outcomes: Counter[str] = Counter()
     with running(options.binary, config) as alone, running(options.binary, config) as shared:
         for server in (alone, shared):
             server.token = ANALYST
-            small_shop.Shop(options.seed, range(20), range(1, 2)).with_products().send(server)
+            own.send(server)
         others(options.seed).send(shared)
         for sql, caller in asked:
             one, other = seen(alone, sql, caller), seen(shared, sql, caller)
@@ -122,7 +130,7 @@ def main() -> int:
         control = [(seen(alone, sql, {}), seen(shared, sql, {})) for sql, _ in asked[-100:]]
     told_apart = [other for one, other in control if one != other]
     by_errors = sum(it.get("code") == "sql-value" for it in told_apart)
-    findings.show("DIFFERENT", 3)
+    findings.show("DIFFERENT", 6)
     print(f"seed {options.seed}: {len(findings)} of {len(asked)} responses differ; {dict(outcomes)}")
     print(f"for an analyst {len(told_apart)} of {len(control)} differ, {by_errors} of them by errors on values")
     return len(findings) > 0 or outcomes["answered"] < len(asked) / 2 or not 0 < by_errors < len(told_apart)

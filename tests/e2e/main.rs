@@ -44,6 +44,7 @@ mod sandbox;
 #[path = "../services/mod.rs"]
 mod services;
 mod shop;
+mod sql;
 mod store_away;
 mod typed_files;
 mod upserts;

@@ -1,0 +1,42 @@
+//! Quick seeded runs of the checks of SQL.
+//!
+//! Invariant: `scripts/sql` makes the queries and the comparisons; for more of them, run those scripts by themselves.
+
+use std::process::Command;
+use std::time::Duration;
+
+use crate::flights::script;
+use crate::sandbox::{BINARY, Sandbox, run_bounded};
+
+fn check(name: &str, arguments: &[&str]) {
+    let sandbox = Sandbox::new("");
+    let mut check = Command::new("python3");
+    check.args(["-B", &script(&format!("sql/{name}.py")), BINARY]).args(arguments).env("TMPDIR", sandbox.path(""));
+    let finished = run_bounded(check, Duration::from_secs(900));
+    assert_eq!(finished.code(), 0, "{}{}", String::from_utf8_lossy(&finished.output.stdout), finished.stderr());
+}
+
+#[test]
+fn the_22_queries_of_tpch_equal_duckdbs() {
+    check("tpch", &["--scale", "0.1", "--runs", "0"]);
+}
+
+#[test]
+fn single_table_queries_mean_the_same_on_both_paths() {
+    check("both_paths", &["--queries", "1500"]);
+}
+
+#[test]
+fn generated_joins_windows_and_sub_queries_equal_duckdbs() {
+    check("generated", &["--queries", "400"]);
+}
+
+#[test]
+fn a_tenants_responses_do_not_depend_on_the_data_of_others() {
+    check("tenants", &["--queries", "300"]);
+}
+
+#[test]
+fn the_cookbooks_queries_over_the_demo_equal_duckdbs() {
+    check("cookbook", &["--days", "16"]);
+}

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::runtime::problem::Problem;
 
-const FILES: [(&str, &str); 13] = [
+const FILES: [(&str, &str); 14] = [
     ("icon.svg", super::page::ICON),
     ("explore.css", include_str!("explore/explore.css")),
     ("api.js", include_str!("explore/api.js")),
@@ -23,6 +23,7 @@ const FILES: [(&str, &str); 13] = [
     ("quality.js", include_str!("explore/quality.js")),
     ("queries.js", include_str!("explore/queries.js")),
     ("selection.js", include_str!("explore/selection.js")),
+    ("views.js", include_str!("explore/views.js")),
     ("uplot.js", include_str!("explore/vendor/uplot.js")),
     ("uplot.css", include_str!("explore/vendor/uplot.css")),
 ];

@@ -150,6 +150,17 @@ fn details() -> Markup {
                 div #leaders-answer {}
             }
         }
+        section #views .card aria-labelledby="views-title" hidden {
+            div.heading {
+                h2 #views-title { "Views" }
+                select #view aria-label="View" {}
+                label #view-by-field { span { "Group by" } select #view-by {} }
+                label #view-sum-field { span { "Add up" } select #view-sum {} }
+                button #view-download type="button" { "CSV" }
+            }
+            div #view-answer {}
+            p #view-note .quiet {}
+        }
         details #sql-panel .card {
             summary { "SQL" }
             form #sql-form {

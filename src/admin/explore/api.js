@@ -14,7 +14,8 @@
  * @typedef {{name: string, table: string, group_by: string[], select: Aggregate[], windows: string[],
  *   where: string | null, zone_by: string | null}} Metric
  * @typedef {{name: string, partition_by: string, time: string}} Table
- * @typedef {{timezone: string, tables: Table[], metrics: Metric[]}} Catalog
+ * @typedef {{name: string, columns: Column[]}} View
+ * @typedef {{timezone: string, tables: Table[], metrics: Metric[], views?: View[]}} Catalog
  * @typedef {{name: string | null, keys: string[] | null, sees_rows: boolean, is_operator: boolean,
  *   timezone: string | null, now_ms: number, is_demo: boolean}} Session
  */

@@ -15,6 +15,7 @@ import { choice, element, failure, make, show } from "./panels.js";
 import { marksOf, verdictOf } from "./quality.js";
 import * as queries from "./queries.js";
 import { address, change, filterName, PRESETS, read } from "./selection.js";
+import { forgetView, showView } from "./views.js";
 
 const LEAST_PAUSE_MS = 1000;
 const RETRY_MS = 5000;
@@ -49,6 +50,7 @@ function showSelection() {
   element("main").ariaBusy = "true";
   refresh();
   showRows(selection, page.session);
+  showView({ catalog: page.catalog, span: selection.span, keys: selection.keys });
   const edited = address().get("sql");
   sql.value = edited ?? queries.asText(queries.seriesAsShown(selection));
   if (edited === null) return show(element("sql-answer"));
@@ -322,7 +324,7 @@ function listen() {
   offerCsv("download", queries.seriesAsShown);
   offerCsv("sql-download", ownQuery);
   offerCsv("rows-download", (selection, session) => queries.rowsAt(selection, session, selection.at ?? 0, ""));
-  addEventListener("popstate", () => takeToken() ? begin() : showSelection());
+  addEventListener("popstate", () => takeToken() || !page ? begin() : showSelection());
   document.addEventListener("visibilitychange", () => page && !document.hidden && refresh());
   // Only sites of [http] cors_origins can be the parent.
   addEventListener("message", ({ source, data }) => {
@@ -347,12 +349,14 @@ async function begin() {
   clearTimeout(timer);
   try {
     const [session, catalog] = await api.begin();
-    showTrouble(catalog.metrics.length ? "" : "This cluster has no metrics yet.");
-    if (!catalog.metrics.length) return;
+    showTrouble(catalog.metrics.length || catalog.views?.length ? "" : "This cluster has no metrics yet.");
+    element("main").classList.toggle("only-views", !catalog.metrics.length);
     element("main").hidden = false;
     element("status-link").hidden = !session.is_operator;
     element("logout").hidden = session.name === null || api.hasToken();
     element("who").textContent = session.name;
+    forgetView();
+    if (!catalog.metrics.length) return showView({ catalog, span: null, keys: [] });
     if (!page && session.is_demo && session.is_operator && !isEmbedded) offerDrills(refresh);
     const chart = page?.chart ?? new Chart((at) => {
       choose({ at: new Date(at).toISOString() });

@@ -11,7 +11,7 @@ export const RANKED = 10;
 export const MOST_ROWS = 200;
 
 /** @param {string} name */
-function quoted(name) {
+export function quoted(name) {
   return `"${name.replaceAll('"', '""')}"`;
 }
 

@@ -281,7 +281,7 @@ impl QueryService {
     ) -> Result<(QueryResult, Epoch), QueryError> {
         let plans = self.plans();
         let catalog = plans.catalog();
-        if let Some(rows) = catalog_listing::answer(request.text.sql, catalog) {
+        if let Some(rows) = catalog_listing::answer(request.text.sql, catalog, caller) {
             parameters::bind(request.text, &mut [])?;
             let quality = Quality::current((self.modes)(), started.now_ms);
             return Ok((QueryResult { rows: rows?, quality, timing: QueryTiming::default(), turn: None }, 0));

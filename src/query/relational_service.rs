@@ -92,7 +92,7 @@ impl QueryService {
     /// The columns that a query's answer would have.
     pub fn columns_of(&self, text: QueryText<'_>, caller: &Caller) -> Result<SchemaRef, QueryError> {
         let plans = self.plans();
-        if let Some(rows) = catalog_listing::answer(text.sql, plans.catalog()) {
+        if let Some(rows) = catalog_listing::answer(text.sql, plans.catalog(), caller) {
             return Ok(rows?.schema());
         }
         let refusal = match plans.prepare(text) {

@@ -7,24 +7,25 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::column_meaning::meaning;
 use super::normalised_sql::tokens;
 use super::tables;
+use super::visible_tables::{self, VisibleTable};
 use crate::model::catalog::Catalog;
 use crate::model::expr::type_name;
 use crate::model::sql_error::SqlError;
 use crate::query::QueryError;
+use crate::rpc::caller::Caller;
 
 const FIRST_WORDS: [&str; 3] = ["show", "describe", "desc"];
 const KNOWN: &str = "known are: show tables, describe TABLE, show columns from TABLE";
 
 /// `None`: the text is no question about the catalog.
-pub fn answer(text: &str, catalog: &Catalog) -> Option<Result<RecordBatch, QueryError>> {
+pub fn answer(text: &str, catalog: &Catalog, caller: &Caller) -> Option<Result<RecordBatch, QueryError>> {
     let first = text.trim_start().split(|character: char| !character.is_ascii_alphabetic()).next()?;
-    FIRST_WORDS.iter().any(|word| word.eq_ignore_ascii_case(first)).then(|| listing(text, catalog))
+    FIRST_WORDS.iter().any(|word| word.eq_ignore_ascii_case(first)).then(|| listing(text, catalog, caller))
 }
 
-fn listing(text: &str, catalog: &Catalog) -> Result<RecordBatch, QueryError> {
+fn listing(text: &str, catalog: &Catalog, caller: &Caller) -> Result<RecordBatch, QueryError> {
     let mut tokens = tokens(text)?;
     tokens.pop_if(|last| last.token == Token::SemiColon);
     let word = |token: &TokenWithSpan| match &token.token {
@@ -35,26 +36,30 @@ fn listing(text: &str, catalog: &Catalog) -> Result<RecordBatch, QueryError> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match words.as_slice() {
         ["show", "tables"] => {
-            let mut names: Vec<&str> = catalog.metric_tables().iter().map(|table| &*table.name).collect();
-            names.sort_unstable();
+            let all = visible_tables::all(catalog, caller);
+            let listed = all.iter().filter(|table| !matches!(table, VisibleTable::Stored(table) if table.is_of_rows()));
+            let names: Vec<&str> = listed.map(VisibleTable::name).collect();
             rows(vec![("name", StringArray::from(names))])
         }
         ["describe" | "desc", _] | ["show", "columns" | "fields", "from" | "in", _] => {
-            describe(text, &tokens[tokens.len() - 1], catalog)
+            describe(text, &tokens[tokens.len() - 1], catalog, caller)
         }
         _ => Err(SqlError::at(text, tokens[0].span, KNOWN).into()),
     }
 }
 
-fn describe(text: &str, name: &TokenWithSpan, catalog: &Catalog) -> Result<RecordBatch, QueryError> {
+fn describe(text: &str, name: &TokenWithSpan, catalog: &Catalog, caller: &Caller) -> Result<RecordBatch, QueryError> {
     let Token::Word(word) = &name.token else { return Err(SqlError::at(text, name.span, KNOWN).into()) };
-    let table = tables::find(&word.clone().into_ident(name.span), catalog, text)?;
-    let fields = table.schema.fields();
-    let meanings = (0..fields.len()).map(|column| Some(meaning(table, column, catalog.calendar())));
+    // The columns of a table of rows need no scope of their own.
+    let Some(table) = visible_tables::find(&word.value, catalog, &Caller { sees_rows: true, ..caller.clone() }) else {
+        tables::find(&word.clone().into_ident(name.span), catalog, text)?;
+        return Err(QueryError::no_owner(&word.value));
+    };
+    let columns = table.columns(catalog);
     rows(vec![
-        ("column_name", fields.iter().map(|field| Some(field.name())).collect()),
-        ("column_type", fields.iter().map(|field| Some(type_name(field.data_type()))).collect()),
-        ("meaning", meanings.collect()),
+        ("column_name", columns.iter().map(|column| Some(column.field.name())).collect()),
+        ("column_type", columns.iter().map(|column| Some(type_name(column.field.data_type()))).collect()),
+        ("meaning", columns.iter().map(|column| Some(&column.meaning)).collect()),
     ])
 }
 
@@ -70,8 +75,9 @@ mod tests {
     use arrow::array::AsArray;
 
     fn first_column(text: &str) -> Result<Vec<String>, String> {
-        let rows =
-            answer(text, &catalog()).expect("a question about the catalog").map_err(|error| error.to_string())?;
+        let rows = answer(text, &catalog(), &Caller::local())
+            .expect("a question about the catalog")
+            .map_err(|error| error.to_string())?;
         Ok(rows.column(0).as_string::<i32>().iter().flatten().map(str::to_owned).collect())
     }
 
@@ -100,7 +106,7 @@ mod tests {
         }
         let rows = ["at", "site", "id", "seconds"].map(str::to_owned).to_vec();
         assert_eq!(first_column("describe visits"), Ok(rows), "a table of rows has its time and partition key first");
-        assert!(answer("select channel from gmv_hour", &catalog()).is_none());
-        assert!(answer("", &catalog()).is_none());
+        assert!(answer("select channel from gmv_hour", &catalog(), &Caller::local()).is_none());
+        assert!(answer("", &catalog(), &Caller::local()).is_none());
     }
 }

@@ -2,17 +2,24 @@
 //!
 //! Invariant: what the caller may not read is not listed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use arrow::datatypes::FieldRef;
+use arrow::datatypes::{FieldRef, SchemaRef};
 
 use super::column_meaning::meaning;
+use super::normalised_sql::{NormalisedSql, TextLimits};
+use super::plan_cache::PLANNER_STACK_BYTES;
 use crate::model::catalog::Catalog;
 use crate::model::metric::MetricTable;
+use crate::model::view::View;
+use crate::query::relational::budget::WorkBudget;
+use crate::query::relational::{PlanningInput, RelationalPlan};
 use crate::rpc::caller::Caller;
 
 pub enum VisibleTable<'a> {
     Stored(&'a Arc<MetricTable>),
+    View(&'a View, SchemaRef),
 }
 
 pub struct VisibleColumn {
@@ -24,16 +31,31 @@ pub struct VisibleColumn {
 
 /// Sorted by name.
 pub fn all<'a>(catalog: &'a Catalog, caller: &Caller) -> Vec<VisibleTable<'a>> {
-    let of_rows =
-        catalog.tables().iter().filter(|_| caller.sees_rows).filter_map(|table| catalog.row_table(&table.name));
-    let stored = catalog.metric_tables().iter().chain(of_rows);
-    let mut all: Vec<_> = stored.map(VisibleTable::Stored).collect();
-    all.sort_by(|one, other| one.name().cmp(other.name()));
-    all
+    let names = catalog
+        .metric_tables()
+        .iter()
+        .map(|table| &*table.name)
+        .chain(catalog.tables().iter().map(|table| &*table.present_name));
+    let names: BTreeSet<&str> = names.chain(catalog.views().iter().map(|view| &*view.name)).collect();
+    names.into_iter().filter_map(|name| find(name, catalog, caller)).collect()
 }
 
 pub fn find<'a>(name: &str, catalog: &'a Catalog, caller: &Caller) -> Option<VisibleTable<'a>> {
-    all(catalog, caller).into_iter().find(|table| table.name().eq_ignore_ascii_case(name))
+    if let Some(view) = catalog.view(name) {
+        return readable_schema(view, catalog, caller).map(|schema| VisibleTable::View(view, schema));
+    }
+    let table = catalog.metric_table(name).or_else(|| catalog.row_table(name).filter(|_| caller.sees_rows))?;
+    (caller.only.is_none() || table.metric.table.has_owner()).then_some(VisibleTable::Stored(table))
+}
+
+/// Who may read a view depends on the tables in it, so the planner is asked.
+fn readable_schema(view: &View, catalog: &Catalog, caller: &Caller) -> Option<SchemaRef> {
+    let (text, limits) = (format!("select * from \"{}\"", view.name), TextLimits { tokens: 2_000, nesting: 40 });
+    let input = PlanningInput { catalog, caller, limits, now_us: 0, budget: &WorkBudget::new(0), is_of_view: true };
+    let sql = NormalisedSql::of_any(&text, limits).ok()?;
+    stacker::grow(PLANNER_STACK_BYTES, || {
+        RelationalPlan::as_written(&text, &sql, &input).ok().map(|plan| plan.schema())
+    })
 }
 
 impl VisibleTable<'_> {
@@ -41,29 +63,39 @@ impl VisibleTable<'_> {
         match self {
             Self::Stored(table) if table.is_of_rows() => &table.metric.table.present_name,
             Self::Stored(table) => &table.name,
+            Self::View(view, _) => &view.name,
         }
     }
 
     pub fn is_view(&self) -> bool {
-        !matches!(self, Self::Stored(_))
+        matches!(self, Self::View(..))
     }
 
     pub fn comment(&self) -> String {
         match self {
             Self::Stored(table) if table.is_of_rows() => "rows".into(),
             Self::Stored(table) => format!("the metric {} by {}", table.metric.name, table.window.as_str()),
+            Self::View(..) => "VIEW".into(),
         }
     }
 
     pub fn columns(&self, catalog: &Catalog) -> Vec<VisibleColumn> {
         match self {
+            Self::View(view, schema) => {
+                let column = |field: &FieldRef| {
+                    let is_owner = view.owner.as_ref().is_some_and(|owner| owner.eq_ignore_ascii_case(field.name()));
+                    let meaning = if is_owner { "says whose row it is" } else { "a column of a view" };
+                    VisibleColumn { field: field.clone(), meaning: meaning.into(), is_key: false }
+                };
+                schema.fields().iter().map(column).collect()
+            }
             Self::Stored(table) => {
                 let column = |index: usize| VisibleColumn {
                     field: table.schema.fields()[index].clone(),
                     meaning: meaning(table, index, catalog.calendar()),
                     is_key: is_key(table, index),
                 };
-                (0..table.schema.fields().len()).map(column).collect()
+                table.visible_columns().into_iter().map(column).collect()
             }
         }
     }

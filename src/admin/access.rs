@@ -65,6 +65,15 @@ impl Access {
         Self { known, signed, fetched, verified: ShardedCache::new(verified_bytes), verified_bytes }
     }
 
+    /// The configured tokens, by their SHA-256.
+    pub fn known(&self) -> &HashMap<TokenDigest, Grant> {
+        &self.known
+    }
+
+    pub fn takes_signed_tokens(&self) -> bool {
+        self.signed.is_some()
+    }
+
     pub fn is_open(&self) -> bool {
         self.known.is_empty() && self.signed.is_none()
     }

@@ -13,7 +13,7 @@ use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output, serve};
 use crate::admin::linux;
 use crate::config::address::{HostPort, listening};
-use crate::config::{Loaded, Override};
+use crate::config::{Loaded, MysqlPortSettings, Override};
 use crate::model::task::{NodeName, Role};
 use crate::node::NodeIdentity;
 
@@ -44,6 +44,9 @@ pub struct NodeArgs {
     /// Where to serve HTTP [default: a free port of http.listen's host].
     #[arg(long, value_name = "HOST:PORT", value_parser = listening)]
     http: Option<SocketAddr>,
+    /// Where MySQL's clients connect to a query node; port 0 takes a free one [default: the configuration's mysql.listen].
+    #[arg(long, value_name = "HOST:PORT", value_parser = listening)]
+    mysql: Option<SocketAddr>,
     /// The folder for its data [default: holdfast-data/NAME].
     #[arg(long, env = "HOLDFAST_DATA", value_name = "DIR")]
     data: Option<PathBuf>,
@@ -70,7 +73,10 @@ impl NodeArgs {
         let data = self.data.clone().unwrap_or_else(|| PathBuf::from("holdfast-data").join(&*identity.name.0));
         serve::run((loaded, &|| self.load()), identity, &data, |node, seconds| {
             let (url, listen) = (node.url(), node.listen());
-            output::print(format!("holdfast node is ready ({seconds:.2} s)\n  page    {url}/\n  listens {listen}\n"))
+            let sql = node.mysql_command().map(|command| format!("  sql     {command}\n")).unwrap_or_default();
+            output::print(format!(
+                "holdfast node is ready ({seconds:.2} s)\n  page    {url}/\n  listens {listen}\n{sql}"
+            ))
         })
     }
 
@@ -83,9 +89,13 @@ impl NodeArgs {
             );
             return Err(CommandFailure::new(Exit::InvalidConfig, reason));
         }
+        if self.mysql.is_some() && !self.role.contains(&Role::Query) {
+            return Err(CommandFailure::new(Exit::InvalidConfig, "--mysql needs the role query"));
+        }
         let plain = self.file.load_with(Vec::new())?;
         let http = self.http.unwrap_or_else(|| SocketAddr::new(plain.config.http.listen.ip(), 0));
-        let loaded = self.file.load_with(vec![Override::new("--http", ["http", "listen"], http.to_string())])?;
+        let http = Override::new("--http", ["http", "listen"], http.to_string());
+        let loaded = self.file.load_with(MysqlPortSettings::overrides(self.mysql).chain([http]).collect())?;
         if self.role.contains(&Role::Master) && self.join.is_empty() {
             let listen = self.listen.unwrap_or(loaded.config.node.listen);
             self.check_masters(&loaded.config.cluster.masters, listen)

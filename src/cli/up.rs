@@ -14,7 +14,7 @@ use super::failure::CommandFailure;
 use super::{Outcome, output, serve};
 use crate::admin::scopes::TokenScope;
 use crate::config::address::listening;
-use crate::config::{Loaded, Override, Secret, TokenSettings};
+use crate::config::{Loaded, MysqlPortSettings, Override, Secret, TokenSettings};
 use crate::model::window::Calendar;
 use crate::node::{NodeIdentity, RunningNode, STATE_FILE};
 
@@ -32,6 +32,9 @@ pub struct Up {
     /// Where to serve HTTP; port 0 takes a free one [default: the configuration's http.listen].
     #[arg(long, value_name = "HOST:PORT", value_parser = listening)]
     http: Option<SocketAddr>,
+    /// Where MySQL's clients connect; port 0 takes a free one [default: the configuration's mysql.listen].
+    #[arg(long, value_name = "HOST:PORT", value_parser = listening)]
+    mysql: Option<SocketAddr>,
     /// Where other nodes can connect [default: the configuration's node.listen, or a free port if that is in use].
     #[arg(long, value_name = "HOST:PORT", value_parser = listening)]
     listen: Option<SocketAddr>,
@@ -85,7 +88,7 @@ impl Up {
 
     /// `shop_token`: what the demo's shop sends, where tokens are needed. It defines tables, too.
     fn load(&self, shop_token: &str) -> Result<Loaded, CommandFailure> {
-        let mut overrides = Vec::new();
+        let mut overrides: Vec<_> = MysqlPortSettings::overrides(self.mysql).collect();
         if let Some(http) = self.http {
             overrides.push(Override::new("--http", ["http", "listen"], http.to_string()));
         }
@@ -126,10 +129,11 @@ impl Up {
         let is_usual = node.http().port() == 7070 && url.starts_with("http:");
         let server = if is_usual { String::new() } else { format!(" --server {url}") };
         let look = if self.demo { format!("  look  {url}/explore\n") } else { String::new() };
+        let sql = node.mysql_command().map(|command| format!("  sql   {command}\n")).unwrap_or_default();
         let next = format!("{}{server}{}", first_try.0, first_try.1);
         let config = self.file.file.as_ref().map(|file| format!(" --config {}", file.display())).unwrap_or_default();
         format!(
-            "holdfast is ready ({seconds:.2} s)\n{look}  page  {url}/\n  data  {}\n  join  holdfast node --role slave --join {}{config}\n  \
+            "holdfast is ready ({seconds:.2} s)\n{look}  page  {url}/\n{sql}  data  {}\n  join  holdfast node --role slave --join {}{config}\n  \
              try   {next}\n",
             node.data().display(),
             node.listen()

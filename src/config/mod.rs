@@ -9,6 +9,7 @@ mod alerts;
 mod error;
 mod http;
 mod layers;
+mod mysql;
 mod tiers;
 mod views;
 pub mod zone_files;
@@ -19,6 +20,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 pub use self::http::{HttpSettings, HttpTlsFiles, JwtSettings, TokenSettings};
+pub use self::mysql::MysqlPortSettings;
 pub use self::tiers::{CacheTier, HotTier, KvTier, MqTier, TierKind, TierSettings};
 pub use crate::runtime::secret::{Secret, SecretError};
 pub use address::HostPort;
@@ -54,6 +56,7 @@ pub struct Config {
     pub net: net::settings::Settings,
     pub tiers: TierSettings,
     pub http: HttpSettings,
+    pub mysql: MysqlPortSettings,
     pub gate: gate::settings::Settings,
     pub slave: slave::settings::Settings,
     pub query: query::settings::Settings,
@@ -253,6 +256,7 @@ fn check(config: &Config) -> Result<Catalog, Mistake> {
         return complain(["slave", "remember_requests_most"], reason);
     }
     http::check_access(&config.http)?;
+    config.mysql.check(&config.http)?;
     let calendar = Calendar::new(&cluster.timezone)
         .map_err(|error| Mistake::new(path(["cluster", "timezone"]), error.to_string()))?;
     let mut catalog =

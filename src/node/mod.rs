@@ -19,6 +19,7 @@ mod https;
 mod identity;
 mod idle_connections_service;
 mod leaving;
+mod mysql;
 mod observe;
 mod queries;
 pub mod record_store;
@@ -102,6 +103,7 @@ pub struct RunningNode {
     queries: Option<QueryRole>,
     tiers: Tiers,
     server: ServerHandle,
+    mysql: Option<mysql::MysqlPort>,
     serving: JoinHandle<io::Result<()>>,
     tasks: Vec<JoinHandle<()>>,
     _listening: Listening,
@@ -351,6 +353,7 @@ impl RunningNode {
         if erasure::ROLES.iter().any(|role| identity.has(*role)) {
             tasks.push(actix_web::rt::spawn(erasure.run(queries.clone())));
         }
+        let mysql = mysql::MysqlPort::open(&config, queries.as_ref(), &credentials).await?;
         let server = http::serve(socket, &config.http, parts).map_err(|source| NodeError::Listen {
             address: http,
             source,
@@ -377,6 +380,7 @@ impl RunningNode {
             queries,
             tiers,
             server,
+            mysql,
             serving,
             tasks,
             _listening: listening,

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
@@ -39,7 +40,7 @@ impl RunningNode {
         if tokio::time::timeout(timeout, drained).await.is_err() {
             warn!("not all partitions stopped in time; results that they did not write will be computed again");
         }
-        self.server.stop(true).await;
+        futures::join!(self.server.stop(true), OptionFuture::from(self.mysql.as_ref().map(|port| port.stop())));
         if let Ok(Err(error)) = self.serving.await {
             warn!(%error, "the HTTP server ended with an error");
         }

@@ -4,13 +4,26 @@
 //! Invariant: an admitted query is released once. Memory is bounded by the number of clients that are distinguished,
 //! however many there are.
 
+use core::net::IpAddr;
 use hashbrown::HashMap;
+
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::settings::Settings;
 
 /// Identifies a client: a hash of its token or the token's subject; without a token, of its address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ClientId(pub u64);
+
+impl ClientId {
+    /// An IPv6 client has many addresses, so its network counts.
+    pub fn of_address(address: IpAddr) -> Self {
+        Self(match address {
+            IpAddr::V4(address) => xxh3_64(&address.octets()),
+            IpAddr::V6(address) => xxh3_64(&address.octets()[..8]),
+        })
+    }
+}
 
 /// Shared by all clients for which the table has no room.
 const OVERFLOW: ClientId = ClientId(0);

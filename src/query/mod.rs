@@ -24,6 +24,7 @@ mod deleted_keys_service;
 pub mod engine;
 pub mod formula;
 mod local_files_service;
+pub mod mysql;
 mod offload_service;
 mod plan_reads_service;
 pub mod precomputed;

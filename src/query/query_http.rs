@@ -3,7 +3,6 @@
 //! Invariant: every error is a problem document with a stable code. A request's body is limited before it is read.
 
 use std::borrow::Cow;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use actix_web::body::BoxBody;
@@ -14,7 +13,6 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::QueryError;
 use super::admission::ClientId;
@@ -264,15 +262,9 @@ pub fn caller_of(request: &HttpRequest) -> Arc<Caller> {
     request.extensions().get::<Arc<Caller>>().cloned().unwrap_or_else(Caller::local)
 }
 
-/// An IPv6 client has many addresses, so its network counts.
 fn client_by_address(request: &HttpRequest) -> ClientId {
     let behind_proxy = request.extensions().get::<ClientAddress>().map(|address| address.0);
-    let hash = match behind_proxy.or(request.peer_addr().map(|address| address.ip())) {
-        Some(IpAddr::V4(address)) => xxh3_64(&address.octets()),
-        Some(IpAddr::V6(address)) => xxh3_64(&address.octets()[..8]),
-        None => 1,
-    };
-    ClientId(hash)
+    behind_proxy.or(request.peer_addr().map(|address| address.ip())).map_or(ClientId(1), ClientId::of_address)
 }
 
 fn body_problem(detail: String) -> Problem {

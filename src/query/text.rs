@@ -126,7 +126,7 @@ pub fn write_day(out: &mut Vec<u8>, day: i64) {
 }
 
 /// Year, month, day of a day number: <https://howardhinnant.github.io/date_algorithms.html#civil_from_days>.
-fn civil(day: i64) -> (i64, u32, u32) {
+pub fn civil(day: i64) -> (i64, u32, u32) {
     let shifted = day + 719_468;
     let (era, of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
     let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;

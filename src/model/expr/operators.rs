@@ -54,6 +54,7 @@ impl Compiler<'_> {
             BinaryOperator::LtEq => return self.comparison(CompareOperator::LessOrEqual, left, right, ast),
             BinaryOperator::Gt => return self.comparison(CompareOperator::Greater, left, right, ast),
             BinaryOperator::GtEq => return self.comparison(CompareOperator::GreaterOrEqual, left, right, ast),
+            BinaryOperator::Spaceship => return self.comparison(CompareOperator::NotDistinct, left, right, ast),
             BinaryOperator::StringConcat => return self.concat(&[left, right], ast),
             BinaryOperator::Plus => Operator::Add,
             BinaryOperator::Minus => Operator::Subtract,

@@ -54,6 +54,13 @@ impl Compiler<'_> {
     }
 
     pub(super) fn unified_list(&mut self, all: &[&ast::Expr]) -> Result<Vec<TypedExpr>, SqlError> {
+        let typed = self.beside_each_other(all)?;
+        let to = self.common_type(&typed, all)?;
+        let to = if to == DataType::Null { DataType::Boolean } else { to };
+        typed.into_iter().zip(all).map(|(typed, ast)| self.coerce(typed, &to, ast)).collect()
+    }
+
+    fn beside_each_other(&mut self, all: &[&ast::Expr]) -> Result<Vec<TypedExpr>, SqlError> {
         let mut typed = all.iter().map(|ast| self.expr(ast)).collect::<Result<Vec<_>, _>>()?;
         let decisive = typed.iter().find(|it| !is_untyped_text(it) && it.data_type != DataType::Null);
         if let Some(beside) = decisive.map(|it| it.data_type.clone()) {
@@ -63,9 +70,7 @@ impl Compiler<'_> {
                 }
             }
         }
-        let to = self.common_type(&typed, all)?;
-        let to = if to == DataType::Null { DataType::Boolean } else { to };
-        typed.into_iter().zip(all).map(|(typed, ast)| self.coerce(typed, &to, ast)).collect()
+        Ok(typed)
     }
 
     /// Compiles what will meet a value of the type `beside`. `mysql_literal(text, other)` is a text that MySQL reads as a number beside
@@ -180,7 +185,7 @@ impl Compiler<'_> {
 
     /// Compiles expressions of which one becomes the result, and converts them to their common type.
     pub(super) fn alternatives(&mut self, places: &[&ast::Expr]) -> Result<(Vec<TypedExpr>, DataType), SqlError> {
-        let typed = places.iter().map(|ast| self.expr(ast)).collect::<Result<Vec<_>, _>>()?;
+        let typed = self.beside_each_other(places)?;
         let to = self.common_type(&typed, places)?;
         let typed = typed.into_iter().zip(places).map(|(typed, ast)| self.coerce(typed, &to, ast));
         Ok((typed.collect::<Result<_, _>>()?, to))

@@ -3,6 +3,7 @@
 //! Invariant: both servers have the same number of workers, the same client, and answers of the same length.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use actix_web::{App, HttpResponse, HttpServer, web};
@@ -14,8 +15,8 @@ use super::orders::{self, SplitMix};
 use super::process::ServerProcess;
 use super::stats::{Runs, short};
 
-const CONNECTIONS: usize = 16;
-const ROUND: Duration = Duration::from_secs(3);
+pub const CONNECTIONS: usize = 16;
+pub const ROUND: Duration = Duration::from_secs(3);
 const ROWS: u64 = 400_000;
 
 /// A handler that reads its body and returns `answer`, on its own threads.
@@ -41,30 +42,34 @@ fn constant_server(answer: String, workers: usize) -> Result<(SocketAddr, actix_
     Ok((address, handle))
 }
 
+pub async fn load_orders(server: &ServerProcess, folder: &Path) -> Result<()> {
+    let mut text = orders::HEADER.to_owned();
+    orders::append_rows(&mut text, &mut SplitMix::new(1), 0, ROWS, ROWS, 0);
+    let file = folder.join("orders.csv");
+    std::fs::write(&file, text)?;
+    server.ingest("orders", &file).await?;
+    server.wait_for_orders(ROWS).await
+}
+
+pub fn point_query(merchant: u64) -> String {
+    format!(
+        "select channel, sum(gmv) as gmv from gmv_hour where merchant_id = {merchant} and window_start >= '2026-11-01' group by channel order by gmv desc"
+    )
+}
+
 /// Alternates rounds of queries for single merchants with rounds against the constant.
 pub async fn http(rounds: u32) -> Result<()> {
     let folder = tempfile::tempdir()?;
     println!("{}", machine::describe());
     let server = ServerProcess::start(folder.path(), orders::DEFINITION).await?;
-    let mut text = orders::HEADER.to_owned();
-    orders::append_rows(&mut text, &mut SplitMix::new(1), 0, ROWS, ROWS, 0);
-    let file = folder.path().join("orders.csv");
-    std::fs::write(&file, text)?;
-    server.ingest("orders", &file).await?;
-    server.wait_for_orders(ROWS).await?;
-
-    let sql = |merchant: u64| {
-        format!(
-            "select channel, sum(gmv) as gmv from gmv_hour where merchant_id = {merchant} and window_start >= '2026-11-01' group by channel order by gmv desc"
-        )
-    };
+    load_orders(&server, folder.path()).await?;
     let requests: Vec<Vec<u8>> = (1..=1000)
-        .map(|merchant| client::post("/api/v1/query", &serde_json::json!({ "sql": sql(merchant) }).to_string()))
+        .map(|merchant| client::post("/api/v1/query", &serde_json::json!({ "sql": point_query(merchant) }).to_string()))
         .collect();
-    let answer = server.query(&sql(1)).await?.to_string();
+    let answer = server.query(&point_query(1)).await?.to_string();
     let workers = std::thread::available_parallelism().map_or(1, |cores| cores.get());
     let (constant_at, handle) = constant_server(answer, workers)?;
-    let constant = vec![client::post("/constant", &serde_json::json!({ "sql": sql(1) }).to_string())];
+    let constant = vec![client::post("/constant", &serde_json::json!({ "sql": point_query(1) }).to_string())];
 
     machine::wait_until_idle().await;
     client::load(server.address, &requests, CONNECTIONS, ROUND).await?;

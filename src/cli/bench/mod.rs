@@ -19,6 +19,7 @@ mod http;
 mod join;
 mod machine;
 mod merchants;
+mod mysql;
 mod orders;
 mod pipeline;
 mod placement;
@@ -90,6 +91,11 @@ enum Name {
     /// Queries per second over HTTP, compared with a handler that returns a constant.
     Http {
         #[arg(long, default_value_t = 5)]
+        rounds: u32,
+    },
+    /// Queries per second over MySQL's protocol, compared with the same over HTTP.
+    Mysql {
+        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
         rounds: u32,
     },
     /// Queries with signed tokens and parameters, compared with plain ones; and beside a tenant that floods.
@@ -191,6 +197,7 @@ impl Bench {
             Name::Engine { runs } => engine::engine(runs).await,
             Name::Merchants { runs } => merchants::merchants(runs).await,
             Name::Http { rounds } => http::http(rounds).await,
+            Name::Mysql { rounds } => mysql::mysql(rounds).await,
             Name::Tenants { rounds } => tenants::tenants(rounds).await,
             Name::Answers { rounds, config } => answers::answers_without(rounds, config).await,
             Name::Cold { days, config, duckdb } => cold::cold(days, config, &duckdb).await,

@@ -34,6 +34,7 @@ mod lying_store;
 mod made_files;
 mod merchants;
 mod model;
+mod mysql;
 mod other_tools;
 mod outcomes;
 mod query_log;

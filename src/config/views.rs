@@ -6,6 +6,7 @@ use super::Mistake;
 use super::error::{PathStep, path};
 use crate::model::catalog::Catalog;
 use crate::model::view::View;
+use crate::query::relational::view_schema;
 
 /// Each is planned whenever definitions change, and for each listing of columns.
 const MOST_VIEWS: usize = 1_000;
@@ -21,6 +22,10 @@ pub fn add(views: &[View], catalog: &mut Catalog) -> Result<(), Mistake> {
     }
     for (index, view) in views.iter().enumerate() {
         catalog.add_view(view.clone()).map_err(|reason| mistake(index, "name", reason))?;
+    }
+    // Only now, since a view may read one that is defined after it.
+    for (index, view) in views.iter().enumerate() {
+        view_schema(view, catalog).map_err(|error| mistake(index, "sql", &error.to_string()))?;
     }
     Ok(())
 }

@@ -1,20 +1,23 @@
-//! `GET /api/v1/metrics-catalog`: tables, metrics and their columns, for programs.
+//! `GET /api/v1/metrics-catalog`: tables, metrics, views and their columns, for programs.
 //!
 //! Invariant: it has definitions only. A condition on the partition key, and whatever has no owner, is shown only to callers who may see all keys.
 
 use std::sync::Arc;
 
 use actix_web::{HttpMessage, HttpRequest, web};
+use arrow::datatypes::Schema;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::query_service::QueryService;
+use super::relational::view_schema;
 use super::sql::column_meaning::combined;
 use crate::model::catalog::Catalog;
 use crate::model::expr::type_name;
 use crate::model::metric::{Metric, MetricTable};
 use crate::model::schema::{Column, ColumnType, Table};
 use crate::rpc::caller::Caller;
+use crate::tiers::archive::file_service::{Compute, OffThread};
 
 /// A column with its type: int, decimal(p,s), double, text, bool, timestamp or date.
 #[derive(Debug, Serialize, ToSchema)]
@@ -33,6 +36,16 @@ pub struct CatalogDocument {
     pub metrics: Vec<MetricDocument>,
     /// The tables that queries name in `from`.
     pub metric_tables: Vec<MetricTableDocument>,
+    pub views: Vec<ViewDocument>,
+}
+
+/// A named query.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ViewDocument {
+    pub name: String,
+    /// The column that says whose rows they are.
+    pub owner: Option<String>,
+    pub columns: Vec<ColumnDocument>,
 }
 
 /// A source table.
@@ -93,7 +106,9 @@ pub struct MetricTableDocument {
     responses((status = 200, description = "Tables, metrics, columns", body = CatalogDocument)))]
 pub async fn metrics_catalog(request: HttpRequest, service: web::Data<QueryService>) -> web::Json<CatalogDocument> {
     let sees_all = request.extensions().get::<Arc<Caller>>().is_none_or(|caller| caller.only.is_none());
-    web::Json(CatalogDocument::of(&service.catalog(), sees_all))
+    let catalog = service.catalog();
+    // Each view is planned, which other requests must not wait for.
+    web::Json(OffThread.run(move || CatalogDocument::of(&catalog, sees_all)).await)
 }
 
 impl CatalogDocument {
@@ -126,13 +141,24 @@ impl CatalogDocument {
             zone_by: metric.zone_by.map(|column| metric.table.columns[column].name.clone()),
         });
         let metric_tables = catalog.metric_tables().iter().filter(|table| is_shown(&table.metric.table));
+        let views = catalog.views().iter().filter(|view| sees_all || view.owner.is_some()).map(|view| ViewDocument {
+            name: view.name.clone(),
+            owner: view.owner.clone(),
+            columns: view_schema(view, catalog).map(|schema| columns_of(&schema)).unwrap_or_default(),
+        });
         Self {
             timezone: catalog.calendar().name().to_owned(),
             tables: tables.collect(),
             metrics: metrics.collect(),
+            views: views.collect(),
             metric_tables: metric_tables.map(|table| MetricTableDocument::of(table)).collect(),
         }
     }
+}
+
+fn columns_of(schema: &Schema) -> Vec<ColumnDocument> {
+    let fields = schema.fields().iter();
+    fields.map(|field| ColumnDocument { name: field.name().clone(), kind: type_name(field.data_type()) }).collect()
 }
 
 fn names_keys(metric: &Metric) -> bool {
@@ -141,15 +167,11 @@ fn names_keys(metric: &Metric) -> bool {
 
 impl MetricTableDocument {
     fn of(table: &MetricTable) -> Self {
-        let column = |field: &arrow::datatypes::FieldRef| ColumnDocument {
-            name: field.name().clone(),
-            kind: type_name(field.data_type()),
-        };
         Self {
             name: table.name.to_string(),
             metric: table.metric.name.to_string(),
             window: table.window.as_str(),
-            columns: table.schema.fields().iter().map(column).collect(),
+            columns: columns_of(&table.schema),
         }
     }
 }

@@ -50,4 +50,5 @@ mod store_away;
 mod typed_files;
 mod upserts;
 mod verification;
+mod without_owner;
 mod zones;

@@ -42,6 +42,10 @@ fn place_text(place: Option<BinlogPosition>) -> String {
 }
 
 impl BlockingError {
+    pub fn read_again(tables: Vec<Arc<str>>, reason: &str) -> Self {
+        Self::new(BlockingErrorKind::Refresh { tables }, reason, "its rows are read again from the database")
+    }
+
     pub fn new(kind: BlockingErrorKind, reason: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { kind, reason: reason.into(), place: None, remedy: remedy.into() }
     }

@@ -12,11 +12,11 @@ use tokio::task::JoinHandle;
 
 use super::binlog::position::BinlogPosition;
 use super::blocking_error::{BlockingError, WorkError};
+use super::cascade::rule::CascadeRule;
 use super::checkpoint::CheckpointStore;
 use super::compare::counted_service::CountedSide;
 use super::mysql::server::{self, Flavour};
 use super::mysql::settings::SourceSettings;
-use super::mysql::tables::FoundTable;
 use super::mysql::write_pause::WritePause;
 use super::mysql::{self, SourceClient};
 use super::rows::captured_table::CapturedTable;
@@ -69,6 +69,11 @@ impl CaptureParts {
         self.known.get(&captured.table.name).trouble.is_some()
     }
 
+    /// What capture does for the foreign key from this table to its parent.
+    pub fn cascade(&self, captured: &CapturedTable) -> Option<CascadeRule> {
+        self.known.get(&captured.table.name).reading?.cascade.filter(|_| !self.is_parked(captured))
+    }
+
     /// Without a snapshot, the database has rows that never counted.
     pub fn can_verify(&self) -> bool {
         self.source.snapshot && self.counted.is_some()
@@ -95,23 +100,35 @@ pub async fn check_source(
     settings: &Settings,
 ) -> Result<(String, Vec<String>), WorkError> {
     let client = SourceClient::new(source, password, settings)?;
-    let mut conn = client.connect().await?;
-    let mut facts = mysql::facts(&client, &mut conn).await?;
-    let (mut found, mut loose) = (Vec::new(), Vec::new());
-    for captured in tables {
-        for table in mysql::tables::find(&client, &mut conn, captured, facts.name_case(), true).await? {
-            let mapping = ColumnMapping::new(&captured.table, &table.name, table.created.definition.clone())?;
-            loose.extend(mysql::tables::loose_texts(&client, &mut conn, &table, &mapping).await?);
-            found.push(table);
-        }
-    }
-    facts.tables = found.iter().map(FoundTable::facts).collect();
-    server::check(&facts, source.server_id(), settings.log_kept)?;
+    let (facts, advice) = check_without_locks(&client, source, tables, settings).await?;
     if facts.flavour() == Flavour::MySql && source.snapshot {
-        let names: Vec<_> = found.iter().map(|table| table.name.clone()).collect();
+        let names: Vec<_> = facts.tables.iter().map(|table| table.name.clone()).collect();
         WritePause::begin(&client, &names, settings).await?.end(&client).await?;
     }
-    Ok((facts.product(), server::advice(&facts, &loose)))
+    Ok((facts.product(), advice))
+}
+
+/// All of `check_source` that makes no writer wait.
+pub async fn check_without_locks(
+    client: &SourceClient,
+    source: &SourceSettings,
+    tables: &[CapturedTable],
+    settings: &Settings,
+) -> Result<(server::Facts, Vec<String>), WorkError> {
+    let mut conn = client.connect().await?;
+    let (mut facts, mut loose) = (mysql::facts(client, &mut conn).await?, Vec::new());
+    for captured in tables {
+        let found = mysql::tables::find(client, &mut conn, captured, facts.name_case(), true).await?;
+        mysql::tables::cascade_rule(client, (&mut conn, &facts), (captured, &found), source.snapshot).await?;
+        for table in found {
+            let mapping = ColumnMapping::new(&captured.table, &table.name, table.created.definition.clone())?;
+            loose.extend(mysql::tables::loose_texts(client, &mut conn, &table, &mapping).await?);
+            facts.tables.push(table.facts(captured));
+        }
+    }
+    server::check(&facts, source.server_id(), settings.log_kept)?;
+    let advice = server::advice(&facts, &loose);
+    Ok((facts, advice))
 }
 
 /// The state of a source, for status pages and incidents.

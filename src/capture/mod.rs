@@ -20,6 +20,7 @@
 pub mod settings;
 
 pub mod blocking_error;
+pub mod cascade;
 pub mod checkpoint;
 pub mod compare;
 

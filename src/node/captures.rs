@@ -268,9 +268,10 @@ impl Captures {
         let catalog = catalog.map_err(|error| unreadable(error.to_string()))?;
         (known.source.tables, known.source.into) = (selection.tables, selection.into);
         let mut tables = captured_tables(&known.source, &catalog).map_err(|(_, reason)| unreadable(reason))?;
-        tables.retain(|table| {
-            !known.tables.iter().any(|it| (&it.patterns, &it.table.columns) == (&table.patterns, &table.table.columns))
-        });
+        let read_by = |it: &CapturedTable| {
+            (it.patterns.clone(), it.table.columns.clone(), it.table.parent.clone(), it.parent.is_some())
+        };
+        tables.retain(|table| !known.tables.iter().any(|it| read_by(it) == read_by(table)));
         if tables.is_empty() {
             return Ok(());
         }

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests wait for real processes and threads")]
 
 mod blocking_errors;
+mod cascades;
 mod chaos;
 mod direct_path;
 mod exact;
@@ -15,6 +16,13 @@ mod servers;
 mod servers_pause;
 mod setup;
 mod shards;
+mod whole_shop;
 
+#[allow(dead_code, reason = "the end-to-end tests use the rest")]
+#[path = "../e2e/client.rs"]
+mod client;
+#[allow(dead_code, reason = "the end-to-end tests use the rest")]
+#[path = "../e2e/sandbox.rs"]
+mod sandbox;
 #[path = "../services/mod.rs"]
 mod services;

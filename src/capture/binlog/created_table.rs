@@ -5,6 +5,7 @@
 
 use super::column_definition::{TableDefinition, cascades, referenced};
 use super::statement::{Word, parts, within};
+use crate::capture::cascade::foreign_key::ForeignKey;
 use crate::capture::rows::column_conversion::DeclaredColumn;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,6 +13,7 @@ pub struct CreatedTable {
     pub definition: TableDefinition,
     /// Foreign keys that cascade: the storage engine changes rows without logging it.
     pub cascades: Vec<String>,
+    pub foreign_keys: Vec<ForeignKey>,
 }
 
 /// `columns` are those that the server lists, `text` the words of `show create table`.
@@ -60,7 +62,8 @@ pub fn describe(columns: Vec<DeclaredColumn>, charset: Option<String>, text: &[W
     };
     let mut definition = TableDefinition { columns, charset, hidden: hidden as u16, row_end };
     definition.refer_to(&referenced(listed, options));
-    CreatedTable { definition, cascades }
+    let foreign_keys = parts.iter().filter_map(|part| ForeignKey::parse(part)).collect();
+    CreatedTable { definition, cascades, foreign_keys }
 }
 
 #[cfg(test)]

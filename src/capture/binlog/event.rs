@@ -280,6 +280,11 @@ pub fn action(of: u8) -> Option<Action> {
     }
 }
 
+/// Of a rows event. With `foreign_key_checks = 0` nothing cascades.
+pub fn checks_foreign_keys(body: &[u8]) -> bool {
+    body.get(6).is_some_and(|flags| flags & 2 == 0)
+}
+
 /// Is it the last rows event of its statement?
 pub fn ends_statement(body: &[u8]) -> bool {
     body.get(6).is_some_and(|flags| flags & 1 != 0)

@@ -15,6 +15,7 @@ use super::server_version::ServerVersion;
 use super::statement::{self, TransactionControl};
 use super::transaction_state::TransactionState;
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
+use crate::capture::cascade::parent_deletes::ParentDeletes;
 use crate::capture::rows::row_buffer::{BufferSize, PartitionBuffer};
 use crate::capture::rows::source_tables::SourceTables;
 use crate::capture::rows::table_mapping::{NotableRows, RowCounter, TableMapping, TargetTable, damaged};
@@ -105,6 +106,10 @@ impl LogReader {
 
     pub fn notable_rows(&mut self) -> &mut NotableRows {
         &mut self.mapping.notable
+    }
+
+    pub fn parent_deletes(&mut self) -> &mut ParentDeletes {
+        &mut self.mapping.parent_deletes
     }
 
     pub fn log(&self) -> &LogName {

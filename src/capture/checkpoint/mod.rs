@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::binlog::gtid::GtidSet;
 use super::binlog::position::{BinlogPosition, LogName};
+use super::cascade::rule::CascadeRule;
 use super::rows::captured_table::CapturedTable;
 use super::rows::source_tables::DefinedTable;
 use crate::model::block::Day;
@@ -82,6 +83,9 @@ pub struct TableReading {
     pub captured_from: Option<Day>,
     /// When its rows were last known to equal the database's, Unix milliseconds.
     pub agreed_ms: Option<i64>,
+    /// Holds from that reading on: a change of the foreign key reads the table again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cascade: Option<CascadeRule>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

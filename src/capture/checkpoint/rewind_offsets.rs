@@ -53,6 +53,11 @@ impl RewindOffsets {
         }
     }
 
+    /// Those for the place that was asked for last.
+    pub fn current(&self) -> &[Offset] {
+        &self.current
+    }
+
     /// The offsets for a place up to which the log was read. Places must not decrease between calls.
     pub fn offsets_for(&mut self, place: BinlogPosition) -> Offsets {
         if let Some((_, offsets)) = self.pending.take_if(|(position, _)| *position <= place.position()) {

@@ -210,7 +210,8 @@ fn check_tables(facts: &Facts, wrong: &mut Vec<String>) {
         }
         for key in cascades.iter().filter(|_| !facts.logs_cascades()) {
             wrong.push(format!(
-                "{name} has the foreign key {key}, whose cascading changes are not logged: drop its action"
+                "{name} has the foreign key {key}, whose cascading changes are not logged: drop its action; or capture the table that \
+                 it refers to in the same [[source]], and name that as the one `parent` of this [[table]]"
             ));
         }
     }

@@ -98,14 +98,19 @@ pub fn captured_tables(
         })?;
         match tables.iter_mut().find(|known| known.table.name == table.name) {
             Some(known) => known.patterns.push(pattern),
-            None => tables.push(CapturedTable { table: table.clone(), patterns: vec![pattern] }),
+            None => tables.push(CapturedTable { table: table.clone(), patterns: vec![pattern], parent: None }),
         }
     }
     if tables.is_empty() {
         return Err(wrong("no table is named".into()));
     }
     tables.iter_mut().for_each(|table| table.patterns.extend(excluded.iter().cloned()));
-    Ok(tables)
+    Ok(tables.iter().map(|table| with_ancestors(table, &tables, catalog)).collect())
+}
+
+fn with_ancestors(child: &CapturedTable, all: &[CapturedTable], catalog: &Catalog) -> CapturedTable {
+    let parent = catalog.parent_of(&child.table).and_then(|parent| all.iter().find(|it| it.table.name == parent.name));
+    CapturedTable { parent: parent.map(|parent| with_ancestors(parent, all, catalog).into()), ..child.clone() }
 }
 
 #[cfg(test)]

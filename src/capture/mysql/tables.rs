@@ -6,10 +6,11 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::SourceClient;
-use super::server::TableFacts;
+use super::server::{Facts, TableFacts};
 use crate::capture::binlog::created_table::{self, CreatedTable};
 use crate::capture::binlog::statement;
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
+use crate::capture::cascade::rule::{CascadeRule, parent_key};
 use crate::capture::rows::captured_table::CapturedTable;
 use crate::capture::rows::column_conversion::DeclaredColumn;
 use crate::capture::rows::column_mapping::ColumnMapping;
@@ -25,8 +26,10 @@ pub struct FoundTable {
 }
 
 impl FoundTable {
-    pub fn facts(&self) -> TableFacts {
-        let (name, engine, cascades) = (self.name.clone(), self.engine.clone(), self.created.cascades.clone());
+    /// Without the foreign key to its parent, which `cascade_rule` checks.
+    pub fn facts(&self, captured: &CapturedTable) -> TableFacts {
+        let (name, engine, mut cascades) = (self.name.clone(), self.engine.clone(), self.created.cascades.clone());
+        cascades.retain(|name| parent_key(&captured.table, &self.created).is_none_or(|key| key.name != *name));
         TableFacts { name, engine, cascades }
     }
 }
@@ -72,6 +75,32 @@ pub async fn find(
     Ok(tables)
 }
 
+/// What capture has to do for the foreign key from these tables to their parent. `can_read`: the source may read tables again.
+pub async fn cascade_rule(
+    client: &SourceClient,
+    (conn, facts): (&mut Conn, &Facts),
+    (captured, found): (&CapturedTable, &[FoundTable]),
+    can_read: bool,
+) -> Result<Option<CascadeRule>, WorkError> {
+    let key = found.iter().find_map(|table| Some((table, parent_key(&captured.table, &table.created)?)));
+    let Some((table, key)) = key.filter(|_| !facts.logs_cascades()) else { return Ok(None) };
+    let refused = |way_out: String| {
+        let reason = format!("{} has the foreign key {}, whose cascading changes are not logged", table.name, key.name);
+        WorkError::from(BlockingError::new(
+            BlockingErrorKind::Server,
+            format!("{reason}: {way_out}"),
+            "or drop its action",
+        ))
+    };
+    let rule = CascadeRule::new(captured, &table.name, key, facts.name_case()).map_err(refused)?;
+    let parent = captured.parent.as_ref().expect("a rule has a parent");
+    let parents = find(client, conn, parent, facts.name_case(), true).await?;
+    if parents.iter().chain(found).any(|table| table.created.definition.row_end.is_some()) {
+        return Err(refused("drop the system versioning of child and parent".into()));
+    }
+    if can_read { Ok(Some(rule)) } else { Err(refused("give the [[source]] snapshot = true".into())) }
+}
+
 /// The text columns that are read and whose collation takes different texts for equal, as `shop.orders.status`.
 pub async fn loose_texts(
     client: &SourceClient,
@@ -86,7 +115,7 @@ pub async fn loose_texts(
     Ok(used.filter(|name| loose.contains(name)).map(|name| format!("{}.{name}", table.name)).collect())
 }
 
-async fn describe(
+pub async fn describe(
     client: &SourceClient,
     conn: &mut Conn,
     name: &TableName,

@@ -54,6 +54,10 @@ impl BatchCutter {
         &self.tables[table].source
     }
 
+    pub fn sent_to(&self, table: usize, partition: PartitionId) -> Position {
+        self.tables[table].sent_to[usize::from(partition.0)]
+    }
+
     /// Is a heartbeat due for partitions without changes?
     pub fn is_heartbeat_due(&self, now_ms: i64) -> bool {
         now_ms.saturating_sub(self.last_heartbeat_ms) >= self.heartbeat_ms

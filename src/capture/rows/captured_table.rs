@@ -13,12 +13,22 @@ pub struct CapturedTable {
     pub table: Arc<Table>,
     /// In the order of `tables`.
     pub patterns: Vec<TablePattern>,
+    /// Its `parent`, if the same source captures that.
+    pub parent: Option<Arc<CapturedTable>>,
 }
 
 impl CapturedTable {
     /// The name of the rows' stream, after that of the source.
     pub fn stream(&self) -> &str {
         &self.patterns[0].text
+    }
+
+    pub fn ancestors(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(self.parent.as_deref(), |table| table.parent.as_deref())
+    }
+
+    pub fn is_one_table(&self) -> bool {
+        self.patterns[0].is_exact() && self.patterns[1..].iter().all(|pattern| pattern.is_excluded)
     }
 
     pub fn has(&self, name: &TableName, case: NameCase) -> bool {

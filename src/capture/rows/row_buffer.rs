@@ -17,7 +17,7 @@ use super::column_mapping::ColumnMapping;
 use crate::capture::binlog::cell::SourceCell;
 use crate::capture::binlog::position::BinlogPosition;
 use crate::model::batch::hours;
-use crate::model::id::{PartitionId, partition_of_int, partition_of_text};
+use crate::model::id::{Key, PartitionId, partition_of_int, partition_of_text};
 use crate::model::position::{FULL_SPAN, Position};
 use crate::model::rows::{body_schema, changes, unreadable};
 use crate::model::schema::{Column, ColumnType, Table};
@@ -139,6 +139,17 @@ impl RowBuffer {
         self.weights.push(if wrong.is_some() { unreadable(weight) } else { weight });
         self.positions.push(position.0 as i128);
         wrong.map_or(Ok(()), Err)
+    }
+
+    /// The value of one of a row's key columns, whether the row is kept or not. `None`: it cannot be read.
+    pub fn key_of(&self, mapping: &ColumnMapping, cells: &[SourceCell<'_>], at: usize) -> Option<Key> {
+        let mut value = Values::new(self.table.columns[at].kind);
+        value.push(&self.table.columns[at], &mapping.used[at].conversion, cells[at], self.zone).ok()?;
+        match value.data {
+            Data::Int(values) => values.first().copied().map(Key::int),
+            Data::Text(_, bytes) => std::str::from_utf8(&bytes).ok().map(Key::text),
+            _ => None,
+        }
     }
 
     /// Has the last row this position?

@@ -15,10 +15,11 @@ use crate::capture::binlog::cell::SourceCell;
 use crate::capture::binlog::definition;
 use crate::capture::binlog::event::{self, Action, BinlogEvent, Truncated, kind};
 use crate::capture::binlog::logged_statement::LoggedStatement;
-use crate::capture::binlog::position::BinlogPosition;
+use crate::capture::binlog::position::{BinlogPosition, UNCOMMITTED};
 use crate::capture::binlog::row::{RowDecodeError, RowDecoder};
 use crate::capture::binlog::table_map::{self, TableMapError};
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
+use crate::capture::cascade::parent_deletes::{CascadeLink, ParentDeletes, ParentEvent, may_unlink};
 use crate::model::position::Position;
 use crate::model::schema::Table;
 
@@ -61,6 +62,7 @@ pub struct TableMapping {
     changes: u64,
     definitions_changed: bool,
     pub notable: NotableRows,
+    pub parent_deletes: ParentDeletes,
 }
 
 /// Rows that an operator should hear of; of each kind the last one.
@@ -83,6 +85,7 @@ impl TableMapping {
             changes: 0,
             definitions_changed: false,
             notable: NotableRows::default(),
+            parent_deletes: ParentDeletes::default(),
         }
     }
 
@@ -112,7 +115,8 @@ impl TableMapping {
     }
 
     pub fn size(&self) -> BufferSize {
-        self.size
+        // An archived parent is no row here, and its delete must still fill the batch.
+        BufferSize { rows: self.size.rows + self.parent_deletes.count(), ..self.size }
     }
 
     /// Takes the rows up to a position, by table and partition.
@@ -128,6 +132,7 @@ impl TableMapping {
 
     /// Takes the rows after a position, by table.
     pub fn take_beyond(&mut self, from: Position) -> Vec<RowBuffer> {
+        self.parent_deletes.drop_beyond(from);
         let beyond = self.targets.iter_mut().map(|table| table.buffer.split_off(from)).collect();
         self.update_size();
         beyond
@@ -166,6 +171,15 @@ impl TableMapping {
 
     /// Applies what a statement does to the captured tables.
     pub fn apply_statement(&mut self, statement: &LoggedStatement, at: Position) -> Result<(), BlockingError> {
+        let is_unlinked = |link: &&CascadeLink| {
+            let [parent, child] = [link.parent, link.child].map(|target| &self.targets[target].captured);
+            !self.sources.is_in_snapshot(link.child, at) && may_unlink(&statement.words, parent, child)
+        };
+        let targets: Vec<usize> = self.parent_deletes.links.iter().filter(is_unlinked).map(|link| link.child).collect();
+        if !targets.is_empty() {
+            let reason = "a statement may have changed the foreign key to its parent".to_owned();
+            return Err(self.read_again(RowsChanged { targets, reason }));
+        }
         for change in definition::changes(statement) {
             let captured: Vec<&CapturedTable> = self.targets.iter().map(|target| &target.captured).collect();
             self.sources.apply(change, &captured, at).map_err(|changed| self.read_again(changed))?;
@@ -178,8 +192,7 @@ impl TableMapping {
     /// The error that makes a source read tables again.
     fn read_again(&self, changed: RowsChanged) -> BlockingError {
         let tables = changed.targets.iter().map(|target| self.targets[*target].captured.table.name.clone()).collect();
-        let remedy = "its rows are read again from the database";
-        BlockingError::new(BlockingErrorKind::Refresh { tables }, changed.reason, remedy)
+        BlockingError::read_again(tables, &changed.reason)
     }
 
     /// All tables are to be read again.
@@ -253,6 +266,28 @@ impl TableMapping {
         }
     }
 
+    /// One for each child that these rows of `parent` may change.
+    fn parent_events(
+        &self,
+        parent: usize,
+        (event, action): (&BinlogEvent<'_>, Action),
+        at: Position,
+    ) -> Vec<ParentEvent> {
+        let acts = |link: &&CascadeLink| {
+            link.parent == parent
+                && (action == Action::Delete && link.rule.on_delete || action == Action::Update && link.rule.on_update)
+                && event::checks_foreign_keys(event.body)
+                && !self.sources.is_in_snapshot(link.child, at)
+        };
+        self.parent_deletes.links.iter().filter(acts).map(|link| ParentEvent::new(*link)).collect()
+    }
+
+    fn check_children(&self, parent: &TableName, events: &[ParentEvent]) -> Result<(), BlockingError> {
+        let Some(doubt) = events.iter().find_map(|event| event.doubt) else { return Ok(()) };
+        let targets = events.iter().filter(|event| event.doubt.is_some()).map(|event| event.link.child).collect();
+        Err(self.read_again(RowsChanged { targets, reason: format!("{parent}: {doubt}, and that cascades") }))
+    }
+
     /// Reads a rows event. Returns whether it had rows of a captured table.
     pub fn add_rows(
         &mut self,
@@ -277,6 +312,7 @@ impl TableMapping {
             self.read_again(RowsChanged { targets: vec![*target], reason })
         };
         let mut reader = RowDecoder::new(&layout.columns, &layout.indexes, rows).map_err(changed)?;
+        let mut cascading = self.parent_events(*target, (event, action), unit.place.position());
         let buffer = &mut self.targets[*target].buffer;
         let before = buffer.size();
         // If a row cannot be decoded, the rows before it are never cut: the event was not passed.
@@ -296,6 +332,14 @@ impl TableMapping {
             }
             if position <= unit.floor {
                 continue;
+            }
+            for child in &mut cascading {
+                let key = buffer.key_of(mapping, cells, child.link.rule.parent_column);
+                let committed = (unit.place != UNCOMMITTED).then_some(position);
+                match action {
+                    Action::Delete => child.deleted(key, committed, &mut self.parent_deletes),
+                    _ => child.updated(key, is_after),
+                }
             }
             let weight = if action == Action::Delete || action == Action::Update && !is_after { -1 } else { 1 };
             if let Err((column, error)) = buffer.push(mapping, cells, weight, position) {
@@ -320,7 +364,7 @@ impl TableMapping {
                 let reason = unreadable_event(name, self.targets[*target].buffer.table(), &error);
                 Err(self.read_again(RowsChanged { targets: vec![*target], reason }))
             }
-            None => Ok(true),
+            None => self.check_children(name, &cascading).map(|()| true),
         }
     }
 }

@@ -28,7 +28,12 @@ pub fn rules(captured: &CapturedTable) -> u64 {
     let columns: Vec<(&str, &[String])> = columns.map(|column| (column.first_name(), &column.from[..])).collect();
     let history = &captured.table.history;
     let described = serde_json::to_vec(&(patterns, columns, history.captured_from(), history.archived_after_days()));
-    xxh3_64(&described.expect("texts and numbers are JSON"))
+    let mut described = described.expect("texts and numbers are JSON");
+    // Behind the others, where earlier releases had nothing.
+    if let Some((parent, link)) = captured.parent.as_ref().zip(captured.table.parent.as_ref()) {
+        described.extend(format!("{} {}", parent.table.name, link.column).bytes());
+    }
+    xxh3_64(&described)
 }
 
 fn defined<'a>(log: &'a LogCheckpoint, captured: &'a CapturedTable) -> impl Iterator<Item = &'a DefinedTable> {
@@ -116,6 +121,7 @@ mod tests {
         let text = format!("name = '{name}'\nkey = []\npartition_by = 'm'\ntime = 'at'\n{columns}");
         let table = Table::new(&toml::from_str(&text).expect("a table")).expect("it is consistent");
         CapturedTable {
+            parent: None,
             table: table.into(),
             patterns: vec![TablePattern::parse(&format!("shop.{name}")).expect("a name")],
         }

@@ -4,7 +4,7 @@
 
 use mysql_async::Conn;
 
-use crate::capture::blocking_error::{BlockingError, WorkError};
+use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::capture::capture_service::CaptureParts;
 use crate::capture::mysql::server::{self, Facts};
 use crate::capture::mysql::tables::{self, FoundTable};
@@ -22,7 +22,7 @@ pub enum FitFor {
     FirstReading,
 }
 
-/// Why the table cannot be captured, if so. `facts` are of a server that is set up for capture.
+/// Why the table cannot be captured, if so. Notes its `found_cascade`. `facts` are of a server that is set up for capture.
 pub async fn misfit(
     (parts, client): (&CaptureParts, &SourceClient),
     (conn, facts): (&mut Conn, &Facts),
@@ -33,7 +33,16 @@ pub async fn misfit(
         Err(WorkError::Blocked(error)) => return Ok(Some(error)),
         found => found?,
     };
-    let facts = Facts { tables: found.iter().map(FoundTable::facts).collect(), ..facts.clone() };
+    let cascade = match tables::cascade_rule(client, (conn, facts), (captured, &found), parts.source.snapshot).await {
+        Err(WorkError::Blocked(error)) => return Ok(Some(error)),
+        cascade => cascade?,
+    };
+    parts.known.change(&captured.table.name, |table| table.found_cascade = cascade);
+    if let Some(parent) = captured.parent.as_ref().filter(|parent| cascade.is_some() && parts.is_parked(parent)) {
+        let reason = format!("its rows go with those of '{}', which cannot be captured", parent.table.present_name);
+        return Ok(Some(BlockingError::new(BlockingErrorKind::Server, reason, "mend that table")));
+    }
+    let facts = Facts { tables: found.iter().map(|table| table.facts(captured)).collect(), ..facts.clone() };
     let unmapped = |table: FoundTable| ColumnMapping::new(&captured.table, &table.name, table.created.definition).err();
     let error = server::check(&facts, parts.source.server_id(), parts.settings.log_kept).err();
     Ok(error.or_else(|| found.into_iter().filter(|_| purpose != FitFor::Following).find_map(unmapped)))
@@ -45,8 +54,9 @@ pub async fn park_misfits(
     (conn, facts): (&mut Conn, &Facts),
     tables: &[CapturedTable],
 ) -> Result<(), WorkError> {
-    let mut first = None;
-    for captured in tables {
+    let (mut first, mut parents_first) = (None, tables.iter().collect::<Vec<_>>());
+    parents_first.sort_by_key(|captured| captured.ancestors().count());
+    for captured in parents_first {
         let error = misfit((parts, client), (&mut *conn, facts), captured, purpose(parts, captured)).await?;
         parts.known.change(&captured.table.name, |table| table.trouble = error.as_ref().map(ToString::to_string));
         first = first.or(error);

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use crate::capture::cascade::rule::CascadeRule;
 use crate::capture::checkpoint::{TableReading, TableReadings};
 use crate::rpc::source_table::Verification;
 use crate::runtime::locks::lock;
@@ -15,6 +16,8 @@ pub struct KnownTable {
     pub reading: Option<TableReading>,
     /// Why it cannot be captured. The source goes on without it.
     pub trouble: Option<String>,
+    /// As the database had it when it was last looked at. A reading puts it in force.
+    pub found_cascade: Option<CascadeRule>,
     /// Why it is to be read again.
     pub wants_reading: Option<String>,
     pub wants_verification: bool,

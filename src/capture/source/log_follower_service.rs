@@ -17,6 +17,8 @@ use crate::capture::binlog::position::{BinlogPosition, without_time};
 use crate::capture::binlog::prepared_transactions::RestartPoint;
 use crate::capture::blocking_error::BlockingError;
 use crate::capture::capture_service::{CaptureParts, CaptureReport};
+use crate::capture::cascade::cascade_service::CascadingCut;
+use crate::capture::cascade::parent_deletes::ParentDeletes;
 use crate::capture::checkpoint::acks::{AckTracker, CheckpointCandidate};
 use crate::capture::checkpoint::retraction_service::{StreamIncarnation, close_gaps};
 use crate::capture::checkpoint::rewind_offsets::RewindOffsets;
@@ -24,7 +26,7 @@ use crate::capture::checkpoint::{Checkpoint, Generations, LogCheckpoint, Stage, 
 use crate::capture::rows::batch_cutter::{BatchCutter, OutgoingBatch};
 use crate::capture::rows::captured_table::CapturedTable;
 use crate::capture::rows::column_mapping::ColumnMapping;
-use crate::capture::rows::row_buffer::RowBuffer;
+use crate::capture::rows::row_buffer::{PartitionBuffer, RowBuffer};
 use crate::capture::rows::source_tables::{DefinedTable, SourceTable, TableRole};
 use crate::capture::rows::table_mapping::{TableMapping, TargetTable};
 use crate::capture::rows::table_names::NameCase;
@@ -70,6 +72,8 @@ pub struct LogFollower {
     pub is_fenced: bool,
     /// Rows that the database had by this time may have taken the direct path (Unix milliseconds).
     direct_until_ms: i64,
+    /// A cut was lost, since its cascades are not known. Nothing later may be published: the next follower begins at the checkpoint.
+    lost_cut: Option<BlockingError>,
 }
 
 /// The outcome of saving a checkpoint.
@@ -141,7 +145,8 @@ impl LogFollower {
             gtids: at.gtids.clone(),
             can_refresh: parts.source.snapshot,
         };
-        let reader = LogReader::new(start, TableMapping::new(empty_targets(parts), sources));
+        let mut reader = LogReader::new(start, TableMapping::new(empty_targets(parts), sources));
+        *reader.parent_deletes() = ParentDeletes::new(&parts.tables, |captured| parts.cascade(captured));
         Ok(Self {
             cutter: batch_cutter(parts, of, parts.tables.iter().zip(from.iter().copied())),
             acks: AckTracker::new(&from, parts.partitions),
@@ -166,6 +171,7 @@ impl LogFollower {
             saved_ms: parts.clock.now_ms(),
             blocked_at: None,
             is_fenced: false,
+            lost_cut: None,
             direct_until_ms: if at.direct_path_used { parts.clock.now_ms() } else { i64::MIN },
         })
     }
@@ -179,6 +185,9 @@ impl LogFollower {
     /// Publishes the complete transactions that were read, and parts of one that is too large to wait for. With `all`,
     /// partitions without changes get an empty batch, too.
     pub async fn flush(&mut self, parts: &CaptureParts, all: bool) {
+        if self.lost_cut.is_some() {
+            return;
+        }
         let now_ms = parts.clock.now_ms();
         self.rewind.observe_end(now_ms, self.end_seen);
         if let Some((at_ms, place)) = self.end_seen.take_if(|(_, place)| *place <= self.reader.resume()) {
@@ -209,7 +218,8 @@ impl LogFollower {
         let is_large = parts.settings.is_full(self.reader.open_transaction_size());
         let is_split = (is_blocked_within || is_large) && self.reader.can_split();
         let to = if is_split { self.reader.position() } else { self.reader.complete_position() };
-        let (rows, RestartPoint { place: resume, gtids }) = (self.reader.cut(to), self.reader.restart());
+        let Some(rows) = self.cut_with_cascades(parts, to).await else { return };
+        let RestartPoint { place: resume, gtids } = self.reader.restart();
         let outgoing = self.cutter.cut(now_ms, to, at_ms, rows, all);
         let tables = self.current_definitions();
         let mq_from = self.rewind.offsets_for(resume);
@@ -223,6 +233,24 @@ impl LogFollower {
         if !self.open_gaps.is_empty() && self.at_ms > self.started_at_ms && !self.publisher.is_mq_down() {
             self.close_gaps(parts).await;
         }
+    }
+
+    /// Takes the rows up to a position, with those that went with deleted parents.
+    async fn cut_with_cascades(&mut self, parts: &CaptureParts, to: Position) -> Option<Vec<Vec<PartitionBuffer>>> {
+        let (mut rows, deletes) = (self.reader.cut(to), self.reader.parent_deletes().cut(to));
+        let Some(first) = deletes.first() else { return Some(rows) };
+        // Set before the wait, since this future may be dropped.
+        let child = parts.tables[first.child].table.name.clone();
+        self.lost_cut = Some(BlockingError::read_again(vec![child], "the search for deleted rows was interrupted"));
+        let (links, mq_from) = (self.reader.parent_deletes().links.clone(), self.rewind.current());
+        let cut = CascadingCut { parts, links: &links, sources: self.reader.sources(), cutter: &self.cutter, mq_from };
+        self.lost_cut = cut.complete(&mut rows, deletes).await.err();
+        self.lost_cut.is_none().then_some(rows)
+    }
+
+    /// Fails if a child has to be read again before the log can be followed further.
+    pub fn check_cascades(&self) -> Result<(), BlockingError> {
+        self.lost_cut.clone().map_or(Ok(()), Err)
     }
 
     /// Waits for room. While mq is down there may be none until the checkpoint records that the direct path is in use.

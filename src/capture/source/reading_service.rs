@@ -3,7 +3,6 @@
 //! Invariant: rows that were read survive a lost connection. Before a source stops at an error, everything before the
 //! error is published and saved.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::Conn;
@@ -167,40 +166,42 @@ impl SourceWorker {
         let mut last_event = connected;
         while !follower.is_fenced {
             tokio::select! {
-                biased;
-                Some(acked) = follower.publisher.next_acked() => follower.acknowledged(acked),
-                Some(saved) = follower.saving.join_next() => follower.on_saved(&self.parts.source.name, saved),
-                _ = save.tick() => follower.save(&self.parts),
-                _ = flush.tick() => {
-                    if follower.end_seen.is_none() {
-                        follower.end_seen = *poller.ends.borrow();
-                    }
-                    if poller.ends.has_changed().is_err() || last_event.elapsed() > settings.silence.duration() {
-                        return Err(WorkError::Failed("the server has stopped sending".into()));
-                    }
-                    if follower.should_reread() {
-                        return Ok(SourceWork::Follow);
-                    }
-                    self.check_wanted_readings()?;
-                    follower.note_direct_path(&self.parts);
-                    let started = instant();
-                    follower.flush(&self.parts, false).await;
-                    // Waiting for mq must not count as the server's silence.
-                    last_event += started.elapsed();
-                    follower.report(&self.report);
-                }
-                event = stream.next() => {
-                    last_event = instant();
-                    read_available(&mut stream, event, &mut follower.reader, &self.parts)?;
-                    // An answer from the server is not enough: the source may fail at the same event each time.
-                    self.made_progress |= without_time(follower.reader.position()) > before
-                        || connected.elapsed() > settings.silence.duration();
-                    if settings.is_full(follower.reader.size()) {
-                        follower.flush(&self.parts, false).await;
-                        last_event = instant();
-                    }
-                }
-            }
+                            biased;
+                            Some(acked) = follower.publisher.next_acked() => follower.acknowledged(acked),
+                            Some(saved) = follower.saving.join_next() => follower.on_saved(&self.parts.source.name, saved),
+                            _ = save.tick() => follower.save(&self.parts),
+                            _ = flush.tick() => {
+                                if follower.end_seen.is_none() {
+                                    follower.end_seen = *poller.ends.borrow();
+                                }
+                                if poller.ends.has_changed().is_err() || last_event.elapsed() > settings.silence.duration() {
+                                    return Err(WorkError::Failed("the server has stopped sending".into()));
+                                }
+                                if follower.should_reread() {
+                                    return Ok(SourceWork::Follow);
+                                }
+                                self.check_wanted_readings()?;
+                                follower.note_direct_path(&self.parts);
+                                let started = instant();
+                                follower.flush(&self.parts, false).await;
+            follower.check_cascades()?;
+                                // Waiting for mq must not count as the server's silence.
+                                last_event += started.elapsed();
+                                follower.report(&self.report);
+                            }
+                            event = stream.next() => {
+                                last_event = instant();
+                                read_available(&mut stream, event, &mut follower.reader, &self.parts)?;
+                                // An answer from the server is not enough: the source may fail at the same event each time.
+                                self.made_progress |= without_time(follower.reader.position()) > before
+                                    || connected.elapsed() > settings.silence.duration();
+                                if settings.is_full(follower.reader.size()) {
+                                    follower.flush(&self.parts, false).await;
+            follower.check_cascades()?;
+                                    last_event = instant();
+                                }
+                            }
+                        }
         }
         Err(WorkError::Fenced)
     }
@@ -209,7 +210,9 @@ impl SourceWorker {
     fn check_wanted_readings(&self) -> Result<(), BlockingError> {
         let wanted = self.parts.known.each(|table| table.wants_reading.clone());
         match wanted.values().next().filter(|_| self.parts.clock.now_ms() >= self.refresh_after_ms) {
-            Some(reason) => Err(read_again(wanted.keys().map(|table| table.as_str().into()).collect(), reason)),
+            Some(reason) => {
+                Err(BlockingError::read_again(wanted.keys().map(|table| table.as_str().into()).collect(), reason))
+            }
             None => Ok(()),
         }
     }
@@ -237,10 +240,15 @@ impl SourceWorker {
             match misfit((&self.parts, &self.client), (&mut conn, &facts), captured, FitFor::Following).await? {
                 // The reading parks it.
                 Some(error) if self.parts.source.snapshot && self.parts.tables.len() > 1 => {
-                    return Err(read_again(vec![captured.table.name.clone()], &error.reason).into());
+                    return Err(BlockingError::read_again(vec![captured.table.name.clone()], &error.reason).into());
                 }
                 Some(error) => return Err(error.into()),
                 None => {}
+            }
+            let known = self.parts.known.get(&captured.table.name);
+            if known.found_cascade != known.reading.and_then(|reading| reading.cascade) {
+                let reason = "the foreign key to its parent has changed, or whether the server logs its cascades";
+                return Err(BlockingError::read_again(vec![captured.table.name.clone()], reason).into());
             }
         }
         let (log, place) = (follower.reader.log(), follower.reader.restart().place);
@@ -284,10 +292,6 @@ impl SourceWorker {
             None
         })
     }
-}
-
-fn read_again(tables: Vec<Arc<str>>, reason: &str) -> BlockingError {
-    BlockingError::new(BlockingErrorKind::Refresh { tables }, reason, "its rows are read again from the database")
 }
 
 /// Reads an event, and those that are already buffered.

@@ -67,7 +67,8 @@ fn note_readings(parts: &CaptureParts, tables: &[CapturedTable], at_ms: i64) {
     for captured in tables {
         let (captured_from, agreed_ms) =
             (captured.table.history.captured_from(), parts.source.snapshot.then_some(at_ms));
-        let read = TableReading { rules: Some(rules(captured)), was_read: true, captured_from, agreed_ms };
+        let cascade = parts.known.get(&captured.table.name).found_cascade;
+        let read = TableReading { rules: Some(rules(captured)), was_read: true, captured_from, agreed_ms, cascade };
         parts.known.change(&captured.table.name, |table| match table.trouble {
             None => table.reading = Some(read),
             // Else the zones would say that it is known.
@@ -97,8 +98,10 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
         )));
     }
     warn!(source = worker.parts.source.name, ?tables, reason, "reads tables again");
+    // The log's deletes of a parent are skipped up to its snapshot, so its children need one, too.
+    let is_named = |captured: &CapturedTable| tables.contains(&captured.table.name);
     let meant: Vec<CapturedTable> =
-        worker.parts.tables.iter().filter(|captured| tables.contains(&captured.table.name)).cloned().collect();
+        worker.parts.tables.iter().filter(|it| is_named(it) || it.ancestors().any(is_named)).cloned().collect();
     let mut conn = worker.client.connect().await?;
     let facts = worker.check_server(&mut conn).await?;
     park_misfits((&worker.parts, &worker.client), (&mut conn, &facts), &meant).await?;

@@ -260,6 +260,8 @@ impl TableWatcher {
         let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
         let archived = comparison.archiving_rule(deleted_until_us(parts)).await?;
         let way_to_remove = self.way_to_remove(counted, table).await?;
+        // A cascade takes back what is counted at its time, so a difference from before it may be none any more.
+        let cascades = parts.cascade(captured).is_some();
         let mut published = Vec::new();
         for (partition, last) in partitions(parts).zip(corrected) {
             let (mut difference, mut all) = (comparison.difference(partition, &archived).await?, Vec::new());
@@ -273,14 +275,14 @@ impl TableWatcher {
                 let named = difference::described(table, &rows, MOST_NAMED - found.differences.len());
                 found.differences.extend(named.map_err(arrow_failure)?);
                 all.extend((rows.num_rows() > 0).then_some(rows));
-                if !parts.settings.fit_one_batch(&all) {
+                if !parts.settings.fit_one_batch(&all) || cascades && !all.is_empty() {
                     // The reading may have to wait. Until it seals this id, a gap behind any correction states the difference.
                     for (partition, last) in partitions(parts).zip(corrected) {
                         let behind = Span::new(last.plus(2), last.plus(3));
                         publisher.publish(empty_batch(table, partition, id.clone(), behind)).await;
                     }
                     publisher.drain().await;
-                    return Ok(Some("verification has found more differences than one batch can correct".into()));
+                    return Ok(Some("verification has found differences that one batch cannot correct".into()));
                 }
             }
             let Some(schema) = all.first().map(RecordBatch::schema) else { continue };

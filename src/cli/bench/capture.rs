@@ -105,7 +105,7 @@ fn log() -> Result<LogReader> {
     let patterns = vec![TablePattern::parse("shop.orders").map_err(|reason| anyhow!(reason))?];
     let target = TargetTable {
         buffer: RowBuffer::new(table.clone(), PARTITIONS, Tz::UTC),
-        captured: CapturedTable { table, patterns },
+        captured: CapturedTable { table, patterns, parent: None },
     };
     let start = LogStart {
         log: LogName { prefix: "binlog".into() },

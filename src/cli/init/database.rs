@@ -11,12 +11,13 @@ use mysql_async::prelude::{FromRow, Queryable};
 use super::address::DatabaseAddress;
 use super::meaning;
 use super::proposal::{ColumnChoices, TableProposal, means};
+use super::related::TableRelations;
 use super::survey::{SurveyedColumn, TableSurvey};
 use crate::capture::blocking_error::WorkError;
-use crate::capture::capture_service::check_source;
+use crate::capture::capture_service::check_without_locks;
 use crate::capture::mysql::SourceClient;
 use crate::capture::mysql::settings::{SourceSettings, captured_tables};
-use crate::capture::mysql::tables::quoted;
+use crate::capture::mysql::tables::{describe, quoted};
 use crate::capture::rows::column_conversion::{ColumnConversion, DeclaredColumn};
 use crate::capture::rows::table_names::TableName;
 use crate::cli::failure::{CommandFailure, Exit};
@@ -87,8 +88,10 @@ impl CaptureAccess {
         let (mut advice, mut wrong) = (Vec::new(), Vec::new());
         for source in &loaded.config.sources {
             let tables = captured_tables(source, &loaded.catalog).map_err(|(_, reason)| reason)?;
-            let source = SourceSettings { snapshot: false, ..source.clone() };
-            match check_source(&source, self.password.as_deref(), &tables, &loaded.config.capture).await {
+            let client = SourceClient::new(source, self.password.as_deref(), &loaded.config.capture);
+            match check_without_locks(&client.map_err(|error| error.reason)?, source, &tables, &loaded.config.capture)
+                .await
+            {
                 Ok((_, found)) => {
                     advice.extend(found.into_iter().filter(|it| !advice.contains(it)).collect::<Vec<_>>())
                 }
@@ -115,6 +118,8 @@ pub struct SourceDatabase {
     is_maria: bool,
     /// `'user'@'host'`, as the server knows it.
     account: String,
+    /// Known after `survey`.
+    pub relations: TableRelations,
 }
 
 impl SourceDatabase {
@@ -142,7 +147,14 @@ impl SourceDatabase {
         let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
         let account = format!("'{}'@'{}'", user.replace('\'', "''"), host.replace('\'', "''"));
         let is_maria = version.to_lowercase().contains("mariadb");
-        Ok(Self { client, conn, database: access.database.clone(), is_maria, account })
+        Ok(Self {
+            client,
+            conn,
+            database: access.database.clone(),
+            is_maria,
+            account,
+            relations: TableRelations::default(),
+        })
     }
 
     async fn rows<T: FromRow + Send + 'static>(
@@ -170,7 +182,7 @@ impl SourceDatabase {
         grants
     }
 
-    /// The tables that are named, or else the one that looks most like sales.
+    /// The tables that are named, or else the one that looks most like sales and those around it.
     pub async fn survey(
         &mut self,
         named: &[String],
@@ -195,10 +207,19 @@ impl SourceDatabase {
                 chosen.push(found.clone());
             }
         }
+        for table in tables.keys().filter(|table| named.is_empty() || chosen.contains(table)) {
+            let name = TableName::new(&database, table);
+            // The user may have a right to some of its columns only. Then it is not proposed.
+            if let Ok(created) = describe(&self.client, &mut self.conn, &name, None).await {
+                self.relations.0.insert(name, created.foreign_keys);
+            }
+        }
         if named.is_empty() {
             chosen.extend(
                 tables.iter().min_by_key(|(name, columns)| rank(name, columns, choices)).map(|(name, _)| name.clone()),
             );
+            let around = self.relations.around(&TableName::new(&database, &chosen[0]));
+            chosen.extend(around.into_iter().map(|name| name.table).filter(|name| !name.contains(['`', '%'])));
             let others: Vec<&String> = tables.keys().filter(|name| !chosen.contains(name)).collect();
             if !others.is_empty() {
                 remarks.push(format!(

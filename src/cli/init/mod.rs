@@ -10,6 +10,7 @@ mod meaning;
 mod names;
 mod profile;
 mod proposal;
+mod related;
 mod survey;
 mod text;
 
@@ -41,7 +42,7 @@ use crate::model::window::Calendar;
 pub struct Init {
     /// mysql://user@host:3306/database, or a file: CSV, JSON, a workbook or Parquet.
     source: String,
-    /// The database's table; may be repeated [default: the one that looks most like sales]. For a file: the name of its table.
+    /// The database's table; may be repeated [default: the one that looks most like sales, with its items and the like]. For a file: the name of its table.
     #[arg(long, value_name = "NAME")]
     table: Vec<String>,
     #[command(flatten)]
@@ -143,11 +144,19 @@ impl Init {
         let (mut tables, mut names) = (Vec::<TableProposal>::new(), Vec::new());
         for (name, survey) in database.survey(&self.table, &self.choices, &mut remarks).await? {
             let taken: Vec<&str> = tables.iter().map(|table| table.name.as_str()).collect();
-            let table = TableProposal::new(survey, &self.choices, &taken);
-            tables.push(
-                table.map_err(|reason| CommandFailure::failed(format!("{name}: {reason}\n{}", remarks.join("\n"))))?,
-            );
-            names.push(name);
+            let is_optional = self.table.is_empty() && !tables.is_empty();
+            let table = match is_optional || database.relations.is_tied(&name, &names) {
+                true => database.relations.propose((&name, survey), (&names, &tables), &self.choices, is_optional),
+                false => TableProposal::new(survey, &self.choices, &taken),
+            };
+            match table {
+                Ok(table) => {
+                    tables.push(table);
+                    names.push(name);
+                }
+                Err(reason) if is_optional => remarks.push(format!("'{}' is left out: {reason}", name.table)),
+                Err(reason) => return Err(CommandFailure::failed(format!("{name}: {reason}\n{}", remarks.join("\n")))),
+            }
         }
         let grants = database.grants(&names);
         let sources = text::sources(&access, &names, &tables, &grants);
@@ -207,8 +216,9 @@ impl Init {
 
     fn next_commands(&self, draft: &Draft, before: Option<String>, load: Option<String>) -> String {
         let up = format!("holdfast up --config {} --data {}-data", self.config_word(), draft.cluster);
-        let query = |table: &TableProposal| {
-            format!("holdfast query \"select * from {}_day order by window_start desc limit 20\"", table.name)
+        let query = |table: &TableProposal| match table.has_metric() {
+            false => format!("holdfast query \"select * from {} limit 20\"", table.name),
+            true => format!("holdfast query \"select * from {}_day order by window_start desc limit 20\"", table.name),
         };
         let first: Vec<String> = before.into_iter().chain([up]).collect();
         let then: Vec<String> = load.into_iter().chain(draft.tables.iter().map(query)).collect();

@@ -14,10 +14,10 @@ use crate::model::schema::ColumnType;
 /// What the user decides.
 #[derive(Debug, Default, Args)]
 pub struct ColumnChoices {
-    /// The column that says whose row it is: metrics are kept for each of its values [default: guessed].
+    /// The column that says whose row it is: metrics are kept for each of its values. "" for none [default: guessed].
     #[arg(long, value_name = "COLUMN")]
     pub merchant: Option<String>,
-    /// The column that decides the hour and day in which a row counts [default: guessed].
+    /// The column that decides the hour and day in which a row counts, or "" for none [default: guessed].
     #[arg(long, value_name = "COLUMN")]
     pub time: Option<String>,
     /// The columns that tell a merchant's rows apart, or "" for none [default: the primary key; in a file, an id that never repeats].
@@ -54,8 +54,10 @@ pub struct TableProposal {
     /// Columns of the source, each with the reason.
     pub left_out: Vec<(String, String)>,
     pub key: Decided<Vec<String>>,
-    pub merchant: Decided<String>,
-    pub time: Decided<String>,
+    pub merchant: Decided<Option<String>>,
+    pub time: Decided<Option<String>>,
+    /// The parent's table, and the column that names its row.
+    pub parent: Option<(String, String)>,
     pub select: Decided<Vec<String>>,
     pub group_by: Vec<String>,
     pub has_hours: bool,
@@ -73,16 +75,33 @@ fn decided<T>(value: T, reason: impl Into<String>) -> Decided<T> {
     Decided { value, reason: reason.into() }
 }
 
+/// An empty flag says that the table has no such column.
+fn unless_empty(
+    flag: &str,
+    value: Option<&str>,
+    find: impl FnOnce() -> Result<Decided<usize>, String>,
+) -> Result<Decided<Option<usize>>, String> {
+    match value {
+        Some("") => Ok(decided(None, format!("as --{flag} says"))),
+        _ => find().map(|found| decided(Some(found.value), found.reason)),
+    }
+}
+
 impl TableProposal {
+    /// Without a merchant it would have a row for each key.
+    pub fn has_metric(&self) -> bool {
+        self.merchant.value.is_some() && self.time.value.is_some()
+    }
+
     /// `taken`: the names of other tables.
     pub fn new(survey: TableSurvey, choices: &ColumnChoices, taken: &[&str]) -> Result<Self, String> {
         let name = unique(&plain_name(&survey.name, "orders"), |name| taken.contains(&name));
         let mut proposer = Proposer { names: column_names(&survey.columns), survey, choices };
-        let time = proposer.time()?;
-        let merchant = proposer.merchant()?;
+        let time = unless_empty("time", choices.time.as_deref(), || proposer.time())?;
+        let merchant = unless_empty("merchant", choices.merchant.as_deref(), || proposer.merchant())?;
         let key = proposer.key(merchant.value)?;
         let groups = proposer.groups(merchant.value);
-        let group_names = |name: &str| groups.iter().chain([&merchant.value]).any(|at| proposer.names[*at] == name);
+        let group_names = |name: &str| groups.iter().chain(&merchant.value).any(|at| proposer.names[*at] == name);
         let (sum, reason) = proposer.sum()?;
         let mut select = vec![format!("count(*) as {}", unique("row_count", group_names))];
         select.extend(
@@ -94,16 +113,17 @@ impl TableProposal {
             name,
             columns: Vec::new(),
             left_out: Vec::new(),
-            has_hours: survey.columns[time.value].kind == Ok(ColumnType::Timestamp),
+            has_hours: time.value.is_some_and(|at| survey.columns[at].kind == Ok(ColumnType::Timestamp)),
+            parent: None,
             key: decided(named(&key.value), key.reason),
-            merchant: decided(names[merchant.value].clone(), merchant.reason),
-            time: decided(names[time.value].clone(), time.reason),
+            merchant: decided(merchant.value.map(|at| names[at].clone()), merchant.reason),
+            time: decided(time.value.map(|at| names[at].clone()), time.reason),
             select: decided(select, reason),
             group_by: named(&groups),
             remarks: survey.remarks,
         };
         for (at, (column, name)) in survey.columns.into_iter().zip(names).enumerate() {
-            let is_needed = key.value.contains(&at) || [merchant.value, time.value].contains(&at);
+            let is_needed = key.value.contains(&at) || [merchant.value, time.value].contains(&Some(at));
             match (column.kind, column.is_unwanted.filter(|_| !is_needed)) {
                 (Err(reason), _) => proposal.left_out.push((column.name, reason)),
                 (_, Some(reason)) => proposal.left_out.push((column.name, reason.into())),
@@ -190,7 +210,7 @@ impl Proposer<'_> {
             (None, []) => {
                 return Err(format!(
                     "no column has dates or times, and each row counts in an hour or a day. If one has them as numbers, name it by \
-                     --time COLUMN. The columns are {}{}",
+                     --time COLUMN; --time \"\" makes a table without metrics. The columns are {}{}",
                     self.listed(|_| true),
                     self.survey
                         .columns
@@ -237,7 +257,8 @@ impl Proposer<'_> {
             (None, [], []) => {
                 return Err(format!(
                     "no column looks like a merchant. Name one by --merchant COLUMN: metrics are kept for each of its values, and \
-                     queries can add them up. With a single shop, take one with few values that a row keeps. Possible: {possible}"
+                     queries can add them up. With a single shop, take one with few values that a row keeps. For rows of no merchant, \
+                     such as products: --merchant \"\". Possible: {possible}"
                 ));
             }
         };
@@ -259,8 +280,8 @@ impl Proposer<'_> {
         Ok(merchant)
     }
 
-    fn key(&mut self, merchant: usize) -> Result<Decided<Vec<usize>>, String> {
-        let repeats = |key: &[usize]| self.survey.repeats(&[key, &[merchant]].concat());
+    fn key(&mut self, merchant: Option<usize>) -> Result<Decided<Vec<usize>>, String> {
+        let repeats = |key: &[usize]| self.survey.repeats(&[key, merchant.as_slice()].concat());
         if let Some(names) = &self.choices.key {
             let key = names.iter().filter(|name| !name.is_empty()).map(|name| self.named("key", name));
             let key = key.collect::<Result<Vec<_>, _>>()?;
@@ -281,7 +302,7 @@ impl Proposer<'_> {
         }
         let ids =
             self.ranked(|column| meaning::row_id(&column.name, &self.survey.name).filter(|_| column.is_int_or_text()));
-        let is_whole = |at: &&usize| **at != merchant && !self.survey.columns[**at].may_be_null;
+        let is_whole = |at: &&usize| Some(**at) != merchant && !self.survey.columns[**at].may_be_null;
         Ok(match (ids.iter().filter(is_whole).find(|at| !repeats(&[**at])), ids.first()) {
             (Some(id), _) => decided(
                 vec![*id],
@@ -300,11 +321,15 @@ impl Proposer<'_> {
     }
 
     /// Refunds and other currencies are kept apart, rather than left out by a guess.
-    fn groups(&self, merchant: usize) -> Vec<usize> {
+    fn groups(&self, merchant: Option<usize>) -> Vec<usize> {
         let first = |rank: fn(&str) -> Option<usize>| {
             self.ranked(|column| rank(&column.name).filter(|_| column.is_int_or_text())).first().copied()
         };
-        [first(meaning::status), first(meaning::currency)].into_iter().flatten().filter(|at| *at != merchant).collect()
+        [first(meaning::status), first(meaning::currency)]
+            .into_iter()
+            .flatten()
+            .filter(|at| Some(*at) != merchant)
+            .collect()
     }
 
     /// The argument of the sum and its name, and how they came about.

@@ -4,6 +4,7 @@
 
 use crate::model::schema::ColumnType;
 
+#[derive(Clone)]
 pub struct TableSurvey {
     pub name: String,
     pub columns: Vec<SurveyedColumn>,
@@ -12,6 +13,7 @@ pub struct TableSurvey {
     pub remarks: Vec<String>,
 }
 
+#[derive(Clone)]
 pub struct SurveyedColumn {
     /// As the source writes it.
     pub name: String,

@@ -46,16 +46,18 @@ pub fn configuration(cluster: &str, zone: &str, sources: &str, tables: &[TablePr
     ));
     text.push_str(sources);
     for proposal in tables {
-        text.extend([table(proposal), metric(proposal)]);
+        text.push_str(&table(proposal));
+        text.extend(proposal.has_metric().then(|| metric(proposal)));
     }
     text
 }
 
-/// A source for each table: each can then be changed or stopped by itself, and its name in the database may be any.
+/// A source for each table: each can then be changed or stopped by itself, and its name in the database may be any. Children are
+/// in the source of their parent, which comes before them.
 pub fn sources(access: &CaptureAccess, names: &[TableName], tables: &[TableProposal], grants: &[String]) -> String {
     let mut text = format!("\n{}", comment("Capture needs these rights:"));
     text.extend(grants.iter().map(|grant| comment(&format!("  {grant}"))));
-    for (name, table) in names.iter().zip(tables) {
+    for (name, table) in names.iter().zip(tables).filter(|(_, table)| table.parent.is_none()) {
         // That name is of rows that come over HTTP.
         let source = if table.name == "push" { "push_table" } else { &table.name };
         text.push_str("\n[[source]]\n");
@@ -78,8 +80,16 @@ pub fn sources(access: &CaptureAccess, names: &[TableName], tables: &[TablePropo
             true => part.to_owned(),
             false => format!("`{part}`"),
         };
-        let pattern = format!("{}.{}", part(&name.database), part(&name.table));
-        text.push_str(&format!("tables = {}\ninto = {}\n", list(&[pattern]), string(&table.name)));
+        let pattern = |name: &TableName| format!("{}.{}", part(&name.database), part(&name.table));
+        let (mut family, mut patterns) = (vec![&table.name], vec![pattern(name)]);
+        for (name, child) in names.iter().zip(tables) {
+            if child.parent.as_ref().is_some_and(|(parent, _)| family.contains(&parent)) {
+                family.push(&child.name);
+                patterns.push(pattern(name));
+            }
+        }
+        text.push_str(&format!("tables = {}\n", list(&patterns)));
+        text.extend((family.len() == 1).then(|| format!("into = {}\n", string(&table.name))));
     }
     text
 }
@@ -87,15 +97,21 @@ pub fn sources(access: &CaptureAccess, names: &[TableName], tables: &[TablePropo
 fn table(proposal: &TableProposal) -> String {
     let TableProposal { name, key, merchant, time, .. } = proposal;
     let mut text = format!("\n[[table]]\nname = {}\n", string(name));
-    text.push_str(&setting("key", list(&key.value), &format!("Tells a merchant's rows apart: {}.", key.reason)));
-    text.push_str(&setting("partition_by", string(&merchant.value), &format!("The merchant: {}.", merchant.reason)));
-    text.push_str(&setting(
-        "time",
-        string(&time.value),
-        &format!("The hour and day in which a row counts: {}.", time.reason),
-    ));
+    text.push_str(&setting("key", list(&key.value), &format!("Tells rows apart: {}.", key.reason)));
+    for (key, what, column) in
+        [("partition_by", "The merchant", merchant), ("time", "The hour and day in which a row counts", time)]
+    {
+        text.push_str(&match &column.value {
+            Some(name) => setting(key, string(name), &format!("{what}: {}.", column.reason)),
+            None => comment(&format!("No {key}: {}.", column.reason)),
+        });
+    }
+    if let Some((parent, column)) = &proposal.parent {
+        let value = format!("{{ table = {}, column = {} }}", string(parent), string(column));
+        text.push_str(&setting("parent", value, "As its foreign key says."));
+    }
     let says_utc = |column: &ProposedColumn| words(&column.from).iter().any(|word| word == "utc" || word == "gmt");
-    if proposal.columns.iter().any(|column| column.name == time.value && says_utc(column)) {
+    if proposal.columns.iter().any(|column| Some(&column.name) == time.value.as_ref() && says_utc(column)) {
         text.push_str(&setting(
             "datetime_zone",
             string("UTC"),
@@ -132,13 +148,14 @@ fn metric(proposal: &TableProposal) -> String {
 pub fn summary(proposal: &TableProposal) -> String {
     let TableProposal { name, key, merchant, time, select, group_by, .. } = proposal;
     let line = |what: &str, value: &str, why: &str| format!("  {what:9} {value}  ({why})\n");
-    let groups: Vec<&str> = std::iter::once(&merchant.value).chain(group_by).map(String::as_str).collect();
+    let groups: Vec<&str> = merchant.value.iter().chain(group_by).map(String::as_str).collect();
     let metric = format!("{} by {}", select.value.join(", "), groups.join(", "));
     let mut text = format!("\ntable {name}, {} columns\n", proposal.columns.len());
-    text.push_str(&line("merchant", &merchant.value, &merchant.reason));
-    text.push_str(&line("time", &time.value, &time.reason));
+    text.push_str(&line("merchant", merchant.value.as_deref().unwrap_or("none"), &merchant.reason));
+    text.push_str(&line("time", time.value.as_deref().unwrap_or("none"), &time.reason));
     text.push_str(&line("key", &if key.value.is_empty() { "none".into() } else { key.value.join(", ") }, &key.reason));
-    text.push_str(&line("metric", &metric, &select.reason));
+    text.extend(proposal.parent.iter().map(|(parent, column)| line("parent", parent, &format!("by {column}"))));
+    text.extend(proposal.has_metric().then(|| line("metric", &metric, &select.reason)));
     text.extend(proposal.left_out.iter().map(|(name, reason)| line("left out", &format!("'{name}'"), reason)));
     text
 }

@@ -165,7 +165,7 @@ impl Body {
         let version = table.version.filter(|_| self.partitioned.replaces());
         let parts = self.partitioned.finish();
         let changes = parts.iter().map(|part| part.changes).sum();
-        let untimed = nulls(&parts, table.time, |weight| weight == 1 && table.has_time());
+        let untimed = if table.has_time() { nulls(&parts, table.time, |weight| weight == 1) } else { 0 };
         let unversioned = version.map_or(0, |version| nulls(&parts, version, |weight| weight != EMPTIED_COLUMNS));
         Ok(Parsed { parts, changes, untimed, unversioned, left_out, lacking, currencies })
     }

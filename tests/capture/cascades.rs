@@ -20,6 +20,7 @@ fn children_and_their_children_go_with_their_parents_on_every_server() {
         "begin; update order_items set order_id = 13 - order_id where id in (60, 70); delete from orders where id = 6; commit",
         "begin; delete from orders where id = 8; rollback",
         "delete o, i from orders o join order_items i on i.order_id = o.id where i.id = 90",
+        // More than a batch holds, so the transaction is published in parts.
         "alter table order_items add index (price); delete from orders where id > 50",
     ];
     for kind in Kind::ALL {

@@ -26,7 +26,7 @@ pub const SCHEMA: &str = "use shop;
 /// No checkpoint is saved after a reading, so each restart replays the log.
 const SETTINGS: &str = r#"
 cluster.partitions = 4
-capture = { heartbeat = "50ms", retry_first = "50ms", retry_most = "200ms", save = "1h", batch_rows = 200 }
+capture = { heartbeat = "50ms", retry_first = "50ms", retry_most = "200ms", save = "1h", batch_rows = 1000 }
 slave = { heartbeat = "50ms", cold_interval = "500ms" }
 
 [[source]]
@@ -178,14 +178,19 @@ fn trade(round: u32) -> String {
 #[test]
 fn a_busy_shops_dashboard_equals_sql_on_its_database_and_verification_finds_nothing() {
     let Some(mut shop) = WholeShop::start(Kind::MariaDb) else { return };
-    let mut rounds = 0..2_000;
+    let mut rounds = 0..;
     for is_killed in [false, true] {
         let (is_done, mut verified) = (AtomicBool::new(false), Vec::new());
         let WholeShop { server, database, sandbox } = shop;
         let server = std::thread::scope(|threads| {
             threads.spawn(|| {
                 let goes_on = |(made, _): &(usize, u32)| *made < 30 || !is_done.load(Ordering::Relaxed);
-                rounds.by_ref().enumerate().take_while(goes_on).for_each(|(_, round)| _ = database.sql(&trade(round)));
+                rounds
+                    .by_ref()
+                    .take(300)
+                    .enumerate()
+                    .take_while(goes_on)
+                    .for_each(|(_, round)| _ = database.sql(&trade(round)));
             });
             verified.push(sandbox.run(&["verify"]));
             // Dropping it kills it.

@@ -15,10 +15,9 @@ use super::server_version::ServerVersion;
 use super::statement::{self, TransactionControl};
 use super::transaction_state::TransactionState;
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
-use crate::capture::cascade::parent_deletes::ParentDeletes;
 use crate::capture::rows::row_buffer::{BufferSize, PartitionBuffer};
 use crate::capture::rows::source_tables::SourceTables;
-use crate::capture::rows::table_mapping::{NotableRows, RowCounter, TableMapping, TargetTable, damaged};
+use crate::capture::rows::table_mapping::{RowCounter, TableMapping, TargetTable, damaged};
 use crate::capture::rows::table_names::NameCase;
 use crate::model::position::Position;
 
@@ -104,12 +103,9 @@ impl LogReader {
         self.mapping.set_name_case(case);
     }
 
-    pub fn notable_rows(&mut self) -> &mut NotableRows {
-        &mut self.mapping.notable
-    }
-
-    pub fn parent_deletes(&mut self) -> &mut ParentDeletes {
-        &mut self.mapping.parent_deletes
+    /// For what it has noted beside the rows.
+    pub fn mapping(&mut self) -> &mut TableMapping {
+        &mut self.mapping
     }
 
     pub fn log(&self) -> &LogName {

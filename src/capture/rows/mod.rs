@@ -3,6 +3,7 @@
 //! Invariant: the spans of the batches cover each partition's history without holes.
 
 pub mod batch_cutter;
+mod buffered_column;
 pub mod captured_table;
 pub mod column_conversion;
 pub mod column_mapping;

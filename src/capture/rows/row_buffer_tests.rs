@@ -1,6 +1,7 @@
 use super::*;
 use crate::capture::rows::column_conversion::DeclaredColumn;
 use crate::capture::rows::table_names::TableName;
+use crate::model::id::partition_of_text;
 use crate::model::rows::{POSITION, WEIGHT};
 use crate::model::schema::TableConfig;
 use arrow::array::AsArray;

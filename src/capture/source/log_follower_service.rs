@@ -146,7 +146,7 @@ impl LogFollower {
             can_refresh: parts.source.snapshot,
         };
         let mut reader = LogReader::new(start, TableMapping::new(empty_targets(parts), sources));
-        *reader.parent_deletes() = ParentDeletes::new(&parts.tables, |captured| parts.cascade(captured));
+        reader.mapping().parent_deletes = ParentDeletes::new(&parts.tables, |captured| parts.cascade(captured));
         Ok(Self {
             cutter: batch_cutter(parts, of, parts.tables.iter().zip(from.iter().copied())),
             acks: AckTracker::new(&from, parts.partitions),
@@ -204,7 +204,7 @@ impl LogFollower {
             let label = SourceLabel { source: parts.source.name.clone() };
             parts.metrics.changes_ingested.get_or_create(&label).inc_by(changes);
         }
-        if let Some((table, row)) = self.reader.notable_rows().crossing.take() {
+        if let Some((table, row)) = self.reader.mapping().notable.crossing.take() {
             let what = format!(
                 "has a row whose time has moved across captured_from: {row}. Delete it from the loaded days if it was there, or load \
                  it if it is there now"
@@ -237,12 +237,12 @@ impl LogFollower {
 
     /// Takes the rows up to a position, with those that went with deleted parents.
     async fn cut_with_cascades(&mut self, parts: &CaptureParts, to: Position) -> Option<Vec<Vec<PartitionBuffer>>> {
-        let (mut rows, deletes) = (self.reader.cut(to), self.reader.parent_deletes().cut(to));
+        let (mut rows, deletes) = (self.reader.cut(to), self.reader.mapping().parent_deletes.cut(to));
         let Some(first) = deletes.first() else { return Some(rows) };
         // Set before the wait, since this future may be dropped.
         let child = parts.tables[first.child].table.name.clone();
         self.lost_cut = Some(BlockingError::read_again(vec![child], "the search for deleted rows was interrupted"));
-        let (links, mq_from) = (self.reader.parent_deletes().links.clone(), self.rewind.current());
+        let (links, mq_from) = (self.reader.mapping().parent_deletes.links.clone(), self.rewind.current());
         let cut = CascadingCut { parts, links: &links, sources: self.reader.sources(), cutter: &self.cutter, mq_from };
         self.lost_cut = cut.complete(&mut rows, deletes).await.err();
         self.lost_cut.is_none().then_some(rows)
@@ -390,7 +390,7 @@ impl LogFollower {
 
     pub fn report(&mut self, report: &watch::Sender<CaptureReport>) {
         let changes = std::mem::take(&mut self.unreported_changes);
-        let unreadable = self.reader.notable_rows().unreadable.take();
+        let unreadable = self.reader.mapping().notable.unreadable.take();
         if let Some(row) = &unreadable {
             warn!(row, "a row has a value that cannot be read; it is missing until it is mended in the source");
         }

@@ -13,7 +13,15 @@ use crate::services::eventually;
 
 const TABLES: &str = r#"
 cluster.partitions = 2
-slave = { cold_interval = "200ms", heartbeat = "50ms" }
+gate.mq_keep = "1s"
+
+[slave]
+heartbeat = "50ms"
+cold_interval = "200ms"
+archive_memory = "1KiB"
+archive_grace = "1s"
+snapshot_interval = "500ms"
+kv_keep = "1s"
 
 [[table]]
 name = "orders"
@@ -79,17 +87,20 @@ fn a_deleted_merchant_takes_no_row_of_a_table_without_an_owner_along() {
     let has_states = || files(&sandbox.path("data/cold")).iter().any(|it| it.to_string_lossy().contains(".states"));
     eventually("old days have left memory", Duration::from_secs(60), has_states);
     assert!(run(&sandbox, "delete-key 42 --yes", true).contains("at their source: items, rates"));
+    let is_erased = || sandbox.run(&["delete-key", "42", "--status"]).status.success();
+    eventually("all files are written again", Duration::from_secs(90), is_erased);
     apply(
         &sandbox,
         &(TABLES.replace(r#"price = "int""#, r#"price = "int", tax = { type = "int", added = true }"#) + METRIC),
         true,
     );
     running.client.ingest("items", NDJSON, None, r#"{"id": 1, "order_id": 42, "price": 11, "tax": 1}"#).receipt();
+    running.client.ingest("rates", CSV, None, "day,currency,rate\n2020-01-01,42,2\n").receipt();
     running.kill();
     let running = sandbox.start();
     assert_eq!(rows(&running, "select id from orders"), json!([[42]]));
     assert_eq!(rows(&running, "select * from items order by id"), json!([[1, 42, 11, 1], [2, 7, 20, null]]));
-    assert_eq!(rows(&running, "select currency, rate from highest_day"), json!([["42", 3]]));
+    assert_eq!(rows(&running, "select currency, rate from highest_day"), json!([["42", 2]]));
 }
 
 #[test]

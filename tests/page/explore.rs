@@ -186,6 +186,44 @@ fn an_analyst_logs_in_filters_compares_drills_down_and_shares() {
 }
 
 #[test]
+fn a_merchant_sees_its_own_rows_of_a_view_and_their_sums() {
+    let views = r#"
+[[view]]
+name = "doubled"
+owner = "merchant_id"
+sql = "select merchant_id, a.paid_at, a.channel, a.amount + b.amount as twice from orders a join orders b using (merchant_id, order_id)"
+[[view]]
+name = "everybody"
+sql = "select sum(amount) as total from orders"
+"#;
+    let (shop, mut browser) = (Shop::start(views), Browser::start());
+    let choose = |browser: &mut Browser, id: &str, value: &str| {
+        let menu = format!("document.getElementById('{id}')");
+        browser.value(&format!("{menu}.value = '{value}'; {menu}.dispatchEvent(new Event('change'))"));
+    };
+    browser.size(1280, 900);
+    browser.open(&format!("{}/explore#token={}", shop.url, shop.token("--sub boss --scope rows --all-keys")));
+    shows(&mut browser, TOTAL, "gmv7,123.00");
+    choose(&mut browser, "view", "everybody");
+    shows(&mut browser, "#view-answer", "7173.00");
+
+    let token = shop.token("--sub shop --scope rows --key 1");
+    browser.open(&format!("{}/explore?view=doubled#token={token}", shop.url));
+    shows(&mut browser, "#view-answer", "3 rows");
+    shows(&mut browser, "#view-answer", "<script>alert(1)</script>200.00");
+    assert_eq!(browser.value("/everybody|secret channel/.test(document.body.textContent)"), false);
+    choose(&mut browser, "view-by", "merchant_id");
+    choose(&mut browser, "view-sum", "twice");
+    shows(&mut browser, "#view-answer", "246.00");
+    click(&mut browser, "#spans button", "30 days");
+    shows(&mut browser, "#view-answer", "346.00");
+    browser.picture("explore-view");
+    browser.size(390, 800);
+    browser.until("document.documentElement.scrollWidth <= 390");
+    assert_clean(&browser, &shop.url);
+}
+
+#[test]
 fn the_chart_says_what_is_missing_where_and_what_stands_in() {
     let (shop, mut browser) = (Shop::start(""), Browser::start());
     browser.size(1280, 900);

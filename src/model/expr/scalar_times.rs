@@ -78,7 +78,7 @@ pub(super) fn first_week_start(year: i64, mode: i64) -> i64 {
 }
 
 /// With its year.
-fn week(day: i64, mode: i64) -> (i64, i64) {
+pub(super) fn week(day: i64, mode: i64) -> (i64, i64) {
     let mut year = civil(day).0;
     if mode & FROM_WEEK_ONE != 0 {
         year += i64::from(day >= first_week_start(year + 1, mode)) - i64::from(day < first_week_start(year, mode));

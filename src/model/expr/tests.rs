@@ -473,8 +473,8 @@ fn functions_of_mysql_work_where_their_meaning_is_certain() {
         ("UTC", "to_char(ts, 'IYYY-IW') || to_char(ts, 'HH12 AM')", "text: 2026-4712 PM | null"),
         (
             "UTC",
-            "date_format(ts, '%U')",
-            "column 17: unknown code %U; known: %Y %y %m %c %M %b %d %e %j %W %a %w %x %v %H %k %h %I %l %i %s %S %f %p %% %T",
+            "date_format(ts, '%Q')",
+            "column 17: unknown code %Q; known: %Y %y %m %c %M %b %d %e %j %W %a %w %x %v %U %u %V %X %H %k %h %I %l %i %s %S %f %p %% %T",
         ),
     ] {
         assert_eq!(run_in(zone, text), expected, "{text} in {zone}");

@@ -4,6 +4,7 @@
 
 use std::fmt::Write as _;
 
+use super::scalar_times::week;
 use super::time::{self, DatePart};
 use crate::model::window::DAY_US;
 
@@ -32,6 +33,9 @@ enum Piece {
     YearOfCentury,
     /// The year to which the ISO 8601 week belongs.
     YearOfWeek,
+    /// In this mode of MySQL's.
+    Week(i64),
+    YearOfSundayWeek,
     /// From 1 to 12, with at least this many digits.
     HourOfHalfDay(usize),
     HalfDay,
@@ -46,8 +50,8 @@ enum Piece {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TimeFormat(Vec<Piece>);
 
-/// Codes of `date_format` that mean the same everywhere. Weeks that begin on Sunday are not among them.
-const MYSQL: [(char, &[Piece]); 26] = [
+/// Codes of `date_format`.
+const MYSQL: [(char, &[Piece]); 30] = [
     ('Y', &[Piece::Number(DatePart::Year, 4)]),
     ('y', &[Piece::YearOfCentury]),
     ('m', &[Piece::Number(DatePart::Month, 2)]),
@@ -62,6 +66,10 @@ const MYSQL: [(char, &[Piece]); 26] = [
     ('w', &[Piece::Number(DatePart::DayOfWeek, 1)]),
     ('x', &[Piece::YearOfWeek]),
     ('v', &[Piece::Number(DatePart::Week, 2)]),
+    ('U', &[Piece::Week(0)]),
+    ('u', &[Piece::Week(1)]),
+    ('V', &[Piece::Week(2)]),
+    ('X', &[Piece::YearOfSundayWeek]),
     ('H', &[Piece::Number(DatePart::Hour, 2)]),
     ('k', &[Piece::Number(DatePart::Hour, 1)]),
     ('h', &[Piece::HourOfHalfDay(2)]),
@@ -200,6 +208,8 @@ impl TimeFormat {
                 Piece::Number(field, digits) => write!(out, "{:0digits$}", part(*field)),
                 Piece::YearOfCentury => write!(out, "{:02}", part(DatePart::Year).rem_euclid(100)),
                 Piece::YearOfWeek => write!(out, "{:04}", time::year_of_week(local_us.div_euclid(DAY_US))),
+                Piece::Week(mode) => write!(out, "{:02}", week(local_us.div_euclid(DAY_US), *mode).1),
+                Piece::YearOfSundayWeek => write!(out, "{:04}", week(local_us.div_euclid(DAY_US), 2).0),
                 Piece::HourOfHalfDay(digits) => write!(out, "{:0digits$}", (part(DatePart::Hour) + 11) % 12 + 1),
                 Piece::HalfDay => out.write_str(if part(DatePart::Hour) < 12 { "AM" } else { "PM" }),
                 Piece::MonthName => out.write_str(MONTHS[part(DatePart::Month) as usize - 1]),

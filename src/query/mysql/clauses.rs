@@ -51,6 +51,8 @@ impl Translator<'_> {
             [first, ..] if first.is("select") => self.select(clause, is_outermost),
             [first, table] if first.is("from") && table.is("dual") => Ok(()),
             [first, tables @ ..] if first.is("from") => self.part(first).and_then(|()| self.tables(tables)),
+            // Older versions of MySQL sorted groups unless they were told this.
+            [first, _, key] if first.is("order") && key.is("null") => Ok(()),
             [first, by, keys @ ..] if first.is_any(&["group", "order"]) && by.is("by") => {
                 self.expression(&clause[..2])?;
                 self.list(keys, |translator, key| translator.key(key, first.is("order")))
@@ -101,6 +103,7 @@ impl Translator<'_> {
         self.end_assignment(value, start);
         let sole = match value {
             [SyntaxPart { syntax: Syntax::Path(names), .. }] => names.last(),
+            [SyntaxPart { syntax: Syntax::Group(inner), .. }] if inner.len() == 1 => inner.first(),
             [one] => Some(one),
             _ => None,
         };

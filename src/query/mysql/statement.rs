@@ -124,6 +124,13 @@ impl StatementScope<'_> {
             return expression
                 .refuse(*at, format!("outside a query an expression may have {MOST_LOCAL_TOKENS} tokens"));
         }
+        if let Some((at, _)) = expression
+            .tokens
+            .iter()
+            .find(|(_, token)| ["select", "values("].iter().any(|it| token.eq_ignore_ascii_case(it)))
+        {
+            return expression.refuse(*at, "only a query can have subqueries");
+        }
         let translation = expression.finish();
         let scope = NameScope { schema: rows.schema_ref(), text: &translation.sql, params: &[], allow_now: true };
         let context = EvaluationContext {

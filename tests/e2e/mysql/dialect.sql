@@ -27,3 +27,5 @@ select sum(amount) over (order by nullif(buyer_id, 0) desc, order_id rows betwee
 select channel, sum(amount) from orders group by channel with rollup having channel is null
 select count(*) from (shop.orders a left join shop.orders b on a.order_id = b.buyer_id) where a.channel in (select 'web' from dual)
 select order_id from orders where paid_at between from_unixtime(1500000000) and from_unixtime(1600000000) order by 1 limit 5 offset 2
+select distinct(status) from orders order by null
+date_format(paid_at, '%U %u %V %v %X %x')

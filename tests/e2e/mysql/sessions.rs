@@ -76,6 +76,7 @@ fn errors_point_into_the_clients_text_and_values_never_become_sql() {
     session.check(&[
         (r"select count(*) from orders where channel = 'x\' or 1 = 1 -- '", "0"),
         ("set sql_mode = 'NO_BACKSLASH_ESCAPES'", "error 1231"),
+        ("set @a = (select 1)", "error 1235"),
         ("set names gbk", "error 1231"),
         ("delete from orders", "error 1290"),
         ("select * from other.orders", "error"),

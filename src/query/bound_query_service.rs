@@ -23,6 +23,7 @@ use super::sql::plan_cache::PreparedQuery;
 use super::sql::pruning::Scan;
 use crate::model::block::Day;
 use crate::model::catalog::Catalog;
+use crate::model::expr::EvaluationContext;
 use crate::model::id::PartitionId;
 use crate::model::mode::Modes;
 use crate::model::window::Calendar;
@@ -154,19 +155,44 @@ impl BoundQuery {
         catalog: &Catalog,
         reader: &BlockReader,
     ) -> Result<NotedRows, QueryError> {
-        let context = self.prepared.context_by(self.own_calendar.as_ref().unwrap_or(catalog.calendar()), self.now_us);
+        self.rows_while(&|| true, reads, catalog, reader)
+    }
+
+    /// As `rows`. It also ends once nobody waits for the answer.
+    pub fn rows_while(
+        &self,
+        is_wanted: &(dyn Fn() -> bool + Sync),
+        reads: &[PartitionRead],
+        catalog: &Catalog,
+        reader: &BlockReader,
+    ) -> Result<NotedRows, QueryError> {
+        let is_stopped = || !is_wanted() || instant() > self.deadline;
+        let rows = self.execute(reads, reader, &self.context(catalog).until(&is_stopped));
+        rows.or_else(|error| self.check_deadline(reader).and(Err(error)))
+    }
+
+    pub fn context<'a>(&'a self, catalog: &'a Catalog) -> EvaluationContext<'a> {
+        self.prepared.context_by(self.own_calendar.as_ref().unwrap_or(catalog.calendar()), self.now_us)
+    }
+
+    fn execute(
+        &self,
+        reads: &[PartitionRead],
+        reader: &BlockReader,
+        context: &EvaluationContext<'_>,
+    ) -> Result<NotedRows, QueryError> {
         let mut execution = Execution::new(&self.prepared.plan, &self.bound, reader.settings.rows_limit);
         // Without groups the first rows may be enough.
         let run_bytes = if self.prepared.plan.grouping.is_some() { GROUPED_RUN_BYTES } else { ROWS_RUN_BYTES };
         for read in reads {
-            if self.each_block(read, reader, run_bytes, |block| execution.push(block, &context))?
-                == BlocksNeeded::Enough
+            context.check()?;
+            if self.each_block(read, reader, run_bytes, |block| execution.push(block, context))? == BlocksNeeded::Enough
             {
                 break;
             }
         }
         let notes = execution.notes();
-        Ok(NotedRows { rows: execution.finish(&context)?, notes })
+        Ok(NotedRows { rows: execution.finish(context)?, notes })
     }
 
     /// Decodes a read, small blocks by `run_bytes` at once.

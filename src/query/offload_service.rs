@@ -58,7 +58,10 @@ impl QueryService {
         turn: Option<Arc<ClientTurn>>,
     ) -> Result<NotedRows, QueryError> {
         let (query, catalog, reader) = (query.clone(), self.catalog(), self.reader.clone());
-        off_thread(turn, move || query.rows(&reads, &catalog, &reader)).await
+        // Dropped with this future, as by `KILL`.
+        let waiter = Arc::new(());
+        let waiters = Arc::downgrade(&waiter);
+        off_thread(turn, move || query.rows_while(&|| waiters.strong_count() > 0, &reads, &catalog, &reader)).await
     }
 }
 

@@ -57,18 +57,12 @@ impl<'a> PlanReads<'a> {
         for scan in plan.scans() {
             thread.budget.check()?;
             let (metric, read) = (&scan.table.metric, plan.read_plan(scan, catalog)?);
-            if metric.zone_by.is_some() && !has_own_clocks {
-                let (name, zone) = (&scan.table.name, catalog.calendar().name());
-                notes.push(format!(
-                    "{name} goes by each row's own clocks, but the other tables, now() and current_date by {zone}"
-                ));
-            } else if metric.table.has_time() {
+            if metric.table.has_time() {
                 notes.extend(note_on_clocks(&read, &thread.caller, catalog.calendar()));
             }
             let mut caller = Caller::clone(&thread.caller);
             // The planner allows a table without an owner only in a view, which keeps the caller to its rows.
             caller.only = caller.only.filter(|_| metric.table.has_owner());
-            caller.timezone = caller.timezone.filter(|_| has_own_clocks);
             let prepared = PreparedQuery::of_plan(text.clone(), form.clone(), read, plan.params.clone());
             let mut query = BoundQuery::at(Arc::new(prepared), catalog, &caller, thread.now_ms)?;
             if let Some(cut) = &mut query.cut {
@@ -80,22 +74,20 @@ impl<'a> PlanReads<'a> {
         Ok(Self { thread, queries, has_own_clocks, results, held, quality: None, notes })
     }
 
-    /// The calendar and the present time that the query's expressions go by.
-    pub fn clocks(&self) -> (Calendar, i64) {
-        let cluster = self.thread.catalog.calendar();
-        match self.queries.iter().find(|it| self.has_own_clocks && it.prepared.plan.table.metric.zone_by.is_some()) {
-            Some(BoundQuery { prepared, own_calendar, now_us, .. }) => {
-                (prepared.plan.table.metric.calendar(own_calendar.as_ref().unwrap_or(cluster)).clone(), *now_us)
-            }
-            None => (cluster.clone(), self.thread.now_ms.saturating_mul(1_000)),
-        }
+    /// A calendar and the present time: for most expressions, and for those over the windows of a metric with `zone_by`.
+    pub fn clocks(&self) -> [(Calendar, i64); 2] {
+        let catalog = &self.thread.catalog;
+        let cluster = (catalog.calendar().clone(), self.thread.now_ms.saturating_mul(1_000));
+        let zoned = self.queries.iter().find(|query| query.prepared.plan.table.metric.zone_by.is_some());
+        let own = zoned.map_or(cluster.clone(), |query| (query.context(catalog).calendar.clone(), query.now_us));
+        [if self.has_own_clocks { own.clone() } else { cluster }, own]
     }
 
     /// For the query log. `None`: nothing was read.
     pub fn days(&self) -> Option<AskedDays> {
         let timed = self.queries.iter().filter(|query| query.prepared.plan.table.metric.table.has_time());
         let days = timed.map(|query| query.bound.scan.days.clone()).reduce(|all, more| hull(&all, &more));
-        let (calendar, now_us) = self.clocks();
+        let [(calendar, now_us), _] = self.clocks();
         self.quality.as_ref().map(|_| AskedDays::of(&days.unwrap_or(Day::MIN..=Day::MAX), calendar.day_of(now_us)))
     }
 

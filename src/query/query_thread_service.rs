@@ -131,10 +131,12 @@ impl QueryThread {
         } else {
             // A driver's `select 1` must not wait behind reports.
             let _turn = plan.may_be_expensive().then(|| self.ask(ThreadRequest::Turn)).transpose()?;
-            let (calendar, now_us) = reads.clocks();
-            let context = EvaluationContext { params: &plan.params, now_us, calendar: &calendar };
+            let (clocks, is_stopped) = (reads.clocks(), || self.budget.check().is_err());
+            let contexts = clocks
+                .each_ref()
+                .map(|(calendar, now_us)| EvaluationContext::new(&plan.params, *now_us, calendar).until(&is_stopped));
             let limits = RunLimits { budget: &self.budget, threads: *THREADS, rows: self.reader.settings.rows_limit };
-            run(plan, &mut reads, &context, limits)?
+            run(plan, &mut reads, contexts.each_ref(), limits)?
         };
         let tables = plan.scans().filter(|_| !plan.is_explain).map(|scan| scan.table.metric.table.clone()).collect();
         Ok(ComputedAnswer { rows, days: reads.days(), quality: reads.into_quality(notes), tables, form, text, planned })

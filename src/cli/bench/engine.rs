@@ -52,7 +52,7 @@ pub async fn engine(runs: u32) -> Result<()> {
         let start = clock::instant();
         for _ in 0..ROUNDS {
             let prepared = plans.prepare(QUERY)?;
-            let context = EvaluationContext { params: &prepared.params, now_us: DAY_US, calendar: catalog.calendar() };
+            let context = EvaluationContext::new(&prepared.params, DAY_US, catalog.calendar());
             let bound = prepared.bind(&context)?;
             let answer = Engine::execute(&prepared.plan, &bound, &blocks, &context, config.query.rows_limit)?;
             std::hint::black_box(answer);

@@ -141,7 +141,8 @@ impl Compiler<'_> {
             return Ok(typed);
         }
         // No constant node uses the calendar.
-        let context = EvaluationContext { params: &[], now_us: 0, calendar: &Calendar::utc() };
+        let calendar = Calendar::utc();
+        let context = EvaluationContext::new(&[], 0, &calendar).until(&|| false);
         let value = Expr { root: Arc::new(typed) }.evaluate_constant(&context);
         let value = value.or_else(|error| self.fail(place, error.to_string()))?;
         Ok(TypedExpr::literal(value))

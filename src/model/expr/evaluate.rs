@@ -13,14 +13,14 @@ use arrow::array::{
 };
 use arrow::compute::kernels::zip::zip;
 use arrow::compute::kernels::{boolean, cmp};
-use arrow::compute::{filter_record_batch, ilike, like, nullif, prep_null_mask_filter, take};
+use arrow::compute::{filter_record_batch, nullif, prep_null_mask_filter, take};
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 
 use super::node::{CompareOperator, ExprNode, TextFunction, TypedExpr};
 use super::time::DatePart;
 use super::zones::is_of_other_zone;
-use super::{EvaluationContext, EvaluationError, convert, kernels, text, time};
+use super::{EvaluationContext, EvaluationError, convert, kernels, patterns, text, time};
 use crate::model::window::Calendar;
 use crate::model::zone::Tz;
 
@@ -138,6 +138,11 @@ impl Input<'_> {
     }
 
     fn value(&self, typed: &TypedExpr) -> Result<Value, EvaluationError> {
+        let value = self.computed(typed)?;
+        self.context.check().map(|()| value)
+    }
+
+    fn computed(&self, typed: &TypedExpr) -> Result<Value, EvaluationError> {
         match &typed.node {
             ExprNode::Column(column) => self.column(*column, &typed.data_type),
             ExprNode::Literal(value) => Ok(Value::Scalar(value.clone())),
@@ -177,7 +182,7 @@ impl Input<'_> {
             ExprNode::InList(value, list) => self.in_list(value, list),
             ExprNode::Like { value, pattern, ignore_case } => {
                 let (value, pattern) = (self.value(value)?, self.value(pattern)?);
-                let found = if *ignore_case { ilike(&value, &pattern)? } else { like(&value, &pattern)? };
+                let found = patterns::matches(&value, &pattern, *ignore_case, self.context)?;
                 Ok(Value::from_operands(&[&value, &pattern], Arc::new(found)))
             }
             ExprNode::Case { operand, branches, otherwise } => {

@@ -21,6 +21,7 @@ mod literal;
 mod node;
 mod operators;
 mod parser;
+mod patterns;
 mod scalar;
 mod scalar_numbers;
 mod scalar_texts;
@@ -71,6 +72,23 @@ pub struct EvaluationContext<'a> {
     /// `now()`, microseconds since the Unix epoch.
     pub now_us: i64,
     pub calendar: &'a Calendar,
+    /// `None`: it runs to its end, as metrics must.
+    is_stopped: Option<&'a (dyn Fn() -> bool + Sync)>,
+}
+
+impl<'a> EvaluationContext<'a> {
+    pub fn new(params: &'a [ArrayRef], now_us: i64, calendar: &'a Calendar) -> Self {
+        Self { params, now_us, calendar, is_stopped: None }
+    }
+
+    /// For queries: long evaluations ask between their steps whether to go on.
+    pub fn until(self, is_stopped: &'a (dyn Fn() -> bool + Sync)) -> Self {
+        Self { is_stopped: Some(is_stopped), ..self }
+    }
+
+    pub fn check(&self) -> Result<(), EvaluationError> {
+        if self.is_stopped.is_some_and(|is_stopped| is_stopped()) { Err(EvaluationError::Stopped) } else { Ok(()) }
+    }
 }
 
 /// Why an evaluation failed.
@@ -86,6 +104,10 @@ pub enum EvaluationError {
     Zone(#[from] UnknownZone),
     #[error("texts grow to more than {0} bytes")]
     TooLarge(usize),
+    #[error("a pattern of like is too long for a text this long: shorten it, or use % only at its ends")]
+    PatternTooLong,
+    #[error("the query was stopped")]
+    Stopped,
     #[error("parameter ${0} is missing or has another type")]
     Param(usize),
     #[error("the rows do not have the columns of the expression: {0}")]

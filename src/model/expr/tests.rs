@@ -56,7 +56,7 @@ fn run_in(zone: &str, text: &str) -> String {
         Ok(expr) => expr,
         Err(error) => return format!("column {}: {}", error.column, error.message),
     };
-    match expr.evaluate(&rows(), &EvaluationContext { params: &[], now_us: NOON, calendar: &calendar }) {
+    match expr.evaluate(&rows(), &EvaluationContext::new(&[], NOON, &calendar)) {
         Ok(array) => {
             assert_eq!(array.data_type(), expr.data_type(), "{text}");
             assert_eq!(array.len(), 2, "{text}");
@@ -546,7 +546,7 @@ fn with_params(text: &str, params: &[ArrayRef]) -> Result<String, String> {
     let scope = NameScope { schema: &schema, text, params: &types, allow_now: true };
     let ast = parse_whole(text).map_err(|error| error.message)?;
     let expr = Expr::compile(&ast, &scope).map_err(|error| error.message)?;
-    let result = expr.evaluate(&rows(), &EvaluationContext { params, now_us: 0, calendar: &calendar });
+    let result = expr.evaluate(&rows(), &EvaluationContext::new(params, 0, &calendar));
     result.map(|array| show(&array)).map_err(|error| error.to_string())
 }
 
@@ -568,7 +568,7 @@ fn parameters_behave_like_literals() {
 #[test]
 fn rows_or_parameters_of_another_shape_are_an_error() {
     let calendar = Calendar::utc();
-    let context = EvaluationContext { params: &[], now_us: 0, calendar: &calendar };
+    let context = EvaluationContext::new(&[], 0, &calendar);
     let expr = Expr::parse("d + 1 > n", &schema()).expect("an expression");
     let other = rows().project(&[4, 4, 4]).expect("columns");
     assert!(matches!(expr.evaluate(&other, &context), Err(EvaluationError::Rows(_))));
@@ -588,7 +588,7 @@ fn rows_or_parameters_of_another_shape_are_an_error() {
 #[test]
 fn a_filter_takes_null_for_false() {
     let calendar = Calendar::utc();
-    let context = EvaluationContext { params: &[], now_us: 0, calendar: &calendar };
+    let context = EvaluationContext::new(&[], 0, &calendar);
     let filter = |text: &str| {
         let expr = Expr::parse(text, &schema()).expect("an expression");
         let found = expr.evaluate_filter(&rows(), &context).expect("a filter");

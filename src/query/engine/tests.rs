@@ -19,7 +19,7 @@ fn run(sql: &str, rows: &[Row], piece: usize) -> Result<RecordBatch, QueryError>
     let plans = PlanCache::new(catalog(), &Settings::for_tests());
     let prepared = plans.prepare(sql)?;
     let calendar = Calendar::utc();
-    let context = EvaluationContext { params: &prepared.params, now_us: DAY_START_US, calendar: &calendar };
+    let context = EvaluationContext::new(&prepared.params, DAY_START_US, &calendar);
     let bound = prepared.plan.bind(&context)?;
     let scan = &bound.scan;
     let wanted = blocks(&prepared.plan.table, rows).into_iter().filter(|(key, _)| {
@@ -271,7 +271,7 @@ fn too_many_rows_are_an_error_and_never_truncated() {
     let (block, calendar) = ([batch(table, &rows).into()], Calendar::utc());
     let limited = |sql: &str| {
         let prepared = plans.prepare(sql).expect(sql);
-        let context = EvaluationContext { params: &prepared.params, now_us: 0, calendar: &calendar };
+        let context = EvaluationContext::new(&prepared.params, 0, &calendar);
         let bound = prepared.plan.bind(&context).expect("bound");
         Engine::execute(&prepared.plan, &bound, &block, &context, 50).map(|found| found.num_rows())
     };
@@ -307,7 +307,7 @@ fn ordered_rows_beyond_the_limit_are_dropped_on_the_way() {
     let table = catalog().metric_table("gmv_hour").expect("defined").clone();
     let prepared = plans.prepare("select orders from gmv_hour order by orders desc limit 3").expect("a plan");
     let calendar = Calendar::utc();
-    let context = EvaluationContext { params: &prepared.params, now_us: 0, calendar: &calendar };
+    let context = EvaluationContext::new(&prepared.params, 0, &calendar);
     let bound = prepared.plan.bind(&context).expect("bound");
     let mut execution = Execution::new(&prepared.plan, &bound, 10);
     for block in 0..20 {
@@ -326,7 +326,7 @@ fn without_order_by_reading_stops_when_there_are_enough_rows() {
     let table = catalog().metric_table("gmv_hour").expect("defined").clone();
     let prepared = plans.prepare("select orders from gmv_hour limit 3 offset 1").expect("a plan");
     let calendar = Calendar::utc();
-    let context = EvaluationContext { params: &prepared.params, now_us: 0, calendar: &calendar };
+    let context = EvaluationContext::new(&prepared.params, 0, &calendar);
     let bound = prepared.plan.bind(&context).expect("bound");
     let mut execution = Execution::new(&prepared.plan, &bound, 10);
     let block = batch(&table, &[row(0, 1, "a", 1, 1), row(1, 1, "a", 2, 1)]).into();

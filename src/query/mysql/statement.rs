@@ -133,11 +133,7 @@ impl StatementScope<'_> {
         }
         let translation = expression.finish();
         let scope = NameScope { schema: rows.schema_ref(), text: &translation.sql, params: &[], allow_now: true };
-        let context = EvaluationContext {
-            params: &[],
-            now_us: self.now_ms.saturating_mul(1_000),
-            calendar: self.catalog.calendar(),
-        };
+        let context = EvaluationContext::new(&[], self.now_ms.saturating_mul(1_000), self.catalog.calendar());
         let evaluate = || -> Result<_, QueryError> {
             Ok(Expr::compile(&parse_whole(scope.text)?, &scope)?.evaluate(rows, &context)?)
         };

@@ -4,6 +4,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use crate::model::expr::EvaluationError;
 use crate::query::QueryError;
 
 #[derive(Debug)]
@@ -58,7 +59,7 @@ impl WorkBudget {
 
 /// No client sees this error: it has gone, or got one for its deadline.
 pub fn stopped() -> QueryError {
-    QueryError::Internal("the query was stopped".into())
+    EvaluationError::Stopped.into()
 }
 
 impl HeldMemory<'_> {

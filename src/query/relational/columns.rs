@@ -57,12 +57,26 @@ pub struct QueryColumn {
     pub time_of: BTreeSet<Arc<str>>,
     /// It may have one value for kept days and for earlier ones, as a month has.
     pub spans_cut: bool,
+    /// It is computed from the `window_start` of a metric with `zone_by`, which has a calendar of its own.
+    pub has_own_clocks: bool,
+    /// The caller has keys, and all its values come from rows of these.
+    pub is_callers: bool,
 }
 
 impl QueryColumn {
     pub fn new(name: impl Into<String>, data_type: DataType) -> Self {
         let (name, time_of) = (name.into(), BTreeSet::new());
-        Self { name, data_type, origin: None, is_null: false, is_used: false, time_of, spans_cut: false }
+        Self {
+            name,
+            data_type,
+            origin: None,
+            is_null: false,
+            is_used: false,
+            time_of,
+            spans_cut: false,
+            has_own_clocks: false,
+            is_callers: false,
+        }
     }
 }
 
@@ -86,7 +100,15 @@ impl QueryColumns {
     /// Adds a column that is computed from `inputs`.
     pub fn derive(&mut self, name: &str, data_type: DataType, inputs: &[ColumnNumber]) -> ColumnNumber {
         let time_of = inputs.iter().flat_map(|input| self[*input].time_of.iter().cloned()).collect();
-        self.add(QueryColumn { time_of, spans_cut: true, ..QueryColumn::new(name, data_type) })
+        let has_own_clocks = inputs.iter().any(|input| self[*input].has_own_clocks);
+        let is_callers = !inputs.is_empty() && inputs.iter().all(|input| self[*input].is_callers);
+        self.add(QueryColumn {
+            time_of,
+            has_own_clocks,
+            is_callers,
+            spans_cut: true,
+            ..QueryColumn::new(name, data_type)
+        })
     }
 
     pub fn len(&self) -> usize {

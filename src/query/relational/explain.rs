@@ -11,7 +11,8 @@ use super::columns::ColumnNumber;
 use super::plan::{ALL_ROWS, PlanNode, PlanOperator, SubqueryResult, TableScan};
 use super::run::lookups;
 use super::scalar::Predicate;
-use super::trees::substituted;
+use super::trees::{nested, substituted};
+use crate::query::sql::rewrite::children;
 
 const MAX_LINE_CHARS: usize = 1_000;
 
@@ -84,7 +85,7 @@ impl Writer<'_> {
                 format!("rows {} to {last}{}", slice.offset + 1, self.list(" by", order.iter().map(|key| key.0)))
             }
             PlanOperator::Union { .. } if node.inputs.len() > 1 => "union all".into(),
-            PlanOperator::Union { .. } | PlanOperator::Compute(_) => return None,
+            PlanOperator::Union { .. } | PlanOperator::Compute(_) | PlanOperator::Barrier(_) => return None,
             PlanOperator::Subquery(subquery) => match subquery.result {
                 SubqueryResult::Row(_) => "subquery for a value".into(),
                 SubqueryResult::Exists(_) => "subquery for exists".into(),
@@ -100,7 +101,7 @@ impl Writer<'_> {
 
     fn conditions(&self, before: &str, conditions: &[Predicate]) -> String {
         let name = |column| Some(ast::Expr::Identifier(Ident::new(&self.plan.facts.columns[column].name)));
-        let text = |condition: &Predicate| match substituted(&condition.scalar.ast, &name) {
+        let text = |condition: &Predicate| match with_parentheses(substituted(&condition.scalar.ast, &name)) {
             _ if condition.scalar.is_private => "a condition of the view".to_owned(),
             either @ ast::Expr::BinaryOp { op: ast::BinaryOperator::Or, .. } => format!("({either})"),
             other => other.to_string(),
@@ -108,4 +109,14 @@ impl Writer<'_> {
         let all: Vec<_> = conditions.iter().map(text).collect();
         if all.is_empty() { String::new() } else { format!("{before} {}", all.join(" AND ")) }
     }
+}
+
+/// Resolved expressions have none, and printing adds none.
+fn with_parentheses(mut expr: ast::Expr) -> ast::Expr {
+    let is_enclosed = matches!(expr, ast::Expr::Nested(_) | ast::Expr::Function(_));
+    for child in children(&mut expr) {
+        let part = with_parentheses(std::mem::replace(child, ast::Expr::Tuple(Vec::new())));
+        *child = if !is_enclosed && matches!(part, ast::Expr::BinaryOp { .. }) { nested(part) } else { part };
+    }
+    expr
 }

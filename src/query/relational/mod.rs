@@ -89,7 +89,8 @@ impl RelationalPlan {
         input: &PlanningInput<'_>,
     ) -> Result<Self, QueryError> {
         let parsed = syntax::parse(text, tokens, input.limits.nesting)?;
-        let context = &EvaluationContext { params: &params, now_us: input.now_us, calendar: input.catalog.calendar() };
+        let is_stopped = || input.budget.check().is_err();
+        let context = &EvaluationContext::new(&params, input.now_us, input.catalog.calendar()).until(&is_stopped);
         let types = types_of(&params);
         let (mut result, mut facts) = bind::bind(text, *parsed.query, input, (context, &types))?;
         inline_sole_uses(&mut result.plan, &mut facts.shared);

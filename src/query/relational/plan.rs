@@ -40,6 +40,9 @@ pub enum PlanOperator {
         number: ColumnNumber,
     },
     Filter(Vec<Predicate>),
+    /// The top of a view, below which there may be rows of other tenants. Only conditions on these columns pass: even the time that another
+    /// takes could tell of those rows.
+    Barrier(ColumnSet),
     /// Adds columns. Each may use those before it.
     Compute(Vec<(ColumnNumber, Scalar)>),
     /// Of any number of inputs. Their order is chosen when their sizes are known.
@@ -269,7 +272,7 @@ impl PlanOperator {
     /// The columns that it reads itself. Those within a subquery do not count.
     pub fn reads(&self) -> ColumnSet {
         match self {
-            Self::Values { .. } | Self::Shared { .. } | Self::OuterValues { .. } => ColumnSet::new(),
+            Self::Values { .. } | Self::Shared { .. } | Self::OuterValues { .. } | Self::Barrier(_) => ColumnSet::new(),
             Self::Scan(TableScan { conditions: all, .. })
             | Self::Filter(all)
             | Self::InnerJoin(all)
@@ -297,7 +300,9 @@ impl PlanOperator {
             | Self::Shared { columns, .. }
             | Self::Union { columns, .. } => columns.clone(),
             Self::OuterValues { outer, number, .. } => outer.iter().chain([number]).copied().collect(),
-            Self::Filter(_) | Self::InnerJoin(_) | Self::OuterJoin { .. } | Self::Sort { .. } => Vec::new(),
+            Self::Filter(_) | Self::InnerJoin(_) | Self::OuterJoin { .. } | Self::Sort { .. } | Self::Barrier(_) => {
+                Vec::new()
+            }
             Self::Compute(all) => all.iter().map(|(column, _)| *column).collect(),
             Self::Group(group) => group.calls.iter().map(|call| call.output).chain(group.set_number).collect(),
             Self::Window(window) => window.calls.iter().map(|call| call.output).collect(),
@@ -319,6 +324,13 @@ impl PlanNode {
     /// Puts an operator on top.
     pub fn push(&mut self, operator: PlanOperator) {
         *self = operator.over([std::mem::take(self)]);
+    }
+
+    pub fn compute(&mut self, column: ColumnNumber, scalar: Scalar) {
+        match &mut self.operator {
+            PlanOperator::Compute(all) => all.push((column, scalar)),
+            _ => self.push(PlanOperator::Compute(vec![(column, scalar)])),
+        }
     }
 
     /// Adds conditions. They become those of a join, if that is on top.
@@ -381,6 +393,7 @@ impl PlanNode {
             | PlanOperator::Subquery(_)
             | PlanOperator::OuterJoin { is_full: false, .. }
             | PlanOperator::Sort { slice: ALL_ROWS, .. } => Some(self.inputs[0].columns()),
+            PlanOperator::Barrier(open) => Some(open.clone()),
             PlanOperator::Window(window) => Some(window.partition.iter().copied().collect()),
             PlanOperator::Group(group) if self.inputs.len() == 1 && !group.sets.iter().any(Vec::is_empty) => {
                 Some(group.keys().into_iter().filter(|key| group.sets.iter().all(|set| set.contains(key))).collect())

@@ -185,7 +185,11 @@ impl<'a> Pushdown<'a> {
         let ast = (self.written_parts < MAX_WRITTEN_PARTS).then(write)?;
         self.written_parts += size(&ast);
         let compiler = ScalarCompiler { is_private: condition.scalar.is_private, ..self.compiler };
-        Some(compiler.predicate(ast).ok()?.as_hint())
+        let hint = compiler.predicate(ast).ok()?.as_hint();
+        // What has passed a barrier stays on the caller's rows.
+        let is_callers = |scalar: &Scalar| scalar.inputs.iter().all(|input| compiler.columns[*input].is_callers);
+        let escapes = is_callers(&condition.scalar) && !is_callers(&hint.scalar);
+        (!escapes && hint.scalar.has_own_clocks == condition.scalar.has_own_clocks).then_some(hint)
     }
 }
 

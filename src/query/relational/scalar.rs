@@ -23,6 +23,8 @@ pub struct Scalar {
     pub schema: SchemaRef,
     /// It is part of a view, and may meet rows that the caller must not see. Its errors show no values.
     pub is_private: bool,
+    /// Its times, and `now()`, go by the calendar of metrics with `zone_by`.
+    pub has_own_clocks: bool,
 }
 
 impl Scalar {
@@ -92,7 +94,8 @@ impl ScalarCompiler<'_> {
         let schema = Arc::new(Schema::new(inputs.iter().map(field).collect::<Vec<_>>()));
         let scope = NameScope { schema: &schema, text: self.text, params: self.params, allow_now: true };
         let expr = to.map_or_else(|| Expr::compile(&ast, &scope), |to| Expr::compile_to(&ast, &scope, to))?;
-        Ok(Scalar { ast: Arc::new(ast), expr, inputs, schema, is_private: self.is_private })
+        let has_own_clocks = inputs.iter().any(|input| self.columns[*input].has_own_clocks);
+        Ok(Scalar { ast: Arc::new(ast), expr, has_own_clocks, inputs, schema, is_private: self.is_private })
     }
 
     pub fn common_type(&self, all: Vec<ast::Expr>) -> Result<DataType, SqlError> {
@@ -117,7 +120,8 @@ impl ScalarCompiler<'_> {
                 if !is_constant(left) && !is_constant(right) =>
             {
                 let to = self.common_type(vec![*left.clone(), *right.clone()])?;
-                Some([self.scalar(*left.clone(), Some(&to))?, self.scalar(*right.clone(), Some(&to))?])
+                let sides = [self.scalar(*left.clone(), Some(&to))?, self.scalar(*right.clone(), Some(&to))?];
+                Some(sides.map(|side| Scalar { has_own_clocks: scalar.has_own_clocks, ..side }))
             }
             _ => None,
         };

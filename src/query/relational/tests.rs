@@ -10,7 +10,9 @@ use super::*;
 use crate::model::id::{Key, SourceId, partition_of_int};
 use crate::model::position::{self, Position};
 use crate::model::quality::Missing;
+use crate::model::window::Calendar;
 use crate::query::fixture::{self, NOW_MS, PARTITIONS, World, record, request, row};
+use crate::rpc::caller::{KeySet, KeySetting};
 
 fn text_of(rows: &RecordBatch) -> String {
     let line =
@@ -57,8 +59,8 @@ impl Numbers {
             PlanningInput { catalog, caller, limits, now_us: 0, budget: &WorkBudget::new(0), is_of_view: false };
         stacker::grow(PLANNER_STACK_BYTES, || {
             let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, limits)?, &input)?;
-            let context = EvaluationContext { params: &plan.params, now_us: 0, calendar: catalog.calendar() };
-            Ok(text_of(&run(&plan, self, &context, RunLimits { budget, threads, rows: 100 })?.0))
+            let context = EvaluationContext::new(&plan.params, 0, catalog.calendar());
+            Ok(text_of(&run(&plan, self, [&context; 2], RunLimits { budget, threads, rows: 100 })?.0))
         })
     }
 
@@ -104,6 +106,55 @@ fn the_keys_of_a_small_side_choose_what_is_read_of_the_other() {
     ] {
         let mut tables = Numbers::of(100);
         assert_eq!((tables.ask(sql).as_deref(), tables.reads), (Ok("3"), vec![None, Some(3)]), "{sql}");
+    }
+}
+
+#[test]
+fn a_key_of_grouping_sets_is_null_only_in_the_sets_that_lack_it() {
+    for sql in [
+        "select id + 5, id from visits group by rollup (id + 5, id)",
+        "select ABS((id) + 5), id from visits group by rollup (abs(id + 5), id)",
+        "select a + 5, b from (select id as a, id as b from visits) group by rollup (a, b)",
+    ] {
+        assert_eq!(Numbers::of(1).ask(sql).as_deref(), Ok("5,0 5, ,"), "{sql}");
+    }
+}
+
+#[test]
+fn no_condition_of_a_tenant_meets_the_rows_of_others_in_a_view() {
+    let items = "[[table]]\nname = 'items'\nkey = ['id']\ncolumns = { id = 'int', order_id = 'int', note = 'text' }";
+    let mut catalog = fixture::catalog_of(&[fixture::DEFINITIONS, items].concat(), Calendar::utc());
+    let sql = "select merchant_id, order_id, note from orders join items using (order_id)".into();
+    catalog.add_view(View { name: "lines".into(), sql, owner: Some("merchant_id".into()) }).unwrap();
+    let conditions_on = |caller: &Caller| {
+        let (sql, budget) = ("select 1 from lines where note like 'a%' and order_id = 4", &WorkBudget::new(0));
+        let input =
+            PlanningInput { catalog: &catalog, caller, limits: VIEW_LIMITS, now_us: 0, budget, is_of_view: false };
+        let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, VIEW_LIMITS).unwrap(), &input).unwrap();
+        plan.scans().map(|scan| scan.conditions.len()).collect::<Vec<_>>()
+    };
+    assert_eq!(conditions_on(&Caller::local()), [1, 2]);
+    assert_eq!(conditions_on(&Caller::local().narrowed(&KeySet::new(&[KeySetting::Int(1)]))), [2, 0]);
+}
+
+#[actix_web::test]
+async fn a_metric_keeps_its_own_clocks_beside_other_tables() {
+    let definitions = fixture::DEFINITIONS.replace("group_by =", "zone_by = 'status'\ngroup_by =");
+    let world = World::defined(&definitions, Arc::new(()), |_| {});
+    world.emit_all(0, &[row(10, 1, "web", 1, 100), row(18, 1, "web", 2, 100)]).await;
+    let caller = Arc::new(Caller { timezone: "Asia/Shanghai".parse().ok(), ..Caller::clone(&Caller::local()) });
+    let sql = "select orders from gmv_hour where window_start = now() and not exists (select 1 from visits_hour)";
+    assert_eq!(text_of(&world.service.answer_for(request(sql), &caller).await.unwrap().rows), "2");
+}
+
+#[actix_web::test]
+async fn a_pattern_that_could_not_be_stopped_is_refused_on_both_paths() {
+    let world = World::started().await;
+    world.emit_all(1, &[row(1, 1, &"a".repeat(12_000), 1, 100)]).await;
+    let sql = format!("select 1 from gmv_hour where channel like '%{}b%'", "a_".repeat(1_500));
+    for sql in [format!("({sql})"), sql] {
+        let error = world.service.answer(request(&sql)).await.unwrap_err();
+        assert!(error.to_string().contains("pattern of like"), "{error}");
     }
 }
 

@@ -34,6 +34,19 @@ pub fn nested(expr: ast::Expr) -> ast::Expr {
     ast::Expr::Nested(Box::new(expr))
 }
 
+/// Makes expressions equal that differ only in parentheses, or in the case of a function's name. The parts are canonical already.
+pub fn canonicalise(expr: &mut ast::Expr) {
+    match expr {
+        ast::Expr::Nested(inner) => *expr = std::mem::replace(inner, ast::Expr::Tuple(Vec::new())),
+        ast::Expr::Function(call) => {
+            if let [ast::ObjectNamePart::Identifier(name)] = &mut call.name.0[..] {
+                name.value.make_ascii_lowercase();
+            }
+        }
+        _ => {}
+    }
+}
+
 pub fn is_same(one: &ast::Expr, other: &ast::Expr) -> bool {
     without_parentheses(one) == without_parentheses(other)
 }

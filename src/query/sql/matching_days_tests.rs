@@ -16,7 +16,7 @@ fn bound(table: &str, condition: &str, calendar: &Calendar) -> (Arc<PreparedQuer
     let definitions = DEFINITIONS.replace(r#"at = "timestamp", seconds"#, r#"at = "date", seconds"#);
     let plans = PlanCache::new(Arc::new(catalog_of(&definitions, calendar.clone())), &Settings::for_tests());
     let prepared = plans.prepare(&format!("select * from {table} where {condition}")).expect(condition);
-    let context = EvaluationContext { params: &prepared.params, now_us: NOW_MS * 1_000, calendar };
+    let context = EvaluationContext::new(&prepared.params, NOW_MS * 1_000, calendar);
     let scan = prepared.bind(&context).expect(condition).scan;
     (prepared, scan)
 }
@@ -100,7 +100,7 @@ proptest! {
     ) {
         let calendar = Calendar::new(zone).expect("a zone");
         let (prepared, scan) = bound("gmv_hour", &condition, &calendar);
-        let context = EvaluationContext { params: &prepared.params, now_us: 0, calendar: &calendar };
+        let context = EvaluationContext::new(&prepared.params, 0, &calendar);
         // From 2010-08-22 on.
         let times: Vec<i64> = (0..120 * 48).map(|half| 14_843 * 24 * HOUR_US + half * HOUR_US / 2).collect();
         let columns: [(&str, ArrayRef); 2] = [

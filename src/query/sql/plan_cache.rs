@@ -38,7 +38,7 @@ pub struct PreparedQuery {
 impl PreparedQuery {
     fn new(text: Arc<str>, shared: SharedPlan, params: Vec<ArrayRef>, calendar: &Calendar) -> Self {
         let SharedPlan { plan, form } = shared;
-        let context = EvaluationContext { params: &params, now_us: 0, calendar: plan.table.metric.calendar(calendar) };
+        let context = EvaluationContext::new(&params, 0, plan.table.metric.calendar(calendar)).until(&|| false);
         // An error here is reported when the query is executed.
         let bound = if plan.depends_on_now() { None } else { plan.bind(&context).ok() };
         Self { text, form, plan, params, bound }
@@ -54,7 +54,7 @@ impl PreparedQuery {
     }
 
     pub fn context_by<'a>(&'a self, calendar: &'a Calendar, now_us: i64) -> EvaluationContext<'a> {
-        EvaluationContext { params: &self.params, now_us, calendar: self.plan.table.metric.calendar(calendar) }
+        EvaluationContext::new(&self.params, now_us, self.plan.table.metric.calendar(calendar)).until(&|| false)
     }
 
     /// Returns everything that does not depend on rows.

@@ -78,8 +78,7 @@ fn errors_have_the_right_position() {
             // A value that planning cannot find to be wrong is explained when it occurs.
             Ok(prepared) => {
                 let calendar = crate::model::window::Calendar::utc();
-                let context =
-                    crate::model::expr::EvaluationContext { params: &prepared.params, now_us: 0, calendar: &calendar };
+                let context = crate::model::expr::EvaluationContext::new(&prepared.params, 0, &calendar);
                 let error = prepared.plan.bind(&context).expect_err(text);
                 assert!(plans().explain(text.into(), error).to_string().contains(message), "{text}");
             }
@@ -124,7 +123,7 @@ fn conditions_on_key_and_window_prune_blocks() {
         let prepared = plans.prepare(&format!("select * from gmv_hour where {condition}")).expect(condition);
         // 2026-11-22T10:00:00Z
         let now_us = 1_795_341_600_000_000;
-        let context = crate::model::expr::EvaluationContext { params: &prepared.params, now_us, calendar: &calendar };
+        let context = crate::model::expr::EvaluationContext::new(&prepared.params, now_us, &calendar);
         let rest = prepared.plan.filter.len();
         (prepared.plan.bind(&context).expect(condition).scan, rest)
     };
@@ -160,7 +159,7 @@ fn forms_that_the_parser_reads_twice_are_refused_before_parsing() {
     let forms = [
         ("position(", ")", "'position ("),
         ("position (", " in '')", "'position ("),
-        ("1 in (values (", "), 1)", "'values'"),
+        ("1 in (values (", "), 1)", "one select only"),
     ];
     for (open, close, refused) in forms {
         let text = format!("select {}1{} from gmv_hour", open.repeat(19), close.repeat(19));

@@ -125,7 +125,7 @@ impl FoldPlan {
         weights: Option<&'a [i64]>,
         calendar: &Calendar,
     ) -> Result<PreparedRows<'a>, EvaluationError> {
-        let context = EvaluationContext { params: &[], now_us: 0, calendar };
+        let context = EvaluationContext::new(&[], 0, calendar);
         let passed = match &metric.filter {
             Some(filter) => Some(filter.evaluate_filter(rows, &context)?),
             None => None,

@@ -24,7 +24,7 @@ use sqlparser::tokenizer::Span;
 
 use super::PlanningInput;
 use super::columns::{ColumnNumber, QueryColumns};
-use super::plan::{PlanNode, PlanOperator, Relation};
+use super::plan::{PlanNode, Relation};
 use super::scalar::{Predicate, Scalar, ScalarCompiler};
 use super::trees::is_null;
 use crate::model::expr::{EvaluationContext, TimeSpan, type_name};
@@ -136,10 +136,7 @@ impl Binder<'_> {
         let column = self.facts.columns.derive("expression", scalar.expr.data_type().clone(), &scalar.inputs);
         self.facts.columns[column].is_null = is_null(&scalar.ast);
         self.facts.columns[column].spans_cut = self.spans_cut(&scalar).unwrap_or(true);
-        match &mut plan.operator {
-            PlanOperator::Compute(all) => all.push((column, scalar)),
-            _ => plan.push(PlanOperator::Compute(vec![(column, scalar)])),
-        }
+        plan.compute(column, scalar);
         Ok(column)
     }
 

@@ -8,7 +8,7 @@ use super::aggregates::is_aggregate;
 use super::{Binder, Planned};
 use crate::model::suggestions::advice;
 use crate::query::relational::columns::ColumnNumber;
-use crate::query::relational::trees::{has_part, is_same, nested};
+use crate::query::relational::trees::{canonicalise, has_part, is_same};
 use crate::query::sql::outputs::Outputs;
 use crate::query::sql::rewrite::{check_depth, children};
 
@@ -94,6 +94,7 @@ impl Binder<'_> {
                 children(expr).into_iter().try_for_each(|child| self.resolve(child, aliases))?;
             }
         }
+        canonicalise(expr);
         Ok(())
     }
 
@@ -112,7 +113,7 @@ impl Binder<'_> {
             _ => None,
         };
         match outputs.and_then(|outputs| Some(&outputs.columns[outputs.with_alias(name)?])) {
-            Some(output) => self.copy(&output.ast, name.span).map(nested),
+            Some(output) => self.copy(&output.ast, name.span),
             None => Ok(self.look_up(None, name)?.at(name.span)),
         }
     }

@@ -195,6 +195,8 @@ impl Binder<'_> {
             for other in sources.iter().map(|columns| &known[columns[index]]) {
                 merged.origin = merged.origin.or_else(|| other.origin.clone());
                 merged.is_null &= other.is_null;
+                merged.is_callers &= other.is_callers;
+                merged.has_own_clocks |= other.has_own_clocks;
                 merged.spans_cut |= other.spans_cut;
                 merged.time_of.extend(other.time_of.iter().cloned());
             }

@@ -93,7 +93,13 @@ impl<'a> Binder<'a> {
     fn result(&mut self, plan: PlanNode, outputs: Outputs<'_>, order: Order, is_distinct: bool) -> Planned<Relation> {
         let mut result = Relation { plan, ..Relation::default() };
         for OutputColumn { name, ast, .. } in outputs.columns {
-            let column = self.column(&mut result.plan, ast, None)?;
+            let mut column = self.column(&mut result.plan, ast, None)?;
+            // Above a subquery, grouping sets may make one of the two null.
+            if result.columns.contains(&column) {
+                let same = self.compiler().scalar(column.ast(), None)?;
+                column = self.facts.columns.add_like(column);
+                result.plan.compute(column, same);
+            }
             if self.facts.columns[column].origin.is_none() {
                 self.facts.columns[column].name.clone_from(&name);
             }

@@ -61,12 +61,14 @@ impl<'a> Binder<'a> {
         let PlanningInput { catalog, caller, .. } = self.input;
         let visible = visible_tables::all(catalog, caller);
         let known = visible.iter().map(VisibleTable::name).chain(self.scope.with.iter().map(|with| &*with.0));
-        let near = similar(&name.value, known.clone());
-        if near.first().is_none_or(|meant| catalog.metric_table(meant).is_some()) {
-            return error;
-        }
+        let is_metric = catalog.metrics().iter().any(|metric| metric.name.eq_ignore_ascii_case(&name.value));
+        let near = match (similar(&name.value, known.clone()).first(), error) {
+            (_, error) if is_metric => return error,
+            (Some(meant), _) if catalog.metric_table(meant).is_none() => vec![(*meant).to_owned()],
+            (_, QueryError::UnknownTable { near, .. }) => near,
+            (_, other) => return other,
+        };
         let message = format!("there is no table '{}'{}", name.value, advice(&name.value, known));
-        let near = near.into_iter().map(str::to_owned).collect();
         QueryError::UnknownTable { error: SqlError::at(self.scope.text, name.span, message), near }
     }
 
@@ -97,6 +99,8 @@ impl<'a> Binder<'a> {
             let mut column = QueryColumn::new(field.name(), field.data_type().clone());
             column.origin = Some((table.clone(), place));
             column.time_of.extend(table.metric.keep_days.filter(|_| place == 0).map(|_| table.name.clone()));
+            column.has_own_clocks = place == 0 && table.metric.zone_by.is_some();
+            column.is_callers = caller.only.is_some() && table.metric.table.has_owner();
             all.push(self.facts.columns.add(column));
         }
         let visible = table.visible_columns().into_iter();
@@ -148,6 +152,8 @@ impl<'a> Binder<'a> {
             false => ast::Expr::InList { expr: Box::new(owner.ast()), list, negated: false },
         };
         relation.plan.restrict(vec![self.compiler().predicate(is_own)?]);
+        let open = relation.columns.iter().filter(|column| self.facts.columns[**column].is_callers);
+        relation.plan.push(PlanOperator::Barrier(open.copied().collect()));
         Ok(())
     }
 }

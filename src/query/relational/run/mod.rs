@@ -74,14 +74,14 @@ struct Runner<'a> {
     notes: Vec<String>,
 }
 
-/// The answer, and the notes on it.
+/// The answer, and the notes on it. `contexts`: as in `Workspace`.
 pub fn run(
     plan: &RelationalPlan,
     reader: &mut dyn TableReader,
-    context: &EvaluationContext<'_>,
+    contexts: [&EvaluationContext<'_>; 2],
     limits: RunLimits<'_>,
 ) -> Result<(RecordBatch, Vec<String>), QueryError> {
-    let work = Workspace { columns: &plan.facts.columns, context, budget: limits.budget, threads: limits.threads };
+    let work = Workspace { columns: &plan.facts.columns, contexts, budget: limits.budget, threads: limits.threads };
     let mut runner =
         Runner { plan, reader, work, shared: BTreeMap::new(), outer_values: BTreeMap::new(), notes: Vec::new() };
     let needed = plan.result.columns.iter().copied().collect();
@@ -115,6 +115,7 @@ impl<'a> Runner<'a> {
             PlanOperator::Filter(conditions) => {
                 Ok(work.filtered(self.first_input(node, &read, filters)?.0, conditions))
             }
+            PlanOperator::Barrier(_) => Ok(self.first_input(node, needed, filters)?.0),
             PlanOperator::Compute(computed) => self.compute(node, computed, needed, filters),
             PlanOperator::InnerJoin(on) => self.inner_join(&node.inputs, on, needed, filters),
             PlanOperator::OuterJoin { on, is_full } => {

@@ -21,7 +21,8 @@ const ARRAY_BYTES: usize = 256;
 #[derive(Clone, Copy)]
 pub struct Workspace<'a> {
     pub columns: &'a QueryColumns,
-    pub context: &'a EvaluationContext<'a>,
+    /// The second is for expressions that have their own clocks.
+    pub contexts: [&'a EvaluationContext<'a>; 2],
     pub budget: &'a WorkBudget,
     pub threads: usize,
 }
@@ -37,7 +38,7 @@ impl<'a> Workspace<'a> {
         &self,
         scalar: &Scalar,
         batch: &mut LazyBatch,
-        evaluate: impl FnOnce(&RecordBatch) -> Result<T, EvaluationError>,
+        evaluate: impl FnOnce(&RecordBatch, &EvaluationContext<'_>) -> Result<T, EvaluationError>,
     ) -> Result<T, QueryError> {
         self.budget.check()?;
         let count = RecordBatchOptions::new().with_row_count(Some(batch.len()));
@@ -46,7 +47,9 @@ impl<'a> Workspace<'a> {
             batch.columns(&scalar.inputs, self.budget)?,
             &count,
         )?;
-        evaluate(&rows).map_err(|error| match scalar.is_private {
+        // For the values in between, whose size nobody knows yet.
+        let _held = self.budget.hold(4 * rows.columns().iter().map(bytes_of).sum::<usize>())?;
+        evaluate(&rows, self.contexts[usize::from(scalar.has_own_clocks)]).map_err(|error| match scalar.is_private {
             true => QueryError::Value("a view cannot compute one of its values; its operator can see which".into()),
             false => error.into(),
         })
@@ -56,7 +59,7 @@ impl<'a> Workspace<'a> {
         match scalar.as_column() {
             Some(column) => batch.column(column, self.budget),
             None if batch.len() == 0 => Ok(new_empty_array(scalar.expr.data_type())),
-            None => self.evaluate(scalar, batch, |rows| scalar.expr.evaluate(rows, self.context)),
+            None => self.evaluate(scalar, batch, |rows, context| scalar.expr.evaluate(rows, context)),
         }
     }
 
@@ -93,14 +96,14 @@ impl<'a> Workspace<'a> {
     ) -> Result<ArrayRef, QueryError> {
         match (self.values(scalar, batch), wanted) {
             (Err(_), Some(wanted)) => {
-                self.evaluate(scalar, batch, |rows| scalar.expr.evaluate_where(rows, wanted, self.context))
+                self.evaluate(scalar, batch, |rows, context| scalar.expr.evaluate_where(rows, wanted, context))
             }
             (values, _) => values,
         }
     }
 
     pub fn holds(&self, condition: &Scalar, batch: &mut LazyBatch) -> Result<BooleanArray, QueryError> {
-        self.evaluate(condition, batch, |rows| condition.expr.evaluate_filter(rows, self.context))
+        self.evaluate(condition, batch, |rows, context| condition.expr.evaluate_filter(rows, context))
     }
 
     /// The rows that meet all conditions. One that can fail sees only rows that have met those before it.

@@ -29,6 +29,7 @@ use crate::model::mode::Modes;
 use crate::model::schema::Table;
 use crate::rpc::caller::Caller;
 use crate::runtime::clock::instant;
+use crate::runtime::linux_threads;
 
 /// The threads that one query computes on. Each has groups of its own, so more would cost memory and merging.
 static THREADS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from).min(8));
@@ -131,6 +132,7 @@ impl QueryThread {
         } else {
             // A driver's `select 1` must not wait behind reports.
             let _turn = plan.may_be_expensive().then(|| self.ask(ThreadRequest::Turn)).transpose()?;
+            linux_threads::lower_priority();
             let (clocks, is_stopped) = (reads.clocks(), || self.budget.check().is_err());
             let contexts = clocks
                 .each_ref()

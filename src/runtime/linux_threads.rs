@@ -1,4 +1,4 @@
-//! What the threads of this process do, from Linux's /proc. On other systems nothing is known.
+//! What the threads of this process do, from Linux's /proc, and their priority. On other systems nothing is known.
 //!
 //! Invariant: it takes no lock of the process, so it works while others are stuck.
 
@@ -7,6 +7,14 @@ use std::fs;
 /// The number of the calling thread.
 pub fn current() -> Option<u32> {
     fs::read_link("/proc/thread-self").ok()?.file_name()?.to_str()?.parse().ok()
+}
+
+/// The calling thread, and those that it starts, get a tenth of the time of others that want their core. It cannot be undone.
+pub fn lower_priority() {
+    // Elsewhere this would affect the whole process. If it is refused, the thread runs as before.
+    if cfg!(target_os = "linux") {
+        rustix::process::nice(10).ok();
+    }
 }
 
 /// Does it run, or wait for a core?

@@ -6,7 +6,7 @@ pub mod backoff;
 pub mod byte_budget;
 pub mod clock;
 pub mod http_client;
-mod linux_threads;
+pub mod linux_threads;
 pub mod locks;
 pub mod metrics;
 pub mod misdirected_http;

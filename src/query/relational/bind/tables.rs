@@ -56,7 +56,7 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// `error` knows only metric tables. Another name may have been meant.
+    /// `error` knows only metric tables, and not which of them the caller may read.
     fn unknown(&self, name: &Ident, error: QueryError) -> QueryError {
         let PlanningInput { catalog, caller, .. } = self.input;
         let visible = visible_tables::all(catalog, caller);
@@ -65,7 +65,9 @@ impl<'a> Binder<'a> {
         let near = match (similar(&name.value, known.clone()).first(), error) {
             (_, error) if is_metric => return error,
             (Some(meant), _) if catalog.metric_table(meant).is_none() => vec![(*meant).to_owned()],
-            (_, QueryError::UnknownTable { near, .. }) => near,
+            (_, QueryError::UnknownTable { near, .. }) => {
+                near.into_iter().filter(|it| known.clone().any(|name| name == it)).collect()
+            }
             (_, other) => return other,
         };
         let message = format!("there is no table '{}'{}", name.value, advice(&name.value, known));

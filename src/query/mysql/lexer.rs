@@ -128,6 +128,11 @@ impl<'a> Lexer<'a> {
                 self.parameters += 1;
                 Syntax::Parameter(self.parameters - 1)
             }
+            _ if digits > 0 && self.rest()[digits..].starts_with(is_in_word) => {
+                return Err(
+                    self.error("a number needs a space behind it, and a name that begins with a digit needs backticks")
+                );
+            }
             _ if digits > 0 => Syntax::Literal(SqlLiteral::Number(self.advance(digits).into())),
             _ if self.rest().starts_with(|it| is_in_word(it) && it != '$') => Syntax::Word(self.take_while(is_in_word)),
             _ => Syntax::Sign(

@@ -10,6 +10,7 @@
 mod calls;
 mod clauses;
 mod connection_service;
+mod doubtful_times;
 mod error;
 mod lexer;
 pub mod login;

@@ -176,6 +176,7 @@ impl<'a> Translator<'a> {
 
     /// Operands with the operators and keywords between them.
     pub fn expression(&mut self, parts: &[SyntaxPart<'_>]) -> Result<(), ClientError> {
+        self.check_times(parts)?;
         // `div` becomes a function of the product so far and the next operand.
         let (mut product, mut is_in_div, mut index) = (self.tokens.len(), false, 0);
         while let Some(part) = parts.get(index) {
@@ -258,6 +259,9 @@ impl<'a> Translator<'a> {
     pub fn literal(&mut self, at: usize, value: &SqlLiteral) -> Result<(), ClientError> {
         match value {
             SqlLiteral::Null => self.push(at, "null"),
+            SqlLiteral::Number(digits) if digits.contains(['e', 'E']) => {
+                self.push(at, format!("cast({digits} as double)"))
+            }
             SqlLiteral::Number(digits) => self.push(at, digits),
             SqlLiteral::Text(text) => self.push(at, quoted(text, "'")),
         }
@@ -296,7 +300,7 @@ impl<'a> Translator<'a> {
     }
 
     /// In UTC, if it is a time that the planner would read by other clocks than the session's.
-    fn instant_of(&self, text: &str) -> Option<String> {
+    pub fn instant_of(&self, text: &str) -> Option<String> {
         let (clocks, mut written) = (self.session.other_clocks.as_ref()?, Vec::new());
         write_timestamp(&mut written, clocks.instant_of_local(local_time(text)?));
         String::from_utf8(written).ok()

@@ -42,6 +42,8 @@ fn the_sessions_zone_shows_and_reads_times_and_days_stay_the_clusters() {
         (&at("str_to_date('20.12.2026 23:30', '%d.%m.%Y %H:%i')"), in_utc),
         ("select order_id from orders join sales using (amount) where paid_at = '2026-12-20 23:30'", "2"),
         ("select '2026-12-20 23:30', timediff(now(), utc_timestamp())", "2026-12-20 23:30|00:00:00"),
+        ("select last_day('2026-01-31 23:30')", "error 1235"),
+        ("select '2026-02-28 23:30' + interval 1 month", "error 1235"),
         ("select window_start, gmv from gmv_day where window_start = '2026-12-21'", "2026-12-20 23:00:00|22.50"),
         ("set time_zone = 'Mars'", "error 1231"),
     ]);
@@ -62,6 +64,17 @@ fn kill_and_a_time_limit_stop_a_running_query() {
             other.check(&[(&format!("kill {kind} {id}"), "")]);
         });
     }
+}
+
+#[test]
+fn a_literal_means_what_it_means_in_mysql_or_is_refused() {
+    let shop = Shop::with_orders("");
+    shop.session(TOKEN).check(&[
+        ("select round(1e0 / 3000000 * 1e9) = 333", "1"),
+        ("select order_id from orders where time(paid_at) = '00:30:00'", "2"),
+        ("select order_id from orders where time(paid_at) between '0:00' and '00:30'", "error 1235"),
+        ("select 0b11", "error 1064"),
+    ]);
 }
 
 #[test]

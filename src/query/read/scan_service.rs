@@ -21,7 +21,7 @@ use crate::model::id::{Epoch, PartitionId};
 use crate::query::QueryError;
 use crate::query::quality::{PartitionEvidence, ServedBy};
 use crate::runtime::locks::lock;
-use crate::tiers::archive::file_service::{Compute, OffThread};
+use crate::tiers::archive::file_service::{Compute, InBackground};
 use crate::tiers::archive::{ArchivedRows, FileError};
 
 /// Pins each partition's archive at its first scan. One for each query and table.
@@ -143,7 +143,7 @@ impl BlockReader {
                 let mut scan = scan.unwrap_or_else(|| PartitionScan::new(request, &at.archived, &at.cache));
                 advance(&mut scan, fetched, room, &caller).map(|step| (scan, step))
             };
-            let (scan, step) = OffThread.run(work).await.map_err(Failure::File)?;
+            let (scan, step) = InBackground.run(work).await.map_err(Failure::File)?;
             if charge.set(scan.bytes()) > limit {
                 return Err(Failure::Query(QueryError::ScanLimit(limit)));
             }

@@ -16,6 +16,7 @@ use crate::model::catalog::Catalog;
 use crate::model::codec::CodecError;
 use crate::model::id::PartitionId;
 use crate::model::schema::Table;
+use crate::runtime::linux_threads;
 use crate::tiers::cold::PartitionFiles;
 use crate::tiers::cold::parquet_file::{self, Effort};
 
@@ -27,20 +28,37 @@ pub trait Compute {
 /// Work on files, away from the threads that serve others.
 pub struct OffThread;
 
+/// The same at a lower priority, for large queries.
+pub struct InBackground;
+
 /// Two for each core, so that short work need not wait for long. The caller's own pool would start a thread for each partition that reads, and
 /// the allocator keeps megabytes for every thread.
-static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
-    let threads = 2 * std::thread::available_parallelism().map_or(1, usize::from);
-    let pool = Builder::new_current_thread().max_blocking_threads(threads).thread_name("files").build();
+static THREADS: LazyLock<Runtime> = LazyLock::new(|| pool("files", 2, || ()));
+static BACKGROUND: LazyLock<Runtime> = LazyLock::new(|| pool("scans", 1, linux_threads::lower_priority));
+
+fn pool(name: &str, for_each_core: usize, on_start: fn()) -> Runtime {
+    let threads = for_each_core * std::thread::available_parallelism().map_or(1, usize::from);
+    let pool =
+        Builder::new_current_thread().max_blocking_threads(threads).thread_name(name).on_thread_start(on_start).build();
     pool.expect("a runtime without drivers needs nothing of the system")
-});
+}
+
+async fn run_on<T: Send + 'static>(pool: &Runtime, work: impl FnOnce() -> T + Send + 'static) -> T {
+    match pool.spawn_blocking(work).await {
+        Ok(done) => done,
+        Err(failed) => std::panic::resume_unwind(failed.into_panic()),
+    }
+}
 
 impl Compute for OffThread {
     async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        match THREADS.spawn_blocking(work).await {
-            Ok(done) => done,
-            Err(failed) => std::panic::resume_unwind(failed.into_panic()),
-        }
+        run_on(&THREADS, work).await
+    }
+}
+
+impl Compute for InBackground {
+    async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        run_on(&BACKGROUND, work).await
     }
 }
 

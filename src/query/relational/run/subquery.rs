@@ -63,7 +63,7 @@ impl<'a> Runner<'a> {
         match &subquery.result {
             SubqueryResult::Exists(output) => sides.exists(*output),
             SubqueryResult::Row(pairs) => sides.only_row(pairs),
-            SubqueryResult::In { output, value, among } => sides.is_in(*output, *value, *among),
+            SubqueryResult::In { output, value, among } => sides.membership(*output, *value, *among),
         }
     }
 }
@@ -111,7 +111,7 @@ impl<'a> Numbered<'a> {
         }))
     }
 
-    fn is_in(self, output: ColumnNumber, value: ColumnNumber, among: ColumnNumber) -> Opened<'a> {
+    fn membership(self, output: ColumnNumber, value: ColumnNumber, among: ColumnNumber) -> Opened<'a> {
         let Self { work, outer, inner, number, count } = self;
         // The planner has made the rows distinct, so each outer row finds at most one.
         let mut found = work.collect(inner, &[number, among].into())?;

@@ -20,8 +20,7 @@ from running import Holdfast, arguments, free_port, running
 sys.path.append(str(Path(__file__).resolve().parent.parent / "ddl"))
 from wire import Connection, RefusedError
 
-DEADLINE_S, WORK_MIB = 4, 256
-SETTINGS = f'deadline = "{DEADLINE_S}s"\nwork_memory = "{WORK_MIB}MiB"\nscan_limit = "8GiB"\n'
+DEADLINE_S = 4
 TABLE = """[[table]]
 name = "{}"
 key = []
@@ -125,10 +124,13 @@ def main() -> int:
     parser = arguments(__doc__)
     parser.add_argument("--rows", type=int, default=20_000_000, help="under the window")
     parser.add_argument("--keep", type=Path, metavar="FOLDER", help="keep the loaded data there, or use it again")
+    parser.add_argument("--work-memory", default="256MiB", help="with 4GiB, the window runs until its deadline")
+    parser.add_argument("--only", default="", metavar="CASE", help="the cases whose names begin so")
     options = parser.parse_args()
+    settings = f'deadline = "{DEADLINE_S}s"\nwork_memory = "{options.work_memory}"\nscan_limit = "8GiB"\n'
     sizes, port = {"a": 1_000_000, "b": 1_000_000, "large": options.rows}, free_port()
-    config = f"[query]\n{SETTINGS}{''.join(map(TABLE.format, sizes))}{METRIC}"
-    print(f"set in [query]: {', '.join(SETTINGS.splitlines())}")
+    config = f"[query]\n{settings}{''.join(map(TABLE.format, sizes))}{METRIC}"
+    print(f"set in [query]: {', '.join(settings.splitlines())}")
     kept = options.keep and options.keep / f"rows-{options.rows}"
     with running(options.binary, config, "--mysql", f"127.0.0.1:{port}", kept=kept) as server:
         load(server, sizes)
@@ -140,7 +142,7 @@ def main() -> int:
             "window": partial(stopped, server, WINDOW, "work_memory|query-deadline"),
             "cross join, killed": partial(killed, port, CROSS, 2),
         }
-        results = [check(server, name, run) for name, run in cases.items()]
+        results = [check(server, name, run) for name, run in cases.items() if name.startswith(options.only)]
     return not all(results)
 
 

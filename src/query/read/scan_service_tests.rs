@@ -24,6 +24,7 @@ use crate::query::read::reading::ReadBlocks;
 use crate::query::settings::Settings;
 use crate::runtime::clock::instant;
 use crate::tiers::archive::encoded_rows::EncodedRows;
+use crate::tiers::archive::file_service::OffThread;
 use crate::tiers::archive::{FileJob, JobRows, file_service};
 use crate::tiers::cold::PartitionFiles;
 use crate::tiers::{OwnerReads, SinkQuery, SinkRead, TierFuture};

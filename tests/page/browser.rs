@@ -82,6 +82,10 @@ impl Browser {
 
     /// Sends a command and waits for its result.
     pub fn call(&mut self, method: &str, params: Value) -> Value {
+        self.try_call(method, params).unwrap_or_else(|error| panic!("{method}: {error}"))
+    }
+
+    fn try_call(&mut self, method: &str, params: Value) -> Result<Value, Value> {
         self.last_id += 1;
         let id = self.last_id;
         let mut message = json!({ "id": id, "method": method, "params": params });
@@ -94,8 +98,7 @@ impl Browser {
         loop {
             let message = self.receive(started);
             if message["id"] == id {
-                assert!(message["error"].is_null(), "{method}: {}", message["error"]);
-                return message["result"].clone();
+                return message.get("error").cloned().map_or_else(|| Ok(message["result"].clone()), Err);
             }
             self.note(message);
         }
@@ -159,19 +162,24 @@ impl Browser {
 
     /// The value of a JavaScript expression.
     pub fn value(&mut self, expression: &str) -> Value {
+        self.try_value(expression).unwrap_or_else(|error| panic!("{expression}: {error}"))
+    }
+
+    /// Fails if the page is replaced meanwhile.
+    fn try_value(&mut self, expression: &str) -> Result<Value, Value> {
         let mut order = json!({ "expression": expression, "returnByValue": true });
         if let Some(frame) = &self.frame {
             order["contextId"] = frame.clone();
         }
-        let result = self.call("Runtime.evaluate", order);
+        let result = self.try_call("Runtime.evaluate", order)?;
         assert!(result["exceptionDetails"].is_null(), "{expression}: {}", result["exceptionDetails"]);
-        result["result"]["value"].clone()
+        Ok(result["result"]["value"].clone())
     }
 
-    /// Waits until an expression is true.
+    /// Waits until an expression is true, on this page or on one that replaces it.
     pub fn until(&mut self, expression: &str) {
         let started = Instant::now();
-        while self.value(expression) != true {
+        while self.try_value(expression) != Ok(Value::Bool(true)) {
             assert!(
                 started.elapsed() < PATIENCE,
                 "never true: {expression}\n{}\n{:?}",

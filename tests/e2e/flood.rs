@@ -11,7 +11,8 @@ use crate::client::{CSV, Http, now_ms};
 use crate::sandbox::Sandbox;
 use crate::shop;
 
-const FLOOD: Duration = Duration::from_secs(3);
+/// A round is a number of rows and not a time: what memory has filled by then must not depend on the machine's speed.
+const ROUND_ROWS: i64 = 2_500_000;
 const ROUNDS: usize = 7;
 /// After these rounds all groups exist, and the stores' caches are full.
 const FILLED: usize = 4;
@@ -74,8 +75,10 @@ struct Flood {
 }
 
 /// Sends as fast as possible, even if requests are refused.
-async fn pour(http: &Http, flood: &Flood, end: Instant) {
-    while Instant::now() < end {
+async fn pour(http: &Http, flood: &Flood, rows: i64) {
+    let began = Instant::now();
+    while flood.accepted.get() < rows {
+        assert!(began.elapsed() < Duration::from_secs(300), "only {} rows get through", flood.accepted.get());
         let first = flood.next.replace(flood.next.get() + ROWS);
         let started = Instant::now();
         let reply = http.ingest("orders", CSV, None, body(first)).await.expect("the server answers");
@@ -100,7 +103,7 @@ fn clients_that_send_without_pause_are_slowed_down_in_bounded_memory() {
         Flood { accepted: Cell::new(0), refused: Cell::new(0), next: Cell::new(1), longest: Cell::new(Duration::ZERO) };
     let mut remaining = Vec::new();
     for _ in 0..ROUNDS {
-        let end = Instant::now() + FLOOD;
+        let end = flood.accepted.get() + ROUND_ROWS;
         running.client.block_on(join_all((0..CONNECTIONS).map(|_| pour(&running.client.http, &flood, end))));
         assert_eq!(running.client.settled_number("select sum(orders) from placed_day"), flood.accepted.get());
         remaining.push(running.resident_bytes());
@@ -114,7 +117,6 @@ fn clients_that_send_without_pause_are_slowed_down_in_bounded_memory() {
         remaining.iter().map(|bytes| bytes >> 20).collect::<Vec<_>>(),
         peak >> 20
     );
-    assert!(accepted > 0, "some of it gets through");
     // Clients were slowed down if requests were refused, or waited far longer than the few milliseconds that one takes.
     assert!(refused > 0 || flood.longest.get() > Duration::from_millis(25), "nobody was held off: {accepted} rows");
     assert!(peak < PEAK, "{} MiB", peak >> 20);

@@ -5,9 +5,11 @@ Each must end within a second of its deadline or of KILL, or at its memory budge
 point queries beside it may be twice that of the seconds before and after. Needs Linux, and a machine at rest.
 """
 
+import multiprocessing
 import re
 import statistics
 import sys
+import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -96,15 +98,21 @@ def memory_mib(server: Holdfast, field: str) -> int:
 def check(server: Holdfast, name: str, run: Callable[[], Outcome]) -> bool:
     usual, idle = usual_times(server), server.busy_cores(0.5)
     resident = [memory_mib(server, "VmRSS")]
-    with ThreadPoolExecutor() as pool:
-        large = pool.submit(run)
+    # A thread would take the interpreter's lock from the point queries.
+    outcome, sender = multiprocessing.Pipe()
 
-        def is_over() -> bool:
-            resident.append(memory_mib(server, "VmRSS"))
-            return large.done()
+    def run_alone() -> None:
+        server.of_thread = threading.local()
+        sender.send(run())
 
-        beside = point_times(server, is_over)
-    said, has_ended = large.result()
+    def is_over() -> bool:
+        resident.append(memory_mib(server, "VmRSS"))
+        return not large.is_alive()
+
+    large = multiprocessing.get_context("fork").Process(target=run_alone)
+    large.start()
+    beside = point_times(server, is_over)
+    said, has_ended = outcome.recv() if outcome.poll() else ("its client has failed", False)
     time.sleep(0.5)
     busy = server.busy_cores(0.5)
     print(f"{name}: {said}")

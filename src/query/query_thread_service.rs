@@ -106,6 +106,7 @@ impl QueryThread {
     }
 
     fn answer(&self) -> Result<ComputedAnswer, QueryError> {
+        linux_threads::lower_priority();
         let input = PlanningInput {
             catalog: &self.catalog,
             caller: &self.caller,
@@ -132,7 +133,6 @@ impl QueryThread {
         } else {
             // A driver's `select 1` must not wait behind reports.
             let _turn = plan.may_be_expensive().then(|| self.ask(ThreadRequest::Turn)).transpose()?;
-            linux_threads::lower_priority();
             let (clocks, is_stopped) = (reads.clocks(), || self.budget.check().is_err());
             let contexts = clocks
                 .each_ref()

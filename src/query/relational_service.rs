@@ -8,8 +8,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use arrow::datatypes::SchemaRef;
+use futures::FutureExt;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::yield_now;
+use tokio::time::sleep_until;
 
 use super::QueryError;
 use super::bound_query_service::{BoundQuery, read_keys};
@@ -29,6 +32,9 @@ use crate::model::catalog::Catalog;
 use crate::model::id::Epoch;
 use crate::rpc::caller::Caller;
 use crate::runtime::clock::instant;
+
+/// To find a query too large takes a call to every owner. A client that retries at once must not keep them all busy.
+const EARLIEST_REFUSAL: Duration = Duration::from_millis(100);
 
 /// One run of a query.
 struct Attempt<'a> {
@@ -80,6 +86,11 @@ impl QueryService {
             };
             match attempt.run(refusal.clone(), started).await {
                 Err(QueryError::Damaged(_)) if !skip_cache => skip_cache = true,
+                Err(error @ (QueryError::WorkMemory(_) | QueryError::ScanLimit(_))) => {
+                    drop(attempt);
+                    sleep_until(until.min(started.at + EARLIEST_REFUSAL).into()).await;
+                    return Err(error);
+                }
                 Err(error) => return Err(error),
                 Ok(answer) => match request.after.and_then(|token| rows_that_wait(token, &answer.quality)) {
                     Some(error) => pause_unless_late(until, error).await?,
@@ -182,11 +193,13 @@ impl Attempt<'_> {
             read_bytes: AtomicUsize::new(self.read_bytes),
         };
         let moment = &*self.moments.entry(plan.table.name.clone()).or_default();
-        let reads = read_keys(plan, &query.bound.scan, self.service.partitions).into_iter().map(|key| async move {
+        // Scans begin one by one, so that small queries on this thread, and at the owners, get in between.
+        let keys = stream::iter(read_keys(plan, &query.bound.scan, self.service.partitions));
+        let reads = keys.then(|key| yield_now().map(|()| key)).map(|key| async move {
             let (evidence, rows) = reader.scan_rows(asked, moment, key.clone(), columns).await?;
             Ok::<_, QueryError>(PartitionRead { key, evidence, blocks: ReadBlocks::Cold { rows, newer: Vec::new() } })
         });
-        let reads = stream::iter(reads).buffered(at_once).try_collect().await?;
+        let reads = reads.buffered(at_once).try_collect().await?;
         self.read_bytes = asked.read_bytes.load(Ordering::Relaxed);
         Ok(reads)
     }

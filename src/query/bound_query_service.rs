@@ -242,7 +242,7 @@ impl BoundQuery {
         Ok(BlocksNeeded::More)
     }
 
-    fn check_deadline(&self, reader: &BlockReader) -> Result<(), QueryError> {
+    pub(super) fn check_deadline(&self, reader: &BlockReader) -> Result<(), QueryError> {
         if instant() > self.deadline {
             return Err(QueryError::Deadline(reader.settings.deadline.0));
         }

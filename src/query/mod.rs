@@ -35,6 +35,7 @@ mod query_thread_service;
 pub mod relational;
 mod relational_service;
 pub mod retention;
+mod row_stream_service;
 pub mod settings;
 pub mod text;
 pub mod unavailable_parts;

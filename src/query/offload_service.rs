@@ -73,7 +73,7 @@ pub(super) async fn in_background<T: Send + 'static>(
 }
 
 /// Keeps the turn until the work ends, even if its query is cancelled before.
-async fn off_thread<T: Send + 'static>(
+pub(super) async fn off_thread<T: Send + 'static>(
     turn: Option<Arc<ClientTurn>>,
     work: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
 ) -> Result<T, QueryError> {

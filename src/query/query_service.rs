@@ -5,12 +5,12 @@
 //!
 //! Invariant: an admitted query ends within the deadline, and is always released.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
 use arrow::array::RecordBatch;
-use futures::stream::{self, StreamExt, TryStreamExt};
+use futures::stream::{self, StreamExt};
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::Semaphore;
 use tokio::task::yield_now;
@@ -30,7 +30,6 @@ use super::read::differences::Differences;
 use super::read::permit::{LazyPermit, QuerySlots};
 use super::read::reader_service::BlockReader;
 use super::read::reading::{PartitionRead, ReadRequirement};
-use super::read::rows_service::AskedRows;
 use super::read::scan::cache::RowsCache;
 use super::read::single_flight::SingleFlight;
 use super::read::waiting_service::{pause_unless_late, rows_that_wait};
@@ -150,8 +149,6 @@ pub(super) struct Started {
 const COMPUTING_PART: u32 = 10;
 /// The most partitions that a query reads in parallel.
 pub(super) const MAX_PARALLEL_READS: usize = 16;
-/// The same for reads of rows, which hold whole files in memory.
-const ROW_READS: usize = 4;
 
 impl QueryService {
     pub fn new(deps: QueryDeps) -> Self {
@@ -304,20 +301,18 @@ impl QueryService {
         }
         let mut read_requirement = self.read_requirement(&query, request, query.prepared.plan.columns());
         let mut turn = if query.is_expensive(self.settings()) { self.turn(request, caller).await } else { None };
-        let at_once = match &turn {
-            Some(turn) if turn.is_of_flood() => 1,
-            _ if is_of_rows => ROW_READS,
-            _ => MAX_PARALLEL_READS,
-        };
+        let at_once = if turn.as_ref().is_some_and(|turn| turn.is_of_flood()) { 1 } else { MAX_PARALLEL_READS };
         let _broad = if read_requirement.is_broad { self.broad.acquire().await.ok() } else { None };
         loop {
-            let reads = match is_of_rows {
-                true => self.read_rows(&query, (request.after, until), at_once).await?,
-                false => self.read_results(&query, read_requirement, (request, until), at_once).await?,
+            let (reads, streamed) = if is_of_rows {
+                let streamed = Box::pin(self.stream_rows((&query, catalog), (request.after, until), turn.clone()));
+                (Vec::new(), Some(streamed.await?))
+            } else {
+                (self.read_results(&query, read_requirement, (request, until), at_once).await?, None)
             };
             let read = instant();
-            let mut quality =
-                query.quality(reads.iter().map(|read| &read.evidence), catalog, self.modes(), self.now_ms());
+            let evidence = || reads.iter().map(|it| &it.evidence).chain(streamed.iter().flat_map(|it| &it.evidence));
+            let mut quality = query.quality(evidence(), catalog, self.modes(), self.now_ms());
             quality.verified_ms = self.agreements.of(catalog, &query.prepared.plan.table.metric.table);
             if caller.only.is_some() {
                 quality.hide_counts();
@@ -330,16 +325,19 @@ impl QueryService {
             if let Some(key) = self.comparer.choose(&reads) {
                 self.comparer.start(key);
             }
-            let read_bytes = reads.iter().map(|read| read.stored_bytes() as u64).sum();
-            let records = reads.iter().filter_map(|read| read.evidence.record.as_ref());
+            let read_bytes =
+                reads.iter().map(PartitionRead::stored_bytes).chain(streamed.iter().map(|it| it.read_bytes));
+            let read_bytes = read_bytes.sum::<usize>() as u64;
+            let records = evidence().filter_map(|evidence| evidence.record.as_ref());
             let owner = records.map(|record| record.version.epoch).max().unwrap_or(0);
             let is_long = self.is_long(&reads);
             if is_long && turn.is_none() {
                 turn = self.turn(request, caller).await;
             }
-            let rows = match is_long || turn.is_some() {
-                true => self.offload(&query, reads, turn.clone()).await,
-                false => query.rows(&reads, &self.catalog(), &self.reader),
+            let rows = match streamed {
+                Some(streamed) => Ok(streamed.rows),
+                None if is_long || turn.is_some() => self.offload(&query, reads, turn.clone()).await,
+                None => query.rows(&reads, catalog, &self.reader),
             };
             if matches!(rows, Err(QueryError::Damaged(_))) && !read_requirement.skip_cache {
                 read_requirement.skip_cache = true;
@@ -421,21 +419,6 @@ impl QueryService {
         let today = self.catalog().calendar().day_of(query.now_us);
         let from = text::day(today.saturating_sub_unsigned(self.settings().broad_days.saturating_sub(1)));
         QueryError::ColdUnavailable { from, reason: "the question needs too much of the others".into() }
-    }
-
-    /// For a table of rows.
-    async fn read_rows(
-        &self,
-        query: &BoundQuery,
-        (after, until): (Option<&IngestToken>, Instant),
-        at_once: usize,
-    ) -> Result<Vec<PartitionRead>, QueryError> {
-        let (table, first_day) = (&query.prepared.plan.table, query.cut.map(|cut| cut.first_day));
-        let (in_any_order, read_bytes) = (query.prepared.plan.ignores_row_order(), AtomicUsize::new(0));
-        let asked = AskedRows { catalog: &self.catalog(), table, first_day, after, until, in_any_order, read_bytes };
-        let keys = read_keys(&query.prepared.plan, &query.bound.scan, self.partitions);
-        let reads = keys.into_iter().map(|key| self.reader.read_rows(&asked, key));
-        stream::iter(reads).buffered(at_once).try_collect().await
     }
 
     async fn read_all(

@@ -21,7 +21,7 @@ use super::query_log::AnsweredQuery;
 use super::query_service::{MAX_PARALLEL_READS, QueryRequest, QueryResult, QueryService, QueryTiming, Started};
 use super::query_thread_service::{ComputedAnswer, QueryThread, ThreadRequest, plan_text};
 use super::read::reading::{PartitionRead, ReadBlocks};
-use super::read::rows_service::{AskedRows, RowsMoment};
+use super::read::scan_service::{AskedRows, RowsMoment, ScanUse};
 use super::read::waiting_service::{pause_unless_late, rows_that_wait};
 use super::relational::PlanningInput;
 use super::relational::budget::WorkBudget;
@@ -189,7 +189,7 @@ impl Attempt<'_> {
             first_day: query.cut.map(|cut| cut.first_day),
             after: self.request.after,
             until: self.until,
-            in_any_order: true,
+            used_as: ScanUse::Whole,
             read_bytes: AtomicUsize::new(self.read_bytes),
         };
         let moment = &*self.moments.entry(plan.table.name.clone()).or_default();

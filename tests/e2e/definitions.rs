@@ -168,19 +168,15 @@ fn the_rows_behind_a_number_are_those_that_were_sent_last() {
 }
 
 #[test]
-fn a_question_over_more_rows_than_fit_into_memory_is_refused() {
+fn a_query_may_read_more_rows_than_fit_into_memory_but_not_keep_them() {
     let sandbox = Sandbox::new(&shop::config_with(&format!("{SLAVE}[query]\nscan_limit = \"256KiB\"\n")));
     let running = sandbox.start();
     for turn in 0..10 {
         running.client.ingest("orders", CSV, None, body(turn * ROWS)).receipt();
     }
-    // Rows that still wait for their file are few, and not counted.
-    let refused = || running.client.query("select count(*) from orders").status == 422;
-    let started = std::time::Instant::now();
-    while !refused() {
-        assert!(started.elapsed() < Duration::from_secs(30), "20,000 rows were read with a limit of 256 KiB");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    assert_eq!(running.client.settled_number("select count(amount) from orders"), 10 * ROWS);
+    let kept = running.client.query("select order_id, sum(amount) from orders group by order_id order by 2 limit 1");
+    assert_eq!((kept.status, kept.body["code"].as_str()), (422, Some("scan-too-large")));
     assert_eq!(running.client.query("select count(*) from orders where merchant_id = 7").status, 200);
 }
 

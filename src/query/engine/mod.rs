@@ -10,6 +10,7 @@ pub mod dense_ids;
 pub mod filter;
 pub mod groups;
 pub mod order;
+pub mod row_blocks;
 pub mod selection;
 pub mod sums;
 
@@ -73,12 +74,15 @@ pub struct Execution<'a> {
     slice: Slice,
     whole_days: bool,
     rows_limit: usize,
-    reduction: Reduction<'a>,
+    reduction: Reduction,
 }
 
-enum Reduction<'a> {
+/// What an execution has kept of its blocks. It borrows nothing, so it can move between threads.
+pub struct SuspendedExecution(Reduction);
+
+enum Reduction {
     Rows(KeptRows),
-    Groups(Box<Grouped<'a>>),
+    Groups(Box<Grouped>),
 }
 
 /// Rows that may be in the answer.
@@ -90,8 +94,7 @@ struct KeptRows {
     bytes: usize,
 }
 
-struct Grouped<'a> {
-    grouping: &'a Grouping,
+struct Grouped {
     groups: QueryGroups,
     accumulators: Vec<Accumulator>,
     /// Total size of the texts that were computed from rows. Groups keep at most that much.
@@ -109,7 +112,34 @@ impl<'a> Execution<'a> {
             None => Reduction::Rows(KeptRows::default()),
             Some(grouping) => Reduction::Groups(Box::new(Grouped::new(grouping))),
         };
-        Self { plan, slice: bound.slice, whole_days: bound.scan.whole_days, rows_limit, reduction }
+        Self::resume(plan, bound, rows_limit, SuspendedExecution(reduction))
+    }
+
+    /// `earlier`: of the same plan.
+    pub fn resume(plan: &'a QueryPlan, bound: &BoundPlan, rows_limit: usize, earlier: SuspendedExecution) -> Self {
+        // A scan of any day gives the rows without a time, too.
+        let whole_days = bound.scan.whole_days && !plan.table.is_of_rows();
+        Self { plan, slice: bound.slice, whole_days, rows_limit, reduction: earlier.0 }
+    }
+
+    pub fn suspend(self) -> SuspendedExecution {
+        SuspendedExecution(self.reduction)
+    }
+
+    /// The memory of what is kept.
+    pub fn bytes(&self) -> usize {
+        match &self.reduction {
+            Reduction::Rows(kept) => kept.bytes,
+            Reduction::Groups(it) => it.groups.bytes() + it.accumulators.iter().map(Accumulator::bytes).sum::<usize>(),
+        }
+    }
+
+    /// What `finish` needs besides.
+    pub fn final_bytes(&self) -> usize {
+        match &self.reduction {
+            Reduction::Rows(kept) => kept.bytes,
+            Reduction::Groups(grouped) => grouped.groups.values_bytes(),
+        }
     }
 
     /// Processes a block.
@@ -152,7 +182,7 @@ impl<'a> Execution<'a> {
     /// What readers of the answer should know of its numbers.
     pub fn notes(&self) -> Vec<String> {
         let Reduction::Groups(grouped) = &self.reduction else { return Vec::new() };
-        let calls = grouped.grouping.aggregates.iter().zip(&grouped.accumulators);
+        let calls = grouping_of(self.plan).aggregates.iter().zip(&grouped.accumulators);
         let apply = calls.filter_map(|(call, accumulator)| {
             call.caution.as_ref().filter(|caution| accumulator.most_values() >= caution.least_values)
         });
@@ -168,7 +198,7 @@ impl<'a> Execution<'a> {
             }
             Reduction::Rows(kept) => (kept.concatenated()?, kept.count),
             Reduction::Groups(grouped) => {
-                let rows = grouped.finish(context)?;
+                let rows = grouped.finish(self.plan, context)?;
                 (answer_columns(self.plan, &rows, context, &mut 0)?, rows.num_rows())
             }
         };
@@ -272,8 +302,12 @@ impl KeptRows {
     }
 }
 
-impl<'a> Grouped<'a> {
-    fn new(grouping: &'a Grouping) -> Self {
+fn grouping_of(plan: &QueryPlan) -> &Grouping {
+    plan.grouping.as_ref().expect("only a plan with a grouping has groups")
+}
+
+impl Grouped {
+    fn new(grouping: &Grouping) -> Self {
         let accumulators = grouping.aggregates.iter().map(|call| {
             let argument = call.argument.as_ref().map(Expr::data_type);
             Accumulator::new(call.function, argument, &call.output)
@@ -282,7 +316,6 @@ impl<'a> Grouped<'a> {
         let columns_only = grouping.aggregates.iter().all(|call| call.filter.is_none())
             && grouping.keys.iter().chain(arguments).all(|expr| expr.as_column().is_some());
         Self {
-            grouping,
             columns_only,
             groups: QueryGroups::new(grouping.keys.iter().map(|key| key.data_type().clone())),
             accumulators: accumulators.collect(),
@@ -300,18 +333,18 @@ impl<'a> Grouped<'a> {
         if self.columns_only {
             return self.add_columns(plan, passing);
         }
-        let rows = passing.rows(plan)?;
+        let (grouping, rows) = (grouping_of(plan), passing.rows(plan)?);
         let key = |key| value(key, &rows, context).map(|array| GroupKeys { array, dictionary: None });
-        let keys: Vec<_> = self.grouping.keys.iter().map(key).collect::<Result<_, _>>()?;
+        let keys: Vec<_> = grouping.keys.iter().map(key).collect::<Result<_, _>>()?;
         let is_computed = |expr: &Expr| expr.as_column().is_none();
-        for (_, key) in self.grouping.keys.iter().zip(&keys).filter(|(expr, _)| is_computed(expr)) {
+        for (_, key) in grouping.keys.iter().zip(&keys).filter(|(expr, _)| is_computed(expr)) {
             count_bytes(&mut self.bytes, text_bytes(&key.array), MAX_GROUPED_BYTES)?;
         }
         let selected = Selection::All(rows.num_rows());
         self.groups.assign(&keys, &selected, &mut self.group_ids);
         let counts = count_by_group(&self.group_ids, self.groups.len());
         let grouped_rows = GroupedRows { selected: &selected, group_ids: &self.group_ids, group_sizes: &counts };
-        for (call, accumulator) in self.grouping.aggregates.iter().zip(&mut self.accumulators) {
+        for (call, accumulator) in grouping.aggregates.iter().zip(&mut self.accumulators) {
             let filter = call.filter.as_ref().map(|filter| filter.evaluate_filter(&rows, context)).transpose()?;
             let argument = |argument: &Expr| match (value(argument, &rows, context), &filter) {
                 (Err(_), Some(filter)) => Ok(argument.evaluate_where(&rows, filter, context)?),
@@ -329,14 +362,14 @@ impl<'a> Grouped<'a> {
 
     /// Aggregates without copying rows, and with the facts known of the columns.
     fn add_columns(&mut self, plan: &QueryPlan, passing: &PassingRows<'_>) -> Result<(), QueryError> {
-        let PassingRows { block, selected } = passing;
+        let (grouping, PassingRows { block, selected }) = (grouping_of(plan), passing);
         let column = |expr: &Expr| block.column(plan.read_columns[expr.as_column().expect("columns only")]);
         let key = |key: &Expr| GroupKeys { array: column(key).array.clone(), dictionary: column(key).dictionary() };
-        let keys: Vec<_> = self.grouping.keys.iter().map(key).collect();
+        let keys: Vec<_> = grouping.keys.iter().map(key).collect();
         self.groups.assign(&keys, selected, &mut self.group_ids);
         let counts = count_by_group(&self.group_ids, self.groups.len());
         let grouped_rows = GroupedRows { selected, group_ids: &self.group_ids, group_sizes: &counts };
-        for (call, accumulator) in self.grouping.aggregates.iter().zip(&mut self.accumulators) {
+        for (call, accumulator) in grouping.aggregates.iter().zip(&mut self.accumulators) {
             let argument = call.argument.as_ref().map(column);
             let small = || argument.is_some_and(|argument| argument.is_small());
             accumulator.update(grouped_rows, argument.map(|argument| argument.array.as_ref()), small, None)?;
@@ -345,16 +378,18 @@ impl<'a> Grouped<'a> {
     }
 
     /// The groups that meet `having`.
-    fn finish(self, context: &EvaluationContext<'_>) -> Result<RecordBatch, QueryError> {
-        let count = self.groups.len();
+    fn finish(self, plan: &QueryPlan, context: &EvaluationContext<'_>) -> Result<RecordBatch, QueryError> {
+        let (grouping, count) = (grouping_of(plan), self.groups.len());
         let mut columns = self.groups.values();
         for accumulator in self.accumulators {
             columns.push(accumulator.finish(count)?);
         }
-        let rows = batch(&self.grouping.schema, columns, count)?;
-        let Some(having) = &self.grouping.having else { return Ok(rows) };
-        let passed = having.evaluate_filter(&rows, context)?;
-        Ok(filter_record_batch(&rows, &passed)?)
+        let mut rows = batch(&grouping.schema, columns, count)?;
+        if let Some(having) = &grouping.having {
+            rows = filter_record_batch(&rows, &having.evaluate_filter(&rows, context)?)?;
+        }
+        // The order of archived rows changes with each merge of files. That of an answer must not.
+        if plan.table.is_of_rows() { row_blocks::sorted_by(&rows, 0..grouping.keys.len()) } else { Ok(rows) }
     }
 }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Instant;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
@@ -13,16 +14,38 @@ use tokio::time::timeout_at;
 
 use super::blocks::ReadKey;
 use super::reader_service::BlockReader;
-use super::rows_service::{ANOTHER_OWNER, ATTEMPTS, AskedRows, late};
 use super::scan::cache::RowsCacheLease;
+pub use super::scan::partition_scan::ScanUse;
 use super::scan::partition_scan::{PartitionScan, ScanRequest, ScanStep};
 use crate::model::block::Day;
+use crate::model::catalog::Catalog;
 use crate::model::id::{Epoch, PartitionId};
+use crate::model::metric::MetricTable;
+use crate::model::token::IngestToken;
 use crate::query::QueryError;
 use crate::query::quality::{PartitionEvidence, ServedBy};
 use crate::runtime::locks::lock;
-use crate::tiers::archive::file_service::{Compute, InBackground};
+use crate::tiers::archive::file_service::{Compute, InBackground, OffThread};
 use crate::tiers::archive::{ArchivedRows, FileError};
+use crate::tiers::{STATE, TierError};
+
+/// How often to begin anew because a file was merged into another meanwhile.
+const ATTEMPTS: usize = 3;
+const ANOTHER_OWNER: &str = "the partition has another owner by now";
+
+/// What one query asks of all partitions.
+pub struct AskedRows<'a> {
+    pub catalog: &'a Arc<Catalog>,
+    /// One of rows.
+    pub table: &'a MetricTable,
+    /// Rows of earlier days are not kept, though files may still have them.
+    pub first_day: Option<Day>,
+    pub after: Option<&'a IngestToken>,
+    pub until: Instant,
+    pub used_as: ScanUse,
+    /// What the query holds of its scans. Above the limit it fails, before memory does.
+    pub read_bytes: AtomicUsize,
+}
 
 /// Pins each partition's archive at its first scan. One for each query and table.
 #[derive(Default)]
@@ -63,7 +86,8 @@ impl BlockReader {
         columns: &[usize],
     ) -> Result<(PartitionEvidence, Vec<RecordBatch>), QueryError> {
         let (partition, first_day) = (key.partition, asked.first_day.unwrap_or(Day::MIN));
-        let request = Arc::new(ScanRequest::new((asked.table, columns), key, first_day, asked.catalog.calendar()));
+        let request =
+            Arc::new(ScanRequest::new((asked.table, columns, asked.used_as), key, first_day, asked.catalog.calendar()));
         let pin = lock(&moment.0).entry(partition).or_default().clone();
         let (request, pin) = (&request, &*pin);
         let scan = |shows| async move {
@@ -143,7 +167,11 @@ impl BlockReader {
                 let mut scan = scan.unwrap_or_else(|| PartitionScan::new(request, &at.archived, &at.cache));
                 advance(&mut scan, fetched, room, &caller).map(|step| (scan, step))
             };
-            let (scan, step) = InBackground.run(work).await.map_err(Failure::File)?;
+            let advanced = match asked.used_as {
+                ScanUse::Stream => OffThread.run(work).await,
+                ScanUse::Whole => InBackground.run(work).await,
+            };
+            let (scan, step) = advanced.map_err(Failure::File)?;
             if charge.set(scan.bytes()) > limit {
                 return Err(Failure::Query(QueryError::ScanLimit(limit)));
             }
@@ -152,6 +180,7 @@ impl BlockReader {
                 ScanStep::Continue => {}
                 ScanStep::Fetch(name) => file = Some(self.fetch(partition, name).await.map_err(Failure::File)?),
                 ScanStep::Done(batches) => {
+                    charge.set(batches.iter().map(RecordBatch::get_array_memory_size).sum());
                     charge.keep();
                     return Ok((pinned, batches));
                 }
@@ -162,6 +191,10 @@ impl BlockReader {
     async fn fetch(&self, partition: PartitionId, name: Arc<str>) -> Result<Bytes, FileError> {
         self.cold.file(partition, name.clone()).await?.ok_or_else(|| FileError::missing(&name))
     }
+}
+
+fn late() -> FileError {
+    FileError::Tier(TierError::Unavailable { tier: STATE, reason: "no answer in time".into() })
 }
 
 /// Until the scan ends, needs a file, has more than `room` bytes, or has lost its caller.

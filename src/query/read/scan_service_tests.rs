@@ -3,29 +3,28 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use arrow::array::{ArrayRef, Date32Array, Decimal128Array, Int64Array, StringArray, TimestampMicrosecondArray};
-use arrow::datatypes::DataType;
+use arrow::array::{
+    ArrayRef, AsArray, Date32Array, Decimal128Array, Int64Array, StringArray, TimestampMicrosecondArray, UInt32Array,
+};
+use arrow::compute::{filter_record_batch, take_record_batch};
+use arrow::datatypes::{DataType, Int64Type};
 use arrow::util::display::array_value_to_string;
 use futures::FutureExt;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
-use crate::model::catalog::Catalog;
 use crate::model::id::{Key, SourceId, Tip};
-use crate::model::metric::MetricTable;
 use crate::model::position::Position;
 use crate::model::quality::{EMISSION_BITS, Record};
 use crate::model::rows::body_schema;
-use crate::model::token::{IngestToken, RowPlace};
+use crate::model::token::RowPlace;
 use crate::model::units::ByteSize;
 use crate::model::window::Calendar;
 use crate::query::fixture::{HOUR_US, NOW_MS, World, catalog_of, record};
-use crate::query::read::reading::ReadBlocks;
 use crate::query::settings::Settings;
 use crate::runtime::clock::instant;
 use crate::tiers::archive::encoded_rows::EncodedRows;
-use crate::tiers::archive::file_service::OffThread;
-use crate::tiers::archive::{FileJob, JobRows, file_service};
+use crate::tiers::archive::{FileJob, JobRows, file_service, rows_file};
 use crate::tiers::cold::PartitionFiles;
 use crate::tiers::{OwnerReads, SinkQuery, SinkRead, TierFuture};
 
@@ -142,7 +141,7 @@ impl Stage {
 
     fn asked(&self) -> AskedRows<'_> {
         let (catalog, table, until) = (&self.catalog, &self.table, instant() + Duration::from_secs(60));
-        AskedRows { catalog, table, first_day: None, after: None, until, in_any_order: true, read_bytes: 0.into() }
+        AskedRows { catalog, table, first_day: None, after: None, until, used_as: ScanUse::Whole, read_bytes: 0.into() }
     }
 
     fn key(&self, keys: Option<Vec<Key>>) -> ReadKey {
@@ -197,15 +196,34 @@ impl Dice {
     }
 }
 
+/// By a merge of the whole archive.
+async fn live_rows(stage: &Stage, keys: Option<&[Key]>, first_day: Day) -> RecordBatch {
+    let (archived, table) = (lock(&stage.owner.0).clone(), &stage.table.metric.table);
+    let mut all: Vec<_> = archived.waiting.iter().map(|rows| rows.decode(table).expect("rows")).collect();
+    for name in archived.files {
+        let file = file_service::read((&*stage.world.cold, HOME), &stage.catalog, (&table.name, name), &OffThread);
+        all.push(file.await.expect("rows"));
+    }
+    let rows = rows_file::merge(table, &all, &archived.deleted_keys).expect("rows");
+    let rows = rows_file::from_day(table, &rows, first_day, stage.catalog.calendar()).expect("rows");
+    let is_asked = |key| Some(keys.is_none_or(|keys| keys.contains(&key)));
+    let asked = rows_file::partition_keys(table, &rows).into_iter().map(is_asked).collect();
+    let rows = filter_record_batch(&rows, &asked).expect("rows");
+    let weights = rows.column(table.columns.len()).as_primitive::<Int64Type>().values();
+    let often = (0..).zip(weights).flat_map(|(row, weight)| (0..*weight).map(move |_| row));
+    let rows = take_record_batch(&rows, &UInt32Array::from_iter_values(often)).expect("rows");
+    rows.project(&table.columns_of_rows()).expect("its columns")
+}
+
 /// Gives the number of rows.
 async fn compare(stage: &Stage, dice: &mut Dice, shop: impl Fn(&mut Dice) -> Key) -> usize {
-    let asked = AskedRows { first_day: (dice.below(3) == 0).then(|| dice.below(5) as Day), ..stage.asked() };
+    let used_as = [ScanUse::Stream, ScanUse::Whole][dice.below(2)];
+    let asked = AskedRows { used_as, first_day: (dice.below(3) == 0).then(|| dice.below(5) as Day), ..stage.asked() };
     let key = stage.key((dice.below(2) == 0).then(|| (0..dice.below(8)).map(|_| shop(dice)).collect()));
-    let read = stage.reader().read_rows(&asked, key.clone()).await.expect("it is read");
-    let ReadBlocks::Cold { rows, .. } = &read.blocks else { panic!("rows come as cold's do") };
+    let rows = &[live_rows(stage, key.keys.as_deref(), asked.first_day.unwrap_or(Day::MIN)).await];
     let scan = async |key, columns: &[usize]| {
         let scanned = stage.reader().scan_rows(&asked, &RowsMoment::default(), key, columns).await.expect("rows");
-        assert_eq!(scanned.0, read.evidence);
+        assert_eq!((scanned.0.record, scanned.0.caveat), (Some(state(1)), None));
         lines(&scanned.1)
     };
     let columns: Vec<_> = (0..dice.below(5)).map(|_| dice.below(5)).collect();
@@ -350,7 +368,8 @@ async fn a_moment_before_the_rows_of_a_request_is_not_pinned() {
 async fn a_scan_without_a_caller_decodes_nothing() {
     let stage = Stage::new(PLAIN, |_| {});
     stage.add([sale(1)]);
-    let request = ScanRequest::new((&stage.table, &ALL), stage.key(None), Day::MIN, stage.catalog.calendar());
+    let request =
+        ScanRequest::new((&stage.table, &ALL, ScanUse::Whole), stage.key(None), Day::MIN, stage.catalog.calendar());
     let mut scan = PartitionScan::new(request.into(), &lock(&stage.owner.0), &stage.reader().rows.lease());
     assert_eq!(advance(&mut scan, None, usize::MAX, &Weak::new()), Ok(ScanStep::Continue));
     assert_eq!(stage.reader().rows.bytes(), 0);

@@ -77,7 +77,7 @@ impl BlockReader {
     }
 
     /// `read`: gives a caveat unless what it has read shows this state of the owner.
-    pub(super) async fn once_counted<Read: Future<Output = Result<PartitionRead, QueryError>>>(
+    async fn once_counted<Read: Future<Output = Result<PartitionRead, QueryError>>>(
         &self,
         key: &ReadKey,
         (place, until): (RowPlace, Instant),

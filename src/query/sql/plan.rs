@@ -85,11 +85,6 @@ pub struct BoundPlan {
 }
 
 impl QueryPlan {
-    /// Only an aggregate without groups does. Groups that tie in `order by` come in the order of their rows.
-    pub fn ignores_row_order(&self) -> bool {
-        self.grouping.as_ref().is_some_and(|grouping| grouping.keys.is_empty())
-    }
-
     /// The table's columns that are read at all.
     pub fn columns(&self) -> impl Iterator<Item = usize> {
         let of_conditions = self.day_filter.iter().chain(&self.filter).flat_map(Expr::columns);

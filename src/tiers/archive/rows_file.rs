@@ -25,21 +25,6 @@ pub fn merge(table: &Table, batches: &[RecordBatch], deleted_keys: &BTreeSet<Key
     sorted_sums(table, &without_dropped_values(table, &rows)?)
 }
 
-/// As `merge`. It sorts only if rows were taken back, since that is most of its work.
-pub fn merge_in_any_order(
-    table: &Table,
-    batches: &[RecordBatch],
-    deleted_keys: &BTreeSet<Key>,
-) -> Result<RecordBatch, ArrowError> {
-    let are_all_added = |rows: &RecordBatch| {
-        rows.column(table.columns.len()).as_primitive::<Int64Type>().values().iter().all(|weight| *weight > 0)
-    };
-    match batches.iter().all(are_all_added) {
-        true => without_keys(table, &concat_batches(&body_schema(table, true, false), batches)?, deleted_keys),
-        false => merge(table, batches, deleted_keys),
-    }
-}
-
 /// A row that was added with a value there is taken back without one.
 pub fn without_dropped_values(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let mut columns = rows.columns().to_vec();

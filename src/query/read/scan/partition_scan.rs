@@ -28,6 +28,14 @@ const HELD_BYTES: usize = 16 << 20;
 /// A lookup with fewer rows gives them as one batch: each batch costs its reader time.
 const FEW_ROWS: usize = 4_096;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ScanUse {
+    /// The rows are dropped soon, so copies cost little. They are of the asked days only, and the cache keeps numbers packed.
+    Stream,
+    /// The query holds all rows. They share the cache's memory where they can.
+    Whole,
+}
+
 /// What to scan.
 pub struct ScanRequest {
     pub key: ReadKey,
@@ -35,6 +43,8 @@ pub struct ScanRequest {
     /// Of `table`.
     columns: Vec<usize>,
     schema: SchemaRef,
+    /// The rows are not shared with the cache.
+    is_copied: bool,
     /// As `times_of` gives them: the times that have not expired, and those of them that are asked for.
     kept_times: RangeInclusive<i64>,
     asked_times: RangeInclusive<i64>,
@@ -42,7 +52,12 @@ pub struct ScanRequest {
 
 impl ScanRequest {
     /// `columns`: of the schema of `rows`. `first_day`: earlier ones have expired.
-    pub fn new((rows, columns): (&MetricTable, &[usize]), key: ReadKey, first_day: Day, calendar: &Calendar) -> Self {
+    pub fn new(
+        (rows, columns, used_as): (&MetricTable, &[usize], ScanUse),
+        key: ReadKey,
+        first_day: Day,
+        calendar: &Calendar,
+    ) -> Self {
         let table = rows.metric.table.clone();
         let start = |day: Day| match day {
             Day::MIN => i64::MIN,
@@ -55,7 +70,8 @@ impl ScanRequest {
         let schema = Arc::new(rows.schema.project(columns).expect("a plan names only its table's columns"));
         let stored = table.columns_of_rows();
         let columns = columns.iter().map(|column| stored[*column]).collect();
-        Self { key, table, columns, schema, kept_times, asked_times }
+        let is_copied = used_as == ScanUse::Stream || key.keys.is_some();
+        Self { key, table, columns, schema, is_copied, kept_times, asked_times }
     }
 }
 
@@ -172,7 +188,7 @@ impl PartitionScan {
             return Ok(());
         }
         // Before removals are used up, since this may need the file.
-        let columns = self.request.columns.iter().map(|column| segment.column(*column, self.keys.is_some()));
+        let columns = self.request.columns.iter().map(|column| segment.column(*column, self.request.is_copied));
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
         let rows = self.netted(segment, summary, rows)?;
         if count(&rows) > 0 {
@@ -198,7 +214,7 @@ impl PartitionScan {
     /// Rows without a time stay.
     fn of_times(&self, segment: &mut ArchiveSegment, summary: &SegmentSummary, rows: Option<UInt32Array>) -> Selection {
         // Rows of other days may stay if that spares a copy; but not if their removals may be in a segment that was ruled out.
-        let is_strict = rows.is_some() || self.has_removals;
+        let is_strict = self.request.is_copied || rows.is_some() || self.has_removals;
         let wanted = if is_strict { &self.request.asked_times } else { &self.request.kept_times };
         if summary.times.as_ref().is_none_or(|times| wanted.contains(times.start()) && wanted.contains(times.end())) {
             return Ok(rows);

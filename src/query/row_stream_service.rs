@@ -1,0 +1,158 @@
+//! The part of `query_service` that answers a query over one table of rows. It aggregates one partition while the next ones are scanned.
+//!
+//! Invariant: it holds the rows of only a few partitions at a time. The evidence is that of all partitions that the answer depends on.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use arrow::array::RecordBatch;
+use futures::future::{Either, select};
+use futures::stream::{self, StreamExt};
+use tokio::sync::mpsc;
+
+use super::QueryError;
+use super::bound_query_service::{BoundQuery, NotedRows, read_keys};
+use super::client_turns_service::ClientTurn;
+use super::engine::row_blocks::RowBlocks;
+use super::engine::{BlocksNeeded, Execution, SuspendedExecution};
+use super::offload_service::off_thread;
+use super::quality::PartitionEvidence;
+use super::query_service::QueryService;
+use super::read::reader_service::BlockReader;
+use super::read::scan_service::{AskedRows, RowsMoment, ScanUse};
+use crate::model::catalog::Catalog;
+use crate::model::expr::EvaluationContext;
+use crate::model::token::IngestToken;
+use crate::runtime::clock::instant;
+
+/// Partitions that are scanned at once. Each holds whole files in memory.
+const PARALLEL_SCANS: usize = 3;
+
+pub(super) struct StreamedRows {
+    pub evidence: Vec<PartitionEvidence>,
+    pub read_bytes: usize,
+    pub rows: NotedRows,
+}
+
+type Scanned = Result<(PartitionEvidence, Vec<RecordBatch>), QueryError>;
+
+/// What other threads need of the query.
+struct RowStream {
+    query: BoundQuery,
+    blocks: RowBlocks,
+    catalog: Arc<Catalog>,
+    reader: Arc<BlockReader>,
+    /// Goes with the query's future, as by `KILL`.
+    waiter: Weak<()>,
+}
+
+impl QueryService {
+    pub(super) async fn stream_rows(
+        &self,
+        (query, catalog): (&BoundQuery, &Arc<Catalog>),
+        (after, until): (Option<&IngestToken>, Instant),
+        turn: Option<Arc<ClientTurn>>,
+    ) -> Result<StreamedRows, QueryError> {
+        let (plan, waiter) = (&query.prepared.plan, Arc::new(()));
+        let rows = Arc::new(RowStream {
+            query: query.clone(),
+            blocks: RowBlocks::for_plan(plan),
+            catalog: catalog.clone(),
+            reader: self.reader.clone(),
+            waiter: Arc::downgrade(&waiter),
+        });
+        let (table, first_day) = (&plan.table, query.cut.map(|cut| cut.first_day));
+        let asked =
+            &AskedRows { catalog, table, first_day, after, until, used_as: ScanUse::Stream, read_bytes: 0.into() };
+        let columns = &rows.blocks.columns;
+        let scan = |key| async move { self.reader.scan_rows(asked, &RowsMoment::default(), key, columns).await };
+        let at_once = if turn.as_ref().is_some_and(|turn| turn.is_of_flood()) { 1 } else { PARALLEL_SCANS };
+        let mut scans = stream::iter(read_keys(plan, &query.bound.scan, self.partitions)).map(scan).buffered(at_once);
+        let (sender, receiver) = mpsc::channel(1);
+        let scanning = Box::pin(async move {
+            while let Some(scanned) = scans.next().await
+                && sender.send(scanned).await.is_ok()
+            {}
+        });
+        match select(scanning, Box::pin(rows.reduce(receiver, &asked.read_bytes, turn))).await {
+            Either::Left(((), reducing)) => reducing.await,
+            Either::Right((answer, _)) => answer,
+        }
+    }
+}
+
+impl RowStream {
+    /// `held_bytes`: what the scans count against `scan_limit`.
+    async fn reduce(
+        self: &Arc<Self>,
+        mut scans: mpsc::Receiver<Scanned>,
+        held_bytes: &AtomicUsize,
+        turn: Option<Arc<ClientTurn>>,
+    ) -> Result<StreamedRows, QueryError> {
+        let (mut evidence, mut read_bytes, mut needed) = (Vec::new(), 0, BlocksNeeded::More);
+        let mut kept = Execution::new(&self.query.prepared.plan, &self.query.bound, 0).suspend();
+        while needed == BlocksNeeded::More
+            && let Some((of_partition, rows)) = scans.recv().await.transpose()?
+        {
+            evidence.push(of_partition);
+            let (stream, bytes) = (self.clone(), rows.iter().map(RecordBatch::get_array_memory_size).sum::<usize>());
+            read_bytes += bytes;
+            // Once in any case: a constant that is not valid is an error also without rows.
+            if !rows.is_empty() || evidence.len() == 1 {
+                (kept, needed) = off_thread(turn.clone(), move || stream.push(kept, rows, read_bytes)).await?;
+            }
+            held_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        }
+        drop(scans);
+        let stream = self.clone();
+        Ok(StreamedRows {
+            evidence,
+            read_bytes,
+            rows: off_thread(turn, move || stream.finish(kept, read_bytes)).await?,
+        })
+    }
+
+    fn push(
+        &self,
+        kept: SuspendedExecution,
+        rows: Vec<RecordBatch>,
+        read_bytes: usize,
+    ) -> Result<(SuspendedExecution, BlocksNeeded), QueryError> {
+        self.resumed(kept, |mut execution, context| {
+            for block in self.blocks.of_partition(rows)? {
+                context.check()?;
+                if execution.push(&block, context)? == BlocksNeeded::Enough {
+                    return Ok((execution.suspend(), BlocksNeeded::Enough));
+                }
+                self.check_memory(execution.bytes(), read_bytes)?;
+            }
+            Ok((execution.suspend(), BlocksNeeded::More))
+        })
+    }
+
+    fn finish(&self, kept: SuspendedExecution, read_bytes: usize) -> Result<NotedRows, QueryError> {
+        self.resumed(kept, |execution, context| {
+            self.check_memory(execution.bytes() + execution.final_bytes(), read_bytes)?;
+            Ok(NotedRows { notes: execution.notes(), rows: execution.finish(context)? })
+        })
+    }
+
+    /// A query may read more than `scan_limit` as long as it keeps less.
+    fn check_memory(&self, kept_bytes: usize, read_bytes: usize) -> Result<(), QueryError> {
+        let limit = self.reader.settings.scan_limit.bytes();
+        if kept_bytes.min(read_bytes) > limit { Err(QueryError::ScanLimit(limit)) } else { Ok(()) }
+    }
+
+    fn resumed<T>(
+        &self,
+        kept: SuspendedExecution,
+        work: impl FnOnce(Execution<'_>, &EvaluationContext<'_>) -> Result<T, QueryError>,
+    ) -> Result<T, QueryError> {
+        let Self { query, reader, .. } = self;
+        let is_stopped = || self.waiter.strong_count() == 0 || instant() > query.deadline;
+        let execution = Execution::resume(&query.prepared.plan, &query.bound, reader.settings.rows_limit, kept);
+        let done = work(execution, &query.context(&self.catalog).until(&is_stopped));
+        done.or_else(|error| query.check_deadline(reader).and(Err(error)))
+    }
+}

@@ -27,6 +27,7 @@ pub mod joined_rows;
 pub mod later_columns;
 pub mod left_out;
 pub mod local_time;
+mod lz4_rows;
 pub mod metric;
 pub mod mode;
 pub mod own_clocks;

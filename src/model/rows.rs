@@ -17,6 +17,7 @@ use arrow::ipc::{self, Message, MetadataVersion, root_as_message};
 use bytes::Bytes;
 
 use super::codec::CodecError;
+use super::lz4_rows;
 use super::position::{Position, Span};
 use super::schema::Table;
 
@@ -202,6 +203,9 @@ fn decode_message(
     };
     if !header.buffers().is_some_and(|buffers| buffers.iter().all(inside)) {
         return Err(CodecError::Truncated { what: "rows", len: bytes.len() });
+    }
+    if let Some(rows) = lz4_rows::decode(schema, header, &body) {
+        return Ok(rows);
     }
     let dictionaries = HashMap::new();
     read_record_batch(&body, header, schema.clone(), &dictionaries, None, &message.version()).map_err(malformed)

@@ -4,10 +4,13 @@
 //! even at a line break in quotes. Every CSV body begins with the header row.
 
 use bytes::{Bytes, BytesMut};
-use memchr::{memchr, memchr2, memchr3};
+use memchr::{memchr, memchr2, memchr3, memrchr};
 use thiserror::Error;
 
 use crate::gate::parse::row_reader::BodyFormat;
+
+/// Plain rows are counted in steps of this size.
+const STEP_BYTES: usize = if cfg!(test) { 32 } else { 4 << 10 };
 
 /// The format of the rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -127,6 +130,7 @@ impl Cutter {
         self.buffer.extend_from_slice(bytes);
         self.next_quote = None;
         let mut cuts = Vec::new();
+        let mut may_skip = true;
         while self.scan_row() {
             self.check_row(self.scanned)?;
             let is_blank = self.buffer[self.whole..self.scanned].iter().all(|byte| matches!(byte, b'\n' | b'\r'));
@@ -142,10 +146,37 @@ impl Cutter {
             self.whole_lines = self.lines;
             if self.rows >= self.limits.rows || self.whole >= self.limits.bytes {
                 cuts.push(self.cut());
+                may_skip = true;
+            }
+            while may_skip {
+                may_skip = self.skip_plain_rows();
             }
         }
         self.check_row(self.buffer.len())?;
         Ok(cuts)
+    }
+
+    /// From the start of a row, passes many at once. False if one of them may have a quote, be blank, or reach a limit.
+    fn skip_plain_rows(&mut self) -> bool {
+        let rest = &self.buffer[self.whole..];
+        let Some(last) = memrchr(b'\n', &rest[..rest.len().min(STEP_BYTES).min(self.limits.row_bytes)]) else {
+            return false;
+        };
+        let (step, is_break) = (&rest[..=last], |byte: u8| (byte == b'\n') | (byte == b'\r'));
+        // Without branches, so that the compiler uses vector instructions.
+        let rows = usize::from(step.iter().map(|byte| u16::from(*byte == b'\n')).sum::<u16>());
+        let pairs = step.iter().zip(&step[1..]);
+        let blank = pairs.fold(0, |found, (byte, next)| found | u8::from((*byte == b'\n') & is_break(*next)));
+        let has_quote = self.format == RowFormat::Csv && memchr(b'"', step).is_some();
+        let fits = self.rows + rows < self.limits.rows && self.whole + step.len() < self.limits.bytes;
+        if blank != 0 || is_break(step[0]) || has_quote || !fits {
+            return false;
+        }
+        self.rows += rows;
+        self.lines += rows as u64;
+        self.scanned += step.len();
+        (self.whole, self.whole_lines) = (self.scanned, self.lines);
+        true
     }
 
     /// An error if the row that ends at `end` is too long.

@@ -276,6 +276,12 @@ pub fn partition_of_int(value: i64, partitions: u16) -> PartitionId {
     partition_of_bytes(&int_key(value), partitions)
 }
 
+/// The same for many. All keys are made first: a hash of bytes that were just written waits for them.
+pub fn partitions_of_ints(values: &[i64], partitions: u16) -> Vec<PartitionId> {
+    let keys: Vec<_> = values.iter().map(|value| int_key(*value)).collect();
+    keys.iter().map(|key| partition_of_bytes(key, partitions)).collect()
+}
+
 /// The partition of a text key; `scratch` saves an allocation for each row.
 pub fn partition_of_text(value: &str, partitions: u16, scratch: &mut Vec<u8>) -> PartitionId {
     scratch.clear();

@@ -16,7 +16,7 @@ use super::cell_reader::CellReader;
 use super::csv_lines::FieldColumn;
 use super::partition_order::PartitionOrder;
 use super::value::{self, ValueError};
-use crate::model::id::{PartitionId, partition_of_int, partition_of_text};
+use crate::model::id::{PartitionId, partition_of_int, partition_of_text, partitions_of_ints};
 use crate::model::schema::{Column, ColumnType};
 
 /// A column of a request.
@@ -166,6 +166,14 @@ impl ColumnRows {
                 partition_of_text(text, partitions, scratch)
             }
             _ => unreachable!("a table is partitioned by an int or a text"),
+        }
+    }
+
+    /// The same for all rows from this one on.
+    pub fn partitions(&self, from: usize, partitions: u16, scratch: &mut Vec<u8>) -> Vec<PartitionId> {
+        match &self.values {
+            Values::Int(values) => partitions_of_ints(&values[from..], partitions),
+            _ => (from..self.len()).map(|row| self.partition(row, partitions, scratch)).collect(),
         }
     }
 

@@ -6,8 +6,10 @@
 /// The most lines found at once: their bytes and ends stay in the processor's nearest caches.
 const MAX_LINES: usize = 1_024;
 
-const ONES: u64 = u64::from_le_bytes([0x01; 8]);
-const LOWS: u64 = u64::from_le_bytes([0x7f; 8]);
+/// Bytes that are searched at once.
+const BLOCK: usize = 64;
+/// Multiplying by it gathers the lowest bits of eight bytes in the highest byte.
+const GATHER: u64 = 0x0102_0408_1020_4080;
 
 /// Plain lines, with their line ends.
 #[derive(Debug, Clone, Copy)]
@@ -31,12 +33,16 @@ pub struct FieldFinder {
     ends: Vec<u32>,
 }
 
-/// Marks the bytes of `word` that equal `byte` with their highest bit. Exact for all of them, unlike the shorter trick that
-/// only finds the first (<https://graphics.stanford.edu/~seander/bithacks.html#ZeroInWord>).
+/// A bit for each comma, line feed and quote. Without branches, so that the compiler uses vector instructions.
 #[inline]
-fn equal(word: u64, byte: u8) -> u64 {
-    let zero_where_equal = word ^ (ONES * u64::from(byte));
-    !(((zero_where_equal & LOWS) + LOWS) | zero_where_equal | LOWS)
+fn delimiters(block: &[u8; BLOCK]) -> u64 {
+    let mut flags = [0; BLOCK];
+    for (flag, byte) in flags.iter_mut().zip(block) {
+        *flag = u8::from(*byte == b',') | u8::from(*byte == b'\n') | u8::from(*byte == b'"');
+    }
+    // Keeps the compiler from merging both loops into one that goes byte by byte.
+    let (words, _) = std::hint::black_box(&flags).as_chunks::<8>();
+    words.iter().rev().fold(0, |marks, word| (marks << 8) | (u64::from_le_bytes(*word).wrapping_mul(GATHER) >> 56))
 }
 
 impl FieldFinder {
@@ -63,20 +69,19 @@ struct Search<'a> {
 
 impl Search<'_> {
     fn run(&mut self) {
-        let mut words = self.bytes.chunks_exact(8);
+        let (blocks, rest) = self.bytes.as_chunks::<BLOCK>();
         let mut at = 0;
-        for word in words.by_ref() {
-            let word = u64::from_le_bytes(word.try_into().expect("chunks of eight"));
-            let mut marks = equal(word, b',') | equal(word, b'\n') | equal(word, b'"');
+        for block in blocks {
+            let mut marks = delimiters(block);
             while marks != 0 {
-                if !self.delimiter(at + (marks.trailing_zeros() / 8) as usize) {
+                if !self.delimiter(at + marks.trailing_zeros() as usize) {
                     return;
                 }
                 marks &= marks - 1;
             }
-            at += 8;
+            at += BLOCK;
         }
-        for (index, byte) in words.remainder().iter().enumerate() {
+        for (index, byte) in rest.iter().enumerate() {
             if matches!(byte, b',' | b'\n' | b'"') && !self.delimiter(at + index) {
                 return;
             }
@@ -169,9 +174,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn all_bytes_that_equal_are_marked_and_no_others(bytes: [u8; 8], byte: u8) {
-            let expected: [u8; 8] = bytes.map(|found| if found == byte { 0x80 } else { 0 });
-            prop_assert_eq!(equal(u64::from_le_bytes(bytes), byte), u64::from_le_bytes(expected));
+        fn all_delimiters_are_marked_and_no_other_bytes(text in "[,\n\"aì]{64}") {
+            let block = text.as_bytes().first_chunk().unwrap();
+            let expected = (0..BLOCK).filter(|at| b",\n\"".contains(&block[*at])).map(|at| 1 << at);
+            prop_assert_eq!(delimiters(block), expected.sum::<u64>());
         }
 
         #[test]

@@ -352,8 +352,7 @@ impl PartitionedRows {
             return false;
         }
         let key = &self.columns[self.table.partition_by];
-        for row in before..before + lines.len() {
-            let partition = key.partition(row, self.row_partitions.partitions(), &mut self.scratch);
+        for partition in key.partitions(before, self.row_partitions.partitions(), &mut self.scratch) {
             self.row_partitions.push(partition);
             self.changes[usize::from(partition.0)] += 1;
         }

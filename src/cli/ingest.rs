@@ -281,8 +281,9 @@ impl Sender<'_> {
                 asking.push(totals.outcome.ask(&self.client, &self.load.table));
             }
             let is_sending = room || !under_way.is_empty();
+            let is_paced = !asking.is_empty() && totals.outcome.is_far_ahead();
             tokio::select! {
-                cut = cuts.recv(), if room => match cut {
+                cut = cuts.recv(), if room && !is_paced => match cut {
                     Some(Ok(LoadRequest { cut, is_suspect })) => {
                         is_held = is_suspect;
                         let as_of = self.as_of.parameters(&cut, self.began_ms);

@@ -16,11 +16,20 @@ use crate::model::token::{IngestToken, RowPlace};
 
 /// While owners do not answer, so many places are kept.
 const MOST_WAITING: usize = 1 << 16;
+/// A load waits while so many of its rows are not counted. Everyone's later rows would wait behind them.
+const MOST_AHEAD_ROWS: u64 = 600_000;
+/// After so many answers in a row that nothing more is counted, a slave seems to be away. The load goes on: mq keeps its rows.
+const PATIENCE: u32 = 3;
+/// Few enough that slaves still have work when these are counted.
+const PLACES_AT_ONCE: usize = MOST_PLACES / 4;
 
 #[derive(Debug, Default)]
 pub struct LoadOutcome {
-    /// The last rows of batches that were not asked about, the oldest first.
-    waiting: VecDeque<(PartitionId, RowPlace)>,
+    /// The last rows of batches that were not asked about, the oldest first. Each with its share of its request's rows.
+    waiting: VecDeque<(PartitionId, RowPlace, u64)>,
+    ahead_rows: u64,
+    /// Answers in a row that said that rows are not counted.
+    stalls: u32,
     sum: RowOutcomes,
     has_gaps: bool,
 }
@@ -29,22 +38,34 @@ pub struct LoadOutcome {
 pub struct OutcomeAnswer(usize, Option<OutcomeReport>);
 
 impl LoadOutcome {
-    pub fn add(&mut self, token: &str) {
+    pub fn add(&mut self, token: &str, rows: u64) {
         match IngestToken::from_text(token) {
-            Ok(token) if self.waiting.len() < MOST_WAITING => self.waiting.extend(token.places()),
+            Ok(token) if self.waiting.len() < MOST_WAITING => {
+                let share = rows / token.places().count().max(1) as u64;
+                for (partition, place) in token.places() {
+                    self.waiting.push_back((partition, place, share));
+                    self.ahead_rows += share;
+                }
+            }
             _ => self.has_gaps = true,
         }
     }
 
     /// Is it worth a question before the load has ended?
     pub fn is_due(&self) -> bool {
-        self.waiting.len() >= MOST_PLACES / 2
+        self.waiting.len() >= PLACES_AT_ONCE || self.ahead_rows >= MOST_AHEAD_ROWS / 4
+    }
+
+    /// Should the next request wait for an answer? Then a question is due.
+    pub fn is_far_ahead(&self) -> bool {
+        self.ahead_rows >= MOST_AHEAD_ROWS && self.stalls < PATIENCE
     }
 
     /// Asks about the oldest places. One question at a time.
     pub fn ask<'a>(&self, client: &'a Client, table: &str) -> impl Future<Output = OutcomeAnswer> + use<'a> {
-        let (mut token, places) = (IngestToken::default(), self.waiting.len().min(MOST_PLACES));
-        self.waiting.iter().take(places).for_each(|(partition, place)| token.add(*partition, place.clone()));
+        let places = (self.waiting.len() / 4).clamp(PLACES_AT_ONCE, MOST_PLACES).min(self.waiting.len());
+        let mut token = IngestToken::default();
+        self.waiting.iter().take(places).for_each(|(partition, place, _)| token.add(*partition, place.clone()));
         let path = format!("/api/v1/ingest/{table}/outcome?after={}&wait=2s", token.to_text());
         async move {
             let report = async { client.send(client.get(&path)).await.ok()?.json().await.ok() };
@@ -55,9 +76,11 @@ impl LoadOutcome {
     /// False: the rows are not counted yet.
     pub fn take(&mut self, OutcomeAnswer(places, report): OutcomeAnswer) -> bool {
         if report.as_ref().is_some_and(|report| !report.counted) {
+            self.stalls += 1;
             return false;
         }
-        self.waiting.drain(..places);
+        self.stalls = 0;
+        self.ahead_rows -= self.waiting.drain(..places).map(|(_, _, rows)| rows).sum::<u64>();
         match report.and_then(|report| report.rows) {
             Some(rows) => self.sum.add(rows),
             None => self.has_gaps = true,
@@ -99,7 +122,7 @@ mod tests {
     fn numbers_are_shown_only_if_they_are_of_all_rows() {
         let (mut outcome, mut token) = (LoadOutcome::default(), IngestToken::default());
         token.add(PartitionId(0), RowPlace::in_request("orders", "a", 7));
-        (0..3).for_each(|_| outcome.add(&token.to_text()));
+        (0..3).for_each(|_| outcome.add(&token.to_text(), 7));
         let answer = |counted, new: Option<u64>| {
             let rows = new.map(|new| RowOutcomes { new, ..RowOutcomes::default() });
             OutcomeAnswer(1, Some(OutcomeReport { counted, rows, warnings: Vec::new() }))
@@ -109,5 +132,18 @@ mod tests {
         assert!(outcome.summary().is_some_and(|summary| summary.starts_with("1,007 new, 0 replaced")));
         outcome.take(answer(true, None));
         assert_eq!((outcome.summary(), outcome.waiting.len()), (None, 0));
+    }
+
+    #[test]
+    fn a_load_waits_for_slaves_that_count_and_not_for_those_that_are_away() {
+        let (mut outcome, mut token) = (LoadOutcome::default(), IngestToken::default());
+        token.add(PartitionId(0), RowPlace::in_request("orders", "a", 7));
+        (0..3).for_each(|_| outcome.add(&token.to_text(), MOST_AHEAD_ROWS / 2));
+        assert!(outcome.is_due());
+        let waits = [false, false, false, true, true].map(|counted| {
+            outcome.take(OutcomeAnswer(1, Some(OutcomeReport { counted, rows: None, warnings: Vec::new() })));
+            outcome.is_far_ahead()
+        });
+        assert_eq!(waits, [true, true, false, true, false]);
     }
 }

@@ -72,7 +72,7 @@ impl Totals {
             self.durability = acknowledged.durability;
         }
         self.last_rows.add(&acknowledged.token, parallel);
-        self.outcome.add(&acknowledged.token);
+        self.outcome.add(&acknowledged.token, acknowledged.accepted);
         let room = MOST_WARNINGS.saturating_sub(self.warnings.len());
         self.warnings.extend(acknowledged.warnings.into_iter().take(room));
         for (column, currency) in acknowledged.currencies {

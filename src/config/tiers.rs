@@ -68,7 +68,7 @@ pub struct HotTier {
     pub url: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
-    /// Days whose rows MySQL keeps.
+    /// Days before today whose results are kept; 0: all.
     pub keep_days: u32,
     pub mysql: mysql_settings::Settings,
 }

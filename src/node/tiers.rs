@@ -27,6 +27,7 @@ use crate::tiers::cold::parquet_store::ParquetStore;
 use crate::tiers::cold::{self, Cold};
 use crate::tiers::guard::guarded_service;
 use crate::tiers::hot::embedded::EmbeddedHot;
+use crate::tiers::hot::embedded_retention::{HotRetention, SMALL_STORE_BYTES};
 use crate::tiers::kv::Kv;
 use crate::tiers::kv::embedded::EmbeddedKv;
 use crate::tiers::mq::embedded::EmbeddedMq;
@@ -105,7 +106,11 @@ impl Tiers {
             (None, Store::At(store)) => Arc::new(RemoteSink::hot(store)),
             (None, Store::Here(folder)) => {
                 let cache_bytes = tiers.hot.page_cache.bytes();
-                let open = move |dir: &Path| EmbeddedHot::open(dir, partitions, cache_bytes);
+                let (calendar, clock) = (deps.catalog.calendar().clone(), deps.clock.clone());
+                let retention = HotRetention::new(tiers.hot.keep_days, SMALL_STORE_BYTES, calendar, clock);
+                let open = move |dir: &Path| {
+                    EmbeddedHot::open(dir, partitions, cache_bytes).map(|hot| hot.keeping(retention.clone()))
+                };
                 embedded.hot.insert(Reopening::open("hot", folder.join("hot"), open)?).clone()
             }
         };

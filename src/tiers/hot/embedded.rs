@@ -9,7 +9,8 @@
 //! |---|---|
 //! | `a`, partition (u16 be), source (bincode) | announced progress; written before the blocks |
 //! | `d`, partition, table (u64 be), day (i32 be, sign flipped) | empty; tells that the day may have blocks, and is written before them |
-//! | `b`, partition, table, day, key | the block |
+//! | `b`, partition, table, day, key | the block, as `block_values` has it |
+//! | `k`, partition | the first day that has its blocks; written before an earlier one loses any |
 //! | `p`, partition | `CommitEntry`: tip, record, and the blocks that it removes |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use serde::{Deserialize, Serialize};
 
+use super::block_values;
+use super::embedded_retention::HotRetention;
 use crate::model::applied::Progress;
 use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
 use crate::model::codec::{self, CodecError};
@@ -35,12 +38,16 @@ use crate::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, Ti
 const TIER: &str = "hot";
 /// The most that a crash may lose. The owner notices when it writes again or takes the sink over.
 const FLUSH_EVERY_MS: u64 = 300;
+/// One write removes so many blocks of days that are not kept, so that no emission waits long.
+const EXPIRED_AT_ONCE: usize = 256;
 
 /// The embedded hot tier.
 #[derive(Debug)]
 pub struct EmbeddedHot {
     store: SledStore,
     partitions: Vec<RwLock<Partition>>,
+    /// `None`: all days are kept.
+    retention: Option<HotRetention>,
 }
 
 #[derive(Debug, Default)]
@@ -48,6 +55,8 @@ struct Partition {
     state: SinkState,
     /// Days that may have blocks, so that a query over many days skips the others.
     days: BTreeMap<MetricTableId, BTreeSet<Day>>,
+    /// Earlier days may lack blocks, and get none.
+    kept_from: Option<Day>,
     /// Set if a write failed after its commit: memory and store may differ until the store is opened again.
     failed: Option<TierError>,
 }
@@ -71,7 +80,11 @@ impl EmbeddedHot {
         let store = SledStore::open(options)?;
         let partitions = (0..partitions).map(|id| Partition::open(&store, PartitionId(id)).map(RwLock::new));
         let partitions = partitions.collect::<Result<_, _>>()?;
-        Ok(Self { store, partitions })
+        Ok(Self { store, partitions, retention: None })
+    }
+
+    pub fn keeping(self, retention: HotRetention) -> Self {
+        Self { retention: Some(retention), ..self }
     }
 
     /// Resolves once everything written so far is durable. For a process that stops.
@@ -95,9 +108,10 @@ impl EmbeddedHot {
         for (source, progress) in partition.state.announce(&sink_write.announce) {
             self.store.put(&source_key(id, &source), codec::encode(&(&source, progress)));
         }
-        for (key, block) in &sink_write.blocks {
+        self.expire(id, &mut partition, &mut sink_write)?;
+        for ((key, _), value) in sink_write.blocks.iter().zip(block_values::encode(&sink_write.blocks)) {
             partition.add_day(&self.store, id, key);
-            self.store.put(&block_key(id, key), block.encode());
+            self.store.put(&block_key(id, key), value);
         }
         for table in &sink_write.anew {
             let blocks = self.read_all(id, &SinkQuery { table: *table, keys: None, days: Day::MIN..=Day::MAX })?;
@@ -121,14 +135,38 @@ impl EmbeddedHot {
         finished
     }
 
-    fn read_now(&self, id: PartitionId, query: &SinkQuery) -> Result<SinkRead, TierError> {
+    /// Takes the days that are not kept out of a write, and lets it remove some of their blocks.
+    fn expire(&self, id: PartitionId, partition: &mut Partition, write: &mut SinkWrite) -> Result<(), TierError> {
+        let stored = partition.days.values().filter_map(|days| days.first().copied());
+        let Some(oldest) = stored.chain(write.blocks.iter().map(|(key, _)| key.day)).min() else { return Ok(()) };
+        let due = self.retention.as_ref().and_then(|it| it.first_day(oldest, || self.store.disk_bytes()));
+        let Some(first) = due.max(partition.kept_from) else { return Ok(()) };
+        if partition.kept_from.replace(first) != Some(first) {
+            self.store.put(&partition_key(b'k', id), codec::encode(&first));
+        }
+        write.blocks.retain(|(key, _)| key.day >= first);
+        let days = partition.days.iter().flat_map(|(table, days)| days.range(..first).map(|day| (*table, *day)));
+        let keys = days.flat_map(|(table, day)| self.store.keys(prefixed(&day_key(b'b', id, table, day))));
+        for key in keys.take(EXPIRED_AT_ONCE) {
+            write.remove.push(self.store.decoded(format_args!("partition {id} block key"), read_block_key(&key?))?);
+        }
+        Ok(())
+    }
+
+    fn read_now(&self, id: PartitionId, mut query: SinkQuery) -> Result<SinkRead, TierError> {
         let partition = read(self.partition(id));
         partition.check()?;
+        let (mut absent, (from, to)) = (Days::default(), query.days.clone().into_inner());
+        let wants_blocks = from <= to && query.keys.as_ref().is_none_or(|keys| !keys.is_empty());
+        if let Some(first) = partition.kept_from.filter(|first| wants_blocks && from < *first) {
+            absent.add(from..=to.min(first - 1));
+            query.days = first..=to;
+        }
         let blocks = match &query.keys {
-            Some(keys) => self.read_keys(id, &partition, query, keys)?,
-            None => self.read_all(id, query)?,
+            Some(keys) => self.read_keys(id, &partition, &query, keys)?,
+            None => self.read_all(id, &query)?,
         };
-        Ok(SinkRead { record: partition.state.record.clone(), blocks, absent: Days::default() })
+        Ok(SinkRead { record: partition.state.record.clone(), blocks, absent })
     }
 
     fn read_keys(
@@ -178,7 +216,7 @@ impl EmbeddedHot {
     }
 
     fn decode(&self, id: PartitionId, bytes: &Bytes) -> Result<StoredBlock, TierError> {
-        self.store.decoded(format!("partition {id} block"), StoredBlock::decode(bytes))
+        self.store.decoded(format_args!("partition {id} block"), block_values::decode(bytes))
     }
 }
 
@@ -202,6 +240,9 @@ impl Partition {
         for key in store.keys(prefixed(&partition_key(b'd', id))) {
             let (table, day, _) = store.decoded(named("day"), read_day_key(&key?))?;
             partition.days.entry(table).or_default().insert(day);
+        }
+        if let Some(value) = store.get(&partition_key(b'k', id))? {
+            partition.kept_from = Some(store.decoded(named("first day"), codec::decode("first day", &value))?);
         }
         if let Some(value) = store.get(&partition_key(b'p', id))? {
             let entry: CommitEntry = store.decoded(named("standing"), codec::decode("standing", &value))?;
@@ -272,7 +313,7 @@ impl Sink for EmbeddedHot {
     }
 
     fn read(&self, partition: PartitionId, query: SinkQuery) -> TierFuture<'_, SinkRead> {
-        async move { self.read_now(partition, &query) }.boxed()
+        async move { self.read_now(partition, query) }.boxed()
     }
 }
 
@@ -321,6 +362,8 @@ fn read_block_key(key: &[u8]) -> Result<BlockKey, CodecError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::window::Calendar;
+    use crate::runtime::clock::Clock;
 
     #[test]
     fn stored_keys_are_in_the_order_of_block_keys_and_read_back() {
@@ -338,5 +381,34 @@ mod tests {
         let back: Vec<BlockKey> = stored.iter().map(|key| read_block_key(key).unwrap()).collect();
         assert_eq!(back, keys);
         assert!(read_block_key(b"b00").is_err());
+    }
+
+    #[test]
+    fn days_that_a_large_store_gives_up_are_absent_and_never_empty() {
+        let (dir, id, table) = (tempfile::tempdir().unwrap(), PartitionId(0), MetricTableId(1));
+        let calendar = Calendar::utc();
+        let today = calendar.day_of(Clock::System.now_ms() * 1_000);
+        let (old, all) = (today - 20, SinkQuery { table, keys: None, days: today - 30..=today });
+        let mut tip = Tip::default();
+        // Gives the numbers of blocks that are read and stored, and whether some are absent.
+        let mut open_and_write = |keep_days, small_bytes| {
+            let retention = HotRetention::new(keep_days, small_bytes, calendar.clone(), Clock::System);
+            let hot = EmbeddedHot::open(dir.path(), 1, 1 << 20).unwrap().keeping(retention);
+            let expect = tip;
+            tip = Tip::new(1, tip.number + 1);
+            let block = StoredBlock { version: tip, rows: Bytes::new() };
+            let names = (0..300).flat_map(|key| [old, today].map(|day| BlockKey { table, day, key: Key::int(key) }));
+            let blocks = names.map(|name| (name, block.clone())).collect();
+            hot.write_now(id, SinkWrite { expect, tip, blocks, ..SinkWrite::default() }).unwrap();
+            for whole in [SinkQuery { days: today - 7..=today, ..all.clone() }, SinkQuery::record_only(table)] {
+                assert!(!hot.read_now(id, whole).unwrap().is_incomplete());
+            }
+            let read = hot.read_now(id, all.clone()).unwrap();
+            (read.blocks.len(), hot.read_all(id, &all).unwrap().len(), read.is_incomplete())
+        };
+        assert_eq!(open_and_write(8, u64::MAX), (600, 600, false));
+        assert_eq!(open_and_write(0, 0), (600, 600, false));
+        assert_eq!(open_and_write(8, 0), (300, 600 - EXPIRED_AT_ONCE, true));
+        assert_eq!(open_and_write(0, 0), (300, 300, true), "they do not come back");
     }
 }

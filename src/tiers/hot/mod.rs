@@ -3,7 +3,9 @@
 //! Invariant: a `Sink` that lacks only days beyond the retention, and reports them; any other block that is absent
 //! although there is a record does not exist.
 
+mod block_values;
 pub mod embedded;
+pub mod embedded_retention;
 pub mod memory;
 pub mod mysql;
 mod mysql_cleaning;

@@ -48,4 +48,9 @@ impl SinkWriter {
     pub fn hurry(&mut self) {
         self.pacer.hurry();
     }
+
+    /// Changes are written now, whatever that costs.
+    pub fn skip_pause(&mut self) {
+        self.pacer.skip_pause();
+    }
 }

@@ -91,6 +91,11 @@ impl EmissionPacer {
         self.due_ms = self.affordable_ms.max(self.least_pause_ms);
     }
 
+    /// The next emission waits for nothing.
+    pub fn skip_pause(&mut self) {
+        self.due_ms = i64::MIN;
+    }
+
     /// The next emission does not wait for the interval.
     pub fn hurry(&mut self) {
         self.due_ms = self.due_ms.min(self.affordable_ms);

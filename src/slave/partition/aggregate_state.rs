@@ -84,6 +84,8 @@ pub struct AggregateState {
     pub folded: u64,
     /// Since sinks were last told: blocks are gone whose names are not known.
     pub is_rewritten: bool,
+    /// This owner has computed a metric from the archive. An earlier one may have got further, and shown that in sinks.
+    pub has_built: bool,
 }
 
 /// What is known of a chunk: may its batches have been counted before?
@@ -130,6 +132,7 @@ impl AggregateState {
             failure: None,
             folded: 0,
             is_rewritten: false,
+            has_built: false,
         }
     }
 
@@ -137,17 +140,25 @@ impl AggregateState {
     /// `are_ours`: as in `ClosedDays::changed`.
     pub fn settle(&mut self, catalog: &Catalog, are_ours: bool) -> Vec<BlockKey> {
         for table in catalog.metric_tables() {
-            let is_whole = !self.backfill.is_building(table.id) && !self.fold.is_stopped(table.id);
-            if is_whole && self.unpublished.remove(&table.id) {
-                self.fold.mark_changed(table.id);
+            match self.backfill.is_building(table.id) {
+                true => self.has_built = true,
+                false => self.publish(table.id),
             }
         }
+        let are_ours = are_ours && !self.has_built;
         // An earlier owner may have published a block that is empty by now.
         let is_for_sinks = |ChangedBlock { name, is_empty, .. }: &ChangedBlock| {
             !self.unpublished.contains(&name.table) || *is_empty && catalog.is_in_force(name.table)
         };
         let changed = self.fold.settle().into_iter().filter(is_for_sinks);
         changed.filter_map(|block| self.closed.changed(block, are_ours)).collect()
+    }
+
+    /// From the next `settle` on, sinks get the blocks of this table, which is in force.
+    pub fn publish(&mut self, table: MetricTableId) {
+        if !self.fold.is_stopped(table) && self.unpublished.remove(&table) {
+            self.fold.mark_changed(table);
+        }
     }
 
     /// An estimate of the memory held.

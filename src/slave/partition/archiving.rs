@@ -78,7 +78,11 @@ impl Partition {
 
     /// A file that a new metric lacks, and that may be readable.
     fn file_to_read(&self) -> Option<&Arc<str>> {
-        self.state.backfill.files().find(|name| !self.state.unreadable.contains(name))
+        self.state
+            .backfill
+            .files()
+            .find(|name| !self.state.unreadable.contains(name))
+            .filter(|_| !self.is_making_room())
     }
 
     pub(super) fn archive_wake_ms(&self) -> Option<i64> {

@@ -29,16 +29,22 @@ use crate::tiers::{SINKS, SinkName, TierError};
 const BYTES_PER_ROW: usize = 1_024;
 /// Rows that leave memory at once, at most.
 const CLOSED_ROWS: usize = 1 << 15;
-/// If memory has grown by so many times what is worth a file, cold is written to at once: then days can leave it.
-const GROWTH: usize = 64;
+/// If memory has grown by so many times what is worth a file, sinks get the days that are over at once: then those can leave it.
+const GROWTH: usize = 8;
+/// Each row that came back from a file lets memory grow by so many more. A load in no order of time would read its days again and again.
+const GROWTH_PER_RETURNED: usize = 4;
 
 /// What sinks have to do with closed days.
 #[derive(Debug, Default)]
 pub struct Closing {
     /// Cold has got results, so that blocks may leave memory.
-    pub is_due: bool,
-    /// Rows that were in memory when the last ones had left it.
+    is_due: bool,
+    /// The fewest rows that memory has had since its growth was last looked into.
     kept_rows: usize,
+    /// Rows that were read from files since the last emission to cold.
+    returned_rows: usize,
+    /// Sinks whose next emission is to make room.
+    hurried: [bool; SINKS.len()],
     /// For sinks that get all blocks: what they still need of those that are not in memory.
     pub readers: [Option<StateReader>; SINKS.len()],
     /// Sinks have removed what was not to be kept by this version of `Removals`.
@@ -46,6 +52,16 @@ pub struct Closing {
     /// The version that is being carried out.
     removing: Option<u64>,
     removals: Attempts,
+}
+
+impl Closing {
+    /// What all sinks have may leave memory. As a rule, cold is the last to get it.
+    pub fn on_emitted(&mut self, sink: SinkName) {
+        self.is_due |= std::mem::take(&mut self.hurried[sink as usize]) || sink == SinkName::Cold;
+        if sink == SinkName::Cold {
+            self.returned_rows = 0;
+        }
+    }
 }
 
 fn as_tier_error(error: FileError) -> TierError {
@@ -72,6 +88,7 @@ impl Partition {
             let is_whole = |(day, key): &BlockPlace| {
                 whole.contains(&BlockKey { table: wanted.table, day: *day, key: key.clone() })
             };
+            self.closing.returned_rows += states.rows.num_rows();
             self.state.fold.add_states(&states.filter(|(place, _)| is_whole(place)));
         }
         self.sinks.iter_mut().for_each(|sink| sink.mark_dirty(whole.iter().cloned()));
@@ -89,6 +106,7 @@ impl Partition {
     pub(super) fn keep_closed_days(&mut self, now_ms: i64, tasks: &mut Vec<FileTask>) {
         tasks.extend(self.state.closed.next_read(now_ms).map(FileTask::FindStates));
         self.remove_closed(now_ms, tasks);
+        self.limit_growth(now_ms);
         let closed = self.days_to_close(now_ms);
         let deleted_keys = self.removed_keys();
         let names = (&*self.catalog, &mut self.file_names);
@@ -96,23 +114,58 @@ impl Partition {
             .extend(self.state.closed.jobs(now_ms, closed, names, &deleted_keys).into_iter().map(FileTask::MakeStates));
     }
 
+    fn rows_worth_a_file(&self) -> usize {
+        (self.settings.archive_memory.bytes() / BYTES_PER_ROW).max(1)
+    }
+
+    /// Tells whether a block is of a metric in force, and of days that need not stay in memory.
+    fn is_over(&self, now_ms: i64) -> impl Fn(&BlockKey) -> bool + use<> {
+        let today = self.catalog.calendar().day_of(now_ms.saturating_mul(1_000));
+        let open_from = today.saturating_sub(self.settings.open_days.into());
+        let tables = self.catalog.metric_tables().iter();
+        let windows: BTreeMap<MetricTableId, WindowKind> = tables.map(|table| (table.id, table.window)).collect();
+        move |name| windows.get(&name.table).is_some_and(|window| window.next_first_day(name.day) <= open_from)
+    }
+
+    /// In a load of history, or while a new metric is computed, days cannot wait for cold's interval.
+    fn limit_growth(&mut self, now_ms: i64) {
+        let (rows, growth) = (self.state.fold.rows(), self.rows_worth_a_file() * GROWTH);
+        self.closing.kept_rows = self.closing.kept_rows.min(rows);
+        let most = self.closing.kept_rows + growth + self.closing.returned_rows * GROWTH_PER_RETURNED;
+        // An emission under way sets the next pause, and so does a takeover.
+        if rows <= most || !self.sinks.iter().all(|sink| sink.is_idle() && sink.is_owned()) {
+            return;
+        }
+        self.closing.kept_rows = rows;
+        let is_over = self.is_over(now_ms);
+        let over: usize = self.state.fold.sizes().filter(|(name, _)| is_over(name)).map(|(_, rows)| rows).sum();
+        if over >= growth / 2 {
+            // Records say that a new metric is not complete.
+            self.catalog.metric_tables().iter().for_each(|table| self.state.publish(table.id));
+            self.sinks.iter_mut().for_each(SinkWriter::skip_pause);
+            (self.uncollected, self.closing.hurried) = (true, [true; SINKS.len()]);
+        }
+    }
+
+    /// Days are on their way out of memory, so a new metric reads no more rows now. It does not wait for a sink that is away.
+    pub(super) fn is_making_room(&self) -> bool {
+        let is_emitting =
+            self.sinks.iter().zip(self.closing.hurried).any(|(sink, is_hurried)| is_hurried && !sink.is_idle());
+        is_emitting || self.closing.is_due || self.state.closed.is_closing() || self.state.closed.holds_counting()
+    }
+
     /// Results that may leave memory, if they are worth a file: of one metric table, those that all sinks have.
     fn days_to_close(&mut self, now_ms: i64) -> Option<BlockStates> {
-        let worth = (self.settings.archive_memory.bytes() / BYTES_PER_ROW).max(1);
-        if self.state.fold.rows() > self.closing.kept_rows + worth * GROWTH {
-            self.sinks[SinkName::Cold as usize].hurry();
-        }
         if self.state.closed.is_closing() || !std::mem::take(&mut self.closing.is_due) {
             return None;
         }
         self.collect();
-        let today = self.catalog.calendar().day_of(now_ms.saturating_mul(1_000));
-        let open_from = today.saturating_sub(self.settings.open_days.into());
-        let tables = self.catalog.metric_tables().iter().filter(|table| !self.state.unpublished.contains(&table.id));
-        let windows: BTreeMap<MetricTableId, WindowKind> = tables.map(|table| (table.id, table.window)).collect();
+        let is_over = self.is_over(now_ms);
         let may_close = |name: &BlockKey| {
-            let is_over = windows.get(&name.table).is_some_and(|window| window.next_first_day(name.day) <= open_from);
-            is_over && !self.state.closed.late().contains(name) && !self.is_needed(name)
+            is_over(name)
+                && !self.state.unpublished.contains(&name.table)
+                && !self.state.closed.late().contains(name)
+                && !self.is_needed(name)
         };
         let emptied = self.state.closed.emptied().iter().map(|name| (name.clone(), 0));
         let mut found: BTreeMap<MetricTableId, (usize, Vec<(BlockPlace, usize)>)> = BTreeMap::new();
@@ -121,9 +174,8 @@ impl Partition {
             *all += rows;
             places.push(((name.day, name.key), rows));
         }
-        self.closing.kept_rows = self.state.fold.rows();
         let (table, (rows, mut places)) = found.into_iter().max_by_key(|(_, (rows, _))| *rows)?;
-        if rows < worth {
+        if rows < self.rows_worth_a_file() {
             return None;
         }
         places.sort_unstable();
@@ -151,7 +203,6 @@ impl Partition {
             let places: Vec<BlockPlace> = closed.iter().map(|name| (name.day, name.key.clone())).collect();
             self.state.fold.take_out(table, places.iter());
             self.state.closed.closed(&closed);
-            self.closing.kept_rows = self.state.fold.rows();
             // There may be more.
             self.closing.is_due = true;
         }

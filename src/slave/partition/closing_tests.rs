@@ -40,6 +40,8 @@ struct World {
     /// Blocks that left memory, and late ones that were read.
     closed: usize,
     found: usize,
+    /// The most rows that were in memory.
+    peak: usize,
 }
 
 fn settings() -> Settings {
@@ -60,6 +62,7 @@ impl World {
             now_ms: NOW_MS,
             closed: 0,
             found: 0,
+            peak: 0,
             catalog,
         };
         world.step(Input::Tick);
@@ -69,6 +72,7 @@ impl World {
 
     fn step(&mut self, input: Input) {
         let rows = self.owner.state.fold.rows();
+        self.peak = self.peak.max(rows);
         let is_made = matches!(input, Input::File(FileResult::StatesMade(_, Ok(_))));
         self.waiting.extend(self.owner.step(self.now_ms, input));
         self.closed += if is_made { rows.saturating_sub(self.owner.state.fold.rows()) } else { 0 };
@@ -588,5 +592,55 @@ proptest! {
         for sink in SINKS {
             prop_assert_eq!(world.exact_rows(sink), truths.last().cloned());
         }
+    }
+}
+
+/// An owner that has counted 200 days of 10 merchants, faster than cold's interval passes.
+fn with_history(first_us: i64) -> (World, Vec<Change>) {
+    let mut world = World::new(sample::catalog());
+    let change = |row: i64| Change { at_us: Some(first_us + row / 10 * 86_400_000_000), ..Change::simple(row % 10, 5) };
+    let all: Vec<Change> = (0..2_000).map(change).collect();
+    for changes in all.chunks(10) {
+        world.push(changes);
+        world.pass(0);
+    }
+    (world, all)
+}
+
+#[test]
+fn i6_a_load_of_history_closes_days_as_it_goes() {
+    let (world, all) = with_history(1_700_000_000_000_000);
+    assert!(world.peak < 100, "{} of 4,000 rows", world.peak);
+    assert_eq!(world.exact_rows(SinkName::Cold), Some(sample::truth(&world.catalog, &all)));
+}
+
+#[test]
+fn a_load_of_open_days_does_not_hurry_cold() {
+    let (world, _) = with_history(NOW_MS * 1_000);
+    assert_eq!((world.peak, world.exact_rows(SinkName::Cold)), (4_000, None));
+}
+
+#[test]
+fn i6_a_new_metric_closes_days_as_it_goes_and_is_exact_only_in_the_end() {
+    for dies_after in [3, 10, 30, usize::MAX] {
+        let (mut world, all) = with_history(1_700_000_000_000_000);
+        world.pass(1_000);
+        world.define(&changing()[2]);
+        let (truth, mut closed_meanwhile) = (sample::truth(&world.catalog, &all), false);
+        for round in 0..2_000 {
+            world.now_ms += 10;
+            world.step(Input::Tick);
+            world.run(5);
+            if world.owner.state.backfill.is_complete() {
+                continue;
+            }
+            closed_meanwhile |= !world.owner.state.closed.is_empty();
+            assert!(world.exact_rows(SinkName::Hot).is_none_or(|rows| rows == truth));
+            if round == dies_after {
+                world.restart();
+            }
+        }
+        assert!(closed_meanwhile);
+        assert!(SINKS.into_iter().all(|sink| world.exact_rows(sink).as_ref() == Some(&truth)));
     }
 }

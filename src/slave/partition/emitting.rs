@@ -51,15 +51,16 @@ impl Partition {
         outcome: WriteOutcome,
         effects: &mut Vec<Effect>,
     ) {
+        if matches!(outcome, WriteOutcome::Done { .. }) {
+            self.closing.on_emitted(name);
+        }
         match outcome {
             WriteOutcome::Write(write) => effects.push(Effect::Write(name, write)),
             WriteOutcome::ReadClosed => self.read_closed(now_ms, name, effects),
             WriteOutcome::Done { waiting_ms } if name == SinkName::Hot && !waiting_ms.is_empty() => {
                 effects.push(Effect::Visible { at_ms: waiting_ms });
             }
-            // What cold has may leave memory.
-            WriteOutcome::Done { .. } => self.closing.is_due |= name == SinkName::Cold,
-            WriteOutcome::Failed => {}
+            WriteOutcome::Done { .. } | WriteOutcome::Failed => {}
         }
         if let Some(found) = self.sinks[name as usize].fenced_by() {
             self.phase.fence(found.to_string());

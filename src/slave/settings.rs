@@ -52,6 +52,8 @@ pub struct Settings {
     pub spool_bytes: ByteSize,
     /// Disk space for copies of the key index's files.
     pub key_cache_bytes: ByteSize,
+    /// Memory for the Bloom filters of the key index, for each table of a partition.
+    pub key_filter_memory: ByteSize,
     /// Memory for the results of all partitions in this process. 0: half of what the process may use.
     pub results_memory: ByteSize,
     /// Memory for chunks of all partitions in this process while kv is bypassed.
@@ -110,6 +112,7 @@ impl Settings {
             archive_grace: Millis(600_000),
             spool_bytes: ByteSize(1 << 20),
             key_cache_bytes: ByteSize(0),
+            key_filter_memory: ByteSize(1_000),
             results_memory: ByteSize(1 << 30),
             hour_store: ByteSize(1 << 20),
             kv_read_bytes: ByteSize(4_000),

@@ -20,9 +20,9 @@ const CONNECTIONS: usize = 24;
 const ROWS: i64 = 5_000;
 /// Memory for the small limits below, the stores' buffers, a merge of archived rows, some fifty threads and the process itself.
 const PEAK: u64 = 832 << 20;
-/// Memory that later rounds of the same load may leave in use above earlier ones. Their rows fall into the same groups, but eight million
-/// have new keys. Each has three bytes in a filter, and snapshots copy the filters.
-const GROWTH: u64 = 96 << 20;
+/// Memory that later rounds of the same load may leave in use above earlier ones. Their rows fall into the same groups, and the filters
+/// of their keys leave memory.
+const GROWTH: u64 = 64 << 20;
 
 const SMALL: &str = r#"
 [gate]

@@ -154,6 +154,9 @@ impl Plan {
             (plan.slave.open_days, plan.slave.archive_memory) = (0, ByteSize(*random.pick(&[600, 1_500, 4_000])));
             plan.slave.spool_bytes = ByteSize(*random.pick(&[0, 5_000, 1 << 20]));
         }
+        if seed % 3 == 1 {
+            plan.slave.key_filter_memory = ByteSize(200);
+        }
         if seed.is_multiple_of(SEEDS_PER_CONTROL) {
             plan.give_masters();
         }

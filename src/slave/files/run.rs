@@ -1,4 +1,4 @@
-//! Runs: files that were made together, with keys that follow one another. Log-structured merge trees consist of them. Pure.
+//! Runs: files with keys that follow one another. Log-structured merge trees consist of them. Pure.
 //!
 //! Invariant: a run has each key once. Of two runs the later one has the later value of a key.
 
@@ -19,6 +19,11 @@ pub trait RunFile: Clone {
     fn rows(&self) -> u32;
     /// Where its parts begin, and its end. Each part ends with its own checksum.
     fn seals(&self) -> Vec<u32>;
+
+    /// Has it the form of an earlier release? Then so has its whole run, which is written again.
+    fn is_outdated(&self) -> bool {
+        false
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

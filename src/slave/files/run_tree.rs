@@ -10,7 +10,7 @@ use super::attempts::Attempts;
 use crate::model::id::Key;
 use crate::runtime::backoff::Backoff;
 use crate::slave::file_names::FileNames;
-use crate::slave::files::run::{Run, RunContent, RunFile, RunJob};
+use crate::slave::files::run::{Run, RunContent, RunFile, RunJob, file_names};
 use crate::tiers::archive::FileError;
 
 /// So many runs of like size are merged into one.
@@ -25,6 +25,8 @@ pub struct RunTree<F, N> {
     merging: Option<(usize, Making<F, N>)>,
     /// A file cannot be read that merges would need.
     is_broken: bool,
+    /// With so many deleted keys there was nothing to merge, and no run has changed since. Each step asks, and must not walk over all files.
+    tidy_with: Option<usize>,
 }
 
 /// A run that is being made. After a failure it is made again in the same way, because a file may be there all the same.
@@ -58,7 +60,7 @@ impl<F, N> Default for RunTree<F, N> {
 
 impl<F, N> RunTree<F, N> {
     pub fn new(runs: Vec<Run<F>>) -> Self {
-        Self { runs, writing: None, merging: None, is_broken: false }
+        Self { runs, writing: None, merging: None, is_broken: false, tidy_with: None }
     }
 
     /// Oldest first.
@@ -67,6 +69,7 @@ impl<F, N> RunTree<F, N> {
     }
 
     pub fn runs_mut(&mut self) -> &mut Vec<Run<F>> {
+        self.tidy_with = None;
         &mut self.runs
     }
 
@@ -86,7 +89,7 @@ impl<F, N> RunTree<F, N> {
 
     /// The store works again, or has a file again.
     pub fn retry_now(&mut self) {
-        self.is_broken = false;
+        (self.is_broken, self.tidy_with) = (false, None);
         self.writing.iter_mut().for_each(|writing| writing.attempts.retry_now());
     }
 
@@ -97,7 +100,7 @@ impl<F, N> RunTree<F, N> {
     }
 
     pub fn doubt_erasure(&mut self) {
-        self.runs.iter_mut().for_each(|run| run.deleted_keys = 0);
+        self.runs_mut().iter_mut().for_each(|run| run.deleted_keys = 0);
     }
 
     pub fn is_making(&self, name: &str) -> bool {
@@ -113,7 +116,7 @@ impl<F: RunFile, N: Clone> RunTree<F, N> {
 
     /// Goes on without this file.
     pub fn forget(&mut self, name: &str) {
-        self.runs.iter_mut().for_each(|run| run.files.retain(|file| **file.name() != *name));
+        self.runs_mut().iter_mut().for_each(|run| run.files.retain(|file| **file.name() != *name));
     }
 
     /// Runs to make now. `new`: what is to be written, if nothing else is on its way.
@@ -137,6 +140,7 @@ impl<F: RunFile, N: Clone> RunTree<F, N> {
             let (first, runs) = (merged.start, self.runs[merged].to_vec());
             self.merging = Some((first, making(RunContent::Runs { runs, are_oldest: first == 0 })));
         }
+        self.tidy_with = self.merging.is_none().then_some(deleted_keys.len());
         let merging = self.merging.as_mut().map(|(_, making)| making);
         let due =
             self.writing.iter_mut().chain(merging).filter(|it| it.due_ms().is_some_and(|due_ms| due_ms <= now_ms));
@@ -154,12 +158,15 @@ impl<F: RunFile, N: Clone> RunTree<F, N> {
         self.writing.iter().chain(merging).filter_map(Making::due_ms).chain(is_due.then_some(i64::MIN)).min()
     }
 
-    /// A run that has something of deleted keys, or else runs of which none is much larger than those after it.
+    /// A run that has something of deleted keys or is outdated, or else runs of which none is much larger than those after it.
     fn to_merge(&self, deleted_keys: usize) -> Option<Range<usize>> {
-        if self.is_broken {
+        if self.is_broken || self.tidy_with == Some(deleted_keys) {
             return None;
         }
         if let Some(old) = self.runs.iter().position(|run| (run.deleted_keys as usize) < deleted_keys) {
+            return Some(old..old + 1);
+        }
+        if let Some(old) = self.runs.iter().position(|run| run.files.first().is_some_and(|file| file.is_outdated())) {
             return Some(old..old + 1);
         }
         let size = |run: &Run<F>| run.rows().max(1).ilog(MERGED as u64);
@@ -178,7 +185,7 @@ impl<F: RunFile, N: Clone> RunTree<F, N> {
     ) -> Vec<Arc<str>> {
         let is_it = |making: &Making<F, N>| *making.job.name == *name;
         let was_merged = self.merging.as_ref().is_some_and(|(_, making)| is_it(making));
-        let run = match result {
+        let mut run = match result {
             Ok(run) => run,
             Err(FileError::Unreadable { .. }) if was_merged => {
                 (self.merging, self.is_broken) = (None, true);
@@ -191,9 +198,12 @@ impl<F: RunFile, N: Clone> RunTree<F, N> {
                 return Vec::new();
             }
         };
-        let new = Some(run).filter(|run| !run.files.is_empty());
         let merged = match self.merging.take_if(|_| was_merged) {
             Some((first, Making { job: RunJob { content: RunContent::Runs { runs, .. }, .. }, .. })) => {
+                // A merge may keep a file that was forgotten meanwhile.
+                let known: BTreeSet<_> = file_names(&self.runs[first..first + runs.len()]).collect();
+                let forgotten: BTreeSet<_> = file_names(&runs).filter(|name| !known.contains(name)).collect();
+                run.files.retain(|file| !forgotten.contains(file.name()));
                 first..first + runs.len()
             }
             _ => {
@@ -201,7 +211,8 @@ impl<F: RunFile, N: Clone> RunTree<F, N> {
                 self.runs.len()..self.runs.len()
             }
         };
-        let old: Vec<Run<F>> = self.runs.splice(merged, new).collect();
-        old.into_iter().flat_map(|run| run.files).map(|file| file.name().clone()).collect()
+        let needed: BTreeSet<Arc<str>> = run.files.iter().map(|file| file.name().clone()).collect();
+        let old: Vec<Run<F>> = self.runs_mut().splice(merged, Some(run).filter(|run| !run.files.is_empty())).collect();
+        file_names(&old).filter(|name| !needed.contains(*name)).cloned().collect()
     }
 }

@@ -13,6 +13,7 @@ use arrow::compute::{concat_batches, filter_record_batch, interleave_record_batc
 use arrow::row::{RowConverter, SortField};
 
 use super::deferred_rows::DeferredRows;
+use super::index_cache;
 use super::latest_file::LatestFile;
 use super::latest_rows::{FoundRows, LatestRun, LatestRunJob, RowState, WantedBlock, WantedRows, with_states};
 use super::logged_keys::{self, LoggedKeys};
@@ -125,17 +126,23 @@ impl KeyedTable {
     /// As `KeyIndex::find_unread`; gives the rows.
     pub fn find_unread(&self, batch: &UpsertBatch, wanted: &mut WantedRows) -> Vec<u32> {
         let mut unread = Vec::new();
+        let Some((first, last)) = batch.keys.bounds() else { return unread };
+        // New rows often have higher keys than all before.
+        let runs = self.tree.runs().iter().rev().enumerate();
+        let runs: Vec<_> = runs.filter(|(_, run)| !run.overlapping(first, last).is_empty()).collect();
+        if runs.is_empty() {
+            return unread;
+        }
         for (row, hash) in batch.hashes.iter().enumerate() {
             let key = batch.keys.get(row);
-            let runs = self.tree.runs().iter().rev().enumerate();
-            let mut found = runs.filter_map(|(age, run)| Some((age, run, run.find(key, *hash)?))).peekable();
+            let mut found = runs.iter().filter_map(|&(age, run)| Some((age, run, run.find(key, *hash)?))).peekable();
             if found.peek().is_none() || self.absent.contains(hash) || self.known(*hash).is_some() {
                 continue;
             }
             unread.push(row as u32);
             for (age, run, (file, bytes)) in found.filter(|_| !self.unknown.contains(hash)) {
                 let block = wanted.blocks.entry((age, file, bytes.start)).or_insert_with(|| {
-                    let file = run.files[file].name.clone();
+                    let file = run.files[file].clone();
                     WantedBlock { file, bytes, keys: Vec::new() }
                 });
                 block.keys.push((*hash, key.into()));
@@ -145,6 +152,9 @@ impl KeyedTable {
     }
 
     pub fn read(&mut self, table: &Table, wanted: &WantedRows, found: &FoundRows) {
+        if !found.indexes.is_empty() {
+            index_cache::add(self.tree.runs_mut(), &found.indexes);
+        }
         found.rows.iter().for_each(|rows| self.read.extend(&RecentRows::of(table, rows)));
         let unknown: HashSet<KeyHash> = found.unknown.iter().copied().collect();
         self.absent.extend(wanted.keys().filter(|key| self.read.get(*key).is_none() && !unknown.contains(key)));
@@ -203,6 +213,7 @@ impl KeyedTable {
     fn replace(&mut self, batch: &UpsertBatch, tally: &mut Tally) -> CountedRows {
         let (table, number, is_deleted) = (&batch.table, self.recent.next_batch(), batch.deleted());
         let (mut counts, mut contests) = (vec![false; batch.hashes.len()], Vec::new());
+        self.recent.reserve(batch.hashes.len());
         for (row, key) in batch.hashes.iter().enumerate() {
             let (deleted, arrival) = (is_deleted(row), batch.arrival(row));
             let (mut wins, mut had_row) = (true, false);
@@ -309,6 +320,9 @@ impl KeyedTable {
         deleted_keys: &Arc<BTreeSet<Key>>,
     ) -> Vec<LatestRunJob> {
         let is_due = self.tree.writing().is_none() && self.recent.bytes() >= most;
+        if is_due {
+            index_cache::age(self.tree.runs_mut());
+        }
         let new = is_due.then(|| Arc::new(std::mem::take(&mut self.recent)));
         self.tree.jobs(now_ms, new, names, deleted_keys)
     }

@@ -1,12 +1,13 @@
 //! A file with the latest rows of some keys, and how a run of such files is searched. Pure.
 //!
-//! Format: blocks of about 512 rows in the order of their keys, each in the form of `rows`, with a CRC-32 behind it. Where they begin only
-//! the owner knows: its snapshot has the first key of each, and the filter.
+//! Format: blocks of about 512 rows in the order of their keys, each as `packed_rows` has it; the `BlockIndex`, as a frame of `codec`; a
+//! CRC-32 of all that. Files of earlier releases have only blocks, each in the form of `rows` with a CRC-32. Their index is in the snapshot.
 //!
-//! Invariant: whoever asks for a key reads one block of a run, or none.
+//! Invariant: whoever asks for a key reads one block of a run, or none; and before it the index of that file, unless memory has it.
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
@@ -14,25 +15,67 @@ use serde::{Deserialize, Serialize};
 
 use super::key_filter::KeyFilter;
 use super::latest_rows::{latest_schema, parts};
+use super::packed_rows::{self, RowPacker};
 use super::row_key::{KeyColumns, KeyHash, hash};
 use crate::model::codec::{self, CodecError};
-use crate::model::rows::{Compression, decode_table_rows, encode_rows};
+use crate::model::rows::decode_table_rows;
 use crate::model::schema::Table;
 use crate::slave::file_names::KEY_FILE;
 use crate::slave::files::run::{Run, RunFile};
 
 const BLOCK_ROWS: usize = if cfg!(test) { 16 } else { 512 };
+const WHAT: &str = "latest rows";
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct LatestFile {
     /// Within the partition, such as `orders/4-17-0.latest`.
     pub name: Arc<str>,
     pub rows: u32,
+    pub first: Box<[u8]>,
+    pub last: Box<[u8]>,
+    /// Where its index is. Empty: an earlier release made it, and `index` is the only copy.
+    index_at: Range<u32>,
+    /// `index_cache` decides which files have it here.
+    pub index: Option<Arc<BlockIndex>>,
+}
+
+/// Tells which block of a file may have a key.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BlockIndex {
     /// The first key of each block, and where the block begins.
     blocks: Vec<(Box<[u8]>, u32)>,
-    last: Box<[u8]>,
-    bytes: u32,
+    /// Of the last block.
+    end: u32,
     filter: KeyFilter,
+    /// Runs that were begun since it was last used.
+    #[serde(skip)]
+    pub idle_runs: AtomicU8,
+}
+
+/// A file as the snapshots of earlier releases have it.
+#[derive(Debug, Clone, Deserialize)]
+pub struct EarlierLatestFile {
+    name: Arc<str>,
+    rows: u32,
+    blocks: Vec<(Box<[u8]>, u32)>,
+    last: Box<[u8]>,
+    end: u32,
+    filter: KeyFilter,
+}
+
+impl From<EarlierLatestFile> for LatestFile {
+    fn from(EarlierLatestFile { name, rows, blocks, last, end, filter }: EarlierLatestFile) -> Self {
+        let first = blocks.first().map(|(first, _)| first.clone()).unwrap_or_default();
+        let index = BlockIndex { blocks, end, filter, idle_runs: 0.into() };
+        Self { name, rows, first, last, index_at: end..end, index: Some(Arc::new(index)) }
+    }
+}
+
+impl PartialEq for LatestFile {
+    /// A name is given once.
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
 }
 
 impl RunFile for LatestFile {
@@ -47,72 +90,101 @@ impl RunFile for LatestFile {
     }
 
     fn seals(&self) -> Vec<u32> {
-        self.blocks.iter().map(|(_, from)| *from).chain([self.bytes]).collect()
+        match &self.index {
+            Some(index) if self.is_outdated() => index.blocks.iter().map(|(_, at)| *at).chain([index.end]).collect(),
+            _ => vec![0, self.index_at.end + size_of::<u32>() as u32],
+        }
+    }
+
+    fn is_outdated(&self) -> bool {
+        self.index_at.is_empty()
+    }
+}
+
+impl BlockIndex {
+    pub fn decode(bytes: &[u8]) -> Result<Arc<Self>, CodecError> {
+        codec::decode("index of latest rows", bytes)
+    }
+
+    /// The block that has the key if the file has it.
+    #[inline]
+    pub fn find(&self, key: &[u8], hash: KeyHash) -> Option<Range<usize>> {
+        self.idle_runs.store(0, Ordering::Relaxed);
+        if !self.filter.may_have(hash) {
+            return None;
+        }
+        Some(self.block(self.blocks.partition_point(|(first, _)| **first <= *key).checked_sub(1)?))
+    }
+
+    fn block(&self, number: usize) -> Range<usize> {
+        self.blocks[number].1 as usize..self.blocks.get(number + 1).map_or(self.end, |(_, from)| *from) as usize
+    }
+
+    pub fn memory(&self) -> usize {
+        self.filter.bytes() + self.blocks.iter().map(|(first, _)| first.len() + 24).sum::<usize>()
     }
 }
 
 impl LatestFile {
-    /// Makes a file of rows that are in the order of their keys.
+    /// Makes a file of one or more rows that are in the order of their keys.
     pub fn encode(table: &Table, name: Arc<str>, rows: &RecordBatch) -> (Self, Bytes) {
         let keys = KeyColumns::of(table, rows).all(rows.num_rows());
-        let (mut bytes, mut blocks) = (Vec::new(), Vec::new());
+        let (mut packer, mut frames, mut blocks, mut end) = (RowPacker::default(), Vec::new(), Vec::new(), 0);
         for part in parts(table, rows, BLOCK_ROWS) {
-            blocks.push((keys.get(part.start).into(), bytes.len() as u32));
-            let mut block = encode_rows(&rows.slice(part.start, part.len()), Compression::Lz4);
-            codec::seal(&mut block);
-            bytes.extend_from_slice(&block);
+            let block = packer.encode(&rows.slice(part.start, part.len()));
+            blocks.push((keys.get(part.start).into(), end));
+            end += block.len() as u32;
+            frames.push(block);
         }
-        let filter = KeyFilter::new((0..rows.num_rows()).map(|row| hash(keys.get(row))));
-        let last = rows.num_rows().checked_sub(1).map(|last| keys.get(last).into()).unwrap_or_default();
-        let file = Self { name, rows: rows.num_rows() as u32, blocks, last, bytes: bytes.len() as u32, filter };
-        (file, bytes.into())
-    }
-
-    /// Where the blocks begin, and the file's end.
-    fn ends(&self) -> impl Iterator<Item = usize> {
-        self.blocks.iter().map(|(_, from)| *from).chain([self.bytes]).map(|at| at as usize)
+        let filter = KeyFilter::new((0..keys.len()).map(|row| hash(keys.get(row))));
+        let index = Arc::new(BlockIndex { blocks, end, filter, idle_runs: 0.into() });
+        frames.push(codec::encode(&index));
+        let mut bytes = Vec::with_capacity(frames.iter().map(Vec::len).sum::<usize>() + size_of::<u32>());
+        frames.iter().for_each(|frame| bytes.extend_from_slice(frame));
+        let (first, last, index_at) = (keys.get(0).into(), keys.get(keys.len() - 1).into(), end..bytes.len() as u32);
+        // For backups, which do not know the blocks.
+        codec::seal(&mut bytes);
+        (Self { name, rows: keys.len() as u32, first, last, index_at, index: Some(index) }, bytes.into())
     }
 
     /// All rows.
     pub fn decode(&self, table: &Table, bytes: &Bytes) -> Result<Vec<RecordBatch>, CodecError> {
-        let ends: Vec<usize> = self.ends().collect();
-        ends.windows(2).map(|ends| block(table, bytes, &(ends[0]..ends[1]))).collect()
+        let part = |part: Range<usize>| bytes.get(part).ok_or(CodecError::Truncated { what: WHAT, len: bytes.len() });
+        let index = match &self.index {
+            Some(index) if self.is_outdated() => index.clone(),
+            _ => codec::unseal(WHAT, bytes).and_then(|_| BlockIndex::decode(part(self.index_bytes())?))?,
+        };
+        (0..index.blocks.len()).map(|it| self.decode_block(table, &bytes.slice_ref(part(index.block(it))?))).collect()
     }
 
-    /// The block that has the key if the file has it.
-    fn find(&self, key: &[u8], hash: KeyHash) -> Option<Range<usize>> {
-        if *key > *self.last || !self.filter.may_have(hash) {
-            return None;
+    pub fn decode_block(&self, table: &Table, block: &Bytes) -> Result<RecordBatch, CodecError> {
+        match self.is_outdated() {
+            true => decode_table_rows(table, &latest_schema(table), &block.slice_ref(codec::unseal(WHAT, block)?)),
+            false => packed_rows::decode(table, block),
         }
-        let after = self.blocks.partition_point(|(first, _)| **first <= *key);
-        let (from, to) = (after.checked_sub(1)?, self.blocks.get(after).map_or(self.bytes, |(_, from)| *from));
-        Some(self.blocks[from].1 as usize..to as usize)
+    }
+
+    pub fn index_bytes(&self) -> Range<usize> {
+        self.index_at.start as usize..self.index_at.end as usize
     }
 
     pub fn memory(&self) -> usize {
-        let keys: usize = self.blocks.iter().map(|(first, _)| first.len() + 24).sum();
-        self.filter.bytes() + keys + 128
+        self.index.as_ref().map_or(0, |index| index.memory()) + self.first.len() + self.last.len() + 128
     }
 }
 
-/// The rows of a part of a file.
-pub fn block(table: &Table, file: &Bytes, part: &Range<usize>) -> Result<RecordBatch, CodecError> {
-    let truncated = || CodecError::Truncated { what: "latest rows", len: file.len() };
-    let sealed = file.get(part.clone()).ok_or_else(truncated)?;
-    let length = codec::unseal("latest rows", sealed)?.len();
-    decode_table_rows(table, &latest_schema(table), &file.slice(part.start..part.start + length))
-}
-
 impl Run<LatestFile> {
-    /// The number of the file and its block that have the key if the run has it.
+    /// The files that may have keys from `first` to `last`.
+    pub fn overlapping(&self, first: &[u8], last: &[u8]) -> &[Arc<LatestFile>] {
+        let later = &self.files[self.files.partition_point(|file| *file.last < *first)..];
+        &later[..later.partition_point(|file| *file.first <= *last)]
+    }
+
+    /// If the run may have the key: the number of its file, and what to read of that. It is the key's block, or the file's index.
     #[inline]
     pub fn find(&self, key: &[u8], hash: KeyHash) -> Option<(usize, Range<usize>)> {
-        let last = self.files.last()?;
-        // New rows often have higher keys than all before.
-        if *key > *last.last {
-            return None;
-        }
-        let file = self.files.partition_point(|file| *file.last < *key);
-        Some((file, self.files[file].find(key, hash)?))
+        let number = self.files.partition_point(|file| *file.last < *key);
+        let file = self.files.get(number).filter(|file| *file.first <= *key)?;
+        Some((number, file.index.as_ref().map_or(Some(file.index_bytes()), |index| index.find(key, hash))?))
     }
 }

@@ -1,6 +1,6 @@
 //! The latest row of each key, as memory (`recent_rows`) and files (`latest_file`) have it, and lookups of such rows. Pure.
 //!
-//! Invariant: files that were made together, a run, have each key once, in order. Of two runs the later one has the later row of a key. A key's
+//! Invariant: the files of a run have each key once, in order. Of two runs the later one has the later row of a key. A key's
 //! change log follows its row, in the same block of the same file.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
 
-use super::latest_file::LatestFile;
+use super::latest_file::{BlockIndex, LatestFile};
 use super::recent_rows::RecentRows;
 use super::row_key::KeyHash;
 use crate::model::arrival::Moment;
@@ -144,22 +144,24 @@ pub struct WantedRows {
     pub blocks: BTreeMap<(usize, usize, usize), WantedBlock>,
 }
 
-/// A part of a file that may have some of these keys.
+/// A block that may have some of these keys, or the index of a file that may.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WantedBlock {
-    pub file: Arc<str>,
+    pub file: Arc<LatestFile>,
     pub bytes: Range<usize>,
     pub keys: Vec<(KeyHash, Box<[u8]>)>,
 }
 
 /// The result of a lookup. Keys that are neither among the rows nor unknown are in no file.
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Clone, Default)]
 pub struct FoundRows {
     /// As `latest_schema` describes them.
     pub rows: Vec<RecordBatch>,
     /// Keys whose files cannot be read, and why not.
     pub unknown: Vec<KeyHash>,
     pub errors: Vec<FileError>,
+    /// Those that were read, by the names of their files.
+    pub indexes: BTreeMap<Arc<str>, Arc<BlockIndex>>,
 }
 
 impl FoundRows {
@@ -171,7 +173,7 @@ impl FoundRows {
 
     /// Nothing could be read.
     pub fn none(wanted: &WantedRows, error: FileError) -> Self {
-        Self { rows: Vec::new(), unknown: wanted.keys().collect(), errors: vec![error] }
+        Self { unknown: wanted.keys().collect(), errors: vec![error], ..Self::default() }
     }
 }
 

@@ -9,11 +9,14 @@
 
 mod change_log;
 mod deferred_rows;
+mod index_cache;
 pub mod key_filter;
 mod keyed_table;
 pub mod latest_file;
 pub mod latest_rows;
 mod logged_keys;
+pub mod lookup_service;
+mod packed_rows;
 mod patched_row;
 pub mod recent_rows;
 pub mod row_key;
@@ -38,11 +41,11 @@ use crate::model::schema::Table;
 use crate::runtime::backoff::Backoff;
 use crate::slave::file_names::FileNames;
 use crate::slave::files::attempts::Attempts;
-use crate::slave::files::run::{file_names, file_seals};
+use crate::slave::files::run::{Run, file_names, file_seals};
 use crate::tiers::archive::FileError;
 use deferred_rows::DeferredRows;
 use keyed_table::KeyedTable;
-use latest_file::LatestFile;
+use latest_file::{EarlierLatestFile, LatestFile};
 use latest_rows::{FoundRows, LatestRun, LatestRunJob, WantedRows, latest_schema};
 use recent_rows::RecentRows;
 use tally::Tally;
@@ -81,15 +84,19 @@ pub enum LookupFor {
 
 /// The stored form.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct KeyIndexSnapshot(Vec<TableSnapshot>);
+pub struct KeyIndexSnapshot(Vec<TableSnapshot<LatestFile>>);
+
+/// The stored form of releases whose files had no index.
+#[derive(Debug, Deserialize)]
+pub struct EarlierKeyIndexSnapshot(Vec<TableSnapshot<EarlierLatestFile>>);
 
 #[derive(Debug, Serialize, Deserialize)]
-struct TableSnapshot {
+struct TableSnapshot<F> {
     table: Arc<str>,
     /// The rows that are in no run, in the form of `rows`.
     #[serde(with = "codec::byte_string")]
     recent: Bytes,
-    runs: Vec<LatestRun>,
+    runs: Vec<Run<F>>,
     /// Why some rows are lost.
     lost: Option<String>,
 }
@@ -106,6 +113,18 @@ pub struct DoubtsSnapshot(BTreeMap<Arc<str>, BTreeMap<Key, u64>>);
 type StoredDeferred = (Vec<Vec<u8>>, BTreeSet<Key>);
 
 impl KeyIndexSnapshot {
+    pub fn of_earlier(earlier: EarlierKeyIndexSnapshot) -> Self {
+        let file = |file: Arc<EarlierLatestFile>| Arc::new(Arc::unwrap_or_clone(file).into());
+        let run = |Run { files, deleted_keys }| Run { files: files.into_iter().map(file).collect(), deleted_keys };
+        let table = |TableSnapshot { table, recent, runs, lost }| TableSnapshot {
+            table,
+            recent,
+            runs: runs.into_iter().map(run).collect(),
+            lost,
+        };
+        Self(earlier.0.into_iter().map(table).collect())
+    }
+
     pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {
         self.0.iter().flat_map(|table| file_names(&table.runs))
     }
@@ -245,6 +264,11 @@ impl KeyIndex {
         self.tables.values().flat_map(|table| file_names(table.tree.runs()))
     }
 
+    /// `most_bytes`: for each table.
+    pub fn limit_indexes(&mut self, most_bytes: usize) {
+        self.tables.values_mut().for_each(|table| index_cache::limit(table.tree.runs_mut(), most_bytes));
+    }
+
     /// A file by its name, with its table.
     pub fn file(&self, name: &str) -> Option<(&Arc<str>, &Arc<LatestFile>)> {
         self.tables.iter().find_map(|(table, keyed)| Some((table, keyed.tree.file(name)?)))
@@ -255,11 +279,11 @@ impl KeyIndex {
         self.tables.values().any(|table| table.is_full(most))
     }
 
-    /// Did the last attempt to write recent rows fail?
     pub fn has_table(&self, table: &str) -> bool {
         self.tables.contains_key(table)
     }
 
+    /// Did the last attempt to write recent rows fail?
     pub fn is_failing(&self) -> bool {
         self.tables.values().any(|table| table.tree.is_failing())
     }
@@ -336,7 +360,7 @@ impl KeyIndex {
         for table in catalog.tables() {
             let Some(keyed) = self.tables.get(&table.name) else { continue };
             let recent = encode_rows(&keyed.recent().sorted(table), Compression::Lz4);
-            let (runs, lost) = (keyed.tree.runs().to_vec(), keyed.lost.clone());
+            let (runs, lost) = (index_cache::for_snapshot(keyed.tree.runs()), keyed.lost.clone());
             tables.push(TableSnapshot { table: table.name.clone(), recent: recent.into(), runs, lost });
             let deferred = keyed.deferred.batches().map(|rows| encode_rows(rows, Compression::Lz4)).collect();
             all_deferred.insert(table.name.clone(), (deferred, keyed.deferred.keys().clone()));

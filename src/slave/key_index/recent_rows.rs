@@ -6,10 +6,11 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::compute::{concat_batches, interleave_record_batch};
-use hashbrown::HashMap;
+use hashbrown::hash_table::Entry;
+use hashbrown::{HashMap, HashTable};
 
 use super::latest_rows::{RowState, states_of, with_states};
-use super::row_key::{KeyColumns, KeyHash, Keys, hash};
+use super::row_key::{KeyColumns, KeyHash, Keys, hash, prefix};
 use crate::model::arrival::Moment;
 use crate::model::schema::Table;
 
@@ -24,7 +25,10 @@ const BATCH_BYTES: usize = 1_024;
 
 #[derive(Debug, Clone, Default)]
 pub struct RecentRows {
-    places: HashMap<KeyHash, RecentRow, BuildHasherDefault<Hashed>>,
+    /// In the order in which the keys came, which often is theirs.
+    places: Vec<(KeyHash, RecentRow)>,
+    /// Where each key is in `places`. Small, so that it stays in the processor's cache.
+    numbers: HashTable<u32>,
     /// Of the keys that have a change log: its entries, which stand behind their row.
     logs: HashMap<KeyHash, Vec<(RowState, Moment)>, BuildHasherDefault<Hashed>>,
     /// With the table's columns.
@@ -76,7 +80,17 @@ impl RecentRows {
 
     #[inline]
     pub fn get(&self, key: KeyHash) -> Option<RecentRow> {
-        self.places.get(&key).copied()
+        Some(self.places[self.number(key)?].1)
+    }
+
+    #[inline]
+    fn number(&self, key: KeyHash) -> Option<usize> {
+        self.numbers.find(key as u64, |at| self.places[*at as usize].0 == key).map(|at| *at as usize)
+    }
+
+    pub fn reserve(&mut self, keys: usize) {
+        self.places.reserve(keys);
+        self.numbers.reserve(keys, |at| self.places[*at as usize].0 as u64);
     }
 
     pub fn has_logs(&self) -> bool {
@@ -101,8 +115,14 @@ impl RecentRows {
     /// Replaces the row of a key that has no log.
     #[inline]
     pub fn set(&mut self, key: KeyHash, place: RecentRow) {
-        if self.places.insert(key, place).is_none() {
-            self.bytes += KEY_BYTES;
+        let key_at = |at: &u32| self.places[*at as usize].0;
+        match self.numbers.entry(key as u64, |at| key_at(at) == key, |at| key_at(at) as u64) {
+            Entry::Occupied(known) => self.places[*known.get() as usize].1 = place,
+            Entry::Vacant(free) => {
+                free.insert(self.places.len() as u32);
+                self.places.push((key, place));
+                self.bytes += KEY_BYTES;
+            }
         }
     }
 
@@ -138,7 +158,7 @@ impl RecentRows {
             for row in 0..rows.num_rows() {
                 columns.write(at, &mut key);
                 let is_here = |place: &&mut RecentRow| (place.batch as usize, place.row as usize) == (batch, row);
-                if let Some(place) = self.places.get_mut(&hash(&key)).filter(is_here) {
+                if let Some(place) = self.number(hash(&key)).map(|number| &mut self.places[number].1).filter(is_here) {
                     (place.batch, place.row) = (first as u32, at as u32);
                 }
                 at += 1;
@@ -154,16 +174,13 @@ impl RecentRows {
         let keys: Vec<Keys> =
             self.batches.iter().map(|rows| KeyColumns::of(table, rows).all(rows.num_rows())).collect();
         let key = |place: &RecentRow| keys[place.batch as usize].get(place.row as usize);
-        // The first bytes decide nearly always, and stand beside each other.
-        let first = |place: &RecentRow| {
-            let (mut first, key) = ([0; 8], key(place));
-            first[..key.len().min(8)].copy_from_slice(&key[..key.len().min(8)]);
-            u64::from_be_bytes(first)
+        let mut order: Vec<_> = self.places.iter().map(|entry| (prefix(key(&entry.1)), entry)).collect();
+        // The stable sort makes use of stretches that are in order.
+        order.sort_by(|(one, (_, place)), (other, (_, its))| one.cmp(other).then_with(|| key(place).cmp(key(its))));
+        let places: Vec<RecentRow> = match self.has_logs() {
+            true => order.into_iter().flat_map(|(_, (hash, place))| self.with_log(*hash, *place)).collect(),
+            false => order.into_iter().map(|(_, (_, place))| *place).collect(),
         };
-        let mut order: Vec<_> = self.places.iter().map(|(hash, place)| (first(place), place, hash)).collect();
-        order.sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| key(one.1).cmp(key(other.1))));
-        let mut places: Vec<RecentRow> = Vec::with_capacity(order.len());
-        order.into_iter().for_each(|(_, place, hash)| places.extend(self.with_log(*hash, *place)));
         let indexes: Vec<(usize, usize)> =
             places.iter().map(|place| (place.batch as usize, place.row as usize)).collect();
         let batches: Vec<&RecordBatch> = self.batches.iter().collect();
@@ -202,7 +219,7 @@ impl RecentRows {
     pub fn extend(&mut self, later: &Self) {
         let before = self.next_batch();
         self.batches.extend(later.batches.iter().cloned());
-        later.places.keys().for_each(|key| drop(self.logs.remove(key)));
+        later.places.iter().for_each(|(key, _)| drop(self.logs.remove(key)));
         self.logs.extend(later.logs.clone());
         let places = later.places.iter();
         places.for_each(|(key, place)| self.set(*key, RecentRow { batch: place.batch + before, ..*place }));

@@ -51,6 +51,11 @@ impl<'a> KeyColumns<'a> {
     #[inline]
     pub fn write(&self, row: usize, key: &mut Vec<u8>) {
         key.clear();
+        self.append(row, key);
+    }
+
+    #[inline]
+    fn append(&self, row: usize, key: &mut Vec<u8>) {
         for column in &self.0 {
             match column {
                 KeyColumn::Int(values) => key.extend_from_slice(&(values[row] ^ i64::MIN).to_be_bytes()),
@@ -70,10 +75,10 @@ impl<'a> KeyColumns<'a> {
 
     /// The keys of all rows, one after the other.
     pub fn all(&self, rows: usize) -> Keys {
-        let (mut keys, mut key) = (Keys { bytes: Vec::new(), ends: Vec::with_capacity(rows) }, Vec::new());
+        let bytes = Vec::with_capacity(rows * self.0.len() * size_of::<i64>());
+        let mut keys = Keys { bytes, ends: Vec::with_capacity(rows) };
         for row in 0..rows {
-            self.write(row, &mut key);
-            keys.bytes.extend_from_slice(&key);
+            self.append(row, &mut keys.bytes);
             keys.ends.push(keys.bytes.len());
         }
         keys
@@ -96,6 +101,13 @@ pub fn hash(key: &[u8]) -> KeyHash {
     xxh3_128(key)
 }
 
+/// The first bytes of a key. They nearly always decide its order, and are compared faster.
+#[inline]
+pub fn prefix(key: &[u8]) -> u64 {
+    let padded = || std::array::from_fn(|at| key.get(at).copied().unwrap_or(0));
+    u64::from_be_bytes(key.first_chunk().copied().unwrap_or_else(padded))
+}
+
 #[derive(Debug)]
 pub struct Keys {
     bytes: Vec<u8>,
@@ -107,6 +119,15 @@ impl Keys {
         self.ends.len()
     }
 
+    /// The least and the greatest.
+    pub fn bounds(&self) -> Option<(&[u8], &[u8])> {
+        let mut keys = (0..self.len()).map(|row| (prefix(self.get(row)), self.get(row)));
+        let first = keys.next()?;
+        let (least, most) = keys.fold((first, first), |(least, most), key| (least.min(key), most.max(key)));
+        Some((least.1, most.1))
+    }
+
+    #[inline]
     pub fn get(&self, row: usize) -> &[u8] {
         &self.bytes[row.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[row]]
     }

@@ -14,6 +14,7 @@ use super::latest_rows::{LatestRun, is_logged, latest_schema, parts};
 use super::row_key::{KeyColumns, Keys};
 use crate::model::id::Key;
 use crate::model::schema::Table;
+use crate::slave::files::run::RunFile;
 use crate::tiers::archive::rows_file;
 
 /// Rows of one file, about.
@@ -24,6 +25,8 @@ pub struct RunMerge {
     deleted_keys: Arc<BTreeSet<Key>>,
     /// Oldest first.
     runs: Vec<MergedRun>,
+    /// Files that stay as they are, in the order of their keys. The others are merged up to the first of them.
+    kept: VecDeque<Arc<LatestFile>>,
     merged: Vec<RecordBatch>,
     merged_rows: usize,
 }
@@ -44,19 +47,30 @@ impl MergedRun {
 
 impl RunMerge {
     pub fn new(table: Arc<Table>, runs: Vec<LatestRun>, deleted_keys: Arc<BTreeSet<Key>>) -> Self {
-        let run = |run: LatestRun| {
+        let kept = kept_files(&runs, deleted_keys.len());
+        let run = |mut run: LatestRun| {
+            run.files.retain(|file| kept.binary_search_by(|kept| kept.first.cmp(&file.first)).is_err());
             let rows = RecordBatch::new_empty(latest_schema(&table));
             let keys = KeyColumns::of(&table, &rows).all(0);
             MergedRun { files: run.files.into(), rows, keys, from: 0 }
         };
         let runs = runs.into_iter().map(run).collect();
-        Self { table, deleted_keys, runs, merged: Vec::new(), merged_rows: 0 }
+        Self { table, deleted_keys, runs, kept: kept.into(), merged: Vec::new(), merged_rows: 0 }
     }
 
     /// The next file to read, and the number of its run; `None`: `merge` can go on, or all is merged.
     pub fn next_file(&mut self) -> Option<(usize, Arc<LatestFile>)> {
-        let next = |(number, run): (usize, &mut MergedRun)| Some((number, run.files.pop_front()?));
+        let is_due = |file: &Arc<LatestFile>| self.kept.front().is_none_or(|kept| file.last < kept.first);
+        let next = |(number, run): (usize, &mut MergedRun)| {
+            run.files.front().filter(|file| is_due(file))?;
+            Some((number, run.files.pop_front()?))
+        };
         self.runs.iter_mut().enumerate().filter(|(_, run)| run.is_empty()).find_map(next)
+    }
+
+    /// The file that follows all that is merged so far. `None`: the run is whole.
+    pub fn next_kept(&mut self) -> Option<Arc<LatestFile>> {
+        self.kept.pop_front()
     }
 
     pub fn read(&mut self, run: usize, rows: RecordBatch) {
@@ -65,7 +79,7 @@ impl RunMerge {
         (run.rows, run.keys, run.from) = (rows, keys, 0);
     }
 
-    /// Merges what all runs have read. `false`: there is nothing left.
+    /// Merges what all runs have read. `false`: there is nothing left before `next_kept`.
     pub fn merge(&mut self) -> Result<bool, ArrowError> {
         // Beyond the last key of a run that goes on, one of its next files may have a later row.
         let open = self.runs.iter().filter(|run| !run.files.is_empty() && !run.is_empty());
@@ -116,6 +130,19 @@ impl RunMerge {
         self.merged.extend(rest);
         Ok(files)
     }
+}
+
+/// Large files that overlap no other. So keys that grow are written twice, and not once more at each level.
+fn kept_files(runs: &[LatestRun], deleted_keys: usize) -> Vec<Arc<LatestFile>> {
+    let is_alone =
+        |it: &LatestFile| runs.iter().map(|run| run.overlapping(&it.first, &it.last).len()).sum::<usize>() == 1;
+    let files = runs.iter().filter(|run| run.deleted_keys as usize >= deleted_keys).flat_map(|run| &run.files);
+    let mut kept: Vec<_> = files
+        .filter(|file| file.rows as usize >= FILE_ROWS / 2 && !file.is_outdated() && is_alone(file))
+        .cloned()
+        .collect();
+    kept.sort_unstable_by(|one, other| one.first.cmp(&other.first));
+    kept
 }
 
 /// Cuts rows into files.

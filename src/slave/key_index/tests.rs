@@ -103,7 +103,7 @@ impl World {
 
     fn look_up(&mut self, wanted: WantedRows, purpose: LookupFor) -> FoundRows {
         let wanted = self.key_index.begin_lookup(wanted, purpose);
-        let found = now(run_service::find(&self.store.access(PARTITION, &self.catalog), &wanted));
+        let found = now(lookup_service::find(&self.store.access(PARTITION, &self.catalog), &wanted));
         assert_eq!(self.key_index.on_found(self.now_ms, &self.table(), (&wanted, &found), BACKOFF), Some(purpose));
         found
     }
@@ -525,3 +525,6 @@ fn a_doubt_concerns_its_merchant_until_it_is_resolved_also_after_a_restart() {
     assert_eq!((doubts(&world), world.counted.get(&("order 7".into(), 1, 2))), ([false, false], Some(&1)));
     assert_eq!(world.counted.len(), 249);
 }
+
+#[path = "file_tests.rs"]
+mod files;

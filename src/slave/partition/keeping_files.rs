@@ -58,6 +58,7 @@ impl Partition {
             FileResult::FileRead { table, name, rows } => self.on_file_read(now_ms, (&table, &name), rows),
             FileResult::RunMade(name, made) => {
                 let unneeded = self.state.key_index.on_made(now_ms, &name, made, backoff);
+                self.state.key_index.limit_indexes(self.settings.key_filter_memory.bytes());
                 self.replace_files(unneeded);
             }
             FileResult::RowsFound(wanted, found) => self.on_rows_found(now_ms, &wanted, &found),

@@ -31,7 +31,9 @@ use crate::tiers::archive::RowDays;
 
 /// Grows with every change of the form; frames have a version of their own. The snapshot's number, then `Parts` in their order, compressed
 /// by zstd.
-pub(super) const FORM: u32 = 13;
+pub(super) const FORM: u32 = 14;
+/// It had the filters of all keys, since their files had none.
+const FORM_WITH_ALL_FILTERS: u32 = 13;
 /// Time zones had the rules of `zone_rules::FIRST_VERSION`.
 const FORM_WITHOUT_ZONES: u32 = 12;
 /// No key had a change log, and no request a digest.
@@ -160,40 +162,41 @@ impl Parts {
             }
             FORM_WITHOUT_CLOSED => {
                 let (checkpoints, removed, rows, key_index, body) = read(stored)?;
+                let key_index = KeyIndexSnapshot::of_earlier(key_index);
                 Self { removed, rows: Some(rows), key_index, ..Self::of(Ok(checkpoints), body) }
             }
             FORM_WITHOUT_NUMBER => {
                 let (checkpoints, removed, rows, key_index, closed, body) = read(stored)?;
+                let key_index = KeyIndexSnapshot::of_earlier(key_index);
                 Self { removed, rows: Some(rows), key_index, closed, ..Self::of(Ok(checkpoints), body) }
             }
             FORM_UNCOMPRESSED | FORM_WITHOUT_PENDING => {
                 let (checkpoints, removed, rows, key_index, closed, body, publication) =
                     if header.form == FORM_UNCOMPRESSED { read(numbered)? } else { read(&unpacked()?)? };
+                let key_index = KeyIndexSnapshot::of_earlier(key_index);
                 Self { removed, rows: Some(rows), key_index, closed, publication, ..Self::of(Ok(checkpoints), body) }
             }
-            FORM_WITHOUT_DOUBTS..=FORM => {
-                let (parts, (doubts, receipts), zones) = match header.form {
-                    FORM_WITHOUT_DOUBTS => (read(&unpacked()?)?, Default::default(), None),
-                    FORM_WITHOUT_ZONES => read(&unpacked()?).map(|(parts, pushed)| (parts, pushed, None))?,
-                    _ => read(&unpacked()?).map(|(parts, pushed, zones)| (parts, pushed, Some(zones)))?,
-                };
-                let (checkpoints, removed, rows, key_index, closed, body, publication, pending) = parts;
-                let (checkpoints, rows) = (Ok(checkpoints), Some(rows));
-                Self {
-                    checkpoints,
-                    removed,
-                    rows,
-                    key_index,
-                    closed,
-                    body,
-                    publication,
-                    pending,
-                    doubts,
-                    receipts,
-                    zones,
-                }
+            FORM_WITHOUT_DOUBTS..=FORM_WITH_ALL_FILTERS => {
+                Self::with_pending(header.form, &unpacked()?, KeyIndexSnapshot::of_earlier)?
             }
+            FORM => Self::with_pending(header.form, &unpacked()?, std::convert::identity)?,
             found => return Err(SnapshotError::Form { found }),
         })
+    }
+
+    /// `K`: the key index as this form has it.
+    fn with_pending<K: DeserializeOwned>(
+        form: u32,
+        bytes: &[u8],
+        convert: fn(K) -> KeyIndexSnapshot,
+    ) -> Result<Self, CodecError> {
+        let (parts, (doubts, receipts), zones) = match form {
+            FORM_WITHOUT_DOUBTS => (read(bytes)?, Default::default(), None),
+            FORM_WITHOUT_ZONES => read(bytes).map(|(parts, pushed)| (parts, pushed, None))?,
+            _ => read(bytes).map(|(parts, pushed, zones)| (parts, pushed, Some(zones)))?,
+        };
+        let (checkpoints, removed, rows, key_index, closed, body, publication, pending) = parts;
+        let (checkpoints, rows, key_index) = (Ok(checkpoints), Some(rows), convert(key_index));
+        Ok(Self { checkpoints, removed, rows, key_index, closed, body, publication, pending, doubts, receipts, zones })
     }
 }

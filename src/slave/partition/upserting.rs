@@ -171,6 +171,9 @@ impl Partition {
         if let Some(purpose) = self.state.key_index.on_found(now_ms, table, (wanted, found), self.settings.retry) {
             self.go_on_upserting(now_ms, &wanted.table, purpose);
         }
+        if !found.indexes.is_empty() {
+            self.state.key_index.limit_indexes(self.settings.key_filter_memory.bytes());
+        }
     }
 
     /// All is looked up that can be.

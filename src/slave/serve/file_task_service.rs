@@ -5,7 +5,7 @@
 use crate::slave::closed_days::state_service;
 use crate::slave::files::access_service::FileAccess;
 use crate::slave::files::unreadable::FileHealth;
-use crate::slave::key_index::run_service;
+use crate::slave::key_index::{lookup_service, run_service};
 use crate::slave::partition::file_tasks::{FileResult, FileTask, NamedFile};
 use crate::tiers::archive::FileError;
 use crate::tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
@@ -22,7 +22,9 @@ pub async fn run(access: &FileAccess<'_, impl Compute>, task: FileTask) -> FileR
             FileResult::FileRead { table, name, rows }
         }
         FileTask::MakeRun(job) => FileResult::RunMade(job.name.clone(), run_service::make(access, job).await),
-        FileTask::FindRows(wanted) => FileResult::RowsFound(wanted.clone(), run_service::find(access, &wanted).await),
+        FileTask::FindRows(wanted) => {
+            FileResult::RowsFound(wanted.clone(), lookup_service::find(access, &wanted).await)
+        }
         FileTask::MakeStates(job) => FileResult::StatesMade(job.name.clone(), state_service::make(access, job).await),
         FileTask::FindStates(wanted) => {
             FileResult::StatesFound(wanted.clone(), state_service::find(access, &wanted).await)

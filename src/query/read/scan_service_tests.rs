@@ -390,3 +390,28 @@ async fn deleted_keys_and_days_take_nothing_from_a_table_without_owner_and_time(
         assert_eq!(lines(&rows), ["1"]);
     }
 }
+
+#[actix_web::test]
+async fn a_file_of_other_days_or_merchants_is_not_opened() {
+    let stage = Stage::new(PLAIN, |_| {});
+    stage.add([Sale { day: Some(-2), ..sale(1) }, sale(11), Sale { day: None, ..sale(21) }]);
+    stage.flush().await;
+    let gone = lock(&stage.owner.0).files.clone();
+    assert!(
+        gone[0].starts_with("sales/1-0.t3_ffffffebe2289fff_283baebfff.k2_400000000000.crc"),
+        "stored names keep their meaning: {gone:?}"
+    );
+    stage.world.cold.remove_files(HOME, gone).await.expect("the store works");
+    stage.add([Sale { day: Some(2), ..sale(2) }]);
+    let scan = async |shop: Option<i64>, days| {
+        let key = ReadKey { days, ..stage.key(shop.map(|shop| vec![Key::int(shop)])) };
+        let scanned = stage.reader().scan_rows(&stage.asked(), &RowsMoment::default(), key, &[ID]).await.expect("rows");
+        scanned.0.caveat.is_none().then(|| lines(&scanned.1).concat())
+    };
+    assert_eq!(scan(None, 2..=Day::MAX).await.as_deref(), Some("2"));
+    assert_eq!(scan(Some(2), Day::MIN..=Day::MAX).await.as_deref(), Some("2"));
+    assert_eq!(scan(None, Day::MIN..=-3).await.as_deref(), Some(""));
+    assert_eq!([scan(None, 1..=2).await, scan(Some(1), Day::MIN..=-2).await], [None, None]);
+    lock(&stage.owner.0).files = vec!["sales/1-0.crc0a1b2c3d.parquet".into()];
+    assert_eq!(scan(Some(2), 2..=2).await, None, "the name of an earlier release tells nothing");
+}

@@ -1,41 +1,101 @@
 //! Which files of the archive are merged next. Pure.
 //!
-//! Invariant: only small files are merged with others, so the rows of a merge fit into memory.
+//! Invariant: a merge stays within `LARGEST`, so its rows fit into memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::ArchivedFile;
-use crate::tiers::archive::{FileKind, checksum_in};
+use crate::tiers::archive::{FileContent, FileKind, checksum_in};
 
-/// So many files of like size are merged into one.
+/// So many small files of like size are merged into one.
 const MERGED: usize = 8;
-/// Larger files are not merged any more.
-const MERGED_ROWS: u32 = 32_768;
-const MERGED_BYTES: u64 = 1 << 20;
+const SMALL: FileContent = FileContent { rows: 1 << 15, bytes: 1 << 20 };
+/// Merges, scans and new metrics decode a file as a whole. Every store takes this size in one piece.
+const LARGEST: FileContent = FileContent { rows: 1 << 19, bytes: 8 << 20 };
+const HALF: FileContent = FileContent { rows: LARGEST.rows / 2, bytes: LARGEST.bytes / 2 };
 
-/// A table and some of its files: one that has rows that are not to be kept, or else one of a form that does not last, or else files of like
-/// size.
+fn is_below(content: FileContent, limit: FileContent) -> bool {
+    content.rows < limit.rows && content.bytes < limit.bytes
+}
+
+/// A table and some of its files: one that has rows that are not to be kept, or else files that fill a large one, or else one of a form that
+/// does not last, or else small files of like size.
 pub fn to_merge(
     files: &[&ArchivedFile],
     has_too_much: impl Fn(&ArchivedFile) -> bool,
 ) -> Option<(Arc<str>, Vec<Arc<str>>)> {
-    let is_small = |file: &ArchivedFile| file.content.rows < MERGED_ROWS && file.content.bytes < MERGED_BYTES;
     // A large one is only sorted. Those of earlier releases get a checksum.
     let is_passing = |file: &ArchivedFile| {
-        FileKind::of(&file.name) == FileKind::Unsorted && !is_small(file) || checksum_in(&file.name).is_none()
+        FileKind::of(&file.name) == FileKind::Unsorted && !is_below(file.content, SMALL)
+            || checksum_in(&file.name).is_none()
     };
-    let alone = files.iter().find(|file| has_too_much(file)).or_else(|| files.iter().find(|file| is_passing(file)));
-    if let Some(file) = alone {
-        return Some((file.table.clone(), vec![file.name.clone()]));
+    let alone = |is_due: &dyn Fn(&ArchivedFile) -> bool| files.iter().find(|file| is_due(file)).map(|file| vec![*file]);
+    let chosen =
+        alone(&has_too_much).or_else(|| filling(files)).or_else(|| alone(&is_passing)).or_else(|| alike(files))?;
+    Some((chosen[0].table.clone(), chosen.iter().map(|file| file.name.clone()).collect()))
+}
+
+fn alike<'a>(files: &[&'a ArchivedFile]) -> Option<Vec<&'a ArchivedFile>> {
+    let mut alike: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    files.iter().filter(|file| is_below(file.content, SMALL)).find_map(|file| {
+        let group = alike.entry((&file.table, file.content.rows.max(1).ilog(MERGED as u32))).or_default();
+        group.push(*file);
+        (group.len() == MERGED).then(|| group.clone())
+    })
+}
+
+/// Files of medium size and neighbouring days, once the next one would not fit. Those of a table's latest day stay among themselves: queries
+/// about today must not decode the weeks before.
+fn filling<'a>(files: &[&'a ArchivedFile]) -> Option<Vec<&'a ArchivedFile>> {
+    let is_medium = |file: &&ArchivedFile| !is_below(file.content, SMALL) && is_below(file.content, HALF);
+    let mut medium: Vec<_> = files.iter().copied().filter(is_medium).collect();
+    medium.sort_by_key(|file| (&file.table, file.days.last));
+    let mut groups = medium.chunk_by(|one, other| one.table == other.table).flat_map(|files| {
+        let latest = files[files.len() - 1].days.last;
+        <[_; 2]>::from(files.split_at(files.partition_point(|file| file.days.last < latest)))
+    });
+    groups.find_map(|files| {
+        let mut sum = FileContent { rows: 0, bytes: 0 };
+        let count = files.iter().position(|file| {
+            sum = FileContent { rows: sum.rows + file.content.rows, bytes: sum.bytes + file.content.bytes };
+            !is_below(sum, LARGEST)
+        });
+        Some(files[..count?].to_vec())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::block::Day;
+    use crate::tiers::archive::RowDays;
+
+    /// The days of the files that are chosen among one for each of `days`.
+    fn chosen(days: &[Day], rows: u32, bytes: u64) -> Vec<Day> {
+        let file = |day: &Day| ArchivedFile {
+            name: format!("{day}.crc00000000.parquet").into(),
+            table: "orders".into(),
+            content: FileContent { rows, bytes },
+            deleted_keys: 0,
+            days: RowDays { first: *day, last: *day },
+        };
+        let files = Vec::from_iter(days.iter().map(file));
+        let (_, names) = to_merge(&Vec::from_iter(&files), |_| false).unwrap_or_default();
+        names.iter().map(|name| name[..1].parse().expect("a day")).collect()
     }
-    let mut alike: BTreeMap<(&Arc<str>, u32), Vec<Arc<str>>> = BTreeMap::new();
-    for file in files.iter().filter(|file| is_small(file)) {
-        let names = alike.entry((&file.table, file.content.rows.max(1).ilog(MERGED as u32))).or_default();
-        names.push(file.name.clone());
-        if names.len() == MERGED {
-            return Some((file.table.clone(), std::mem::take(names)));
-        }
+
+    #[test]
+    fn i6_files_of_neighbouring_days_fill_a_large_one_within_its_limits() {
+        let days = [9, 1, 8, 2, 7, 3, 6, 4, 5];
+        assert_eq!(chosen(&days, 100_000, 1 << 20), [1, 2, 3, 4, 5]);
+        assert_eq!(chosen(&days, 1_000, 3 << 20), [1, 2]);
+        assert!(chosen(&days, 300_000, 1 << 20).is_empty() && chosen(&days, 40_000, 1_000).is_empty());
     }
-    None
+
+    #[test]
+    fn files_of_the_latest_day_stay_among_themselves() {
+        assert!(chosen(&[1, 2, 2], 200_000, 1_000).is_empty());
+        assert_eq!(chosen(&[1, 2, 2, 2], 200_000, 1_000), [2, 2]);
+    }
 }

@@ -11,7 +11,9 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::opened_rows::{OpenedRows, failed};
 use super::row_filter::RowFilter;
-use super::{FileContent, FileError, FileJob, FileKind, FileOutcome, JobRows, MadeFile, file_name, rows_file};
+use super::{
+    FileContent, FileError, FileJob, FileKind, FileOutcome, JobRows, MadeFile, file_bounds, file_name, rows_file,
+};
 use crate::model::catalog::Catalog;
 use crate::model::codec::CodecError;
 use crate::model::id::PartitionId;
@@ -99,7 +101,7 @@ async fn encode(
                 (OpenedRows::of_batches(&table, &batches)?.all()?, FileKind::Unsorted, Effort::Quick)
             }
             JobRows::Files(_) => {
-                (rows_file::merge(&table, &merged, &deleted_keys).map_err(failed)?, FileKind::Merged, Effort::Small)
+                (rows_file::merge(&table, merged, &deleted_keys).map_err(failed)?, FileKind::Merged, Effort::Small)
             }
         };
         let rows = rows_file::from_day(&table, &all, first_day, &calendar).map_err(failed)?;
@@ -108,6 +110,7 @@ async fn encode(
             return Ok((None, has_expired));
         }
         let days = rows_file::days(&table, &rows, &calendar);
+        let stem = format!("{stem}{}", file_bounds::describe(&table, &rows));
         let rows = rows_file::with_first_names(&table, &rows).map_err(failed)?;
         let bytes = parquet_file::encode_with(&rows, effort).map_err(failed)?;
         let content = FileContent { rows: rows.num_rows() as u32, bytes: bytes.len() as u64 };

@@ -5,6 +5,7 @@
 
 pub mod declared_losses;
 pub mod encoded_rows;
+pub mod file_bounds;
 pub mod file_service;
 pub mod opened_rows;
 pub mod row_filter;
@@ -50,7 +51,7 @@ impl FileKind {
 /// Before the checksum in a file's name. So the file stays plain Parquet, and whoever has its name can check it.
 const CHECKSUM: &str = ".crc";
 
-/// Such as `orders/4-17.crc0a1b2c3d.parquet`.
+/// Such as `orders/4-17.t6_514c_514d.crc0a1b2c3d.parquet`.
 fn file_name(stem: &str, kind: FileKind, bytes: &[u8]) -> Arc<str> {
     format!("{stem}{CHECKSUM}{:08x}{}", crc32fast::hash(bytes), kind.suffix()).into()
 }
@@ -69,7 +70,7 @@ pub struct FileContent {
 /// A file to make.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FileJob {
-    /// Without checksum and end.
+    /// Without bounds, checksum and end.
     pub name: Arc<str>,
     pub table: Arc<str>,
     pub rows: JobRows,

@@ -6,21 +6,28 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, UInt32Array, new_null_array};
-use arrow::compute::{concat_batches, filter_record_batch, max, min, not, take};
+use arrow::compute::{
+    LexicographicalComparator, SortColumn, concat_batches, filter_record_batch, max, min, not, rank, take,
+};
 use arrow::datatypes::{DataType, Date32Type, Int64Type, Schema, TimestampMicrosecondType};
 use arrow::error::ArrowError;
-use arrow::row::{RowConverter, SortField};
 
 use super::RowDays;
+use super::file_bounds::times_of;
 use crate::model::block::Day;
 use crate::model::id::{Key, KeyValue};
 use crate::model::rows::{WEIGHT, body_schema};
 use crate::model::schema::{Column, Table};
 use crate::model::window::Calendar;
 
-/// `batches`: the table's columns, and the weight.
-pub fn merge(table: &Table, batches: &[RecordBatch], deleted_keys: &BTreeSet<Key>) -> Result<RecordBatch, ArrowError> {
-    let rows = concat_batches(&body_schema(table, true, false), batches)?;
+/// `batches`: the table's columns, and the weight. Those that are handed over are freed before the sort.
+pub fn merge(
+    table: &Table,
+    batches: impl AsRef<[RecordBatch]>,
+    deleted_keys: &BTreeSet<Key>,
+) -> Result<RecordBatch, ArrowError> {
+    let rows = concat_batches(&body_schema(table, true, false), batches.as_ref())?;
+    drop(batches);
     let rows = without_keys(table, &rows, deleted_keys)?;
     sorted_sums(table, &without_dropped_values(table, &rows)?)
 }
@@ -106,20 +113,32 @@ pub fn from_day(table: &Table, rows: &RecordBatch, first: Day, calendar: &Calend
     filter_record_batch(rows, &is_kept)
 }
 
+/// Numbers in the order of a row's partition key and time, which nearly always decide; and the row.
+type SortEntry = ((i64, i64), u32);
+
+fn sort_entries(table: &Table, rows: &RecordBatch) -> Result<Vec<SortEntry>, ArrowError> {
+    let (keys, times) = (rows.column(table.partition_by), times_of(rows.column(table.time)));
+    let keys = match keys.as_primitive_opt::<Int64Type>() {
+        Some(keys) => keys.values().clone(),
+        None => rank(keys, None)?.into_iter().map(i64::from).collect(),
+    };
+    Ok(keys.iter().copied().zip(times.iter().map(|time| time.unwrap_or(i64::MIN))).zip(0..).collect())
+}
+
 /// Each different row once, with the sum of its weights, unless that is zero.
 fn sorted_sums(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let (weights, columns) = rows.columns().split_last().expect("the weight is the last column");
-    let mut order = vec![table.partition_by, table.time];
-    order.extend((0..columns.len()).filter(|column| ![table.partition_by, table.time].contains(column)));
-    let wanted: Vec<ArrayRef> = order.iter().map(|column| columns[*column].clone()).collect();
-    let fields = wanted.iter().map(|column| SortField::new(column.data_type().clone())).collect();
-    let keys = RowConverter::new(fields)?.convert_columns(&wanted)?;
-    let mut places: Vec<u32> = (0..rows.num_rows() as u32).collect();
-    places.sort_unstable_by(|a, b| keys.row(*a as usize).cmp(&keys.row(*b as usize)));
+    let others = (0..columns.len()).filter(|column| ![table.partition_by, table.time].contains(column));
+    let others =
+        [table.time].into_iter().chain(others).map(|it| SortColumn { values: columns[it].clone(), options: None });
+    let others = LexicographicalComparator::try_new(&others.collect::<Vec<_>>())?;
+    let compare = |a: &SortEntry, b: &SortEntry| a.0.cmp(&b.0).then_with(|| others.compare(a.1 as usize, b.1 as usize));
+    let mut places = sort_entries(table, rows)?;
+    // The stable sort makes use of files that are in order.
+    places.sort_by(compare);
     let weights = weights.as_primitive::<Int64Type>().values();
-    let is_same = |a: &u32, b: &u32| keys.row(*a as usize) == keys.row(*b as usize);
-    let sum = |same: &[u32]| same.iter().map(|row| weights[*row as usize]).sum::<i64>();
-    let sums = places.chunk_by(is_same).map(|same| (same[0], sum(same)));
+    let sum = |same: &[SortEntry]| same.iter().map(|(_, row)| weights[*row as usize]).sum::<i64>();
+    let sums = places.chunk_by(|a, b| compare(a, b).is_eq()).map(|same| (same[0].1, sum(same)));
     let (kept, sums): (Vec<u32>, Vec<i64>) = sums.filter(|(_, sum)| *sum != 0).unzip();
     let kept = UInt32Array::from(kept);
     let taken = columns.iter().map(|column| take(column, &kept, None));

@@ -15,12 +15,13 @@ use hashbrown::HashMap;
 
 use super::cache::RowsCacheLease;
 use super::keys::SortedKeys;
-use super::segment::{ArchiveSegment, SegmentError, SegmentSummary, times_of};
+use super::segment::{ArchiveSegment, SegmentError, SegmentSummary};
 use crate::model::block::Day;
 use crate::model::metric::MetricTable;
 use crate::model::schema::Table;
 use crate::model::window::Calendar;
 use crate::query::read::blocks::ReadKey;
+use crate::tiers::archive::file_bounds::{AskedBounds, times_of};
 use crate::tiers::archive::{ArchivedRows, FileError};
 
 /// Files of the first pass stay for the second, up to this size in all.
@@ -73,6 +74,15 @@ impl ScanRequest {
         let is_copied = used_as == ScanUse::Stream || key.keys.is_some();
         Self { key, table, columns, schema, is_copied, kept_times, asked_times }
     }
+
+    /// A condition that rows without a time can meet does not limit the days.
+    fn wants_untimed(&self) -> bool {
+        !self.table.has_time() || self.key.days == (Day::MIN..=Day::MAX)
+    }
+
+    fn bounds(&self) -> AskedBounds {
+        AskedBounds::new((!self.wants_untimed()).then(|| self.asked_times.clone()), self.key.keys.as_deref())
+    }
 }
 
 #[derive(Debug, PartialEq)]
@@ -93,7 +103,7 @@ pub struct PartitionScan {
     /// Ahead of the second.
     chosen: Vec<(ArchiveSegment, Arc<SegmentSummary>)>,
     fetched_bytes: usize,
-    /// Does any segment have some, chosen or not?
+    /// May any segment have some, chosen or not?
     has_removals: bool,
     /// By a row's digest: how often it is still to be left out.
     removals: HashMap<u128, u64>,
@@ -108,14 +118,16 @@ impl PartitionScan {
     pub fn new(request: Arc<ScanRequest>, archived: &ArchivedRows, cache: &RowsCacheLease) -> Self {
         // A deleted merchant 42 is not order 42.
         let deleted = if request.table.has_owner() { archived.deleted_keys.clone() } else { Arc::default() };
-        let asked = request.key.keys.as_ref();
+        let (asked, bounds) = (request.key.keys.as_ref(), request.bounds());
+        let mut unseen = ArchiveSegment::all(&request.table, request.key.partition, archived, cache);
+        let ruled_out = unseen.extract_if(.., |segment| !segment.may_have(&bounds)).count();
         Self {
             keys: asked.map(|keys| SortedKeys::new(keys.iter().filter(|key| !deleted.contains(*key)))),
             deleted_keys: if asked.is_none() { SortedKeys::new(&*deleted) } else { SortedKeys::default() },
-            unseen: ArchiveSegment::all(&request.table, request.key.partition, archived, cache),
+            unseen,
             chosen: Vec::new(),
             fetched_bytes: 0,
-            has_removals: false,
+            has_removals: ruled_out > 0,
             removals: HashMap::new(),
             found_keys: Vec::new(),
             removed_keys: SortedKeys::default(),
@@ -162,7 +174,8 @@ impl PartitionScan {
         let (summary, asked) = (segment.summary()?, &self.request.asked_times);
         self.has_removals |= summary.has_removals;
         let overlaps = |times: &RangeInclusive<i64>| times.start() <= asked.end() && asked.start() <= times.end();
-        let has_times = summary.has_null_times || summary.times.as_ref().is_some_and(overlaps);
+        let has_times =
+            summary.has_null_times && self.request.wants_untimed() || summary.times.as_ref().is_some_and(overlaps);
         if !has_times || self.keys.as_ref().is_some_and(|keys| !keys.has_any_within(&summary.key_bounds)) {
             return Ok(None);
         }
@@ -211,16 +224,18 @@ impl PartitionScan {
         Ok((!deleted.is_empty()).then(|| others.collect::<Vec<_>>().into()))
     }
 
-    /// Rows without a time stay.
     fn of_times(&self, segment: &mut ArchiveSegment, summary: &SegmentSummary, rows: Option<UInt32Array>) -> Selection {
         // Rows of other days may stay if that spares a copy; but not if their removals may be in a segment that was ruled out.
         let is_strict = self.request.is_copied || rows.is_some() || self.has_removals;
         let wanted = if is_strict { &self.request.asked_times } else { &self.request.kept_times };
-        if summary.times.as_ref().is_none_or(|times| wanted.contains(times.start()) && wanted.contains(times.end())) {
+        let keeps_untimed = !is_strict || self.request.wants_untimed();
+        let is_within = |times: &RangeInclusive<i64>| wanted.contains(times.start()) && wanted.contains(times.end());
+        if summary.times.as_ref().is_none_or(is_within) && (keeps_untimed || !summary.has_null_times) {
             return Ok(rows);
         }
         let times = times_of(&segment.column(self.request.table.time, false)?.take(rows.as_ref())?);
-        let within = times.iter().enumerate().filter(|(_, time)| time.is_none_or(|time| wanted.contains(&time)));
+        let within =
+            times.iter().enumerate().filter(|(_, time)| time.map_or(keeps_untimed, |time| wanted.contains(&time)));
         Ok(Some(within.map(|(at, _)| row_at(rows.as_ref(), at)).collect::<Vec<_>>().into()))
     }
 

@@ -6,9 +6,9 @@ use std::any::Any;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, new_empty_array};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, new_empty_array};
 use arrow::compute::{concat, max, min};
-use arrow::datatypes::{Date32Type, Int64Type, TimestampMicrosecondType};
+use arrow::datatypes::Int64Type;
 use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
 use bytes::Bytes;
@@ -23,6 +23,7 @@ use crate::model::id::PartitionId;
 use crate::model::schema::Table;
 use crate::tiers::archive::ArchivedRows;
 use crate::tiers::archive::encoded_rows::EncodedRows;
+use crate::tiers::archive::file_bounds::{AskedBounds, times_of};
 use crate::tiers::archive::opened_rows::OpenedRows;
 
 /// A run of waiting batches ends with so many rows. New rows change only the last run.
@@ -100,6 +101,10 @@ impl ArchiveSegment {
             Origin::File(name) => name,
             Origin::Waiting(_) => &self.table.present_name,
         }
+    }
+
+    pub fn may_have(&self, asked: &AskedBounds) -> bool {
+        !matches!(&self.origin, Origin::File(name) if !asked.may_be_in(&self.table, name))
     }
 
     pub fn open(&mut self, file: Bytes) -> Result<(), SegmentError> {
@@ -195,14 +200,6 @@ fn definition_hash(table: &Table) -> u64 {
     let dropped = table.columns.iter().map(|column| usize::from(column.dropped));
     let shape: Vec<u8> = dropped.chain([table.time, table.partition_by]).flat_map(usize::to_le_bytes).collect();
     xxh3_64_with_seed(&shape, table.fingerprint)
-}
-
-/// Days for a column of dates, else Unix microseconds.
-pub(super) fn times_of(column: &ArrayRef) -> Int64Array {
-    match column.as_primitive_opt::<Date32Type>() {
-        Some(days) => days.unary(i64::from),
-        None => column.as_primitive::<TimestampMicrosecondType>().reinterpret_cast(),
-    }
 }
 
 /// Without dropped columns: a row that was added with a value there is taken back without one.

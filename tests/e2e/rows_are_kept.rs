@@ -191,7 +191,8 @@ fn i10_a_damaged_key_file_is_named_and_waited_for_until_it_is_back_or_declared_l
 
 #[test]
 fn i11_no_row_is_summed_from_a_damaged_file() {
-    let sandbox = Sandbox::new(CONFIG);
+    // The cache would answer with the sound rows that it has read before.
+    let sandbox = Sandbox::new(&format!("{CONFIG}\n[query]\nrows_memory = \"1KiB\"\n"));
     let rows = files(&with_files(&sandbox), ".parquet").remove(0);
     let (running, whole, sql) = (sandbox.start(), fs::read(&rows).expect("a file"), "select sum(amount) from orders");
     assert_eq!(running.client.settled_number(sql), 4_000);

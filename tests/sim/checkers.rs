@@ -465,7 +465,10 @@ impl Checkers {
         SINKS.into_iter().all(|name| {
             let Some((record, found)) = self.whole_of(tiers, partition, name) else { return false };
             let all = truth.whole(partition);
-            let same = |name: BlockName| found.get(&name).copied().unwrap_or(0) == truth.digest(partition, name, &all);
+            let same = |name: BlockName| {
+                let digest = found.get(&name).copied().unwrap_or(0);
+                digest == truth.digest(partition, name, &all) || truth.is_by_retry(partition, name, &all, digest)
+            };
             let names = |window, day| shop::merchants(partition).iter().map(move |merchant| (window, day, *merchant));
             let right = |window| DAYS.into_iter().all(|day| names(window, day).all(same));
             record.is_complete() && WINDOWS.into_iter().all(right)

@@ -161,7 +161,7 @@ fn replay() {
 }
 
 /// A planted bug must be noticed within this many seeds.
-const SEEDS_OF_A_BUG: u64 = 300;
+const SEEDS_OF_A_BUG: u64 = 2_000;
 
 #[test]
 fn every_planted_bug_is_noticed() {

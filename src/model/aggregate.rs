@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Decimal128Array, Int64Array};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Decimal128Array, Int64Array, PrimitiveArray};
 use arrow::buffer::{BooleanBuffer, NullBuffer};
-use arrow::datatypes::{DataType, Decimal128Type, Int64Type};
+use arrow::datatypes::{ArrowPrimitiveType, DataType, Decimal128Type, Int64Type};
 use serde::{Deserialize, Serialize};
 
 use super::aggregate_values::ValuesState;
@@ -280,17 +280,39 @@ impl SumState {
         let DataType::Decimal128(precision, scale) = output else { panic!("sums and averages are decimals: {output}") };
         let digits = u32::try_from(scale - self.scale).expect("results have at least the scale of their argument");
         let sums = slots.iter().map(|slot| self.sums[*slot as usize]);
+        let factor = 10_i128.pow(digits);
         let results: Decimal128Array = match function {
-            Function::Avg => sums.map(|sum| average(sum.sum, sum.count, digits)).collect(),
-            _ => sums.map(|sum| (sum.count != 0).then(|| sum.sum.wrapping_mul(10_i128.pow(digits)))).collect(),
+            Function::Avg => column(sums.map(|sum| average(sum.sum, sum.count, digits))),
+            _ => column(sums.map(|sum| (sum.count != 0).then(|| sum.sum.wrapping_mul(factor)))),
         };
         Arc::new(results.with_precision_and_scale(*precision, *scale).expect("the type was checked with the metric"))
     }
 }
 
-/// `sum / count` with `digits` more decimal digits, rounded half away from zero; `None` without rows. By long
-/// division, since `sum × 10^digits` need not fit. What would not fit the result either is `None`.
+/// As `collect`, but a value that is not null costs no work on a bitmap.
+#[inline]
+pub fn column<T: ArrowPrimitiveType>(values: impl ExactSizeIterator<Item = Option<T::Native>>) -> PrimitiveArray<T> {
+    let (len, mut valid) = (values.len(), None);
+    let mut null = |row: usize| {
+        valid.get_or_insert_with(|| vec![true; len])[row] = false;
+        T::Native::default()
+    };
+    let values: Vec<_> = values.enumerate().map(|(row, value)| value.unwrap_or_else(|| null(row))).collect();
+    PrimitiveArray::new(values.into(), valid.map(NullBuffer::from))
+}
+
+/// `sum / count` with `digits` more decimal digits, rounded half away from zero. `None` without rows, or if it does not fit.
+#[inline]
 fn average(sum: i128, count: i64, digits: u32) -> Option<i128> {
+    let in_one_word = || {
+        let (sum, count) = (u64::try_from(sum).ok()?, u64::try_from(count).ok()?);
+        sum.checked_mul(10_u64.checked_pow(digits)?)?.checked_add(count / 2)?.checked_div(count)
+    };
+    in_one_word().map(i128::from).or_else(|| long_average(sum, count, digits))
+}
+
+/// By long division, since `sum × 10^digits` need not fit.
+fn long_average(sum: i128, count: i64, digits: u32) -> Option<i128> {
     let (dividend, divisor) = (sum.unsigned_abs(), u128::from(count.unsigned_abs()));
     let mut quotient = dividend.checked_div(divisor)?;
     let mut rest = dividend % divisor;

@@ -77,6 +77,12 @@ fn doubles_and_texts_have_their_own_order() {
 }
 
 proptest! {
+    #[test]
+    fn an_average_in_one_word_is_that_of_long_division(sum: u64, shift in 0..64, count in 0_i64..40, digits in 0_u32..7) {
+        let sum = i128::from(sum >> shift);
+        prop_assert_eq!(average(sum, count, digits), long_average(sum, count, digits));
+    }
+
     /// I3: what is taken back was never there, whatever the order, for few values and for many.
     #[test]
     fn states_equal_a_naive_recomputation(

@@ -1,151 +1,89 @@
 //! The values of an argument with their weights, per slot: min, max and exact distinct counts need them to support
 //! retractions.
 //!
-//! Invariant: a value whose weights cancel out is not kept; a value of negative weight (its −1 came before its +1) is
-//! kept, but is in no result.
+//! Invariant: the memory held is known without a walk over slots or values.
 
-use std::borrow::Borrow;
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use arrow::array::{
-    ArrayRef, AsArray, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int64Array, StringArray,
-    TimestampMicrosecondArray,
-};
+use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, StringArray};
 use arrow::datatypes::{DataType, Date32Type, Decimal128Type, Float64Type, Int64Type, TimestampMicrosecondType};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
-use super::aggregate::Update;
+use super::aggregate::{Update, column};
 use super::metric::Function;
+use super::multiset::{End, Multiset, Value};
 
-/// Above this many values a sorted vector gives way to a map.
-const FEW: usize = 32;
-
-/// Values with weights, ordered.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Multiset<T: Ord> {
-    values: Values<T>,
-    /// How many values have a positive weight.
-    present: u32,
+/// A multiset for each slot.
+#[derive(Debug, Default, Serialize)]
+#[serde(transparent)]
+pub(super) struct Multisets<T: Value> {
+    sets: Vec<Multiset<T>>,
+    /// The sum over `sets`.
+    #[serde(skip)]
+    heap_bytes: usize,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) enum Values<T: Ord> {
-    Few(Vec<(T, i64)>),
-    Many(BTreeMap<T, i64>),
-}
-
-impl<T: Ord> Default for Multiset<T> {
-    fn default() -> Self {
-        Self { values: Values::Few(Vec::new()), present: 0 }
-    }
-}
-
-impl<T: Ord> Multiset<T> {
-    fn add<Q: Ord + ToOwned<Owned = T> + ?Sized>(&mut self, value: &Q, weight: i64)
-    where
-        T: Borrow<Q>,
-    {
-        if weight == 0 {
-            return;
-        }
-        let before = match &mut self.values {
-            Values::Few(few) => match few.binary_search_by(|(known, _)| known.borrow().cmp(value)) {
-                Ok(at) => {
-                    let before = few[at].1;
-                    few[at].1 += weight;
-                    if few[at].1 == 0 {
-                        few.remove(at);
-                    }
-                    before
-                }
-                Err(at) => {
-                    few.insert(at, (value.to_owned(), weight));
-                    if few.len() > FEW {
-                        self.values = Values::Many(std::mem::take(few).into_iter().collect());
-                    }
-                    0
-                }
-            },
-            Values::Many(many) => match many.get_mut(value) {
-                Some(known) => {
-                    let before = *known;
-                    *known += weight;
-                    if *known == 0 {
-                        many.remove(value);
-                        if many.len() <= FEW / 2 {
-                            self.values = Values::Few(std::mem::take(many).into_iter().collect());
-                        }
-                    }
-                    before
-                }
-                None => {
-                    many.insert(value.to_owned(), weight);
-                    0
-                }
-            },
-        };
-        self.present += u32::from(before <= 0 && before + weight > 0);
-        self.present -= u32::from(before > 0 && before + weight <= 0);
+impl<T: Value> Multisets<T> {
+    fn new(sets: Vec<Multiset<T>>) -> Self {
+        Self { heap_bytes: sets.iter().map(Multiset::heap_bytes).sum(), sets }
     }
 
-    fn each(&self, mut visit: impl FnMut(&T, i64)) {
-        match &self.values {
-            Values::Few(few) => few.iter().for_each(|(value, weight)| visit(value, *weight)),
-            Values::Many(many) => many.iter().for_each(|(value, weight)| visit(value, *weight)),
-        }
+    #[inline(always)]
+    fn change(&mut self, slot: usize, change: impl FnOnce(&mut Multiset<T>)) {
+        let set = &mut self.sets[slot];
+        self.heap_bytes -= set.heap_bytes();
+        change(set);
+        self.heap_bytes += set.heap_bytes();
     }
 
-    fn is_vacant(&self) -> bool {
-        match &self.values {
-            Values::Few(few) => few.is_empty(),
-            Values::Many(many) => many.is_empty(),
-        }
+    fn add(&mut self, slot: usize, value: &T::Borrowed, weight: i64) {
+        self.change(slot, |set| set.add(value, weight));
     }
 
-    fn smallest(&self) -> Option<&T> {
-        match &self.values {
-            Values::Few(few) => few.iter().find(|(_, weight)| *weight > 0).map(|(value, _)| value),
-            Values::Many(many) => many.iter().find(|(_, weight)| **weight > 0).map(|(value, _)| value),
-        }
+    fn merge(&mut self, slots: impl Iterator<Item = usize>, others: &Self) {
+        slots.zip(&others.sets).for_each(|(slot, other)| self.change(slot, |set| set.merge(other)));
     }
 
-    fn largest(&self) -> Option<&T> {
-        match &self.values {
-            Values::Few(few) => few.iter().rev().find(|(_, weight)| *weight > 0).map(|(value, _)| value),
-            Values::Many(many) => many.iter().rev().find(|(_, weight)| **weight > 0).map(|(value, _)| value),
-        }
+    fn distinct(&self, slots: &[u32]) -> ArrayRef {
+        Arc::new(Int64Array::from_iter_values(slots.iter().map(|slot| self.sets[*slot as usize].distinct().into())))
     }
 
-    /// It is asked every second, so it reads no value.
+    fn extremes(&self, function: Function, slots: &[u32]) -> impl ExactSizeIterator<Item = Option<Cow<'_, T>>> {
+        let end = if function == Function::Min { End::Smallest } else { End::Largest };
+        slots.iter().map(move |slot| self.sets[*slot as usize].extreme(end))
+    }
+
     fn bytes(&self) -> usize {
-        let entry = size_of::<(T, i64)>();
-        match &self.values {
-            Values::Few(few) => few.capacity() * entry,
-            // Nodes are two thirds full on average, and have a header.
-            Values::Many(many) => many.len() * entry * 5 / 3,
-        }
+        self.sets.capacity() * size_of::<Multiset<T>>() + self.heap_bytes
     }
 }
 
-impl Multiset<String> {
-    /// A few texts stand for all.
-    fn text_bytes(&self) -> usize {
-        match &self.values {
-            Values::Few(few) => few.iter().map(|(text, _)| text.capacity()).sum(),
-            Values::Many(many) => {
-                many.len() * many.keys().take(FEW / 2).map(String::capacity).sum::<usize>() / (FEW / 2)
-            }
-        }
+/// A copy has less spare room, so its memory is summed anew.
+impl<T: Value> Clone for Multisets<T> {
+    fn clone(&self) -> Self {
+        Self::new(self.sets.clone())
+    }
+}
+
+impl<T: Value> PartialEq for Multisets<T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.sets == other.sets
+    }
+}
+
+impl<'de, T: Value + Deserialize<'de>> Deserialize<'de> for Multisets<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Vec::deserialize(deserializer).map(Self::new)
     }
 }
 
 /// Multisets of every slot. Int, timestamp, date, bool and double share one form: an i64 in the same order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum ValuesState {
-    Word(Vec<Multiset<i64>>),
-    Wide(Vec<Multiset<i128>>),
-    Text(Vec<Multiset<String>>),
+    Word(Multisets<i64>),
+    Wide(Multisets<i128>),
+    Text(Multisets<String>),
 }
 
 /// The bits of a double in an order-preserving form; all zeros are one value, and all NaNs are one, the largest.
@@ -162,9 +100,9 @@ fn double_of_word(word: i64) -> f64 {
 impl ValuesState {
     pub fn new(argument: &DataType) -> Self {
         match argument {
-            DataType::Utf8 => Self::Text(Vec::new()),
-            DataType::Decimal128(..) => Self::Wide(Vec::new()),
-            _ => Self::Word(Vec::new()),
+            DataType::Utf8 => Self::Text(Multisets::default()),
+            DataType::Decimal128(..) => Self::Wide(Multisets::default()),
+            _ => Self::Word(Multisets::default()),
         }
     }
 
@@ -174,18 +112,18 @@ impl ValuesState {
 
     pub fn len(&self) -> usize {
         match self {
-            Self::Word(sets) => sets.len(),
-            Self::Wide(sets) => sets.len(),
-            Self::Text(sets) => sets.len(),
+            Self::Word(all) => all.sets.len(),
+            Self::Wide(all) => all.sets.len(),
+            Self::Text(all) => all.sets.len(),
         }
     }
 
     pub fn grow(&mut self, slots: usize) {
         let slots = slots.max(self.len());
         match self {
-            Self::Word(sets) => sets.resize_with(slots, Multiset::default),
-            Self::Wide(sets) => sets.resize_with(slots, Multiset::default),
-            Self::Text(sets) => sets.resize_with(slots, Multiset::default),
+            Self::Word(all) => all.sets.resize_with(slots, Multiset::default),
+            Self::Wide(all) => all.sets.resize_with(slots, Multiset::default),
+            Self::Text(all) => all.sets.resize_with(slots, Multiset::default),
         }
     }
 
@@ -194,32 +132,32 @@ impl ValuesState {
         match self {
             Self::Wide(sets) => {
                 let values = values.as_primitive::<Decimal128Type>().values();
-                update.each(|row, slot, weight| sets[slot].add(&values[row], weight));
+                update.each(|row, slot, weight| sets.add(slot, &values[row], weight));
             }
             Self::Text(sets) => {
                 let values = values.as_string::<i32>();
-                update.each(|row, slot, weight| sets[slot].add(values.value(row), weight));
+                update.each(|row, slot, weight| sets.add(slot, values.value(row), weight));
             }
             Self::Word(sets) => match values.data_type() {
                 DataType::Int64 => {
                     let values = values.as_primitive::<Int64Type>().values();
-                    update.each(|row, slot, weight| sets[slot].add(&values[row], weight));
+                    update.each(|row, slot, weight| sets.add(slot, &values[row], weight));
                 }
                 DataType::Timestamp(..) => {
                     let values = values.as_primitive::<TimestampMicrosecondType>().values();
-                    update.each(|row, slot, weight| sets[slot].add(&values[row], weight));
+                    update.each(|row, slot, weight| sets.add(slot, &values[row], weight));
                 }
                 DataType::Date32 => {
                     let values = values.as_primitive::<Date32Type>().values();
-                    update.each(|row, slot, weight| sets[slot].add(&i64::from(values[row]), weight));
+                    update.each(|row, slot, weight| sets.add(slot, &i64::from(values[row]), weight));
                 }
                 DataType::Float64 => {
                     let values = values.as_primitive::<Float64Type>().values();
-                    update.each(|row, slot, weight| sets[slot].add(&word_of_double(values[row]), weight));
+                    update.each(|row, slot, weight| sets.add(slot, &word_of_double(values[row]), weight));
                 }
                 DataType::Boolean => {
                     let values = values.as_boolean().values();
-                    update.each(|row, slot, weight| sets[slot].add(&i64::from(values.value(row)), weight));
+                    update.each(|row, slot, weight| sets.add(slot, &i64::from(values.value(row)), weight));
                 }
                 other => panic!("no column or expression has the type {other}"),
             },
@@ -230,16 +168,14 @@ impl ValuesState {
         match self {
             Self::Word(sets) => {
                 if function == Function::CountDistinct {
-                    return distinct(sets, slots);
+                    return sets.distinct(slots);
                 }
-                let words = extremes(sets, function, slots).map(|word| word.copied());
+                let words = sets.extremes(function, slots).map(|word| word.map(Cow::into_owned));
                 match output {
-                    DataType::Int64 => Arc::new(words.collect::<Int64Array>()),
-                    DataType::Timestamp(..) => Arc::new(words.collect::<TimestampMicrosecondArray>()),
-                    DataType::Date32 => {
-                        Arc::new(words.map(|word| word.map(|word| word as i32)).collect::<Date32Array>())
-                    }
-                    DataType::Float64 => Arc::new(words.map(|word| word.map(double_of_word)).collect::<Float64Array>()),
+                    DataType::Int64 => Arc::new(column::<Int64Type>(words)),
+                    DataType::Timestamp(..) => Arc::new(column::<TimestampMicrosecondType>(words)),
+                    DataType::Date32 => Arc::new(column::<Date32Type>(words.map(|word| word.map(|word| word as i32)))),
+                    DataType::Float64 => Arc::new(column::<Float64Type>(words.map(|word| word.map(double_of_word)))),
                     DataType::Boolean => {
                         Arc::new(words.map(|word| word.map(|word| word != 0)).collect::<BooleanArray>())
                     }
@@ -248,33 +184,35 @@ impl ValuesState {
             }
             Self::Wide(sets) => {
                 if function == Function::CountDistinct {
-                    return distinct(sets, slots);
+                    return sets.distinct(slots);
                 }
-                let values: Decimal128Array = extremes(sets, function, slots).map(|value| value.copied()).collect();
+                let values =
+                    column::<Decimal128Type>(sets.extremes(function, slots).map(|value| value.map(Cow::into_owned)));
                 Arc::new(values.with_data_type(output.clone()))
             }
             Self::Text(sets) => {
                 if function == Function::CountDistinct {
-                    return distinct(sets, slots);
+                    return sets.distinct(slots);
                 }
-                Arc::new(extremes(sets, function, slots).collect::<StringArray>())
+                let texts: Vec<_> = sets.extremes(function, slots).collect();
+                Arc::new(texts.iter().map(Option::as_deref).collect::<StringArray>())
             }
         }
     }
 
     pub fn is_vacant(&self, slot: usize) -> bool {
         match self {
-            Self::Word(sets) => sets[slot].is_vacant(),
-            Self::Wide(sets) => sets[slot].is_vacant(),
-            Self::Text(sets) => sets[slot].is_vacant(),
+            Self::Word(all) => all.sets[slot].is_vacant(),
+            Self::Wide(all) => all.sets[slot].is_vacant(),
+            Self::Text(all) => all.sets[slot].is_vacant(),
         }
     }
 
     pub fn clear(&mut self, slot: usize) {
         match self {
-            Self::Word(sets) => sets[slot] = Multiset::default(),
-            Self::Wide(sets) => sets[slot] = Multiset::default(),
-            Self::Text(sets) => sets[slot] = Multiset::default(),
+            Self::Word(sets) => sets.change(slot, |set| *set = Multiset::default()),
+            Self::Wide(sets) => sets.change(slot, |set| *set = Multiset::default()),
+            Self::Text(sets) => sets.change(slot, |set| *set = Multiset::default()),
         }
     }
 
@@ -283,10 +221,10 @@ impl ValuesState {
         macro_rules! gathered {
             ($form:ident) => {{
                 let set = |(number, slot): &(usize, usize)| match all[*number] {
-                    Self::$form(sets) => sets[*slot].clone(),
+                    Self::$form(all) => all.sets[*slot].clone(),
                     _ => panic!("values of different types do not go together"),
                 };
-                Self::$form(places.iter().map(set).collect())
+                Self::$form(Multisets::new(places.iter().map(set).collect()))
             }};
         }
         match all[0] {
@@ -299,46 +237,18 @@ impl ValuesState {
     /// As `AggregateStates::add`.
     pub fn add(&mut self, slots: impl Iterator<Item = usize>, other: &Self) {
         match (self, other) {
-            (Self::Word(sets), Self::Word(others)) => add(sets, slots, others),
-            (Self::Wide(sets), Self::Wide(others)) => add(sets, slots, others),
-            (Self::Text(sets), Self::Text(others)) => add(sets, slots, others),
+            (Self::Word(sets), Self::Word(others)) => sets.merge(slots, others),
+            (Self::Wide(sets), Self::Wide(others)) => sets.merge(slots, others),
+            (Self::Text(sets), Self::Text(others)) => sets.merge(slots, others),
             _ => panic!("values of different types do not go together"),
         }
     }
 
     pub fn bytes(&self) -> usize {
         match self {
-            Self::Word(sets) => bytes(sets),
-            Self::Wide(sets) => bytes(sets),
-            Self::Text(sets) => bytes(sets) + sets.iter().map(Multiset::text_bytes).sum::<usize>(),
+            Self::Word(sets) => sets.bytes(),
+            Self::Wide(sets) => sets.bytes(),
+            Self::Text(sets) => sets.bytes(),
         }
     }
-}
-
-fn add<T: Ord + Clone>(sets: &mut [Multiset<T>], slots: impl Iterator<Item = usize>, others: &[Multiset<T>]) {
-    for (slot, other) in slots.zip(others) {
-        match sets[slot].is_vacant() {
-            true => sets[slot] = other.clone(),
-            false => other.each(|value, weight| sets[slot].add(value, weight)),
-        }
-    }
-}
-
-fn distinct<T: Ord>(sets: &[Multiset<T>], slots: &[u32]) -> ArrayRef {
-    Arc::new(Int64Array::from_iter_values(slots.iter().map(|slot| i64::from(sets[*slot as usize].present))))
-}
-
-fn extremes<'a, T: Ord>(
-    sets: &'a [Multiset<T>],
-    function: Function,
-    slots: &'a [u32],
-) -> impl Iterator<Item = Option<&'a T>> {
-    slots.iter().map(move |slot| {
-        let set = &sets[*slot as usize];
-        if function == Function::Min { set.smallest() } else { set.largest() }
-    })
-}
-
-fn bytes<T: Ord>(sets: &Vec<Multiset<T>>) -> usize {
-    sets.capacity() * size_of::<Multiset<T>>() + sets.iter().map(Multiset::bytes).sum::<usize>()
 }

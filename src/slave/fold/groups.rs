@@ -8,15 +8,14 @@
 
 use std::sync::Arc;
 
-use arrow::array::{
-    Array, ArrayRef, AsArray, BooleanBuilder, Date32Builder, Decimal128Builder, Int64Builder, StringArray,
-    StringBuilder, TimestampMicrosecondBuilder,
-};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, NullBufferBuilder, StringArray};
+use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{DataType, Date32Type, Decimal128Type, Int64Type, TimestampMicrosecondType};
 use hashbrown::HashTable;
 use serde::{Deserialize, Serialize};
 
 use super::string_interner::{StringInterner, short_code};
+use crate::model::aggregate;
 use crate::model::id::Key;
 
 /// The codes of a group stand side by side: first one for each column, then a word of null bits.
@@ -204,6 +203,7 @@ impl GroupNumbers {
             let (code_a, code_b) = (a[index], b[index]);
             let present = |nulls: u64| nulls >> index & 1 == 0;
             order = order.then_with(|| present(nulls_a).cmp(&present(nulls_b))).then_with(|| match kind {
+                _ if code_a == code_b => std::cmp::Ordering::Equal,
                 DataType::Utf8 => self.texts.with(code_a, |a| self.texts.with(code_b, |b| a.cmp(b))),
                 DataType::Decimal128(..) => self.decimal(code_a).cmp(&self.decimal(code_b)),
                 _ => (code_a as i64).cmp(&(code_b as i64)),
@@ -222,43 +222,30 @@ impl GroupNumbers {
             let codes = self.codes_of(*number);
             (codes[self.types.len()] >> column & 1 == 0).then(|| codes[column])
         });
+        let words = values.clone().map(|value| value.map(|code| code as i64));
         match &self.types[column] {
-            DataType::Utf8 => {
-                let mut built = StringBuilder::with_capacity(numbers.len(), numbers.len() * 8);
-                for value in values {
-                    match value {
-                        Some(code) => self.texts.with(code, |text| built.append_value(as_text(text))),
-                        None => built.append_null(),
-                    }
-                }
-                Arc::new(built.finish())
+            DataType::Utf8 => Arc::new(self.text_column(values)),
+            kind @ DataType::Decimal128(..) => {
+                let decimals = values.map(|value| value.map(|code| self.decimal(code)));
+                Arc::new(aggregate::column::<Decimal128Type>(decimals).with_data_type(kind.clone()))
             }
-            DataType::Decimal128(..) => {
-                let mut built = Decimal128Builder::new().with_data_type(self.types[column].clone());
-                values.for_each(|value| built.append_option(value.map(|code| self.decimal(code))));
-                Arc::new(built.finish())
-            }
-            DataType::Timestamp(..) => {
-                let mut built = TimestampMicrosecondBuilder::new();
-                values.for_each(|value| built.append_option(value.map(|code| code as i64)));
-                Arc::new(built.finish())
-            }
-            DataType::Date32 => {
-                let mut built = Date32Builder::new();
-                values.for_each(|value| built.append_option(value.map(|code| code as i32)));
-                Arc::new(built.finish())
-            }
-            DataType::Boolean => {
-                let mut built = BooleanBuilder::new();
-                values.for_each(|value| built.append_option(value.map(|code| code != 0)));
-                Arc::new(built.finish())
-            }
-            _ => {
-                let mut built = Int64Builder::new();
-                values.for_each(|value| built.append_option(value.map(|code| code as i64)));
-                Arc::new(built.finish())
-            }
+            DataType::Timestamp(..) => Arc::new(aggregate::column::<TimestampMicrosecondType>(words)),
+            DataType::Date32 => Arc::new(aggregate::column::<Date32Type>(words.map(|day| day.map(|day| day as i32)))),
+            DataType::Boolean => Arc::new(words.map(|word| word.map(|word| word != 0)).collect::<BooleanArray>()),
+            _ => Arc::new(aggregate::column::<Int64Type>(words)),
         }
+    }
+
+    fn text_column(&self, codes: impl Iterator<Item = Option<u64>>) -> StringArray {
+        // Each step has its own short loop, so that the processor waits for many cache misses at once.
+        let codes: Vec<_> = codes.collect();
+        let lengths = codes.iter().map(|code| code.map_or(0, |code| self.texts.with(code, <[u8]>::len)));
+        let offsets = OffsetBuffer::<i32>::from_lengths(lengths);
+        let mut bytes = Vec::with_capacity(offsets[codes.len()] as usize);
+        codes.iter().flatten().for_each(|code| self.texts.with(*code, |text| bytes.extend_from_slice(text)));
+        let mut nulls = NullBufferBuilder::new(codes.len());
+        codes.iter().for_each(|code| nulls.append(code.is_some()));
+        StringArray::new(offsets, bytes.into(), nulls.finish())
     }
 
     /// The codes of each row, side by side, and its null bits. The code of a null is zero.

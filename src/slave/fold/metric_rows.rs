@@ -11,18 +11,11 @@ use hashbrown::HashTable;
 use serde::{Deserialize, Serialize};
 
 use super::groups::{GroupNumbers, mix};
+use super::slot_order::SlotOrder;
 use crate::model::block::Day;
 use crate::model::id::Key;
 use crate::model::window::Calendar;
 use crate::tiers::cold::BlockPlace;
-
-/// An entry of the table that finds the slot of a group in a window.
-#[derive(Debug, Clone, Copy)]
-struct SlotEntry {
-    start_us: i64,
-    group: u32,
-    slot: u32,
-}
 
 fn hash_slot(start_us: i64, group: u32) -> u64 {
     mix(start_us as u64, u64::from(group) << 32 | 1)
@@ -34,20 +27,18 @@ struct HotSlot {
     /// The sum of all weights: how many source rows the slot has.
     weight: i64,
     block: u32,
-    /// Since the last `settle`.
-    touched: bool,
 }
 
 #[derive(Debug)]
 struct Block {
     day: Day,
     key: Key,
-    slots: Vec<u32>,
+    slots: SlotOrder,
     dirty: bool,
     /// It was not here before the last `settle`.
     is_new: bool,
-    /// `slots` are in the order of rows.
-    sorted: bool,
+    /// The weight of a slot was 0 since the last `settle`. Otherwise that need not look at any slot.
+    may_shrink: bool,
 }
 
 /// A block that changed.
@@ -62,7 +53,8 @@ pub struct SettledBlock {
 
 #[derive(Debug, Default)]
 pub struct MetricRows {
-    entries: HashTable<SlotEntry>,
+    /// The slots in use, by window and group.
+    entries: HashTable<u32>,
     hot: Vec<HotSlot>,
     starts: Vec<i64>,
     groups: Vec<u32>,
@@ -149,9 +141,9 @@ impl MetricRows {
     }
 
     fn look_up(&mut self, start_us: i64, group: u32, groups: &mut GroupNumbers, calendar: &Calendar) -> u32 {
-        let same = |entry: &SlotEntry| entry.start_us == start_us && entry.group == group;
+        let same = |slot: &u32| self.starts[*slot as usize] == start_us && self.groups[*slot as usize] == group;
         let slot = match self.entries.find(hash_slot(start_us, group), same) {
-            Some(entry) => entry.slot,
+            Some(slot) => *slot,
             None => self.insert(start_us, group, groups, calendar),
         };
         if self.last_slots.len() <= group as usize {
@@ -161,7 +153,6 @@ impl MetricRows {
         slot
     }
 
-    #[cold]
     fn insert(&mut self, start_us: i64, group: u32, groups: &mut GroupNumbers, calendar: &Calendar) -> u32 {
         groups.retain(group);
         let slot = self.free.pop().unwrap_or_else(|| {
@@ -179,13 +170,12 @@ impl MetricRows {
     /// Adds a slot, whose start and group are set, to the table and to its block.
     fn add_slot(&mut self, slot: u32, groups: &GroupNumbers, calendar: &Calendar) {
         let (start_us, group) = (self.starts[slot as usize], self.groups[slot as usize]);
-        let entry = SlotEntry { start_us, group, slot };
-        self.entries.insert_unique(hash_slot(start_us, group), entry, |entry| hash_slot(entry.start_us, entry.group));
+        let hash = |slot: &u32| hash_slot(self.starts[*slot as usize], self.groups[*slot as usize]);
+        self.entries.insert_unique(hash(&slot), slot, hash);
         let index = self.block_of(start_us, group, groups, calendar);
         let block = self.blocks[index as usize].as_mut().expect("a named block is there");
         block.slots.push(slot);
-        block.sorted = false;
-        self.hot[slot as usize] = HotSlot { weight: 0, block: index, touched: false };
+        self.hot[slot as usize] = HotSlot { weight: 0, block: index };
     }
 
     /// The block of a group at a time; created if it is missing.
@@ -209,7 +199,8 @@ impl MetricRows {
     }
 
     fn insert_block(&mut self, day: Day, key: Key) -> u32 {
-        let block = Block { day, key: key.clone(), slots: Vec::new(), dirty: false, is_new: true, sorted: true };
+        let block =
+            Block { day, key: key.clone(), slots: SlotOrder::default(), dirty: false, is_new: true, may_shrink: true };
         let index = match self.free_blocks.pop() {
             Some(index) => {
                 self.blocks[index as usize] = Some(block);
@@ -236,25 +227,18 @@ impl MetricRows {
     fn touch_one(&mut self, slot: u32, weight: i64) {
         let slot = &mut self.hot[slot as usize];
         slot.weight += weight;
-        if !slot.touched {
-            slot.touched = true;
-            let block = self.blocks[slot.block as usize].as_mut().expect("a slot in use has a block");
-            if !block.dirty {
-                block.dirty = true;
-                self.dirty.push(slot.block);
-            }
+        let block = self.blocks[slot.block as usize].as_mut().expect("a slot in use has a block");
+        block.may_shrink |= slot.weight == 0;
+        if !block.dirty {
+            block.dirty = true;
+            self.dirty.push(slot.block);
         }
     }
 
     /// Takes all rows away. The next `settle` frees their slots, whose aggregate states must be cleared, too.
     pub fn clear(&mut self) {
-        self.hot.iter_mut().for_each(|slot| slot.weight = 0);
-        for (index, block) in self.blocks.iter_mut().enumerate() {
-            if let Some(block) = block.as_mut().filter(|block| !block.dirty) {
-                block.dirty = true;
-                self.dirty.push(index as u32);
-            }
-        }
+        self.mark(|_, _| true);
+        self.empty(|_, _| true);
     }
 
     /// Marks blocks as changed. False: there are no such blocks.
@@ -275,9 +259,10 @@ impl MetricRows {
     pub fn empty(&mut self, mut is_wanted: impl FnMut(Day, &Key) -> bool) -> Vec<u32> {
         let mut emptied = Vec::new();
         for index in &self.dirty {
-            let block = self.blocks[*index as usize].as_ref().expect("a dirty block is there");
+            let block = self.blocks[*index as usize].as_mut().expect("a dirty block is there");
             if is_wanted(block.day, &block.key) {
-                emptied.extend(&block.slots);
+                block.may_shrink = true;
+                emptied.extend(block.slots.all());
             }
         }
         emptied.iter().for_each(|slot| self.hot[*slot as usize].weight = 0);
@@ -290,18 +275,18 @@ impl MetricRows {
         for index in std::mem::take(&mut self.dirty) {
             let mut block = self.blocks[index as usize].take().expect("a dirty block is there");
             block.dirty = false;
-            block.slots.retain(|slot| {
-                let hot = &mut self.hot[*slot as usize];
-                hot.touched = false;
-                let keep = hot.weight != 0 || !vacant(*slot);
-                if !keep {
-                    self.free_slot(*slot, groups);
-                }
-                keep
-            });
+            if std::mem::take(&mut block.may_shrink) {
+                block.slots.retain(|slot| {
+                    let keep = self.hot[slot as usize].weight != 0 || !vacant(slot);
+                    if !keep {
+                        self.free_slot(slot, groups);
+                    }
+                    keep
+                });
+            }
             let (place, is_new) = ((block.day, block.key.clone()), std::mem::take(&mut block.is_new));
-            changed.push(SettledBlock { place, is_new, is_empty: block.slots.is_empty() });
-            if block.slots.is_empty() {
+            changed.push(SettledBlock { place, is_new, is_empty: block.slots.all().is_empty() });
+            if block.slots.all().is_empty() {
                 self.names.remove(&(block.day, block.key));
                 self.free_blocks.push(index);
             } else {
@@ -313,7 +298,7 @@ impl MetricRows {
 
     fn free_slot(&mut self, slot: u32, groups: &mut GroupNumbers) {
         let (start_us, group) = (self.starts[slot as usize], self.groups[slot as usize]);
-        let entry = self.entries.find_entry(hash_slot(start_us, group), |entry| entry.slot == slot);
+        let entry = self.entries.find_entry(hash_slot(start_us, group), |known| *known == slot);
         entry.expect("a slot in use is in the table").remove();
         groups.release(group);
         // Another group may get the number, and the block may be deleted.
@@ -327,14 +312,19 @@ impl MetricRows {
 
     /// Adds the slots of a block to `rows`, by window, then by group values. Slots without weight are no rows.
     pub fn rows_of(&mut self, day: Day, key: &Key, groups: &GroupNumbers, rows: &mut Vec<u32>) {
-        self.sort(day, key, groups);
-        rows.extend(self.slots_of(day, key).iter().filter(|slot| self.hot[**slot as usize].weight != 0));
+        let Some(index) = self.names.get(&(day, key.clone())) else { return };
+        let slots = &mut self.blocks[*index as usize].as_mut().expect("a named block is there").slots;
+        slots.sort(|a, b| {
+            let (a, b) = (a as usize, b as usize);
+            self.starts[a].cmp(&self.starts[b]).then_with(|| groups.compare(self.groups[a], self.groups[b]))
+        });
+        rows.extend(slots.all().iter().filter(|slot| self.hot[**slot as usize].weight != 0));
     }
 
     /// All slots of a block.
     pub fn slots_of(&self, day: Day, key: &Key) -> &[u32] {
         let block = self.names.get(&(day, key.clone())).and_then(|index| self.blocks[*index as usize].as_ref());
-        block.map_or(&[], |block| &block.slots)
+        block.map_or(&[], |block| block.slots.all())
     }
 
     /// Takes a block out that did not change since the last `settle`; gives its slots. Their aggregate states must be cleared, too.
@@ -343,8 +333,8 @@ impl MetricRows {
         let block = self.blocks[index as usize].take().expect("a named block is there");
         assert!(!block.dirty, "a change would be lost");
         self.free_blocks.push(index);
-        block.slots.iter().for_each(|slot| self.free_slot(*slot, groups));
-        block.slots
+        block.slots.all().iter().for_each(|slot| self.free_slot(*slot, groups));
+        block.slots.all().to_vec()
     }
 
     /// What this block had before is in it now.
@@ -355,26 +345,13 @@ impl MetricRows {
         }
     }
 
-    fn sort(&mut self, day: Day, key: &Key, groups: &GroupNumbers) {
-        let Some(index) = self.names.get(&(day, key.clone())) else { return };
-        let block = self.blocks[*index as usize].as_mut().expect("a named block is there");
-        if !block.sorted {
-            let (starts, numbers) = (&self.starts, &self.groups);
-            block.slots.sort_unstable_by(|a, b| {
-                let (a, b) = (*a as usize, *b as usize);
-                starts[a].cmp(&starts[b]).then_with(|| groups.compare(numbers[a], numbers[b]))
-            });
-            block.sorted = true;
-        }
-    }
-
     pub fn names(&self) -> impl Iterator<Item = &(Day, Key)> {
         self.names.keys()
     }
 
     /// All blocks with their numbers of slots.
     pub fn sizes(&self) -> impl Iterator<Item = (&BlockPlace, usize)> {
-        let size = |index: u32| self.blocks[index as usize].as_ref().map_or(0, |block| block.slots.len());
+        let size = |index: u32| self.blocks[index as usize].as_ref().map_or(0, |block| block.slots.all().len());
         self.names.iter().map(move |(place, index)| (place, size(*index)))
     }
 
@@ -439,8 +416,8 @@ impl MetricRows {
 
     /// An estimate of the memory held.
     pub fn bytes(&self) -> usize {
-        let slots = self.hot.capacity() * (size_of::<HotSlot>() + 8 + 4)
-            + self.entries.capacity() * (size_of::<SlotEntry>() + 1);
+        let slots =
+            self.hot.capacity() * (size_of::<HotSlot>() + 8 + 4) + self.entries.capacity() * (size_of::<u32>() + 1);
         // A name and its block share the key's bytes: about 64 with their header.
         let blocks =
             self.names.capacity() * (size_of::<(Day, Key)>() + 5) + self.blocks.capacity() * size_of::<Block>();

@@ -11,11 +11,13 @@ pub mod groups;
 pub mod metric_rows;
 pub mod plan;
 pub mod removals;
+mod slot_order;
 pub mod states;
 pub mod string_interner;
 pub mod uncomputed;
 pub mod zone_ledger;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -29,7 +31,7 @@ use crate::model::block::{BlockKey, Day, MetricTableId};
 use crate::model::catalog::Catalog;
 use crate::model::id::Key;
 use crate::model::metric::{Metric, MetricTable};
-use crate::model::rows::{Compression, encode_rows};
+use crate::model::split_rows::PartEncoder;
 use crate::model::window::{Calendar, WindowFinder};
 use crate::tiers::SinkQuery;
 use groups::{GroupNumbers, GroupNumbersSnapshot};
@@ -388,11 +390,10 @@ impl MetricFold {
     }
 
     fn cut(&self, window: usize, slots: &[u32], ends: &[usize], encoded: &mut Vec<Option<Bytes>>) {
-        let rows = self.rows(window, slots);
+        let encoder = LazyCell::new(|| PartEncoder::new(&self.rows(window, slots)));
         let mut start = 0;
         for &end in ends {
-            let block = || Bytes::from(encode_rows(&rows.slice(start, end - start), Compression::Plain));
-            encoded.push((start < end).then(block));
+            encoded.push((start < end).then(|| encoder.encode(start..end).into()));
             start = end;
         }
     }

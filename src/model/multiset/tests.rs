@@ -1,0 +1,76 @@
+use std::collections::{BTreeMap, HashSet};
+use std::fmt::Debug;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::*;
+use crate::model::codec;
+
+/// As earlier releases declared it.
+#[derive(Serialize)]
+enum Released<T> {
+    Few(Vec<(T, i64)>),
+    Many(BTreeMap<T, i64>),
+}
+
+fn assert_same<T: Value + Debug + Serialize + DeserializeOwned>(set: &Multiset<T>, model: &BTreeMap<T, i64>) {
+    let present: Vec<&T> = model.iter().filter(|(_, weight)| **weight > 0).map(|(value, _)| value).collect();
+    assert_eq!(set.extreme(End::Smallest).as_deref(), present.first().copied());
+    assert_eq!(set.extreme(End::Largest).as_deref(), present.last().copied());
+    assert_eq!((set.distinct() as usize, set.is_vacant()), (present.len(), model.is_empty()));
+    let released = match model.len() {
+        ..=32 => Released::Few(model.clone().into_iter().collect()),
+        _ => Released::Many(model.clone()),
+    };
+    let bytes = codec::to_bytes(&(released, present.len() as u32));
+    assert_eq!(codec::to_bytes(set), bytes);
+    assert_eq!(codec::from_bytes("values", &bytes).as_ref(), Ok(set));
+}
+
+/// Adds values, and takes them back in another order. Gives the number of forms that were seen.
+fn fill_and_empty<T: Value + Debug + Serialize + DeserializeOwned>(value: impl Fn(i64) -> T) -> usize {
+    let mut forms = HashSet::new();
+    for seed in 0..60 {
+        let random = |number: u64| (xxh3_64_with_seed(&number.to_le_bytes(), seed) >> 1) as i64;
+        let (range, count) = ([3, 50, 1_000][seed as usize % 3], [6, 30, 60, 150][seed as usize % 4]);
+        let weight = |row| if seed % 5 == 0 { random(row + 1_000) % 6 - 2 } else { 1 };
+        let rows: Vec<_> = (0..count).map(|row| (value(random(row) % range - 1), weight(row))).collect();
+        let taken_back = rows.iter().map(|(value, weight)| (value.clone(), -weight));
+        let (mut set, mut model) = (Multiset::<T>::default(), BTreeMap::<T, i64>::new());
+        for (value, weight) in rows.iter().cloned().chain(taken_back) {
+            let mut merged = Multiset::<T>::default();
+            merged.add(value.borrow(), weight);
+            merged.merge(&set);
+            set.add(value.borrow(), weight);
+            *model.entry(value).or_default() += weight;
+            model.retain(|_, weight| *weight != 0);
+            assert_same(&set, &model);
+            assert_eq!(merged, set);
+            forms.insert(std::mem::discriminant(&set.0));
+        }
+        assert_eq!(set.heap_bytes(), 0);
+    }
+    forms.len()
+}
+
+#[test]
+fn every_form_has_the_results_of_a_map_and_the_bytes_of_earlier_releases() {
+    assert_eq!(fill_and_empty(|value| value), 4);
+    assert_eq!(fill_and_empty(|value| i128::from(value) << if value > 990 { 80 } else { 0 }), 5);
+    assert_eq!(fill_and_empty(|value| value.to_string()), 3);
+}
+
+#[test]
+fn a_few_amounts_need_no_heap() {
+    let mut set = Multiset::<i128>::default();
+    (0..7).for_each(|cents| set.add(&(cents * 100_000), 1));
+    assert_eq!((size_of_val(&set), set.heap_bytes()), (32, 0));
+}
+
+#[test]
+fn stored_values_out_of_order_are_refused() {
+    let bytes = codec::to_bytes(&(Released::Few(vec![(2_i64, 1), (1, 1)]), 2_u32));
+    assert!(codec::from_bytes::<Multiset<i64>>("values", &bytes).is_err());
+}

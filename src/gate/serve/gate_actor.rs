@@ -31,6 +31,11 @@ use crate::tiers::kv::Kv;
 use crate::tiers::mq::{Mq, Offset};
 use crate::tiers::stand_in::active_kv::ActiveKv;
 
+/// After pushed rows, mq is probed so many times a heartbeat, and so many times in all. That keeps answers fresh between the rows of a
+/// light load, and costs an idle gate nothing.
+const PROBES_PER_HEARTBEAT: u32 = 5;
+const PROBES_AFTER_ROWS: u32 = 50;
+
 /// What a gate works with.
 #[derive(Clone)]
 pub struct GateParts {
@@ -76,6 +81,8 @@ pub struct GateActor {
     captures: HashMap<CallerId, oneshot::Sender<DirectAppendOutcome>>,
     /// Waits for new batches in mq.
     mq_wait: Option<SpawnHandle>,
+    /// The timer of the next probe after rows.
+    next_probe: Option<SpawnHandle>,
     /// Callers that wait for the gate's end.
     stopping: Vec<oneshot::Sender<()>>,
     /// How often mq and kv have come back after a failure, as of the last retry. If one comes back again, the next
@@ -93,6 +100,7 @@ impl GateActor {
             ingest_callers: HashMap::new(),
             captures: HashMap::new(),
             mq_wait: None,
+            next_probe: None,
             stopping: Vec::new(),
             returns: [0; 2],
             parts,
@@ -266,6 +274,20 @@ impl GateActor {
         self.export_lag();
     }
 
+    fn keep_probing(&mut self, ctx: &mut Context<Self>, times: u32) {
+        let pause = self.parts.settings.heartbeat.duration() / PROBES_PER_HEARTBEAT;
+        let timer = ctx.run_later(pause, move |gate, ctx| {
+            gate.next_probe = None;
+            gate.step(ctx, Input::Committer(committer::Input::Heartbeat));
+            if times > 1 {
+                gate.keep_probing(ctx, times - 1);
+            }
+        });
+        if let Some(previous) = self.next_probe.replace(timer) {
+            ctx.cancel_future(previous);
+        }
+    }
+
     fn announce_caught_up(&self, tip: Tip, at_ms: i64) {
         self.parts.owners.caught_up(CaughtUp { partition: self.parts.partition, tip, at_ms });
     }
@@ -333,6 +355,7 @@ impl Handler<IngestRequest> for GateActor {
         self.last_caller += 1;
         self.ingest_callers.insert(self.last_caller, reply);
         self.step(ctx, Input::Ingest(self.last_caller, request));
+        self.keep_probing(ctx, PROBES_AFTER_ROWS);
         Box::pin(async move { result.await.unwrap_or(Err(IngestError::GateStopped)) })
     }
 }

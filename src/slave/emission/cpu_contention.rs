@@ -18,6 +18,8 @@ pub struct ThreadCpuTime {
 const LEAST_NS: u64 = 20_000_000;
 /// The limit of `CpuShare::percent`: pauses do not grow beyond it.
 const MOST_PERCENT: u32 = 1_600;
+/// From this `CpuShare::percent` on, the processors count as busy.
+const CONTENDED_PERCENT: u32 = 125;
 
 /// A partition's share of a processor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +40,11 @@ impl Default for CpuShare {
 }
 
 impl CpuShare {
+    /// Does the thread often wait for a processor?
+    pub fn is_contended(self) -> bool {
+        self.percent >= CONTENDED_PERCENT
+    }
+
     /// How long it takes until every partition of the thread has had as much processor time as `cpu_time`.
     pub fn round(self, cpu_time: i64) -> i64 {
         self.stretched(cpu_time.saturating_mul(i64::from(self.partitions)))

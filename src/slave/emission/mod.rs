@@ -10,6 +10,7 @@
 mod closed_blocks;
 pub mod cpu_contention;
 pub mod events;
+mod heartbeat;
 pub mod in_flight_write;
 pub mod pacer;
 mod takeover;
@@ -30,6 +31,7 @@ use cpu_contention::CpuShare;
 pub use events::{
     EmissionInput, EmissionReport, OwnerState, PendingWork, QualityStatement, SinkCheckpoint, WriteOutcome,
 };
+use heartbeat::Heartbeat;
 use in_flight_write::{InFlightWrite, cut};
 use pacer::{EmissionCost, EmissionPacer};
 
@@ -89,8 +91,7 @@ pub struct SinkWriter {
     cost_us: i64,
     last_ms: Option<i64>,
     last_duration_ms: i64,
-    /// Without changes, a record is written this often.
-    heartbeat: Millis,
+    heartbeat: Heartbeat,
     /// After a takeover, the first emission waits this long.
     first_after: Millis,
     /// Earlier owners have announced more here than this one has counted.
@@ -129,7 +130,7 @@ impl SinkWriter {
             cost_us: 0,
             last_ms: None,
             last_duration_ms: 0,
-            heartbeat: settings.heartbeat.max(interval),
+            heartbeat: Heartbeat::new(settings.heartbeat.max(interval)),
             first_after: Millis(0),
             deficit: None,
             trouble: None,
@@ -156,6 +157,16 @@ impl SinkWriter {
             self.unannounced.insert(source.clone());
         }
         self.waiting_ms.extend(at_ms.filter(|_| self.waiting_ms.len() < MAX_WAITING));
+    }
+
+    /// A caller waits until the sink has what is counted.
+    pub fn set_awaited(&mut self) {
+        self.pacer.set_awaited(!self.dirty.is_empty());
+    }
+
+    /// For a while, each new watermark is written as a change is.
+    pub fn quicken_heartbeat(&mut self, now_ms: i64) {
+        self.heartbeat.quicken(now_ms);
     }
 
     /// `source` need not be remembered any more.
@@ -247,7 +258,7 @@ impl SinkWriter {
         }
         let is_withheld = !quality.unavailable.is_empty();
         let has_aged = written.as_of_ms < quality.as_of_ms || !self.unannounced.is_empty();
-        let is_heartbeat_due = self.last_ms.is_none_or(|last| now_ms >= last.saturating_add(self.heartbeat.as_i64()));
+        let is_heartbeat_due = self.last_ms.is_none_or(|last| now_ms >= self.heartbeat.due_ms(last));
         !self.dirty.is_empty() && !is_withheld || has_aged && (is_heartbeat_due || force)
     }
 
@@ -255,6 +266,7 @@ impl SinkWriter {
     pub fn begin(&mut self, now_ms: i64, input: EmissionInput<'_>, settings: &Settings) -> SinkWrite {
         let SinkLease::Owned { tip } = self.lease else { panic!("only an owned sink is written to") };
         assert!(self.is_idle(), "one emission at a time");
+        self.pacer.set_awaited(false);
         self.number = self.number.max(input.blocks_version << EMISSION_BITS);
         let names = if input.blocks.is_some() { std::mem::take(&mut self.dirty) } else { BTreeSet::new() };
         let announced = std::mem::take(&mut self.unannounced);
@@ -396,7 +408,7 @@ impl SinkWriter {
                     return Some(not_before_ms);
                 }
                 let has_aged = written.as_of_ms < pending.as_of_ms || !self.unannounced.is_empty();
-                has_aged.then_some(self.last_ms?.saturating_add(self.heartbeat.as_i64()).max(not_before_ms))
+                has_aged.then_some(self.heartbeat.due_ms(self.last_ms?).max(not_before_ms))
             }
         }
     }

@@ -1,8 +1,9 @@
 //! Decides when the next emission to a sink may begin. Pure.
 //!
 //! Under load, emissions get a configured share of the thread's time and of the sink's time, and also the thread's idle time, so that
-//! counting keeps up. Once the load pauses, dirty blocks are emitted at once. The cost of an emission is a moving average: one that the
-//! machine held up causes no long pause.
+//! counting keeps up. Once the load pauses, dirty blocks are emitted at once. The more that costs, the longer the pause must be, unless a
+//! caller waits: a bulk load has many short ones. The cost of an emission is a moving average: one that the machine held up causes no long
+//! pause.
 //!
 //! Invariant: the pause after an emission is at least the interval and at most the configured limits.
 
@@ -21,12 +22,19 @@ pub struct EmissionCost {
 
 /// The weight of the last emission in the moving average is one part of so many.
 const SMOOTHING: i64 = 4;
+/// The same for processor time, which varies less by chance.
+const CPU_SMOOTHING: i64 = 2;
+/// While the partitions of a thread emit, none counts. So only a pause of more such rounds is one of the load.
+const QUIET_ROUNDS: i64 = 3;
 
 impl EmissionCost {
     /// The exponentially weighted moving average with the cost of one more emission.
     fn smoothed(self, now: Self) -> Self {
-        let toward = |before: i64, now: i64| before.saturating_add(now.saturating_sub(before) / SMOOTHING);
-        Self { duration_ms: toward(self.duration_ms, now.duration_ms), cpu_us: toward(self.cpu_us, now.cpu_us) }
+        let toward = |before: i64, now: i64, parts: i64| before.saturating_add(now.saturating_sub(before) / parts);
+        Self {
+            duration_ms: toward(self.duration_ms, now.duration_ms, SMOOTHING),
+            cpu_us: toward(self.cpu_us, now.cpu_us, CPU_SMOOTHING),
+        }
     }
 }
 
@@ -43,6 +51,8 @@ pub struct EmissionPacer {
     affordable_ms: i64,
     /// When rows were last counted.
     counted_ms: i64,
+    /// A caller waits for rows that no emission has taken yet.
+    is_awaited: bool,
     share: CpuShare,
 }
 
@@ -57,6 +67,7 @@ impl EmissionPacer {
             due_ms: never_ms,
             affordable_ms: never_ms,
             counted_ms: never_ms,
+            is_awaited: false,
             share,
         }
     }
@@ -71,6 +82,16 @@ impl EmissionPacer {
         self.counted_ms = now_ms;
     }
 
+    /// Does a caller wait for the next emission?
+    pub fn set_awaited(&mut self, is_awaited: bool) {
+        self.is_awaited = is_awaited;
+    }
+
+    /// How long it takes until each partition of the thread has made an emission like this one's.
+    fn round_ms(&self) -> i64 {
+        self.share.round(self.average.cpu_us) / 1_000
+    }
+
     /// An emission that began at `started_ms` is complete. `share`: the partition's share of its thread's processor.
     pub fn emitted(&mut self, started_ms: i64, cost: EmissionCost, settings: &Settings, share: CpuShare) {
         let percent = |configured: u8| u32::from(configured.clamp(1, 100));
@@ -80,8 +101,10 @@ impl EmissionPacer {
             (took_ms.saturating_mul(100) / i64::from(percent)).min(most.as_i64())
         };
         // Every partition of the thread gets as much processor time as this one. Idle time goes to emissions on top of that.
-        let round_ms = share.round(self.average.cpu_us) / 1_000;
-        let of_thread = percent(settings.emit_percent).max(share.idle_percent.min(100));
+        let round_ms = self.round_ms();
+        // On busy processors, other threads need that time. Emissions that fit into their interval take little of it.
+        let is_needed = share.is_contended() && round_ms > settings.emit_interval.as_i64();
+        let of_thread = percent(settings.emit_percent).max(if is_needed { 0 } else { share.idle_percent.min(100) });
         let thread_ms = pause(round_ms, of_thread, settings.emit_pause_most);
         // A busy sink shows by how long an emission takes.
         let sink_ms = pause(self.average.duration_ms, percent(settings.sink_percent), settings.sink_pause_most);
@@ -104,7 +127,9 @@ impl EmissionPacer {
     /// When the next emission may begin if no more rows are counted, Unix milliseconds.
     pub fn not_before_ms(&self) -> i64 {
         // A thread that waits for its processor counts rows in bursts. A pause between two bursts is not the end of the load.
-        let quiet_ms = self.counted_ms.saturating_add(self.share.stretched(self.interval.as_i64()));
+        let between_bursts_ms = self.share.stretched(self.interval.as_i64());
+        let patience_ms = if self.is_awaited { 0 } else { self.round_ms().saturating_mul(QUIET_ROUNDS) };
+        let quiet_ms = self.counted_ms.saturating_add(between_bursts_ms.max(patience_ms));
         self.due_ms.min(self.least_pause_ms.max(quiet_ms))
     }
 }
@@ -134,6 +159,7 @@ mod tests {
         assert_eq!(pace.not_before_ms(), i64::MIN);
         // Half of the time, between two: four times as long.
         let mut pace = emitted(1_000, EmissionCost { cpu_us: 30_100, duration_ms: 40 }, &settings, share(2));
+        pace.set_awaited(true);
         assert_eq!(pace.not_before_ms(), 1_010, "quiet since it began");
         pace.counted(1_060);
         assert_eq!(pace.not_before_ms(), 1_070);
@@ -187,10 +213,24 @@ mod tests {
         let settings = Settings::for_tests();
         let crowded = CpuShare { partitions: 2, percent: 150, idle_percent: 0 };
         let mut pace = emitted(1_000, EmissionCost { cpu_us: 10_100, duration_ms: 15 }, &settings, crowded);
+        pace.set_awaited(true);
         pace.counted(1_000);
         assert_eq!(pace.not_before_ms(), 1_015, "quiet for one and a half times as long");
         pace.counted(1_055);
         assert_eq!(pace.not_before_ms(), 1_060, "its share: 30 ms for both, of which emissions may take a half");
+    }
+
+    #[test]
+    fn costly_emissions_skip_the_short_pauses_of_a_bulk_load_unless_a_caller_waits() {
+        let settings = Settings { emit_percent: 10, ..Settings::for_tests() };
+        let contended = CpuShare { partitions: 1, percent: 150, idle_percent: 50 };
+        let mut pace = emitted(1_000, EmissionCost { cpu_us: 10_100, duration_ms: 15 }, &settings, contended);
+        pace.counted(1_020);
+        assert_eq!(pace.not_before_ms(), 1_065, "three rounds");
+        pace.set_awaited(true);
+        assert_eq!(pace.not_before_ms(), 1_035);
+        pace.counted(1_149);
+        assert_eq!(pace.not_before_ms(), 1_150, "its share, without the idle time");
     }
 
     #[test]

@@ -325,19 +325,21 @@ fn emissions_get_their_share_of_the_time_and_an_idle_partition_has_a_heartbeat()
         "the first one has written every block, which happens once: the next does not wait for it"
     );
     owner.begin(1_000);
-    owner.emission.add_cost(240_000);
-    owner.emission.add_cost(160_000);
+    owner.emission.add_cost(120_000);
+    owner.emission.add_cost(80_000);
     owner.written(1_100, Ok(()));
     owner.emission.mark_dirty([key(0)]);
     owner.emission.counted(1_195, &SourceId::push("orders", 1), None);
     // Emissions took 100 ms of the thread lately, which may be half of the time, and rows keep coming.
     assert!(!wants(&owner, 1_199, 1_000) && wants(&owner, 1_200, 1_000));
-    owner.emit(1_200);
-    assert!(!wants(&owner, 1_240, 1_210), "nothing changed but the time");
-    assert!(wants(&owner, 1_250, 1_210));
-    assert!(!wants(&owner, 9_999, 1_200), "not even the time");
-    let pending = PendingWork { as_of_ms: 1_210, has_new_rows: false, is_withheld: false };
-    assert_eq!(owner.emission.wake_ms(pending), Some(1_250));
+    owner.emit(1_400);
+    assert!(!wants(&owner, 1_440, 1_410), "nothing changed but the time");
+    assert!(wants(&owner, 1_450, 1_410));
+    assert!(!wants(&owner, 9_999, 1_400), "not even the time");
+    let pending = PendingWork { as_of_ms: 1_410, has_new_rows: false, is_withheld: false };
+    assert_eq!(owner.emission.wake_ms(pending), Some(1_450));
+    owner.emission.quicken_heartbeat(1_400);
+    assert_eq!(owner.emission.wake_ms(pending), Some(1_410), "after rows, only the interval is waited for");
 }
 
 #[test]

@@ -453,6 +453,9 @@ impl Partition {
                     let is_live = rows > 0 && self.phase == PartitionPhase::Counting;
                     let since_ms = batch.header.time.watermark_ms().filter(|_| is_live);
                     self.sinks.iter_mut().for_each(|sink| sink.counted(now_ms, &batch.header.source, since_ms));
+                    if is_live {
+                        self.sinks[SinkName::Cache as usize].quicken_heartbeat(now_ms);
+                    }
                 }
             }
             let is_current = generation.is_ge() && !self.state.is_sealed(&batch.header.source);

@@ -27,6 +27,10 @@ impl Partition {
     /// `after`: a change that the answer must have.
     pub fn read_state(&mut self, query: &SinkQuery, after: Option<&RowPlace>) -> Result<SinkRead, TierError> {
         self.prepare_answer(after)?;
+        if after.is_some() {
+            self.sinks[SinkName::Cache as usize].set_awaited();
+            self.sinks[SinkName::Hot as usize].set_awaited();
+        }
         if *query == SinkQuery::record_only(query.table) {
             // All tables share the record, also those of rows.
             return self.answer(&[]);

@@ -380,9 +380,12 @@ impl Handler<CaughtUp> for PartitionActor {
 impl Handler<ReadState> for PartitionActor {
     type Result = Result<SinkRead, TierError>;
 
-    fn handle(&mut self, read: ReadState, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, read: ReadState, context: &mut Context<Self>) -> Self::Result {
         assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
-        self.core.read_state(&read.query, read.after.as_ref())
+        let state = self.core.read_state(&read.query, read.after.as_ref());
+        // An emission that is awaited may be due sooner.
+        self.set_timer(context);
+        state
     }
 }
 

@@ -1,0 +1,44 @@
+//! Decides when a sink gets a record that has only a later watermark. Pure.
+//!
+//! An answer is as old as its record. Under light load, most intervals bring a partition no row, and its answers would age in between.
+//!
+//! Invariant: some seconds after the last row, records are as rare as configured.
+
+use crate::model::units::Millis;
+
+/// Heartbeats stay quick for so many periods.
+const QUICK_PERIODS: i64 = 5;
+
+#[derive(Debug)]
+pub struct Heartbeat {
+    period: Millis,
+    quick_until_ms: i64,
+}
+
+impl Heartbeat {
+    pub fn new(period: Millis) -> Self {
+        Self { period, quick_until_ms: i64::MIN }
+    }
+
+    pub fn quicken(&mut self, now_ms: i64) {
+        self.quick_until_ms = now_ms.saturating_add(self.period.as_i64().saturating_mul(QUICK_PERIODS));
+    }
+
+    /// `last_ms`: when the last record was written. The pace of emissions applies, too.
+    pub fn due_ms(&self, last_ms: i64) -> i64 {
+        if last_ms < self.quick_until_ms { last_ms } else { last_ms.saturating_add(self.period.as_i64()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeats_are_quick_after_rows_and_slow_down_again() {
+        let mut heartbeat = Heartbeat::new(Millis(100));
+        assert_eq!(heartbeat.due_ms(1_000), 1_100);
+        heartbeat.quicken(1_000);
+        assert_eq!([1_499, 1_500].map(|last_ms| heartbeat.due_ms(last_ms)), [1_499, 1_600]);
+    }
+}

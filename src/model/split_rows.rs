@@ -86,8 +86,10 @@ struct Part {
 
 impl Part {
     fn set<const COUNT: usize>(&mut self, at: usize, numbers: [usize; COUNT]) {
-        let words = numbers.map(|number| (number as u64).to_le_bytes());
-        self.bytes[at..at + COUNT * WORD].copy_from_slice(words.as_flattened());
+        let (words, _) = self.bytes[at..at + COUNT * WORD].as_chunks_mut::<WORD>();
+        for (index, word) in words.iter_mut().enumerate() {
+            *word = (numbers[index] as u64).to_le_bytes();
+        }
     }
 
     fn add_buffer(&mut self, write: impl FnOnce(&mut Vec<u8>)) {

@@ -45,7 +45,8 @@ impl Fold {
         let Some((metric, window)) = self.windows.get(&table) else { return };
         let MetricFold { groups, windows, .. } = &mut self.metrics[*metric];
         let window = &mut windows[*window];
-        for (day, key) in places {
+        for place @ (day, key) in places {
+            window.large.forget(place);
             let freed = window.rows.take_out(*day, key, groups);
             freed.iter().for_each(|slot| window.states.iter_mut().for_each(|state| state.clear(*slot)));
         }

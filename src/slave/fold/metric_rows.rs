@@ -121,6 +121,11 @@ impl MetricRows {
         self.names.len()
     }
 
+    /// Has no block changed since the last `settle`?
+    pub fn is_settled(&self) -> bool {
+        self.dirty.is_empty()
+    }
+
     /// Writes the slot of each row into `slots`; creates missing ones.
     pub fn resolve(
         &mut self,

@@ -7,6 +7,7 @@
 
 mod block_states;
 pub mod counting;
+mod encoding;
 pub mod groups;
 pub mod metric_rows;
 pub mod plan;
@@ -17,11 +18,9 @@ pub mod string_interner;
 pub mod uncomputed;
 pub mod zone_ledger;
 
-use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, Int64Array, RecordBatch, TimestampMicrosecondArray};
 use arrow::datatypes::DataType;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -31,12 +30,12 @@ use crate::model::block::{BlockKey, Day, MetricTableId};
 use crate::model::catalog::Catalog;
 use crate::model::id::Key;
 use crate::model::metric::{Metric, MetricTable};
-use crate::model::split_rows::PartEncoder;
 use crate::model::window::{Calendar, WindowFinder};
 use crate::tiers::SinkQuery;
+use encoding::LargeBlocks;
 use groups::{GroupNumbers, GroupNumbersSnapshot};
 use metric_rows::{MetricRows, MetricRowsSnapshot, SettledBlock};
-use plan::{FoldPlan, PreparedRows, ResultOrigin};
+use plan::{FoldPlan, PreparedRows};
 use removals::Removals;
 use uncomputed::UncomputedRows;
 use zone_ledger::ZoneLedger;
@@ -69,6 +68,7 @@ struct WindowFold {
     finder: WindowFinder,
     rows: MetricRows,
     states: Vec<AggregateStates>,
+    large: LargeBlocks,
 }
 
 /// A block that changed.
@@ -80,9 +80,6 @@ pub struct ChangedBlock {
     /// Nothing is left of it.
     pub is_empty: bool,
 }
-
-/// Rows of blocks that are encoded together. A text may have 1 MiB (`[gate] row_bytes`), and an Arrow column holds 2 GiB of text.
-const ENCODED_AT_ONCE: usize = if cfg!(test) { 7 } else { 1 << 10 };
 
 /// Buffers kept between batches, so that no batch allocates them.
 #[derive(Debug, Default)]
@@ -177,13 +174,14 @@ impl Fold {
     pub fn settle(&mut self) -> Vec<ChangedBlock> {
         let mut changed = Vec::new();
         for fold in &mut self.metrics {
-            for WindowFold { table, rows, states, .. } in &mut fold.windows {
+            for WindowFold { table, rows, states, large, .. } in &mut fold.windows {
                 if !self.removals.is_empty() {
                     let emptied = rows.empty(|day, key| self.removals.remove(table.id, day, key));
                     emptied.iter().for_each(|slot| states.iter_mut().for_each(|state| state.clear(*slot)));
                 }
                 let vacant = |slot| states.iter().all(|state| state.is_vacant(slot));
-                let names = rows.settle(&mut fold.groups, vacant).into_iter();
+                let names =
+                    rows.settle(&mut fold.groups, vacant).into_iter().inspect(|block| large.forget(&block.place));
                 changed.extend(names.map(|SettledBlock { place: (day, key), is_new, is_empty }| {
                     let name = BlockKey { table: table.id, day, key };
                     ChangedBlock { name, is_new, is_empty }
@@ -251,7 +249,7 @@ impl Fold {
     pub fn metric_bytes(&self) -> impl Iterator<Item = (MetricTableId, usize)> {
         let window = |fold: &WindowFold| {
             let states = fold.states.iter().map(AggregateStates::bytes).sum::<usize>();
-            fold.rows.bytes() + states + self.uncomputed.bytes(fold.table.id)
+            fold.rows.bytes() + fold.large.bytes() + states + self.uncomputed.bytes(fold.table.id)
         };
         self.running().filter_map(move |fold| {
             Some((fold.tables().next()?, fold.groups.bytes() + fold.windows.iter().map(window).sum::<usize>()))
@@ -305,6 +303,7 @@ impl MetricFold {
             table,
             rows: MetricRows::default(),
             states: plan.new_states(),
+            large: LargeBlocks::default(),
         };
         let windows = tables.map(window).collect();
         Self { groups: GroupNumbers::new(group_types(&metric)), metric, windows, plan, is_stopped: false }
@@ -365,54 +364,6 @@ impl MetricFold {
             window.states.iter_mut().for_each(|state| state.grow(window.rows.capacity()));
             self.plan.update(&mut window.states, slots, prepared);
         }
-    }
-
-    /// Builds the columns of many blocks at once and cuts them into blocks afterwards. The number of rows is limited, because an owner that
-    /// takes a sink over encodes every block that it has.
-    fn encode<'a>(
-        &mut self,
-        window: usize,
-        names: impl Iterator<Item = &'a BlockKey>,
-        encoded: &mut Vec<Option<Bytes>>,
-    ) {
-        let mut slots = Vec::new();
-        let mut ends = Vec::new();
-        for name in names {
-            self.windows[window].rows.rows_of(name.day, &name.key, &self.groups, &mut slots);
-            ends.push(slots.len());
-            if slots.len() >= ENCODED_AT_ONCE {
-                self.cut(window, &slots, &ends, encoded);
-                slots.clear();
-                ends.clear();
-            }
-        }
-        self.cut(window, &slots, &ends, encoded);
-    }
-
-    fn cut(&self, window: usize, slots: &[u32], ends: &[usize], encoded: &mut Vec<Option<Bytes>>) {
-        let encoder = LazyCell::new(|| PartEncoder::new(&self.rows(window, slots)));
-        let mut start = 0;
-        for &end in ends {
-            encoded.push((start < end).then(|| encoder.encode(start..end).into()));
-            start = end;
-        }
-    }
-
-    fn rows(&self, window: usize, slots: &[u32]) -> RecordBatch {
-        let WindowFold { table, rows, states, .. } = &self.windows[window];
-        let numbers: Vec<u32> = slots.iter().map(|slot| rows.group(*slot)).collect();
-        let starts = slots.iter().map(|slot| rows.start_us(*slot));
-        let mut columns: Vec<ArrayRef> = vec![Arc::new(TimestampMicrosecondArray::from_iter_values(starts))];
-        columns.extend((0..self.metric.group.len()).map(|column| self.groups.output(column, &numbers)));
-        for (aggregate, origin) in self.metric.aggregates.iter().zip(&self.plan.origins) {
-            columns.push(match origin {
-                ResultOrigin::Weight => {
-                    Arc::new(Int64Array::from_iter_values(slots.iter().map(|slot| rows.weight(*slot))))
-                }
-                ResultOrigin::State(index) => states[*index].output(aggregate.function, slots, &aggregate.output),
-            });
-        }
-        RecordBatch::try_new(table.schema.clone(), columns).expect("columns are made to the table's schema")
     }
 }
 

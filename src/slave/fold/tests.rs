@@ -1,4 +1,4 @@
-use arrow::array::StringArray;
+use arrow::array::{RecordBatch, StringArray};
 use bytes::Bytes;
 use proptest::prelude::*;
 
@@ -67,6 +67,26 @@ fn a_batch_that_is_counted_in_several_steps_is_counted_completely() {
     let changes: Vec<Change> = (0..2 * ROWS_AT_ONCE as u64 + 7).map(Change::arbitrary).collect();
     apply(&catalog, &mut fold, &changes);
     assert_eq!(read(&catalog, &mut fold), sample::truth(&catalog, &changes));
+}
+
+#[test]
+fn a_large_block_is_encoded_once_for_each_change() {
+    let catalog = sample::catalog();
+    let mut fold = Fold::new(&catalog);
+    let in_hour =
+        |hour: i64| Change { at_us: Some(1_795_341_600_000_000 + hour * 3_600_000_000), ..Change::simple(1, 5) };
+    let changes = [0, 1, 1, 2].map(in_hour);
+    apply(&catalog, &mut fold, &changes[..2]);
+    fold.settle();
+    let (first, again) = (blocks(&mut fold), blocks(&mut fold));
+    assert_eq!(first.iter().zip(&again).filter(|(one, other)| one.1.as_ptr() == other.1.as_ptr()).count(), 1);
+    apply(&catalog, &mut fold, &changes[2..3]);
+    assert_eq!(read(&catalog, &mut fold), sample::truth(&catalog, &changes[..3]));
+    apply(&catalog, &mut fold, &changes[3..]);
+    fold.settle();
+    assert_eq!(read(&catalog, &mut fold), sample::truth(&catalog, &changes));
+    first.iter().for_each(|(name, _)| fold.take_out(name.table, [(name.day, name.key.clone())].iter()));
+    assert_eq!(fold.encode(first.iter().map(|(name, _)| name)), [None, None]);
 }
 
 #[test]

@@ -1,0 +1,116 @@
+//! Makes the bytes of blocks, as sinks hold them. The part of `fold` that deals with them.
+//!
+//! Invariant: bytes that were kept are given only if their block has not changed since.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, Int64Array, RecordBatch, TimestampMicrosecondArray};
+use bytes::Bytes;
+
+use super::plan::ResultOrigin;
+use super::{MetricFold, WindowFold};
+use crate::model::block::BlockKey;
+use crate::model::split_rows::PartEncoder;
+use crate::tiers::cold::BlockPlace;
+
+/// Rows of blocks that are encoded together. A text may have 1 MiB (`[gate] row_bytes`), and an Arrow column holds 2 GiB of text.
+const ENCODED_AT_ONCE: usize = if cfg!(test) { 7 } else { 1 << 10 };
+
+/// A block of so many rows takes milliseconds to encode.
+const LARGE_ROWS: usize = if cfg!(test) { 2 } else { 1 << 14 };
+/// So many of a metric table are kept.
+const LARGE_BLOCKS: usize = 2;
+
+/// The bytes of the latest large blocks: each sink asks for them at another time.
+#[derive(Debug, Default)]
+pub(super) struct LargeBlocks(BTreeMap<BlockPlace, Bytes>);
+
+impl LargeBlocks {
+    fn get(&self, name: &BlockKey) -> Option<&Bytes> {
+        self.0.iter().find(|((day, key), _)| *day == name.day && *key == name.key).map(|(_, bytes)| bytes)
+    }
+
+    fn keep(&mut self, name: &BlockKey, bytes: &Bytes) {
+        self.0.insert((name.day, name.key.clone()), bytes.clone());
+        if self.0.len() > LARGE_BLOCKS {
+            self.0.pop_first();
+        }
+    }
+
+    pub fn forget(&mut self, place: &BlockPlace) {
+        self.0.remove(place);
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.0.values().map(Bytes::len).sum()
+    }
+}
+
+/// Blocks that are encoded together.
+#[derive(Default)]
+struct Gathered<'a> {
+    slots: Vec<u32>,
+    /// Each with the end of its slots.
+    blocks: Vec<(&'a BlockKey, usize)>,
+}
+
+impl MetricFold {
+    /// Builds the columns of many blocks at once and cuts them into blocks afterwards. The number of rows is limited, because an owner that
+    /// takes a sink over encodes every block that it has.
+    pub(super) fn encode<'a>(
+        &mut self,
+        window: usize,
+        names: impl Iterator<Item = &'a BlockKey>,
+        encoded: &mut Vec<Option<Bytes>>,
+    ) {
+        let mut gathered = Gathered::default();
+        for name in names {
+            let WindowFold { rows, large, .. } = &mut self.windows[window];
+            if let Some(kept) = large.get(name).filter(|_| rows.is_settled()).cloned() {
+                self.cut(window, &mut gathered, encoded);
+                encoded.push(Some(kept));
+                continue;
+            }
+            rows.rows_of(name.day, &name.key, &self.groups, &mut gathered.slots);
+            gathered.blocks.push((name, gathered.slots.len()));
+            if gathered.slots.len() >= ENCODED_AT_ONCE {
+                self.cut(window, &mut gathered, encoded);
+            }
+        }
+        self.cut(window, &mut gathered, encoded);
+    }
+
+    fn cut(&mut self, window: usize, gathered: &mut Gathered<'_>, encoded: &mut Vec<Option<Bytes>>) {
+        let rows = self.rows(window, &gathered.slots);
+        let encoder = LazyCell::new(|| PartEncoder::new(&rows));
+        let mut start = 0;
+        for (name, end) in gathered.blocks.drain(..) {
+            let block = (start < end).then(|| Bytes::from(encoder.encode(start..end)));
+            if let Some(bytes) = block.as_ref().filter(|_| end - start >= LARGE_ROWS) {
+                self.windows[window].large.keep(name, bytes);
+            }
+            encoded.push(block);
+            start = end;
+        }
+        gathered.slots.clear();
+    }
+
+    fn rows(&self, window: usize, slots: &[u32]) -> RecordBatch {
+        let WindowFold { table, rows, states, .. } = &self.windows[window];
+        let numbers: Vec<u32> = slots.iter().map(|slot| rows.group(*slot)).collect();
+        let starts = slots.iter().map(|slot| rows.start_us(*slot));
+        let mut columns: Vec<ArrayRef> = vec![Arc::new(TimestampMicrosecondArray::from_iter_values(starts))];
+        columns.extend((0..self.metric.group.len()).map(|column| self.groups.output(column, &numbers)));
+        for (aggregate, origin) in self.metric.aggregates.iter().zip(&self.plan.origins) {
+            columns.push(match origin {
+                ResultOrigin::Weight => {
+                    Arc::new(Int64Array::from_iter_values(slots.iter().map(|slot| rows.weight(*slot))))
+                }
+                ResultOrigin::State(index) => states[*index].output(aggregate.function, slots, &aggregate.output),
+            });
+        }
+        RecordBatch::try_new(table.schema.clone(), columns).expect("columns are made to the table's schema")
+    }
+}

@@ -2,6 +2,8 @@
 //!
 //! Invariant: there is a controller only while this master is active. When it ends, all pending requests are answered.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use tracing::{info, warn};
 
@@ -15,6 +17,9 @@ use super::scheduler::events::{self, AdminCallerId, GroupView, SessionId};
 use crate::model::codec;
 use crate::net::control::{FromMaster, MasterReply};
 use crate::net::service;
+
+/// The pauses before probes. A process that ends closes its sockets one after the other, so the first one may be too early.
+const PROBE_PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(100)];
 
 impl GroupLoop {
     pub(super) fn become_active(&mut self, term: u64) {
@@ -81,6 +86,9 @@ impl GroupLoop {
                         let _ = events.send(MasterEvent::Invited { token, address, outcome }).await;
                     });
                 }
+                events::Effect::Probe { node, boot, address } => {
+                    self.probe(address, MasterEvent::Refused { node, boot })
+                }
                 events::Effect::StepAside => self.inputs.push_back(Input::StepAside),
                 events::Effect::Send { to, message } => self.send(&to, &message),
                 events::Effect::Answer { caller, reply } => self.answer(caller, reply),
@@ -95,6 +103,21 @@ impl GroupLoop {
                 }
             }
         }
+    }
+
+    fn probe(&self, address: String, refused: MasterEvent) {
+        let (net, events) = (self.parts.net.clone(), self.parts.events.clone());
+        let grace = self.parts.config.settings.node_grace.duration();
+        tokio::spawn(async move {
+            for pause in PROBE_PAUSES {
+                tokio::time::sleep(pause).await;
+                if tokio::time::timeout(grace, net.is_refused(address.clone())).await == Ok(true) {
+                    // Fails only if the master has ended.
+                    let _ = events.send(refused).await;
+                    return;
+                }
+            }
+        });
     }
 
     fn answer(&mut self, caller: AdminCallerId, reply: MasterReply) {

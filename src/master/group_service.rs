@@ -36,7 +36,7 @@ use super::raft::wire::{self, MasterId};
 use super::scheduler::controller::{Controller, ControllerConfig};
 use super::scheduler::events::{self, AdminCallerId, SessionId};
 use super::scheduler::sessions_service::SessionLinks;
-use crate::model::task::NodeName;
+use crate::model::task::{BootId, NodeName};
 use crate::net::control::{FromMaster, FromNode, MasterReply, MasterRequest};
 use crate::net::link::{Net, Peer};
 use crate::net::service;
@@ -68,6 +68,11 @@ pub enum MasterEvent {
     Heard {
         session: SessionId,
         message: FromNode,
+    },
+    /// The address of this process has refused a connection.
+    Refused {
+        node: NodeName,
+        boot: BootId,
     },
     Asked {
         request: MasterRequest,
@@ -246,6 +251,7 @@ impl GroupLoop {
                 (None, Some(standing)) => self.send(&[session], &standing),
                 (None, None) => {}
             },
+            MasterEvent::Refused { node, boot } => self.step_controller(events::Input::Refused { node, boot }),
             MasterEvent::Asked { request, reply } => self.asked(request, reply),
             MasterEvent::Invitation { invitation, reply } => {
                 let outcome = self.invited(invitation).await;

@@ -34,6 +34,11 @@ pub trait Net: Send + Sync {
 
     /// A link to the node at `address` (host:port). It connects, and reconnects, until it is dropped or closed.
     fn dial(&self, address: &str) -> Arc<dyn Link>;
+
+    /// Does the host say that nothing listens at `address`? False in any doubt. The caller limits the time.
+    fn is_refused(&self, _address: String) -> BoxFuture<'static, bool> {
+        Box::pin(async { false })
+    }
 }
 
 /// A connection to one peer. Both sides hold one, and both can call.

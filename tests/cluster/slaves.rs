@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cluster::{Cluster, TIME_LIMIT};
+use crate::cluster::{Cluster, TIME_LIMIT, config, free_port};
 
 const GATES: [&str; 2] = ["gate-0", "gate-1"];
 const QUERIES: [&str; 2] = ["query-0", "query-1"];
@@ -71,4 +71,19 @@ fn a_slave_can_join_a_single_process_and_leave_it() {
     assert!(report.oldest < Duration::from_secs(30), "{report:?}");
     cluster.next = report.next;
     cluster.assert_truth(&["up"]);
+}
+
+#[test]
+fn a_killed_slave_is_lost_without_waiting_for_its_grace() {
+    let mut cluster = Cluster::empty();
+    let patient = "[master]\nnode_grace = \"1h\"\nnode_silence = \"1h\"\n[slave]";
+    cluster.write("holdfast.toml", &config(2, "secret").replace("[slave]", patient));
+    cluster.masters = vec![free_port()];
+    cluster.add_master(0, &[]);
+    for name in ["store", "slave-0"] {
+        cluster.add(name, &[]);
+    }
+    cluster.wait_state("master-0", "slave-0", "alive");
+    cluster.node("slave-0").kill();
+    cluster.wait_state("master-0", "slave-0", "lost");
 }

@@ -20,7 +20,7 @@ use super::admin_requests::{self, RejectedCommand};
 use super::answers::refused;
 use super::drained::Drained;
 use super::events::{AdminCallerId, Effect, GroupView, Input, SessionId};
-use super::failure_detector::{self, FailureDetector, LivenessVerdict};
+use super::failure_detector::FailureDetector;
 use super::handover::Handovers;
 use super::node_sessions::NodeSessions;
 use super::overview;
@@ -169,7 +169,8 @@ impl Controller {
             Input::Responded { token, answer } => self.responded(now_ms, token, answer, &mut effects),
             Input::Heard { session, message } => self.heard(now_ms, group, session, message, &mut effects),
             Input::Opened { session, node, boot } => self.opened(group, session, &node, boot),
-            Input::Closed { session } => self.closed(session),
+            Input::Closed { session } => effects.extend(self.closed(group, session)),
+            Input::Refused { node, boot } => self.detector.refused(&node, boot),
             Input::Asked { caller, request } => self.asked(now_ms, group, caller, request, &mut effects),
             Input::Invited { token, address, outcome } => match outcome {
                 Err(reason) => {
@@ -317,13 +318,13 @@ impl Controller {
     }
 
     /// A handover that waited for its owner's connection can start now.
-    fn connected(&mut self, session: SessionId, node: &NodeName, boot: BootId) {
+    pub(super) fn connected(&mut self, session: SessionId, node: &NodeName, boot: BootId) {
         let is_new = self.sessions.connected(session, node, boot);
         self.is_plan_due |= is_new && std::mem::take(&mut self.is_owner_away);
     }
 
     /// Is this the process that the catalog has under the node's name?
-    fn is_current(&self, group: &GroupView<'_>, node: &NodeName, boot: BootId) -> bool {
+    pub(super) fn is_current(&self, group: &GroupView<'_>, node: &NodeName, boot: BootId) -> bool {
         group.catalog.node(node).is_some_and(|it| it.profile.boot == boot)
     }
 
@@ -366,24 +367,6 @@ impl Controller {
         self.sessions.heard(now_ms, &node, boot, report);
     }
 
-    /// The connection is back, so the node is not lost for lack of one. If no message follows, it is lost for its
-    /// silence.
-    fn opened(&mut self, group: &GroupView<'_>, session: SessionId, node: &NodeName, boot: BootId) {
-        if self.is_current(group, node, boot) {
-            self.connected(session, node, boot);
-            self.detector.opened(node, boot);
-            if self.pending_lost.get(node) == Some(&(boot, failure_detector::DISCONNECTED)) {
-                self.pending_lost.remove(node);
-            }
-        }
-    }
-
-    fn closed(&mut self, session: SessionId) {
-        if let Some((node, boot)) = self.sessions.disconnected(session) {
-            self.detector.closed(&node, boot);
-        }
-    }
-
     // Periodic work.
 
     fn tick(&mut self, now_ms: i64, group: &GroupView<'_>, effects: &mut Vec<Effect>) {
@@ -409,21 +392,6 @@ impl Controller {
             self.propose(now_ms, Purpose::PassTime, false, CatalogChange::PassTime, effects);
         }
         self.publish(now_ms, group, effects);
-    }
-
-    fn check_liveness(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {
-        let mut states = Vec::new();
-        for verdict in self.detector.check(now_ms) {
-            match verdict {
-                LivenessVerdict::Suspect { node, boot } => states.push((node, boot, NodeStanding::Suspect)),
-                LivenessVerdict::Alive { node, boot } => states.push((node, boot, NodeStanding::Alive)),
-                LivenessVerdict::Lost { node, boot, reason } => drop(self.pending_lost.insert(node, (boot, reason))),
-            }
-        }
-        if !states.is_empty() {
-            // If this cannot be proposed now, the detector repeats it.
-            self.propose(now_ms, Purpose::NodeStates, false, CatalogChange::NodeStates(states), effects);
-        }
     }
 
     fn check_conditions(&mut self, now_ms: i64, group: &GroupView<'_>, effects: &mut Vec<Effect>) {

@@ -322,7 +322,7 @@ impl World {
                     assert!(self.answers.insert(caller, reply).is_none(), "two answers");
                 }
                 Effect::Notify(incident) => self.notified.push((incident.subject, incident.closed_ms.is_none())),
-                Effect::ChangeMasters { .. } | Effect::Invite { .. } | Effect::StepAside => {}
+                Effect::ChangeMasters { .. } | Effect::Invite { .. } | Effect::Probe { .. } | Effect::StepAside => {}
             }
         }
     }

@@ -65,6 +65,11 @@ pub enum Input {
     Closed {
         session: SessionId,
     },
+    /// The address of this process has refused a connection.
+    Refused {
+        node: NodeName,
+        boot: BootId,
+    },
     Asked {
         caller: AdminCallerId,
         request: MasterRequest,
@@ -93,6 +98,12 @@ pub enum Effect {
         token: RequestToken,
         address: String,
         id: MasterId,
+    },
+    /// Connect to the address of this process; `Refused` comes back if nothing listens there.
+    Probe {
+        node: NodeName,
+        boot: BootId,
+        address: String,
     },
     /// Let another master become active.
     StepAside,

@@ -4,7 +4,8 @@
 //! It measures *attentive time*: time that passes with the clock, but stops while this master does not run. So after a
 //! pause of the master, a suspended machine or a jump of the clock, no node is declared lost.
 //!
-//! Invariant: a node is lost only after it was silent, or disconnected, for the whole timeout of attentive time.
+//! Invariant: a node is lost only after it was silent, or disconnected, for the whole timeout of attentive time; or if it
+//! is disconnected and its address refuses connections.
 
 use std::collections::BTreeMap;
 
@@ -120,6 +121,13 @@ impl FailureDetector {
         }
     }
 
+    /// Nothing listens at the address of this process. If it is not connected either, it has ended, and its grace is over.
+    pub fn refused(&mut self, node: &NodeName, boot: BootId) {
+        if let Some(watched) = self.nodes.get_mut(node).filter(|watched| watched.boot == boot) {
+            watched.closed_ms = watched.closed_ms.map(|closed_ms| closed_ms - self.settings.grace.as_i64());
+        }
+    }
+
     /// To be called at each tick, after all messages that have arrived by then.
     pub fn check(&mut self, now_ms: i64) -> Vec<LivenessVerdict> {
         let most_ms = TICKS_MAX * self.settings.tick.as_i64();
@@ -213,6 +221,18 @@ mod tests {
         test.detector.decided(&name(), 7, NodeStanding::Suspect);
         assert_eq!(test.pass(200, false), []);
         assert!(matches!(test.pass(50, false)[..], [LivenessVerdict::Lost { .. }]));
+    }
+
+    #[test]
+    fn a_process_whose_address_refuses_is_lost_at_once_unless_it_is_connected() {
+        let mut test = Test::new();
+        test.detector.refused(&name(), 7);
+        assert_eq!(test.pass(TICK_MS, false), []);
+        test.detector.closed(&name(), 7);
+        test.detector.refused(&name(), 6);
+        assert_eq!(test.pass(TICK_MS, false), [LivenessVerdict::Suspect { node: name(), boot: 7 }]);
+        test.detector.refused(&name(), 7);
+        assert_eq!(test.pass(TICK_MS, false), [lost(DISCONNECTED)]);
     }
 
     #[test]

@@ -11,6 +11,7 @@ pub mod drained;
 pub mod events;
 pub mod failure_detector;
 pub mod handover;
+mod liveness;
 pub mod node_sessions;
 pub mod overview;
 pub mod placement;

@@ -12,6 +12,7 @@ mod rejected_peers;
 pub(crate) mod stream;
 mod tls;
 
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -114,6 +115,12 @@ impl Net for TcpNet {
 
     fn dial(&self, address: &str) -> Arc<dyn Link> {
         DialedLink::start(address, self.node.settings.reconnect, self.node.clone())
+    }
+
+    fn is_refused(&self, address: String) -> BoxFuture<'static, bool> {
+        Box::pin(async {
+            TcpStream::connect(address).await.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+        })
     }
 }
 

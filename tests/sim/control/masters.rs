@@ -313,7 +313,10 @@ impl World {
                 }
                 events::Effect::StepAside => self.consensus(node, Input::StepAside),
                 // Operators here repeat requests until the catalog shows them, and the set of masters does not change.
-                events::Effect::Answer { .. } | events::Effect::Notify(_) | events::Effect::Invite { .. } => {}
+                events::Effect::Answer { .. }
+                | events::Effect::Notify(_)
+                | events::Effect::Invite { .. }
+                | events::Effect::Probe { .. } => {}
             }
         }
     }

@@ -19,7 +19,7 @@ const MOST_WAITING: usize = 1 << 16;
 /// A load waits while so many of its rows are not counted. Everyone's later rows would wait behind them.
 const MOST_AHEAD_ROWS: u64 = 600_000;
 /// After so many answers in a row that nothing more is counted, a slave seems to be away. The load goes on: mq keeps its rows.
-const PATIENCE: u32 = 3;
+const PATIENCE: u32 = 5;
 /// Few enough that slaves still have work when these are counted.
 const PLACES_AT_ONCE: usize = MOST_PLACES / 4;
 
@@ -140,10 +140,10 @@ mod tests {
         token.add(PartitionId(0), RowPlace::in_request("orders", "a", 7));
         (0..3).for_each(|_| outcome.add(&token.to_text(), MOST_AHEAD_ROWS / 2));
         assert!(outcome.is_due());
-        let waits = [false, false, false, true, true].map(|counted| {
+        let waits = [false, false, false, false, false, true, true].map(|counted| {
             outcome.take(OutcomeAnswer(1, Some(OutcomeReport { counted, rows: None, warnings: Vec::new() })));
             outcome.is_far_ahead()
         });
-        assert_eq!(waits, [true, true, false, true, false]);
+        assert_eq!(waits, [true, true, true, true, false, true, false]);
     }
 }

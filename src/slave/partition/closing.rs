@@ -33,6 +33,8 @@ const CLOSED_ROWS: usize = 1 << 15;
 const GROWTH: usize = 8;
 /// Each row that came back from a file lets memory grow by so many more. A load in no order of time would read its days again and again.
 const GROWTH_PER_RETURNED: usize = 4;
+/// So long counting waits for days to leave memory.
+const MOST_WAIT_MS: i64 = 10_000;
 
 /// What sinks have to do with closed days.
 #[derive(Debug, Default)]
@@ -43,6 +45,11 @@ pub struct Closing {
     kept_rows: usize,
     /// Rows that were read from files since the last emission to cold.
     returned_rows: usize,
+    /// Memory has many days that are over, and sinks were not hurried yet.
+    needs_room: bool,
+    /// It has far too many. Counting waits until they have left, or until this time.
+    full_until_ms: Option<i64>,
+    pub holds_counting: bool,
     /// Sinks whose next emission is to make room.
     hurried: [bool; SINKS.len()],
     /// For sinks that get all blocks: what they still need of those that are not in memory.
@@ -100,18 +107,21 @@ impl Partition {
     pub(super) fn closing_wake_ms(&self) -> Option<i64> {
         let is_removing = self.closing.removing.is_none() && self.has_removals_due();
         let removal_ms = is_removing.then(|| self.closing.removals.due_ms());
-        removal_ms.into_iter().chain(self.state.closed.wake_ms(self.removed_keys().len())).min()
+        let held_ms = self.closing.full_until_ms.filter(|_| self.closing.holds_counting);
+        removal_ms.into_iter().chain(held_ms).chain(self.state.closed.wake_ms(self.removed_keys().len())).min()
     }
 
     pub(super) fn keep_closed_days(&mut self, now_ms: i64, tasks: &mut Vec<FileTask>) {
         tasks.extend(self.state.closed.next_read(now_ms).map(FileTask::FindStates));
         self.remove_closed(now_ms, tasks);
-        self.limit_growth(now_ms);
+        self.notice_growth(now_ms);
+        self.make_room();
         let closed = self.days_to_close(now_ms);
         let deleted_keys = self.removed_keys();
         let names = (&*self.catalog, &mut self.file_names);
         tasks
             .extend(self.state.closed.jobs(now_ms, closed, names, &deleted_keys).into_iter().map(FileTask::MakeStates));
+        self.update_hold(now_ms);
     }
 
     fn rows_worth_a_file(&self) -> usize {
@@ -128,30 +138,49 @@ impl Partition {
     }
 
     /// In a load of history, or while a new metric is computed, days cannot wait for cold's interval.
-    fn limit_growth(&mut self, now_ms: i64) {
-        let (rows, growth) = (self.state.fold.rows(), self.rows_worth_a_file() * GROWTH);
+    fn notice_growth(&mut self, now_ms: i64) {
+        let rows = self.state.fold.rows();
+        let growth = self.rows_worth_a_file() * GROWTH + self.closing.returned_rows * GROWTH_PER_RETURNED;
         self.closing.kept_rows = self.closing.kept_rows.min(rows);
-        let most = self.closing.kept_rows + growth + self.closing.returned_rows * GROWTH_PER_RETURNED;
-        // An emission under way sets the next pause, and so does a takeover.
-        if rows <= most || !self.sinks.iter().all(|sink| sink.is_idle() && sink.is_owned()) {
+        if rows <= self.closing.kept_rows + growth {
             return;
         }
         self.closing.kept_rows = rows;
         let is_over = self.is_over(now_ms);
         let over: usize = self.state.fold.sizes().filter(|(name, _)| is_over(name)).map(|(_, rows)| rows).sum();
-        if over >= growth / 2 {
-            // Records say that a new metric is not complete.
-            self.catalog.metric_tables().iter().for_each(|table| self.state.publish(table.id));
-            self.sinks.iter_mut().for_each(SinkWriter::skip_pause);
-            (self.uncollected, self.closing.hurried) = (true, [true; SINKS.len()]);
+        self.closing.needs_room |= over >= growth / 2;
+        if over >= growth * 2 {
+            self.closing.full_until_ms.get_or_insert(now_ms + MOST_WAIT_MS);
         }
     }
 
-    /// Days are on their way out of memory, so a new metric reads no more rows now. It does not wait for a sink that is away.
+    fn make_room(&mut self) {
+        // An emission under way sets the next pause, and so does a takeover.
+        if !self.closing.needs_room || !self.sinks.iter().all(|sink| sink.is_idle() && sink.is_owned()) {
+            return;
+        }
+        // Records say that a new metric is not complete.
+        self.catalog.metric_tables().iter().for_each(|table| self.state.publish(table.id));
+        self.uncollected = true;
+        self.collect();
+        self.closing.hurried = self.sinks.each_ref().map(|sink| !sink.dirty().is_empty());
+        self.sinks.iter_mut().filter(|sink| !sink.dirty().is_empty()).for_each(SinkWriter::skip_pause);
+        (self.closing.needs_room, self.closing.is_due) = (false, true);
+    }
+
+    /// Counting does not wait for a sink that has failed, and only once for one that hangs.
+    fn update_hold(&mut self, now_ms: i64) {
+        let can_write = self.may_emit() && self.sinks.iter().all(SinkWriter::is_owned);
+        let closing = &mut self.closing;
+        if !(closing.needs_room || closing.hurried.contains(&true) || self.state.closed.is_closing()) {
+            closing.full_until_ms = None;
+        }
+        closing.holds_counting = can_write && closing.full_until_ms.is_some_and(|until_ms| now_ms < until_ms);
+    }
+
+    /// A new metric reads no more rows now.
     pub(super) fn is_making_room(&self) -> bool {
-        let is_emitting =
-            self.sinks.iter().zip(self.closing.hurried).any(|(sink, is_hurried)| is_hurried && !sink.is_idle());
-        is_emitting || self.closing.is_due || self.state.closed.is_closing() || self.state.closed.holds_counting()
+        self.closing.holds_counting || self.state.closed.holds_counting()
     }
 
     /// Results that may leave memory, if they are worth a file: of one metric table, those that all sinks have.

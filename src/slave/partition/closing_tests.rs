@@ -644,3 +644,18 @@ fn i6_a_new_metric_closes_days_as_it_goes_and_is_exact_only_in_the_end() {
         assert!(SINKS.into_iter().all(|sink| world.exact_rows(sink).as_ref() == Some(&truth)));
     }
 }
+
+#[test]
+fn i12_history_waits_for_slow_sinks_but_only_once_for_those_that_hang() {
+    let (mut world, all) = with_history(1_700_000_000_000_000);
+    let earlier = |it: &Change| Change { at_us: it.at_us.map(|us| us - 300 * 86_400_000_000), ..it.clone() };
+    all.iter().map(earlier).collect::<Vec<_>>().chunks(10).for_each(|changes| world.push(changes));
+    assert!(world.peak < 100 && world.owner.rows_applied() < 2_100);
+    world.now_ms += MOST_WAIT_MS;
+    for _ in 0..1_000 {
+        world.step(Input::Tick);
+        world.waiting.retain(|effect| !matches!(effect, Effect::Write(..)));
+        world.run(1);
+    }
+    assert_eq!(world.owner.rows_applied(), 4_000);
+}

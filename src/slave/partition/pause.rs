@@ -14,6 +14,8 @@ pub enum PauseReason {
     TooMuchDeferred,
     /// An emission waits for the earlier states of closed days. More chunks could bring more such changes.
     ReadingStates,
+    /// History comes faster than its days leave memory.
+    ClosingDays,
     /// Chunks wait for the latest rows of their keys.
     LookingUpKeys,
 }
@@ -30,7 +32,7 @@ impl PauseReason {
                 "counting waits: too many updates wait for files in cold. kv and mq keep the rows; bring cold back, or raise [slave] \
                  archive_memory",
             ),
-            Self::WritingFiles | Self::ReadingStates | Self::LookingUpKeys => None,
+            Self::WritingFiles | Self::ReadingStates | Self::ClosingDays | Self::LookingUpKeys => None,
         }
     }
 }
@@ -55,6 +57,7 @@ impl Partition {
                 PauseReason::TooMuchDeferred,
             ),
             (state.closed.holds_counting(), PauseReason::ReadingStates),
+            (self.closing.holds_counting, PauseReason::ClosingDays),
             (self.waiting.is_some(), PauseReason::LookingUpKeys),
         ];
         others.into_iter().find_map(|(applies, reason)| applies.then_some(reason))

@@ -57,6 +57,9 @@ impl Selection {
 
 /// The number of rows in each group.
 pub fn count_by_group(group_ids: &[u32], groups: usize) -> Vec<i64> {
+    if groups == 1 {
+        return vec![group_ids.len() as i64];
+    }
     let mut counts = vec![0; groups];
     if groups > FEW_GROUPS {
         group_ids.iter().for_each(|group_id| counts[*group_id as usize] += 1);
@@ -64,10 +67,10 @@ pub fn count_by_group(group_ids: &[u32], groups: usize) -> Vec<i64> {
     }
     // Neighbours use different lanes, as in `sums`.
     let mut lanes = [[0i64; FEW_GROUPS]; LANES];
-    let chunks = group_ids.chunks_exact(LANES);
-    chunks.remainder().iter().for_each(|group_id| counts[*group_id as usize] += 1);
+    let (chunks, rest) = group_ids.as_chunks::<LANES>();
+    rest.iter().for_each(|group_id| counts[*group_id as usize] += 1);
     for group_ids in chunks {
-        lanes.iter_mut().zip(group_ids).for_each(|(lane, group_id)| lane[*group_id as usize % FEW_GROUPS] += 1);
+        (0..LANES).for_each(|lane| lanes[lane][group_ids[lane] as usize % FEW_GROUPS] += 1);
     }
     for (group, count) in counts.iter_mut().enumerate() {
         *count += lanes.iter().map(|lane| lane[group]).sum::<i64>();

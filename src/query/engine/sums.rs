@@ -35,28 +35,34 @@ pub trait Addend: Copy {
 }
 
 impl Addend for i64 {
+    #[inline]
     fn wide(self) -> i128 {
         i128::from(self)
     }
 
+    #[inline]
     fn low(self) -> i64 {
         self
     }
 
+    #[inline]
     fn magnitude(self) -> u64 {
         (self ^ (self >> 63)) as u64
     }
 }
 
 impl Addend for i128 {
+    #[inline]
     fn wide(self) -> i128 {
         self
     }
 
+    #[inline]
     fn low(self) -> i64 {
         self as i64
     }
 
+    #[inline]
     fn magnitude(self) -> u64 {
         let (low, high) = (self as i64, (self >> 64) as i64);
         let beyond = if high == low >> 63 { 0 } else { u64::MAX };
@@ -84,6 +90,9 @@ impl Sums {
         }
         let mut lanes = [[0; MAX_LANE_GROUPS]; LANES];
         match grouped_rows.selected {
+            Selection::All(rows) if self.sums.len() == 1 => {
+                values[..*rows].iter().for_each(|it| lanes[0][0] += it.low())
+            }
             Selection::All(_) => add_lanes(&mut lanes, grouped_rows.group_ids, values, |value| value.low()),
             Selection::Rows(rows) => {
                 add_lanes(&mut lanes, grouped_rows.group_ids, rows, |row| values[*row as usize].low())
@@ -119,14 +128,14 @@ fn add_lanes<P>(
 ) {
     // There are fewer groups; the modulo only lets the compiler omit bounds checks.
     let group = |group_id: &u32| *group_id as usize % MAX_LANE_GROUPS;
-    let (by_number, by_place) = (group_ids.chunks_exact(LANES), places.chunks_exact(LANES));
-    for (group_id, place) in by_number.remainder().iter().zip(by_place.remainder()) {
+    let ((by_number, last_ids), (by_place, last_places)) =
+        (group_ids.as_chunks::<LANES>(), places.as_chunks::<LANES>());
+    for (group_id, place) in last_ids.iter().zip(last_places) {
         lanes[0][group(group_id)] += value(place);
     }
-    for (group_ids, places) in by_number.zip(by_place) {
-        for (lane, (group_id, place)) in lanes.iter_mut().zip(group_ids.iter().zip(places)) {
-            lane[group(group_id)] += value(place);
-        }
+    for (group_ids, places) in by_number.iter().zip(by_place) {
+        // Indexes, since a `zip` is not always inlined.
+        (0..LANES).for_each(|lane| lanes[lane][group(&group_ids[lane])] += value(&places[lane]));
     }
 }
 

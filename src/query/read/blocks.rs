@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
 use crate::model::codec::CodecError;
-use crate::model::id::{Key, PartitionId, Tip};
+use crate::model::id::{Key, PartitionId};
 use crate::model::joined_rows::decode_joined;
 use crate::model::quality::Record;
 use crate::model::rows::decode_rows;
@@ -39,11 +39,10 @@ pub struct DecodedBlock {
     size: usize,
 }
 
-/// A decoded block, and the bytes that it was decoded from.
-#[derive(Debug, Clone)]
-struct KnownBlock {
-    version: Tip,
-    bytes: Bytes,
+/// A decoded run, and the bytes that it was decoded from.
+#[derive(Debug)]
+struct KnownRun {
+    stored: Vec<Bytes>,
     decoded: Arc<DecodedBlock>,
 }
 
@@ -69,7 +68,8 @@ pub struct RecentRead {
 /// Local memory of blocks.
 #[derive(Debug)]
 pub struct LocalBlocks {
-    decoded: ShardedCache<(BlockOrigin, BlockKey), KnownBlock>,
+    /// By the first block of a run, and their number.
+    decoded: ShardedCache<(BlockOrigin, BlockKey, usize), Arc<KnownRun>>,
     recent: ShardedCache<ReadKey, Arc<RecentRead>>,
 }
 
@@ -78,9 +78,11 @@ const ENTRY_BYTES: usize = 512;
 /// Approximate size of a key.
 const KEY_BYTES: usize = 64;
 
-/// Up to this size a stored block is decoded together with its neighbours each time. To keep it decoded would take many
-/// times its size, and to process it alone longer than to decode it.
+/// Up to this size a stored block is decoded together with its neighbours. Alone it would take many times its size, and
+/// longer to process than to decode.
 const SMALL_BLOCK_BYTES: usize = 16 << 10;
+/// Larger runs of several blocks are not kept: one scan of all partitions would evict everything else.
+const KEPT_RUN_BYTES: usize = 512 << 10;
 
 /// Splits stored blocks into runs to decode at once: small neighbours of at most `run_bytes` together, others alone.
 pub fn runs(
@@ -114,38 +116,29 @@ impl LocalBlocks {
         Self { decoded: ShardedCache::new(half), recent: ShardedCache::new(half) }
     }
 
-    /// The rows of one of the `runs`.
+    /// The rows of one of the `runs`. It is decoded only if it differs from what was decoded last.
     pub fn decode(
         &self,
         origin: BlockOrigin,
         run: &[(BlockKey, StoredBlock)],
         schema: &SchemaRef,
     ) -> Result<Arc<DecodedBlock>, CodecError> {
-        match run {
-            [(key, block)] => self.decode_one(origin, key, block, schema),
-            several => Ok(Arc::new(decode_joined(schema, several.iter().map(|(_, block)| &block.rows))?.into())),
-        }
-    }
-
-    /// The rows of a stored block. It is decoded only if it differs from the block that was decoded last.
-    fn decode_one(
-        &self,
-        origin: BlockOrigin,
-        key: &BlockKey,
-        block: &StoredBlock,
-        schema: &SchemaRef,
-    ) -> Result<Arc<DecodedBlock>, CodecError> {
-        let place = (origin, key.clone());
+        let (place, stored) = ((origin, run[0].0.clone(), run.len()), || run.iter().map(|(_, block)| &block.rows));
         if let Some(known) = self.decoded.get(&place)
-            && known.version == block.version
-            && same_bytes(&known.bytes, &block.rows)
+            && known.decoded.block.rows.schema_ref() == schema
+            && known.stored.iter().zip(stored()).all(|(known, stored)| same_bytes(known, stored))
         {
-            return Ok(known.decoded);
+            return Ok(known.decoded.clone());
         }
-        let (version, bytes) = (block.version, block.rows.clone());
-        let decoded = Arc::new(DecodedBlock::from(decode_rows(schema, &bytes)?));
-        let size = decoded.size + bytes.len() + ENTRY_BYTES;
-        self.decoded.insert(place, KnownBlock { version, bytes, decoded: decoded.clone() }, size);
+        let decoded = Arc::new(DecodedBlock::from(match run {
+            [(_, block)] => decode_rows(schema, &block.rows)?,
+            _ => decode_joined(schema, stored())?,
+        }));
+        let bytes: usize = stored().map(|rows| rows.len() + size_of::<Bytes>()).sum();
+        if run.len() == 1 || bytes <= KEPT_RUN_BYTES {
+            let known = KnownRun { stored: stored().cloned().collect(), decoded: decoded.clone() };
+            self.decoded.insert(place, Arc::new(known), decoded.size + bytes + ENTRY_BYTES);
+        }
         Ok(decoded)
     }
 
@@ -164,4 +157,37 @@ impl LocalBlocks {
 /// Comparing versions is not enough: a sink that lost its last writes may see a version twice.
 fn same_bytes(one: &Bytes, two: &Bytes) -> bool {
     (one.as_ptr() == two.as_ptr() && one.len() == two.len()) || one == two
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::{ArrayRef, Int64Array};
+
+    use super::*;
+    use crate::model::id::Tip;
+    use crate::model::rows::{Compression, encode_rows};
+
+    fn rows(values: &[i64]) -> RecordBatch {
+        RecordBatch::try_from_iter([("n", Arc::new(Int64Array::from(values.to_vec())) as ArrayRef)]).expect("a column")
+    }
+
+    #[test]
+    fn a_run_is_decoded_again_exactly_if_one_of_its_blocks_differs() {
+        let (blocks, schema) = (LocalBlocks::new(&Settings::for_tests()), rows(&[]).schema());
+        let block = |(key, value): (i64, &i64)| {
+            let rows = encode_rows(&rows(&[*value]), Compression::Plain).into();
+            (
+                BlockKey { table: MetricTableId(1), day: 0, key: Key::int(key) },
+                StoredBlock { version: Tip::default(), rows },
+            )
+        };
+        let decode = |values: &[i64]| {
+            let run: Vec<_> = (0..).zip(values).map(block).collect();
+            blocks.decode(BlockOrigin::Cache, &run, &schema).expect("whole blocks")
+        };
+        assert!(Arc::ptr_eq(&decode(&[1, 2, 3]), &decode(&[1, 2, 3])));
+        for values in [&[1, 2, 4][..], &[1, 2], &[1], &[1, 2, 4, 5]] {
+            assert_eq!(decode(values).block.rows, rows(values));
+        }
+    }
 }

@@ -39,6 +39,9 @@ pub const ARCHIVE: u16 = 11;
 /// A backup asks a partition's owner for a copy of its state.
 pub const COPY_STATE: u16 = 20;
 
+/// A standby asks a partition's owner when it saved its last snapshot.
+pub const LAST_SNAPSHOT: u16 = 21;
+
 /// Nodes ask a partition's owner how many deleted keys it has erased.
 pub const ERASED_BY_OWNER: u16 = 30;
 

@@ -68,6 +68,7 @@ use crate::rpc::sources_service;
 use crate::rpc::{copy_service, state_service};
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
+use crate::slave::serve::standby_service;
 use crate::tiers::remote::client::RemoteStore;
 use crate::tiers::remote::server::server_service::{LocalTiers, TierServer};
 use cluster::{ClusterKnowledge, OperatorRequests};
@@ -214,6 +215,7 @@ impl RunningNode {
             handlers.insert(service::ARCHIVE, state_service::archive_handler(roles.states.clone()));
             handlers.insert(service::RECEIPTS, state_service::receipts_handler(roles.states.clone()));
             handlers.insert(service::COUNTED, counted_service::handler(roles.counted.clone()));
+            handlers.insert(service::LAST_SNAPSHOT, standby_service::handler(roles.local_partitions.clone()));
             handlers.insert(service::COPY_STATE, copy_service::handler(roles.copies.clone()));
             let stand_in = LocalTiers { kv: roles.kv_routes.store.clone(), ..tiers.local() };
             let server =

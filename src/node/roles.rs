@@ -40,6 +40,7 @@ use crate::slave::files::spool_service::{Spool, SpoolLimits};
 use crate::slave::partition::events::PartitionReport;
 use crate::slave::serve::file_worker_service::FilePlaces;
 use crate::slave::serve::partitions_service::{ComputeTask, LocalPartitions, SlaveParts};
+use crate::slave::serve::standby_service;
 use crate::tiers::stand_in::routes::KvRoutes;
 use crate::tiers::stand_in::store::StandInStore;
 
@@ -47,6 +48,7 @@ use crate::tiers::stand_in::store::StandInStore;
 #[derive(Clone)]
 pub struct Roles {
     pub local_gates: LocalGates,
+    pub local_partitions: LocalPartitions,
     pub owners: LocalOwners,
     pub states: LocalStates,
     pub copies: LocalPartition<CopyState>,
@@ -127,8 +129,11 @@ impl Roles {
                 clock: clock.clone(),
                 metrics: metrics.clone(),
                 directories: router.directories.clone(),
+                standbys: Arc::default(),
             };
-            ComputeTask::supervise(parts, local)
+            let slave = ComputeTask::supervise(parts.clone(), local.clone());
+            actix_rt::spawn(standby_service::keep_warm(parts, router.clone(), Arc::downgrade(&slave)));
+            slave
         });
         let local_gates = LocalGates::default();
         let gates = wanted.gate.then(|| {
@@ -149,6 +154,7 @@ impl Roles {
             partitions,
             captures: wanted.captures,
             local_gates,
+            local_partitions: local,
             owners,
             states,
             copies,

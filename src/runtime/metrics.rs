@@ -60,6 +60,7 @@ pub struct Metrics {
     pub resident_bytes: Gauge<u64, AtomicU64>,
     pub hour_store_bytes: Gauge<u64, AtomicU64>,
     pub state_bytes: Gauge<u64, AtomicU64>,
+    pub warm_standbys: Gauge,
     pub raft_term: Gauge,
     pub raft_is_active: Gauge,
     pub incidents_open: Gauge,
@@ -99,6 +100,7 @@ impl Default for Metrics {
             resident_bytes: Gauge::default(),
             hour_store_bytes: Gauge::default(),
             state_bytes: Gauge::default(),
+            warm_standbys: Gauge::default(),
             raft_term: Gauge::default(),
             raft_is_active: Gauge::default(),
             incidents_open: Gauge::default(),
@@ -147,6 +149,7 @@ impl Default for Metrics {
             "Answers of the cache that differed from those of a fallback",
             m.answer_differences.clone(),
         );
+        registry.register("warm_standbys", "Partitions of other slaves that are kept warm", m.warm_standbys.clone());
         registry.register("actor_restarts", "Actors restarted after a crash", m.actor_restarts.clone());
         registry.register(
             "ingest_rejected",

@@ -81,6 +81,7 @@ async fn chunks_pushed_from_another_node_are_counted_before_kv_is_polled() {
     let (net, kv, local) = (MemoryNet::default(), Arc::new(MemoryKv::new(1)), LocalPartitions::default());
     let slave = ComputeTask::supervise(
         SlaveParts {
+            standbys: Arc::default(),
             kv: kv.clone(),
             hot: Arc::new(MemoryHot::new(1)),
             cache: Arc::new(MemoryCache::new(1, 1 << 20)),

@@ -56,6 +56,8 @@ pub struct Settings {
     pub key_filter_memory: ByteSize,
     /// Memory for the results of all partitions in this process. 0: half of what the process may use.
     pub results_memory: ByteSize,
+    /// Memory for the partitions whose standby this process is. 0: none is kept warm.
+    pub standby_memory: ByteSize,
     /// Memory for chunks of all partitions in this process while kv is bypassed.
     pub hour_store: ByteSize,
     /// One read of chunks from kv gives about so many bytes.
@@ -114,6 +116,7 @@ impl Settings {
             key_cache_bytes: ByteSize(0),
             key_filter_memory: ByteSize(1_000),
             results_memory: ByteSize(1 << 30),
+            standby_memory: ByteSize(1 << 20),
             hour_store: ByteSize(1 << 20),
             kv_read_bytes: ByteSize(4_000),
             kv_read_memory: ByteSize(32_000),

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, TIME_LIMIT, config, free_port};
+use crate::worst_days::gauge;
 
 const GATES: [&str; 2] = ["gate-0", "gate-1"];
 const QUERIES: [&str; 2] = ["query-0", "query-1"];
@@ -13,9 +14,13 @@ fn after_a_slave_was_killed_its_partitions_are_exact_elsewhere() {
     cluster.ingest("gate-0", 20);
     let flow = cluster.flow(&GATES, &QUERIES);
     for victim in ["slave-0", "slave-1"] {
+        let other = if victim == "slave-0" { "slave-1" } else { "slave-0" };
+        cluster.wait("warm standbys", |cluster| {
+            let warm = gauge(cluster, other, "warm_standbys");
+            if warm == 4.0 { Ok(()) } else { Err(warm.to_string()) }
+        });
         cluster.node(victim).kill();
         cluster.wait_state("gate-0", victim, "lost");
-        let other = if victim == "slave-0" { "slave-1" } else { "slave-0" };
         cluster.wait_share("gate-0", other, 8);
         cluster.node(victim).start();
         cluster.wait_ready(victim);

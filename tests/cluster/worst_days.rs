@@ -46,7 +46,7 @@ fn wait_told(cluster: &mut Cluster, told: &Told, event: &str, subject: &str) {
     });
 }
 
-fn gauge(cluster: &Cluster, node: &str, name: &str) -> f64 {
+pub fn gauge(cluster: &Cluster, node: &str, name: &str) -> f64 {
     let text = cluster.client.get(cluster.http(node), "/metrics").expect("it answers");
     let value =
         text.as_str().and_then(|it| it.lines().find_map(|line| line.strip_prefix(&format!("holdfast_{name} "))));

@@ -160,6 +160,9 @@ impl World {
         let every_ms = self.plan.gate.heartbeat.as_i64();
         self.after(every_ms, Event::Heartbeat { to: id });
         self.step_gate(id, partition::Input::Heartbeat);
+        if let Some(actor) = self.actors.get(&id).filter(|_| self.plan.slave.standby_memory.0 > 0) {
+            self.keep_warm(actor.partition);
+        }
     }
 
     pub fn request_arrived(&mut self, id: ActorId, delivery: DeliveryId, offer: IngestRequest) {

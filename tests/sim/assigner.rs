@@ -12,6 +12,7 @@ use holdfast::slave::partition::Partition;
 use crate::calls::ActorId;
 use crate::event::Event;
 use crate::shop;
+use crate::standbys::Standby;
 use crate::world::{NodeId, Role, World};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +35,7 @@ pub struct Assigner {
     epoch: Epoch,
     /// All owners of each task, the newest last. Earlier ones may still run.
     pub owners: BTreeMap<Task, Vec<ActorId>>,
+    pub standbys: BTreeMap<PartitionId, Standby>,
 }
 
 /// Owners of one task that may run at the same time; more would only cost time.
@@ -67,7 +69,7 @@ impl World {
             Kind::Gate => Role::Gate(Box::new(self.new_gate(node, partition, epoch))),
             Kind::Slave => {
                 let core = Partition::new(partition, epoch, shop::catalog(), self.plan.slave.clone());
-                Role::Slave { core: Box::new(core), timer_ms: None }
+                Role::Slave { core: self.with_standby(partition, core), timer_ms: None }
             }
             _ => panic!("{task:?} is not assigned"),
         };

@@ -26,6 +26,7 @@ mod query_client;
 mod random;
 mod seeds;
 mod shop;
+mod standbys;
 mod stated_gaps;
 mod stories;
 mod tier_guards;

@@ -82,6 +82,7 @@ impl Plan {
             archive_memory: ByteSize(4_000),
             spool_bytes: ByteSize(0),
             archive_grace: Millis(15_000),
+            standby_memory: ByteSize(0),
             snapshot_interval: Millis(4_000),
             snapshot_pause_most: Millis(8_000),
             kv_read_bytes: ByteSize(3_000),
@@ -153,6 +154,9 @@ impl Plan {
         if !plan.faults.contains(&Fault::ColdEmptied) && random.percent(70) {
             (plan.slave.open_days, plan.slave.archive_memory) = (0, ByteSize(*random.pick(&[600, 1_500, 4_000])));
             plan.slave.spool_bytes = ByteSize(*random.pick(&[0, 5_000, 1 << 20]));
+        }
+        if seed % 5 < 2 {
+            plan.slave.standby_memory = ByteSize(1 << 30);
         }
         if seed % 3 == 1 {
             plan.slave.key_filter_memory = ByteSize(200);

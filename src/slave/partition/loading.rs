@@ -13,14 +13,15 @@ impl Partition {
         match result {
             // A retry would not help. If kv still has all chunks, they give the same state.
             Err(error @ TierError::Damaged { .. }) => {
-                self.kv_error = Some(error.to_string());
+                (self.kv_error, self.standby) = (Some(error.to_string()), None);
                 self.phase.snapshot_unusable();
                 self.kv_read = KvRead::DueHead;
             }
             Err(error) => self.retry_loading(now_ms, KvRead::DueSnapshot, &error),
             Ok(Some(found)) if found.epoch > self.epoch => self.phase.fence(format!("epoch {}", found.epoch)),
             Ok(found) => {
-                let checkpoints = found.map(|found| self.restore(&found)).unwrap_or_default();
+                let warm = self.promote(found.as_ref());
+                let checkpoints = warm.or_else(|| found.map(|found| self.restore(&found))).unwrap_or_default();
                 for (sink, checkpoint) in self.sinks.iter_mut().zip(checkpoints) {
                     sink.resume_from(checkpoint);
                 }

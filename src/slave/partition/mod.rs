@@ -30,6 +30,7 @@ mod snapshot_forms;
 pub mod snapshot_schedule;
 mod snapshotting;
 mod stand_in;
+pub mod standby;
 mod state_query;
 mod upserting;
 pub mod watermarks;
@@ -63,6 +64,7 @@ use phase::PartitionPhase;
 use reconciliation::Reconciliation;
 use snapshot_schedule::SnapshotSchedule;
 use stand_in::StandIn;
+use standby::WarmStandby;
 use upserting::WaitingChunks;
 use watermarks::Watermarks;
 
@@ -79,6 +81,8 @@ pub struct Partition {
     // Recovery.
     phase: PartitionPhase,
     kv_read: KvRead,
+    /// Until the snapshot is read.
+    standby: Option<Box<WarmStandby>>,
     /// `None`: kv is in use.
     stand_in: Option<StandIn>,
     reconciliation: Reconciliation,
@@ -142,6 +146,7 @@ impl Partition {
             epoch,
             phase: PartitionPhase::default(),
             kv_read: KvRead::DueSnapshot,
+            standby: None,
             stand_in: None,
             reconciliation: Reconciliation::Complete,
             loss: None,

@@ -619,3 +619,40 @@ fn a_query_of_cold_gets_only_the_blocks_that_cold_lacks() {
     let everything = partition.read_state(&asked, None).expect("it has caught up");
     assert!(changes.state.blocks.iter().all(|block| everything.blocks.contains(block)));
 }
+
+/// A standby that has counted chunks up to 3, and the owner that gets it. `from`: the standby's snapshot.
+fn promoted(from: Option<&Snapshot>, change: impl FnOnce(&mut Partition)) -> Partition {
+    let mut owner = partition(9);
+    let new = Partition::new(owner.id, 0, owner.catalog.clone(), Settings::for_tests());
+    let mut standby = WarmStandby::new(0, new, from).unwrap();
+    assert_eq!(standby.follow(0, &[1, 2, 3, 5].map(chunk)), None);
+    change(&mut owner);
+    let mut owner = owner.with_standby(Some(standby));
+    assert_eq!(owner.step(0, Input::Tick), [Effect::ReadSnapshot]);
+    owner
+}
+
+fn saved_after(chunks: u64) -> Snapshot {
+    let effects = counting(chunks).step(0, Input::Stop);
+    effects.into_iter().find_map(|it| if let Effect::PutSnapshot(saved) = it { Some(saved) } else { None }).unwrap()
+}
+
+fn first_read(mut owner: Partition, found: Option<Snapshot>) -> (Vec<Tip>, u64) {
+    owner.step(0, Input::SnapshotRead(Ok(found)));
+    (chunk_reads(&owner.step(0, head(5))), owner.rows_applied())
+}
+
+#[test]
+fn a_new_owner_reads_only_the_chunks_that_its_standby_has_not_counted() {
+    for snapshot in [None, Some(saved_after(1))] {
+        assert_eq!(first_read(promoted(snapshot.as_ref(), |_| ()), snapshot), (vec![tip(3)], 3));
+    }
+}
+
+#[test]
+fn a_standby_of_another_snapshot_or_of_other_deleted_keys_is_not_used() {
+    let earlier = saved_after(1);
+    assert_eq!(first_read(promoted(Some(&earlier), |_| ()), Some(saved_after(2))), (vec![tip(2)], 2));
+    let delete = |owner: &mut Partition| owner.deleted_keys = Arc::new([Key::int(2)].into());
+    assert_eq!(first_read(promoted(Some(&earlier), delete), Some(earlier)), (vec![tip(1)], 1));
+}

@@ -111,7 +111,7 @@ impl Partition {
     }
 
     /// The latest rows that these chunks need, of one table.
-    fn unread_rows(&self, chunks: &[Chunk]) -> WantedRows {
+    pub(super) fn unread_rows(&self, chunks: &[Chunk]) -> WantedRows {
         let mut wanted = WantedRows::default();
         for batch in chunks.iter().flat_map(|chunk| &chunk.batches) {
             if wanted.blocks.is_empty() {

@@ -11,3 +11,4 @@ pub mod partition_actor;
 pub mod partitions_service;
 pub mod result_memory;
 pub mod snapshot_service;
+pub mod standby_service;

@@ -24,6 +24,7 @@ use crate::model::actor_epoch::ActorEpoch;
 use crate::model::catalog::Catalog;
 use crate::model::id::{Epoch, PartitionId};
 use crate::model::receipt::Receipt;
+use crate::net::control::Directory;
 use crate::net::peers::DirectoryWatch;
 use crate::rpc::counted_service::ReadCounted;
 use crate::rpc::counted_table::CountedTable;
@@ -34,6 +35,7 @@ use crate::runtime::metrics::Metrics;
 use crate::slave::partition::Partition;
 use crate::slave::partition::events::{Effect, Input, PartitionReport};
 use crate::slave::partition::phase::PartitionPhase;
+use crate::slave::partition::standby::WarmStandby;
 use crate::slave::settings::Settings;
 use crate::tiers::archive::ArchivedRows;
 use crate::tiers::cold::{ChangesSinceCold, Cold};
@@ -96,13 +98,26 @@ pub struct PartitionActor {
     returns: [u64; 4],
 }
 
+/// As owners and standbys begin.
+pub fn new_partition(
+    (partition, partitions): (PartitionId, u16),
+    epoch: Epoch,
+    catalog: Arc<Catalog>,
+    settings: &Settings,
+    directory: &Directory,
+) -> Partition {
+    let since = directory.tables_since.iter().map(|(table, since)| (*table, ActorEpoch::new(*since, 0).number()));
+    let mut core = Partition::new(partition, epoch, catalog, settings.clone()).with_tables_since(since.collect());
+    core.set_deleted_keys(&directory.deleted_keys, partitions);
+    core
+}
+
 impl PartitionActor {
-    pub fn new(parts: PartitionParts) -> Self {
-        let core = Partition::new(parts.partition, parts.epoch, parts.catalog.clone(), parts.settings.clone());
-        let since = parts.directories.borrow().tables_since.clone();
-        let since = since.into_iter().map(|(table, since)| (table, ActorEpoch::new(since, 0).number()));
+    pub fn new(parts: PartitionParts, standby: Option<WarmStandby>) -> Self {
+        let (place, directory) = ((parts.partition, parts.partitions), parts.directories.borrow().clone());
+        let core = new_partition(place, parts.epoch, parts.catalog.clone(), &parts.settings, &directory);
         Self {
-            core: core.with_tables_since(since.collect()),
+            core: core.with_standby(standby),
             kv: ActiveKv::new(parts.kv.clone()),
             timer: None,
             stopping: Vec::new(),

@@ -49,6 +49,7 @@ impl Tiers {
 
     fn parts(&self) -> SlaveParts {
         SlaveParts {
+            standbys: Arc::default(),
             kv: self.kv.clone(),
             hot: self.hot.clone(),
             cache: self.cache.clone(),
@@ -188,7 +189,7 @@ async fn a_stopped_partition_has_emitted_and_saved_everything_and_the_next_owner
 async fn an_older_owner_is_fenced_and_the_newer_one_is_right() {
     let mut tiers = Tiers::new();
     let start = |epoch| -> Addr<PartitionActor> {
-        let SlaveParts { kv, hot, cache, files, partitions, catalog, settings, clock, metrics, directories } =
+        let SlaveParts { kv, hot, cache, files, partitions, catalog, settings, clock, metrics, directories, .. } =
             tiers.parts();
         let (cold, files) = (files.cold.clone(), FileWorker::start(files, directories.clone(), 1));
         let copies = SnapshotCopies::new(cold.clone());
@@ -211,7 +212,7 @@ async fn an_older_owner_is_fenced_and_the_newer_one_is_right() {
             memory: Arc::new(Mutex::new(ResultMemory::new(usize::MAX))),
             copies,
         };
-        PartitionActor::new(parts).start()
+        PartitionActor::new(parts, None).start()
     };
     let (old, new) = (start(1), start(2));
     for seed in 0..20 {

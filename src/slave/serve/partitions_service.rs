@@ -15,6 +15,7 @@ use super::linux_thread::SharedThread;
 use super::partition_actor::{ObservePartition, PartitionActor, PartitionParts, StopPartition};
 use super::result_memory::ResultMemory;
 use super::snapshot_service::SnapshotCopies;
+use super::standby_service::WarmStandbys;
 use crate::model::id::{Epoch, PartitionId};
 use crate::net::peers::DirectoryWatch;
 use crate::runtime::clock::Clock;
@@ -40,6 +41,7 @@ pub struct SlaveParts {
     pub clock: Clock,
     pub metrics: Metrics,
     pub directories: DirectoryWatch,
+    pub standbys: Arc<WarmStandbys>,
 }
 
 pub type LocalPartitions = LocalTasks<PartitionActor>;
@@ -85,9 +87,9 @@ impl PartitionTask for ComputeTask {
     const IS_FOUND_WHILE_STOPPING: bool = false;
 
     fn actor(&self, partition: PartitionId, epoch: Epoch, thread: usize) -> PartitionActor {
-        let SlaveParts { kv, hot, cache, files, partitions, catalog, settings, clock, metrics, directories } =
+        let SlaveParts { kv, hot, cache, files, partitions, catalog, settings, clock, metrics, directories, standbys } =
             self.parts.clone();
-        PartitionActor::new(PartitionParts {
+        let parts = PartitionParts {
             partition,
             partitions,
             epoch,
@@ -105,7 +107,8 @@ impl PartitionTask for ComputeTask {
             files: self.files.clone(),
             memory: self.memory.clone(),
             copies: self.copies.clone(),
-        })
+        };
+        PartitionActor::new(parts, standbys.take(partition))
     }
 
     fn stop(partition: Addr<PartitionActor>, _is_replaced: bool) -> BoxFuture<'static, Result<(), MailboxError>> {

@@ -160,7 +160,7 @@ impl World {
                 let is_larger = definitions.is_some_and(|definitions| *definitions.text == *shop::LARGER);
                 let catalog = if is_larger { shop::larger_catalog() } else { shop::catalog() };
                 let core = Partition::new(partition, epoch, catalog, self.plan.slave.clone());
-                Role::Slave { core: Box::new(core), timer_ms: None }
+                Role::Slave { core: self.with_standby(partition, core), timer_ms: None }
             }
         };
         let id = self.new_actor(node, partition, role);

@@ -1,0 +1,101 @@
+//! A warm standby: does ahead of time what a new owner does first. It decodes the owner's snapshot, and counts the chunks after it. Pure.
+//!
+//! Invariant: a standby writes nothing and answers nothing. A new owner reads the snapshot as always, and goes on with the standby's state
+//! only if that came from the same bytes and definitions. So it is in a state that a cold start could have reached, too.
+
+use std::sync::Arc;
+
+use super::Partition;
+use super::chunk_cursor::ChunkOrder;
+use super::phase::{Baseline, PartitionPhase};
+use super::snapshot::SinkCheckpoints;
+use crate::model::batch::Chunk;
+use crate::model::id::{Epoch, Tip};
+use crate::slave::key_index::LookupFor;
+use crate::slave::key_index::latest_rows::{FoundRows, WantedRows};
+use crate::slave::key_index::row_key::hash;
+use crate::tiers::kv::Snapshot;
+
+#[derive(Debug)]
+pub struct WarmStandby {
+    /// It gets no `step`.
+    inner: Partition,
+    /// `None`: there was no snapshot.
+    origin: Option<(Epoch, u128)>,
+    checkpoints: SinkCheckpoints,
+}
+
+fn origin(snapshot: Option<&Snapshot>) -> Option<(Epoch, u128)> {
+    snapshot.map(|snapshot| (snapshot.epoch, hash(&snapshot.state)))
+}
+
+impl WarmStandby {
+    /// `new`: as an owner would be made. `None`: the snapshot is of no use, or may have something of a deleted key.
+    pub fn new(now_ms: i64, mut new: Partition, snapshot: Option<&Snapshot>) -> Option<Self> {
+        let checkpoints = snapshot.map(|snapshot| new.restore(snapshot)).unwrap_or_default();
+        new.notice_deletions(now_ms);
+        new.phase = PartitionPhase::CatchingUp { until: Tip::default(), baseline: Baseline::default() };
+        let is_of_use = new.kv_error.is_none() && new.loss.is_none() && new.has_erased();
+        is_of_use.then(|| Self { inner: new, origin: origin(snapshot), checkpoints })
+    }
+
+    /// Would this owner count as the standby does?
+    pub fn suits(&self, owner: &Partition) -> bool {
+        Arc::ptr_eq(&self.inner.catalog, &owner.catalog)
+            && self.inner.tables_since == owner.tables_since
+            && self.inner.deleted_keys == owner.deleted_keys
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.inner.state.bytes()
+    }
+
+    /// The last chunk counted. `None`: it counts no more until the next snapshot, since an owner would have to write files first.
+    pub fn position(&self) -> Option<Tip> {
+        (self.inner.phase.counts() && self.inner.pause().is_none()).then(|| self.inner.cursor.last())
+    }
+
+    /// Counts the chunks that follow its position. Gives the keys to look up before it can go on.
+    pub fn follow(&mut self, now_ms: i64, chunks: &[Chunk]) -> Option<WantedRows> {
+        for (at, chunk) in chunks.iter().enumerate() {
+            let is_next = self.inner.cursor.order_of(chunk.previous, chunk.id) == ChunkOrder::Next;
+            if is_next && self.position().is_some() && !self.inner.count(now_ms, chunk) {
+                return Some(self.inner.unread_rows(&chunks[at..]));
+            }
+        }
+        self.inner.state.key_index.forget_read();
+        None
+    }
+
+    /// False: the lookup has failed. A standby defers no rows, but waits.
+    pub fn on_rows_found(&mut self, now_ms: i64, wanted: WantedRows, found: &FoundRows) -> bool {
+        if found.errors.is_empty() {
+            let wanted = self.inner.state.key_index.begin_lookup(wanted, LookupFor::Chunks);
+            self.inner.on_rows_found(now_ms, &wanted, found);
+        }
+        found.errors.is_empty()
+    }
+}
+
+impl Partition {
+    pub fn with_standby(self, standby: Option<WarmStandby>) -> Self {
+        Self { standby: standby.map(Box::new), ..self }
+    }
+
+    /// In place of `restore`. `None`: there is no standby that started from this snapshot.
+    pub(super) fn promote(&mut self, found: Option<&Snapshot>) -> Option<SinkCheckpoints> {
+        let standby = self.standby.take().filter(|it| it.suits(self) && it.inner.phase.counts())?;
+        if self.stand_in.is_some() || standby.origin != origin(found) {
+            return None;
+        }
+        let WarmStandby { inner, checkpoints, .. } = *standby;
+        (self.state, self.cursor, self.watermarks) = (inner.state, inner.cursor, inner.watermarks);
+        (self.mq_offset, self.snapshots, self.unsaved_ms) = (inner.mq_offset, inner.snapshots, inner.unsaved_ms);
+        self.blocks_version += 1;
+        self.uncollected = true;
+        if found.is_some() {
+            self.phase.snapshot_restored();
+        }
+        Some(checkpoints)
+    }
+}

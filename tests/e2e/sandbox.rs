@@ -75,7 +75,7 @@ impl Sandbox {
             .arg(self.path("holdfast.toml"))
             .current_dir(self.folder.path())
             // The allocator must return memory at once, since tests measure what holdfast uses.
-            .env("MIMALLOC_PURGE_DELAY", "0")
+            .env("_RJEM_MALLOC_CONF", "dirty_decay_ms:0")
             .envs(variables.iter().copied())
             .stdin(Stdio::null())
             .stdout(output.try_clone().expect("a second handle"))

@@ -11,6 +11,7 @@ use arrow::datatypes::{ArrowPrimitiveType, DataType, Decimal128Type, Int64Type};
 use serde::{Deserialize, Serialize};
 
 use super::aggregate_values::ValuesState;
+use super::growth::grow_to;
 use super::metric::Function;
 
 /// What a state keeps. Functions of the same kind, argument and filter share one state.
@@ -122,8 +123,8 @@ impl AggregateStates {
     /// Makes room for `slots` slots; new ones are vacant.
     pub fn grow(&mut self, slots: usize) {
         match &mut self.0 {
-            Form::Count(counts) => grow(counts, slots),
-            Form::Sum(state) => grow(&mut state.sums, slots),
+            Form::Count(counts) => grow_to(counts, slots),
+            Form::Sum(state) => grow_to(&mut state.sums, slots),
             Form::Values(values) => values.grow(slots),
         }
     }
@@ -246,12 +247,6 @@ const MIXED: &str = "states of different aggregates do not go together";
 
 fn picked<T>(places: &[(usize, usize)], value: impl Fn((usize, usize)) -> T) -> Vec<T> {
     places.iter().map(|place| value(*place)).collect()
-}
-
-fn grow<T: Default + Clone>(column: &mut Vec<T>, slots: usize) {
-    if slots > column.len() {
-        column.resize(slots, T::default());
-    }
 }
 
 impl SumState {

@@ -11,6 +11,7 @@ use arrow::datatypes::{DataType, Date32Type, Decimal128Type, Float64Type, Int64T
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::aggregate::{Update, column};
+use super::growth::grow_to;
 use super::metric::Function;
 use super::multiset::{End, Multiset, Value};
 
@@ -37,8 +38,14 @@ impl<T: Value> Multisets<T> {
         self.heap_bytes += set.heap_bytes();
     }
 
+    #[inline(always)]
     fn add(&mut self, slot: usize, value: &T::Borrowed, weight: i64) {
         self.change(slot, |set| set.add(value, weight));
+    }
+
+    /// Reads each set once. In so short a loop the processor waits for many cache misses at a time.
+    fn prefetch(&self, slots: &[u32]) {
+        std::hint::black_box(slots.iter().fold(0, |all, slot| all ^ self.sets[*slot as usize].sample()));
     }
 
     fn merge(&mut self, slots: impl Iterator<Item = usize>, others: &Self) {
@@ -119,16 +126,20 @@ impl ValuesState {
     }
 
     pub fn grow(&mut self, slots: usize) {
-        let slots = slots.max(self.len());
         match self {
-            Self::Word(all) => all.sets.resize_with(slots, Multiset::default),
-            Self::Wide(all) => all.sets.resize_with(slots, Multiset::default),
-            Self::Text(all) => all.sets.resize_with(slots, Multiset::default),
+            Self::Word(all) => grow_to(&mut all.sets, slots),
+            Self::Wide(all) => grow_to(&mut all.sets, slots),
+            Self::Text(all) => grow_to(&mut all.sets, slots),
         }
     }
 
     pub fn update(&mut self, update: Update<'_>) {
         let values = update.values.expect("min, max and distinct have an argument");
+        match self {
+            Self::Word(sets) => sets.prefetch(update.slots),
+            Self::Wide(sets) => sets.prefetch(update.slots),
+            Self::Text(_) => {}
+        }
         match self {
             Self::Wide(sets) => {
                 let values = values.as_primitive::<Decimal128Type>().values();

@@ -206,6 +206,14 @@ pub enum KeyValue<'a> {
 }
 
 impl Key {
+    /// Its first bytes. They nearly always decide its order, and are compared faster.
+    #[inline]
+    pub fn prefix(&self) -> u128 {
+        let (mut bytes, len) = ([0; 16], self.0.len().min(16));
+        bytes[..len].copy_from_slice(&self.0[..len]);
+        u128::from_be_bytes(bytes)
+    }
+
     pub fn int(value: i64) -> Self {
         Self(Bytes::copy_from_slice(&int_key(value)))
     }
@@ -261,12 +269,14 @@ impl fmt::Display for Key {
     }
 }
 
+#[inline]
 fn int_key(value: i64) -> [u8; 9] {
     let mut bytes = [INT_TAG; 9];
     bytes[1..].copy_from_slice(&((value as u64) ^ (1 << 63)).to_be_bytes());
     bytes
 }
 
+#[inline]
 fn partition_of_bytes(bytes: &[u8], partitions: u16) -> PartitionId {
     PartitionId((xxh3_64(bytes) % u64::from(partitions)) as u16)
 }

@@ -21,6 +21,7 @@ pub mod definition_set;
 pub mod expr;
 pub mod footer;
 pub mod gap_note;
+pub mod growth;
 pub mod id;
 pub mod incident;
 pub mod joined_rows;

@@ -113,6 +113,9 @@ thread_local! {
     static CONTEXT: RefCell<IpcWriteContext> = RefCell::default();
 }
 
+/// For the prefix, a footer and an arrival. A vector that has to grow for them doubles, and batches stay in memory for minutes.
+const SPARE_BYTES: usize = 48;
+
 /// Encodes `rows`; dictionary columns are not supported.
 pub fn encode_rows(rows: &RecordBatch, compression: Compression) -> Vec<u8> {
     let options = write_options(compression);
@@ -120,7 +123,7 @@ pub fn encode_rows(rows: &RecordBatch, compression: Compression) -> Vec<u8> {
     let (_, encoded) = CONTEXT
         .with_borrow_mut(|context| IpcDataGenerator::default().encode(rows, &mut dictionaries, &options, context))
         .expect("flat columns always encode");
-    let mut bytes = Vec::with_capacity(encoded.ipc_message.len() + encoded.arrow_data.len() + 16);
+    let mut bytes = Vec::with_capacity(encoded.ipc_message.len() + encoded.arrow_data.len() + SPARE_BYTES);
     write_message(&mut bytes, encoded, &options).expect("writing to memory does not fail");
     bytes
 }

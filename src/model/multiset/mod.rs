@@ -9,10 +9,13 @@ mod stored;
 use std::borrow::{Borrow, Cow};
 use std::hash::Hash;
 
+use super::growth::reserve_for;
 use hashed::Hashed;
 
 /// So many narrow values fit into the room that the other forms need anyway.
 const INLINE: usize = 7;
+/// Narrow values in a cache line.
+const LINE: usize = 16;
 /// In a longer list, an insertion would move too much.
 const LISTED: usize = if cfg!(test) { 64 } else { 1 << 10 };
 /// If values are repeated more often on average, weights need less memory.
@@ -176,12 +179,19 @@ impl<T: Value> Multiset<T> {
                 values[usize::from(*len)] = carried;
                 (*len, *distinct) = (*len + 1, *distinct + u16::from(is_new));
             }
+            (Form::Inline { distinct, values: inline, .. }, Some(_), 1) => {
+                let mut values = Vec::with_capacity(2 * (INLINE + 1));
+                values.extend_from_slice(inline);
+                self.0 = Form::Listed { distinct: *distinct, values };
+                return self.add_in_place(value, weight);
+            }
             (Form::Listed { distinct, values }, Some(value), 1)
                 if is_listable(values.len() + 1, usize::from(*distinct)) =>
             {
-                let found = values.binary_search(&value);
-                values.insert(found.unwrap_or_else(|at| at), value);
-                *distinct += u16::from(found.is_err());
+                let at = place_in(values, value);
+                *distinct += u16::from(values.get(at) != Some(&value));
+                reserve_for(values, values.len() + 1);
+                values.insert(at, value);
             }
             (Form::Listed { distinct, values }, Some(value), -1) if values.len() > INLINE => {
                 let Ok(at) = values.binary_search(&value) else { return false };
@@ -216,6 +226,19 @@ impl<T: Value> Multiset<T> {
             false => other.entries(),
         };
         added.iter().for_each(|(value, weight)| self.add(value.borrow(), *weight));
+    }
+
+    /// Any number that depends on the memory which an insertion needs first.
+    #[inline]
+    pub fn sample(&self) -> i32 {
+        match &self.0 {
+            Form::Listed { values, .. } => {
+                let from_end =
+                    |lines: usize| values.get(values.len().saturating_sub(1 + lines * LINE)).map_or(0, |it| *it);
+                from_end(0) ^ from_end(1) ^ from_end(2) ^ from_end(3)
+            }
+            _ => 0,
+        }
     }
 
     /// Every other form is given up before it is empty.
@@ -259,6 +282,17 @@ impl<T: Value> Multiset<T> {
             Form::Many(many) => many.bytes(),
         }
     }
+}
+
+/// The number of smaller values. It looks only at what an insertion there moves anyway; a binary search waits for one cache miss after the other.
+#[inline]
+fn place_in(sorted: &[i32], value: i32) -> usize {
+    let mut end = sorted.len();
+    while end > LINE && sorted[end - LINE] >= value {
+        end -= LINE;
+    }
+    let start = end.saturating_sub(LINE);
+    start + sorted[start..end].iter().map(|known| u32::from(*known < value)).sum::<u32>() as usize
 }
 
 #[inline]

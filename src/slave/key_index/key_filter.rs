@@ -48,8 +48,8 @@ impl KeyFilter {
 }
 
 #[inline]
-fn mask(key: KeyHash) -> [u64; WORDS] {
-    SALT.map(|salt| 1 << ((key as u32).wrapping_mul(salt) >> 26))
+fn mask(key: KeyHash) -> impl Iterator<Item = u64> {
+    SALT.iter().map(move |salt| 1 << ((key as u32).wrapping_mul(*salt) >> 26))
 }
 
 #[cfg(test)]

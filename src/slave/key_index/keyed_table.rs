@@ -104,7 +104,7 @@ impl KeyedTable {
     // --- rows ---
 
     /// What memory has of a key.
-    #[inline]
+    #[inline(always)]
     fn known(&self, key: KeyHash) -> Option<(Origin, RecentRow)> {
         let recent = self.recent.get(key).map(|place| (Origin::Recent, place));
         let written = || Some((Origin::Writing, self.tree.writing()?.get(key)?));

@@ -12,6 +12,7 @@ use hashbrown::{HashMap, HashTable};
 use super::latest_rows::{RowState, states_of, with_states};
 use super::row_key::{KeyColumns, KeyHash, Keys, hash, prefix};
 use crate::model::arrival::Moment;
+use crate::model::growth::reserve_for;
 use crate::model::schema::Table;
 
 /// A batch with fewer rows is small.
@@ -89,7 +90,8 @@ impl RecentRows {
     }
 
     pub fn reserve(&mut self, keys: usize) {
-        self.places.reserve(keys);
+        let len = self.len() + keys;
+        reserve_for(&mut self.places, len);
         self.numbers.reserve(keys, |at| self.places[*at as usize].0 as u64);
     }
 

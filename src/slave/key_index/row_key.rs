@@ -54,7 +54,7 @@ impl<'a> KeyColumns<'a> {
         self.append(row, key);
     }
 
-    #[inline]
+    #[inline(always)]
     fn append(&self, row: usize, key: &mut Vec<u8>) {
         for column in &self.0 {
             match column {

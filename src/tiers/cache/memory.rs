@@ -351,10 +351,11 @@ impl Partition {
             if blocks.lost_version.is_some() || !blocks.evicted.is_empty() {
                 found.absent.add(day..=day);
             }
+            let mut sorted: Vec<_> = blocks.cached.iter().map(|(key, slot)| (key.prefix(), key, *slot)).collect();
+            sorted.sort_unstable_by_key(|(prefix, key, _)| (*prefix, *key));
             // Do not mark them as used: reads of whole days would mark everything.
-            found.blocks.extend(blocks.cached.values().map(|&slot| self.values.peek(slot).to_pair()));
+            found.blocks.extend(sorted.into_iter().map(|(.., slot)| self.values.peek(slot).to_pair()));
         }
-        found.blocks.sort_unstable_by(|(one, _), (two, _)| one.cmp(two));
     }
 }
 

@@ -20,9 +20,11 @@ use crate::runtime::clock::instant;
 use crate::tiers::{OwnerReads, Sink, SinkQuery};
 
 /// Between looks at one partition.
-pub(super) const PAUSES: Backoff = Backoff { first: Millis(10), most: Millis(200) };
+pub(super) const PAUSES: Backoff = Backoff { first: Millis(10), most: Millis(80) };
+/// Even the shortest wait has time for one look.
+const ONE_LOOK: Duration = Duration::from_millis(200);
 /// Partitions that one request looks at in parallel.
-pub(super) const MAX_PARALLEL: usize = 16;
+pub(super) const MAX_PARALLEL: usize = 64;
 
 /// Where answers come from.
 #[derive(Clone)]
@@ -60,7 +62,7 @@ impl Visibility {
             }
             Some(memory)
         };
-        let Ok(Some(memory)) = timeout(within.max(PAUSES.most.duration()), all).await else { return false };
+        let Ok(Some(memory)) = timeout(within.max(ONE_LOOK), all).await else { return false };
         sleep(memory.duration()).await;
         true
     }

@@ -26,6 +26,8 @@ const SMOOTHING: i64 = 4;
 const CPU_SMOOTHING: i64 = 2;
 /// While the partitions of a thread emit, none counts. So only a pause of more such rounds is one of the load.
 const QUIET_ROUNDS: i64 = 3;
+/// The cache gets so many times the share of another sink then.
+const SECOND_SHARE: i64 = 3;
 
 impl EmissionCost {
     /// The exponentially weighted moving average with the cost of one more emission.
@@ -47,6 +49,10 @@ pub struct EmissionPacer {
     least_pause_ms: i64,
     /// When the next emission may begin even while rows arrive.
     due_ms: i64,
+    /// The same if a caller waits.
+    awaited_ms: i64,
+    /// For such a caller, so long a pause of the load is its end.
+    awaited_quiet: Millis,
     /// When it may begin without regard to the interval.
     affordable_ms: i64,
     /// When rows were last counted.
@@ -65,6 +71,8 @@ impl EmissionPacer {
             average,
             least_pause_ms: never_ms,
             due_ms: never_ms,
+            awaited_ms: i64::MAX,
+            awaited_quiet: interval,
             affordable_ms: never_ms,
             counted_ms: never_ms,
             is_awaited: false,
@@ -111,7 +119,16 @@ impl EmissionPacer {
         let least_ms = self.interval.as_i64();
         self.least_pause_ms = started_ms.saturating_add(least_ms);
         self.affordable_ms = started_ms.saturating_add(thread_ms.max(sink_ms));
-        self.due_ms = self.affordable_ms.max(self.least_pause_ms);
+        self.awaited_ms = self.affordable_ms.max(self.least_pause_ms);
+        self.awaited_quiet = settings.emit_interval.min(self.interval);
+        // Hot is read only where the cache lacks something, so it gives way while processors are short.
+        let is_second = self.interval > settings.emit_interval && is_needed;
+        let patient_ms = if is_second {
+            pause(round_ms.saturating_mul(SECOND_SHARE), of_thread, settings.sink_pause_most)
+        } else {
+            0
+        };
+        self.due_ms = self.awaited_ms.max(started_ms.saturating_add(patient_ms));
     }
 
     /// The next emission waits for nothing.
@@ -127,10 +144,17 @@ impl EmissionPacer {
     /// When the next emission may begin if no more rows are counted, Unix milliseconds.
     pub fn not_before_ms(&self) -> i64 {
         // A thread that waits for its processor counts rows in bursts. A pause between two bursts is not the end of the load.
-        let between_bursts_ms = self.share.stretched(self.interval.as_i64());
-        let patience_ms = if self.is_awaited { 0 } else { self.round_ms().saturating_mul(QUIET_ROUNDS) };
-        let quiet_ms = self.counted_ms.saturating_add(between_bursts_ms.max(patience_ms));
-        self.due_ms.min(self.least_pause_ms.max(quiet_ms))
+        let (quiet_ms, due_ms) = match self.is_awaited {
+            true => (
+                self.share.stretched(self.awaited_quiet.as_i64()),
+                self.due_ms.min(self.awaited_ms.max(self.least_pause_ms)),
+            ),
+            false => (
+                self.share.stretched(self.interval.as_i64()).max(self.round_ms().saturating_mul(QUIET_ROUNDS)),
+                self.due_ms,
+            ),
+        };
+        due_ms.min(self.least_pause_ms.max(self.counted_ms.saturating_add(quiet_ms)))
     }
 }
 
@@ -231,6 +255,19 @@ mod tests {
         assert_eq!(pace.not_before_ms(), 1_035);
         pace.counted(1_149);
         assert_eq!(pace.not_before_ms(), 1_150, "its share, without the idle time");
+    }
+
+    #[test]
+    fn hot_gives_way_while_processors_are_short_unless_a_caller_waits() {
+        let settings = Settings { emit_percent: 10, sink_pause_most: Millis(1_000), ..Settings::for_tests() };
+        let (mut pace, contended) = (EmissionPacer::new(Millis(50)), CpuShare { percent: 200, ..share(1) });
+        pace.emitted(1_000, EmissionCost { cpu_us: 90_000, duration_ms: 1 }, &settings, contended);
+        pace.counted(9_999);
+        assert_eq!(pace.not_before_ms(), 2_000);
+        pace.set_awaited(true);
+        assert_eq!(pace.not_before_ms(), 1_200);
+        pace.counted(1_100);
+        assert_eq!(pace.not_before_ms(), 1_120, "as soon as the cache");
     }
 
     #[test]

@@ -16,7 +16,8 @@ const COMPRESSED: u8 = b'z';
 const LARGE_WRITE_BYTES: usize = 128 << 10;
 /// Smaller blocks have too little that repeats.
 const LARGE_BLOCK_BYTES: usize = 2 << 10;
-const LEVEL: i32 = 1;
+/// Without Huffman tables, which cost too much for a few kilobytes.
+const LEVEL: i32 = -1;
 
 /// The values of one write, in its order.
 pub fn encode(blocks: &[(BlockKey, StoredBlock)]) -> impl Iterator<Item = Vec<u8>> {

@@ -235,6 +235,10 @@ impl Fold {
         self.metrics.iter().map(|fold| fold.groups.len()).sum()
     }
 
+    pub fn block_count(&self) -> usize {
+        self.metrics.iter().flat_map(|fold| &fold.windows).map(|window| window.rows.blocks()).sum()
+    }
+
     /// Rows of all metric tables.
     pub fn rows(&self) -> usize {
         self.metrics.iter().flat_map(|fold| &fold.windows).map(|window| window.rows.len()).sum()

@@ -139,7 +139,8 @@ impl Partition {
 
     /// In a load of history, or while a new metric is computed, days cannot wait for cold's interval.
     fn notice_growth(&mut self, now_ms: i64) {
-        let rows = self.state.fold.rows();
+        // A block needs more memory than a row, and those of small merchants have one or two.
+        let rows = self.state.fold.rows() + self.state.fold.block_count();
         let growth = self.rows_worth_a_file() * GROWTH + self.closing.returned_rows * GROWTH_PER_RETURNED;
         self.closing.kept_rows = self.closing.kept_rows.min(rows);
         if rows <= self.closing.kept_rows + growth {
@@ -147,11 +148,18 @@ impl Partition {
         }
         self.closing.kept_rows = rows;
         let is_over = self.is_over(now_ms);
-        let over: usize = self.state.fold.sizes().filter(|(name, _)| is_over(name)).map(|(_, rows)| rows).sum();
+        let over: usize = self.state.fold.sizes().filter(|(name, _)| is_over(name)).map(|(_, rows)| rows + 1).sum();
         self.closing.needs_room |= over >= growth / 2;
         if over >= growth * 2 {
             self.closing.full_until_ms.get_or_insert(now_ms + MOST_WAIT_MS);
         }
+    }
+
+    /// For a read of many chunks: should the rest stay in kv for now?
+    pub(super) fn must_close_days(&mut self, now_ms: i64) -> bool {
+        self.notice_growth(now_ms);
+        self.update_hold(now_ms);
+        self.closing.holds_counting
     }
 
     fn make_room(&mut self) {

@@ -378,8 +378,13 @@ impl Partition {
             }
             Ok(ChunkRead::Next(chunks)) => {
                 self.kv_error = None;
-                if let Some(first) = chunks.iter().position(|chunk| !self.on_read_chunk(now_ms, chunk)) {
-                    return self.wait_for_rows(now_ms, chunks[first..].to_vec(), true);
+                for (at, chunk) in chunks.iter().enumerate() {
+                    if !self.on_read_chunk(now_ms, chunk) {
+                        return self.wait_for_rows(now_ms, chunks[at..].to_vec(), true);
+                    }
+                    if self.cursor.last() == chunk.id && self.must_close_days(now_ms) {
+                        break;
+                    }
                 }
                 // Chunks of an hour store may not connect to this state. Then none was counted, and there is nothing more to read.
                 let at_end = chunks.is_empty() || self.cursor.last() == Tip::default();

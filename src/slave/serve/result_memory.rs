@@ -14,31 +14,36 @@ pub type MetricSizes = BTreeMap<MetricTableId, usize>;
 pub struct ResultMemory {
     limit: usize,
     owners: BTreeMap<(PartitionId, Epoch), MetricSizes>,
+    /// Of all owners. Each reports several times a second, and there may be a thousand.
+    bytes: usize,
 }
 
 impl ResultMemory {
     pub fn new(limit: usize) -> Self {
-        Self { limit, owners: BTreeMap::new() }
+        Self { limit, owners: BTreeMap::new(), bytes: 0 }
     }
 
     /// Gives the metric that this owner must stop.
     pub fn report(&mut self, owner: (PartitionId, Epoch), sizes: MetricSizes) -> Option<MetricTableId> {
+        self.forget(owner);
+        self.bytes += sizes.values().sum::<usize>();
         self.owners.insert(owner, sizes);
+        if self.bytes <= self.limit {
+            return None;
+        }
         let mut sums: BTreeMap<MetricTableId, (usize, usize)> = BTreeMap::new();
         for (metric, bytes) in self.owners.values().flatten() {
             let (sum, owners) = sums.entry(*metric).or_default();
             (*sum, *owners) = (*sum + bytes, *owners + 1);
         }
-        if sums.values().map(|(sum, _)| sum).sum::<usize>() <= self.limit {
-            return None;
-        }
         let (largest, (sum, owners)) = sums.into_iter().max_by_key(|(_, (sum, _))| *sum)?;
         let own = self.owners.get_mut(&owner).filter(|own| own.get(&largest).is_some_and(|own| own * owners >= sum))?;
-        own.remove(&largest).map(|_| largest)
+        self.bytes -= own.remove(&largest)?;
+        Some(largest)
     }
 
     pub fn forget(&mut self, owner: (PartitionId, Epoch)) {
-        self.owners.remove(&owner);
+        self.bytes -= self.owners.remove(&owner).map_or(0, |sizes| sizes.values().sum());
     }
 }
 

@@ -416,6 +416,17 @@ impl MetadataWorker {
     }
 }
 
+type PartitionOffsets = BTreeMap<i32, Result<i64, TierError>>;
+
+/// The list's own search compares the topic of every entry.
+fn offsets_in(list: &TopicPartitionList) -> PartitionOffsets {
+    let offsets = list.elements().into_iter().map(|found| {
+        let offset = |()| found.offset().to_raw().ok_or_else(|| unavailable("Kafka's reply lacks the offset"));
+        (found.partition(), found.error().map_err(|error| unavailable(error_text(&error))).and_then(offset))
+    });
+    offsets.collect()
+}
+
 /// Queries the leaders of these partitions.
 fn query_ends(
     consumer: &BaseConsumer<KafkaContext>,
@@ -424,21 +435,18 @@ fn query_ends(
     patience: Duration,
 ) -> KafkaResult<BTreeMap<PartitionId, EndsReply>> {
     use rdkafka::Offset::{Beginning, End};
-    let ask = |what: rdkafka::Offset| -> KafkaResult<TopicPartitionList> {
+    let ask = |what: rdkafka::Offset| -> KafkaResult<PartitionOffsets> {
         let mut list = TopicPartitionList::new();
         for partition in partitions.clone() {
             list.add_partition_offset(topic, i32::from(partition.0), what)?;
         }
         // Kafka's protocol accepts these two special values instead of a timestamp.
-        consumer.offsets_for_times(list, patience)
+        consumer.offsets_for_times(list, patience).map(|list| offsets_in(&list))
     };
     // Query the beginning first: it can never be after an end that is queried later.
     let (lows, ends) = (ask(Beginning)?, ask(End)?);
-    let offset = |list: &TopicPartitionList, partition: PartitionId| -> Result<i64, TierError> {
-        let found = list.find_partition(topic, i32::from(partition.0));
-        let found = found.ok_or_else(|| unavailable("Kafka's reply lacks the partition"))?;
-        found.error().map_err(|error| unavailable(error_text(&error)))?;
-        found.offset().to_raw().ok_or_else(|| unavailable("Kafka's reply lacks the offset"))
+    let offset = |offsets: &PartitionOffsets, partition: PartitionId| {
+        offsets.get(&i32::from(partition.0)).cloned().ok_or_else(|| unavailable("Kafka's reply lacks the partition"))?
     };
     let ends_of = |partition: PartitionId| LogEnds::from_raw(offset(&lows, partition)?, offset(&ends, partition)?);
     Ok(partitions.clone().map(|partition| (partition, ends_of(partition))).collect())

@@ -38,6 +38,11 @@ pub fn to_bytes<T: Serialize>(value: &T) -> Vec<u8> {
     options().serialize(value).expect("plain data always serializes to memory")
 }
 
+/// As `to_bytes`, for a writer that ends in memory.
+pub fn write_bytes<T: Serialize>(writer: impl std::io::Write, value: &T) {
+    options().serialize_into(writer, value).expect("plain data always serializes to memory");
+}
+
 /// The inverse of `to_bytes`; `what` names the thing in the error.
 pub fn from_bytes<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, CodecError> {
     // The limit also bounds what a forged length can make serde allocate.

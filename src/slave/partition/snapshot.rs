@@ -116,13 +116,20 @@ pub fn encode(
             let (uncomputed, erasure) = (state.fold.uncomputed.clone(), state.erasure.clone());
             let pending = Pending { file_days, deferred, uncomputed, erasure };
             let parts = (checkpoints, removed, rows, key_index, closed, body, publication, pending);
-            let parts = codec::to_bytes(&(parts, (doubts, &state.receipts), state.fold.zones.snapshot(catalog)));
-            let parts = zstd::bulk::compress(&parts, ZSTD_LEVEL).expect("compressing in memory does not fail");
-            (FORM, [number.to_le_bytes().as_slice(), &parts].concat())
+            let parts = (parts, (doubts, &state.receipts), state.fold.zones.snapshot(catalog));
+            (FORM, compressed(number, &parts).expect("compressing in memory does not fail"))
         }
         Err(reason) => (FORM_WITHHELD, codec::to_bytes(&(reason, body))),
     };
     codec::encode(&SnapshotHeader { form, definitions: catalog.fingerprint(), body: body.into() }).into()
+}
+
+/// As a stream: before compression, distinct values take five times the memory that the state needs for them.
+fn compressed(number: u64, parts: &impl Serialize) -> std::io::Result<Vec<u8>> {
+    let encoder = zstd::Encoder::new(number.to_le_bytes().to_vec(), ZSTD_LEVEL)?;
+    let mut buffered = std::io::BufWriter::with_capacity(128 << 10, encoder);
+    codec::write_bytes(&mut buffered, parts);
+    buffered.into_inner()?.finish()
 }
 
 /// All files of the archive, the key index and closed days that a snapshot needs.

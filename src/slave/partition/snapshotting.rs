@@ -19,6 +19,8 @@ use crate::tiers::mq::Offset;
 
 /// So long a backup waits for captured tables. A source that stands still must not keep other rows from it.
 const SOURCES_WAIT_MS: i64 = 10_000;
+/// The first snapshot is early by so many turns. A turn is less than a tenth of the interval.
+const FIRST_TURNS: i64 = 8;
 
 impl Partition {
     /// Gives the `as_of` of this owner's copy in the cold tier's store, if that has all rows that were acknowledged by `after_ms`. Otherwise
@@ -52,7 +54,9 @@ impl Partition {
             return;
         }
         let interval_ms = self.settings.snapshot_interval.as_i64();
-        self.snapshots.schedule_first(now_ms, self.unsaved_ms.unwrap_or(now_ms), interval_ms, self.turn_ms());
+        // Partitions that start together would save together for ever: counting would stand still, and memory hold all snapshots at once.
+        let first_ms = interval_ms - self.turn_ms() * FIRST_TURNS;
+        self.snapshots.schedule_first(now_ms, self.unsaved_ms.unwrap_or(now_ms), first_ms, self.turn_ms());
         if self.trim_wake_ms().is_some_and(|wake_ms| wake_ms <= now_ms) {
             self.trim(now_ms, effects);
         }

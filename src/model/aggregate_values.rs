@@ -13,19 +13,19 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::aggregate::{Update, column};
 use super::growth::grow_to;
 use super::metric::Function;
-use super::multiset::{End, Multiset, Value};
+use super::multiset::{End, Multiset, SetValue};
 
 /// A multiset for each slot.
 #[derive(Debug, Default, Serialize)]
 #[serde(transparent)]
-pub(super) struct Multisets<T: Value> {
+pub(super) struct Multisets<T: SetValue> {
     sets: Vec<Multiset<T>>,
     /// The sum over `sets`.
     #[serde(skip)]
     heap_bytes: usize,
 }
 
-impl<T: Value> Multisets<T> {
+impl<T: SetValue> Multisets<T> {
     fn new(sets: Vec<Multiset<T>>) -> Self {
         Self { heap_bytes: sets.iter().map(Multiset::heap_bytes).sum(), sets }
     }
@@ -67,19 +67,19 @@ impl<T: Value> Multisets<T> {
 }
 
 /// A copy has less spare room, so its memory is summed anew.
-impl<T: Value> Clone for Multisets<T> {
+impl<T: SetValue> Clone for Multisets<T> {
     fn clone(&self) -> Self {
         Self::new(self.sets.clone())
     }
 }
 
-impl<T: Value> PartialEq for Multisets<T> {
+impl<T: SetValue> PartialEq for Multisets<T> {
     fn eq(&self, other: &Self) -> bool {
         self.sets == other.sets
     }
 }
 
-impl<'de, T: Value + Deserialize<'de>> Deserialize<'de> for Multisets<T> {
+impl<'de, T: SetValue + Deserialize<'de>> Deserialize<'de> for Multisets<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Vec::deserialize(deserializer).map(Self::new)
     }

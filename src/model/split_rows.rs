@@ -2,11 +2,12 @@
 //!
 //! All parts have the same description but for its numbers. So it is made once, and the numbers are filled in.
 //!
-//! Invariant: a part decodes as `encode_rows` of its slice does.
+//! Invariant: a part decodes as `encode_rows` of its slice does, and its bytes depend on its own rows alone.
 
 use std::ops::Range;
 
 use arrow::array::{ArrayData, RecordBatch};
+use arrow::buffer::{BooleanBuffer, NullBuffer};
 use arrow::datatypes::DataType;
 use arrow::ipc;
 
@@ -67,12 +68,18 @@ fn text_range(column: &ArrayData, rows: &Range<usize>) -> Range<usize> {
     offsets[rows.start] as usize..offsets[rows.end] as usize
 }
 
+/// `None`: these rows have none, and need no bitmap.
+fn nulls(column: &ArrayData, rows: &Range<usize>) -> Option<NullBuffer> {
+    column.nulls().map(|all| all.slice(rows.start, rows.len())).filter(|nulls| nulls.null_count() > 0)
+}
+
 fn encoded_len(column: &ArrayData, rows: &Range<usize>) -> usize {
     let bits = rows.len().div_ceil(8);
+    let validity = nulls(column, rows).map_or(0, |_| bits);
     let buffers = match column.data_type() {
-        DataType::Boolean => [bits, bits, 0],
-        DataType::Utf8 => [bits, (rows.len() + 1) * size_of::<i32>(), text_range(column, rows).len()],
-        _ => [bits, rows.len() * width(column), 0],
+        DataType::Boolean => [validity, bits, 0],
+        DataType::Utf8 => [validity, (rows.len() + 1) * size_of::<i32>(), text_range(column, rows).len()],
+        _ => [validity, rows.len() * width(column), 0],
     };
     buffers.iter().map(|len| len.next_multiple_of(WORD)).sum()
 }
@@ -105,13 +112,20 @@ impl Part {
         self.add_buffer(|bytes| bytes.extend_from_slice(buffer));
     }
 
+    fn add_bits(&mut self, bits: &BooleanBuffer) {
+        // Not a copy of whole bytes: the last one has bits of the next part.
+        let words = bits.bit_chunks();
+        self.add_buffer(|bytes| {
+            bytes.extend(words.iter_padded().flat_map(u64::to_le_bytes).take(bits.len().div_ceil(8)))
+        });
+    }
+
     /// Gives the number of nulls.
     fn add_validity(&mut self, column: &ArrayData, rows: &Range<usize>) -> usize {
-        let len = rows.len().div_ceil(8);
-        let nulls = column.nulls().map(|all| all.slice(rows.start, rows.len())).filter(|it| it.null_count() > 0);
+        let nulls = nulls(column, rows);
         match &nulls {
-            Some(nulls) => self.add_bytes(&nulls.inner().sliced()[..len]),
-            None => self.add_buffer(|bytes| bytes.resize(bytes.len() + len, u8::MAX)),
+            Some(nulls) => self.add_bits(nulls.inner()),
+            None => self.add_bytes(&[]),
         }
         nulls.map_or(0, |nulls| nulls.null_count())
     }
@@ -119,7 +133,7 @@ impl Part {
     fn add_values(&mut self, column: &ArrayData, rows: &Range<usize>) {
         let (values, first) = (&column.buffers()[0], column.offset() + rows.start);
         match column.data_type() {
-            DataType::Boolean => self.add_bytes(&values.bit_slice(first, rows.len())[..rows.len().div_ceil(8)]),
+            DataType::Boolean => self.add_bits(&BooleanBuffer::new(values.clone(), first, rows.len())),
             DataType::Utf8 => {
                 let offsets = &column.buffer::<i32>(0)[rows.start..=rows.end];
                 self.add_buffer(|bytes| bytes.extend(offsets.iter().flat_map(|at| (at - offsets[0]).to_le_bytes())));
@@ -134,13 +148,14 @@ impl Part {
 mod tests {
     use std::sync::Arc;
 
-    use arrow::array::{ArrayRef, BooleanArray, Date32Array, Decimal128Array, StringArray};
+    use arrow::array::{ArrayRef, BooleanArray, Date32Array, Decimal128Array, StringArray, UInt32Array};
+    use arrow::compute::take_record_batch;
 
     use super::*;
     use crate::model::rows::decode_rows;
 
     #[test]
-    fn every_part_decodes_as_its_slice_and_without_nulls_has_the_bytes_of_arrow() {
+    fn every_part_decodes_as_its_slice_and_has_nothing_of_its_neighbours() {
         let numbers = || (0..30).map(|number| (number > 12 || number % 5 != 0).then_some(number));
         let columns: [(&str, ArrayRef); 4] = [
             ("day", Arc::new(Date32Array::from_iter(numbers()))),
@@ -153,9 +168,9 @@ mod tests {
         for part in (0..29).flat_map(|start| (start + 1..=29).map(move |end| start..end)) {
             let (bytes, slice) = (encoder.encode(part.clone()), rows.slice(part.start, part.len()));
             assert_eq!(bytes.len(), bytes.capacity());
-            if part.start > 12 {
-                assert_eq!(bytes, encode_rows(&slice, Compression::Plain), "{part:?}");
-            }
+            let alone =
+                take_record_batch(&slice, &UInt32Array::from_iter_values(0..part.len() as u32)).expect("a copy");
+            assert_eq!(bytes, PartEncoder::new(&alone).encode(0..part.len()), "{part:?}");
             assert_eq!(decode_rows(&rows.schema(), &bytes.into()), Ok(slice), "{part:?}");
         }
     }

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use hashbrown::HashMap;
 
-use super::{End, Value};
+use super::{End, SetValue};
 
 /// Packed, so that no padding follows a narrow value.
 #[derive(Debug, Clone, Copy)]
@@ -15,7 +15,7 @@ use super::{End, Value};
 struct Weight(i64);
 
 #[derive(Debug, Clone)]
-pub(super) struct Hashed<T> {
+pub(super) struct HashedValues<T> {
     weights: HashMap<T, Weight>,
     distinct: u32,
     /// The smallest and the largest value that were ever here.
@@ -26,7 +26,7 @@ pub(super) struct Hashed<T> {
     text_bytes: usize,
 }
 
-impl<T: Value> Hashed<T> {
+impl<T: SetValue> HashedValues<T> {
     /// `entries` are in order, and there are some.
     pub fn from_entries(entries: Vec<(T, i64)>) -> Self {
         Self {

@@ -10,7 +10,7 @@ use std::borrow::{Borrow, Cow};
 use std::hash::Hash;
 
 use super::growth::reserve_for;
-use hashed::Hashed;
+use hashed::HashedValues;
 
 /// So many narrow values fit into the room that the other forms need anyway.
 const INLINE: usize = 7;
@@ -24,7 +24,7 @@ const REPEATS: usize = 8;
 const FEW: usize = 32;
 
 /// A type of values. A *narrow* value fits into 32 bits, as most amounts and ids do.
-pub(super) trait Value: Ord + Hash + Clone + Borrow<Self::Borrowed> {
+pub(super) trait SetValue: Ord + Hash + Clone + Borrow<Self::Borrowed> {
     type Borrowed: Ord + Hash + ToOwned<Owned = Self> + ?Sized;
 
     /// Keeps the order.
@@ -37,7 +37,7 @@ pub(super) trait Value: Ord + Hash + Clone + Borrow<Self::Borrowed> {
 
 macro_rules! integer_values {
     ($($integer:ty),*) => {$(
-        impl Value for $integer {
+        impl SetValue for $integer {
             type Borrowed = Self;
 
             #[inline]
@@ -54,7 +54,7 @@ macro_rules! integer_values {
 }
 integer_values!(i32, i64, i128);
 
-impl Value for String {
+impl SetValue for String {
     type Borrowed = str;
 
     fn narrow(_: &str) -> Option<i32> {
@@ -105,8 +105,8 @@ enum Form<T> {
     },
     /// In order.
     Few(Vec<(T, i64)>),
-    ManyNarrow(Box<Hashed<i32>>),
-    Many(Box<Hashed<T>>),
+    ManyNarrow(Box<HashedValues<i32>>),
+    Many(Box<HashedValues<T>>),
 }
 
 impl<T> Default for Multiset<T> {
@@ -115,13 +115,13 @@ impl<T> Default for Multiset<T> {
     }
 }
 
-impl<T: Value> PartialEq for Multiset<T> {
+impl<T: SetValue> PartialEq for Multiset<T> {
     fn eq(&self, other: &Self) -> bool {
         self.entries() == other.entries()
     }
 }
 
-impl<T: Value> Multiset<T> {
+impl<T: SetValue> Multiset<T> {
     /// In the smallest form. `entries` are in order, and none has the weight 0.
     fn from_entries(entries: Vec<(T, i64)>) -> Self {
         let narrow = entries.iter().map_while(|(value, weight)| Some((T::narrow(value.borrow())?, *weight)));
@@ -140,8 +140,8 @@ impl<T: Value> Multiset<T> {
                 Form::Listed { distinct: entries.len() as u16, values }
             }
             None if entries.len() <= FEW => Form::Few(entries),
-            None if is_narrow => Form::ManyNarrow(Box::new(Hashed::from_entries(narrow.collect()))),
-            None => Form::Many(Box::new(Hashed::from_entries(entries))),
+            None if is_narrow => Form::ManyNarrow(Box::new(HashedValues::from_entries(narrow.collect()))),
+            None => Form::Many(Box::new(HashedValues::from_entries(entries))),
         })
     }
 
@@ -301,11 +301,11 @@ fn is_listable(len: usize, distinct: usize) -> bool {
 }
 
 /// Each value of a sorted list, and how often it stands there.
-fn runs<T: Value>(values: &[i32]) -> impl Iterator<Item = (T, i64)> {
+fn runs<T: SetValue>(values: &[i32]) -> impl Iterator<Item = (T, i64)> {
     values.chunk_by(i32::eq).map(|run| (T::widen(run[0]), run.len() as i64))
 }
 
-fn add_sorted<T: Value>(entries: &mut Vec<(T, i64)>, value: &T::Borrowed, weight: i64) {
+fn add_sorted<T: SetValue>(entries: &mut Vec<(T, i64)>, value: &T::Borrowed, weight: i64) {
     match entries.binary_search_by(|(known, _)| <T::Borrowed>::cmp(known.borrow(), value)) {
         Ok(at) if entries[at].1 + weight == 0 => drop(entries.remove(at)),
         Ok(at) => entries[at].1 += weight,

@@ -6,12 +6,12 @@
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{FEW, Form, Multiset, Value, runs};
+use super::{FEW, Form, Multiset, SetValue, runs};
 
 /// The entries of a set, without a copy of small ones.
 struct Entries<'a, T>(&'a Multiset<T>);
 
-impl<T: Value + Serialize> Serialize for Entries<'_, T> {
+impl<T: SetValue + Serialize> Serialize for Entries<'_, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self(set) = self;
         let values = match &set.0 {
@@ -26,7 +26,7 @@ impl<T: Value + Serialize> Serialize for Entries<'_, T> {
     }
 }
 
-impl<T: Value + Serialize> Serialize for Multiset<T> {
+impl<T: SetValue + Serialize> Serialize for Multiset<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let len = match &self.0 {
             Form::Inline { distinct, .. } | Form::Listed { distinct, .. } => usize::from(*distinct),
@@ -38,7 +38,7 @@ impl<T: Value + Serialize> Serialize for Multiset<T> {
     }
 }
 
-impl<'de, T: Value + Deserialize<'de>> Deserialize<'de> for Multiset<T> {
+impl<'de, T: SetValue + Deserialize<'de>> Deserialize<'de> for Multiset<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (_, entries, _): (u32, Vec<(T, i64)>, u32) = Deserialize::deserialize(deserializer)?;
         if !entries.is_sorted_by(|one, next| one.0 < next.0) || entries.iter().any(|(_, weight)| *weight == 0) {

@@ -15,7 +15,7 @@ enum Released<T> {
     Many(BTreeMap<T, i64>),
 }
 
-fn assert_same<T: Value + Debug + Serialize + DeserializeOwned>(set: &Multiset<T>, model: &BTreeMap<T, i64>) {
+fn assert_same<T: SetValue + Debug + Serialize + DeserializeOwned>(set: &Multiset<T>, model: &BTreeMap<T, i64>) {
     let present: Vec<&T> = model.iter().filter(|(_, weight)| **weight > 0).map(|(value, _)| value).collect();
     assert_eq!(set.extreme(End::Smallest).as_deref(), present.first().copied());
     assert_eq!(set.extreme(End::Largest).as_deref(), present.last().copied());
@@ -30,7 +30,7 @@ fn assert_same<T: Value + Debug + Serialize + DeserializeOwned>(set: &Multiset<T
 }
 
 /// Adds values, and takes them back in another order. Gives the number of forms that were seen.
-fn fill_and_empty<T: Value + Debug + Serialize + DeserializeOwned>(value: impl Fn(i64) -> T) -> usize {
+fn fill_and_empty<T: SetValue + Debug + Serialize + DeserializeOwned>(value: impl Fn(i64) -> T) -> usize {
     let mut forms = HashSet::new();
     for seed in 0..60 {
         let random = |number: u64| (xxh3_64_with_seed(&number.to_le_bytes(), seed) >> 1) as i64;

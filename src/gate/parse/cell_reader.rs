@@ -123,7 +123,12 @@ impl CellReader {
     #[inline]
     pub fn text(cell: &[u8], decides_key: bool) -> Result<&[u8], ValueError> {
         let cell = meant(cell);
-        if decides_key && value::has_lost_digits(cell) { Err(ValueError::LostDigits) } else { Ok(cell) }
+        // A spreadsheet writes a sign or a point, too. `12345e67` is a hexadecimal id.
+        if decides_key && value::has_lost_digits(cell) && !cell.iter().all(u8::is_ascii_hexdigit) {
+            Err(ValueError::LostDigits)
+        } else {
+            Ok(cell)
+        }
     }
 }
 
@@ -177,6 +182,7 @@ mod tests {
         assert_eq!(reader(NumberForm::Comma).int(b"1,23457E+17"), lost);
         assert_eq!(reader(NumberForm::Usual).decimal(b"1.23457E+11", 14, 2), Err(ValueError::LostDigits));
         assert_eq!(CellReader::text(b"1.23457E+17", true), Err(ValueError::LostDigits));
+        assert_eq!(CellReader::text(b"12345e67", true), Ok(&b"12345e67"[..]));
         assert_eq!(CellReader::text(b"1.23457E+17", false), Ok(&b"1.23457E+17"[..]));
         assert_eq!(reader(NumberForm::Usual).int(b"1.2e1"), Ok(Some(12)));
         for kept in [&b"00123\t"[..], b"\t00123", b"=\"00123\""] {

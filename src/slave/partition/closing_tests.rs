@@ -602,7 +602,8 @@ fn with_history(first_us: i64) -> (World, Vec<Change>) {
     let all: Vec<Change> = (0..2_000).map(change).collect();
     for changes in all.chunks(10) {
         world.push(changes);
-        world.pass(0);
+        // As the timer would: to emit, to close days, and to count on.
+        (0..3).for_each(|_| world.pass(0));
     }
     (world, all)
 }

@@ -569,8 +569,8 @@ fn emissions_pause_by_what_making_them_took() {
         effects.iter().any(|effect| matches!(effect, Effect::Write(..)))
     };
     assert!(written_at(0, 111));
-    // The average takes a quarter of the cost at first, each sink has half of that, and emissions may take half of the time.
-    assert!(!written_at(400_000, 111) && !written_at(400_000, 199) && written_at(400_000, 200));
+    // The average takes half of the cost at first, each sink has half of that, and emissions may take half of the time.
+    assert!(!written_at(200_000, 111) && !written_at(200_000, 199) && written_at(200_000, 200));
 }
 
 #[test]

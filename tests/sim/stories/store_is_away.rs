@@ -90,6 +90,8 @@ fn days_without_the_store(world: &mut World) -> Checked {
     send(world, LAST_DAY - 1, same_buyer(1), false)?;
     let (record, is_fresh) = record(world);
     ensure(is_fresh && !record.is_complete(), "late changes are stated", || format!("{record:?}"))?;
+    // Queries are random, and few of them are about this merchant and day.
+    world.run_for(30_000)?;
     world.tiers.set_up(Tier::Cold, true);
     world.run_for(10_000)?;
     let stored = now(world.tiers.cold.files(HERE, "".into())).expect("it is in memory");

@@ -234,7 +234,9 @@ fn each_rule_that_is_left_out_while_the_store_is_away_is_noticed() {
     assert_eq!(broken(days_without_the_store, Some(Bug::SpooledFilesDropped), 2_000), Some("no row is given up"));
     assert_eq!(broken(keys_without_their_files, Some(Bug::UnreachableIsLost), 2_000), Some("the file is waited for"));
     assert_eq!(broken(days_without_the_store, Some(Bug::GapOfOtherDays), 2_000), Some("I1"));
-    assert_eq!(broken(keys_without_the_store, Some(Bug::GapOfOtherKeys), 2_000), Some("updates wait alone"));
+    // A random query may meet the wrong answer before the story looks at the record.
+    let noticed = broken(keys_without_the_store, Some(Bug::GapOfOtherKeys), 2_000);
+    assert!(matches!(noticed, Some("updates wait alone" | "I1")), "{noticed:?}");
     assert_eq!(broken(a_closed_day_with_a_flipped_bit, Some(Bug::DamageIsPassedOver), 2_000), Some("I1"));
     assert_eq!(broken(a_metric_needs_too_much_memory, Some(Bug::StoppedMetricUnstated), 2_000), Some("I1"));
 }

@@ -34,6 +34,11 @@ impl SinkWriter {
         self.inherited = checkpoint;
     }
 
+    /// Is it still to be taken over from a checkpoint? Then it may show whatever is counted now.
+    pub fn is_inherited(&self) -> bool {
+        self.inherited.is_some()
+    }
+
     /// For an owner that starts from this one's present state. `None`: it must write every block.
     pub fn checkpoint(&self) -> Option<SinkCheckpoint> {
         let (SinkLease::Owned { tip }, Some(base), None, false) =

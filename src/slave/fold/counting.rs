@@ -6,12 +6,13 @@
 
 use std::collections::BTreeSet;
 
-use arrow::array::{AsArray, RecordBatch};
+use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::Int64Type;
 use thiserror::Error;
 
 use super::Fold;
-use crate::model::block::MetricTableId;
+use super::plan::times;
+use crate::model::block::{Day, MetricTableId};
 use crate::model::expr::EvaluationError;
 use crate::model::rows::WEIGHT;
 use crate::model::schema::Table;
@@ -19,6 +20,8 @@ use crate::tiers::archive::rows_file;
 
 /// Each step goes over that many rows before the next step does: few enough that the results of one are still in the processor's cache.
 pub(super) const ROWS_AT_ONCE: usize = 2_048;
+/// Clocks differ by up to 26 hours.
+const DAYS_BETWEEN_ZONES: Day = 2;
 
 /// The first reason why a metric lacks some rows.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -49,6 +52,24 @@ impl Fold {
     ) -> Result<(), EvaluationFailure> {
         let weights = rows.column_by_name(WEIGHT).map(|column| column.as_primitive::<Int64Type>().values().as_ref());
         self.apply_to(table, (rows, weights), tables)
+    }
+
+    /// Marks the blocks of these rows as changed, and counts nothing. Only time and partition key matter: with partial updates, the rows
+    /// may have had any filter's values and any zone.
+    pub fn mark_blocks_of(&mut self, table: &Table, rows: &RecordBatch) {
+        let (column, calendar) = (rows.column(table.time), &self.calendar);
+        let times = times(column, calendar);
+        let timed = rows_file::partition_keys(table, rows).into_iter().enumerate().filter(|it| column.is_valid(it.0));
+        let places: BTreeSet<_> = timed.map(|(row, key)| (calendar.day_of(times[row]), key)).collect();
+        for fold in self.metrics.iter_mut().filter(|fold| fold.metric.table.name == table.name && !fold.is_stopped) {
+            let most = if fold.metric.zone_by.is_some() { DAYS_BETWEEN_ZONES } else { 0 };
+            for (day, key) in places.iter().flat_map(|(day, key)| (day - most..=day + most).map(move |day| (day, key)))
+            {
+                for window in &mut fold.windows {
+                    window.rows.mark_one((window.table.window.first_day(day), key.clone()));
+                }
+            }
+        }
     }
 
     fn apply_to(

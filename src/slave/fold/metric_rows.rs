@@ -260,6 +260,15 @@ impl MetricRows {
         found
     }
 
+    /// Marks one block as changed, also if it has no rows.
+    pub fn mark_one(&mut self, place: BlockPlace) {
+        let index = self.names.get(&place).copied().unwrap_or_else(|| self.insert_block(place.0, place.1));
+        let block = self.blocks[index as usize].as_mut().expect("a named block is there");
+        if !std::mem::replace(&mut block.dirty, true) {
+            self.dirty.push(index);
+        }
+    }
+
     /// Takes the rows of these changed blocks away. The aggregate states of the slots must be cleared, too.
     pub fn empty(&mut self, mut is_wanted: impl FnMut(Day, &Key) -> bool) -> Vec<u32> {
         let mut emptied = Vec::new();

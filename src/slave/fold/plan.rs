@@ -236,7 +236,7 @@ fn by_own_clocks(
     Ok((own.into(), named))
 }
 
-fn times(column: &ArrayRef, calendar: &Calendar) -> ScalarBuffer<i64> {
+pub(super) fn times(column: &ArrayRef, calendar: &Calendar) -> ScalarBuffer<i64> {
     match column.data_type() {
         DataType::Date32 => {
             // A date counts as midnight of that day in the cluster's time zone.

@@ -206,7 +206,7 @@ impl KeyedTable {
             let count = self.doubts.remove(&key).unwrap_or(0).saturating_add_signed(if is_doubtful { 1 } else { -1 });
             self.doubts.extend((count > 0).then_some((key, count)));
         }
-        CountedRows { rows: counted, encoded: None }
+        CountedRows { rows: counted, encoded: None, passed_over: vec![known, rows.clone()] }
     }
 
     /// Of keys without a log, the highest row counts.
@@ -244,10 +244,8 @@ impl KeyedTable {
         }
         let difference = self.difference(batch, (counts, &contests), tally);
         self.recent.push(table, &batch.rows);
-        match difference {
-            Some(rows) => CountedRows { rows, encoded: None },
-            None => CountedRows { rows: batch.rows.clone(), encoded: batch.encoded.clone() },
-        }
+        let all = || CountedRows { rows: batch.rows.clone(), encoded: batch.encoded.clone(), passed_over: Vec::new() };
+        difference.unwrap_or_else(all)
     }
 
     /// The rows to count: without those that take the place of equal ones. `None`: all of the batch, since its keys are new.
@@ -256,7 +254,7 @@ impl KeyedTable {
         batch: &UpsertBatch,
         (mut counts, contests): (Vec<bool>, &[Contest]),
         tally: &mut Tally,
-    ) -> Option<RecordBatch> {
+    ) -> Option<CountedRows> {
         let (table, is_deleted) = (&batch.table, batch.deleted());
         if contests.is_empty() && counts.iter().all(|counts| *counts) {
             return None;
@@ -266,7 +264,8 @@ impl KeyedTable {
         let old = self.gather(contests.iter().map(|contest| &contest.known), &rows);
         let new = UInt32Array::from_iter_values(contests.iter().map(|contest| contest.row));
         let is_same = are_equal(&old, &take_record_batch(&rows, &new).expect("they are in the batch"));
-        let mut is_taken_back = Vec::with_capacity(contests.len());
+        let (mut is_taken_back, mut is_contested) = (Vec::with_capacity(contests.len()), Vec::new());
+        let mut is_outdated: Vec<bool> = counts.iter().map(|counts| !counts).collect();
         for (&Contest { known: (origin, place), row, wins, is_repeat }, is_same) in contests.iter().zip(&is_same) {
             let (row, deleted) = (row as usize, is_deleted(row as usize));
             let holds = is_same && !deleted;
@@ -279,6 +278,8 @@ impl KeyedTable {
             let stays = replaces && is_same && counts[row];
             counts[row] &= !stays;
             is_taken_back.push(replaces && !stays);
+            is_contested.push(!wins && !holds);
+            is_outdated[row] &= !holds;
         }
         let filter = |rows, mask: Vec<bool>| filter_record_batch(rows, &mask.into()).expect("one bit for each row");
         let (taken_back, added) = (filter(&old, is_taken_back), filter(&rows, counts));
@@ -286,7 +287,11 @@ impl KeyedTable {
         let weights = std::iter::repeat_n(-1, taken_back.num_rows()).chain(std::iter::repeat_n(1, added.num_rows()));
         let weights: ArrayRef = Arc::new(Int64Array::from_iter_values(weights));
         let columns = all.columns().iter().cloned().chain([weights]).collect();
-        Some(RecordBatch::try_new(body_schema(table, true, false), columns).expect("one weight per row"))
+        Some(CountedRows {
+            rows: RecordBatch::try_new(body_schema(table, true, false), columns).expect("one weight per row"),
+            encoded: None,
+            passed_over: vec![filter(&old, is_contested), filter(&rows, is_outdated)],
+        })
     }
 
     /// The rows at these places. `next`: the batch that recent rows are about to get.

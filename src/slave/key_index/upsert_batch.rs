@@ -52,6 +52,8 @@ pub struct CountedRows {
     pub rows: RecordBatch,
     /// The same rows, if they came in that form.
     pub encoded: Option<EncodedRows>,
+    /// Further rows that might have been added or taken back, had the batches come in another order.
+    pub passed_over: Vec<RecordBatch>,
 }
 
 /// Of two rows with one key the higher counts.

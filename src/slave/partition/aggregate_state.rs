@@ -98,6 +98,8 @@ pub struct ReplayContext {
     /// This very chunk was counted.
     pub is_counted: bool,
     pub offsets: OffsetCoverage,
+    /// A sink goes on from the checkpoint of an earlier owner, who may have counted these batches in another order.
+    pub is_inherited: bool,
 }
 
 /// How many of the mq offsets that a chunk covers were counted before.
@@ -188,7 +190,11 @@ impl AggregateState {
                 return Ok(None);
             }
             Ordering::Equal => {}
-            Ordering::Greater => self.begin_anew(&header.source, &header.table),
+            Ordering::Greater => {
+                self.begin_anew(&header.source, &header.table);
+                // An earlier owner may have shown rows that will never count here. So it is with a seal, below.
+                self.is_rewritten |= replay.is_inherited;
+            }
         }
         let new_part = self.applied.admit(&header.source, header.span);
         if new_part == NewPart::None {
@@ -218,7 +224,8 @@ impl AggregateState {
                 let damaged = |error| CountError::Damaged { table: header.table.clone(), error };
                 let upsert = upsert.map_or_else(|| UpsertBatch::new(table, batch), Ok).map_err(damaged)?;
                 // Rows that count for the second time would all look unchanged.
-                let outcomes = self.replace_rows(upsert).filter(|_| !self.is_uncertain(header, replay));
+                let outcomes =
+                    self.replace_rows(upsert, replay.is_inherited).filter(|_| !self.is_uncertain(header, replay));
                 self.receipts.note(batch, true, outcomes);
                 self.ledger.counted(&header.source, header.span, |_| None);
                 header.rows.into()
@@ -229,6 +236,7 @@ impl AggregateState {
             self.tables.insert(header.source.clone(), header.table.clone());
         }
         self.applied.add(&header.source, header.span, header.seen_ms(replay.at_ms));
+        self.is_rewritten |= replay.is_inherited && self.is_sealed(&header.source);
         self.rows += new;
         Ok(Some(new))
     }

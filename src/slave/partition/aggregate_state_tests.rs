@@ -9,8 +9,13 @@ use crate::model::rows::decode_rows;
 use crate::model::rows::unreadable;
 use crate::slave::sample::{self, Change};
 
-const NEW_CHUNK: ReplayContext =
-    ReplayContext { at_ms: 10, is_replay: false, is_counted: false, offsets: OffsetCoverage::None };
+const NEW_CHUNK: ReplayContext = ReplayContext {
+    at_ms: 10,
+    is_replay: false,
+    is_counted: false,
+    offsets: OffsetCoverage::None,
+    is_inherited: false,
+};
 
 fn source() -> SourceId {
     SourceId::push("orders", 1)

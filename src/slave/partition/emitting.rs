@@ -33,6 +33,10 @@ impl Partition {
         }
     }
 
+    pub(super) fn has_inherited_sink(&self) -> bool {
+        self.sinks.iter().any(SinkWriter::is_inherited)
+    }
+
     pub(super) fn on_written(
         &mut self,
         now_ms: i64,

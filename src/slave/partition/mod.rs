@@ -439,6 +439,7 @@ impl Partition {
             is_replay: is_replay || offsets != OffsetCoverage::None,
             is_counted: self.cursor.has_counted(chunk.id),
             offsets,
+            is_inherited: self.has_inherited_sink(),
         };
         for (batch, upsert) in chunk.batches.iter().zip(upserts) {
             let generation = self.state.compare_generation(&batch.header.source);

@@ -42,6 +42,7 @@ fn state() -> (ChunkPosition, Watermarks, AggregateState) {
                 &catalog,
                 (&batch, None),
                 ReplayContext {
+                    is_inherited: false,
                     at_ms: 1_700_000_000_500,
                     is_replay: false,
                     is_counted: false,

@@ -33,6 +33,7 @@ impl WarmStandby {
     /// `new`: as an owner would be made. `None`: the snapshot is of no use, or may have something of a deleted key.
     pub fn new(now_ms: i64, mut new: Partition, snapshot: Option<&Snapshot>) -> Option<Self> {
         let checkpoints = snapshot.map(|snapshot| new.restore(snapshot)).unwrap_or_default();
+        new.sinks.iter_mut().zip(&checkpoints).for_each(|(sink, checkpoint)| sink.resume_from(checkpoint.clone()));
         new.notice_deletions(now_ms);
         new.phase = PartitionPhase::CatchingUp { until: Tip::default(), baseline: Baseline::default() };
         let is_of_use = new.kv_error.is_none() && new.loss.is_none() && new.has_erased();

@@ -656,3 +656,54 @@ fn a_standby_of_another_snapshot_or_of_other_deleted_keys_is_not_used() {
     let delete = |owner: &mut Partition| owner.deleted_keys = Arc::new([Key::int(2)].into());
     assert_eq!(first_read(promoted(Some(&earlier), delete), Some(earlier)), (vec![tip(1)], 1));
 }
+
+#[test]
+fn i1_an_owner_corrects_the_blocks_that_the_one_before_made_of_batches_in_another_order() {
+    use crate::model::rows::PARTIAL_ROW;
+    use crate::slave::emission::SinkCheckpoint;
+
+    let catalog = sample::catalog();
+    let new = || Partition::new(PartitionId(3), 6, catalog.clone(), Settings::for_tests());
+    let on_day =
+        |day: i64| Change { at_us: Some(1_700_000_000_000_000 + day * 86_400_000_000), ..Change::simple(1, 5) };
+    let (removal, unpaid) = (Change { weight: -1, ..on_day(0) }, Change { paid: false, ..on_day(0) });
+    let pays = Change { weight: PARTIAL_ROW, at_us: None, ..on_day(0) };
+    let moves = Change { weight: PARTIAL_ROW, paid: false, ..on_day(2) };
+    // Versions of one order. The snapshot has the first, the earlier owner has shown the second, and the next gets the third before it.
+    let cases = [
+        ([on_day(0), on_day(1), on_day(2)], 1),
+        ([on_day(0), on_day(1), removal.clone()], 1),
+        ([on_day(0), on_day(1), on_day(0)], 0),
+        ([on_day(0), removal, on_day(0)], 0),
+        ([unpaid.clone(), pays.clone(), moves], 0),
+        ([unpaid, pays, on_day(2)], 0),
+    ];
+    for (case, (versions, stale_day)) in cases.into_iter().enumerate() {
+        let version = |number: u64, at: usize| {
+            let mut batch = sample::batch(&catalog, &SourceId::push("orders", 1), at as u64, &versions[at..=at]);
+            batch.header.schema = sample::table(&catalog).upsert_fingerprint.expect("it has a key");
+            batch.body = crate::model::arrival::with_arrival(batch.body.to_vec(), Some(100 * at as i64 + 100));
+            Chunk { batches: vec![batch], ..chunk(number) }
+        };
+        let mut before = counting(0);
+        before.step(0, Input::Push(version(1, 0)));
+        let checkpoint = SinkCheckpoint { tip: tip(1), base: tip(1), dirty: BTreeSet::new(), anew: Vec::new() };
+        let checkpoints = Ok(SINKS.map(|_| Some(checkpoint.clone())));
+        let state =
+            snapshot::encode(&catalog, (1, before.chunk_position()), checkpoints, &before.watermarks, &before.state);
+        let (saved, later) = (Snapshot { epoch: 5, state }, vec![version(2, 2), version(3, 1)]);
+        let mut standby = WarmStandby::new(0, new(), Some(&saved)).expect("it can be read");
+        standby.follow(0, &later);
+        let mut warm = new().with_standby(Some(standby));
+        for next in [&mut new(), &mut warm] {
+            next.step(0, Input::Tick);
+            next.step(0, Input::SnapshotRead(Ok(Some(saved.clone()))));
+            if !chunk_reads(&next.step(0, head(3))).is_empty() {
+                next.step(0, Input::ChunksRead(Ok(ChunkRead::Next(later.clone()))));
+            }
+            next.collect();
+            let day = catalog.calendar().day_of(on_day(stale_day).at_us.expect("a time"));
+            assert_eq!(next.sinks[0].dirty().iter().filter(|name| name.day == day).count(), 2, "case {case}");
+        }
+    }
+}

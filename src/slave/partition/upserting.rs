@@ -17,7 +17,7 @@ use crate::model::applied::NewPart;
 use crate::model::batch::{Batch, BatchHeader, Chunk};
 use crate::model::catalog::Catalog;
 use crate::model::receipt::RowOutcomes;
-use crate::model::rows::without_old_rows;
+use crate::model::rows::{weights, without_old_rows};
 use crate::model::schema::Table;
 use crate::slave::emission::SinkWriter;
 use crate::slave::key_index::latest_rows::{FoundRows, WantedRows};
@@ -65,8 +65,8 @@ impl AggregateState {
     }
 
     /// Counts rows in place of those with their keys. If a part was counted before, that does no harm. Gives what became of them, if
-    /// that is known.
-    pub(super) fn replace_rows(&mut self, mut upsert: UpsertBatch) -> Option<RowOutcomes> {
+    /// that is known. `is_inherited`: as in `ReplayContext`.
+    pub(super) fn replace_rows(&mut self, mut upsert: UpsertBatch, is_inherited: bool) -> Option<RowOutcomes> {
         let (table, mut erased) = (upsert.table.clone(), 0);
         // An earlier owner may have shown what it made of these rows. So the fold must see their blocks, whatever becomes of them here.
         if let Some(is_deleted) = rows_file::of_keys(&table, &upsert.rows, &self.deleted_keys) {
@@ -77,8 +77,13 @@ impl AggregateState {
             self.key_index.find_unread(&mut upsert, &mut WantedRows::default());
         }
         let (counted, outcomes) = self.key_index.apply(upsert);
-        for CountedRows { rows, encoded } in counted {
+        for CountedRows { rows, encoded, passed_over } in counted {
             self.keep_rows(&table, &rows, encoded);
+            if is_inherited {
+                // Also of those that are taken back: a partial update that has yet to come may have made them pass a filter.
+                let taken_back = weights(&rows).map(|weights| rows.slice(0, weights.partition_point(|it| *it < 0)));
+                passed_over.iter().chain(&taken_back).for_each(|rows| self.fold.mark_blocks_of(&table, rows));
+            }
         }
         outcomes.map(|outcomes| RowOutcomes { erased, ..outcomes })
     }
@@ -191,7 +196,7 @@ impl Partition {
                 self.uncollected = true;
                 self.snapshots.state_changed();
             }
-            self.state.replace_rows(upsert);
+            self.state.replace_rows(upsert, self.has_inherited_sink());
             self.rewrite_after_deferring();
         }
     }

@@ -38,7 +38,13 @@ fn counted(catalog: &Catalog, times_us: &[i64]) -> AggregateState {
     let change = |at_us: &i64| Change { at_us: Some(*at_us), channel: 4, ..Change::simple(1, 250) };
     let batch =
         sample::batch(catalog, &SourceId::push("orders", 1), 0, &times_us.iter().map(change).collect::<Vec<_>>());
-    let replay = ReplayContext { at_ms: 0, is_replay: false, is_counted: false, offsets: OffsetCoverage::None };
+    let replay = ReplayContext {
+        at_ms: 0,
+        is_replay: false,
+        is_counted: false,
+        offsets: OffsetCoverage::None,
+        is_inherited: false,
+    };
     let mut state = AggregateState::new(catalog);
     state.count(catalog, (&batch, None), replay).expect("it is sound");
     state

@@ -2,7 +2,7 @@
 //! pings is odd, and one after a minute without a ping. Two more do the same for all shops.
 //!
 //! Invariant: when something could be known is measured from outside: by the first exact answer, of any query node, that is late enough,
-//! and is not followed by a gap within a second.
+//! and is confirmed a second later with no gap in between.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -185,12 +185,16 @@ impl KnownAlerts {
     }
 }
 
-/// The exact answers that no inexact one follows soon: when each came, and its `as_of`.
+/// The exact answers that another one confirms `LASTING_MS` later, before any gap: when each came, and its `as_of`.
 fn lasting(answers: &[(i64, Option<i64>)]) -> Vec<(i64, i64)> {
-    let mut gaps: Vec<i64> = answers.iter().filter(|(_, as_of_ms)| as_of_ms.is_none()).map(|it| it.0).collect();
-    gaps.sort_unstable();
-    let lasts = |ms: i64| gaps.get(gaps.partition_point(|gap| *gap < ms)).is_none_or(|gap| gap - ms >= LASTING_MS);
-    answers.iter().filter_map(|(came_ms, as_of_ms)| Some((*came_ms, (*as_of_ms)?))).filter(|it| lasts(it.0)).collect()
+    let mut answers = answers.to_vec();
+    answers.sort_unstable();
+    let mut lasting = Vec::new();
+    for exact in answers.split(|(_, as_of_ms)| as_of_ms.is_none()) {
+        let confirmed = exact.iter().filter(|(came_ms, _)| exact[exact.len() - 1].0 - came_ms >= LASTING_MS);
+        lasting.extend(confirmed.filter_map(|(came_ms, as_of_ms)| Some((*came_ms, (*as_of_ms)?))));
+    }
+    lasting
 }
 
 fn time(text: &Value) -> i64 {
@@ -307,6 +311,8 @@ async fn ask(port: u16, partition: u16, stop: &AtomicBool) -> Vec<(i64, Option<i
     let (sql, mut known) = (format!("select sum(pings) from pings_day where shop = {shop}"), Vec::new());
     while !stop.load(Ordering::Relaxed) {
         let found = answer(&client, port, &sql, Duration::from_secs(2)).await.ok();
+        // Without the cache, a node repeats its last answer for a second, also after a gap has opened.
+        let found = found.filter(|it| it["quality"]["served_by"] != json!(["local"]));
         known.extend(found.map(|it| (now_ms(), as_of_ms(&it).filter(|_| it["quality"]["exact"] == true))));
         tokio::time::sleep(PAUSE * 2).await;
     }

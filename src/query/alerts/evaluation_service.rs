@@ -69,14 +69,14 @@ async fn evaluate_all(
 ) -> Result<(Vec<Evaluated>, Duration), QueryError> {
     let (rule, now_ms) = (&due[0].rule, service.now_ms());
     let plan = ScanPlan::new(rule.catalog.clone(), rule.prepared.plan.table.clone(), service.partitions, scope);
-    let ends_later =
-        |due: &DueChecks| due.rule.at(due.checks[0]).ok().map(|(_, until_ms)| until_ms).filter(|it| *it > now_ms);
-    if let Some(ends) = due.iter().map(ends_later).collect::<Option<Vec<i64>>>() {
+    let ends: Vec<Option<i64>> = due.iter().map(|due| Some(due.rule.at(due.checks[0]).ok()?.1)).collect();
+    if let Some(ends) = ends.iter().map(|end| end.filter(|it| *it > now_ms)).collect::<Option<Vec<i64>>>() {
         let waits = |(due, until_ms): (&DueChecks, i64)| Evaluated::waiting(due.id, ends_at(until_ms));
         return Ok((due.iter().zip(ends).map(waits).collect(), SLOW_POLL));
     }
     let partitions: Vec<_> = scope.map_or_else(|| (0..service.partitions).map(PartitionId).collect(), |one| vec![one]);
-    let evidence = join_all(partitions.into_iter().map(|partition| newest_record(service, rule, partition))).await;
+    let until_ms = ends.into_iter().flatten().min().unwrap_or(i64::MAX);
+    let evidence = join_all(partitions.into_iter().map(|it| best_record(service, rule, it, until_ms))).await;
     let is_stale = |it: &PartitionEvidence| it.record.as_ref().is_none_or(|it| now_ms - it.as_of_ms > 2 * STALE_MS);
     let pause = if evidence.iter().any(is_stale) { SLOW_POLL } else { POLL };
     let (empty, modes) = (plan.clone(), service.modes());
@@ -159,19 +159,27 @@ async fn answer(
     .await?
 }
 
-/// Reads no blocks, so that waiting costs little.
-async fn newest_record(service: &QueryService, rule: &AlertRule, partition: PartitionId) -> PartitionEvidence {
+/// Reads no blocks, so that waiting costs little. `until_ms`: what the earliest due check needs.
+async fn best_record(
+    service: &QueryService,
+    rule: &AlertRule,
+    partition: PartitionId,
+    until_ms: i64,
+) -> PartitionEvidence {
     let (table, patience) = (rule.prepared.plan.table.id, service.settings().state_patience.duration());
     let record = async |origin| {
         let since = if origin == BlockOrigin::State { 0 } else { (service.table_since)(table) };
         let read = timeout(patience, service.reader.read_origin(origin, partition, SinkQuery::record_only(table)));
         read.await.ok()?.ok()?.record.filter(|record| record.version.epoch >= since)
     };
-    let mut newest: Option<Arc<Record>> = record(BlockOrigin::Cache).await;
-    if newest.as_ref().is_none_or(|record| service.now_ms() - record.as_of_ms > STALE_MS) {
+    let mut best: Option<Arc<Record>> = record(BlockOrigin::Cache).await;
+    if best.as_ref().is_none_or(|record| service.now_ms() - record.as_of_ms > STALE_MS) {
         let (hot, state) = futures::join!(record(BlockOrigin::Hot), record(BlockOrigin::State));
-        newest = [state, hot, newest].into_iter().flatten().max_by_key(|record| record.as_of_ms);
+        // A sink may still be exact where the owner has a gap by now. One that stands still must not hold up later checks.
+        let least_ms = (until_ms - 1).max(service.now_ms() - 2 * STALE_MS);
+        let rank = |record: &Arc<Record>| (record.as_of_ms >= least_ms && record.is_complete(), record.as_of_ms);
+        best = [state, hot, best].into_iter().flatten().max_by_key(rank);
     }
-    let caveat = newest.is_none().then(|| "neither the cache, hot nor the partition's owner has them".into());
-    PartitionEvidence { partition, served_by: None, record: newest, caveat }
+    let caveat = best.is_none().then(|| "neither the cache, hot nor the partition's owner has them".into());
+    PartitionEvidence { partition, served_by: None, record: best, caveat }
 }

@@ -343,3 +343,16 @@ fn what_cannot_be_an_alert_is_refused_with_the_way_out() {
         assert!(found == key && reason.contains(way_out), "{query}: {reason}");
     }
 }
+
+#[actix_web::test]
+async fn a_sink_that_is_still_exact_decides_a_check_though_a_newer_record_has_a_gap() {
+    let mut shop = Shop::new(alert(BIG_DAY, HOUR_MS)).await;
+    let (now_ms, rows) = (shop.go_to(11), [row(10, 1, "web", 9, 1)]);
+    shop.publish(&rows, now_ms, &[]).await;
+    shop.world.clock.advance(1_600);
+    let newer = Record { missing: vec![Missing::of_table("orders", None, None, "shed")], ..record(1, now_ms + 900) };
+    for partition in (0..PARTITIONS).map(PartitionId) {
+        shop.world.emit(&*shop.world.hot, partition, 0, &rows, Some(newer.clone())).await;
+    }
+    assert_eq!(shop.pass(1_000).await, ["firing 1 11"]);
+}

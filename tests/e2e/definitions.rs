@@ -44,7 +44,7 @@ fn a_metric_that_is_added_later_has_all_rows_from_before() {
         let receipt = running.client.ingest("orders", CSV, None, body(first)).receipt();
         assert_eq!(receipt.accepted as i64, ROWS);
     };
-    (0..10).for_each(|turn| send(&running, turn * ROWS));
+    let acknowledged_ms: Vec<i64> = (0..10).inspect(|turn| send(&running, turn * ROWS)).map(|_| now_ms()).collect();
     assert_eq!(running.client.settled_number("select sum(orders) from placed_day"), 10 * ROWS);
     running.kill();
     // One more metric, one window less, and one metric less.
@@ -56,14 +56,17 @@ fn a_metric_that_is_added_later_has_all_rows_from_before() {
     ));
     let running = sandbox.start();
     // Answers are exact, or say that they are not, from the first one on: the tiers have results of the former definitions.
-    let earlier = (0..10 * ROWS).filter(|id| id % 3 == 0).count() as i64;
+    let open_of = |requests: usize| (0..requests as i64 * ROWS).filter(|id| id % 3 == 0).count() as i64;
     let first =
         std::iter::repeat_with(|| running.client.query("select sum(orders) from statuses_day where status = 'open'"));
     let exact =
         first.take(10_000).filter(|reply| reply.status == 200).map(|reply| reply.answer()).find(|answer| answer.exact);
-    assert_eq!(exact.map(|answer| number(&answer.rows[0][0])), Some(earlier));
+    // The kill may have cost kv its last chunks. Until they are back from mq, answers are as of earlier.
+    let exact = exact.expect("an exact answer");
+    let least = open_of(acknowledged_ms.partition_point(|at_ms| Some(*at_ms) <= exact.as_of_ms));
+    assert!((least..=open_of(10)).contains(&number(&exact.rows[0][0])), "{exact:?}, {acknowledged_ms:?}");
     send(&running, 10 * ROWS);
-    let open = (0..11 * ROWS).filter(|id| id % 3 == 0).count() as i64;
+    let open = open_of(11);
     let asked = "select sum(orders), count(*) from statuses_day where status = 'open'";
     let answer = running.client.settled(asked, now_ms());
     assert_eq!(number(&answer.rows[0][0]), open, "{answer:?}");

@@ -66,7 +66,7 @@ impl FailureKind {
 /// Measures `kills` failures of each kind, with so many rows counted so long before. Without `kinds`, measures all kinds.
 /// The processes' logs go to `logs`, with a list of all failures.
 pub async fn failover(
-    kills: u32,
+    (kills, pause): (u32, Duration),
     (rows, settle): (u64, Duration),
     kinds: Vec<FailureKind>,
     logs: Option<PathBuf>,
@@ -84,7 +84,7 @@ pub async fn failover(
     let names = [MASTERS.as_slice(), &["store"], &GATES, &SLAVES, &QUERIES].concat();
     let logs = logs.as_deref().unwrap_or(folder.path());
     let cluster = ProcessCluster::start(folder.path(), logs, orders::DEFINITION, &names).await?;
-    let mut bench = Failover { traffic: Traffic::start(&cluster), cluster, list, most_attempts: 0, turn: 0 };
+    let mut bench = Failover { traffic: Traffic::start(&cluster), cluster, list, pause, most_attempts: 0, turn: 0 };
     load(&bench.cluster, &bench.traffic, rows).await?;
     tokio::time::sleep(settle).await;
     println!(
@@ -124,6 +124,8 @@ struct Failover {
     traffic: Traffic,
     cluster: ProcessCluster,
     list: Option<File>,
+    /// Before each failure.
+    pause: Duration,
     /// For the kind that was measured last.
     most_attempts: u32,
     turn: usize,
@@ -166,6 +168,7 @@ impl Failover {
         let mut taken = Vec::new();
         for _ in 0..kills.max(1) {
             self.cluster.wait_until_complete().await?;
+            tokio::time::sleep(self.pause).await;
             self.traffic.exact(Clock::System.now_ms()).await?;
             self.turn += 1;
             let took = match kind {

@@ -145,6 +145,9 @@ enum Name {
         /// Seconds from these rows to the first failure. Meanwhile days that are over leave the slaves' memory.
         #[arg(long, value_name = "SECONDS", default_value_t = 0)]
         settle: u64,
+        /// Seconds from a complete cluster to each failure. Standbys need a few to warm up.
+        #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+        pause: u64,
         /// Only these kinds [default: all].
         #[arg(long, value_delimiter = ',')]
         kinds: Vec<failover::FailureKind>,
@@ -212,8 +215,14 @@ impl Bench {
                 scale::eight_slaves(rows, runs.max(1)).await?;
                 join::join(rows, runs.max(1)).await
             }
-            Name::Failover { kills, rows, settle, kinds, logs } => {
-                failover::failover(kills, (rows, Duration::from_secs(settle)), kinds, logs).await
+            Name::Failover { kills, rows, settle, pause, kinds, logs } => {
+                failover::failover(
+                    (kills, Duration::from_secs(pause)),
+                    (rows, Duration::from_secs(settle)),
+                    kinds,
+                    logs,
+                )
+                .await
             }
             Name::Detect(faults) => detect::detect(faults).await,
             Name::Bypass { rounds, rows } => bypass::bypass(rounds, rows).await,

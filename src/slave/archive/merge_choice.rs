@@ -1,6 +1,7 @@
 //! Which files of the archive are merged next. Pure.
 //!
-//! Invariant: a merge stays within `LARGEST`, so its rows fit into memory.
+//! Invariant: a merge stays within `LARGEST`, so its rows fit into memory. Files of a table's latest day stay among themselves: queries
+//! about today must not decode the weeks before.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,16 +38,20 @@ pub fn to_merge(
 }
 
 fn alike<'a>(files: &[&'a ArchivedFile]) -> Option<Vec<&'a ArchivedFile>> {
+    let mut latest = BTreeMap::new();
+    for file in files {
+        latest.entry(&file.table).and_modify(|day| *day = file.days.last.max(*day)).or_insert(file.days.last);
+    }
     let mut alike: BTreeMap<_, Vec<_>> = BTreeMap::new();
     files.iter().filter(|file| is_below(file.content, SMALL)).find_map(|file| {
-        let group = alike.entry((&file.table, file.content.rows.max(1).ilog(MERGED as u32))).or_default();
+        let is_latest = file.days.last == latest[&file.table];
+        let group = alike.entry((&file.table, is_latest, file.content.rows.max(1).ilog(MERGED as u32))).or_default();
         group.push(*file);
         (group.len() == MERGED).then(|| group.clone())
     })
 }
 
-/// Files of medium size and neighbouring days, once the next one would not fit. Those of a table's latest day stay among themselves: queries
-/// about today must not decode the weeks before.
+/// Files of medium size and neighbouring days, once the next one would not fit.
 fn filling<'a>(files: &[&'a ArchivedFile]) -> Option<Vec<&'a ArchivedFile>> {
     let is_medium = |file: &&ArchivedFile| !is_below(file.content, SMALL) && is_below(file.content, HALF);
     let mut medium: Vec<_> = files.iter().copied().filter(is_medium).collect();
@@ -97,5 +102,7 @@ mod tests {
     fn files_of_the_latest_day_stay_among_themselves() {
         assert!(chosen(&[1, 2, 2], 200_000, 1_000).is_empty());
         assert_eq!(chosen(&[1, 2, 2, 2], 200_000, 1_000), [2, 2]);
+        assert!(chosen(&[1, 2, 3, 4, 5, 6, 7, 8], 100, 1_000).is_empty());
+        assert_eq!(chosen(&[9, 1, 2, 3, 4, 5, 6, 7, 8], 100, 1_000), [1, 2, 3, 4, 5, 6, 7, 8]);
     }
 }

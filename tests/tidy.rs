@@ -15,7 +15,7 @@ mod documents;
 mod names;
 
 /// Each may import those before it, and none of its own row but itself.
-const LAYERS: [&[&str]; 9] = [
+const LAYERS: [&[&str]; 10] = [
     &["model"],
     &["runtime"],
     &["net"],
@@ -25,6 +25,7 @@ const LAYERS: [&[&str]; 9] = [
     &["config"],
     &["node"],
     &["cli"],
+    &["bench", "allocator"],
 ];
 /// Names of technologies: floor 2.
 const ADAPTERS: [&str; 13] = [
@@ -158,7 +159,7 @@ fn floor(source: &Source) -> u8 {
     let path = source.path.as_str();
     match folder(path) {
         "model" => return 0,
-        "config" | "node" | "cli" | "main" | "lib" => return 5,
+        "config" | "node" | "cli" | "bench" | "allocator" | "main" | "lib" => return 5,
         _ => {}
     }
     match path {

@@ -43,7 +43,7 @@ fn table(view: &ClusterView, owners: &OwnerColours<'_>, nodes: &[&NodeView]) -> 
                         th scope="col" { "Node" } th scope="col" { "State" } th scope="col" { "Roles" }
                         th scope="col" { "Load" } th.number scope="col" { "Memory" } th.number scope="col" { "Tasks" }
                         th.number scope="col" { "Rows in/s" } th.number scope="col" { "Counted/s" }
-                        th.number scope="col" { "Queries/s" }
+                        th.number scope="col" { "Queries/s" } th scope="col" { "Version" }
                     }
                 }
                 tbody { @for node in nodes { (row(view, owners, node)) } }
@@ -79,6 +79,7 @@ fn row(view: &ClusterView, owners: &OwnerColours<'_>, node: &NodeView) -> Markup
             td.number data-name="Rows in/s" { (rate("gate", node.rates.changes_ingested)) }
             td.number data-name="Counted/s" { (rate("slave", node.rates.changes_applied)) }
             td.number data-name="Queries/s" { (rate("query", node.rates.queries)) }
+            td.quiet data-name="Version" { @if node.version.is_empty() { "–" } @else { (node.version) } }
         }
     }
 }

@@ -5,7 +5,7 @@
 mod alerts;
 mod backup;
 mod backup_store;
-mod bench;
+pub mod bench;
 mod client;
 mod completions;
 mod config;
@@ -56,7 +56,7 @@ use failure::CommandFailure;
 
 /// Turns row changes into per-merchant metrics within a second. Every answer states its quality.
 #[derive(Debug, Parser)]
-#[command(name = "holdfast", version, max_term_width = 100, after_help = EXIT_CODES)]
+#[command(name = "holdfast", version = crate::runtime::BUILD, max_term_width = 100, after_help = EXIT_CODES)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -126,7 +126,7 @@ pub fn run() -> ExitCode {
         Command::Verify(verify) => client::block_on(verify.run()),
         Command::Config(config) => config.run(),
         Command::Doctor(doctor) => client::block_on(doctor.run()),
-        Command::Bench(bench) => bench.run(),
+        Command::Bench(_) => bench::Bench::run(),
         Command::Completions(completions) => completions.run(),
     };
     match outcome {

@@ -157,6 +157,7 @@ fn nodes(view: &ClusterView, width: usize) -> String {
         vec![
             format!("{}{active}", node.name),
             if node.stopped { "stopped" } else { node.state.name() }.to_owned(),
+            if node.version.is_empty() { "-".to_owned() } else { node.version.clone() },
             tasks,
             figure(format!("{:.0}% of {}", node.load * 100.0, node.cores)),
             figure(size(node.resident_bytes)),
@@ -164,8 +165,16 @@ fn nodes(view: &ClusterView, width: usize) -> String {
             if has_all { "all".to_owned() } else { node.roles.join(", ") },
         ]
     };
-    let columns =
-        [("node", 0), ("state", 0), (">tasks", 2), (">load", 1), (">memory", 3), ("address", 4), ("roles", 0)];
+    let columns = [
+        ("node", 0),
+        ("state", 0),
+        ("version", 1),
+        (">tasks", 3),
+        (">load", 2),
+        (">memory", 4),
+        ("address", 5),
+        ("roles", 0),
+    ];
     fitted(&columns, view.nodes.iter().map(row).collect(), width)
 }
 

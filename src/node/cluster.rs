@@ -110,7 +110,7 @@ impl ClusterKnowledge {
         let no_master_since_ms = lock(&self.no_master).open().map(|open| open.opened_ms).or(alone_since_ms);
         let about = ViewContext {
             name: self.config.cluster.name.clone(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: crate::runtime::BUILD.to_owned(),
             timezone: self.config.cluster.timezone.clone(),
             partitions: self.config.cluster.partitions,
             now_ms,

@@ -124,7 +124,7 @@ impl Observer {
         NodeReport {
             at_ms: self.observed.clock.now_ms(),
             started_ms: self.started_ms,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: crate::runtime::BUILD.to_owned(),
             cores: super::cores() as u32,
             load: sampled.load,
             resident_bytes: linux::resident_bytes().unwrap_or(0),

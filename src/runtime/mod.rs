@@ -17,3 +17,6 @@ pub mod secret;
 pub mod supervised_actor;
 pub mod supervisor_service;
 pub mod watchdog_service;
+
+/// Version and commit, such as `0.2.0+1a2b3c4`.
+pub const BUILD: &str = env!("BUILD_VERSION");

@@ -2,16 +2,16 @@
 //!
 //! Invariant: times include all that a master computes when a node joins or is lost, from the catalog to the moves.
 
+use holdfast::master::catalog::ClusterCatalog;
+use holdfast::master::catalog::command::{CatalogChange, Command};
+use holdfast::master::scheduler::placement::{Candidate, PlacementTask, place};
+use holdfast::master::scheduler::plan::{Situation, plan, standing_tasks};
+use holdfast::model::task::{NodeName, NodeProfile, Role};
+use holdfast::runtime::clock;
 use std::sync::Arc;
 
 use super::machine;
 use super::stats::Runs;
-use crate::master::catalog::ClusterCatalog;
-use crate::master::catalog::command::{CatalogChange, Command};
-use crate::master::scheduler::placement::{Candidate, PlacementTask, place};
-use crate::master::scheduler::plan::{Situation, plan, standing_tasks};
-use crate::model::task::{NodeName, NodeProfile, Role};
-use crate::runtime::clock;
 
 const NODES: usize = 200;
 const PARTITIONS: u16 = 4_096;
@@ -62,7 +62,7 @@ pub async fn placement(runs: u32) {
         let mut times = Vec::new();
         for _ in 0..runs {
             let (time, moves) = timed(|| plan(&catalog, &wanted, |_| 1, situation));
-            let owner = |step: &&crate::master::catalog::command::Move| {
+            let owner = |step: &&holdfast::master::catalog::command::Move| {
                 catalog.task(&step.task).is_some_and(|now| now.owner != step.owner)
             };
             count = moves.iter().filter(owner).count();

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use clap::Args;
+use holdfast::cli::bench::ServiceUrls;
+use holdfast::runtime::clock;
 
 use super::cluster::{CheckedAnswer, ProcessCluster, QUERIES};
 use super::machine::{self, Usage};
 use super::shop::{ShopWriters, WriteLoad};
 use super::stats::{Runs, short};
-use crate::runtime::clock;
 
 /// One process for each role, so that each role's cost is visible.
 const NODES: [&str; 5] = ["master-0", "capture-0", "gate-0", "slave-0", QUERIES[0]];
@@ -28,34 +28,6 @@ const SETTLES: Duration = Duration::from_secs(120);
 const WARM: Duration = Duration::from_secs(10);
 /// Merchants of the measured commits.
 const PROBES_FROM: u64 = 1_000_000;
-
-/// The services to use.
-#[derive(Debug, Args)]
-pub struct ServiceUrls {
-    /// A configuration with tiers and the source `shop.orders`, whose table must not exist yet.
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
-    /// The source with a user who may create the table and change its rows: mysql://root@127.0.0.1:3306/shop
-    #[arg(long, value_name = "URL")]
-    writer: String,
-    /// A service's process, whose CPU time and memory are shown, too.
-    #[arg(long, value_name = "NAME=PID", value_parser = beside)]
-    beside: Vec<(String, u32)>,
-    /// How long throughput is measured.
-    #[arg(long, default_value_t = 300)]
-    seconds: u64,
-    /// Changes per second while latency is measured.
-    #[arg(long, default_value_t = 10_000)]
-    rate: u64,
-    /// Commits whose latency is measured, one after another.
-    #[arg(long, default_value_t = 500)]
-    probes: u32,
-}
-
-fn beside(text: &str) -> Result<(String, u32), String> {
-    let (name, pid) = text.split_once('=').ok_or("write it like mariadb=4711")?;
-    Ok((name.to_owned(), pid.parse().map_err(|_| format!("'{pid}' is not a process id"))?))
-}
 
 struct Platform {
     // Dropped first.

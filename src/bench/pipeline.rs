@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
+use holdfast::runtime::clock;
 
 use super::machine;
 use super::orders::{self, SplitMix};
 use super::process::ServerProcess;
 use super::stats::{Runs, short};
-use crate::runtime::clock;
 
 const ROWS_A_WRITE: u64 = 50_000;
 const SETTLE_STEP: Duration = Duration::from_secs(8);

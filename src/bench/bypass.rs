@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
+use holdfast::runtime::clock::{Clock, instant};
 use serde_json::json;
 
 use super::cluster::{GATES, MASTERS, ProcessCluster, QUERIES, SLAVES};
@@ -15,7 +16,6 @@ use super::machine;
 use super::orders;
 use super::stats::{Runs, short};
 use super::traffic::Traffic;
-use crate::runtime::clock::{Clock, instant};
 
 /// These join while kv is bypassed: twice as many slaves in all.
 const MORE_SLAVES: [&str; 3] = ["slave-3", "slave-4", "slave-5"];

@@ -60,7 +60,7 @@ impl Fleet {
     pub fn add_slave(&mut self) -> Result<String> {
         let name = slave_name(self.slaves.len() + 1);
         let log = File::create(self.folder.join(format!("{name}.log")))?;
-        let child = Command::new(std::env::current_exe()?)
+        let child = Command::new(super::machine::server_program()?)
             .args(["node", "--name", &name, "--role", "slave", "--join", &self.join])
             .arg("--data")
             .arg(self.folder.join(&name))

@@ -9,9 +9,9 @@ use anyhow::{Context, Result, bail};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::query::mysql::login::{DEPRECATE_EOF, PROTOCOL_41};
-use crate::query::mysql::packet::{HEADER_BYTES, PacketWriter, first_payload};
-use crate::runtime::clock;
+use holdfast::query::mysql::login::{DEPRECATE_EOF, PROTOCOL_41};
+use holdfast::query::mysql::packet::{HEADER_BYTES, PacketWriter, first_payload};
+use holdfast::runtime::clock;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Protocol {

@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use arrow::array::{ArrayRef, Decimal128Array, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
+use holdfast::config::{Layers, Loaded};
+use holdfast::model::catalog::Catalog;
+use holdfast::model::expr::EvaluationContext;
+use holdfast::query::engine::Engine;
+use holdfast::query::sql::plan_cache::PlanCache;
+use holdfast::runtime::clock;
 
 use super::stages;
 use super::stats::Runs;
 use super::{machine, orders};
-use crate::config::{Layers, Loaded};
-use crate::model::catalog::Catalog;
-use crate::model::expr::EvaluationContext;
-use crate::query::engine::Engine;
-use crate::query::sql::plan_cache::PlanCache;
-use crate::runtime::clock;
 
 const ROWS: i64 = 1_000;
 const ROUNDS: u32 = 20_000;

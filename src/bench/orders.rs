@@ -5,7 +5,7 @@
 use std::fmt::Write;
 use std::ops::Range;
 
-use crate::model::id::partition_of_int;
+use holdfast::model::id::partition_of_int;
 
 pub const MERCHANTS: u64 = 10_000;
 pub const CHANNELS: [&str; 4] = ["app", "web", "store", "phone"];

@@ -8,11 +8,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use holdfast::admin::view::ClusterView;
+use holdfast::runtime::clock;
 use serde_json::Value;
 
 use super::machine::{self, Usage};
-use crate::admin::view::ClusterView;
-use crate::runtime::clock;
 
 const OFTEN: Duration = Duration::from_millis(20);
 const START_PATIENCE: Duration = Duration::from_secs(30);
@@ -36,7 +36,7 @@ impl ServerProcess {
         std::fs::write(&config, definition)?;
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
         let log = std::fs::File::create(folder.join("server.log"))?;
-        let child = Command::new(std::env::current_exe()?)
+        let child = Command::new(super::machine::server_program()?)
             .args(command)
             .args(["--http", &address.to_string()])
             .arg("--data")
@@ -48,7 +48,8 @@ impl ServerProcess {
             .stderr(log)
             .spawn()
             .context("starting the server")?;
-        let mut server = Self { child, address, client: crate::runtime::http_client::plain_reqwest_builder().build()? };
+        let mut server =
+            Self { child, address, client: holdfast::runtime::http_client::plain_reqwest_builder().build()? };
         server.wait_until_ready(folder).await?;
         Ok(server)
     }
@@ -80,7 +81,7 @@ impl ServerProcess {
 
     /// Runs `holdfast ingest` on a file, and returns its CPU time in seconds.
     pub async fn ingest(&self, table: &str, file: &Path) -> Result<f64> {
-        let mut client = Command::new(std::env::current_exe()?)
+        let mut client = Command::new(super::machine::server_program()?)
             // Callers wait for the exact answer themselves.
             .args(["ingest", "--no-wait", table, &file.display().to_string(), "--server", &self.url("")])
             .stdin(Stdio::null())

@@ -7,26 +7,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use holdfast::config::{ConfigFile, Layers, Loaded};
+use holdfast::gate::parse::partitioned_rows::RequestLimits;
+use holdfast::gate::parse::row_reader::{BodyFormat, RowReader};
+use holdfast::gate::partition::events::{IngestAck, IngestError, IngestRequest};
+use holdfast::gate::serve::gates_service::{GateTask, GatesParts, LocalGates};
+use holdfast::gate::settings::Settings;
+use holdfast::model::actor_epoch::ActorEpoch;
+use holdfast::model::id::PartitionId;
+use holdfast::model::rows::{Compression, encode_rows};
+use holdfast::runtime::clock::{Clock, instant};
+use holdfast::runtime::metrics::Metrics;
+use holdfast::tiers::kv::Kv;
+use holdfast::tiers::kv::embedded::EmbeddedKv;
+use holdfast::tiers::mq::memory::MemoryMq;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::machine;
 use super::orders::{self, SplitMix};
 use super::stats::{Runs, short};
-use crate::config::{ConfigFile, Layers, Loaded};
-use crate::gate::parse::partitioned_rows::RequestLimits;
-use crate::gate::parse::row_reader::{BodyFormat, RowReader};
-use crate::gate::partition::events::{IngestAck, IngestError, IngestRequest};
-use crate::gate::serve::gates_service::{GateTask, GatesParts, LocalGates};
-use crate::gate::settings::Settings;
-use crate::model::actor_epoch::ActorEpoch;
-use crate::model::id::PartitionId;
-use crate::model::rows::{Compression, encode_rows};
-use crate::runtime::clock::{Clock, instant};
-use crate::runtime::metrics::Metrics;
-use crate::tiers::kv::Kv;
-use crate::tiers::kv::embedded::EmbeddedKv;
-use crate::tiers::mq::memory::MemoryMq;
 
 pub const PARTITIONS: u16 = 64;
 const PAGE_CACHE: usize = 64 << 20;
@@ -59,7 +59,7 @@ pub fn requests(rows: usize) -> Result<Vec<IngestRequest>> {
     reader.feed(text.as_bytes())?;
     let parts = reader.finish()?.parts;
     ensure!(parts.iter().all(|part| part.rows.num_rows() >= rows), "too few rows for a partition");
-    let request = |part: &crate::gate::parse::partitioned_rows::PartitionRows| IngestRequest {
+    let request = |part: &holdfast::gate::parse::partitioned_rows::PartitionRows| IngestRequest {
         table: table.clone(),
         key: None,
         body: encode_rows(&part.rows.slice(0, rows), Compression::Lz4).into(),

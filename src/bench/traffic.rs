@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use holdfast::runtime::clock::{Clock, instant};
+use holdfast::runtime::locks::lock;
 use tokio::task::JoinHandle;
 
 use super::cluster::{GATES, ProcessCluster, QUERIES};
 use super::orders::{CHANNELS, HEADER, even_merchants};
-use crate::runtime::clock::{Clock, instant};
-use crate::runtime::locks::lock;
 
 /// The default.
 const PARTITIONS: u16 = 64;

@@ -1,55 +1,30 @@
-//! `holdfast bench NAME`: takes the measurements in docs/performance.md.
+//! `holdfast bench NAME`: its arguments. The program `holdfast-bench` does the work, so that the server has no load generators in it.
 //!
-//! Invariant: every figure in docs/performance.md is printed by one of these commands, or by a script that runs them.
+//! Invariant: both programs parse these same definitions.
 
-mod answers;
-mod bypass;
-mod capture;
-mod ceiling;
-mod client;
-mod cluster;
-mod cold;
-mod detect;
-mod direct;
-mod engine;
-mod failover;
-mod fleet;
-mod hours;
-mod http;
-mod join;
-mod machine;
-mod merchants;
-mod mysql;
-mod orders;
-mod pipeline;
-mod placement;
-mod platform;
-mod process;
-mod scale;
-mod shop;
-mod stages;
-mod stats;
-mod tenants;
-mod traffic;
-
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::process::Command;
 
-use anyhow::Result;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::Outcome;
 use super::failure::CommandFailure;
+use crate::model::mode::Tier;
+
+pub const COLD_DAYS: u32 = 30;
+/// Names the program to measure. Without it, that is the `holdfast` beside `holdfast-bench`.
+pub const SERVER_VARIABLE: &str = "BENCH_HOLDFAST";
 
 /// Measure this machine.
 #[derive(Debug, Args)]
 pub struct Bench {
     #[command(subcommand)]
-    name: Name,
+    pub name: Benchmark,
 }
 
 #[derive(Debug, Subcommand)]
-enum Name {
+pub enum Benchmark {
     /// From a CSV file to exact, queryable results, with a real process on durable tiers.
     Pipeline {
         /// Into a table whose rows replace no others.
@@ -113,7 +88,7 @@ enum Name {
     },
     /// A month of 10,000 merchants in cold: written, and asked with no file in memory; beside it DuckDB on the same files.
     Cold {
-        #[arg(long, default_value_t = cold::DAYS, value_parser = clap::value_parser!(u32).range(1..=i64::from(cold::DAYS)))]
+        #[arg(long, default_value_t = COLD_DAYS, value_parser = clap::value_parser!(u32).range(1..=i64::from(COLD_DAYS)))]
         days: u32,
         /// Use cold as in this configuration; what is written stays there.
         #[arg(long, value_name = "FILE")]
@@ -150,13 +125,13 @@ enum Name {
         pause: u64,
         /// Only these kinds [default: all].
         #[arg(long, value_delimiter = ',')]
-        kinds: Vec<failover::FailureKind>,
+        kinds: Vec<FailureKind>,
         /// Keep the processes' logs in this folder, with a list of all failures and how long each took.
         #[arg(long, value_name = "FOLDER")]
         logs: Option<PathBuf>,
     },
     /// How soon every node notices that a tier was killed or hangs, and that it is back.
-    Detect(detect::ServiceFaults),
+    Detect(ServiceFaults),
     /// How old answers get when slaves' memory begins to stand in for kv, when a slave fails or joins then, and when kv
     /// is back.
     Bypass {
@@ -167,7 +142,7 @@ enum Name {
         rows: u64,
     },
     /// From commits in a MariaDB to answers, on real services; `scripts/bench-on-services` starts them.
-    Platform(platform::ServiceUrls),
+    Platform(ServiceUrls),
     /// The direct path to kv while mq refuses all rows, with five times as many rows as it accepts.
     Direct {
         /// Rows per second that the direct path accepts.
@@ -185,51 +160,77 @@ enum Name {
     },
 }
 
-impl Bench {
-    pub fn run(self) -> Outcome {
-        actix_web::rt::System::new()
-            .block_on(self.measure())
-            .map_err(|error| CommandFailure::failed(format!("{error:#}")))
-    }
+/// Which process fails, and how.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum FailureKind {
+    MasterKilled,
+    MasterStopped,
+    SlaveKilled,
+    SlaveStopped,
+    GateKilled,
+    QueryKilled,
+}
 
-    async fn measure(self) -> Result<()> {
-        match self.name {
-            Name::Pipeline { rows, runs, without_key } => pipeline::pipeline(rows, runs, without_key).await,
-            Name::Stages { rows, runs, config } => stages::stages(rows, runs, config).await,
-            Name::Capture { rows, runs } => capture::capture(rows, runs).await,
-            Name::Engine { runs } => engine::engine(runs).await,
-            Name::Merchants { runs } => merchants::merchants(runs).await,
-            Name::Http { rounds } => http::http(rounds).await,
-            Name::Mysql { rounds } => mysql::mysql(rounds).await,
-            Name::Tenants { rounds } => tenants::tenants(rounds).await,
-            Name::Answers { rounds, config } => answers::answers_without(rounds, config).await,
-            Name::Cold { days, config, duckdb } => cold::cold(days, config, &duckdb).await,
-            Name::Placement { runs } => {
-                placement::placement(runs.max(1)).await;
-                Ok(())
-            }
-            Name::Scale { rows, runs } => {
-                println!("{}", machine::describe());
-                scale::second_slave(rows, runs.max(1)).await?;
-                scale::eight_slaves_heavily(rows, runs.max(1)).await?;
-                scale::eight_slaves(rows, runs.max(1)).await?;
-                join::join(rows, runs.max(1)).await
-            }
-            Name::Failover { kills, rows, settle, pause, kinds, logs } => {
-                failover::failover(
-                    (kills, Duration::from_secs(pause)),
-                    (rows, Duration::from_secs(settle)),
-                    kinds,
-                    logs,
-                )
-                .await
-            }
-            Name::Detect(faults) => detect::detect(faults).await,
-            Name::Bypass { rounds, rows } => bypass::bypass(rounds, rows).await,
-            Name::Platform(services) => platform::platform(services).await,
-            Name::Direct { rate, seconds } => direct::direct(rate.max(1), seconds.max(1)).await,
-            Name::Hours => hours::hours().await,
-            Name::Memory { rows } => pipeline::memory(rows).await,
-        }
+#[derive(Debug, Args)]
+pub struct ServiceFaults {
+    /// Faults of each kind.
+    #[arg(long, default_value_t = 20)]
+    pub times: u32,
+    /// A configuration with services [default: embedded tiers in a process of their own].
+    #[arg(long, value_name = "FILE", requires = "service", requires = "revive")]
+    pub config: Option<PathBuf>,
+    /// The service of a tier, by its PID file.
+    #[arg(long, value_name = "TIER=FILE", value_parser = service)]
+    pub service: Vec<(Tier, PathBuf)>,
+    /// A command that starts the killed service again, such as: scripts/services start redis
+    #[arg(long, value_name = "COMMAND")]
+    pub revive: Option<String>,
+}
+
+fn service(text: &str) -> Result<(Tier, PathBuf), String> {
+    let (name, file) = text.split_once('=').ok_or("write it like kv=redis.pid")?;
+    let tier = Tier::ALL.into_iter().find(|tier| tier.name() == name);
+    Ok((tier.ok_or_else(|| format!("there is no tier '{name}'"))?, file.into()))
+}
+
+/// The services to use.
+#[derive(Debug, Args)]
+pub struct ServiceUrls {
+    /// A configuration with tiers and the source `shop.orders`, whose table must not exist yet.
+    #[arg(long, value_name = "FILE")]
+    pub config: PathBuf,
+    /// The source with a user who may create the table and change its rows: mysql://root@127.0.0.1:3306/shop
+    #[arg(long, value_name = "URL")]
+    pub writer: String,
+    /// A service's process, whose CPU time and memory are shown, too.
+    #[arg(long, value_name = "NAME=PID", value_parser = beside)]
+    pub beside: Vec<(String, u32)>,
+    /// How long throughput is measured.
+    #[arg(long, default_value_t = 300)]
+    pub seconds: u64,
+    /// Changes per second while latency is measured.
+    #[arg(long, default_value_t = 10_000)]
+    pub rate: u64,
+    /// Commits whose latency is measured, one after another.
+    #[arg(long, default_value_t = 500)]
+    pub probes: u32,
+}
+
+fn beside(text: &str) -> Result<(String, u32), String> {
+    let (name, pid) = text.split_once('=').ok_or("write it like mariadb=4711")?;
+    Ok((name.to_owned(), pid.parse().map_err(|_| format!("'{pid}' is not a process id"))?))
+}
+
+impl Bench {
+    /// Replaces this process, so that signals and the exit code need no forwarding.
+    pub(super) fn run() -> Outcome {
+        let server = std::env::current_exe()
+            .map_err(|error| CommandFailure::failed(format!("cannot find this program's file: {error}")))?;
+        let program = server.with_file_name("holdfast-bench");
+        let error = Command::new(&program).args(std::env::args_os().skip(2)).env(SERVER_VARIABLE, &server).exec();
+        Err(CommandFailure::failed(format!(
+            "cannot run {}: {error}. It comes with every package, and `cargo build --release` builds it; put it beside this program",
+            program.display()
+        )))
     }
 }

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use holdfast::runtime::clock;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
 use tokio::task::JoinSet;
 
 use super::orders::{CHANNELS, MERCHANTS, SplitMix};
-use crate::runtime::clock;
 
 const WRITERS: u64 = 4;
 const NAP: Duration = Duration::from_millis(2);

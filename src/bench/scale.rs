@@ -10,13 +10,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use holdfast::admin::view::{ClusterView, TaskKind};
+use holdfast::runtime::clock;
 
 use super::fleet::{Cpu, Fleet};
 use super::orders::{self, SplitMix};
 use super::stats::{Runs, short};
 use super::{ceiling, machine, pipeline, stages};
-use crate::admin::view::{ClusterView, TaskKind};
-use crate::runtime::clock;
 
 /// With eight aggregates each, folding is about ten times the work of everything around it.
 const METRICS: u32 = 192;

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
+use holdfast::runtime::clock::Clock;
 use jsonwebtoken::{EncodingKey, Header};
 use serde_json::{Value, json};
 
@@ -16,7 +17,6 @@ use super::machine;
 use super::orders::{self, SplitMix};
 use super::process::ServerProcess;
 use super::stats::{Runs, short};
-use crate::runtime::clock::Clock;
 
 const CONNECTIONS: usize = 16;
 const FLOOD_CONNECTIONS: usize = 64;

@@ -7,16 +7,16 @@ use std::thread;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use holdfast::gate::parse::row_reader::{BodyFormat, RowReader};
+use holdfast::model::catalog::Catalog;
+use holdfast::model::id::PartitionId;
+use holdfast::model::rows::{Compression, decode_rows, encode_rows};
+use holdfast::model::schema::Table;
+use holdfast::runtime::clock;
+use holdfast::slave::fold::Fold;
 
 use super::orders::{self, SplitMix};
 use super::stages::LIMITS;
-use crate::gate::parse::row_reader::{BodyFormat, RowReader};
-use crate::model::catalog::Catalog;
-use crate::model::id::PartitionId;
-use crate::model::rows::{Compression, decode_rows, encode_rows};
-use crate::model::schema::Table;
-use crate::runtime::clock;
-use crate::slave::fold::Fold;
 
 const ROWS_A_REQUEST: u64 = 100_000;
 

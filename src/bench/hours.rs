@@ -5,19 +5,19 @@
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
+use holdfast::config::Layers;
+use holdfast::config::Loaded;
+use holdfast::gate::partition::events::IngestRequest;
+use holdfast::model::applied::Applied;
+use holdfast::model::batch::{Batch, BatchHeader, BatchTime, Chunk};
+use holdfast::model::id::{PartitionId, SourceId, Tip};
+use holdfast::model::position::{Position, Span};
+use holdfast::tiers::kv::{Append, Head, Kv};
+use holdfast::tiers::stand_in::store::StandInStore;
 
 use super::direct::{PARTITIONS, requests};
 use super::machine;
 use super::stats::short;
-use crate::config::Layers;
-use crate::config::Loaded;
-use crate::gate::partition::events::IngestRequest;
-use crate::model::applied::Applied;
-use crate::model::batch::{Batch, BatchHeader, BatchTime, Chunk};
-use crate::model::id::{PartitionId, SourceId, Tip};
-use crate::model::position::{Position, Span};
-use crate::tiers::kv::{Append, Head, Kv};
-use crate::tiers::stand_in::store::StandInStore;
 
 /// Rows of a batch, as gates make them under load.
 const ROWS: usize = 500;

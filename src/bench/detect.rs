@@ -9,15 +9,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use clap::Args;
 use futures::future::join_all;
+use holdfast::cli::bench::ServiceFaults;
+use holdfast::model::mode::{Mode, Tier};
+use holdfast::runtime::clock::instant;
 
 use super::cluster::{ProcessCluster, QUERIES};
 use super::machine;
 use super::orders;
 use super::stats::Runs;
-use crate::model::mode::{Mode, Tier};
-use crate::runtime::clock::instant;
 
 const STORE: &str = "store";
 /// Together they use all tiers.
@@ -26,28 +26,6 @@ const LOOK: Duration = Duration::from_millis(10);
 const GIVES_UP: Duration = Duration::from_secs(60);
 /// Pause between two faults.
 const REST: Duration = Duration::from_secs(1);
-
-#[derive(Debug, Args)]
-pub struct ServiceFaults {
-    /// Faults of each kind.
-    #[arg(long, default_value_t = 20)]
-    times: u32,
-    /// A configuration with services [default: embedded tiers in a process of their own].
-    #[arg(long, value_name = "FILE", requires = "service", requires = "revive")]
-    config: Option<PathBuf>,
-    /// The service of a tier, by its PID file.
-    #[arg(long, value_name = "TIER=FILE", value_parser = service)]
-    service: Vec<(Tier, PathBuf)>,
-    /// A command that starts the killed service again, such as: scripts/services start redis
-    #[arg(long, value_name = "COMMAND")]
-    revive: Option<String>,
-}
-
-fn service(text: &str) -> Result<(Tier, PathBuf), String> {
-    let (name, file) = text.split_once('=').ok_or("write it like kv=redis.pid")?;
-    let tier = Tier::ALL.into_iter().find(|tier| tier.name() == name);
-    Ok((tier.ok_or_else(|| format!("there is no tier '{name}'"))?, file.into()))
-}
 
 /// Kills and stops each tier in turn.
 pub async fn detect(faults: ServiceFaults) -> Result<()> {

@@ -70,3 +70,11 @@ pub fn usage_of(pid: u32) -> Usage {
     // utime and stime, proc(5), in ticks of a hundredth of a second.
     Usage { resident_bytes: resident_kib << 10, cpu_seconds: (tick(11) + tick(12)) as f64 / 100.0 }
 }
+
+/// The `holdfast` to measure.
+pub fn server_program() -> std::io::Result<std::path::PathBuf> {
+    match std::env::var_os(holdfast::cli::bench::SERVER_VARIABLE) {
+        Some(program) => Ok(program.into()),
+        None => Ok(std::env::current_exe()?.with_file_name("holdfast")),
+    }
+}

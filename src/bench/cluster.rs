@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
-use crate::runtime::clock;
+use holdfast::runtime::clock;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(10);
@@ -73,7 +73,8 @@ impl ProcessCluster {
         let (masters, http) = ports.split_at(masters);
         let address = |port: &u16| format!("127.0.0.1:{port}");
         let join = masters.iter().map(address).collect::<Vec<_>>().join(",");
-        let client = crate::runtime::http_client::plain_reqwest_builder().timeout(Duration::from_secs(10)).build()?;
+        let client =
+            holdfast::runtime::http_client::plain_reqwest_builder().timeout(Duration::from_secs(10)).build()?;
         let (folder, logs) = (folder.to_owned(), logs.to_owned());
         let mut cluster = Self { folder, logs, join, nodes: BTreeMap::new(), client };
         for (index, (name, port)) in names.iter().zip(http).enumerate() {
@@ -108,7 +109,7 @@ impl ProcessCluster {
         let log = std::fs::File::options().create(true).append(true).open(self.logs.join(format!("{name}.log")))?;
         let folder = self.folder.clone();
         let node = self.node(name)?;
-        let child = Command::new(std::env::current_exe()?)
+        let child = Command::new(super::machine::server_program()?)
             .args(&node.arguments)
             .current_dir(folder)
             .stdin(Stdio::null())

@@ -7,15 +7,15 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use holdfast::admin::view::{ClusterView, NodeState, TaskKind};
+use holdfast::model::report::TaskState;
+use holdfast::runtime::clock;
 
 use super::fleet::Fleet;
 use super::orders::{self, SplitMix};
 use super::scale::{some_rows, wait_for_slaves};
 use super::stats::{Runs, short};
 use super::{machine, pipeline};
-use crate::admin::view::{ClusterView, NodeState, TaskKind};
-use crate::model::report::TaskState;
-use crate::runtime::clock;
 
 /// Slaves before the join.
 const SLAVES: usize = 3;

@@ -11,14 +11,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
+use holdfast::cli::bench::FailureKind;
+use holdfast::runtime::clock::{Clock, instant};
+use holdfast::runtime::locks::lock;
 
 use super::cluster::{GATES, MASTERS, ProcessCluster, QUERIES, SLAVES};
 use super::machine;
 use super::orders::{self, SplitMix};
 use super::stats::{Runs, short};
 use super::traffic::Traffic;
-use crate::runtime::clock::{Clock, instant};
-use crate::runtime::locks::lock;
 
 const ROWS_A_REQUEST: u64 = 100_000;
 /// A request to the masters is sent this often, to one node after the other.
@@ -29,37 +30,24 @@ const HARM: Duration = Duration::from_millis(500);
 /// Time for clients to run into the killed process.
 const MEET: Duration = Duration::from_millis(1_500);
 
-/// Which process fails, and how.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum FailureKind {
-    MasterKilled,
-    MasterStopped,
-    SlaveKilled,
-    SlaveStopped,
-    GateKilled,
-    QueryKilled,
+fn label(kind: FailureKind) -> &'static str {
+    match kind {
+        FailureKind::MasterKilled => "active master killed: the next one commits",
+        FailureKind::MasterStopped => "active master stopped: the next one commits",
+        FailureKind::SlaveKilled => "slave killed: all is exact as of later",
+        FailureKind::SlaveStopped => "slave stopped: all is exact as of later",
+        FailureKind::GateKilled => "gate killed: its clients' slowest request",
+        FailureKind::QueryKilled => "query node killed: its clients' slowest query",
+    }
 }
 
-impl FailureKind {
-    fn label(self) -> &'static str {
-        match self {
-            Self::MasterKilled => "active master killed: the next one commits",
-            Self::MasterStopped => "active master stopped: the next one commits",
-            Self::SlaveKilled => "slave killed: all is exact as of later",
-            Self::SlaveStopped => "slave stopped: all is exact as of later",
-            Self::GateKilled => "gate killed: its clients' slowest request",
-            Self::QueryKilled => "query node killed: its clients' slowest query",
-        }
-    }
-
-    /// The goal for p99, in milliseconds.
-    fn goal(self) -> Option<f64> {
-        match self {
-            Self::MasterKilled => Some(800.0),
-            Self::MasterStopped | Self::SlaveKilled => Some(1_500.0),
-            Self::SlaveStopped => Some(3_000.0),
-            Self::GateKilled | Self::QueryKilled => None,
-        }
+/// The goal for p99, in milliseconds.
+fn p99_goal(kind: FailureKind) -> Option<f64> {
+    match kind {
+        FailureKind::MasterKilled => Some(800.0),
+        FailureKind::MasterStopped | FailureKind::SlaveKilled => Some(1_500.0),
+        FailureKind::SlaveStopped => Some(3_000.0),
+        FailureKind::GateKilled | FailureKind::QueryKilled => None,
     }
 }
 
@@ -99,19 +87,19 @@ pub async fn failover(
     let kinds = if kinds.is_empty() { FailureKind::value_variants().to_vec() } else { kinds };
     let mut missed = Vec::new();
     for kind in kinds {
-        let runs = bench.measure(kind, kills).await.with_context(|| kind.label())?;
-        bench.check_state(rows).await.with_context(|| kind.label())?;
+        let runs = bench.measure(kind, kills).await.with_context(|| label(kind))?;
+        bench.check_state(rows).await.with_context(|| label(kind))?;
         let p99 = runs.percentile(0.99);
         let (least, most) = (runs.percentile(0.0), runs.percentile(1.0));
-        let goal = kind.goal().map_or("–".to_owned(), short);
+        let goal = p99_goal(kind).map_or("–".to_owned(), short);
         let spread = format!("{}–{}", short(least), short(most));
         let (median, shown) = (short(runs.median()), short(p99));
-        println!("{:<50} {median:>8} {shown:>8} {:>8} {spread:>16} {goal:>8}", kind.label(), short(most));
-        if kind.goal().is_none() {
+        println!("{:<50} {median:>8} {shown:>8} {:>8} {spread:>16} {goal:>8}", label(kind), short(most));
+        if p99_goal(kind).is_none() {
             println!("{:<50} {:>8}", "  attempts that a request needed at most (goal 2)", bench.most_attempts);
-            missed.extend((bench.most_attempts > 2).then(|| kind.label()));
+            missed.extend((bench.most_attempts > 2).then(|| label(kind)));
         }
-        missed.extend(kind.goal().filter(|goal| p99 > *goal).map(|_| kind.label()));
+        missed.extend(p99_goal(kind).filter(|goal| p99 > *goal).map(|_| label(kind)));
     }
     match missed[..] {
         [] => Ok(()),

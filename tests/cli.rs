@@ -122,3 +122,24 @@ fn a_reader_that_has_seen_enough_is_no_error() {
     let output = child.wait_with_output().expect("it ends");
     assert_eq!((output.status.code(), stderr(&output)), (Some(0), String::new()));
 }
+
+#[test]
+fn bench_runs_the_program_beside_this_one_or_says_where_to_get_it() {
+    let (folder, arguments) = (
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder"),
+        ["bench", "failover", "--logs", "file/logs"],
+    );
+    let alone = folder.path().join("holdfast");
+    std::fs::hard_link(env!("CARGO_BIN_EXE_holdfast"), &alone).expect("the same file system");
+    let output = Command::new(&alone).args(arguments).output().expect("it runs");
+    assert!(output.status.code() == Some(1) && stderr(&output).contains("holdfast-bench: "), "{}", stderr(&output));
+    std::os::unix::fs::symlink("/bin/echo", folder.path().join("holdfast-bench")).expect("writable");
+    assert_eq!(stdout(&Command::new(&alone).args(arguments).output().expect("it runs")), "failover --logs file/logs\n");
+}
+
+#[test]
+fn the_version_names_the_commit_of_a_checkout() {
+    let version = stdout(&holdfast(folder().path(), &["--version"]));
+    let commit = version.trim().strip_prefix(concat!("holdfast ", env!("CARGO_PKG_VERSION"))).expect(&version);
+    assert!(commit.len() >= "+1234567".len() || !Path::new(".git").exists(), "{version}");
+}

@@ -4,7 +4,7 @@
 //! were named or started here, and each of them runs again in the end.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 

@@ -3,7 +3,6 @@
 //! Invariant: a change counts as processed once an exact answer has it. The services' CPU time and memory are shown
 //! with holdfast's own.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};

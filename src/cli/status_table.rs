@@ -294,6 +294,7 @@ mod tests {
                 let names: Vec<&str> = facts.take(2).filter_map(|line| line.split_whitespace().next()).collect();
                 assert_eq!(names, ["answers", "rows"], "{text}");
                 assert!(text.contains("slave-4") && text.contains("master-3"), "{text}");
+                assert!(text.lines().any(|line| line.starts_with("slave-1") && line.contains("0.1.0")), "{text}");
             }
         }
         assert!(shown(&healthy(4, 64, NOW_MS), 80).starts_with("shop: all is well\n  answers  exact, 420 ms old\n"));

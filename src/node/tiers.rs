@@ -7,9 +7,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::try_join_all;
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::warn;
 
 use super::NodeError;
 use super::external::{AdapterDeps, Externals};
@@ -40,6 +43,8 @@ use crate::tiers::remote::server::server_service::LocalTiers;
 use crate::tiers::remote::sink::RemoteSink;
 use crate::tiers::sled::reopening_service::Reopening;
 use crate::tiers::{Sink, TierError};
+
+const COMPACTION_POLL: Duration = Duration::from_secs(5);
 
 /// Each tier behind its circuit breaker.
 #[derive(Clone)]
@@ -205,7 +210,18 @@ impl Tiers {
                 watchdog_service::watch("the flush of the embedded stores".to_owned(), || self.flush()).await;
             }
         };
-        futures::join!(self.services.clone().watch(), stores);
+        futures::join!(self.services.clone().watch(), stores, self.compact_hot());
+    }
+
+    /// Once: later days only take the room of those that expire.
+    async fn compact_hot(&self) {
+        let Some(hot) = &self.embedded.hot else { return };
+        while !hot.now().is_ok_and(|hot| hot.has_dropped_history()) {
+            sleep(COMPACTION_POLL).await;
+        }
+        if let Err(error) = hot.purge().await {
+            warn!(%error, "cannot compact hot; its files stay larger than they need to be");
+        }
     }
 
     /// Do the disks of the embedded tiers work, and have room?

@@ -57,6 +57,8 @@ struct Partition {
     days: BTreeMap<MetricTableId, BTreeSet<Day>>,
     /// Earlier days may lack blocks, and get none.
     kept_from: Option<Day>,
+    /// It had all days until some moment since the store was opened.
+    has_dropped_history: bool,
     /// Set if a write failed after its commit: memory and store may differ until the store is opened again.
     failed: Option<TierError>,
 }
@@ -95,6 +97,13 @@ impl EmbeddedHot {
     /// Reads the sizes from the file system.
     pub fn usage(&self) -> TierUsage {
         TierUsage { disk_bytes: self.store.disk_bytes(), memory_bytes: 0 }
+    }
+
+    /// Has it stopped keeping all days, and removed the earlier ones? Until a purge, sled keeps their pages and reads them at each start.
+    pub fn has_dropped_history(&self) -> bool {
+        let partitions = || self.partitions.iter().map(read);
+        let first = partitions().filter(|it| it.has_dropped_history).filter_map(|it| it.kept_from).min();
+        first.is_some_and(|first| partitions().filter_map(|it| it.oldest_day()).all(|oldest| oldest >= first))
     }
 
     fn partition(&self, id: PartitionId) -> &RwLock<Partition> {
@@ -137,10 +146,11 @@ impl EmbeddedHot {
 
     /// Takes the days that are not kept out of a write, and lets it remove some of their blocks.
     fn expire(&self, id: PartitionId, partition: &mut Partition, write: &mut SinkWrite) -> Result<(), TierError> {
-        let stored = partition.days.values().filter_map(|days| days.first().copied());
+        let stored = partition.oldest_day().into_iter();
         let Some(oldest) = stored.chain(write.blocks.iter().map(|(key, _)| key.day)).min() else { return Ok(()) };
         let due = self.retention.as_ref().and_then(|it| it.first_day(oldest, || self.store.disk_bytes()));
         let Some(first) = due.max(partition.kept_from) else { return Ok(()) };
+        partition.has_dropped_history |= partition.kept_from.is_none();
         if partition.kept_from.replace(first) != Some(first) {
             self.store.put(&partition_key(b'k', id), codec::encode(&first));
         }
@@ -250,6 +260,10 @@ impl Partition {
             partition.finish(store, id, &entry.remove, &[])?;
         }
         Ok(partition)
+    }
+
+    fn oldest_day(&self) -> Option<Day> {
+        self.days.values().filter_map(|days| days.first().copied()).min()
     }
 
     fn check(&self) -> Result<(), TierError> {
@@ -410,5 +424,23 @@ mod tests {
         assert_eq!(open_and_write(0, 0), (600, 600, false));
         assert_eq!(open_and_write(8, 0), (300, 600 - EXPIRED_AT_ONCE, true));
         assert_eq!(open_and_write(0, 0), (300, 300, true), "they do not come back");
+    }
+
+    #[test]
+    fn a_purge_is_due_once_the_last_block_of_the_history_is_removed() {
+        let (dir, id, table) = (tempfile::tempdir().unwrap(), PartitionId(0), MetricTableId(1));
+        let write = |hot: &EmbeddedHot, number: u64| {
+            let (expect, tip) = (read(hot.partition(id)).state.head().tip, Tip::new(1, number));
+            let block = |key| {
+                (BlockKey { table, day: 0, key: Key::int(key) }, StoredBlock { version: tip, rows: Bytes::new() })
+            };
+            hot.write_now(id, SinkWrite { expect, tip, blocks: (0..300).map(block).collect(), ..SinkWrite::default() })
+                .unwrap();
+            hot.has_dropped_history()
+        };
+        let hot = EmbeddedHot::open(dir.path(), 1, 1 << 20).unwrap();
+        assert!(!write(&hot, 1));
+        let hot = hot.keeping(HotRetention::new(8, 0, Calendar::utc(), Clock::System));
+        assert_eq!([write(&hot, 2), write(&hot, 3)], [false, true]);
     }
 }

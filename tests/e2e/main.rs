@@ -32,6 +32,7 @@ mod lost_folders;
 mod lost_values;
 mod lying_store;
 mod made_files;
+mod manual;
 mod merchants;
 mod model;
 mod mysql;

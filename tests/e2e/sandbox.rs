@@ -5,10 +5,8 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -18,14 +16,10 @@ use crate::client::Client;
 pub const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
 const READY_WITHIN: Duration = Duration::from_secs(30);
 
-/// One process at a time, because the tests measure memory and times, and share few cores.
-static MACHINE: Mutex<()> = Mutex::new(());
-
 /// Configuration and data, which outlive the processes that use them.
 pub struct Sandbox {
     folder: TempDir,
     port: u16,
-    _machine: MutexGuard<'static, ()>,
 }
 
 /// A running process.
@@ -37,10 +31,8 @@ pub struct Running {
 
 impl Sandbox {
     pub fn new(config: &str) -> Self {
-        let machine = MACHINE.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let port = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port").port();
-        let sandbox = Self { folder, port, _machine: machine };
+        let sandbox = Self { folder, port: crate::services::free_port() };
         sandbox.configure(config);
         sandbox
     }

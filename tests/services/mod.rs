@@ -16,7 +16,7 @@ pub mod webhook;
 
 use std::fs;
 use std::io::Write;
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -62,7 +62,12 @@ pub fn free_port() -> u16 {
     let begin = std::process::id() % 1_000 * 10;
     for _ in 0..10_000 {
         let port = 11_000 + ((begin + u32::from(NEXT.fetch_add(1, Ordering::Relaxed))) % 10_000) as u16;
-        if is_free(port) && is_free(port + BUS) {
+        // The UDP port reserves the number against other test programs, also while its server is down.
+        if let Ok(reservation) = UdpSocket::bind(("127.0.0.1", port))
+            && is_free(port)
+            && is_free(port + BUS)
+        {
+            std::mem::forget(reservation);
             return port;
         }
     }

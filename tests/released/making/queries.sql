@@ -18,3 +18,7 @@ select window_start + interval '1 day' as tomorrow, first_due, last_sale, lighte
 select date_part('dow', window_start) as weekday, sum(parcels) as parcels, sum(kilos) as kilos from parcels_minute group by date_part('dow', window_start) order by weekday
 select count(*) as rows from parcels_minute where shop = 'nobody'
 select shop, sales from turnover_day where sales > 1 and shop >= 'shop-2' and shop not in ('shop-3') order by sales desc, shop, window_start, channel limit 10
+select state, count(*) as sales, sum(price) as total from sales group by state order by state
+select s.shop, count(*) as sales, max(t.total) as total from sales s join (select shop, sum(total) as total from turnover_day group by shop) t on t.shop = s.shop group by s.shop order by s.shop
+with houses as (select house, sum(nights) as nights from stays group by house) select house, nights, rank() over (order by nights desc) as place from houses order by house
+select shop from turnover_day t where exists (select 1 from parcels_day p where p.shop = t.shop) union select 'nobody' order by 1

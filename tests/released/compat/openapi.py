@@ -28,7 +28,7 @@ def check_openapi(old, new, say):
                         where = f"{name}: {side} {status} {form}".replace("  ", " ")
                         if form not in after[status].get("content", {}):
                             say(f"{where} is gone")
-                        else:
+                        elif "schema" in content:
                             check_schema(
                                 content["schema"],
                                 after[status]["content"][form]["schema"],

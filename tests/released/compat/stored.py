@@ -88,7 +88,11 @@ def check_old_requests(node, stored, say):
     for load in stored.answers["loads"]:
         ended = run(node.binary, "ingest", *load["arguments"], "--server", node.url, cwd=stored.folder)
         duplicates = re.search(r"([\d,]+) duplicate", ended.stdout)
-        if ended.returncode or not duplicates or int(duplicates[1].replace(",", "")) != load["rows"]:
+        is_harmless = duplicates and int(duplicates[1].replace(",", "")) == load["rows"]
+        if "--as-of" in load["arguments"]:
+            # From 0.2.0 on, a finished load is upserted again.
+            is_harmless = re.search(r"\b0 new, 0 replaced", ended.stdout + ended.stderr)
+        if ended.returncode or not is_harmless:
             said = (ended.stdout + ended.stderr).strip()
             say(f"`holdfast ingest {' '.join(load['arguments'])}`, run again, counts again: {said}")
 

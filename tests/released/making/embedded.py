@@ -37,7 +37,8 @@ def load(made, node, count):
     rows = [sale(made.rng, made.sent + 1 + number) for number in range(count)]
     lines = [",".join(COLUMNS["sales"]), *(",".join(cell(row[column]) for column in COLUMNS["sales"]) for row in rows)]
     (made.folder / "sales.csv").write_text("\n".join(lines) + "\n")
-    arguments = ["sales", "sales.csv", "--batch-rows", "70"]
+    # Without it, the rows are as of the file's time, which unpacking changes.
+    arguments = ["sales", "sales.csv", "--batch-rows", "70", "--as-of", now().isoformat()]
     ended = run(node.binary, "ingest", *arguments, "--server", node.url, cwd=made.folder)
     assert f"{count} accepted" in ended.stdout, ended
     made.live["sales"].update({key_of("sales", row): row for row in rows})

@@ -18,3 +18,4 @@ mod push_tests;
 mod sample;
 pub mod serve;
 pub mod settings;
+pub mod state;

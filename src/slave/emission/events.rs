@@ -11,7 +11,7 @@ use crate::model::applied::Applied;
 use crate::model::block::{BlockKey, MetricTableId};
 use crate::model::id::Tip;
 use crate::model::quality::{Missing, Unavailable};
-use crate::slave::partition::aggregate_state::AggregateState;
+use crate::slave::state::AggregateState;
 use crate::tiers::{SinkHead, SinkWrite};
 
 /// What an emission's record says about the quality of its blocks: the watermark and the known gaps.

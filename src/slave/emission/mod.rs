@@ -17,9 +17,9 @@ mod takeover;
 
 use std::collections::BTreeSet;
 
-use super::partition::aggregate_state::AggregateState;
-use super::partition::deficit::{Announcements, Deficit};
 use super::settings::Settings;
+use super::state::AggregateState;
+use super::state::deficit::{Announcements, Deficit};
 use crate::model::applied::Applied;
 use crate::model::block::{BlockKey, MetricTableId};
 use crate::model::id::{Epoch, SourceId, Tip};

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::{InFlight, OwnerState, SinkCheckpoint, SinkLease, SinkWriter};
-use crate::slave::partition::deficit::{Announcements, Deficit};
+use crate::slave::state::deficit::{Announcements, Deficit};
 use crate::tiers::{SinkHead, TierError};
 
 impl SinkWriter {

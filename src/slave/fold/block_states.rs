@@ -7,7 +7,9 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, TimestampMicrosecondArray};
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
 
-use super::{Fold, MetricFold, Scratch};
+use super::Fold;
+use super::metric_fold::{MetricFold, Scratch};
+use super::metric_rows::MetricRows;
 use crate::model::aggregate::AggregateStates;
 use crate::model::block::{BlockKey, MetricTableId};
 use crate::model::window::Calendar;
@@ -90,8 +92,7 @@ impl MetricFold {
 
     /// Moves all rows together if most of the memory is free. No block may have changed since the last `settle`.
     fn shrink(&mut self, calendar: &Calendar, scratch: &mut Scratch) {
-        let is_sparse =
-            |rows: &super::MetricRows| rows.capacity() > MANY_SLOTS && rows.len() * USED_PART < rows.capacity();
+        let is_sparse = |rows: &MetricRows| rows.capacity() > MANY_SLOTS && rows.len() * USED_PART < rows.capacity();
         if !self.windows.iter().any(|window| is_sparse(&window.rows)) {
             return;
         }

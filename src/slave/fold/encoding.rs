@@ -9,8 +9,8 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, TimestampMicrosecondArray};
 use bytes::Bytes;
 
+use super::metric_fold::{MetricFold, WindowFold};
 use super::plan::ResultOrigin;
-use super::{MetricFold, WindowFold};
 use crate::model::block::BlockKey;
 use crate::model::split_rows::PartEncoder;
 use crate::tiers::cold::BlockPlace;

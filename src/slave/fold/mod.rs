@@ -9,6 +9,7 @@ mod block_states;
 pub mod counting;
 mod encoding;
 pub mod groups;
+mod metric_fold;
 pub mod metric_rows;
 pub mod plan;
 pub mod removals;
@@ -21,7 +22,6 @@ pub mod zone_ledger;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use arrow::datatypes::DataType;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -29,13 +29,11 @@ use crate::model::aggregate::AggregateStates;
 use crate::model::block::{BlockKey, Day, MetricTableId};
 use crate::model::catalog::Catalog;
 use crate::model::id::Key;
-use crate::model::metric::{Metric, MetricTable};
-use crate::model::window::{Calendar, WindowFinder};
+use crate::model::window::Calendar;
 use crate::tiers::SinkQuery;
-use encoding::LargeBlocks;
-use groups::{GroupNumbers, GroupNumbersSnapshot};
-use metric_rows::{MetricRows, MetricRowsSnapshot, SettledBlock};
-use plan::{FoldPlan, PreparedRows};
+use groups::GroupNumbersSnapshot;
+use metric_fold::{MetricFold, Scratch, WindowFold, WindowSnapshot};
+use metric_rows::SettledBlock;
 use removals::Removals;
 use uncomputed::UncomputedRows;
 use zone_ledger::ZoneLedger;
@@ -53,24 +51,6 @@ pub struct Fold {
     scratch: Scratch,
 }
 
-#[derive(Debug)]
-struct MetricFold {
-    metric: Arc<Metric>,
-    plan: FoldPlan,
-    groups: GroupNumbers,
-    windows: Vec<WindowFold>,
-    is_stopped: bool,
-}
-
-#[derive(Debug)]
-struct WindowFold {
-    table: Arc<MetricTable>,
-    finder: WindowFinder,
-    rows: MetricRows,
-    states: Vec<AggregateStates>,
-    large: LargeBlocks,
-}
-
 /// A block that changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangedBlock {
@@ -81,19 +61,9 @@ pub struct ChangedBlock {
     pub is_empty: bool,
 }
 
-/// Buffers kept between batches, so that no batch allocates them.
-#[derive(Debug, Default)]
-struct Scratch {
-    groups: Vec<u32>,
-    starts: Vec<i64>,
-    slots: Vec<u32>,
-}
-
 /// The stored form: for each metric its groups, and for each of its windows slots and aggregate states.
 #[derive(Serialize, Deserialize)]
 pub struct FoldSnapshot(Vec<(GroupNumbersSnapshot, Vec<WindowSnapshot>)>);
-
-type WindowSnapshot = (MetricRowsSnapshot, Vec<AggregateStates>);
 
 impl Fold {
     pub fn new(catalog: &Catalog) -> Self {
@@ -292,82 +262,6 @@ impl Fold {
             }
         }
         Some((fold, new))
-    }
-}
-
-fn group_types(metric: &Metric) -> Vec<DataType> {
-    metric.group.iter().map(|column| metric.table.schema.field(*column).data_type().clone()).collect()
-}
-
-impl MetricFold {
-    fn new(metric: Arc<Metric>, tables: impl Iterator<Item = Arc<MetricTable>>, calendar: &Calendar) -> Self {
-        let plan = FoldPlan::new(&metric);
-        let window = |table: Arc<MetricTable>| WindowFold {
-            finder: metric.calendar(calendar).finder(table.window),
-            table,
-            rows: MetricRows::default(),
-            states: plan.new_states(),
-            large: LargeBlocks::default(),
-        };
-        let windows = tables.map(window).collect();
-        Self { groups: GroupNumbers::new(group_types(&metric)), metric, windows, plan, is_stopped: false }
-    }
-
-    fn tables(&self) -> impl Iterator<Item = MetricTableId> {
-        self.windows.iter().map(|window| window.table.id)
-    }
-
-    /// Gives the windows that the snapshot does not have. `None`: its parts do not fit together.
-    fn restore(
-        &mut self,
-        (tables, (groups, windows)): (&Vec<MetricTableId>, (GroupNumbersSnapshot, Vec<WindowSnapshot>)),
-        calendar: &Calendar,
-    ) -> Option<Vec<MetricTableId>> {
-        if tables.len() != windows.len() {
-            return None;
-        }
-        self.groups = GroupNumbers::restore(group_types(&self.metric), groups)?;
-        let mut saved: HashMap<_, _> = tables.iter().copied().zip(windows).collect();
-        let mut new = Vec::new();
-        for window in &mut self.windows {
-            let Some((rows, states)) = saved.remove(&window.table.id) else {
-                new.push(window.table.id);
-                continue;
-            };
-            window.rows = MetricRows::restore(rows, &self.groups, calendar)?;
-            let fits = |(saved, new): (&AggregateStates, &AggregateStates)| {
-                saved.is_like(new) && saved.len() == window.rows.capacity()
-            };
-            if states.len() != window.states.len() || !states.iter().zip(&window.states).all(fits) {
-                return None;
-            }
-            window.states = states;
-        }
-        for group in saved.values().flat_map(|(rows, _)| rows.groups()) {
-            self.groups.is_used(group).then(|| self.groups.release(group))?;
-        }
-        Some(new)
-    }
-
-    /// `tables`: only these; `None`: all.
-    fn count(
-        &mut self,
-        prepared: &PreparedRows<'_>,
-        calendar: &Calendar,
-        scratch: &mut Scratch,
-        tables: Option<&BTreeSet<MetricTableId>>,
-    ) {
-        let Scratch { groups, starts, slots } = scratch;
-        self.groups.number(&prepared.groups, groups);
-        let is_wanted = |window: &&mut WindowFold| tables.is_none_or(|tables| tables.contains(&window.table.id));
-        for window in self.windows.iter_mut().filter(is_wanted) {
-            starts.clear();
-            starts.extend(prepared.times.iter().map(|time| window.finder.find(*time)));
-            window.rows.resolve((groups, starts), &mut self.groups, calendar, slots);
-            window.rows.touch(slots, prepared.weights.as_deref());
-            window.states.iter_mut().for_each(|state| state.grow(window.rows.capacity()));
-            self.plan.update(&mut window.states, slots, prepared);
-        }
     }
 }
 

@@ -1,12 +1,11 @@
-use arrow::array::{RecordBatch, StringArray};
+use arrow::array::{AsArray, RecordBatch, StringArray};
+use arrow::datatypes::Int64Type;
 use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::counting::ROWS_AT_ONCE;
 use super::*;
 use crate::slave::sample::{self, Change};
-use arrow::array::AsArray;
-use arrow::datatypes::Int64Type;
 
 fn apply(catalog: &Catalog, fold: &mut Fold, changes: &[Change]) {
     let rows = sample::rows(catalog, changes);

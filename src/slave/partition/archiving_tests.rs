@@ -1,11 +1,12 @@
 //! Owners count, archive, crash and follow one another, while metrics come and go.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::model::batch::Chunk;
+use crate::model::catalog::Catalog;
 use crate::model::id::{PartitionId, SourceId, Tip};
 use crate::slave::partition::events::{Effect, Input};
 use crate::slave::sample::{self, AtOnce, Change, Store, now};

@@ -3,27 +3,19 @@
 //! Invariant: no sink gets a block that is not whole. Counting and emissions wait for states that are read, but not for a store that is away:
 //! then answers over these days say what they lack.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::Partition;
-use super::events::Effect;
-use super::file_tasks::{FileTask, StatesFor};
-use super::phase::PartitionPhase;
+use super::file_tasks::FileTask;
 use crate::model::block::{BlockKey, MetricTableId};
-use crate::model::id::Key;
-use crate::model::quality::Missing;
 use crate::model::window::WindowKind;
-use crate::slave::closed_days::state_runs::{ReadStates, StateReader, StateRun, WantedStates};
+use crate::slave::closed_days::state_runs::{StateRun, WantedStates};
 use crate::slave::emission::SinkWriter;
-use crate::slave::files::attempts::Attempts;
-use crate::slave::fold::Fold;
 use crate::slave::fold::states::BlockStates;
 use crate::tiers::archive::FileError;
-use crate::tiers::cold::{self, BlockPlace};
-use crate::tiers::{SINKS, SinkName, TierError};
+use crate::tiers::cold::BlockPlace;
+use crate::tiers::{SINKS, SinkName};
 
 /// A file is worth it for one row in so many bytes of `archive_memory`: each row needs a quarter of that in memory.
 const BYTES_PER_ROW: usize = 1_024;
@@ -36,7 +28,7 @@ const GROWTH_PER_RETURNED: usize = 4;
 /// So long counting waits for days to leave memory.
 const MOST_WAIT_MS: i64 = 10_000;
 
-/// What sinks have to do with closed days.
+/// When days leave memory, and whether counting waits for that.
 #[derive(Debug, Default)]
 pub struct Closing {
     /// Cold has got results, so that blocks may leave memory.
@@ -52,13 +44,6 @@ pub struct Closing {
     pub holds_counting: bool,
     /// Sinks whose next emission is to make room.
     hurried: [bool; SINKS.len()],
-    /// For sinks that get all blocks: what they still need of those that are not in memory.
-    pub readers: [Option<StateReader>; SINKS.len()],
-    /// Sinks have removed what was not to be kept by this version of `Removals`.
-    removed: u64,
-    /// The version that is being carried out.
-    removing: Option<u64>,
-    removals: Attempts,
 }
 
 impl Closing {
@@ -68,13 +53,6 @@ impl Closing {
         if sink == SinkName::Cold {
             self.returned_rows = 0;
         }
-    }
-}
-
-fn as_tier_error(error: FileError) -> TierError {
-    match error {
-        FileError::Tier(error) => error,
-        unreadable => TierError::Unavailable { tier: cold::TIER, reason: unreadable.to_string() },
     }
 }
 
@@ -105,8 +83,7 @@ impl Partition {
     // --- days that leave memory ---
 
     pub(super) fn closing_wake_ms(&self) -> Option<i64> {
-        let is_removing = self.closing.removing.is_none() && self.has_removals_due();
-        let removal_ms = is_removing.then(|| self.closing.removals.due_ms());
+        let removal_ms = self.removal.wake_ms(self.state.fold.removals.version());
         let held_ms = self.closing.full_until_ms.filter(|_| self.closing.holds_counting);
         removal_ms.into_iter().chain(held_ms).chain(self.state.closed.wake_ms(self.removed_keys().len())).min()
     }
@@ -244,127 +221,6 @@ impl Partition {
             self.closing.is_due = true;
         }
         self.replace_files(unneeded);
-    }
-
-    // --- blocks for sinks ---
-
-    /// Reads the next blocks for a sink that gets all.
-    pub(super) fn read_closed(&mut self, now_ms: i64, name: SinkName, effects: &mut Vec<Effect>) {
-        match self.closing.readers[name as usize].take() {
-            Some(reader) if self.phase != PartitionPhase::Stopping => {
-                effects.push(Effect::File(FileTask::ReadStates(StatesFor::Sink(name), reader)));
-            }
-            _ => {
-                self.give_up_emission(now_ms, name, TierError::Unavailable { tier: "slave", reason: "it stops".into() })
-            }
-        }
-    }
-
-    fn give_up_emission(&mut self, now_ms: i64, name: SinkName, error: TierError) {
-        self.sinks[name as usize].on_written(now_ms, Err(error), &self.settings, self.share);
-    }
-
-    pub(super) fn on_states_read(
-        &mut self,
-        now_ms: i64,
-        reason: StatesFor,
-        result: Result<ReadStates, FileError>,
-        effects: &mut Vec<Effect>,
-    ) {
-        match (reason, result) {
-            (StatesFor::Sink(name), Ok(ReadStates { reader, next })) => {
-                self.closing.readers[name as usize] = Some(reader);
-                let blocks = next.map(|states| self.encode_closed(&states));
-                let outcome = self.sinks[name as usize].write_closed(blocks);
-                self.go_on_writing(now_ms, name, outcome, effects);
-            }
-            (StatesFor::Sink(name), Err(error)) => self.give_up_emission(now_ms, name, as_tier_error(error)),
-            (StatesFor::Removal, Ok(ReadStates { reader, next: Some(states) })) => {
-                self.remove_from_sinks(&states);
-                effects.push(Effect::File(FileTask::ReadStates(StatesFor::Removal, reader)));
-            }
-            (StatesFor::Removal, Ok(ReadStates { next: None, .. })) => self.removed_closed(),
-            (StatesFor::Removal, Err(_)) => {
-                self.closing.removing = None;
-                self.closing.removals.failed(now_ms, self.settings.retry);
-            }
-        }
-    }
-
-    /// Blocks as sinks have them.
-    fn encode_closed(&self, states: &BlockStates) -> Vec<(BlockKey, Bytes)> {
-        let mut fold = Fold::new(&self.catalog);
-        fold.add_states(states);
-        let name = |(day, key): &BlockPlace| BlockKey { table: states.table, day: *day, key: key.clone() };
-        let names: Vec<BlockKey> = states.blocks.iter().map(|(place, _)| name(place)).collect();
-        let removals = &self.state.fold.removals;
-        let encoded = fold.encode(&names);
-        let kept =
-            names.into_iter().zip(encoded).filter(|(name, _)| !removals.includes(name.table, name.day, &name.key));
-        kept.filter_map(|(name, rows)| Some((name, rows?))).collect()
-    }
-
-    // --- what is not kept ---
-
-    fn has_removals_due(&self) -> bool {
-        self.closing.removed != self.state.fold.removals.version()
-    }
-
-    /// The deleted keys of which sinks have nothing any more. Only then files may forget them.
-    pub(super) fn removed_keys(&self) -> Arc<BTreeSet<Key>> {
-        // Not those that the masters have named since: no sink was told of them yet.
-        if self.has_removals_due() { Arc::default() } else { self.state.fold.removals.keys().clone() }
-    }
-
-    /// While closed days cannot be read, sinks keep a deleted key's blocks of these days, and have lost the others.
-    pub(super) fn half_deleted_keys(&self) -> impl Iterator<Item = Missing> {
-        let keys = self.state.fold.removals.keys();
-        let is_stuck =
-            self.closing.removals.is_failing() && !keys.is_empty() && !self.state.closed.has_erased(keys.len());
-        let reason = "a deletion is not complete: results of earlier days stay until cold's store can be read";
-        let tables = self.catalog.metric_tables().iter().filter(move |_| is_stuck);
-        tables.map(move |table| Missing::of_table(&table.name, None, None, reason).only_of(keys.iter()))
-    }
-
-    /// Finds closed blocks that are not to be kept, so that sinks remove them.
-    fn remove_closed(&mut self, now_ms: i64, tasks: &mut Vec<FileTask>) {
-        if self.closing.removing.is_some() || !self.has_removals_due() || now_ms < self.closing.removals.due_ms() {
-            return;
-        }
-        let removals = &self.state.fold.removals;
-        self.closing.removing = Some(removals.version());
-        let reader = self.state.closed.reader_of_removed(removals);
-        match reader.0.is_empty() {
-            true => self.removed_closed(),
-            false => tasks.push(FileTask::ReadStates(StatesFor::Removal, reader)),
-        }
-    }
-
-    fn remove_from_sinks(&mut self, states: &BlockStates) {
-        let removals = &mut self.state.fold.removals;
-        let places = states.blocks.iter().map(|(place, _)| place);
-        let removed = places.filter(|(day, key)| removals.remove(states.table, *day, key));
-        let name = |(day, key): &BlockPlace| BlockKey { table: states.table, day: *day, key: key.clone() };
-        let removed: BTreeSet<BlockKey> = removed.map(name).collect();
-        self.state.closed.forget_late(&removed);
-        self.sinks.iter_mut().for_each(|sink: &mut SinkWriter| sink.mark_dirty(removed.iter().cloned()));
-        self.blocks_version += 1;
-    }
-
-    fn removed_closed(&mut self) {
-        if let Some(version) = self.closing.removing.take() {
-            self.closing.removed = version;
-            self.uncollected |= self.closing.removals.is_failing();
-            self.closing.removals.succeeded();
-            // Nobody knows which blocks of deleted keys are in lost files. So sinks keep nothing of these files.
-            self.state.is_rewritten |= !self.state.closed.lost().is_empty() && !self.deleted_keys.is_empty();
-            self.uncollected |= self.state.is_rewritten;
-            // If a new day has begun meanwhile, sinks still have to remove one more.
-            if !self.has_removals_due() {
-                let unneeded = self.state.closed.forget_removed(&self.state.fold.removals);
-                self.state.replaced.add(unneeded);
-            }
-        }
     }
 }
 

@@ -1,19 +1,20 @@
 //! Owners count, let days go, crash and follow one another, while sinks and the store fail. In the end each sink has what a naive
 //! computation gives.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
+use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
 use crate::model::batch::Chunk;
 use crate::model::block::Day;
 use crate::model::catalog::Catalog;
-use crate::model::id::Epoch;
-use crate::model::id::{PartitionId, SourceId, Tip};
+use crate::model::id::{Epoch, Key, PartitionId, SourceId, Tip};
 use crate::model::units::{ByteSize, Millis};
+use crate::slave::closed_days::state_runs::ReadStates;
 use crate::slave::closed_days::state_service;
-use crate::slave::partition::events::Input;
+use crate::slave::partition::events::{Effect, Input};
 use crate::slave::partition::file_tasks::FileResult;
 use crate::slave::sample::{self, Change, RowName, RowValues, Store, now};
 use crate::slave::settings::Settings;

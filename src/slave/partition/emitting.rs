@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use bytes::Bytes;
 
 use super::events::Effect;
-use super::gap_ledger::Gap;
+use super::file_tasks::{FileTask, StatesFor};
 use super::phase::PartitionPhase;
 use super::{KvRead, Partition};
 use crate::model::block::BlockKey;
@@ -16,7 +16,13 @@ use crate::model::gap_note::{GapNote, GapReason};
 use crate::model::id::BatchKind;
 use crate::model::position::{Position, Span};
 use crate::model::quality::{Missing, Unavailable};
+use crate::slave::closed_days::state_runs::ReadStates;
 use crate::slave::emission::{EmissionInput, OwnerState, QualityStatement, SinkWriter, WriteOutcome};
+use crate::slave::fold::Fold;
+use crate::slave::fold::states::BlockStates;
+use crate::slave::state::gap_ledger::Gap;
+use crate::tiers::archive::FileError;
+use crate::tiers::cold::{self, BlockPlace};
 use crate::tiers::{SINKS, SinkHead, SinkName, TierError};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -118,7 +124,7 @@ impl Partition {
             effects.push(Effect::Write(*name, write));
             if self.sinks[*name as usize].lacks_closed() {
                 // All blocks of an emission are of one moment.
-                self.closing.readers[*name as usize] = Some(self.state.closed.reader());
+                self.closed_readers[*name as usize] = Some(self.state.closed.reader());
             }
         }
         names
@@ -214,5 +220,67 @@ impl Partition {
                 Missing { source, table, span, hours_ms: None, changes: None, reason: reason.into() }
             }
         }
+    }
+
+    // --- blocks of closed days ---
+
+    /// Reads the next blocks for a sink that gets all.
+    pub(super) fn read_closed(&mut self, now_ms: i64, name: SinkName, effects: &mut Vec<Effect>) {
+        match self.closed_readers[name as usize].take() {
+            Some(reader) if self.phase != PartitionPhase::Stopping => {
+                effects.push(Effect::File(FileTask::ReadStates(StatesFor::Sink(name), reader)));
+            }
+            _ => {
+                self.give_up_emission(now_ms, name, TierError::Unavailable { tier: "slave", reason: "it stops".into() })
+            }
+        }
+    }
+
+    fn give_up_emission(&mut self, now_ms: i64, name: SinkName, error: TierError) {
+        self.sinks[name as usize].on_written(now_ms, Err(error), &self.settings, self.share);
+    }
+
+    pub(super) fn on_states_read(
+        &mut self,
+        now_ms: i64,
+        reason: StatesFor,
+        result: Result<ReadStates, FileError>,
+        effects: &mut Vec<Effect>,
+    ) {
+        match (reason, result) {
+            (StatesFor::Sink(name), Ok(ReadStates { reader, next })) => {
+                self.closed_readers[name as usize] = Some(reader);
+                let blocks = next.map(|states| self.encode_closed(&states));
+                let outcome = self.sinks[name as usize].write_closed(blocks);
+                self.go_on_writing(now_ms, name, outcome, effects);
+            }
+            (StatesFor::Sink(name), Err(error)) => self.give_up_emission(now_ms, name, as_tier_error(error)),
+            (StatesFor::Removal, Ok(ReadStates { reader, next: Some(states) })) => {
+                self.remove_from_sinks(&states);
+                effects.push(Effect::File(FileTask::ReadStates(StatesFor::Removal, reader)));
+            }
+            (StatesFor::Removal, Ok(ReadStates { next: None, .. })) => self.removed_closed(),
+            (StatesFor::Removal, Err(_)) => self.removal.failed(now_ms, self.settings.retry),
+        }
+    }
+
+    /// Blocks as sinks have them.
+    fn encode_closed(&self, states: &BlockStates) -> Vec<(BlockKey, Bytes)> {
+        let mut fold = Fold::new(&self.catalog);
+        fold.add_states(states);
+        let name = |(day, key): &BlockPlace| BlockKey { table: states.table, day: *day, key: key.clone() };
+        let names: Vec<BlockKey> = states.blocks.iter().map(|(place, _)| name(place)).collect();
+        let removals = &self.state.fold.removals;
+        let encoded = fold.encode(&names);
+        let kept =
+            names.into_iter().zip(encoded).filter(|(name, _)| !removals.includes(name.table, name.day, &name.key));
+        kept.filter_map(|(name, rows)| Some((name, rows?))).collect()
+    }
+}
+
+fn as_tier_error(error: FileError) -> TierError {
+    match error {
+        FileError::Tier(error) => error,
+        unreadable => TierError::Unavailable { tier: cold::TIER, reason: unreadable.to_string() },
     }
 }

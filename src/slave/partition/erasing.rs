@@ -3,59 +3,23 @@
 //! Invariant: keys count as erased only when memory, files, sinks, both snapshots and kv's chunks from before the deletion have nothing of
 //! them.
 
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::Partition;
-use super::aggregate_state::AggregateState;
-use crate::model::id::Tip;
+use super::file_tasks::{FileTask, StatesFor};
+use crate::model::block::BlockKey;
+use crate::model::id::{Key, Tip};
+use crate::model::quality::Missing;
+use crate::slave::emission::SinkWriter;
+use crate::slave::fold::states::BlockStates;
+use crate::slave::state::AggregateState;
+use crate::slave::state::erasure::{Erasure, ErasureStage};
 use crate::tiers::SinkName;
+use crate::tiers::cold::BlockPlace;
 
-/// How often an erasure looks whether it can go on.
-const POLL_MS: i64 = 250;
-/// How often it asks for a snapshot, at most.
+/// How often an erasure asks for a snapshot, at most.
 const HURRY_MS: i64 = 3_000;
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Erasure {
-    /// So many of the partition's keys are deleted, and since when that is known here, Unix milliseconds.
-    keys: usize,
-    noticed_ms: i64,
-    /// A new owner goes through the stages again.
-    #[serde(skip)]
-    stage: ErasureStage,
-    is_done: bool,
-    #[serde(skip)]
-    polled_ms: i64,
-    #[serde(skip)]
-    hurried_ms: i64,
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum ErasureStage {
-    /// Files are written again, and sinks remove blocks.
-    #[default]
-    Cleaning,
-    /// All that counts is clean since then, Unix milliseconds, when the chunks up to `last` were counted. Waits for a later snapshot, and
-    /// then for the removal of replaced files and of chunks.
-    Saving { since_ms: i64, last: Tip, is_trimmed: bool },
-}
-
-impl Erasure {
-    pub fn is_pending(&self) -> bool {
-        self.keys > 0 && !self.is_done
-    }
-
-    pub fn wake_ms(&self) -> Option<i64> {
-        self.is_pending().then(|| self.polled_ms.saturating_add(POLL_MS))
-    }
-
-    /// kv has dropped its chunks up to `through` that were made before this time.
-    pub fn on_trimmed(&mut self, through: Tip, before_ms: i64) {
-        if let ErasureStage::Saving { last, is_trimmed, .. } = &mut self.stage {
-            *is_trimmed |= through >= *last && before_ms > self.noticed_ms;
-        }
-    }
-}
 
 impl Partition {
     /// Takes what is deleted out of memory, if that is news to the state.
@@ -134,5 +98,65 @@ impl Partition {
             && archive.has_erased()
             && key_index.has_erased(erasure.keys)
             && closed.has_erased(erasure.keys)
+    }
+
+    // --- closed days that are not kept ---
+
+    fn has_removals_due(&self) -> bool {
+        !self.removal.has_removed(self.state.fold.removals.version())
+    }
+
+    /// The deleted keys of which sinks have nothing any more. Only then files may forget them.
+    pub(super) fn removed_keys(&self) -> Arc<BTreeSet<Key>> {
+        // Not those that the masters have named since: no sink was told of them yet.
+        if self.has_removals_due() { Arc::default() } else { self.state.fold.removals.keys().clone() }
+    }
+
+    /// While closed days cannot be read, sinks keep a deleted key's blocks of these days, and have lost the others.
+    pub(super) fn half_deleted_keys(&self) -> impl Iterator<Item = Missing> {
+        let keys = self.state.fold.removals.keys();
+        let is_stuck = self.removal.is_failing() && !keys.is_empty() && !self.state.closed.has_erased(keys.len());
+        let reason = "a deletion is not complete: results of earlier days stay until cold's store can be read";
+        let tables = self.catalog.metric_tables().iter().filter(move |_| is_stuck);
+        tables.map(move |table| Missing::of_table(&table.name, None, None, reason).only_of(keys.iter()))
+    }
+
+    /// Finds closed blocks that are not to be kept, so that sinks remove them.
+    pub(super) fn remove_closed(&mut self, now_ms: i64, tasks: &mut Vec<FileTask>) {
+        let removals = &self.state.fold.removals;
+        if !self.removal.begin(now_ms, removals.version()) {
+            return;
+        }
+        let reader = self.state.closed.reader_of_removed(removals);
+        match reader.0.is_empty() {
+            true => self.removed_closed(),
+            false => tasks.push(FileTask::ReadStates(StatesFor::Removal, reader)),
+        }
+    }
+
+    pub(super) fn remove_from_sinks(&mut self, states: &BlockStates) {
+        let removals = &mut self.state.fold.removals;
+        let places = states.blocks.iter().map(|(place, _)| place);
+        let removed = places.filter(|(day, key)| removals.remove(states.table, *day, key));
+        let name = |(day, key): &BlockPlace| BlockKey { table: states.table, day: *day, key: key.clone() };
+        let removed: BTreeSet<BlockKey> = removed.map(name).collect();
+        self.state.closed.forget_late(&removed);
+        self.sinks.iter_mut().for_each(|sink: &mut SinkWriter| sink.mark_dirty(removed.iter().cloned()));
+        self.blocks_version += 1;
+    }
+
+    pub(super) fn removed_closed(&mut self) {
+        let was_failing = self.removal.is_failing();
+        if self.removal.finish() {
+            self.uncollected |= was_failing;
+            // Nobody knows which blocks of deleted keys are in lost files. So sinks keep nothing of these files.
+            self.state.is_rewritten |= !self.state.closed.lost().is_empty() && !self.deleted_keys.is_empty();
+            self.uncollected |= self.state.is_rewritten;
+            // If a new day has begun meanwhile, sinks still have to remove one more.
+            if !self.has_removals_due() {
+                let unneeded = self.state.closed.forget_removed(&self.state.fold.removals);
+                self.state.replaced.add(unneeded);
+            }
+        }
     }
 }

@@ -8,43 +8,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Partition;
-use super::aggregate_state::AggregateState;
 use super::events::Effect;
 use super::file_tasks::{FileResult, FileTask, NamedFile};
 use crate::model::block::Day;
 use crate::model::gap_note::GapReason;
 use crate::slave::file_names::made_by;
 use crate::slave::files::unreadable::FileHealth;
+use crate::slave::state::AggregateState;
 use crate::tiers::archive::FileError;
-
-impl AggregateState {
-    /// The files that count.
-    pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.archive.files().iter().map(|file| &file.name).chain(self.key_index.files()).chain(self.closed.files())
-    }
-
-    /// `None`: it does not count.
-    fn file(&self, name: &Arc<str>) -> Option<NamedFile> {
-        let rows = self.archive.file(name).map(|it| NamedFile::Rows { table: it.table.clone(), name: name.clone() });
-        let keys =
-            self.key_index.file(name).map(|(table, it)| NamedFile::Keys { table: table.clone(), file: it.clone() });
-        rows.or(keys).or_else(|| self.closed.file(name).cloned().map(NamedFile::States))
-    }
-
-    /// The store works again, or has a file again.
-    pub(super) fn retry_files_now(&mut self) {
-        self.archive.retry_now();
-        self.key_index.retry_now();
-        self.closed.retry_now();
-    }
-}
 
 impl Partition {
     pub(super) fn on_file_result(&mut self, now_ms: i64, result: FileResult, effects: &mut Vec<Effect>) {
         for error in result.errors() {
             if let FileError::Unreadable { name, reason } = error {
                 self.state.closed.cannot_read(name, reason);
-                if self.state.unreadable.add(name.clone(), reason.clone()) && self.state.file(name).is_some() {
+                if self.state.unreadable.add(name.clone(), reason.clone()) && named_file(&self.state, name).is_some() {
                     effects.push(Effect::Warn(self.unreadable_text(name, reason)));
                 }
             }
@@ -89,7 +67,7 @@ impl Partition {
         }
         let mut tasks = Vec::new();
         if let Some(name) = self.state.unreadable.next_check(now_ms) {
-            match self.state.file(&name) {
+            match named_file(&self.state, &name) {
                 Some(file) => tasks.push(FileTask::Check { file, now_ms }),
                 None => self.on_file_checked(now_ms, &name, &FileHealth::Whole, &mut Vec::new()),
             }
@@ -138,7 +116,7 @@ impl Partition {
     }
 
     fn lose_file(&mut self, name: &Arc<str>) {
-        match self.state.file(name) {
+        match named_file(&self.state, name) {
             None => return,
             Some(NamedFile::Rows { .. }) => {
                 let (complete_from, lacking) = (self.state.archive.lose(name), self.state.backfill.take(name));
@@ -188,4 +166,11 @@ impl Partition {
             self.replace_files(orphans);
         }
     }
+}
+
+/// `None`: it does not count.
+fn named_file(state: &AggregateState, name: &Arc<str>) -> Option<NamedFile> {
+    let rows = state.archive.file(name).map(|it| NamedFile::Rows { table: it.table.clone(), name: name.clone() });
+    let keys = state.key_index.file(name).map(|(table, it)| NamedFile::Keys { table: table.clone(), file: it.clone() });
+    rows.or(keys).or_else(|| state.closed.file(name).cloned().map(NamedFile::States))
 }

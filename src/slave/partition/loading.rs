@@ -1,12 +1,19 @@
-//! Reads what a partition needs from kv: its snapshot, the head of the chain, and chunks. The part of `partition` that deals with kv.
+//! Reads what a partition needs from kv: its snapshot, the head of the chain, and chunks, which it counts.
 //!
 //! Invariant: one read of kv at a time.
 
+use super::chunk_cursor::ChunkOrder;
 use super::events::Effect;
+use super::pause::PauseReason;
+use super::phase::PartitionPhase;
 use super::stand_in::no_baseline;
 use super::{KvRead, Partition};
-use crate::tiers::TierError;
-use crate::tiers::kv::{Head, Snapshot};
+use crate::model::batch::Chunk;
+use crate::model::gap_note::GapNote;
+use crate::model::id::Tip;
+use crate::slave::state::{OffsetCoverage, ReplayContext};
+use crate::tiers::kv::{ChunkRead, Head, Snapshot};
+use crate::tiers::{SinkName, TierError};
 
 impl Partition {
     pub(super) fn on_snapshot(&mut self, now_ms: i64, result: Result<Option<Snapshot>, TierError>) {
@@ -20,7 +27,7 @@ impl Partition {
             Err(error) => self.retry_loading(now_ms, KvRead::DueSnapshot, &error),
             Ok(Some(found)) if found.epoch > self.epoch => self.phase.fence(format!("epoch {}", found.epoch)),
             Ok(found) => {
-                let warm = self.promote(found.as_ref());
+                let warm = self.standby.take().and_then(|standby| standby.promote(self, found.as_ref()));
                 let checkpoints = warm.or_else(|| found.map(|found| self.restore(&found))).unwrap_or_default();
                 for (sink, checkpoint) in self.sinks.iter_mut().zip(checkpoints) {
                     sink.resume_from(checkpoint);
@@ -95,5 +102,188 @@ impl Partition {
             self.cursor.started_reading();
             effects.push(Effect::ReadChunks { after: self.cursor.last() });
         }
+    }
+
+    // --- chunks ---
+
+    pub(super) fn on_push(&mut self, now_ms: i64, chunk: &Chunk) {
+        if self.phase != PartitionPhase::Counting || self.pause().is_some_and(|it| it != PauseReason::LookingUpKeys) {
+            self.cursor.observe_tip(now_ms, self.cursor.last().max(chunk.id));
+            return;
+        }
+        if let Some(waiting) = &mut self.waiting {
+            if !waiting.take(chunk, self.settings.kv_read_bytes.bytes()) {
+                self.cursor.observe_tip(now_ms, self.cursor.last().max(chunk.id));
+            }
+            return;
+        }
+        match self.cursor.order_of(chunk.previous, chunk.id) {
+            ChunkOrder::Next if !self.count(now_ms, chunk) => self.wait_for_rows(now_ms, vec![chunk.clone()], false),
+            ChunkOrder::Next => {
+                self.cursor.observe_tip(now_ms, chunk.id);
+                self.reconcile(now_ms, false);
+                self.check_mq_drained(now_ms, chunk);
+            }
+            ChunkOrder::Duplicate => {}
+            ChunkOrder::AfterGap => self.cursor.observe_tip(now_ms, chunk.id),
+        }
+    }
+
+    pub(super) fn on_caught_up(&mut self, now_ms: i64, tip: Tip, at_ms: i64) {
+        self.cursor.observe_tip(now_ms, tip);
+        if tip == self.cursor.last() && !self.cursor.is_behind() && self.phase == PartitionPhase::Counting {
+            self.watermarks.pushed(at_ms);
+            self.on_mq_drained(now_ms, at_ms);
+        }
+    }
+
+    pub(super) fn on_chunks(&mut self, now_ms: i64, result: Result<ChunkRead, TierError>) {
+        match result {
+            Err(error) => {
+                self.kv_error = Some(error.to_string());
+                self.cursor.failed(now_ms);
+                self.wait_again(now_ms);
+            }
+            Ok(ChunkRead::Broken) => {
+                self.waiting = None;
+                self.cursor.reset();
+                self.snapshots.saved_is_doubtful();
+                match &mut self.stand_in {
+                    None => self.unverify(now_ms),
+                    Some(stand_in) => stand_in.is_open = false,
+                }
+                // kv's oldest chunk tells whether everything that is missing can be read again.
+                self.kv_read = KvRead::DueHead;
+            }
+            Ok(ChunkRead::Next(chunks)) => {
+                self.kv_error = None;
+                for (at, chunk) in chunks.iter().enumerate() {
+                    if !self.on_read_chunk(now_ms, chunk) {
+                        return self.wait_for_rows(now_ms, chunks[at..].to_vec(), true);
+                    }
+                    if self.cursor.last() == chunk.id && self.must_close_days(now_ms) {
+                        break;
+                    }
+                }
+                // Chunks of an hour store may not connect to this state. Then none was counted, and there is nothing more to read.
+                let at_end = chunks.is_empty() || self.cursor.last() == Tip::default();
+                match at_end {
+                    true => self.cursor.at_end(now_ms),
+                    false => self.cursor.progressed(now_ms),
+                }
+                self.phase.caught_up(self.cursor.last(), at_end);
+                self.reconcile(now_ms, at_end);
+            }
+        }
+    }
+
+    /// `false`: it must wait.
+    fn on_read_chunk(&mut self, now_ms: i64, chunk: &Chunk) -> bool {
+        let is_first = self.cursor.last() == Tip::default();
+        match self.cursor.order_of(chunk.previous, chunk.id) {
+            // A push was faster.
+            ChunkOrder::Duplicate => true,
+            ChunkOrder::AfterGap if is_first && self.stand_in.is_some() && !self.connects(chunk) => true,
+            // The oldest chunk that is left.
+            ChunkOrder::AfterGap if is_first => {
+                if self.stand_in.is_none() {
+                    self.check_prefix(now_ms, chunk.previous);
+                }
+                self.count(now_ms, chunk)
+            }
+            ChunkOrder::AfterGap => true,
+            ChunkOrder::Next => {
+                let is_counted = self.count(now_ms, chunk);
+                if is_counted {
+                    self.check_mq_drained(now_ms, chunk);
+                }
+                is_counted
+            }
+        }
+    }
+
+    /// `false`: its rows replace others that must be read first.
+    pub(super) fn count(&mut self, now_ms: i64, chunk: &Chunk) -> bool {
+        if !self.phase.counts() {
+            return true;
+        }
+        let Some(upserts) = self.prepare_upserts(chunk) else { return false };
+        self.extend_head(chunk);
+        self.unsaved_ms.get_or_insert(chunk.at_ms);
+        let is_replay = self.cursor.is_replay(chunk.id);
+        // Chunks that kv lost come again with other ids, but with the same offsets.
+        let offsets = self.state.offsets(chunk);
+        let replay = ReplayContext {
+            at_ms: chunk.at_ms,
+            is_replay: is_replay || offsets != OffsetCoverage::None,
+            is_counted: self.cursor.has_counted(chunk.id),
+            offsets,
+            is_inherited: self.has_inherited_sink(),
+        };
+        for (batch, upsert) in chunk.batches.iter().zip(upserts) {
+            let generation = self.state.compare_generation(&batch.header.source);
+            if let Some(note) = GapNote::from_batch(batch) {
+                if generation.is_ge() {
+                    if let Some(watermark_ms) = note.watermark_ms() {
+                        self.watermarks.counted(&note.source, watermark_ms);
+                    }
+                    self.state.ledger.note(note, self.settings.missing_most, &self.state.applied);
+                }
+                continue;
+            }
+            match self.state.count(&self.catalog, (batch, upsert), replay) {
+                Err(error) => {
+                    self.phase.stall(error.to_string());
+                    return true;
+                }
+                Ok(None) => {}
+                Ok(Some(rows)) => {
+                    self.uncollected |= rows > 0 || generation.is_gt();
+                    // Direct appends have no watermark, so it is unknown since when their rows wait.
+                    let is_live = rows > 0 && self.phase == PartitionPhase::Counting;
+                    let since_ms = batch.header.time.watermark_ms().filter(|_| is_live);
+                    self.sinks.iter_mut().for_each(|sink| sink.counted(now_ms, &batch.header.source, since_ms));
+                    if is_live {
+                        self.sinks[SinkName::Cache as usize].quicken_heartbeat(now_ms);
+                    }
+                }
+            }
+            let is_current = generation.is_ge() && !self.state.is_sealed(&batch.header.source);
+            if let Some(watermark_ms) = batch.header.time.watermark_ms().filter(|_| is_current) {
+                self.watermarks.counted(&batch.header.source, watermark_ms);
+            }
+        }
+        self.state.ledger.settle(&self.state.applied);
+        if !is_replay {
+            self.mq_offset = chunk.offset().unwrap_or(self.mq_offset);
+        }
+        self.snapshots.counted(chunk.batches.iter().map(|batch| batch.body.len()).sum());
+        self.cursor.counted(chunk.id);
+        true
+    }
+
+    /// Is there memory for more rows that wait for their files?
+    pub(super) fn has_room_for_rows(&self) -> bool {
+        let limits = self.archive_limits();
+        !self.state.archive.is_full(limits) && !self.state.key_index.is_full(limits.bytes)
+    }
+
+    /// `None`: chunks may be counted.
+    pub(super) fn pause(&self) -> Option<PauseReason> {
+        let (state, limits) = (&self.state, self.archive_limits());
+        if !self.has_room_for_rows() {
+            let is_failing = state.archive.is_failing() || state.key_index.is_failing();
+            return Some(if is_failing { PauseReason::NoRoomForFiles } else { PauseReason::WritingFiles });
+        }
+        let others = [
+            (
+                state.key_index.has_too_many_deferred(limits.bytes) || state.closed.is_full(),
+                PauseReason::TooMuchDeferred,
+            ),
+            (state.closed.holds_counting(), PauseReason::ReadingStates),
+            (self.closing.holds_counting, PauseReason::ClosingDays),
+            (self.waiting.is_some(), PauseReason::LookingUpKeys),
+        ];
+        others.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
     }
 }

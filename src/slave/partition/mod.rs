@@ -6,25 +6,21 @@
 //! Invariant: everything that is emitted was counted, and everything that was counted is in `Applied`. Whatever fails is retried, and
 //! memory does not grow meanwhile (design I1, I3, I4, I6).
 
-pub mod aggregate_state;
 mod archiving;
 pub mod chunk_cursor;
 pub mod chunk_retention;
 mod closing;
-pub mod deficit;
 mod emitting;
 mod erasing;
 pub mod events;
 pub mod file_tasks;
-pub mod gap_ledger;
 mod keeping_files;
 mod loading;
 mod loss;
 mod pause;
 pub mod phase;
-mod receipts;
 mod reconciliation;
-mod report;
+mod sink_removal;
 pub mod snapshot;
 mod snapshot_forms;
 pub mod snapshot_schedule;
@@ -34,34 +30,32 @@ pub mod standby;
 mod state_query;
 mod upserting;
 pub mod watermarks;
-mod zone_changes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::closed_days::state_runs::StateReader;
 use super::emission::cpu_contention::CpuShare;
 use super::emission::{PendingWork, SinkWriter};
 use super::file_names::FileNames;
 use super::settings::Settings;
+use super::state::AggregateState;
 use crate::model::applied::Applied;
-use crate::model::batch::Chunk;
 use crate::model::block::MetricTableId;
 use crate::model::catalog::Catalog;
-use crate::model::gap_note::GapNote;
-use crate::model::id::{Epoch, Key, PartitionId, Tip};
+use crate::model::id::{Epoch, Key, PartitionId};
 use crate::model::units::Millis;
-use crate::tiers::kv::ChunkRead;
 use crate::tiers::mq::Offset;
-use crate::tiers::{SINKS, SinkName, TierError};
-use aggregate_state::{AggregateState, OffsetCoverage, ReplayContext};
-use chunk_cursor::{ChunkCursor, ChunkOrder};
+use crate::tiers::{SINKS, SinkName};
+use chunk_cursor::ChunkCursor;
 use chunk_retention::ChunkRetention;
 use closing::Closing;
-use events::{Effect, Input};
+use events::{Effect, Input, PartitionReport};
 use loss::Loss;
 use pause::PauseReason;
 use phase::PartitionPhase;
 use reconciliation::Reconciliation;
+use sink_removal::SinkRemoval;
 use snapshot_schedule::SnapshotSchedule;
 use stand_in::StandIn;
 use standby::WarmStandby;
@@ -122,6 +116,9 @@ pub struct Partition {
     file_names: FileNames,
     knows_orphans: bool,
     closing: Closing,
+    /// For sinks that get all blocks: what they still need of those that are not in memory.
+    closed_readers: [Option<StateReader>; SINKS.len()],
+    removal: SinkRemoval,
 }
 
 /// What must be read from kv before its chunks are: at the start, and when the chain of chunks broke.
@@ -173,6 +170,8 @@ impl Partition {
             file_names: FileNames::new(epoch),
             knows_orphans: false,
             closing: Closing::default(),
+            closed_readers: Default::default(),
+            removal: SinkRemoval::default(),
             catalog,
             tables_since: BTreeMap::new(),
             settings,
@@ -181,6 +180,10 @@ impl Partition {
 
     pub fn with_tables_since(self, tables_since: BTreeMap<MetricTableId, Epoch>) -> Self {
         Self { tables_since, ..self }
+    }
+
+    pub fn with_standby(self, standby: Option<WarmStandby>) -> Self {
+        Self { standby: standby.map(Box::new), ..self }
     }
 
     /// Sets this partition's share of its thread's processor time.
@@ -227,6 +230,41 @@ impl Partition {
     /// All rows ever counted in this state.
     pub fn rows_applied(&self) -> u64 {
         self.state.rows
+    }
+
+    pub fn report(&self) -> PartitionReport {
+        let [hot, cache, cold] = &self.sinks;
+        let building = self.building();
+        let mut quality = self.quality_statement();
+        // That a metric is new, or keeps only some days, is no trouble.
+        quality.missing.retain(|missing| !building.contains_key(&missing.table) && missing.is_trouble());
+        let paused = self.pause().and_then(PauseReason::trouble).map(str::to_owned);
+        PartitionReport {
+            partition: self.id,
+            epoch: self.epoch,
+            standing: self.phase.clone(),
+            tip: self.cursor.last(),
+            behind: self.cursor.is_behind() || self.phase != PartitionPhase::Counting,
+            rows_applied: self.state.rows,
+            groups: self.state.fold.groups(),
+            metric_rows: self.state.fold.rows(),
+            state_bytes: self.state.bytes(),
+            sources: self.state.applied.len(),
+            gaps: self.state.ledger.gaps(&self.state.applied).len(),
+            as_of_ms: self.watermarks.as_of_ms(),
+            hot: hot.report(),
+            cache: cache.report(),
+            cold: cold.report(),
+            last_snapshot_ms: self.snapshots.last_ms(),
+            kv_trouble: self.kv_error.clone(),
+            trouble: self.unreadable_trouble().or(paused).or_else(|| self.metric_trouble()),
+            erased_keys: if self.has_erased() { self.known_deletions } else { 0 },
+            lacks: self.withheld_reason().cloned(),
+            inexact: quality.worst_gap(),
+            is_saved: self.snapshots.saved().is_some(),
+            stands_in: self.stand_in.as_ref().is_some_and(|stand_in| stand_in.is_open),
+            building,
+        }
     }
 
     pub fn step(&mut self, now_ms: i64, input: Input) -> Vec<Effect> {
@@ -324,166 +362,6 @@ impl Partition {
         let erasing = self.state.erasure.wake_ms().filter(|_| self.phase.counts());
         kv.into_iter().chain(sinks).chain(saving).chain(self.files_wake_ms()).chain(erasing).min()
     }
-
-    // --- kv ---
-
-    fn on_push(&mut self, now_ms: i64, chunk: &Chunk) {
-        if self.phase != PartitionPhase::Counting || self.pause().is_some_and(|it| it != PauseReason::LookingUpKeys) {
-            self.cursor.observe_tip(now_ms, self.cursor.last().max(chunk.id));
-            return;
-        }
-        if let Some(waiting) = &mut self.waiting {
-            if !waiting.take(chunk, self.settings.kv_read_bytes.bytes()) {
-                self.cursor.observe_tip(now_ms, self.cursor.last().max(chunk.id));
-            }
-            return;
-        }
-        match self.cursor.order_of(chunk.previous, chunk.id) {
-            ChunkOrder::Next if !self.count(now_ms, chunk) => self.wait_for_rows(now_ms, vec![chunk.clone()], false),
-            ChunkOrder::Next => {
-                self.cursor.observe_tip(now_ms, chunk.id);
-                self.reconcile(now_ms, false);
-                self.check_mq_drained(now_ms, chunk);
-            }
-            ChunkOrder::Duplicate => {}
-            ChunkOrder::AfterGap => self.cursor.observe_tip(now_ms, chunk.id),
-        }
-    }
-
-    fn on_caught_up(&mut self, now_ms: i64, tip: Tip, at_ms: i64) {
-        self.cursor.observe_tip(now_ms, tip);
-        if tip == self.cursor.last() && !self.cursor.is_behind() && self.phase == PartitionPhase::Counting {
-            self.watermarks.pushed(at_ms);
-            self.on_mq_drained(now_ms, at_ms);
-        }
-    }
-
-    fn on_chunks(&mut self, now_ms: i64, result: Result<ChunkRead, TierError>) {
-        match result {
-            Err(error) => {
-                self.kv_error = Some(error.to_string());
-                self.cursor.failed(now_ms);
-                self.wait_again(now_ms);
-            }
-            Ok(ChunkRead::Broken) => {
-                self.waiting = None;
-                self.cursor.reset();
-                self.snapshots.saved_is_doubtful();
-                match &mut self.stand_in {
-                    None => self.unverify(now_ms),
-                    Some(stand_in) => stand_in.is_open = false,
-                }
-                // kv's oldest chunk tells whether everything that is missing can be read again.
-                self.kv_read = KvRead::DueHead;
-            }
-            Ok(ChunkRead::Next(chunks)) => {
-                self.kv_error = None;
-                for (at, chunk) in chunks.iter().enumerate() {
-                    if !self.on_read_chunk(now_ms, chunk) {
-                        return self.wait_for_rows(now_ms, chunks[at..].to_vec(), true);
-                    }
-                    if self.cursor.last() == chunk.id && self.must_close_days(now_ms) {
-                        break;
-                    }
-                }
-                // Chunks of an hour store may not connect to this state. Then none was counted, and there is nothing more to read.
-                let at_end = chunks.is_empty() || self.cursor.last() == Tip::default();
-                match at_end {
-                    true => self.cursor.at_end(now_ms),
-                    false => self.cursor.progressed(now_ms),
-                }
-                self.phase.caught_up(self.cursor.last(), at_end);
-                self.reconcile(now_ms, at_end);
-            }
-        }
-    }
-
-    /// `false`: it must wait.
-    fn on_read_chunk(&mut self, now_ms: i64, chunk: &Chunk) -> bool {
-        let is_first = self.cursor.last() == Tip::default();
-        match self.cursor.order_of(chunk.previous, chunk.id) {
-            // A push was faster.
-            ChunkOrder::Duplicate => true,
-            ChunkOrder::AfterGap if is_first && self.stand_in.is_some() && !self.connects(chunk) => true,
-            // The oldest chunk that is left.
-            ChunkOrder::AfterGap if is_first => {
-                if self.stand_in.is_none() {
-                    self.check_prefix(now_ms, chunk.previous);
-                }
-                self.count(now_ms, chunk)
-            }
-            ChunkOrder::AfterGap => true,
-            ChunkOrder::Next => {
-                let is_counted = self.count(now_ms, chunk);
-                if is_counted {
-                    self.check_mq_drained(now_ms, chunk);
-                }
-                is_counted
-            }
-        }
-    }
-
-    /// `false`: its rows replace others that must be read first.
-    fn count(&mut self, now_ms: i64, chunk: &Chunk) -> bool {
-        if !self.phase.counts() {
-            return true;
-        }
-        let Some(upserts) = self.prepare_upserts(chunk) else { return false };
-        self.extend_head(chunk);
-        self.unsaved_ms.get_or_insert(chunk.at_ms);
-        let is_replay = self.cursor.is_replay(chunk.id);
-        // Chunks that kv lost come again with other ids, but with the same offsets.
-        let offsets = self.state.offsets(chunk);
-        let replay = ReplayContext {
-            at_ms: chunk.at_ms,
-            is_replay: is_replay || offsets != OffsetCoverage::None,
-            is_counted: self.cursor.has_counted(chunk.id),
-            offsets,
-            is_inherited: self.has_inherited_sink(),
-        };
-        for (batch, upsert) in chunk.batches.iter().zip(upserts) {
-            let generation = self.state.compare_generation(&batch.header.source);
-            if let Some(note) = GapNote::from_batch(batch) {
-                if generation.is_ge() {
-                    if let Some(watermark_ms) = note.watermark_ms() {
-                        self.watermarks.counted(&note.source, watermark_ms);
-                    }
-                    self.state.ledger.note(note, self.settings.missing_most, &self.state.applied);
-                }
-                continue;
-            }
-            match self.state.count(&self.catalog, (batch, upsert), replay) {
-                Err(error) => {
-                    self.phase.stall(error.to_string());
-                    return true;
-                }
-                Ok(None) => {}
-                Ok(Some(rows)) => {
-                    self.uncollected |= rows > 0 || generation.is_gt();
-                    // Direct appends have no watermark, so it is unknown since when their rows wait.
-                    let is_live = rows > 0 && self.phase == PartitionPhase::Counting;
-                    let since_ms = batch.header.time.watermark_ms().filter(|_| is_live);
-                    self.sinks.iter_mut().for_each(|sink| sink.counted(now_ms, &batch.header.source, since_ms));
-                    if is_live {
-                        self.sinks[SinkName::Cache as usize].quicken_heartbeat(now_ms);
-                    }
-                }
-            }
-            let is_current = generation.is_ge() && !self.state.is_sealed(&batch.header.source);
-            if let Some(watermark_ms) = batch.header.time.watermark_ms().filter(|_| is_current) {
-                self.watermarks.counted(&batch.header.source, watermark_ms);
-            }
-        }
-        self.state.ledger.settle(&self.state.applied);
-        if !is_replay {
-            self.mq_offset = chunk.offset().unwrap_or(self.mq_offset);
-        }
-        self.snapshots.counted(chunk.batches.iter().map(|batch| batch.body.len()).sum());
-        self.cursor.counted(chunk.id);
-        true
-    }
-
-    // --- the end ---
 
     fn end(&mut self, effects: &mut Vec<Effect>) {
         let is_awaited = |effect: &Effect| matches!(effect, Effect::Write(..) | Effect::PutSnapshot(_));

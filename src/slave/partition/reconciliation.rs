@@ -4,15 +4,21 @@
 //! Invariant: until that is clear nothing is emitted, and kv's snapshot is not replaced. The snapshot is taken if it has what is missing
 //! here, and if kv's chain has had everything that is counted here. Else what is missing is declared (design I1, I4).
 
-use super::deficit::{Deficit, KvChain, NextStep};
-use super::loss::Loss;
+use super::loss::{Loss, is_most};
+use super::phase::PartitionPhase;
 use super::{KvRead, Partition, snapshot};
+use crate::model::applied::Applied;
 use crate::model::batch::Chunk;
+use crate::model::gap_note::{GapNote, GapReason};
 use crate::model::id::{SourceId, Tip};
 use crate::model::position::Span;
 use crate::slave::emission::SinkWriter;
+use crate::slave::state::deficit::{Deficit, KvChain, NextStep};
 use crate::tiers::TierError;
 use crate::tiers::kv::{Head, Snapshot};
+
+/// The ledger remembers so many times more lost spans than a record names: each request that kv alone had is one.
+const TIMES_NAMED: usize = 32;
 
 /// This owner's state, compared with kv's chain.
 #[derive(Debug)]
@@ -203,6 +209,84 @@ impl Partition {
         if now_ms >= deficit.since_ms().saturating_add(self.settings.kv_keep.as_i64()) {
             self.loss = Some(Loss::permanent(format!("kv let go of {count} spans of changes that no saved state has")));
             self.reconciliation = Reconciliation::Complete;
+        }
+    }
+
+    // --- changes that no tier has any more ---
+
+    pub(super) fn has_permanent_loss(&self) -> bool {
+        matches!(self.loss, Some(Loss::Permanent { .. }))
+    }
+
+    pub(super) fn no_snapshot_before_ms(&self) -> i64 {
+        match self.loss {
+            Some(Loss::Permanent { no_snapshot_before_ms, .. }) => no_snapshot_before_ms,
+            _ => i64::MIN,
+        }
+    }
+
+    /// How many spans are published that this owner has not counted, and still may.
+    pub(super) fn sink_deficit_spans(&self) -> u64 {
+        if self.loss.is_some() || self.phase.is_over() {
+            // The record says so already, or another owner's does.
+            return 0;
+        }
+        let deficits = self.sinks.iter().filter_map(SinkWriter::deficit);
+        deficits.map(|deficit| deficit.missing(&self.state).len() as u64).max().unwrap_or(0)
+    }
+
+    /// A chunk may say that its gate had caught up with mq.
+    pub(super) fn check_mq_drained(&mut self, now_ms: i64, chunk: &Chunk) {
+        let watermark_ms = chunk.mq_offsets().filter_map(|header| header.time.watermark_ms()).max();
+        if let Some(drained_ms) = watermark_ms.filter(|_| self.phase == PartitionPhase::Counting) {
+            self.on_mq_drained(now_ms, drained_ms);
+        }
+    }
+
+    /// A gate had caught up with mq at `drained_ms`, and everything up to there is counted. What sinks show beyond that is lost: an owner
+    /// that waited for it would never emit again.
+    pub(super) fn on_mq_drained(&mut self, now_ms: i64, drained_ms: i64) {
+        self.loss.take_if(|loss| loss.has_arrived(&self.state));
+        if self.stand_in.is_some() || !matches!(self.reconciliation, Reconciliation::Complete) {
+            return;
+        }
+        match &self.loss {
+            None => {}
+            // The next owner may have pruned the idempotency keys that would reveal the loss.
+            Some(Loss::Pending { reason, since_ms, .. })
+                if now_ms >= since_ms.saturating_add(self.settings.kv_keep.as_i64()) =>
+            {
+                self.loss = Some(Loss::permanent(reason.clone()));
+                return;
+            }
+            Some(_) => return,
+        }
+        let patience = self.settings.snapshot_interval;
+        let (sinks, state) = (self.sinks.iter_mut(), &self.state);
+        let lost: Vec<Applied> = sinks.filter_map(|sink| sink.lost_for_good(drained_ms, patience, state)).collect();
+        for announced in lost {
+            self.declare_lost(now_ms, &announced);
+            self.sinks.iter_mut().for_each(SinkWriter::retry_now);
+        }
+    }
+
+    /// Names what is missing of `announced` as gaps. If that is too much, the state is withheld instead.
+    fn declare_lost(&mut self, now_ms: i64, announced: &Applied) {
+        let missing = self.state.missing_from(announced);
+        let (count, most) = (missing.len(), TIMES_NAMED * self.settings.missing_most);
+        if count + self.state.ledger.len() <= most && !is_most(announced, &missing) {
+            return self.declare_missing(missing);
+        }
+        let reason = format!("{count} spans of changes that were published are in no saved state, nor in kv or mq");
+        self.loss = Some(Loss::Pending { missing, reason, since_ms: now_ms });
+    }
+
+    /// Notes each span as a gap for good, unless it arrives after all.
+    pub(super) fn declare_missing(&mut self, missing: Vec<(SourceId, Span)>) {
+        for (source, span) in missing {
+            let table = self.state.tables.get(&source).cloned().unwrap_or_default();
+            let gone = GapNote { source, span, table, hours: None, changes: None, reason: GapReason::LostByKv };
+            self.state.ledger.note(gone, self.settings.missing_most, &self.state.applied);
         }
     }
 }

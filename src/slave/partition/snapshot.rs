@@ -10,7 +10,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::aggregate_state::AggregateState;
 use super::snapshot_forms::{
     Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, Rows, SnapshotHeader,
     UnsentDefinitions,
@@ -28,6 +27,7 @@ use crate::slave::fold::Fold;
 use crate::slave::fold::removals::Removals;
 use crate::slave::fold::zone_ledger::EarlierRules;
 use crate::slave::key_index::KeyIndex;
+use crate::slave::state::AggregateState;
 use crate::tiers::SINKS;
 use crate::tiers::kv::Snapshot;
 
@@ -151,25 +151,14 @@ pub type DecodedSnapshot = (ChunkPosition, Result<SinkCheckpoints, String>, Wate
 /// The inverse of `encode`.
 pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, SnapshotError> {
     let header: SnapshotHeader = codec::decode("snapshot", bytes)?;
-    let Parts {
-        mut checkpoints,
-        removed,
-        rows,
-        key_index,
-        closed,
-        body,
-        publication,
-        pending,
-        doubts,
-        receipts,
-        zones,
-    } = Parts::decode(&header)?;
+    let parts = Parts::decode(&header)?;
+    let Parts { mut checkpoints, removed, rows, key_index, closed, body, doubts, receipts, zones, .. } = parts;
     let is_changed = header.definitions != catalog.fingerprint();
     if is_changed && rows.is_none() {
         return Err(SnapshotError::OtherDefinitions);
     }
-    let Pending { file_days, deferred, uncomputed, erasure } = pending;
-    let UnsentDefinitions { unpublished, anew } = publication;
+    let Pending { file_days, deferred, uncomputed, erasure } = parts.pending;
+    let UnsentDefinitions { unpublished, anew } = parts.publication;
     let tables = rows.as_ref().map_or_else(|| Fold::new(catalog).tables(), |rows: &Rows| rows.tables.clone());
     let is_gone = |table: &MetricTableId| !catalog.is_in_force(*table) && !unpublished.contains(table);
     // One that is gone may be staged again by now. It begins anew, since its closed days are given up.

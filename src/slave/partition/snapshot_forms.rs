@@ -9,9 +9,6 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::erasing::Erasure;
-use super::gap_ledger::GapLedger;
-use super::receipts::Receipts;
 use super::snapshot::{ChunkPosition, SinkCheckpoints, SnapshotError};
 use super::watermarks::Watermarks;
 use crate::model::applied::Applied;
@@ -26,6 +23,9 @@ use crate::slave::fold::removals::RemovedDays;
 use crate::slave::fold::uncomputed::UncomputedRows;
 use crate::slave::fold::zone_ledger::ZoneLedgerSnapshot;
 use crate::slave::key_index::{DeferredSnapshot, DoubtsSnapshot, KeyIndexSnapshot};
+use crate::slave::state::erasure::Erasure;
+use crate::slave::state::gap_ledger::GapLedger;
+use crate::slave::state::receipts::Receipts;
 use crate::tiers::SINKS;
 use crate::tiers::archive::RowDays;
 

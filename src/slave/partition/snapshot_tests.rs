@@ -17,8 +17,8 @@ use crate::slave::file_names::FileNames;
 use crate::slave::files::run::Run;
 use crate::slave::fold::ChangedBlock;
 use crate::slave::key_index::UpsertBatch;
-use crate::slave::partition::aggregate_state::{OffsetCoverage, ReplayContext};
 use crate::slave::sample::{self, Change};
+use crate::slave::state::{OffsetCoverage, ReplayContext};
 
 /// Snapshots as they were written in December 2026, in hexadecimal digits: a complete state, a withheld one, a complete one with a
 /// checkpoint of hot, one with cold's, too (put together from the one before), one with its rows, one with the latest rows of keys, and three with closed days: without

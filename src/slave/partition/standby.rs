@@ -76,26 +76,20 @@ impl WarmStandby {
         }
         found.errors.is_empty()
     }
-}
 
-impl Partition {
-    pub fn with_standby(self, standby: Option<WarmStandby>) -> Self {
-        Self { standby: standby.map(Box::new), ..self }
-    }
-
-    /// In place of `restore`. `None`: there is no standby that started from this snapshot.
-    pub(super) fn promote(&mut self, found: Option<&Snapshot>) -> Option<SinkCheckpoints> {
-        let standby = self.standby.take().filter(|it| it.suits(self) && it.inner.phase.counts())?;
-        if self.stand_in.is_some() || standby.origin != origin(found) {
+    /// In place of `restore`. `None`: it does not suit the owner, or started from another snapshot.
+    pub(super) fn promote(self, owner: &mut Partition, found: Option<&Snapshot>) -> Option<SinkCheckpoints> {
+        let is_of_use = self.suits(owner) && self.inner.phase.counts();
+        if !is_of_use || owner.stand_in.is_some() || self.origin != origin(found) {
             return None;
         }
-        let WarmStandby { inner, checkpoints, .. } = *standby;
-        (self.state, self.cursor, self.watermarks) = (inner.state, inner.cursor, inner.watermarks);
-        (self.mq_offset, self.snapshots, self.unsaved_ms) = (inner.mq_offset, inner.snapshots, inner.unsaved_ms);
-        self.blocks_version += 1;
-        self.uncollected = true;
+        let WarmStandby { inner, checkpoints, .. } = self;
+        (owner.state, owner.cursor, owner.watermarks) = (inner.state, inner.cursor, inner.watermarks);
+        (owner.mq_offset, owner.snapshots, owner.unsaved_ms) = (inner.mq_offset, inner.snapshots, inner.unsaved_ms);
+        owner.blocks_version += 1;
+        owner.uncollected = true;
         if found.is_some() {
-            self.phase.snapshot_restored();
+            owner.phase.snapshot_restored();
         }
         Some(checkpoints)
     }

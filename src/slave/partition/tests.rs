@@ -3,14 +3,14 @@ use bytes::Bytes;
 use super::snapshot::{self, ChunkPosition, SinkCheckpoints};
 use super::*;
 use crate::model::applied::Applied;
-use crate::model::batch::{Batch, BatchHeader, BatchTime};
+use crate::model::batch::{Batch, BatchHeader, BatchTime, Chunk};
 use crate::model::block::BlockKey;
-use crate::model::id::SourceId;
+use crate::model::id::{SourceId, Tip};
 use crate::model::position::{Position, Span};
 use crate::model::units::Millis;
 use crate::slave::sample::{self, Change};
 use crate::tiers::kv::{ChunkRead, Head, Snapshot};
-use crate::tiers::{SinkHead, SinkName, SinkQuery};
+use crate::tiers::{SinkHead, SinkName, SinkQuery, TierError};
 
 fn partition(epoch: Epoch) -> Partition {
     Partition::new(PartitionId(3), epoch, sample::catalog(), Settings::for_tests())

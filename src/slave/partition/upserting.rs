@@ -6,25 +6,14 @@
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
-use arrow::compute::filter_record_batch;
-
 use super::Partition;
-use super::aggregate_state::AggregateState;
 use super::events::Effect;
 use super::file_tasks::FileTask;
-use crate::model::applied::NewPart;
-use crate::model::batch::{Batch, BatchHeader, Chunk};
-use crate::model::catalog::Catalog;
-use crate::model::receipt::RowOutcomes;
-use crate::model::rows::{weights, without_old_rows};
-use crate::model::schema::Table;
+use crate::model::batch::Chunk;
 use crate::slave::emission::SinkWriter;
 use crate::slave::key_index::latest_rows::{FoundRows, WantedRows};
-use crate::slave::key_index::{CountedRows, LookupFor, UpsertBatch};
+use crate::slave::key_index::{LookupFor, UpsertBatch};
 use crate::tiers::TierError;
-use crate::tiers::archive::encoded_rows::EncodedRows;
-use crate::tiers::archive::rows_file;
 use crate::tiers::kv::ChunkRead;
 
 /// Keys that are looked up at once, approximately.
@@ -48,63 +37,6 @@ impl WaitingChunks {
         }
         fits
     }
-}
-
-impl AggregateState {
-    /// The keys of a batch whose rows replace others; `None`: they do not, or are counted, or cannot be read. Adds those to `wanted` that
-    /// must be looked up first.
-    fn upsert_batch(&self, catalog: &Catalog, batch: &Batch, wanted: &mut WantedRows) -> Option<UpsertBatch> {
-        let header = &batch.header;
-        let table = upsert_table(catalog, header).filter(|_| header.rows > 0)?;
-        if self.applied.admit(&header.source, header.span) == NewPart::None {
-            return None;
-        }
-        let mut upsert = UpsertBatch::new(table, batch).ok()?;
-        self.key_index.find_unread(&mut upsert, wanted);
-        Some(upsert)
-    }
-
-    /// Counts rows in place of those with their keys. If a part was counted before, that does no harm. Gives what became of them, if
-    /// that is known. `is_inherited`: as in `ReplayContext`.
-    pub(super) fn replace_rows(&mut self, mut upsert: UpsertBatch, is_inherited: bool) -> Option<RowOutcomes> {
-        let (table, mut erased) = (upsert.table.clone(), 0);
-        // An earlier owner may have shown what it made of these rows. So the fold must see their blocks, whatever becomes of them here.
-        if let Some(is_deleted) = rows_file::of_keys(&table, &upsert.rows, &self.deleted_keys) {
-            let deleted = filter_record_batch(&upsert.rows, &is_deleted).expect("the mask has one bit for each row");
-            self.keep_rows(&table, &deleted, None);
-            erased = without_old_rows(&deleted) as u64;
-            upsert = upsert.split(&is_deleted).0;
-            self.key_index.find_unread(&mut upsert, &mut WantedRows::default());
-        }
-        let (counted, outcomes) = self.key_index.apply(upsert);
-        for CountedRows { rows, encoded, passed_over } in counted {
-            self.keep_rows(&table, &rows, encoded);
-            if is_inherited {
-                // Also of those that are taken back: a partial update that has yet to come may have made them pass a filter.
-                let taken_back = weights(&rows).map(|weights| rows.slice(0, weights.partition_point(|it| *it < 0)));
-                passed_over.iter().chain(&taken_back).for_each(|rows| self.fold.mark_blocks_of(&table, rows));
-            }
-        }
-        outcomes.map(|outcomes| RowOutcomes { erased, ..outcomes })
-    }
-
-    /// Adds rows to the metrics and to the archive. `encoded`: the same rows, if they came in that form.
-    pub(super) fn keep_rows(&mut self, table: &Table, rows: &RecordBatch, encoded: Option<EncodedRows>) {
-        // The fold takes the blocks of deleted keys away by itself.
-        self.failure = self.fold.apply_weighted(table, rows, None).err().or(self.failure.take());
-        self.folded += rows.num_rows() as u64;
-        let kept = rows_file::without_keys(table, rows, &self.deleted_keys).expect("it has the table's columns");
-        if kept.num_rows() > 0 {
-            let encoded = encoded.filter(|encoded| encoded.count as usize == kept.num_rows());
-            self.archive.add(table, encoded.unwrap_or_else(|| EncodedRows::encode(table, &kept)));
-        }
-    }
-}
-
-/// The table whose rows the batch's replace.
-pub(super) fn upsert_table<'a>(catalog: &'a Catalog, header: &BatchHeader) -> Option<&'a Arc<Table>> {
-    let table = catalog.tables().iter().find(|table| table.name == header.table)?;
-    table.has_upserts(header.schema).then_some(table)
 }
 
 impl Partition {

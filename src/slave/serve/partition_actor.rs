@@ -22,7 +22,7 @@ use super::result_memory::ResultMemory;
 use super::snapshot_service::{self, SnapshotCopies};
 use crate::model::actor_epoch::ActorEpoch;
 use crate::model::catalog::Catalog;
-use crate::model::id::{Epoch, PartitionId};
+use crate::model::id::{Epoch, PartitionId, Tip};
 use crate::model::receipt::Receipt;
 use crate::net::control::Directory;
 use crate::net::peers::DirectoryWatch;
@@ -41,7 +41,7 @@ use crate::tiers::archive::ArchivedRows;
 use crate::tiers::cold::{ChangesSinceCold, Cold};
 use crate::tiers::kv::Kv;
 use crate::tiers::stand_in::active_kv::ActiveKv;
-use crate::tiers::{Sink, SinkName, SinkRead, TierError};
+use crate::tiers::{Sink, SinkName, SinkRead, SinkWrite, TierError};
 
 /// The memory of results is measured after so many rows, and with each report.
 const MEASURED_ROWS: u64 = 1 << 14;
@@ -148,34 +148,9 @@ impl PartitionActor {
     fn run(&mut self, effect: Effect, context: &mut Context<Self>) {
         let partition = self.parts.partition;
         match effect {
-            Effect::ReadSnapshot => {
-                let PartitionParts { cold, hot, .. } = self.parts.clone();
-                let read = async move |kv: Arc<dyn Kv>| {
-                    let in_kv = kv.snapshot(partition).await;
-                    if in_kv.as_ref().is_err_and(TierError::is_retryable) {
-                        return in_kv;
-                    }
-                    let newer = snapshot_service::newer((&*cold, partition), snapshot_service::sound(&in_kv)).await;
-                    snapshot_service::newest(newer, in_kv, (&*hot, partition)).await
-                };
-                self.call_kv(context, read, Input::SnapshotRead);
-            }
+            Effect::ReadSnapshot => self.read_snapshot(context),
             Effect::ReadHead => self.call_kv(context, async move |kv| kv.head(partition).await, Input::HeadRead),
-            Effect::ReadChunks { after } => {
-                let (most_bytes, reads) = (self.parts.settings.kv_read_bytes.bytes(), self.parts.reads.clone());
-                let (kv, generation) = self.kv.current();
-                let read = async move {
-                    // The semaphore is never closed; and a read without a permit would still be correct.
-                    let permit = reads.acquire_owned().await.ok();
-                    (kv.chunks(partition, after, most_bytes).await, permit)
-                };
-                context.spawn(read.into_actor(self).map(move |(read, permit), actor, context| {
-                    let read = actor.kv.while_current(generation, read);
-                    actor.step(Input::ChunksRead(read), context);
-                    // The chunks are counted and their memory is free only now.
-                    drop(permit);
-                }));
-            }
+            Effect::ReadChunks { after } => self.read_chunks(after, context),
             Effect::ReadSinkHead(name) => {
                 let PartitionParts { hot, cache, cold, .. } = self.parts.clone();
                 self.call(context, async move {
@@ -187,20 +162,7 @@ impl PartitionActor {
                     Input::SinkHead(name, head)
                 });
             }
-            Effect::Write(name, write) => {
-                let PartitionParts { hot, cache, cold, .. } = self.parts.clone();
-                let write = timed(async move {
-                    match name {
-                        SinkName::Hot => hot.write(partition, write).await,
-                        SinkName::Cache => cache.write(partition, write).await,
-                        SinkName::Cold => cold.write(partition, write).await,
-                    }
-                });
-                context.spawn(write.into_actor(self).map(move |(written, cpu_time), actor, context| {
-                    actor.core.add_emission_cost(name, cpu_time.as_micros() as i64);
-                    actor.step(Input::Written(name, written), context);
-                }));
-            }
+            Effect::Write(name, write) => self.write_sink(name, write, context),
             Effect::PutSnapshot(snapshot) => {
                 let put = async move |kv: Arc<dyn Kv>| kv.put_snapshot(partition, snapshot).await;
                 self.call_kv(context, put, Input::SnapshotPut);
@@ -247,6 +209,53 @@ impl PartitionActor {
                 }
             }
         }
+    }
+
+    fn read_snapshot(&mut self, context: &mut Context<Self>) {
+        let partition = self.parts.partition;
+        let PartitionParts { cold, hot, .. } = self.parts.clone();
+        let read = async move |kv: Arc<dyn Kv>| {
+            let in_kv = kv.snapshot(partition).await;
+            if in_kv.as_ref().is_err_and(TierError::is_retryable) {
+                return in_kv;
+            }
+            let newer = snapshot_service::newer((&*cold, partition), snapshot_service::sound(&in_kv)).await;
+            snapshot_service::newest(newer, in_kv, (&*hot, partition)).await
+        };
+        self.call_kv(context, read, Input::SnapshotRead);
+    }
+
+    fn read_chunks(&mut self, after: Tip, context: &mut Context<Self>) {
+        let partition = self.parts.partition;
+        let (most_bytes, reads) = (self.parts.settings.kv_read_bytes.bytes(), self.parts.reads.clone());
+        let (kv, generation) = self.kv.current();
+        let read = async move {
+            // The semaphore is never closed; and a read without a permit would still be correct.
+            let permit = reads.acquire_owned().await.ok();
+            (kv.chunks(partition, after, most_bytes).await, permit)
+        };
+        context.spawn(read.into_actor(self).map(move |(read, permit), actor, context| {
+            let read = actor.kv.while_current(generation, read);
+            actor.step(Input::ChunksRead(read), context);
+            // The chunks are counted and their memory is free only now.
+            drop(permit);
+        }));
+    }
+
+    fn write_sink(&mut self, name: SinkName, write: SinkWrite, context: &mut Context<Self>) {
+        let partition = self.parts.partition;
+        let PartitionParts { hot, cache, cold, .. } = self.parts.clone();
+        let write = timed(async move {
+            match name {
+                SinkName::Hot => hot.write(partition, write).await,
+                SinkName::Cache => cache.write(partition, write).await,
+                SinkName::Cold => cold.write(partition, write).await,
+            }
+        });
+        context.spawn(write.into_actor(self).map(move |(written, cpu_time), actor, context| {
+            actor.core.add_emission_cost(name, cpu_time.as_micros() as i64);
+            actor.step(Input::Written(name, written), context);
+        }));
     }
 
     /// Runs a call to a tier beside the actor; its result becomes an input.

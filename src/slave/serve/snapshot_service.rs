@@ -199,10 +199,10 @@ mod tests {
     use super::*;
     use crate::model::codec;
     use crate::model::id::Tip;
-    use crate::slave::partition::aggregate_state::AggregateState;
     use crate::slave::partition::snapshot::{ChunkPosition, SinkCheckpoints};
     use crate::slave::partition::watermarks::Watermarks;
     use crate::slave::sample;
+    use crate::slave::state::AggregateState;
     use crate::tiers::SinkWrite;
     use crate::tiers::cold::PartitionFiles;
     use crate::tiers::cold::parquet_store::ParquetStore;

@@ -1,4 +1,4 @@
-//! Goes on with results that were cut by other rules of time zones. The part of `partition` that deals with new rules.
+//! Goes on with results that were cut by other rules of time zones. Pure.
 //!
 //! Invariant: a metric that has days which the rules in use cut otherwise is counted again from the archive. If that would cost it history
 //! (design I9), it keeps its results, and says that those days are not exact. So it does of days whose rows may have been misread.
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::aggregate_state::AggregateState;
+use super::AggregateState;
 use crate::model::block::{Day, MetricTableId};
 use crate::model::catalog::Catalog;
 use crate::model::metric::MetricTable;
@@ -16,7 +16,7 @@ use crate::slave::fold::zone_ledger::{EarlierRules, ZoneDoubt};
 impl AggregateState {
     /// For a state that was just restored, and has begun the `new` tables. `today`: when it was saved. True if blocks have changed
     /// their names, or are gone.
-    pub(super) fn follow_rules(
+    pub fn follow_rules(
         &mut self,
         catalog: &Catalog,
         earlier: &EarlierRules<'_>,

@@ -3,6 +3,14 @@
 //! Invariant: `applied` covers every change that is in the archive or deferred. So a replayed span counts once (design I3).
 //! A batch that cannot be decoded is an error, never skipped.
 
+pub mod deficit;
+pub mod erasure;
+pub mod gap_ledger;
+mod new_metrics;
+pub mod receipts;
+pub mod upserts;
+mod zone_changes;
+
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,10 +20,6 @@ use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Decimal128Type, Int64Type};
 use thiserror::Error;
 
-use super::erasing::Erasure;
-use super::gap_ledger::GapLedger;
-use super::receipts::Receipts;
-use super::upserting::upsert_table;
 use crate::model::applied::{Applied, NewPart, Progress};
 use crate::model::batch::{Batch, BatchHeader, Chunk};
 use crate::model::block::{BlockKey, MetricTableId};
@@ -23,7 +27,8 @@ use crate::model::catalog::Catalog;
 use crate::model::codec::CodecError;
 use crate::model::id::{Key, SourceId};
 use crate::model::position::{FULL_SPAN, Position, Span};
-use crate::model::rows::{POSITION, WEIGHT, as_unreadable, body_schema, changes, decode_table_rows};
+use crate::model::receipt::RowOutcomes;
+use crate::model::rows::{POSITION, WEIGHT, as_unreadable, body_schema, changes, decode_table_rows, weights};
 use crate::model::schema::Table;
 use crate::slave::archive::Archive;
 use crate::slave::archive::backfill::Backfill;
@@ -34,6 +39,11 @@ use crate::slave::fold::counting::EvaluationFailure;
 use crate::slave::fold::{ChangedBlock, Fold};
 use crate::slave::key_index::{KeyIndex, UpsertBatch};
 use crate::tiers::archive::encoded_rows::EncodedRows;
+use crate::tiers::archive::rows_file;
+use erasure::Erasure;
+use gap_ledger::GapLedger;
+use receipts::Receipts;
+use upserts::upsert_table;
 
 /// Why a batch cannot be counted. A retry does not help.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
@@ -394,6 +404,29 @@ impl AggregateState {
         let requests = self.applied.iter().filter(|(source, _)| matches!(source, SourceId::Request(_)));
         requests.map(|(_, progress)| progress.seen_ms())
     }
+
+    /// The files that count.
+    pub fn files(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.archive.files().iter().map(|file| &file.name).chain(self.key_index.files()).chain(self.closed.files())
+    }
+
+    /// The store works again, or has a file again.
+    pub fn retry_files_now(&mut self) {
+        self.archive.retry_now();
+        self.key_index.retry_now();
+        self.closed.retry_now();
+    }
+
+    /// `rows`: all of a batch that replace nothing.
+    fn note_added(&mut self, table: &Table, batch: &Batch, rows: &RecordBatch) {
+        if batch.header.source.is_pushed() {
+            let kept = rows_file::without_keys(table, rows, &self.deleted_keys).expect("it has the table's columns");
+            let removed = weights(&kept).unwrap_or_default().iter().filter(|weight| **weight < 0).count();
+            let [new, removed, erased] =
+                [kept.num_rows() - removed, removed, rows.num_rows() - kept.num_rows()].map(|count| count as u64);
+            self.receipts.note(batch, false, Some(RowOutcomes { new, removed, erased, ..RowOutcomes::default() }));
+        }
+    }
 }
 
 fn decode(table: &Table, batch: &Batch) -> Result<RecordBatch, CodecError> {
@@ -415,5 +448,4 @@ fn pick(rows: &RecordBatch, from: Position, spans: &[Span]) -> RecordBatch {
 }
 
 #[cfg(test)]
-#[path = "aggregate_state_tests.rs"]
 mod tests;

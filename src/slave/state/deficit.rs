@@ -10,12 +10,12 @@
 
 use std::fmt;
 
+use super::AggregateState;
 use crate::model::applied::{Applied, Progress};
 use crate::model::batch::Chunk;
 use crate::model::gap_note::GapNote;
 use crate::model::id::{SourceId, Tip};
 use crate::model::position::Span;
-use crate::slave::partition::aggregate_state::AggregateState;
 use crate::tiers::kv::Head;
 
 /// `W` is the witness, with what only its deficits need.

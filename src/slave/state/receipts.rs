@@ -8,21 +8,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
-use super::aggregate_state::AggregateState;
 use crate::model::arrival;
 use crate::model::batch::Batch;
 use crate::model::footer::Footer;
 use crate::model::id::SourceId;
 use crate::model::position::Position;
 use crate::model::receipt::{Receipt, RowOutcomes, RowsDigest};
-use crate::model::rows::weights;
-use crate::model::schema::Table;
 use crate::model::token::RowPlace;
-use crate::tiers::archive::rows_file;
 
 /// Batches whose outcomes are remembered, about 100 bytes each.
 const MOST_OUTCOMES: usize = if cfg!(test) { 4 } else { 2_048 };
@@ -85,19 +80,6 @@ impl Receipts {
     /// Some partition keys are deleted: no key of a row may stay.
     pub fn erase(&mut self) {
         self.outcomes.iter_mut().flat_map(|(_, outcomes)| outcomes).for_each(|it| it.repeated_key = None);
-    }
-}
-
-impl AggregateState {
-    /// `rows`: all of a batch that replace nothing.
-    pub(super) fn note_added(&mut self, table: &Table, batch: &Batch, rows: &RecordBatch) {
-        if batch.header.source.is_pushed() {
-            let kept = rows_file::without_keys(table, rows, &self.deleted_keys).expect("it has the table's columns");
-            let removed = weights(&kept).unwrap_or_default().iter().filter(|weight| **weight < 0).count();
-            let [new, removed, erased] =
-                [kept.num_rows() - removed, removed, rows.num_rows() - kept.num_rows()].map(|count| count as u64);
-            self.receipts.note(batch, false, Some(RowOutcomes { new, removed, erased, ..RowOutcomes::default() }));
-        }
     }
 }
 

@@ -6,10 +6,10 @@ use crate::model::quality::Missing;
 use crate::model::window::Calendar;
 use crate::model::zone_rules::ZoneRules;
 use crate::slave::archive::Archive;
-use crate::slave::partition::aggregate_state::{OffsetCoverage, ReplayContext};
 use crate::slave::partition::snapshot::{self, ChunkPosition, SinkCheckpoints};
 use crate::slave::partition::watermarks::Watermarks;
 use crate::slave::sample::{self, Change};
+use crate::slave::state::{OffsetCoverage, ReplayContext};
 
 const VANCOUVER: &str = "America/Vancouver";
 /// 2026-12-25T07:30Z: the 24th by the earlier rules, and the 25th by today's.

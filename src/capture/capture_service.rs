@@ -3,18 +3,10 @@
 //! Invariant: one task does all of a source's work. When it ends, the checkpoint covers what mq has acknowledged, and
 //! nothing after it has to be remembered.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use super::binlog::position::BinlogPosition;
-use super::blocking_error::{BlockingError, WorkError};
-use super::cascade::rule::CascadeRule;
-use super::checkpoint::CheckpointStore;
-use super::compare::counted_service::CountedSide;
+use super::blocking_error::WorkError;
 use super::mysql::server::{self, Flavour};
 use super::mysql::settings::SourceSettings;
 use super::mysql::write_pause::WritePause;
@@ -22,75 +14,11 @@ use super::mysql::{self, SourceClient};
 use super::rows::captured_table::CapturedTable;
 use super::rows::column_mapping::ColumnMapping;
 use super::settings::Settings;
-use super::source::known_tables::KnownTables;
+pub use super::source::parts_service::{CaptureParts, CaptureReport};
 use super::source::source_service::supervise;
 use super::source::table_orders_service;
-use crate::model::id::Epoch;
-use crate::model::position::Position;
 use crate::model::task::SourceOrder;
-use crate::model::zone::Tz;
-use crate::rpc::message::DirectGates;
 use crate::rpc::sources_service::{SourceCall, SourceReply};
-use crate::runtime::clock::Clock;
-use crate::runtime::metrics::Metrics;
-use crate::tiers::mq::Mq;
-
-/// Everything that a source needs to run.
-#[derive(Clone)]
-pub struct CaptureParts {
-    pub source: SourceSettings,
-    pub password: Option<String>,
-    pub tables: Vec<CapturedTable>,
-    pub settings: Arc<Settings>,
-    pub partitions: u16,
-    /// Epoch of the task's assignment. The masters refuse checkpoints of lower epochs.
-    pub epoch: Epoch,
-    pub mq: Arc<dyn Mq>,
-    /// Receive the batches that mq refuses. `None`: such batches wait for mq.
-    pub gates: Option<Arc<dyn DirectGates>>,
-    pub checkpoints: Arc<dyn CheckpointStore>,
-    pub clock: Clock,
-    pub metrics: Metrics,
-    /// By `[[table]]`: the zone in which the source's `datetime` values were read so far. Empty for a new source.
-    pub known_zones: BTreeMap<String, String>,
-    /// Empty at the start.
-    pub known: KnownTables,
-    /// `None`: nothing is verified, and a table that is read again begins anew.
-    pub counted: Option<CountedSide>,
-}
-
-impl CaptureParts {
-    /// The name under which the table's rows are published.
-    pub fn stream(&self, captured: &CapturedTable) -> String {
-        format!("{}/{}", self.source.name, captured.stream())
-    }
-
-    pub fn is_parked(&self, captured: &CapturedTable) -> bool {
-        self.known.get(&captured.table.name).trouble.is_some()
-    }
-
-    /// What capture does for the foreign key from this table to its parent.
-    pub fn cascade(&self, captured: &CapturedTable) -> Option<CascadeRule> {
-        self.known.get(&captured.table.name).reading?.cascade.filter(|_| !self.is_parked(captured))
-    }
-
-    /// Without a snapshot, the database has rows that never counted.
-    pub fn can_verify(&self) -> bool {
-        self.source.snapshot && self.counted.is_some()
-    }
-
-    /// The zone of the table's `datetime` values, which carry none. Without a setting it stays what it was.
-    pub fn zone(&self, captured: &CapturedTable) -> Tz {
-        let known = self.source.datetime_zone.as_ref().or_else(|| self.known_zones.get(&*captured.table.name));
-        known.and_then(|zone| Tz::of_name_with_rules(zone)).unwrap_or(captured.table.zone)
-    }
-
-    /// By the name of the `[[table]]`.
-    pub fn zones(&self) -> BTreeMap<String, String> {
-        let zone = |captured: &CapturedTable| (captured.table.name.to_string(), self.zone(captured).name_with_rules());
-        self.tables.iter().map(zone).collect()
-    }
-}
 
 /// Connects to the server and checks its settings. Returns its kind and version, and advice on safer settings.
 pub async fn check_source(
@@ -129,36 +57,6 @@ pub async fn check_without_locks(
     server::check(&facts, source.server_id(), settings.log_kept)?;
     let advice = server::advice(&facts, &loose);
     Ok((facts, advice))
-}
-
-/// The state of a source, for status pages and incidents.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct CaptureReport {
-    pub source: String,
-    /// `loading`, `taking back`, `snapshot`, `following`, `moving`, `passing`, `pausing`, `stopped` or `ended`.
-    pub state: &'static str,
-    /// Why the source backs off or is blocked, and what to do.
-    pub reason: Option<String>,
-    /// Set in the state `stopped`.
-    #[serde(skip)]
-    pub blocked_by: Option<BlockingError>,
-    /// Rows read since this process started.
-    pub changes: u64,
-    /// The last row with a value that cannot be read: table, key, column and why. Answers state such rows as missing.
-    pub unreadable: Option<String>,
-    /// Why the source goes on without some of its tables.
-    pub parked: Option<String>,
-    /// What a verification has found within the last minute.
-    pub differed: Option<String>,
-    /// mq has every change up to here.
-    #[serde(skip)]
-    pub position: Position,
-    #[serde(skip)]
-    pub place: BinlogPosition,
-    /// Everything that the database had committed by this time was read (Unix milliseconds).
-    pub at_ms: i64,
-    /// Batches that mq has not acknowledged.
-    pub in_flight: usize,
 }
 
 /// A running source.

@@ -3,13 +3,12 @@
 //! ```text
 //!  show create table ─▶ foreign_key ─▶ rule ─╮
 //!  log ──────────────────────────────────────┴─▶ parent_deletes ─▶ child_rows ─▶ the child's batches
-//!  owners, archive, mq ─▶ cascade_service ──────────────────────────╯
+//!  owners, archive, mq ─▶ source/cascade_service ───────────────────╯
 //! ```
 //!
 //! Invariant: a child's rows are taken back in its own stream, at the position of the parent's delete, as if the log had them. They are the
 //! same in each replay. So nothing after capture knows of cascades. In any doubt the child is read again.
 
-pub mod cascade_service;
 pub mod child_rows;
 pub mod foreign_key;
 pub mod parent_deletes;

@@ -7,7 +7,6 @@
 pub mod acks;
 pub mod memory;
 pub mod retraction;
-pub(crate) mod retraction_service;
 pub mod rewind_offsets;
 mod stored;
 

@@ -11,11 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tracing::warn;
 
+use super::parts_service::CaptureParts;
 use super::publishing_service::BatchPublisher;
+use super::retraction_service::partitions;
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::capture::capture_service::CaptureParts;
 use crate::capture::checkpoint::retraction::{OPENING_SPAN, beyond};
-use crate::capture::checkpoint::retraction_service::partitions;
 use crate::capture::checkpoint::{Checkpoint, TableGeneration, correction_id, source_id, stream_incarnation};
 use crate::capture::compare::comparison_service::TableComparison;
 use crate::capture::compare::counted_service::CountedSide;

@@ -4,8 +4,8 @@
 
 use mysql_async::Conn;
 
+use super::parts_service::CaptureParts;
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::capture::capture_service::CaptureParts;
 use crate::capture::mysql::server::{self, Facts};
 use crate::capture::mysql::tables::{self, FoundTable};
 use crate::capture::mysql::{self, SourceClient};

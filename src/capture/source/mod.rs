@@ -3,15 +3,18 @@
 //! Invariant: `state` decides what happens next, and the services do it.
 
 pub mod by_difference_service;
+mod cascade_service;
 pub mod changed_settings;
 mod delivery_service;
 mod fitness_service;
 pub mod known_tables;
 mod log_follower_service;
 mod operator_skip_service;
+pub mod parts_service;
 pub(crate) mod publishing_service;
 mod reading_service;
 pub mod recently_published;
+mod retraction_service;
 mod row_publishing_service;
 mod server_failover_service;
 mod snapshot_service;

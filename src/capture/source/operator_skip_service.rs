@@ -4,11 +4,11 @@
 
 use mysql_async::Conn;
 
+use super::parts_service::{CaptureParts, tier_failure};
 use super::snapshot_service::{defined, save_checkpoint};
-use super::source_service::{SourceWorker, tier_failure};
+use super::source_service::SourceWorker;
 use super::state::{Skipped, SourceWork};
 use crate::capture::blocking_error::WorkError;
-use crate::capture::capture_service::CaptureParts;
 use crate::capture::checkpoint::{Checkpoint, Stage};
 use crate::capture::mysql;
 use crate::capture::rows::source_tables::DefinedTable;

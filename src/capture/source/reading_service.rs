@@ -13,6 +13,7 @@ use tracing::warn;
 
 use super::fitness_service::{FitFor, misfit};
 use super::log_follower_service::{LogEndMark, LogFollower};
+use super::parts_service::CaptureParts;
 use super::server_failover_service;
 use super::source_service::{SourceWorker, stop_requested};
 use super::state::SourceWork;
@@ -21,7 +22,6 @@ use crate::capture::binlog::gtid::GtidSet;
 use crate::capture::binlog::log::LogReader;
 use crate::capture::binlog::position::{BinlogPosition, without_time};
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::capture::capture_service::CaptureParts;
 use crate::capture::checkpoint::Stage;
 use crate::capture::mysql::log::{self, LogEvent, LogStream};
 use crate::capture::mysql::server;

@@ -8,15 +8,15 @@ use tracing::warn;
 
 use super::by_difference_service::{self, COUNTING_WAIT, ReadingWay, progress};
 use super::log_follower_service::batch_cutter;
+use super::parts_service::CaptureParts;
 use super::publishing_service::BatchPublisher;
+use super::retraction_service::{StreamIncarnation, partitions};
 use super::snapshot_service::save_checkpoint;
 use super::source_service::SourceWorker;
 use super::verification_service::{arrow_failure, deleted_until_us};
 use crate::capture::blocking_error::WorkError;
-use crate::capture::capture_service::CaptureParts;
 use crate::capture::checkpoint::Checkpoint;
 use crate::capture::checkpoint::retraction::{CLOSING_SPAN, OPENING_SPAN};
-use crate::capture::checkpoint::retraction_service::{StreamIncarnation, partitions};
 use crate::capture::compare::compared_rows::ComparedSide;
 use crate::capture::compare::comparison_service::TableComparison;
 use crate::capture::compare::difference;

@@ -9,6 +9,7 @@
 
 use mysql_async::Conn;
 
+use super::retraction_service::{StreamIncarnation, close_gaps, mq_ends, retract};
 use super::snapshot_service::{publish_empty, save_checkpoint};
 use super::source_service::SourceWorker;
 use super::state::SourceWork;
@@ -16,7 +17,6 @@ use crate::capture::binlog::gtid::GtidSet;
 use crate::capture::binlog::gtid_lookup::{GtidLookup, LookupResult};
 use crate::capture::binlog::position::BinlogPosition;
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::capture::checkpoint::retraction_service::{StreamIncarnation, close_gaps, mq_ends, retract};
 use crate::capture::checkpoint::{Checkpoint, LogCheckpoint, Stage};
 use crate::capture::mysql::log;
 use crate::capture::mysql::{self, LogEnd};

@@ -10,12 +10,12 @@ use tracing::{error, info, warn};
 
 use super::changed_settings::{self, Refresh};
 use super::log_follower_service::LogFollower;
+use super::parts_service::{CaptureParts, CaptureReport, tier_failure};
 use super::server_failover_service;
 use super::snapshot_service;
 use super::state::{Effect, Input, Skipped, SourceMachine, SourceState, SourceWork, skippable};
 use crate::capture::binlog::position::BinlogPosition;
 use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::capture::capture_service::{CaptureParts, CaptureReport};
 use crate::capture::checkpoint::{Checkpoint, Stage, TableReadings};
 use crate::capture::mysql::SourceClient;
 use crate::capture::rows::captured_table::CapturedTable;
@@ -215,17 +215,6 @@ fn report_state(report: &watch::Sender<CaptureReport>, state: &SourceState) {
         SourceState::Ended => ("ended", None, None),
     };
     report.send_modify(|report| (report.state, report.reason, report.blocked_by) = (name, reason, error));
-}
-
-/// How the source reacts to the failure of a tier.
-pub fn tier_failure(error: TierError) -> WorkError {
-    match error {
-        TierError::Fenced { .. } => WorkError::Fenced,
-        TierError::Damaged { .. } => {
-            BlockingError::unreadable(error.to_string(), "what holdfast has stored of this source is damaged").into()
-        }
-        _ => WorkError::Failed(error.to_string()),
-    }
 }
 
 impl SourceWorker {

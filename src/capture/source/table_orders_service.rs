@@ -3,7 +3,7 @@
 //! Invariant: an order that cannot be carried out is refused with the reason, not noted.
 
 use super::known_tables::KnownTable;
-use crate::capture::capture_service::{CaptureParts, CaptureReport};
+use super::parts_service::{CaptureParts, CaptureReport};
 use crate::capture::rows::captured_table::CapturedTable;
 use crate::model::table_history::day_text;
 use crate::rpc::source_table::{SourceTableState, TableActivity};

@@ -5,14 +5,13 @@
 
 use futures::future::try_join_all;
 
-use super::retraction::{OPENING_SPAN, Retraction, beyond};
-use super::{Generations, retraction_id, source_id};
+use super::parts_service::{CaptureParts, tier_failure};
+use super::publishing_service::BatchPublisher;
 use crate::capture::blocking_error::{BlockingError, WorkError};
-use crate::capture::capture_service::CaptureParts;
+use crate::capture::checkpoint::retraction::{OPENING_SPAN, Retraction, beyond};
+use crate::capture::checkpoint::{Generations, retraction_id, source_id};
 use crate::capture::rows::batch_cutter::OutgoingBatch;
 use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::source::publishing_service::BatchPublisher;
-use crate::capture::source::source_service::tier_failure;
 use crate::model::id::PartitionId;
 use crate::model::position::{FULL_SPAN, Position, Span};
 use crate::tiers::mq::{MqRead, Offset};

@@ -1,0 +1,124 @@
+//! What all steps of a source's work share: its settings and connections, and the report of its state.
+//!
+//! Invariant: it imports none of those steps.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use super::known_tables::KnownTables;
+use crate::capture::binlog::position::BinlogPosition;
+use crate::capture::blocking_error::{BlockingError, WorkError};
+use crate::capture::cascade::rule::CascadeRule;
+use crate::capture::checkpoint::CheckpointStore;
+use crate::capture::compare::counted_service::CountedSide;
+use crate::capture::mysql::settings::SourceSettings;
+use crate::capture::rows::captured_table::CapturedTable;
+use crate::capture::settings::Settings;
+use crate::model::id::Epoch;
+use crate::model::position::Position;
+use crate::model::zone::Tz;
+use crate::rpc::message::DirectGates;
+use crate::runtime::clock::Clock;
+use crate::runtime::metrics::Metrics;
+use crate::tiers::TierError;
+use crate::tiers::mq::Mq;
+
+/// Everything that a source needs to run.
+#[derive(Clone)]
+pub struct CaptureParts {
+    pub source: SourceSettings,
+    pub password: Option<String>,
+    pub tables: Vec<CapturedTable>,
+    pub settings: Arc<Settings>,
+    pub partitions: u16,
+    /// Epoch of the task's assignment. The masters refuse checkpoints of lower epochs.
+    pub epoch: Epoch,
+    pub mq: Arc<dyn Mq>,
+    /// Receive the batches that mq refuses. `None`: such batches wait for mq.
+    pub gates: Option<Arc<dyn DirectGates>>,
+    pub checkpoints: Arc<dyn CheckpointStore>,
+    pub clock: Clock,
+    pub metrics: Metrics,
+    /// By `[[table]]`: the zone in which the source's `datetime` values were read so far. Empty for a new source.
+    pub known_zones: BTreeMap<String, String>,
+    /// Empty at the start.
+    pub known: KnownTables,
+    /// `None`: nothing is verified, and a table that is read again begins anew.
+    pub counted: Option<CountedSide>,
+}
+
+impl CaptureParts {
+    /// The name under which the table's rows are published.
+    pub fn stream(&self, captured: &CapturedTable) -> String {
+        format!("{}/{}", self.source.name, captured.stream())
+    }
+
+    pub fn is_parked(&self, captured: &CapturedTable) -> bool {
+        self.known.get(&captured.table.name).trouble.is_some()
+    }
+
+    /// What capture does for the foreign key from this table to its parent.
+    pub fn cascade(&self, captured: &CapturedTable) -> Option<CascadeRule> {
+        self.known.get(&captured.table.name).reading?.cascade.filter(|_| !self.is_parked(captured))
+    }
+
+    /// Without a snapshot, the database has rows that never counted.
+    pub fn can_verify(&self) -> bool {
+        self.source.snapshot && self.counted.is_some()
+    }
+
+    /// The zone of the table's `datetime` values, which carry none. Without a setting it stays what it was.
+    pub fn zone(&self, captured: &CapturedTable) -> Tz {
+        let known = self.source.datetime_zone.as_ref().or_else(|| self.known_zones.get(&*captured.table.name));
+        known.and_then(|zone| Tz::of_name_with_rules(zone)).unwrap_or(captured.table.zone)
+    }
+
+    /// By the name of the `[[table]]`.
+    pub fn zones(&self) -> BTreeMap<String, String> {
+        let zone = |captured: &CapturedTable| (captured.table.name.to_string(), self.zone(captured).name_with_rules());
+        self.tables.iter().map(zone).collect()
+    }
+}
+
+/// The state of a source, for status pages and incidents.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct CaptureReport {
+    pub source: String,
+    /// `loading`, `taking back`, `snapshot`, `following`, `moving`, `passing`, `pausing`, `stopped` or `ended`.
+    pub state: &'static str,
+    /// Why the source backs off or is blocked, and what to do.
+    pub reason: Option<String>,
+    /// Set in the state `stopped`.
+    #[serde(skip)]
+    pub blocked_by: Option<BlockingError>,
+    /// Rows read since this process started.
+    pub changes: u64,
+    /// The last row with a value that cannot be read: table, key, column and why. Answers state such rows as missing.
+    pub unreadable: Option<String>,
+    /// Why the source goes on without some of its tables.
+    pub parked: Option<String>,
+    /// What a verification has found within the last minute.
+    pub differed: Option<String>,
+    /// mq has every change up to here.
+    #[serde(skip)]
+    pub position: Position,
+    #[serde(skip)]
+    pub place: BinlogPosition,
+    /// Everything that the database had committed by this time was read (Unix milliseconds).
+    pub at_ms: i64,
+    /// Batches that mq has not acknowledged.
+    pub in_flight: usize,
+}
+
+/// How the source reacts to the failure of a tier.
+pub fn tier_failure(error: TierError) -> WorkError {
+    match error {
+        TierError::Fenced { .. } => WorkError::Fenced,
+        TierError::Damaged { .. } => {
+            BlockingError::unreadable(error.to_string(), "what holdfast has stored of this source is damaged").into()
+        }
+        _ => WorkError::Failed(error.to_string()),
+    }
+}

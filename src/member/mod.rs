@@ -8,6 +8,9 @@
 //!
 //! Invariant: the last directory stays valid until a newer one arrives, with or without masters (design I7).
 
+mod events;
+mod held_tasks;
+mod master_links;
 pub mod node_agent;
 mod reporting;
 pub mod task_run;

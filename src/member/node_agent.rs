@@ -7,15 +7,17 @@
 //! masters the last directory stays valid, for any length of time. A process whose name another process has taken runs
 //! nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use super::events::{Effect, Input};
+use super::held_tasks::HeldTasks;
+use super::master_links::{ConnectedMaster, MasterLinks};
 use super::reporting::Reporting;
-use super::task_run::{ReleaseReason, TaskRun};
-use crate::model::actor_epoch::ActorEpoch;
+use super::task_run::TaskRun;
 use crate::model::id::Epoch;
-use crate::model::report::{NodeReport, TierReport};
-use crate::model::task::{BootId, NodeName, NodeProfile, NodeStanding, SourceOrder, Task};
+use crate::model::report::NodeReport;
+use crate::model::task::{BootId, NodeName, NodeProfile, NodeStanding, Task};
 use crate::net::control::{Directory, FromMaster, FromNode};
 use crate::net::directory_lookup;
 
@@ -26,102 +28,6 @@ pub struct AgentTiming {
     /// This node runs a released task again after this time if no directory has given it to another node: the master
     /// that wanted to move it has failed, and its successor knows nothing of that.
     pub reclaim_ms: i64,
-}
-
-/// What happened.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Input {
-    /// A connection to the master at this address is up. It may replace one whose loss was never reported.
-    Up {
-        address: String,
-        peer: NodeName,
-        connection: u64,
-    },
-    Down {
-        address: String,
-    },
-    Heard {
-        from: NodeName,
-        message: FromMaster,
-    },
-    /// Once per heartbeat.
-    Tick,
-    /// A tier was lost, or is back.
-    TiersAre(Vec<TierReport>),
-    /// The outcome of `MakeReport`; `None`: it failed.
-    Reported(Option<Box<NodeReport>>),
-    /// `Release` is complete.
-    Ended(TaskRun),
-    /// The node wants to shut down.
-    Leave,
-}
-
-/// To be carried out in order.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Effect {
-    Send {
-        to: String,
-        message: FromNode,
-    },
-    MakeReport,
-    DirectoryIs(Arc<Directory>),
-    Release(TaskRun, ReleaseReason),
-    /// Another node got the task while this one was still handing it over. `Ended` comes once all the same.
-    Superseded(TaskRun),
-    Run(TaskRun),
-    /// An operator's command to a source that is captured here.
-    Order(TaskRun, SourceOrder),
-    /// Keep connections to these masters and to no others.
-    Dial(BTreeSet<String>),
-    /// This node has no task left, and the masters know that it leaves.
-    SafeToExit,
-    /// The masters have accepted another process under this node's name.
-    Displaced {
-        boot: BootId,
-    },
-}
-
-/// Limit of connections to masters.
-const MASTERS_MAX: usize = 16;
-/// Limit of remembered master standings.
-const STANDINGS_MAX: usize = 64;
-/// Limit of tasks that are released before the directory that assigns them arrives. Any beyond it are started, and then
-/// fenced.
-const RELEASED_AHEAD_MAX: usize = 8_192;
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Connected {
-    peer: NodeName,
-    connection: u64,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct MasterStanding {
-    term: u64,
-    is_active: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TaskPhase {
-    Running,
-    /// Finishes its work; `Released` is sent after that.
-    Releasing,
-    Released {
-        at_ms: i64,
-    },
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct HeldTask {
-    epoch: Epoch,
-    attempt: u32,
-    phase: TaskPhase,
-}
-
-impl HeldTask {
-    fn run(&self, task: &Task) -> TaskRun {
-        TaskRun { task: task.clone(), epoch: self.epoch, attempt: self.attempt }
-    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,11 +42,7 @@ enum Lifecycle {
 pub struct NodeAgent {
     profile: NodeProfile,
     timing: AgentTiming,
-    /// By address; `None`: not connected.
-    masters: BTreeMap<String, Option<Connected>>,
-    /// Addresses that masters named as the active one's and that are not in the directory.
-    hints: BTreeSet<String>,
-    standings: BTreeMap<NodeName, MasterStanding>,
+    masters: MasterLinks,
     /// The connection that the last `Hello` went over.
     registered_on: Option<u64>,
     directory: Arc<Directory>,
@@ -148,13 +50,7 @@ pub struct NodeAgent {
     is_known: bool,
     /// Did any directory list it?
     was_known: bool,
-    tasks: BTreeMap<Task, HeldTask>,
-    /// The last run here of each task in the directory: epoch and attempt.
-    last_runs: BTreeMap<Task, (Epoch, u32)>,
-    /// Epochs that were released before the directory that assigns them arrived.
-    released_ahead: BTreeMap<Task, Epoch>,
-    /// Runs that this node has lost and that have not ended yet.
-    ending: BTreeSet<TaskRun>,
+    tasks: HeldTasks,
     reporting: Reporting,
     lifecycle: Lifecycle,
 }
@@ -165,17 +61,12 @@ impl NodeAgent {
         Self {
             profile,
             timing,
-            masters: masters.iter().take(MASTERS_MAX).map(|address| (address.clone(), None)).collect(),
-            hints: BTreeSet::new(),
-            standings: BTreeMap::new(),
+            masters: MasterLinks::new(masters),
             registered_on: None,
             directory: Arc::default(),
             is_known: false,
             was_known: false,
-            tasks: BTreeMap::new(),
-            last_runs: BTreeMap::new(),
-            released_ahead: BTreeMap::new(),
-            ending: BTreeSet::new(),
+            tasks: HeldTasks::default(),
             reporting: Reporting::default(),
             lifecycle: Lifecycle::Running,
         }
@@ -187,19 +78,17 @@ impl NodeAgent {
 
     /// The active master's address, as far as this node knows.
     pub fn active(&self) -> Option<&str> {
-        self.active_link().map(|(address, _)| address)
+        self.masters.active().map(|(address, _)| address)
     }
 
     pub fn step(&mut self, now_ms: i64, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
         match input {
             Input::Up { address, peer, connection } => {
-                if let Some(master) = self.masters.get_mut(&address) {
-                    *master = Some(Connected { peer, connection });
-                }
+                self.masters.set_link(&address, Some(ConnectedMaster { peer, connection }));
             }
             // Its standing is kept: the message that renews it may arrive before the report of the next connection.
-            Input::Down { address } => drop(self.masters.get_mut(&address).and_then(Option::take)),
+            Input::Down { address } => self.masters.set_link(&address, None),
             Input::Heard { from, message } => self.receive(now_ms, from, message, &mut effects),
             Input::Tick => self.tick(now_ms, &mut effects),
             Input::TiersAre(tiers) => {
@@ -218,23 +107,12 @@ impl NodeAgent {
 
     // --- masters ---
 
-    /// The master with the latest term of those that claim to be active: the others do not know yet that they were
-    /// deposed.
-    fn active_link(&self) -> Option<(&str, &Connected)> {
-        let connected = self.masters.iter().filter_map(|(address, link)| Some((address.as_str(), link.as_ref()?)));
-        let active = connected.filter_map(|(address, link)| {
-            let standing = self.standings.get(&link.peer).filter(|standing| standing.is_active)?;
-            Some((standing.term, (address, link)))
-        });
-        active.max_by_key(|(term, _)| *term).map(|(_, link)| link)
-    }
-
     /// Sends `Hello` once on each new connection to the active master.
     fn register(&mut self, effects: &mut Vec<Effect>) {
         if self.lifecycle == Lifecycle::Displaced {
             return;
         }
-        let Some((to, connection)) = self.active_link().map(|(to, link)| (to.to_owned(), link.connection)) else {
+        let Some((to, connection)) = self.masters.active().map(|(to, link)| (to.to_owned(), link.connection)) else {
             return;
         };
         if self.registered_on == Some(connection) {
@@ -249,7 +127,7 @@ impl NodeAgent {
     }
 
     fn send_to_active(&self, message: FromNode, effects: &mut Vec<Effect>) {
-        if let Some((to, _)) = self.active_link() {
+        if let Some((to, _)) = self.masters.active() {
             effects.push(Effect::Send { to: to.to_owned(), message });
         }
     }
@@ -282,12 +160,9 @@ impl NodeAgent {
             return;
         }
         // A master answers `Hello` with its standing.
-        let unknown = self
-            .masters
-            .iter()
-            .filter(|(_, link)| link.as_ref().is_some_and(|link| !self.standings.contains_key(&link.peer)));
-        effects.extend(unknown.map(|(to, _)| Effect::Send { to: to.clone(), message: self.hello() }));
-        if self.active_link().is_some_and(|(_, link)| self.registered_on == Some(link.connection)) {
+        effects
+            .extend(self.masters.without_standing().map(|to| Effect::Send { to: to.clone(), message: self.hello() }));
+        if self.masters.active().is_some_and(|(_, link)| self.registered_on == Some(link.connection)) {
             if !self.is_known {
                 self.send_to_active(self.hello(), effects);
             }
@@ -306,14 +181,9 @@ impl NodeAgent {
     fn receive(&mut self, now_ms: i64, from: NodeName, message: FromMaster, effects: &mut Vec<Effect>) {
         match message {
             FromMaster::Leadership { term, is_active, active, .. } => {
-                if self.standings.len() >= STANDINGS_MAX {
-                    let masters = &self.masters;
-                    self.standings.retain(|name, _| masters.values().flatten().any(|link| link.peer == *name));
-                }
-                self.standings.insert(from, MasterStanding { term, is_active });
-                if let Some(active) = active.filter(|active| !self.masters.contains_key(active)) {
-                    self.hints.insert(active);
-                    self.dial(effects);
+                self.masters.set_standing(from, term, is_active);
+                if let Some(active) = active {
+                    self.masters.hint(active, &self.directory.masters, effects);
                 }
             }
             FromMaster::Directory(directory) => {
@@ -323,33 +193,15 @@ impl NodeAgent {
             }
             FromMaster::Release { task, epoch } => {
                 // A deposed master's plan is not valid any more.
-                if self.active_link().is_some_and(|(_, link)| link.peer == from) {
+                if self.masters.active().is_some_and(|(_, link)| link.peer == from) {
                     self.release(task, epoch, effects);
                 }
             }
             // Valid from any master, since it names the assignment that it is for.
             FromMaster::Order { task, epoch, order } => {
-                let held = self.tasks.get(&task).filter(|held| held.epoch == epoch && held.phase == TaskPhase::Running);
-                effects.extend(held.map(|held| Effect::Order(held.run(&task), order)));
+                effects.extend(self.tasks.running(&task, epoch).map(|run| Effect::Order(run, order)));
             }
         }
-    }
-
-    /// Connects to the masters in the directory, and to those that were named as active since.
-    fn dial(&mut self, effects: &mut Vec<Effect>) {
-        let known = &self.directory.masters;
-        let wanted: BTreeSet<String> = match known.is_empty() {
-            true => self.masters.keys().chain(&self.hints).take(MASTERS_MAX).cloned().collect(),
-            false => known.iter().chain(&self.hints).take(MASTERS_MAX).cloned().collect(),
-        };
-        if wanted.iter().eq(self.masters.keys()) {
-            return;
-        }
-        self.masters.retain(|address, _| wanted.contains(address));
-        for address in &wanted {
-            self.masters.entry(address.clone()).or_default();
-        }
-        effects.push(Effect::Dial(wanted));
     }
 
     // --- tasks ---
@@ -357,8 +209,7 @@ impl NodeAgent {
     fn follow(&mut self, now_ms: i64, directory: Arc<Directory>, effects: &mut Vec<Effect>) {
         self.directory = directory.clone();
         effects.push(Effect::DirectoryIs(directory.clone()));
-        self.hints.clear();
-        self.dial(effects);
+        self.masters.follow(&directory.masters, effects);
         let entry = directory_lookup::node(&directory, &self.profile.name);
         let other = entry.map(|(profile, _)| profile.boot).filter(|boot| *boot != self.profile.boot);
         // If no directory has listed this process yet, the entry is its predecessor's: the same node before a restart.
@@ -368,16 +219,7 @@ impl NodeAgent {
         }
         self.is_known = other.is_none() && entry.is_some_and(|(_, state)| *state != NodeStanding::Lost);
         self.was_known |= self.is_known;
-        let assigned = self.assigned();
-        self.drop_lost_tasks(&assigned, effects);
-        let started: Vec<TaskRun> =
-            assigned.into_iter().filter_map(|(task, epoch)| self.begin(now_ms, task, epoch)).collect();
-        effects.extend(started.into_iter().map(Effect::Run));
-        let is_task = |task: &Task| directory_lookup::assignment(&directory, task).is_some();
-        self.last_runs.retain(|task, _| is_task(task));
-        let newest =
-            |task: &Task| directory_lookup::assignment(&directory, task).map_or(0, |assignment| assignment.epoch);
-        self.released_ahead.retain(|task, epoch| *epoch > newest(task));
+        self.tasks.follow(now_ms, &directory, self.assigned(), effects);
     }
 
     /// The tasks that the directory assigns to this process. Another process of the same name has none of them.
@@ -390,94 +232,28 @@ impl NodeAgent {
         tasks.map(|(task, assignment)| (task.clone(), assignment.epoch)).collect()
     }
 
-    fn drop_lost_tasks(&mut self, assigned: &BTreeMap<Task, Epoch>, effects: &mut Vec<Effect>) {
-        let ending = &mut self.ending;
-        self.tasks.retain(|task, held| {
-            if assigned.get(task) == Some(&held.epoch) {
-                return true;
-            }
-            match held.phase {
-                TaskPhase::Running => {
-                    effects.push(Effect::Release(held.run(task), ReleaseReason::Lost));
-                    ending.insert(held.run(task));
-                }
-                TaskPhase::Releasing => {
-                    effects.push(Effect::Superseded(held.run(task)));
-                    ending.insert(held.run(task));
-                }
-                TaskPhase::Released { .. } => {}
-            }
-            false
-        });
-    }
-
-    /// `None`: it runs already, was released ahead of this directory, or has no attempt left.
-    fn begin(&mut self, now_ms: i64, task: Task, epoch: Epoch) -> Option<TaskRun> {
-        if self.tasks.contains_key(&task) {
-            return None;
-        }
-        let attempt = self.next_attempt(&task, epoch)?;
-        let is_released = self.released_ahead.get(&task) == Some(&epoch) && attempt == 0;
-        let phase = if is_released { TaskPhase::Released { at_ms: now_ms } } else { TaskPhase::Running };
-        self.last_runs.insert(task.clone(), (epoch, attempt));
-        self.tasks.insert(task.clone(), HeldTask { epoch, attempt, phase });
-        (phase == TaskPhase::Running).then_some(TaskRun { task, epoch, attempt })
-    }
-
-    fn next_attempt(&self, task: &Task, epoch: Epoch) -> Option<u32> {
-        let attempt = match self.last_runs.get(task) {
-            Some((last, attempt)) if *last == epoch => attempt + 1,
-            _ => 0,
-        };
-        (attempt < ActorEpoch::ATTEMPTS).then_some(attempt)
-    }
-
     fn release(&mut self, task: Task, epoch: Epoch, effects: &mut Vec<Effect>) {
-        let newest = directory_lookup::assignment(&self.directory, &task).map_or(0, |assignment| assignment.epoch);
-        match self.tasks.get_mut(&task) {
-            Some(held) if held.epoch == epoch => match held.phase {
-                TaskPhase::Running => {
-                    held.phase = TaskPhase::Releasing;
-                    effects.push(Effect::Release(held.run(&task), ReleaseReason::HandOver));
-                }
-                TaskPhase::Releasing => {}
-                TaskPhase::Released { .. } => self.send_to_active(self.released(task, epoch), effects),
-            },
-            // The directory with this assignment has not arrived yet. When it does, the task is not started.
-            _ if epoch > newest && self.released_ahead.len() < RELEASED_AHEAD_MAX => {
-                self.released_ahead.insert(task.clone(), epoch);
-                self.send_to_active(self.released(task, epoch), effects);
-            }
-            _ => self.send_to_active(self.released(task, epoch), effects),
+        if self.tasks.release(&task, epoch, &self.directory, effects) {
+            self.send_to_active(self.released(task, epoch), effects);
         }
     }
 
     fn ended(&mut self, now_ms: i64, run: &TaskRun, effects: &mut Vec<Effect>) {
-        self.ending.remove(run);
-        let is_it = |held: &&mut HeldTask| {
-            (held.epoch, held.attempt, held.phase) == (run.epoch, run.attempt, TaskPhase::Releasing)
-        };
-        if let Some(held) = self.tasks.get_mut(&run.task).filter(is_it) {
-            held.phase = TaskPhase::Released { at_ms: now_ms };
+        if self.tasks.ended(now_ms, run) {
             self.send_to_active(self.released(run.task.clone(), run.epoch), effects);
         }
     }
 
     /// Runs tasks again that were released long ago and are still assigned to this node.
     fn reclaim(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {
-        // `abs`: the clock may have been set back.
-        let is_long_ago = |at_ms: i64| (now_ms - at_ms).abs() >= self.timing.reclaim_ms;
-        let is_due = |held: &HeldTask| matches!(held.phase, TaskPhase::Released { at_ms } if is_long_ago(at_ms));
-        let due: Vec<(Task, Epoch)> =
-            self.tasks.iter().filter(|(_, held)| is_due(held)).map(|(task, held)| (task.clone(), held.epoch)).collect();
+        let due = self.tasks.take_released(now_ms, self.timing.reclaim_ms);
         if due.is_empty() {
             return;
         }
         let assigned = self.assigned();
         for (task, epoch) in due {
-            self.tasks.remove(&task);
             if assigned.get(&task) == Some(&epoch) {
-                effects.extend(self.begin(now_ms, task, epoch).map(Effect::Run));
+                effects.extend(self.tasks.begin(now_ms, task, epoch).map(Effect::Run));
             }
         }
     }
@@ -492,7 +268,7 @@ impl NodeAgent {
     }
 
     fn exit_when_drained(&mut self, effects: &mut Vec<Effect>) {
-        let has_no_task = || self.tasks.is_empty() && self.ending.is_empty() && self.assigned().is_empty();
+        let has_no_task = || self.tasks.is_empty() && self.assigned().is_empty();
         // If the node left before the masters know that it is draining, they would declare it lost.
         let is_draining = || {
             let state = directory_lookup::node(&self.directory, &self.profile.name).map(|(_, state)| *state);

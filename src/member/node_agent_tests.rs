@@ -1,11 +1,15 @@
 //! Stories of one node and its masters, and random histories of both.
 
+use std::collections::BTreeSet;
+
 use proptest::prelude::*;
 
 use super::*;
+use crate::member::task_run::ReleaseReason;
 use crate::model::id::PartitionId;
 use crate::model::mode::Tier;
-use crate::model::task::{Assignment, Role};
+use crate::model::report::TierReport;
+use crate::model::task::{Assignment, Role, SourceOrder};
 
 const ME: &str = "n1";
 const BOOT: BootId = 7;

@@ -6,8 +6,8 @@
 use super::committer;
 use super::direct_queue::AckTarget;
 use super::events::{CallerId, Durability, Effect, IngestError};
-use super::gap_repair::publish_empty;
 use super::loss_marker;
+use super::publishing::publish_empty;
 use super::{CommitterState, PartitionGate};
 use crate::model::applied::NewPart;
 use crate::model::batch::Batch;

@@ -1,10 +1,16 @@
 //! Each step gives the exact effects.
 
+use bytes::Bytes;
+
 use super::super::parse::row_reader::tests::table;
+use super::committer::OperatorNote;
 use super::load_shedder::LoadShedder;
 use super::*;
+use crate::model::batch::{Batch, BatchHeader};
 use crate::model::id::{SourceId, Tip};
 use crate::model::position::{Position, Span};
+use crate::model::token::RowPlace;
+use crate::tiers::TierError;
 use crate::tiers::kv::Head;
 use crate::tiers::mq::MqRead;
 

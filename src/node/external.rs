@@ -197,6 +197,16 @@ impl Externals {
             let address = urls(&tiers.cache.urls);
             services.all.push(service(Tier::Cache, TierKind::Redis, address, Adapter::RedisCache(cache)));
         }
+        services.open_cold(deps)?;
+        Ok(services)
+    }
+
+    fn open_cold(&mut self, deps: &AdapterDeps<'_>) -> Result<(), ExternalError> {
+        let AdapterDeps { config, catalog, secrets, clock } = deps;
+        let (tiers, partitions) = (&config.tiers, config.cluster.partitions);
+        let service = |tier, kind, address, adapter| {
+            Arc::new(External { tier, kind, address, adapter, partitions, state: Mutex::default() })
+        };
         let cold = |files: Arc<dyn FileStore>, documents: Option<&ElasticsearchDocuments>| {
             let limits = (tiers.cold.memory.bytes(), super::cores());
             let store = ParquetStore::shared(files, partitions, catalog, limits);
@@ -207,17 +217,17 @@ impl Externals {
         };
         if tiers.cold.kind == TierKind::S3 {
             let bucket = S3Bucket::new(&tiers.cold.for_s3(), secrets)?;
-            services.cold = Some(cold(bucket.files(), None));
-            services.all.push(service(Tier::Cold, TierKind::S3, tiers.cold.url.clone(), Adapter::S3(bucket)));
+            self.cold = Some(cold(bucket.files(), None));
+            self.all.push(service(Tier::Cold, TierKind::S3, tiers.cold.url.clone(), Adapter::S3(bucket)));
         }
         if tiers.cold.kind == TierKind::Elasticsearch {
             let engine = Elasticsearch::new(&tiers.cold.for_elasticsearch(), secrets, (*clock).clone())?;
             let documents = ElasticsearchDocuments::new(engine.clone(), catalog);
             let files = CutFiles::new(engine.clone(), tiers.cold.elasticsearch.cut_above.bytes());
-            services.cold = Some(cold(Arc::new(files), Some(&documents)));
-            services.documents = Some((documents, tiers.cold.url.clone()));
+            self.cold = Some(cold(Arc::new(files), Some(&documents)));
+            self.documents = Some((documents, tiers.cold.url.clone()));
             let (address, adapter) = (tiers.cold.url.clone(), Adapter::Elasticsearch(engine));
-            services.all.push(service(Tier::Cold, TierKind::Elasticsearch, address, adapter));
+            self.all.push(service(Tier::Cold, TierKind::Elasticsearch, address, adapter));
         }
         if tiers.cold.kind == TierKind::Hbase {
             let hbase = Hbase::new(&tiers.cold.for_hbase(), secrets)?;
@@ -225,12 +235,12 @@ impl Externals {
             let index = index.transpose().map_err(|error| error.at("url", "index"))?;
             let documents = index.map(|index| ElasticsearchDocuments::new(index, catalog));
             let files = CutFiles::new(hbase.clone(), tiers.cold.hbase.cut_above.bytes());
-            services.cold = Some(cold(Arc::new(files), documents.as_ref()));
-            services.documents = documents.map(|documents| (documents, tiers.cold.index.clone()));
+            self.cold = Some(cold(Arc::new(files), documents.as_ref()));
+            self.documents = documents.map(|documents| (documents, tiers.cold.index.clone()));
             let (address, adapter) = (tiers.cold.url.clone(), Adapter::Hbase(hbase));
-            services.all.push(service(Tier::Cold, TierKind::Hbase, address, adapter));
+            self.all.push(service(Tier::Cold, TierKind::Hbase, address, adapter));
         }
-        Ok(services)
+        Ok(())
     }
 
     /// Fails if the setup of a service is wrong. A service that cannot be reached is no error: it may come back.

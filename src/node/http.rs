@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_http::HttpService;
+use actix_server::ServerBuilder;
 use actix_service::{IntoServiceFactory, ServiceFactoryExt, map_config};
 use actix_tls::accept::rustls_0_23::TlsStream;
 use actix_web::dev::{AppConfig, Server, Service, ServiceResponse};
@@ -163,12 +164,6 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
         let app = App::new()
             .app_data(web::Data::from(authorizer.clone()))
             .app_data(explore.clone())
-            .app_data(parts.lost_files.clone())
-            .app_data(parts.admin.clone())
-            .app_data(parts.erasure.clone())
-            .app_data(parts.definitions.clone())
-            .app_data(parts.backups.clone())
-            .app_data(parts.sources.clone())
             .app_data(document.clone())
             .wrap_fn(move |request, routes| {
                 let is_last = OpenConnections::asked(&request);
@@ -189,19 +184,7 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
                     Ok(response)
                 }
             })
-            .configure(|config| query_routes(parts.query.clone(), config))
-            .configure(parts.ingest.clone().configure(gate_http::routes, &INGEST_PATHS))
-            .configure(login_http::routes)
-            .configure(assets_http::routes)
-            .configure(lost_files_http::routes)
-            .configure(admin_http::routes)
-            .configure(erasure_http::routes)
-            .configure(definitions_http::routes)
-            .configure(backup_http::routes)
-            .configure(sources_http::routes)
-            .route("/openapi.json", web::get().to(openapi))
-            .service(web::redirect("/docs", "/docs/"))
-            .service(docs())
+            .configure(|config| all_routes(&parts, config))
             .default_service(web::to(not_found));
         map_config(app.into_factory().map_err(|error| error.error_response()), |()| AppConfig::default())
     };
@@ -210,11 +193,7 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
     SockRef::from(&socket).set_tcp_user_timeout(Some(settings.unread_timeout.duration()))?;
     let workers = if settings.workers == 0 { super::cores() } else { settings.workers };
     let open = OpenConnections::new(settings.max_connections.saturating_mul(workers));
-    let server = Server::build()
-        .workers(workers)
-        .max_concurrent_connections(settings.max_connections)
-        .shutdown_timeout(settings.shutdown_timeout.duration().as_secs())
-        .disable_signals();
+    let server = server_builder(settings, workers);
     let (listener, stopping) = (socket.listen(BACKLOG)?.into_std()?, server.graceful_shutdown_signal());
     let (keep_alive, request_timeout) = (settings.keep_alive.duration(), settings.request_timeout.duration());
     // The builder's type depends on that of its connections.
@@ -249,6 +228,37 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
         })?,
     };
     Ok(server.run())
+}
+
+fn server_builder(settings: &HttpSettings, workers: usize) -> ServerBuilder {
+    Server::build()
+        .workers(workers)
+        .max_concurrent_connections(settings.max_connections)
+        .shutdown_timeout(settings.shutdown_timeout.duration().as_secs())
+        .disable_signals()
+}
+
+fn all_routes(parts: &HttpParts, config: &mut web::ServiceConfig) {
+    config
+        .app_data(parts.lost_files.clone())
+        .app_data(parts.admin.clone())
+        .app_data(parts.erasure.clone())
+        .app_data(parts.definitions.clone())
+        .app_data(parts.backups.clone())
+        .app_data(parts.sources.clone())
+        .configure(|config| query_routes(parts.query.clone(), config))
+        .configure(parts.ingest.clone().configure(gate_http::routes, &INGEST_PATHS))
+        .configure(login_http::routes)
+        .configure(assets_http::routes)
+        .configure(lost_files_http::routes)
+        .configure(admin_http::routes)
+        .configure(erasure_http::routes)
+        .configure(definitions_http::routes)
+        .configure(backup_http::routes)
+        .configure(sources_http::routes)
+        .route("/openapi.json", web::get().to(openapi))
+        .service(web::redirect("/docs", "/docs/"))
+        .service(docs());
 }
 
 fn query_routes(role: Result<QueryRole, Misdirected>, config: &mut web::ServiceConfig) {

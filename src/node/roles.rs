@@ -79,6 +79,17 @@ fn file_places(config: &Config, tiers: &Tiers, data: &Path) -> Result<FilePlaces
     Ok(FilePlaces { cold: tiers.cold.clone(), spool, is_cold_configured: is_cold_configured(config) })
 }
 
+fn local_states(local: &LocalPartitions, config: &Config) -> LocalStates {
+    let (states, changes, archives, receipts) = (local.clone(), local.clone(), local.clone(), local.clone());
+    LocalStates::new(
+        Arc::new(move |partition| states.find(partition).map(Addr::recipient)),
+        Arc::new(move |partition| changes.find(partition).map(Addr::recipient)),
+        Arc::new(move |partition| archives.find(partition).map(Addr::recipient)),
+        Arc::new(move |partition| receipts.find(partition).map(Addr::recipient)),
+        config.slave.state_answers,
+    )
+}
+
 impl Roles {
     pub fn start(
         config: &Config,
@@ -91,19 +102,11 @@ impl Roles {
         let threads = if config.slave.threads == 0 { super::cores() as u16 } else { config.slave.threads };
         let settings = Arc::new(config.gate.clone());
         let local = LocalPartitions::default();
-        let (pushes, idles, states) = (local.clone(), local.clone(), local.clone());
-        let (changes, archives, copies) = (local.clone(), local.clone(), local.clone());
+        let (pushes, idles, copies) = (local.clone(), local.clone(), local.clone());
         let copies = Arc::new(move |partition| copies.find(partition).map(Addr::recipient));
-        let receipts = local.clone();
         let counted = local.clone();
         let counted = Arc::new(move |partition| counted.find(partition).map(Addr::recipient));
-        let states = LocalStates::new(
-            Arc::new(move |partition| states.find(partition).map(Addr::recipient)),
-            Arc::new(move |partition| changes.find(partition).map(Addr::recipient)),
-            Arc::new(move |partition| archives.find(partition).map(Addr::recipient)),
-            Arc::new(move |partition| receipts.find(partition).map(Addr::recipient)),
-            config.slave.state_answers,
-        );
+        let states = local_states(&local, config);
         let owners = LocalOwners {
             push: Arc::new(move |partition| pushes.find(partition).map(Addr::recipient)),
             idle: Arc::new(move |partition| idles.find(partition).map(Addr::recipient)),

@@ -1,4 +1,4 @@
-//! Stops a node.
+//! Stops a node, after it has handed its tasks to other nodes.
 //!
 //! Invariant: a node that has stopped has lost nothing that it acknowledged. Every step has a timeout.
 
@@ -9,11 +9,16 @@ use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use super::RunningNode;
+use crate::model::task::{NodeProfile, NodeStanding};
 
 /// For a stopping node's gates to be drained.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
 /// For each step of a stop if nothing can be written anyway.
 const STOP_WITHOUT_DISK: Duration = Duration::from_secs(1);
+/// For a leaving node to notice that no other node can take its tasks any more.
+const SUCCESSOR_POLL: Duration = Duration::from_millis(100);
+/// For the masters to learn that a node shuts down on purpose.
+const LEAVE_NOTICE: Duration = Duration::from_millis(1_500);
 
 impl RunningNode {
     /// Stops in order: no new rows, tasks move to other nodes if there are any, gates finish, slaves publish and save,
@@ -63,5 +68,47 @@ impl RunningNode {
             warn!(%error, "cannot flush a tier");
         }
         info!("node stopped");
+    }
+
+    /// Tells the masters, and waits until other nodes have this node's tasks, as long as there is a node that can take
+    /// them.
+    async fn leave(&self) {
+        if self.is_alone() {
+            return;
+        }
+        let timeout = if self.has_successor() { self.stop_timeout } else { LEAVE_NOTICE };
+        let successors_are_gone = async {
+            while self.has_successor() {
+                tokio::time::sleep(SUCCESSOR_POLL).await;
+            }
+            tokio::time::sleep(LEAVE_NOTICE).await;
+        };
+        tokio::select! {
+            has_left = self.member.leave(timeout) => {
+                if !has_left {
+                    warn!("not all tasks moved to other nodes in time");
+                }
+            }
+            () = successors_are_gone => {}
+        }
+    }
+
+    fn is_alone(&self) -> bool {
+        let directory = self.directories.borrow();
+        directory
+            .nodes
+            .iter()
+            .all(|(profile, state)| profile.name == self.identity.name || *state == NodeStanding::Lost)
+    }
+
+    /// Can another node run any of this node's tasks? If this process has embedded tiers, no: they stop with it.
+    fn has_successor(&self) -> bool {
+        let directory = self.directories.borrow();
+        let can_run = |(profile, state): &(NodeProfile, NodeStanding), role| {
+            profile.name != self.identity.name && *state == NodeStanding::Alive && profile.roles.contains(&role)
+        };
+        let mut own =
+            directory.tasks.iter().filter(|(_, assignment)| assignment.owner.as_ref() == Some(&self.identity.name));
+        !self.tiers.holds_any() && own.any(|(task, _)| directory.nodes.iter().any(|node| can_run(node, task.role())))
     }
 }

@@ -1,0 +1,444 @@
+//! Starts a node: opens its tiers, serves other nodes, joins the masters, and then serves clients.
+//!
+//! Invariant: every handler is in place before the node listens, and it listens before the masters hear of it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use actix_web::web::Data;
+use tokio::net::TcpSocket;
+use tokio::task::JoinHandle;
+use tracing::info;
+
+use super::captures::Captures;
+use super::cluster::{ClusterKnowledge, OperatorRequests};
+use super::credentials::NodeCredentials;
+use super::definitions::NodeDefinitions;
+use super::erasure::{ErasureParts, NodeErasure};
+use super::external::AdapterDeps;
+use super::http::HttpParts;
+use super::identity::ReservedAddress;
+use super::observe::{Observed, Observer};
+use super::queries::QueryRole;
+use super::recovery::{RecordKeeper, RunningKeeper};
+use super::roles::{Roles, WantedRoles};
+use super::tiers::{Store, Tiers};
+use super::{
+    DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure, erasure_status, http, mysql, sources, wiring,
+};
+use crate::admin::admin_http::AdminState;
+use crate::admin::definitions_http::DefinitionsState;
+use crate::admin::hub_service::Hub;
+use crate::admin::readiness::Readiness;
+use crate::config::{Config, Loaded};
+use crate::gate::serve::ingest_service;
+use crate::master::master_service::{MasterParts, RunningMaster};
+use crate::member::member_service::{Mailbox, Member, MemberParts, Reporter, Settings as MemberSettings};
+use crate::model::catalog::Catalog;
+use crate::model::task::{BootId, Role};
+use crate::model::units::Millis;
+use crate::net::link::{Handler, Net};
+use crate::net::peers::{DirectoryWatch, Peers, TaskRouter};
+use crate::net::service::{self, Services};
+use crate::net::tcp::TcpNet;
+use crate::query::read::differences::Differences;
+use crate::rpc::counted_service::{self, CountedTables};
+use crate::rpc::direct_append_service::{self, ClusterGates};
+use crate::rpc::push_service::PushService;
+use crate::rpc::sources_service::ClusterSources;
+use crate::rpc::{copy_service, sources_service, state_service};
+use crate::runtime::clock::Clock;
+use crate::runtime::metrics::Metrics;
+use crate::slave::serve::standby_service;
+use crate::tiers::remote::client::RemoteStore;
+use crate::tiers::remote::server::server_service::{LocalTiers, TierServer};
+
+/// A node whose tiers are open, and that neither listens nor knows the masters yet.
+struct StartingNode {
+    config: Config,
+    catalog: Catalog,
+    identity: NodeIdentity,
+    boot: BootId,
+    http: SocketAddr,
+    listen: SocketAddr,
+    masters: Vec<String>,
+    clock: Clock,
+    metrics: Metrics,
+    readiness: Readiness,
+    roles: Roles,
+    definitions: Arc<NodeDefinitions>,
+    sources: ClusterSources,
+    captures: Option<Captures>,
+    tiers: Tiers,
+    router: TaskRouter,
+    directories: DirectoryWatch,
+    net: Arc<TcpNet>,
+    mailbox: Arc<Mailbox>,
+    services: Arc<Services>,
+    credentials: Arc<NodeCredentials>,
+    data: Arc<DataDir>,
+}
+
+/// What is built on the roles and the tiers, and serves both other nodes and HTTP.
+struct NodeServices {
+    observer: Arc<Observer>,
+    erasure: Arc<NodeErasure>,
+    queries: Option<QueryRole>,
+}
+
+impl RunningNode {
+    /// Needs a running actix `System`.
+    pub async fn start(loaded: Loaded, identity: NodeIdentity, folder: &Path) -> Result<Self, NodeError> {
+        let (node, socket, reserved) = StartingNode::open(loaded, identity, folder).await?;
+        let master = if node.identity.has(Role::Master) { Some(node.start_master().await?) } else { None };
+        node.data.sync()?;
+        let services = node.serve_nodes(node.role_handlers(master.as_ref())?);
+        let listening = node.net.listen(&reserved.release().to_string()).await?;
+        let member = node.join(&services.observer);
+        let mut tasks = node.spawn_watchers(&member, &services.observer, master.is_some());
+        let keeper = master.as_ref().map(|master| node.keep_record(master));
+        let cluster = node.cluster_knowledge(&member, &services.observer);
+        tasks.push(actix_web::rt::spawn(cluster.clone().watch_masters(master.is_some())));
+        let parts = node.http_parts(&member, cluster, &services);
+        let NodeServices { observer, erasure, queries } = services;
+        let StartingNode { config, identity, http, listen, roles, sources, credentials, .. } = node;
+        tasks.extend(queries.iter().flat_map(|queries| queries.spawn(&roles)));
+        tasks.extend(
+            queries.iter().map(|role| actix_web::rt::spawn(sources::tell_queries(sources.clone(), role.clone()))),
+        );
+        if erasure::ROLES.iter().any(|role| identity.has(*role)) {
+            tasks.push(actix_web::rt::spawn(erasure.run(queries.clone())));
+        }
+        let mysql = mysql::MysqlPort::open(&config, queries.as_ref(), &credentials).await?;
+        let server = http::serve(socket, &config.http, parts).map_err(|source| NodeError::Listen {
+            address: http,
+            source,
+            option: "--http",
+        })?;
+        let (server, serving) = (server.handle(), actix_web::rt::spawn(server));
+        info!(name = %identity.name, %http, %listen, data = %node.data.path().display(), "node started");
+        let stop_timeout = config.node.stop_timeout.duration();
+        Ok(Self {
+            http,
+            listen,
+            identity,
+            data: node.data,
+            readiness: node.readiness,
+            credentials,
+            net: node.net,
+            observer,
+            directories: node.directories,
+            boot: node.boot,
+            member,
+            master,
+            keeper,
+            roles,
+            queries,
+            tiers: node.tiers,
+            server,
+            mysql,
+            serving,
+            tasks,
+            _listening: listening,
+            stop_timeout,
+        })
+    }
+}
+
+impl StartingNode {
+    /// Also gives the sockets for HTTP and for other nodes. They are bound first, so that a port in use fails the start early.
+    async fn open(
+        loaded: Loaded,
+        identity: NodeIdentity,
+        folder: &Path,
+    ) -> Result<(Self, TcpSocket, ReservedAddress), NodeError> {
+        let data = Arc::new(DataDir::open(folder, &loaded.config)?);
+        let loaded = match data.definitions == loaded.config.definitions() {
+            true => loaded,
+            false => loaded.with_definitions(data.definitions.clone()).map_err(NodeError::Definitions)?,
+        };
+        let Loaded { config, catalog, folder: secrets } = loaded.clone();
+        let (metrics, clock, readiness) = (Metrics::default(), Clock::System, Readiness::default());
+        let credentials = Arc::new(NodeCredentials::read(&loaded, readiness.clone(), clock.clone())?);
+        credentials.fetch_published_keys().await;
+        data.changes.iter().for_each(|change| info!(change, "definitions have changed"));
+        let (socket, http) = wiring::bind(config.http.listen)?;
+        let failed = |source| NodeError::Listen { address: identity.listen, source, option: "--listen" };
+        let reserved = identity.reserve().map_err(failed)?;
+        let (listen, boot) = (reserved.address, getrandom::u64().map_err(NodeError::Random)?);
+        let own_address = identity.advertised(listen);
+        let masters = if identity.masters.is_empty() { vec![own_address] } else { identity.masters.clone() };
+
+        let (services, mailbox) = (Arc::new(Services::default()), Arc::new(Mailbox::default()));
+        let peer = wiring::identity(&config, &identity, boot, listen, &secrets)?;
+        let net = Arc::new(TcpNet::new(peer, config.net.clone(), &secrets, clock.clone(), services.clone())?);
+        let (peers, directories) = (Peers::new(net.clone(), config.net.connections), mailbox.directory());
+        let router = TaskRouter { me: identity.name.clone(), directories: directories.clone(), peers };
+        let deps = AdapterDeps { config: &config, catalog: &catalog, secrets: &secrets, clock: &clock };
+        let store = find_store(&identity, &config, &data, &router);
+        let tiers = Tiers::open(store, deps, &identity.roles).await?;
+        let captures = match identity.has(Role::Capture) {
+            true => Some(wiring::captures(&config, &catalog, (&secrets, data.path()), &tiers, (&clock, &metrics))?),
+            false => None,
+        };
+        let wanted = WantedRoles {
+            gate: identity.has(Role::Gate),
+            slave: identity.has(Role::Slave),
+            captures: captures.clone(),
+        };
+        let sources = sources::of_cluster(&config, captures.as_ref(), &router);
+        let definitions = Arc::new(NodeDefinitions::new(loaded, data.clone(), tiers.clone(), captures.clone()));
+        let roles = Roles::start(&config, definitions.clone(), &tiers, router.clone(), wanted, (&clock, &metrics))?;
+        let node = Self {
+            config,
+            catalog,
+            identity,
+            boot,
+            http,
+            listen,
+            masters,
+            clock,
+            metrics,
+            readiness,
+            roles,
+            definitions,
+            sources,
+            captures,
+            tiers,
+            router,
+            directories,
+            net,
+            mailbox,
+            services,
+            credentials,
+            data,
+        };
+        Ok((node, socket, reserved))
+    }
+
+    async fn start_master(&self) -> Result<RunningMaster, NodeError> {
+        let Self { config, catalog, identity, masters, clock, metrics, net, data, .. } = self;
+        let parts = MasterParts {
+            settings: config.master.clone(),
+            alerts: config.alerts.clone(),
+            scale_out: config.tiers.kv.scale_out.clone(),
+            cluster: config.cluster.name.clone(),
+            folder: data.path().join("master"),
+            name: identity.name.clone(),
+            me: identity.advertised(self.listen),
+            masters: masters.clone(),
+            partitions: config.cluster.partitions,
+            sources: config.sources.iter().map(|source| source.name.as_str().into()).collect(),
+            manual: config.tiers.manual(),
+            definitions: wiring::first_definitions(config, catalog, data),
+            is_file_edited: data.is_file_edited,
+            compares_with_tiers: true,
+            net: net.clone(),
+            clock: clock.clone(),
+            metrics: metrics.clone(),
+        };
+        Ok(RunningMaster::start(parts).await?)
+    }
+
+    fn role_handlers(&self, master: Option<&RunningMaster>) -> Result<BTreeMap<u16, Arc<dyn Handler>>, NodeError> {
+        let Self { config, identity, roles, definitions, sources, tiers, mailbox, .. } = self;
+        let mut handlers: BTreeMap<u16, Arc<dyn Handler>> = BTreeMap::new();
+        handlers.insert(service::NODE, mailbox.clone());
+        handlers.extend(master.into_iter().flat_map(RunningMaster::handlers));
+        if identity.has(Role::Store) {
+            let server =
+                TierServer::start(tiers.local(), config.store.clone(), config.net.body).map_err(NodeError::Thread)?;
+            handlers.insert(service::STORE, server);
+        }
+        if identity.has(Role::Slave) {
+            handlers.insert(service::PUSH, Arc::new(PushService { local: roles.owners.clone() }));
+            handlers.insert(service::OWNER_READS, state_service::handler(roles.states.clone()));
+            handlers.insert(service::CHANGES_SINCE_COLD, state_service::changes_handler(roles.states.clone()));
+            handlers.insert(service::ARCHIVE, state_service::archive_handler(roles.states.clone()));
+            handlers.insert(service::RECEIPTS, state_service::receipts_handler(roles.states.clone()));
+            handlers.insert(service::COUNTED, counted_service::handler(roles.counted.clone()));
+            handlers.insert(service::LAST_SNAPSHOT, standby_service::handler(roles.local_partitions.clone()));
+            handlers.insert(service::COPY_STATE, copy_service::handler(roles.copies.clone()));
+            let stand_in = LocalTiers { kv: roles.kv_routes.store.clone(), ..tiers.local() };
+            let server =
+                TierServer::start(stand_in, config.store.clone(), config.net.body).map_err(NodeError::Thread)?;
+            handlers.insert(service::STAND_IN, server);
+        }
+        handlers.extend(sources.local.clone().map(|local| (service::SOURCES, sources_service::handler(local))));
+        if identity.has(Role::Gate) {
+            let gates = &roles.local_gates;
+            handlers.insert(service::INGEST, ingest_service::handler(definitions.for_rows.clone(), gates.lookup()));
+            handlers.insert(service::DIRECT_APPEND, direct_append_service::handler(gates.direct_appends()));
+        }
+        Ok(handlers)
+    }
+
+    fn serve_nodes(&self, mut handlers: BTreeMap<u16, Arc<dyn Handler>>) -> NodeServices {
+        let Self { config, identity, clock, metrics, roles, tiers, router, directories, services, data, .. } = self;
+        let differences = Arc::new(Differences::default());
+        let observer = Arc::new(Observer::new(Observed {
+            me: identity.name.clone(),
+            roles: roles.clone(),
+            tiers: tiers.clone(),
+            directories: directories.clone(),
+            differences: differences.clone(),
+            clock: clock.clone(),
+            metrics: metrics.clone(),
+        }));
+        let erasure = NodeErasure::new(ErasureParts {
+            router: router.clone(),
+            observer: observer.clone(),
+            tiers: tiers.clone(),
+            partitions: config.cluster.partitions,
+            is_slave: identity.has(Role::Slave),
+            folder: data.path().to_owned(),
+            clock: clock.clone(),
+        });
+        handlers.extend(erasure.handlers());
+        let queries = identity.has(Role::Query).then(|| {
+            let service = wiring::query(config, (tiers, roles), (router.clone(), differences), (clock, metrics));
+            QueryRole::new(service, config, (tiers, roles), router.clone(), (self.boot, data.path()))
+        });
+        handlers.extend(queries.iter().flat_map(QueryRole::handlers));
+        services.set(handlers);
+        NodeServices { observer, erasure, queries }
+    }
+
+    /// Registers with the masters. Tasks arrive from then on.
+    fn join(&self, observer: &Arc<Observer>) -> Arc<Member> {
+        let Self { config, identity, masters, clock, roles, captures, router, net, mailbox, .. } = self;
+        let reporter: Reporter = {
+            let observer = observer.clone();
+            Arc::new(move || {
+                let observer = observer.clone();
+                Box::pin(async move { observer.report().await })
+            })
+        };
+        let member = Arc::new(Member::start(
+            mailbox,
+            MemberParts {
+                profile: identity.profile(config, self.boot, self.listen, self.http),
+                masters: masters.clone(),
+                settings: MemberSettings {
+                    heartbeat: config.master.node_heartbeat,
+                    reclaim: Millis(config.master.handover.0 * 2),
+                },
+                net: net.clone(),
+                tasks: Arc::new(roles.clone()),
+                reporter,
+                clock: clock.clone(),
+            },
+        ));
+        if let Some(captures) = captures {
+            let gates = Arc::new(ClusterGates {
+                local: roles.local_gates.direct_appends(),
+                router: router.clone(),
+                // The gate itself answers within `direct_wait`.
+                deadline: Millis(config.gate.direct_wait.0 * 2),
+            });
+            let (local, router) = (roles.counted.clone(), router.clone());
+            captures.connect(&member, gates, CountedTables { local, router, deadline: config.capture.answer });
+        }
+        member
+    }
+
+    fn spawn_watchers(&self, member: &Arc<Member>, observer: &Arc<Observer>, is_master: bool) -> Vec<JoinHandle<()>> {
+        let Self { clock, metrics, roles, definitions, tiers, router, directories, credentials, .. } = self;
+        let mut tasks = vec![
+            actix_web::rt::spawn(observer.clone().sample()),
+            actix_web::rt::spawn(credentials.clone().follow_published_keys()),
+            actix_web::rt::spawn(router.peers.clone().follow_directories(directories.clone())),
+            actix_web::rt::spawn(tiers.clone().watch()),
+            actix_web::rt::spawn(tiers.guards.clone().follow(directories.clone(), clock.clone(), metrics.clone())),
+            actix_web::rt::spawn(report_tiers(tiers.clone(), member.clone())),
+            actix_web::rt::spawn(roles.kv_routes.clone().clear_after_bypass()),
+        ];
+        if is_master {
+            tasks.push(actix_web::rt::spawn(definitions.clone().change_over(OperatorRequests(member.clone()))));
+        }
+        tasks
+    }
+
+    fn keep_record(&self, master: &RunningMaster) -> RunningKeeper {
+        let Self { config, definitions, tiers, directories, data, .. } = self;
+        RecordKeeper::start(master.handle(), config, (tiers.local(), definitions), data.clone(), directories.clone())
+    }
+
+    fn cluster_knowledge(&self, member: &Arc<Member>, observer: &Arc<Observer>) -> Arc<ClusterKnowledge> {
+        let Self { config, identity, clock, readiness, .. } = self;
+        Arc::new(ClusterKnowledge {
+            me: identity.name.clone(),
+            config: config.clone(),
+            member: member.clone(),
+            observer: observer.clone(),
+            readiness: readiness.clone(),
+            clock: clock.clone(),
+            alone_since_ms: Mutex::default(),
+            past: Mutex::default(),
+            no_master: Mutex::default(),
+        })
+    }
+
+    fn http_parts(&self, member: &Arc<Member>, cluster: Arc<ClusterKnowledge>, services: &NodeServices) -> HttpParts {
+        let NodeServices { erasure, queries, .. } = services;
+        let Self {
+            config,
+            identity,
+            clock,
+            metrics,
+            readiness,
+            roles,
+            definitions,
+            sources,
+            tiers,
+            router,
+            directories,
+            credentials,
+            ..
+        } = self;
+        let view = Arc::new(move || {
+            let cluster = cluster.clone();
+            Box::pin(async move { cluster.view().await }) as futures::future::BoxFuture<'static, _>
+        });
+        let hub = Hub::new(view.clone(), readiness.clone(), config.http.event_streams);
+        let admin = AdminState {
+            readiness: readiness.clone(),
+            metrics: metrics.clone(),
+            view,
+            hub,
+            masters: Arc::new(OperatorRequests(member.clone())),
+        };
+        HttpParts {
+            lost_files: wiring::lost_files(config, tiers, clock),
+            credentials: credentials.clone(),
+            admin: Data::new(admin),
+            backups: backups::source(config, (tiers, roles), router.clone(), member.clone(), clock),
+            erasure: Data::new(erasure_status::source(erasure.clone(), config)),
+            definitions: Data::new(DefinitionsState {
+                definitions: definitions.clone(),
+                masters: Arc::new(OperatorRequests(member.clone())),
+            }),
+            sources: Data::new(sources.clone()),
+            ingest: wiring::ingest(config, (tiers, roles), router.clone(), (clock, metrics), identity.has(Role::Gate)),
+            query: queries.clone().ok_or_else(|| wiring::other_query_nodes(directories.clone())),
+        }
+    }
+}
+
+/// Reports to the masters at once when a tier fails or is back.
+async fn report_tiers(tiers: Tiers, member: Arc<Member>) {
+    let guards = tiers.guards.clone();
+    guards.watch(async || member.tiers_are(tiers.reports()).await).await;
+}
+
+fn find_store<'a>(identity: &NodeIdentity, config: &Config, data: &'a DataDir, router: &TaskRouter) -> Store<'a> {
+    match identity.has(Role::Store) {
+        true => Store::Here(data.path()),
+        false => {
+            let link = router.peers.find_store(router.directories.clone());
+            Store::At(RemoteStore::new(link, config.tiers.remote.clone(), config.net.body))
+        }
+    }
+}

@@ -263,32 +263,8 @@ impl Table {
         if !is_plain_name(&config.name) || !is_plain_name(config.first_name()) {
             return Err(fail("name", "a name is letters, digits and underscores, not starting with a digit".into()));
         }
-        let mut columns = Vec::with_capacity(config.columns.len());
-        for (name, column) in &config.columns {
-            if !is_plain_name(name) {
-                let remedy = "letters, digits and underscores; another name in files goes into its 'from'";
-                return Err(fail("columns", format!("'{name}' is not a name: {remedy}")));
-            }
-            let ColumnConfig { kind, from, was, added, dropped } =
-                ColumnConfig::read(column).map_err(|reason| fail("columns", format!("column '{name}': {reason}")))?;
-            columns.push(Column { name: name.clone(), was, from, kind, nullable: true, added, dropped });
-        }
-        let first_columns = columns.iter().filter(|column| !column.added).count();
-        columns.extend(config.time.is_none().then(Column::no_time));
-        columns.sort_by_key(|column| column.added);
-        let has_namesake = |column: &&Column| {
-            let mut others = columns.iter().filter(|other| other.name != column.name);
-            others.any(|other| other.names().any(|name| Some(name) == column.was.as_ref()))
-        };
-        if let Some(Column { name, .. }) = columns.iter().find(has_namesake) {
-            return Err(fail(
-                "columns",
-                format!("column '{name}': the name in its 'was' stays taken; no other column can have it"),
-            ));
-        }
-        if let Some((name, other, shared)) = shared_name(&columns) {
-            return Err(fail("columns", format!("column '{name}': '{shared}' in its 'from' also means '{other}'")));
-        }
+        let mut columns = read_columns(config).map_err(|reason| fail("columns", reason))?;
+        let first = columns.partition_point(|column| !column.added);
         if let Some(setting) = config.setting_without_time() {
             return Err(fail(
                 setting,
@@ -300,44 +276,20 @@ impl Table {
         }
         let zone = config.datetime_zone.as_deref().unwrap_or("UTC");
         let zone: Tz = zone.parse().map_err(|_| fail("datetime_zone", UnknownZone(zone.to_owned()).to_string()))?;
-        let find = |field, name: &String| {
-            let found = columns.iter().position(|column| column.name == *name);
-            let found = found.ok_or_else(|| fail(field, format!("no column '{name}'")))?;
-            match columns[found] {
-                Column { added: true, .. } => {
-                    Err(fail(field, format!("'{name}' was added later, so rows from before have none")))
-                }
-                Column { dropped: true, .. } => {
-                    Err(fail(field, format!("'{name}' is needed here, and cannot be dropped")))
-                }
-                _ => Ok(found),
-            }
-        };
+        let find = |field, name: &String| find_column(&columns, name).map_err(|reason| fail(field, reason));
         let key = config.key.iter().map(|name| find("key", name)).collect::<Result<Vec<_>, _>>()?;
         let unpartitioned =
             "without `partition_by` or `parent`, the key needs an int or text column to spread the rows by";
         let (partitioned_by, name) = config.partitioning().ok_or_else(|| fail("key", unpartitioned.into()))?;
         let partition_by = find(partitioned_by, name)?;
-        let time = config.time.as_ref().map_or(Ok(first_columns), |name| find("time", name))?;
+        let time = config.time.as_ref().map_or_else(|| Ok(first - 1), |name| find("time", name))?;
         let parent = match &config.parent {
             Some(parent) => Some(ParentLink { table: parent.table.clone(), column: find("parent", &parent.column)? }),
             None => None,
         };
         let version = config.version.as_ref().map(|name| find("version", name)).transpose()?;
         if let Some(column) = version {
-            let name = &columns[column].name;
-            if !matches!(columns[column].kind, ColumnType::Int | ColumnType::Timestamp) {
-                return Err(fail("version", format!("'{name}' must be int or timestamp")));
-            }
-            if key.is_empty() {
-                return Err(fail("version", "without a key, no row replaces another".into()));
-            }
-            if key.contains(&column) {
-                return Err(fail(
-                    "version",
-                    format!("'{name}' is part of the key, so rows with other versions have other keys"),
-                ));
-            }
+            check_version(&columns, &key, column).map_err(|reason| fail("version", reason))?;
         }
         if !matches!(columns[partition_by].kind, ColumnType::Int | ColumnType::Text) {
             return Err(fail(partitioned_by, format!("'{name}' must be int or text")));
@@ -352,15 +304,7 @@ impl Table {
         }
         let schema = Arc::new(Schema::new(columns.iter().map(Column::field).collect::<Vec<_>>()));
         let stored = config.stored();
-        let form = |columns: &[Column]| {
-            let described: String =
-                columns.iter().map(|c| format!("{} {} {};", c.first_name(), c.kind, c.nullable)).collect();
-            let keyed =
-                format!("{described} {:?} {:?} {:?}", stored.key, columns[partition_by].first_name(), stored.version);
-            let upsert_fingerprint = (!key.is_empty()).then(|| xxh3_64(keyed.as_bytes()));
-            (xxh3_64(described.as_bytes()), upsert_fingerprint)
-        };
-        let first = columns.partition_point(|column| !column.added);
+        let form = |columns: &[Column]| fingerprints(columns, &stored, partition_by);
         let earlier = (first..columns.len()).map(|count| form(&columns[..count])).collect();
         let (fingerprint, upsert_fingerprint) = form(&columns);
         Ok(Self {
@@ -405,6 +349,66 @@ pub fn is_plain_name(name: &str) -> bool {
         && name.len() <= 64
         && !name.starts_with(|first: char| first.is_ascii_digit())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+}
+
+/// In their stored order: the first ones, the placeholder of a missing time, then those that were added.
+fn read_columns(config: &TableConfig) -> Result<Vec<Column>, String> {
+    let mut columns = Vec::with_capacity(config.columns.len());
+    for (name, column) in &config.columns {
+        if !is_plain_name(name) {
+            let remedy = "letters, digits and underscores; another name in files goes into its 'from'";
+            return Err(format!("'{name}' is not a name: {remedy}"));
+        }
+        let ColumnConfig { kind, from, was, added, dropped } =
+            ColumnConfig::read(column).map_err(|reason| format!("column '{name}': {reason}"))?;
+        columns.push(Column { name: name.clone(), was, from, kind, nullable: true, added, dropped });
+    }
+    columns.extend(config.time.is_none().then(Column::no_time));
+    columns.sort_by_key(|column| column.added);
+    let has_namesake = |column: &&Column| {
+        let mut others = columns.iter().filter(|other| other.name != column.name);
+        others.any(|other| other.names().any(|name| Some(name) == column.was.as_ref()))
+    };
+    if let Some(Column { name, .. }) = columns.iter().find(has_namesake) {
+        return Err(format!("column '{name}': the name in its 'was' stays taken; no other column can have it"));
+    }
+    if let Some((name, other, shared)) = shared_name(&columns) {
+        return Err(format!("column '{name}': '{shared}' in its 'from' also means '{other}'"));
+    }
+    Ok(columns)
+}
+
+/// A column that all rows have.
+fn find_column(columns: &[Column], name: &str) -> Result<usize, String> {
+    let found = columns.iter().position(|column| column.name == name);
+    let found = found.ok_or_else(|| format!("no column '{name}'"))?;
+    match columns[found] {
+        Column { added: true, .. } => Err(format!("'{name}' was added later, so rows from before have none")),
+        Column { dropped: true, .. } => Err(format!("'{name}' is needed here, and cannot be dropped")),
+        _ => Ok(found),
+    }
+}
+
+fn check_version(columns: &[Column], key: &[usize], column: usize) -> Result<(), String> {
+    let name = &columns[column].name;
+    if !matches!(columns[column].kind, ColumnType::Int | ColumnType::Timestamp) {
+        return Err(format!("'{name}' must be int or timestamp"));
+    }
+    if key.is_empty() {
+        return Err("without a key, no row replaces another".into());
+    }
+    if key.contains(&column) {
+        return Err(format!("'{name}' is part of the key, so rows with other versions have other keys"));
+    }
+    Ok(())
+}
+
+/// Of rows and of upserts. Stored batches carry them, so the hashed texts must never change.
+fn fingerprints(columns: &[Column], stored: &TableConfig, partition_by: usize) -> (u64, Option<u64>) {
+    let described: String = columns.iter().map(|c| format!("{} {} {};", c.first_name(), c.kind, c.nullable)).collect();
+    let keyed = format!("{described} {:?} {:?} {:?}", stored.key, columns[partition_by].first_name(), stored.version);
+    let upsert_fingerprint = (!stored.key.is_empty()).then(|| xxh3_64(keyed.as_bytes()));
+    (xxh3_64(described.as_bytes()), upsert_fingerprint)
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use super::agreements_service::Agreements;
 use super::bound_query_service::{BoundQuery, read_keys};
 use super::caller_view::{CallerView, note_on_clocks};
 use super::client_turns_service::{ClientTurn, ClientTurns};
-use super::quality::{Quality, QualityRequirement, ServedBy};
+use super::quality::{PartitionEvidence, Quality, QualityRequirement, ServedBy};
 use super::query_log::{AnsweredQuery, QueryLog};
 use super::read::blocks::{LocalBlocks, ReadKey};
 use super::read::compare_service::Comparer;
@@ -39,6 +39,7 @@ use super::sql::parameters::{self, QueryText};
 use super::sql::plan_cache::PlanCache;
 use super::text;
 use crate::model::block::MetricTableId;
+use crate::model::catalog::Catalog;
 use crate::model::id::Epoch;
 use crate::model::mode::Modes;
 use crate::model::token::IngestToken;
@@ -312,11 +313,7 @@ impl QueryService {
             };
             let read = instant();
             let evidence = || reads.iter().map(|it| &it.evidence).chain(streamed.iter().flat_map(|it| &it.evidence));
-            let mut quality = query.quality(evidence(), catalog, self.modes(), self.now_ms());
-            quality.verified_ms = self.agreements.of(catalog, &query.prepared.plan.table.metric.table);
-            if caller.only.is_some() {
-                quality.hide_counts();
-            }
+            let mut quality = self.quality_for(caller, &query, evidence(), catalog);
             if let Some(error) = request.after.and_then(|token| rows_that_wait(token, &quality)) {
                 pause_unless_late(until, error).await?;
                 continue;
@@ -325,9 +322,8 @@ impl QueryService {
             if let Some(key) = self.comparer.choose(&reads) {
                 self.comparer.start(key);
             }
-            let read_bytes =
-                reads.iter().map(PartitionRead::stored_bytes).chain(streamed.iter().map(|it| it.read_bytes));
-            let read_bytes = read_bytes.sum::<usize>() as u64;
+            let stored_bytes: usize = reads.iter().map(PartitionRead::stored_bytes).sum();
+            let read_bytes = (stored_bytes + streamed.as_ref().map_or(0, |it| it.read_bytes)) as u64;
             let records = evidence().filter_map(|evidence| evidence.record.as_ref());
             let owner = records.map(|record| record.version.epoch).max().unwrap_or(0);
             let is_long = self.is_long(&reads);
@@ -347,18 +343,26 @@ impl QueryService {
             let rows = rows?;
             quality.notes.extend(rows.notes);
             quality.notes.extend(note_on_clocks(&query.prepared.plan, caller, catalog.calendar()));
-            let answered = AnsweredQuery {
-                caller,
-                form: &query.prepared.form,
-                text: &query.prepared.text,
-                days,
-                took: timing.total(),
-                read_bytes,
-                is_exact: quality.exact,
-            };
+            let (form, text, took) = (&query.prepared.form, &query.prepared.text, timing.total());
+            let answered = AnsweredQuery { caller, form, text, days, took, read_bytes, is_exact: quality.exact };
             self.log.record(started.now_ms, answered);
             return Ok((QueryResult { rows: rows.rows, quality, timing, turn }, owner));
         }
+    }
+
+    fn quality_for<'a>(
+        &self,
+        caller: &Caller,
+        query: &BoundQuery,
+        evidence: impl Iterator<Item = &'a PartitionEvidence>,
+        catalog: &Catalog,
+    ) -> Quality {
+        let mut quality = query.quality(evidence, catalog, self.modes(), self.now_ms());
+        quality.verified_ms = self.agreements.of(catalog, &query.prepared.plan.table.metric.table);
+        if caller.only.is_some() {
+            quality.hide_counts();
+        }
+        quality
     }
 
     /// Waits for tiers and owners leave some time for the answer itself.

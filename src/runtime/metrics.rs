@@ -74,9 +74,70 @@ fn query_buckets() -> Histogram {
     Histogram::new([0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1.0, 5.0])
 }
 
+fn registry_of(m: &Metrics) -> Registry {
+    let mut registry = Registry::with_prefix("holdfast");
+    // The library appends `_total` to counters.
+    registry.register("changes_ingested", "Changes accepted from a source", m.changes_ingested.clone());
+    registry.register("changes_applied", "Changes that slaves have counted", m.changes_applied.clone());
+    registry.register("changes_shed", "Changes refused by gates while mq was degraded", m.changes_shed.clone());
+    registry.register("mq_lag_changes", "Changes in mq that the gate has not read yet", m.mq_lag_changes.clone());
+    registry.register("freshness_seconds", "Time from a change to its visibility in hot", m.freshness_seconds.clone());
+    registry.register("query_seconds", "Time to answer a query", m.query_seconds.clone());
+    registry.register("query_rejected", "Queries refused by a limit", m.query_rejected.clone());
+    registry.register(
+        "precomputed_answers",
+        "Answers that were computed before the cold tier went away",
+        m.precomputed_answers.clone(),
+    );
+    registry.register(
+        "query_cold_unavailable",
+        "Queries that nothing but the cold tier could answer, while it was away",
+        m.query_cold_unavailable.clone(),
+    );
+    registry.register("tasks", "Tasks by kind and state", m.tasks.clone());
+    registry.register(
+        "tier_mode",
+        "Mode of each tier, as the masters have set it: 0 normal, 1 degraded, 2 recovering",
+        m.tier_mode.clone(),
+    );
+    registry.register("inexact_answers", "Answers that were marked as not exact", m.inexact_answers.clone());
+    registry.register(
+        "answers_compared",
+        "Answers of the cache that were compared with those of a fallback",
+        m.answers_compared.clone(),
+    );
+    registry.register(
+        "answer_differences",
+        "Answers of the cache that differed from those of a fallback",
+        m.answer_differences.clone(),
+    );
+    registry.register("warm_standbys", "Partitions of other slaves that are kept warm", m.warm_standbys.clone());
+    registry.register("actor_restarts", "Actors restarted after a crash", m.actor_restarts.clone());
+    registry.register("ingest_rejected", "Ingest requests refused as invalid or too large", m.ingest_rejected.clone());
+    registry.register("resident_bytes", "Resident memory of the process", m.resident_bytes.clone());
+    registry.register(
+        "hour_store_bytes",
+        "Size of the chunks that this process keeps while it stands in for kv",
+        m.hour_store_bytes.clone(),
+    );
+    let help = "Memory for the results and rows that this process's partitions keep";
+    registry.register("state_bytes", help, m.state_bytes.clone());
+    registry.register("raft_term", "Term of the masters' group, as this master knows it", m.raft_term.clone());
+    registry.register("raft_is_active", "1 on the active master, else 0", m.raft_is_active.clone());
+    registry.register("incidents_open", "Open incidents, as this node knows them", m.incidents_open.clone());
+    let help = "The colour of the status page: 0 all is well, 1 something is wrong, 2 users notice";
+    registry.register("status_level", help, m.status_level.clone());
+    let help = "1 if an active master answers this node, else 0";
+    registry.register("has_active_master", help, m.has_active_master.clone());
+    let help = "Age of the oldest partition's answers; infinite if it is not known";
+    registry.register("answers_age_seconds", help, m.answers_age_seconds.clone());
+    let help = "How far the reading of a source's log is behind; infinite if it is not known";
+    registry.register("source_lag_seconds", help, m.source_lag_seconds.clone());
+    registry
+}
+
 impl Default for Metrics {
     fn default() -> Self {
-        let mut registry = Registry::with_prefix("holdfast");
         let freshness = Histogram::new([0.01, 0.025, 0.05, 0.1, 0.15, 0.25, 0.5, 1.0, 2.5, 5.0, 15.0, 60.0]);
         let query_seconds: SecondsFamily<ServedByLabel> = Family::new_with_constructor(query_buckets);
         let mut metrics = Self {
@@ -109,73 +170,7 @@ impl Default for Metrics {
             answers_age_seconds: Gauge::default(),
             source_lag_seconds: Family::default(),
         };
-        // The library appends `_total` to counters.
-        let m = &metrics;
-        registry.register("changes_ingested", "Changes accepted from a source", m.changes_ingested.clone());
-        registry.register("changes_applied", "Changes that slaves have counted", m.changes_applied.clone());
-        registry.register("changes_shed", "Changes refused by gates while mq was degraded", m.changes_shed.clone());
-        registry.register("mq_lag_changes", "Changes in mq that the gate has not read yet", m.mq_lag_changes.clone());
-        registry.register(
-            "freshness_seconds",
-            "Time from a change to its visibility in hot",
-            m.freshness_seconds.clone(),
-        );
-        registry.register("query_seconds", "Time to answer a query", m.query_seconds.clone());
-        registry.register("query_rejected", "Queries refused by a limit", m.query_rejected.clone());
-        registry.register(
-            "precomputed_answers",
-            "Answers that were computed before the cold tier went away",
-            m.precomputed_answers.clone(),
-        );
-        registry.register(
-            "query_cold_unavailable",
-            "Queries that nothing but the cold tier could answer, while it was away",
-            m.query_cold_unavailable.clone(),
-        );
-        registry.register("tasks", "Tasks by kind and state", m.tasks.clone());
-        registry.register(
-            "tier_mode",
-            "Mode of each tier, as the masters have set it: 0 normal, 1 degraded, 2 recovering",
-            m.tier_mode.clone(),
-        );
-        registry.register("inexact_answers", "Answers that were marked as not exact", m.inexact_answers.clone());
-        registry.register(
-            "answers_compared",
-            "Answers of the cache that were compared with those of a fallback",
-            m.answers_compared.clone(),
-        );
-        registry.register(
-            "answer_differences",
-            "Answers of the cache that differed from those of a fallback",
-            m.answer_differences.clone(),
-        );
-        registry.register("warm_standbys", "Partitions of other slaves that are kept warm", m.warm_standbys.clone());
-        registry.register("actor_restarts", "Actors restarted after a crash", m.actor_restarts.clone());
-        registry.register(
-            "ingest_rejected",
-            "Ingest requests refused as invalid or too large",
-            m.ingest_rejected.clone(),
-        );
-        registry.register("resident_bytes", "Resident memory of the process", m.resident_bytes.clone());
-        registry.register(
-            "hour_store_bytes",
-            "Size of the chunks that this process keeps while it stands in for kv",
-            m.hour_store_bytes.clone(),
-        );
-        let help = "Memory for the results and rows that this process's partitions keep";
-        registry.register("state_bytes", help, m.state_bytes.clone());
-        registry.register("raft_term", "Term of the masters' group, as this master knows it", m.raft_term.clone());
-        registry.register("raft_is_active", "1 on the active master, else 0", m.raft_is_active.clone());
-        registry.register("incidents_open", "Open incidents, as this node knows them", m.incidents_open.clone());
-        let help = "The colour of the status page: 0 all is well, 1 something is wrong, 2 users notice";
-        registry.register("status_level", help, m.status_level.clone());
-        let help = "1 if an active master answers this node, else 0";
-        registry.register("has_active_master", help, m.has_active_master.clone());
-        let help = "Age of the oldest partition's answers; infinite if it is not known";
-        registry.register("answers_age_seconds", help, m.answers_age_seconds.clone());
-        let help = "How far the reading of a source's log is behind; infinite if it is not known";
-        registry.register("source_lag_seconds", help, m.source_lag_seconds.clone());
-        metrics.registry = Arc::new(registry);
+        metrics.registry = Arc::new(registry_of(&metrics));
         metrics
     }
 }

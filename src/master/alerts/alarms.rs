@@ -239,42 +239,29 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
     let difference = || {
         format!("{}; drain the node that computes the partition: its new owner writes both again", listed(&differences))
     };
+    let condition = |kind, subject: &str, opens_after_ms, text| Condition {
+        kind,
+        subject: subject.to_owned(),
+        text,
+        opens_after_ms,
+        closes_after_ms: 5_000,
+    };
     [
-        Condition {
-            kind: IncidentKind::Gap,
-            subject: "partitions".to_owned(),
-            text: (!gaps.is_empty()).then(|| format!("changes are missing in {}; answers say so", listed(&gaps))),
-            opens_after_ms: 2_000,
-            closes_after_ms: 5_000,
-        },
-        Condition {
-            kind: IncidentKind::Unavailable,
-            subject: "partitions".to_owned(),
-            text: (!withheld.is_empty()).then(|| format!("answers leave out {}", listed(&withheld))),
-            opens_after_ms: 2_000,
-            closes_after_ms: 5_000,
-        },
-        Condition {
-            kind: IncidentKind::Other,
-            subject: "failing tasks".to_owned(),
-            text: (!failing.is_empty()).then(|| listed(&failing)),
-            opens_after_ms: 5_000,
-            closes_after_ms: 5_000,
-        },
-        Condition {
-            kind: IncidentKind::Other,
-            subject: "answers".to_owned(),
-            text: (!differences.is_empty()).then(difference),
-            opens_after_ms: 0,
-            closes_after_ms: 5_000,
-        },
-        Condition {
-            kind: IncidentKind::Other,
-            subject: "verification".to_owned(),
-            text: (!differed.is_empty()).then(|| listed(&differed)),
-            opens_after_ms: 0,
-            closes_after_ms: 5_000,
-        },
+        condition(
+            IncidentKind::Gap,
+            "partitions",
+            2_000,
+            (!gaps.is_empty()).then(|| format!("changes are missing in {}; answers say so", listed(&gaps))),
+        ),
+        condition(
+            IncidentKind::Unavailable,
+            "partitions",
+            2_000,
+            (!withheld.is_empty()).then(|| format!("answers leave out {}", listed(&withheld))),
+        ),
+        condition(IncidentKind::Other, "failing tasks", 5_000, (!failing.is_empty()).then(|| listed(&failing))),
+        condition(IncidentKind::Other, "answers", 0, (!differences.is_empty()).then(difference)),
+        condition(IncidentKind::Other, "verification", 0, (!differed.is_empty()).then(|| listed(&differed))),
     ]
 }
 

@@ -77,10 +77,7 @@ impl Compiler<'_> {
             IsDistinctFrom(left, right) => self.comparison(CompareOperator::Distinct, left, right, ast),
             IsNotDistinctFrom(left, right) => self.comparison(CompareOperator::NotDistinct, left, right, ast),
             Between { expr, negated, low, high } => {
-                let [value, low, high] = self.unified([expr, low, high])?;
-                let nullable = value.nullable || low.nullable || high.nullable;
-                let node = ExprNode::Between(Box::new([value, low, high]));
-                let typed = self.make(node, DataType::Boolean, nullable, ast)?;
+                let typed = self.between([expr, low, high], ast)?;
                 self.not_if(*negated, typed, ast)
             }
             InList { expr, list, negated } => {
@@ -126,6 +123,13 @@ impl Compiler<'_> {
             Wildcard(_) | QualifiedWildcard(..) => self.fail(ast, "'*' is not a value"),
             _ => self.fail(ast, "this is not supported in an expression"),
         }
+    }
+
+    fn between(&mut self, operands: [&ast::Expr; 3], ast: &ast::Expr) -> Result<TypedExpr, SqlError> {
+        let [value, low, high] = self.unified(operands)?;
+        let nullable = value.nullable || low.nullable || high.nullable;
+        let node = ExprNode::Between(Box::new([value, low, high]));
+        self.make(node, DataType::Boolean, nullable, ast)
     }
 
     /// Makes a node. If it is constant, it is replaced by its value.

@@ -58,6 +58,12 @@ impl Compiler<'_> {
             ("ifnull", [_, _]) => self.coalesce(&arguments, ast),
             ("if", &[condition, then, otherwise]) => self.case(None, &[(condition, then)], Some(otherwise), ast),
             ("nullif", [left, right]) => self.null_if(left, right, ast),
+            _ => self.time_function(&name, &arguments, ast),
+        }
+    }
+
+    fn time_function(&mut self, name: &str, arguments: &[&ast::Expr], ast: &ast::Expr) -> Result<TypedExpr, SqlError> {
+        match (name, arguments) {
             ("date_trunc", [unit, of]) => {
                 let unit = self.literal_text(unit)?.parse::<TruncateTo>().or_else(|reason| self.fail(*unit, reason))?;
                 let typed = self.time(of)?;
@@ -69,7 +75,7 @@ impl Compiler<'_> {
                 self.extract(&field, of, ast)
             }
             ("year" | "quarter" | "month" | "day" | "hour" | "minute" | "second" | "dayofyear", [of]) => {
-                self.extract(&name, of, ast)
+                self.extract(name, of, ast)
             }
             ("dayofmonth", [of]) => self.extract("day", of, ast),
             ("weekofyear", [of]) => self.extract("week", of, ast),
@@ -98,7 +104,7 @@ impl Compiler<'_> {
             ("to_char", [of, pattern]) => self.format(TimeFormat::of_postgres, of, pattern, ast),
             ("monthname", [of]) => self.formatted(TimeFormat::month_name(), of, ast),
             ("dayname", [of]) => self.formatted(TimeFormat::weekday_name(), of, ast),
-            _ => self.further_function(&name, &arguments, ast),
+            _ => self.further_function(name, arguments, ast),
         }
     }
 

@@ -114,9 +114,7 @@ impl Planner<'_> {
         let compiled: Vec<_> =
             outputs.columns.iter().map(|output| self.compile(&output.ast, over)).collect::<Result<_, _>>()?;
         let order = self.order_keys(order, over)?;
-        let named = outputs.columns.iter().zip(&compiled);
-        let fields = named.map(|(output, expr)| Field::new(&output.name, expr.data_type().clone(), true));
-        let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+        let schema = answer_schema(&outputs, &compiled);
         Ok(QueryPlan {
             table: self.table.clone(),
             params: self.params.to_vec(),
@@ -368,6 +366,12 @@ fn aggregate_name(index: usize) -> String {
 
 fn column(name: String, span: Span) -> ast::Expr {
     ast::Expr::Identifier(Ident { value: name, quote_style: None, span })
+}
+
+fn answer_schema(outputs: &Outputs<'_>, compiled: &[Expr]) -> Arc<Schema> {
+    let named = outputs.columns.iter().zip(compiled);
+    let fields = named.map(|(output, expr)| Field::new(&output.name, expr.data_type().clone(), true));
+    Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
 #[cfg(test)]

@@ -120,7 +120,7 @@ pub struct EventsQuery {
 pub async fn events(state: web::Data<AdminState>, query: web::Query<EventsQuery>) -> Result<HttpResponse, Problem> {
     let form = if query.form.as_deref() == Some("parts") { WatchForm::Parts } else { WatchForm::Documents };
     let Some(stream) = state.hub.watch(form) else {
-        let detail = "this node has reached [http] event_streams; ask another node, or try again later";
+        let detail = "this node has reached [http] event_streams; use another node, or try again later";
         let status = StatusCode::SERVICE_UNAVAILABLE;
         return Err(Problem::new(status, "too-many-streams", "Too many event streams are open", detail));
     };

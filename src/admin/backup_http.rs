@@ -95,7 +95,7 @@ pub fn routes(config: &mut web::ServiceConfig) {
         .route("/api/v1/backup/{partition}/file", web::get().to(file));
 }
 
-/// The beginning of a backup.
+/// What a backup starts with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupBeginning {
     /// By this node's clock, Unix milliseconds.
@@ -114,9 +114,9 @@ struct FileQuery {
     name: String,
 }
 
-/// What only the masters know, and the time.
+/// Starts a backup: returns the masters' metadata and the current time.
 #[utoipa::path(get, path = "/api/v1/backup", tag = "backup", responses(
-    (status = 200, description = "A backup may begin with this", body = BackupBeginning),
+    (status = 200, description = "The metadata for a new backup", body = BackupBeginning),
     (status = 409, description = "The cluster has no cold tier", body = ProblemDocument),
     (status = 503, description = "No active master", body = ProblemDocument),
 ))]
@@ -125,7 +125,7 @@ pub async fn begin(source: web::Data<dyn BackupSource>) -> Result<web::Json<Back
     Ok(web::Json(BackupBeginning { at_ms, record: STANDARD.encode(record.encode()) }))
 }
 
-/// Has a partition's owner save its state, and gives that with the names of its files.
+/// Saves a partition's state, and returns it with the names of its files.
 #[utoipa::path(post, path = "/api/v1/backup/{partition}", tag = "backup",
     params(
         ("partition" = u16, Path, description = "From 0"),
@@ -134,7 +134,7 @@ pub async fn begin(source: web::Data<dyn BackupSource>) -> Result<web::Json<Back
     responses(
         (status = 200, description = "In holdfast's own form", content_type = "application/octet-stream"),
         (status = 404, description = "There is no such partition", body = ProblemDocument),
-        (status = 503, description = "Not yet; `detail` says what is waited for", body = ProblemDocument),
+        (status = 503, description = "Not ready yet; `detail` says why", body = ProblemDocument),
     ))]
 pub async fn partition(source: web::Data<dyn BackupSource>, request: HttpRequest) -> Result<HttpResponse, Problem> {
     let PartitionQuery { after_ms } = query(&request)?;
@@ -144,12 +144,12 @@ pub async fn partition(source: web::Data<dyn BackupSource>, request: HttpRequest
 
 /// A file that a partition's state names.
 #[utoipa::path(get, path = "/api/v1/backup/{partition}/file", tag = "backup",
-    params(("partition" = u16, Path, description = "From 0"), ("name" = String, Query, description = "As the state has it")),
+    params(("partition" = u16, Path, description = "From 0"), ("name" = String, Query, description = "The file's name, as listed in the partition's state")),
     responses(
         (status = 200, description = "The file", content_type = "application/octet-stream"),
         (status = 304, description = "`If-None-Match` names its checksum"),
-        (status = 404, description = "The cold tier's store has no such file", body = ProblemDocument),
-        (status = 503, description = "The cold tier's store is unavailable", body = ProblemDocument),
+        (status = 404, description = "Cold storage has no such file", body = ProblemDocument),
+        (status = 503, description = "Cold storage is unavailable", body = ProblemDocument),
     ))]
 pub async fn file(source: web::Data<dyn BackupSource>, request: HttpRequest) -> Result<HttpResponse, Problem> {
     let FileQuery { name } = query(&request)?;

@@ -30,7 +30,7 @@ impl TryFrom<String> for SiteOrigin {
         };
         if host.is_empty() || !host.chars().all(|it| it.is_ascii_alphanumeric() || ".-:[]".contains(it)) {
             return Err(format!(
-                "'{text}' is no origin such as https://shop.example, without a path; or \"*\" for all"
+                "'{text}' is not an origin such as https://shop.example, without a path; or \"*\" for all"
             ));
         }
         // Browsers leave the usual port out.
@@ -57,7 +57,7 @@ impl TryFrom<String> for ProxyNetwork {
 
     fn try_from(text: String) -> Result<Self, String> {
         let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-        network.map(Self).map_err(|_| format!("'{text}' is no address, and no network such as 10.0.0.0/8"))
+        network.map(Self).map_err(|_| format!("'{text}' is neither an address nor a network such as 10.0.0.0/8"))
     }
 }
 

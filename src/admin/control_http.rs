@@ -35,7 +35,7 @@ pub fn routes(config: &mut web::ServiceConfig) {
         .route("/api/v1/masters/{address}", web::delete().to(remove_master));
 }
 
-/// Holds a tier in a mode, or ends that.
+/// Holds a tier in a mode, or releases it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HoldTier {
@@ -147,7 +147,7 @@ pub(super) fn read_body<T: DeserializeOwned>(body: &[u8], form: &str) -> Result<
     })
 }
 
-/// What a source that stopped on an error shall do.
+/// What to do with a source that stopped on an error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OrderSource {
@@ -164,11 +164,11 @@ pub enum WantedOrder {
     Pass,
 }
 
-/// Has a stopped source try again, or skip what stopped it.
+/// Tells a stopped source to retry, or to skip the error.
 #[utoipa::path(post, path = "/api/v1/sources/{name}/order", tag = "cluster", request_body = OrderSource,
     params(("name" = String, Path, description = "The source's name")),
     responses(
-        (status = 200, description = "The source's node has got the order", body = Done),
+        (status = 200, description = "The source's node has received the command", body = Done),
         (status = 400, description = "The body cannot be read", body = ProblemDocument),
         (status = 409, description = "Unknown source, or it is not stopped, or no node captures it", body = ProblemDocument),
         (status = 503, description = "No active master", body = ProblemDocument),
@@ -194,7 +194,7 @@ pub async fn order_source(
     }
 }
 
-/// Removes everything that was counted for a partition key, such as a merchant, for good: rows of it count no longer.
+/// Permanently deletes all data of a partition key, such as a merchant. Later rows with that key are ignored.
 #[utoipa::path(put, path = "/api/v1/deleted-keys/{key}", tag = "cluster",
     params(("key" = String, Path, description = "The value of the partition key")),
     responses(

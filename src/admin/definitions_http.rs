@@ -43,14 +43,14 @@ pub fn routes(config: &mut web::ServiceConfig) {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DefinitionsDocument {
-    /// Grows with each change. In a `PUT`: refuse if other definitions are in force by now.
+    /// Increases with each change. A `PUT` is refused if this is no longer the current version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
     #[schema(value_type = Vec<Object>)]
     pub table: Vec<TableConfig>,
     #[schema(value_type = Vec<Object>)]
     pub metric: Vec<MetricConfig>,
-    /// Of each source its `name`, `tables` and `into`. Those that are left out stay as they are.
+    /// Each source's `name`, `tables` and `into`. Sources that are left out do not change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<Object>)]
     pub source: Vec<SourceSelection>,
@@ -76,7 +76,7 @@ impl DefinitionsDocument {
 /// What a request changes, or would change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DefinitionChanges {
-    /// Of the definitions that are in force now.
+    /// The version of the current definitions.
     pub version: u64,
     pub changes: Vec<DefinitionChange>,
 }
@@ -85,7 +85,7 @@ pub struct DefinitionChanges {
 pub struct DefinitionChange {
     #[schema(example = "metric 'visits' is new: it is being computed from all rows so far")]
     pub text: String,
-    /// Something cannot be asked for any more.
+    /// Whether the change drops something that can be queried now.
     pub drops: bool,
 }
 
@@ -97,8 +97,8 @@ pub struct DefineQuery {
 
 /// The tables and metrics that are counted now.
 #[utoipa::path(get, path = "/api/v1/definitions", tag = "cluster", responses(
-    (status = 200, description = "The definitions in force", body = DefinitionsDocument),
-    (status = 503, description = "No master has said yet what is in force", body = ProblemDocument),
+    (status = 200, description = "The current definitions", body = DefinitionsDocument),
+    (status = 503, description = "This node has not received the definitions from a master yet", body = ProblemDocument),
 ))]
 pub async fn definitions(state: web::Data<DefinitionsState>) -> Result<web::Json<DefinitionsDocument>, Problem> {
     match state.definitions.in_force() {
@@ -109,13 +109,13 @@ pub async fn definitions(state: web::Data<DefinitionsState>) -> Result<web::Json
     }
 }
 
-/// Puts other tables and metrics in force, while all goes on. New metrics are computed from all rows so far.
+/// Applies new definitions without a restart. New metrics are computed from all stored rows.
 #[utoipa::path(put, path = "/api/v1/definitions", tag = "cluster", request_body = DefinitionsDocument,
     params(("dry_run" = Option<bool>, Query, description = "Only say what would change")),
     responses(
-        (status = 200, description = "They are in force", body = DefinitionChanges),
+        (status = 200, description = "The definitions are applied", body = DefinitionChanges),
         (status = 400, description = "The body cannot be read", body = ProblemDocument),
-        (status = 409, description = "Stored rows, a source or the serving database allow no such change, or others changed definitions meanwhile", body = ProblemDocument),
+        (status = 409, description = "The change conflicts with stored rows, a source, the serving database or a concurrent change", body = ProblemDocument),
         (status = 422, description = "A definition is wrong; `detail` says which, and why", body = ProblemDocument),
         (status = 503, description = "No active master", body = ProblemDocument),
         (status = 504, description = "The outcome is unknown; send the same request again", body = ProblemDocument),
@@ -130,7 +130,7 @@ pub async fn define(
         read_body(&body, r#"{"table": […], "metric": […]}, as GET gives it"#)?;
     let before = state.definitions.in_force();
     if version.is_some_and(|version| version != before.version) {
-        let detail = format!("version {} is in force by now; look at it, and try again", before.version);
+        let detail = format!("the current version is {}; review it, and try again", before.version);
         return Err(Problem::new(StatusCode::CONFLICT, "refused", "The definitions have changed meanwhile", detail));
     }
     let is_known = |source: &SourceSelection| captures.names.iter().any(|name| **name == source.name);
@@ -170,7 +170,7 @@ pub async fn define(
             sleep(POLL).await;
         }
     };
-    // Slaves that are away get them later, and a changed metric with a long history changes over later.
+    // Slaves that are unavailable get them later, and a changed metric with a long history changes over later.
     let _ = timeout(ARRIVAL, arrived).await;
     match state.definitions.in_force().version {
         version if version > before.version => Ok(HttpResponse::Ok().json(DefinitionChanges { version, changes })),
@@ -205,7 +205,7 @@ async fn check_sources(
 fn problem(error: DefinitionError) -> Problem {
     match error {
         DefinitionError::Unknown => {
-            let detail = "no master has said yet which definitions are in force; try again in a moment";
+            let detail = "this node has not received the definitions from a master yet; try again in a moment";
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-active-master", "No active master", detail)
                 .retry_after_s(1)
         }

@@ -15,7 +15,7 @@ pub fn routes(config: &mut web::ServiceConfig) {
 /// Whether any file of holdfast still has a deleted partition key, and what holdfast cannot erase.
 #[utoipa::path(get, path = "/api/v1/deleted-keys/{key}", tag = "cluster",
     params(("key" = String, Path, description = "The value of the partition key")),
-    responses((status = 200, description = "How far its erasure is", body = ErasureView)))]
+    responses((status = 200, description = "The progress of its erasure", body = ErasureView)))]
 pub async fn erasure(source: web::Data<ErasureSource>, key: web::Path<String>) -> web::Json<ErasureView> {
     web::Json(source(key.into_inner()).await)
 }

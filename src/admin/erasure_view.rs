@@ -13,17 +13,17 @@ pub struct ErasureView {
     pub deleted: bool,
     /// No file of holdfast has its rows or results any more.
     pub done: bool,
-    /// RFC 3339, UTC: it is done by then, unless a part of the cluster is away. Null if it is done.
+    /// RFC 3339, UTC: the deadline, provided that the whole cluster is available. Null if the erasure is done.
     pub deadline: Option<String>,
     /// The deadline has passed.
     pub overdue: bool,
-    /// What still has something of it, or cannot tell.
+    /// Places that still hold data of the key, or could not be checked.
     pub remaining: Vec<KeyPlace>,
-    /// What may have something of it, and holdfast cannot erase.
+    /// Places that may hold data of the key, and that holdfast cannot erase.
     pub out_of_reach: Vec<KeyPlace>,
 }
 
-/// A place that may have something of a deleted key.
+/// A place that may hold data of a deleted key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct KeyPlace {
     pub place: String,

@@ -123,7 +123,7 @@ fn numbers() -> Markup {
         }
         section #drills .card aria-labelledby="drills-title" hidden {
             h2 #drills-title { "Break something" }
-            p.quiet { "Take a tier away for 20 seconds. The chart says what that does to its numbers." }
+            p.quiet { "Simulate a tier's outage for 20 seconds. The chart shows how that affects its numbers." }
             div #drill-buttons {}
             p #drill-words role="status" {}
         }

@@ -169,7 +169,7 @@ impl Found<'_> {
         if let Some(since) = stores.iter().map(|node| node.since.clone()).min() {
             let names = names(&stores);
             let advice = format!(
-                "It lends the embedded tiers to all other nodes. Start it again with its data folder: holdfast node --role store --name {names}"
+                "It serves the embedded tiers to all other nodes. Start it again with its data folder: holdfast node --role store --name {names}"
             );
             self.add(Subject::Store, Level::Warn, format!("Node {names} is lost"), Some(since), advice);
         }
@@ -204,7 +204,7 @@ impl Found<'_> {
         let names: Vec<String> = self.view.nodes.iter().filter(quiet).map(|node| node.name.clone()).collect();
         if !names.is_empty() {
             let what = format!("No report from {}", list(&names, NAMES_MOST));
-            let advice = "Connected, but without a report of their state; check their logs if it goes on.";
+            let advice = "Connected, but without a report of their state; check their logs if it continues.";
             self.add(Subject::Node, Level::Warn, what, None, advice);
         }
     }
@@ -225,8 +225,8 @@ impl Found<'_> {
             let node = first.owner.as_deref().unwrap_or("its node");
             let advice = match state {
                 TaskState::Failing if kind == TaskKind::Capture => format!(
-                    "A lost connection is restored by itself. If the reason asks for something, do it; then \
-                     `holdfast source {} retry`, or `pass` if the reason offers that.",
+                    "A lost connection is restored by itself. Otherwise fix the reported cause, then run `holdfast \
+                     source {} retry`, or `pass` if the reason offers that.",
                     subjects[0]
                 ),
                 TaskState::Failing => {
@@ -234,10 +234,10 @@ impl Found<'_> {
                 }
                 TaskState::Catching => "It reads what it missed; answers get older meanwhile.".to_owned(),
                 TaskState::Fenced => {
-                    "A newer owner has taken over. If this goes on, another cluster may use the same services."
+                    "A newer owner has taken over. If this continues, another cluster may use the same services."
                         .to_owned()
                 }
-                _ => format!("It is busy or about to move; if it goes on, check the log of {node}."),
+                _ => format!("It is busy or about to move; if it continues, check the log of {node}."),
             };
             let about = if state == TaskState::Failing { Subject::Failing } else { Subject::Moving };
             self.add(about, Level::Warn, what, since(&of), reasons(kind, &of) + &advice);

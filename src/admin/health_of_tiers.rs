@@ -35,7 +35,7 @@ impl Found<'_> {
                     |until| format!("It ends by itself at {until}."),
                 );
                 let risk = match name.as_str() {
-                    "kv" => "If kv fails now, slaves' memory does not stand in for it.",
+                    "kv" => "If kv fails now, it is not bypassed.",
                     _ => "If it fails now, each node works without it, but this page does not show that.",
                 };
                 let advice = format!("{reason}{risk} {end}");
@@ -50,7 +50,7 @@ impl Found<'_> {
                 let advice = match incident {
                     // It says what operators have to decide.
                     Some(incident) => incident.text.clone(),
-                    None => format!("Error: {why}. The nodes try again by themselves; check {name} if it goes on."),
+                    None => format!("Error: {why}. The nodes try again by themselves; check {name} if it continues."),
                 };
                 let since = incident.map(|incident| incident.opened.clone());
                 self.add(subject, Level::Warn, format!("{name} fails for {nodes}"), since, advice);
@@ -80,7 +80,7 @@ pub fn is_expected(tier: &TierView) -> bool {
     tier.mode == Mode::Recovering || tier.mode == Mode::Degraded && tier.policy == "drill"
 }
 
-/// How the cluster works while a tier is away.
+/// How the cluster works while a tier is unavailable.
 fn without(tier: &str) -> &'static str {
     Tier::ALL.into_iter().find(|it| it.name() == tier).map_or("", Tier::without)
 }

@@ -73,7 +73,7 @@ async fn log_in(
     let grant = match authorizer.authenticate(&policy.access, token) {
         Ok(grant) => grant,
         Err(problem) if token.contains('.') => return refuse(problem.status, &problem.detail),
-        Err(problem) => return refuse(problem.status, "this is no token of this cluster"),
+        Err(problem) => return refuse(problem.status, "this token is not valid for this cluster"),
     };
     let value = URL_SAFE_NO_PAD.encode(token);
     if value.len() > MOST_COOKIE_BYTES {
@@ -123,7 +123,7 @@ pub fn form(status: StatusCode, next: &str, reason: Option<&str>) -> HttpRespons
                         @if let Some(reason) = reason { p.refused role="alert" { "✖ " (reason) } }
                         button.primary { "Log in" }
                     }
-                    p.quiet { "Whoever runs this cluster gives out tokens." }
+                    p.quiet { "You get a token from the cluster's operator." }
                 }
             }
         }

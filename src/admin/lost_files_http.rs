@@ -1,4 +1,4 @@
-//! The route by which an operator declares files of cold's store lost.
+//! The route by which an operator declares files of cold storage lost.
 //!
 //! Invariant: it removes nothing. Only files that their partition's owner cannot read are given up (design I10).
 
@@ -47,10 +47,10 @@ fn parse(path: &str, partitions: u16) -> Option<(Vec<u16>, &str)> {
     Some((vec![partition.parse().ok().filter(|partition| *partition < partitions)?], name))
 }
 
-/// Lets partitions go on without those files of a path that are missing or damaged.
+/// Declares the missing or damaged files under a path lost, so that partitions continue without them.
 #[utoipa::path(post, path = "/api/v1/lost-files", tag = "cluster", request_body = DeclareLost, responses(
-    (status = 200, description = "Cold's store has the declaration; it holds for ten minutes", body = Done),
-    (status = 400, description = "The body cannot be read, or the path is none of the archive", body = ProblemDocument),
+    (status = 200, description = "The declaration is saved in cold storage, and valid for ten minutes", body = Done),
+    (status = 400, description = "The body cannot be read, or the path is not in the archive", body = ProblemDocument),
     (status = 503, description = "Cold is unavailable", body = ProblemDocument),
 ))]
 pub async fn declare_lost(state: web::Data<LostFilesState>, body: web::Bytes) -> Result<web::Json<Done>, Problem> {

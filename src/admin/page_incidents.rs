@@ -32,7 +32,7 @@ pub fn incidents(view: &ClusterView) -> Markup {
 
 fn table(view: &ClusterView, caption: &str, incidents: &[&IncidentView]) -> Markup {
     html! {
-        div.wide tabindex="0" role="region" aria-label={ (caption) ", a table that scrolls" } {
+        div.wide tabindex="0" role="region" aria-label={ (caption) ", a scrollable table" } {
             table.stack {
                 caption.hidden { (caption) }
                 thead {

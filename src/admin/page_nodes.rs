@@ -35,7 +35,7 @@ pub fn nodes(view: &ClusterView) -> Markup {
 
 fn table(view: &ClusterView, owners: &OwnerColours<'_>, nodes: &[&NodeView]) -> Markup {
     html! {
-        div.wide tabindex="0" role="region" aria-label="Nodes, a table that scrolls" {
+        div.wide tabindex="0" role="region" aria-label="Nodes, a scrollable table" {
             table.stack {
                 caption.hidden { "Nodes with state and load" }
                 thead {
@@ -106,7 +106,7 @@ pub fn masters(view: &ClusterView) -> Markup {
             }
         }
         @if !view.masters.is_empty() {
-            div.wide tabindex="0" role="region" aria-label="Masters, a table that scrolls" {
+            div.wide tabindex="0" role="region" aria-label="Masters, a scrollable table" {
                 table {
                     caption.hidden { "Masters" }
                     thead { tr { th scope="col" { "Master" } th scope="col" { "Address" } th scope="col" { "State" } } }

@@ -16,7 +16,7 @@ pub fn numbers(view: &ClusterView) -> Markup {
             section #alerts.card.of-alerts aria-labelledby="alerts-title" hidden {
                 h2 #alerts-title { "Alerts" }
                 p {}
-                div.wide tabindex="0" role="region" aria-label="Alerts, a table that scrolls" {
+                div.wide tabindex="0" role="region" aria-label="Alerts, a scrollable table" {
                     table.stack {
                         caption.hidden { "Alerts with their states" }
                         thead { tr { @for name in ["Alert", "State", "Every", "Detail"] { th scope="col" { (name) } } } }
@@ -38,11 +38,11 @@ pub fn numbers(view: &ClusterView) -> Markup {
                     textarea #sql rows="2" spellcheck="false" autocapitalize="off" {}
                     button { "Ask" }
                     p #quality role="status" {}
-                    div #answer.wide tabindex="0" role="region" aria-label="Answer, a table that scrolls" {}
+                    div #answer.wide tabindex="0" role="region" aria-label="Answer, a scrollable table" {}
                 }
                 details #ahead hidden {
                     summary { "Precomputed queries" }
-                    div.wide tabindex="0" role="region" aria-label="Precomputed queries, a table that scrolls" {}
+                    div.wide tabindex="0" role="region" aria-label="Precomputed queries, a scrollable table" {}
                 }
             } @else {
                 p {

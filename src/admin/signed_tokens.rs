@@ -102,7 +102,7 @@ impl VerifyingKey {
             let found =
                 rsa.or_else(|| DecodingKey::from_ec_pem(pem).ok().filter(is_p256).map(|key| (Algorithm::ES256, key)));
             let (algorithm, key) =
-                found.ok_or_else(|| format!("key {} is no public key of RSA or P-256", index + 1))?;
+                found.ok_or_else(|| format!("key {} is not a public key of RSA or P-256", index + 1))?;
             Ok(Self { id: None, algorithm, key })
         };
         text.match_indices("-----BEGIN ").enumerate().map(key).collect()
@@ -115,7 +115,7 @@ impl VerifyingKey {
             keys: Vec<Value>,
         }
         let listed: Listed =
-            serde_json::from_str(text).map_err(|error| format!("it is no JSON Web Key Set: {error}"))?;
+            serde_json::from_str(text).map_err(|error| format!("it is not a JSON Web Key Set: {error}"))?;
         let key = |written: &Value| {
             let jwk = Jwk::deserialize(written).ok()?;
             let (algorithm, name) = match &jwk.algorithm {
@@ -138,7 +138,7 @@ impl SignedTokens {
     pub fn verify(&self, token: &str, fetched: &[VerifyingKey]) -> Result<Grant, TokenFault> {
         let invalid = |reason: &str| TokenFault::Invalid(reason.to_owned());
         let header = jsonwebtoken::decode_header(token)
-            .map_err(|_| invalid("it is no JWT signed with HS256, RS256 or ES256"))?;
+            .map_err(|_| invalid("it is not a JWT signed with HS256, RS256 or ES256"))?;
         let fits = |key: &&VerifyingKey| {
             key.algorithm == header.alg
                 && key.id.as_ref().zip(header.kid.as_ref()).is_none_or(|(own, named)| own == named)
@@ -191,12 +191,12 @@ impl Claims {
                 Some(KeySet::new(keys))
             }
             Some(ClaimedKeys::Listed(_)) => {
-                return Err("it has a list of keys, which only query and rows can keep to".into());
+                return Err("it has a list of keys, which only the scopes query and rows support".into());
             }
             None if !scopes.iter().any(|scope| scope.is_for_queries() || *scope == TokenScope::Admin) => None,
             _ => {
                 return Err(format!(
-                    "it must say in keys what it may see: a list such as [42], or \"{ALL_KEYS}\" for all"
+                    "its claim keys must say what it may see: a list such as [42], or \"{ALL_KEYS}\" for all"
                 ));
             }
         };

@@ -28,7 +28,7 @@ pub struct SourcesDocument {
 pub struct SourceDocument {
     pub name: String,
     pub tables: Vec<SourceTableState>,
-    /// Why its capture cannot be asked. Then `tables` is empty.
+    /// Why its capture cannot be reached. Then `tables` is empty.
     pub unavailable: Option<String>,
 }
 
@@ -40,7 +40,7 @@ pub struct OrderedTable {
     table: Option<String>,
 }
 
-/// The captured tables: what is being done with each, and when it last agreed with its database.
+/// Lists the captured tables, their states, and when each last matched its database.
 #[utoipa::path(get, path = "/api/v1/sources", tag = "cluster", responses(
     (status = 200, description = "All sources", body = SourcesDocument),
 ))]
@@ -57,11 +57,11 @@ pub async fn sources(sources: web::Data<ClusterSources>) -> web::Json<SourcesDoc
     })
 }
 
-/// Has tables compared with their database, and corrected where they differ.
+/// Compares tables with their database, and corrects differences.
 #[utoipa::path(post, path = "/api/v1/sources/{name}/verify", tag = "cluster",
     params(("name" = String, Path, description = "The source's name"), OrderedTable),
     responses(
-        (status = 200, description = "The capture has noted it", body = SourceDocument),
+        (status = 200, description = "The request is accepted", body = SourceDocument),
         (status = 409, description = "Unknown source or table, or the source has `snapshot = false`", body = ProblemDocument),
         (status = 503, description = "No node captures the source now", body = ProblemDocument),
     ))]
@@ -73,12 +73,12 @@ pub async fn verify(
     noted(&name, sources.call(&name, SourceCall::Verify(query.into_inner().table)).await)
 }
 
-/// Has tables read again from their database. The numbers from before answer meanwhile. A table that is still `waiting` when the
-/// capture's node ends needs the order again.
+/// Reads tables again from their database. Queries use the previous results meanwhile. Repeat the request if the capture's node stops
+/// while a table is `waiting`.
 #[utoipa::path(post, path = "/api/v1/sources/{name}/reread", tag = "cluster",
     params(("name" = String, Path, description = "The source's name"), OrderedTable),
     responses(
-        (status = 200, description = "The capture has noted it", body = SourceDocument),
+        (status = 200, description = "The request is accepted", body = SourceDocument),
         (status = 409, description = "Unknown source or table, or the source has `snapshot = false`", body = ProblemDocument),
         (status = 503, description = "No node captures the source now", body = ProblemDocument),
     ))]
@@ -94,10 +94,10 @@ fn noted(name: &str, reply: SourceReply) -> Result<web::Json<SourceDocument>, Pr
     match reply {
         Ok(states) => Ok(web::Json(SourceDocument { name: name.to_owned(), tables: states.0, unavailable: None })),
         Err(SourceCallError::Refused(reason)) => {
-            Err(Problem::new(StatusCode::CONFLICT, "refused", "This order is not possible", reason))
+            Err(Problem::new(StatusCode::CONFLICT, "refused", "This command is not possible", reason))
         }
         Err(SourceCallError::Unavailable(reason)) => {
-            let title = "The source's capture cannot be asked";
+            let title = "The source's capture cannot be reached";
             Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "capture-unavailable", title, reason).retry_after_s(1))
         }
     }

@@ -89,7 +89,7 @@ fn stopped_sources(view: &ClusterView) -> Vec<String> {
     stopped.filter_map(|task| task.subject.clone()).collect()
 }
 
-/// Cold, if it is away. No other tier can stand in for it: it alone has old days and rows.
+/// Cold, if it is unavailable. No other tier can stand in for it: it alone has old days and rows.
 fn missed_cold(view: &ClusterView) -> Option<&TierView> {
     let is_away = |tier: &TierView| tier.absent || tier.mode == Mode::Degraded;
     view.tiers.iter().find(|tier| tier.tier == Tier::Cold.name() && is_away(tier))

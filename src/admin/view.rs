@@ -43,10 +43,10 @@ pub struct ClusterView {
     /// Are rows taken, and where are they kept?
     #[serde(default)]
     pub intake: IntakeView,
-    /// What is wrong: the worst cause first, each before what follows from it. Empty in a healthy cluster.
+    /// Current problems: the worst cause first, each followed by its effects. Empty in a healthy cluster.
     #[serde(default)]
     pub complaints: Vec<Complaint>,
-    /// What operators do on purpose, such as drills, and what passes in a moment. Nothing of it is wrong.
+    /// Notes that need no action, such as drills and brief transitions.
     #[serde(default)]
     pub notes: Vec<Complaint>,
     pub nodes: Vec<NodeView>,
@@ -72,9 +72,9 @@ pub struct ClusterView {
 pub enum Level {
     #[default]
     Good,
-    /// It passes by itself, or an operator has to act before more fails.
+    /// It is temporary, or needs an operator before it gets worse.
     Warn,
-    /// Users notice: answers are not exact or old, rows are refused, or nobody knows.
+    /// Users are affected: answers are inexact or stale, rows are refused, or the state is unknown.
     Bad,
 }
 
@@ -122,7 +122,7 @@ pub struct NodeView {
     /// Tasks that it takes over if their owner fails.
     #[serde(default)]
     pub standby_tasks: usize,
-    /// It is lost because it was stopped in order.
+    /// It is lost because it was stopped cleanly.
     #[serde(default, skip_serializing_if = "is_false")]
     pub stopped: bool,
     /// Whether it reported recently. If not, its numbers are missing or old.
@@ -211,10 +211,10 @@ pub struct Rates {
     pub changes_ingested: f64,
     pub changes_applied: f64,
     pub queries: f64,
-    /// Queries answered by what was computed before the cold tier went away.
+    /// Queries served from precomputed answers while the cold tier was unavailable.
     #[serde(default)]
     pub precomputed: f64,
-    /// Queries that nothing but the cold tier could answer, while it was away.
+    /// Queries refused because they needed the cold tier while it was unavailable.
     #[serde(default)]
     pub without_cold: f64,
 }

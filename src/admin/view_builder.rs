@@ -94,7 +94,7 @@ impl ClusterView {
             level: Level::Good,
             what: format!("{table}: a row that is pushed twice counts twice"),
             since: None,
-            advice: "this cluster is older than rows that replace one another; in a new data folder they do".into(),
+            advice: "this cluster was created before upserts existed; use a new data folder to get them".into(),
             follows_from: None,
         }));
         view
@@ -132,7 +132,7 @@ fn building(current: &CurrentReports<'_>) -> Vec<Complaint> {
         level: Level::Good,
         what: format!("{table} is new: {} % of the rows from before are counted", counted * 100 / all.max(1)),
         since: None,
-        advice: "until then answers from it say so; all others are not concerned".into(),
+        advice: "until then its answers are marked as incomplete; other metrics are not affected".into(),
         follows_from: None,
     };
     tables.into_iter().map(note).collect()

@@ -225,9 +225,9 @@ impl Copier {
         let path = format!("/api/v1/backup/{id}/file?name={}", escaped(&name));
         Ok(match self.fetch(|| self.client.get(&path).header(IF_NONE_MATCH, tags.join(", "))).await? {
             // With `--keep` it would replace the last good copy.
-            Fetched::Bytes(bytes) if !file.is_sound(&bytes) => Err(CommandFailure::failed(format!(
-                "archive/partition={id}/{name} is damaged in the cold tier's store"
-            ))),
+            Fetched::Bytes(bytes) if !file.is_sound(&bytes) => {
+                Err(CommandFailure::failed(format!("archive/partition={id}/{name} is damaged in cold storage")))
+            }
             Fetched::Bytes(bytes) => Ok(self.put(id, name, bytes).await?),
             Fetched::Known(checksum) => Ok(SavedFile::new(name, checksum)),
             Fetched::NotFound(failure) => Err(failure),

@@ -17,7 +17,7 @@ use crate::tiers::archive::declared_losses::VALID_MINUTES;
 pub struct DeclareLostArgs {
     /// As `holdfast status` names the file; or a folder above it, up to `archive`.
     path: String,
-    /// Do it. Answers that lack something because of it say so, for good.
+    /// Confirm the loss. Affected answers are permanently marked as incomplete.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -37,7 +37,7 @@ impl DeclareLostArgs {
         let client = server.connect()?;
         client.send(client.post("/api/v1/lost-files").json(&DeclareLost { path: path.clone() })).await?;
         output::print(format!(
-            "what is found missing or damaged of {path} within {VALID_MINUTES} minutes is given up\n"
+            "files of {path} that are found missing or damaged within {VALID_MINUTES} minutes are given up\n"
         ))
     }
 }

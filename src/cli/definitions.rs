@@ -14,11 +14,11 @@ use crate::model::definition_set::DefinitionSet;
 /// Show or change what a running cluster counts: its tables, metrics, views and alerts.
 #[derive(Debug, Subcommand)]
 pub enum DefinitionsArgs {
-    /// Print the definitions in force, as TOML.
+    /// Print the current definitions, as TOML.
     Show(ServerAddress),
     /// Say what `apply` would change.
     Diff(DefinitionFile),
-    /// Put the tables, metrics, views and alerts of a file in force, while all goes on.
+    /// Apply the tables, metrics, views and alerts of a file, without a restart.
     Apply {
         #[command(flatten)]
         wanted: DefinitionFile,

@@ -20,7 +20,7 @@ use crate::admin::format::clock as time_of;
 use crate::model::units::Millis;
 use crate::runtime::clock;
 
-/// Delete all results of one partition key, such as a merchant, for good: rows of it count no longer.
+/// Permanently delete all results of one partition key, such as a merchant. Later rows with that key are ignored.
 #[derive(Debug, Args)]
 pub struct DeleteKeyArgs {
     /// The value of the key, such as 42.
@@ -34,7 +34,7 @@ pub struct DeleteKeyArgs {
     /// With --status: as JSON.
     #[arg(long, requires = "status")]
     json: bool,
-    /// How long to wait until no answer has it any more.
+    /// How long to wait for the key to disappear from answers.
     #[arg(long, value_name = "DURATION", default_value = "60s")]
     deadline: Millis,
     #[command(flatten)]
@@ -112,7 +112,7 @@ impl DeleteKeyArgs {
         let rows = |count: &u64| grouped(*count);
         if !self.yes {
             print(table(&questions, &["rows"], &before.iter().map(|it| vec![rows(it)]).collect::<Vec<_>>()))?;
-            eprintln!("nothing was deleted; to delete it for good, add --yes");
+            eprintln!("nothing was deleted; to delete it permanently, add --yes");
             return Ok(());
         }
         client.send(client.put(&self.path())).await?;

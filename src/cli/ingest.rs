@@ -40,17 +40,16 @@ use crate::runtime::clock::{self, Clock};
 
 /// Send the rows of a file to a table.
 ///
-/// A command that was killed can be run again, and counts nothing twice. In a table with a key, a file can be loaded as often as you
-/// like: its rows replace those with their keys. In a table that adds all rows up, requests that were counted already are recognised for
-/// a day, or until a partition has got 10,000 newer ones, if --batch-rows and --id are the same. To add the same file a second time on
-/// purpose, give the second run an --id of its own.
+/// An interrupted command can be run again, and counts nothing twice. In a table with a key, rows are upserts, so a file can be
+/// loaded any number of times. In a table without a key, repeated requests are recognised if --batch-rows and --id are the same: for
+/// a day, or until a partition has received 10,000 newer ones. To count a file twice on purpose, use a different --id.
 #[derive(Debug, Args)]
 pub struct Ingest {
     /// The table's name in the configuration.
     table: String,
-    /// A CSV file with a header row, JSON, a workbook (.xlsx), or Parquet; packed by gzip or not; - reads stdin.
+    /// A CSV file with a header row, JSON, a workbook (.xlsx), or Parquet; optionally gzipped; - reads stdin.
     file: PathBuf,
-    /// The file's format [default: found by its name and its first letter].
+    /// The file's format [default: detected from its name and first character].
     #[arg(long)]
     format: Option<RowFormat>,
     /// The sheet of a workbook, also a hidden one; may be repeated [default: all visible ones with the table's columns].
@@ -62,10 +61,10 @@ pub struct Ingest {
     /// Write rows that cannot be read to this file, each with the reason, and load the others.
     #[arg(long, value_name = "FILE")]
     skip_bad: Option<PathBuf>,
-    /// The order of dates like 03/04/2026, where the file leaves it open.
+    /// The order of dates like 03/04/2026, if the file is ambiguous.
     #[arg(long)]
     dates: Option<DateOrder>,
-    /// The decimal mark, where the file leaves it open: point for 1,234.50, comma for 1.234,50.
+    /// The decimal mark, if the file is ambiguous: point for 1,234.50, comma for 1.234,50.
     #[arg(long)]
     numbers: Option<NumberForm>,
     /// The encoding of a CSV file, such as gbk or windows-1252 [default: found in the file].
@@ -80,11 +79,11 @@ pub struct Ingest {
     /// A name for this load. The same rows under another name count again.
     #[arg(long, default_value = "")]
     id: String,
-    /// As of when the rows are, such as "2026-11-22 10:03" or now: they do not replace rows that came later, unless they have higher versions
-    /// [default: when the file was last changed].
+    /// When the data was exported, such as "2026-11-22 10:03" or now. Newer rows are kept, unless the file's rows have higher versions
+    /// [default: the file's modification time].
     #[arg(long, value_name = "TIME")]
     as_of: Option<String>,
-    /// The rows have only what changes: absent columns and empty fields keep their values, NULL empties them.
+    /// The rows are partial updates: absent columns and empty fields keep their values, NULL empties them.
     #[arg(long)]
     partial: bool,
     /// Give all rows this value, such as merchant_id=42. May be repeated.
@@ -162,7 +161,7 @@ impl Ingest {
         if let (rows @ 1.., Some(file)) = (rejected.load(Ordering::Relaxed), &self.skip_bad) {
             let (rows, file, flag) = (output::grouped(rows), file.display(), sender.as_of.flag());
             eprintln!(
-                "rows that could not be read: {rows}; they are in {file} with the reasons, and can be loaded once mended{flag}"
+                "rows that could not be read: {rows}; they are in {file} with the reasons, and can be loaded once repaired{flag}"
             );
         }
         match failure {

@@ -51,7 +51,7 @@ impl AsOf {
         }
         if changed_ns.is_some_and(|changed| changed > now + CLOCK_SLACK_NS) {
             eprintln!(
-                "the file's time of change is in the future, so its rows count as of now; --as-of TIME says when they are from"
+                "the file's modification time is in the future, so its rows count as of now; --as-of TIME says when they are from"
             );
         }
         Ok(changed_ns.map_or_else(|| Self::Live(Cell::new(0)), |changed| Self::File(changed.min(now))))

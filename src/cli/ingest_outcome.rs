@@ -51,17 +51,17 @@ impl LoadOutcome {
         }
     }
 
-    /// Is it worth a question before the load has ended?
+    /// Is it worth a query before the load has ended?
     pub fn is_due(&self) -> bool {
         self.waiting.len() >= PLACES_AT_ONCE || self.ahead_rows >= MOST_AHEAD_ROWS / 4
     }
 
-    /// Should the next request wait for an answer? Then a question is due.
+    /// Should the next request wait for an answer? Then a query is due.
     pub fn is_far_ahead(&self) -> bool {
         self.ahead_rows >= MOST_AHEAD_ROWS && self.stalls < PATIENCE
     }
 
-    /// Asks about the oldest places. One question at a time.
+    /// Asks about the oldest places. One query at a time.
     pub fn ask<'a>(&self, client: &'a Client, table: &str) -> impl Future<Output = OutcomeAnswer> + use<'a> {
         let places = (self.waiting.len() / 4).clamp(PLACES_AT_ONCE, MOST_PLACES).min(self.waiting.len());
         let mut token = IngestToken::default();

@@ -1,7 +1,7 @@
 //! `--skip-bad`: takes rows that cannot be read out of the requests, and keeps them in a file, each with the reason.
 //!
 //! Invariant: the same file gives the same requests, so a second run counts nothing twice. Lines keep their numbers. The file of
-//! refused rows can be mended and loaded.
+//! refused rows can be repaired and loaded.
 
 use std::fs::{File, Metadata};
 use std::io::{BufWriter, Write};

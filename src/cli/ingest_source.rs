@@ -99,10 +99,10 @@ impl OpenFile {
         }
         let (is_workbook, is_parquet) = (packed(&start).is_some(), parquet::begins_like_parquet(&start));
         if start.starts_with(GZIP) {
-            return Err(cannot(&"what it holds is packed by gzip; unpack it first"));
+            return Err(cannot(&"what it holds is compressed with gzip; unpack it first"));
         }
         if !is_workbook && !sheets.is_empty() {
-            return Err(cannot(&"it is no workbook, so it has no sheets: leave out --sheet"));
+            return Err(cannot(&"it is not a workbook, so it has no sheets: leave out --sheet"));
         }
         if !is_workbook && !is_parquet {
             return Ok(SourceContent::Text(input, bytes));

@@ -46,7 +46,7 @@ pub struct TierArgs {
     server: ServerAddress,
 }
 
-/// Treat a tier as failed for a while: shows that answers go on, and what they lack.
+/// Simulate a tier's outage, to see how it affects answers.
 #[derive(Debug, Args)]
 pub struct Drill {
     tier: TierName,
@@ -62,7 +62,7 @@ pub struct Drill {
 pub struct NodeDrain {
     /// Its name in `holdfast status`.
     name: String,
-    /// How long to wait; the tasks go on moving after that.
+    /// How long to wait; the tasks keep moving after that.
     #[arg(long, value_name = "DURATION", default_value = "60s")]
     deadline: Millis,
     /// End the drain: the node gets tasks again.
@@ -99,7 +99,7 @@ enum OrderName {
     Retry,
     /// Skip what stopped it; `holdfast status` says what is lost by that
     Pass,
-    /// Read its tables again from the database; the numbers from before answer meanwhile
+    /// Read its tables again from the database; queries use the previous results meanwhile
     Reread,
 }
 
@@ -193,7 +193,7 @@ impl NodeForget {
 #[derive(Debug, Args)]
 pub struct MasterArgs {
     change: MasterChange,
-    /// The address at which it listens for other nodes, or did.
+    /// Its address for other nodes.
     #[arg(value_name = "HOST:PORT")]
     address: HostPort,
     #[command(flatten)]
@@ -234,7 +234,7 @@ impl SourceArgs {
         if self.order == OrderName::Reread {
             verify::wait_for_reading(&client, &self.name, self.table.as_deref()).await?;
         }
-        output::print(format!("{} has got the order; see its state with `holdfast status`\n", self.name))
+        output::print(format!("{} has received the command; see its state with `holdfast status`\n", self.name))
     }
 }
 

@@ -18,7 +18,7 @@ use super::table::{Align, render};
 use crate::query::answer::{CsvTexts, csv};
 use crate::query::query_log_http::{LoggedQueryDocument, QueriesDocument};
 
-/// Show what is asked of a node, how often, and what it costs; what took the most time in total comes first.
+/// Show a node's queries with their counts and costs, sorted by total time.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct QueriesArgs {
@@ -47,7 +47,7 @@ impl QueriesArgs {
             }
             QueryOutput::Table => print(table(&found.queries))?,
         }
-        eprintln!("asked of this node since {}; other query nodes have their own lists", found.since);
+        eprintln!("queries on this node since {}; other query nodes have their own lists", found.since);
         Ok(())
     }
 }

@@ -18,9 +18,9 @@ use crate::query::query_log_http::{AheadDocument, PinOrder};
 pub enum AheadCommand {
     /// Show which queries are precomputed, so that they are answered while the cold tier is unavailable.
     Ahead(AheadArgs),
-    /// Keep precomputing a query, however seldom it is asked.
+    /// Keep precomputing a query, even if it is rarely used.
     Pin(PinArgs),
-    /// Stop precomputing a query until it is next asked.
+    /// Stop precomputing a query until it is next used.
     Drop(DropArgs),
 }
 
@@ -59,10 +59,10 @@ impl AheadCommand {
             Self::Ahead(AheadArgs { server }) => {
                 let (_, found) = read_document(&server.connect()?, usize::MAX).await?;
                 if let Some(error) = found.ahead_error {
-                    return Err(CommandFailure::failed(format!("{error}. Precomputed answers are given all the same")));
+                    return Err(CommandFailure::failed(format!("{error}. Precomputed answers are still served")));
                 }
                 match found.ahead.is_empty() {
-                    true => eprintln!("nothing is precomputed: nobody has asked a query that needs the cold tier"),
+                    true => eprintln!("nothing is precomputed: no query has needed the cold tier yet"),
                     false => print(table(&found.ahead))?,
                 }
                 if found.ahead_more > 0 {

@@ -40,13 +40,13 @@ pub struct QueryArgs {
     /// Greatest age of the answer, e.g. 5s.
     #[arg(long)]
     max_age: Option<Millis>,
-    /// The token of an ingest request: the answer has what that request brought, or it is an error (exit code 5).
+    /// The token of an ingest request: fail (exit code 5) unless the answer includes that request's rows.
     #[arg(long, value_name = "TOKEN")]
     after: Option<String>,
     #[arg(long, short, default_value = "table")]
     output: QueryOutput,
-    /// With `--output csv`: leave texts as they are that a spreadsheet would run as formulas, such as =1+1. Otherwise they
-    /// get an apostrophe before them.
+    /// With `--output csv`: do not escape texts that a spreadsheet would run as formulas, such as =1+1. By default they get a leading
+    /// apostrophe.
     #[arg(long)]
     raw: bool,
     #[command(flatten)]

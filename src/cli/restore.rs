@@ -25,7 +25,7 @@ use crate::tiers::kv::{Kv, Snapshot};
 use crate::tiers::mq::{Mq, Offset};
 use crate::tiers::{Sink, TierError};
 
-/// Put a backup into a new data folder, or into the empty store of [tiers.cold]. Then start holdfast on it.
+/// Restore a backup into a new data folder, or into empty cold storage ([tiers.cold]). Then start holdfast on it.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
     /// Where the backups are: a folder, or s3://bucket/folder.
@@ -34,7 +34,7 @@ pub struct RestoreArgs {
     /// Its name, as `holdfast backup list` shows it [default: the newest].
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
-    /// Copy nothing: let new masters take over the store of [tiers.cold] as it is. All former nodes must be stopped.
+    /// Copy nothing: let new masters take over cold storage ([tiers.cold]) as it is. All former nodes must be stopped.
     #[arg(long, conflicts_with_all = ["source", "backup"])]
     from_cold: bool,
     /// The data folder of `up`, or of the node with the role store. Not used if cold is a service.
@@ -69,7 +69,7 @@ impl RestoreArgs {
                 return Err(failed(format!("there is no {}", self.data.join(COLD_FOLDER).display())));
             }
             release(&*self.open_cold(&loaded, &services)?, &loaded).await?;
-            return output::print("the next masters that start take the store over; give them new data folders\n");
+            return output::print("the next masters that start take over cold storage; give them new data folders\n");
         };
         let store = BackupStore::open(source, &self.file, false)?;
         let (name, manifest, record) = self.choose(&store).await?;
@@ -159,7 +159,7 @@ async fn prepare(cold: &dyn Cold, loaded: &Loaded, record: &ClusterRecord) -> Ou
         let mut names = cold.files(partition, "".into()).await.map_err(failed)?;
         if !is_unfinished && !names.is_empty() {
             return Err(failed(
-                "the cold tier's store has a cluster's data; give another --data folder, or place of [tiers.cold]",
+                "cold storage has a cluster's data; give another --data folder, or place of [tiers.cold]",
             ));
         }
         names.retain(|name| name.contains('/'));
@@ -199,11 +199,18 @@ async fn release(cold: &dyn Cold, loaded: &Loaded) -> Outcome {
     }
     let record = found.unwrap_or_else(|| {
         eprintln!(
-            "note: the store has no record of the masters that can be read. The configuration's settings and definitions will be \
-             in force; delete again the keys that were deleted"
+            "note: cold storage has no readable record of the masters. The configuration's settings and definitions \
+             will apply; repeat any earlier deletions of keys"
         );
         let (name, partitions, timezone) = (cluster.name.clone(), cluster.partitions, cluster.timezone.clone());
-        ClusterRecord { id: 0, name, partitions, timezone, state: StoreState::InUse, decisions: MasterDecisions::default() }
+        ClusterRecord {
+            id: 0,
+            name,
+            partitions,
+            timezone,
+            state: StoreState::InUse,
+            decisions: MasterDecisions::default(),
+        }
     });
     record_store::write(cold, &ClusterRecord { state: StoreState::Released, ..record }).await.map_err(failed)
 }

@@ -66,7 +66,7 @@ impl Up {
         let identity = NodeIdentity { may_move: self.listen.is_none(), ..identity };
         let data = self.data.clone();
         let first_try = self.first_try(&loaded);
-        // Invented history would stay among the real one for good.
+        // Invented history would stay among the real one permanently.
         let with_history = !data.join(STATE_FILE).exists() || data.join(SOLD_UNTIL_FILE).exists();
         serve::run((loaded, &|| self.load(&shop_token)), identity, &data, |node, seconds| {
             output::print(self.greeting(node, &first_try, seconds))?;

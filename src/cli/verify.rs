@@ -87,7 +87,7 @@ fn meant(sources: &[SourceDocument], wanted: Option<&str>) -> Result<Vec<(String
     let names: Vec<String> = all.map(|(_, table)| table).collect();
     Err(CommandFailure::failed(match (unavailable, wanted) {
         (None, _) | (_, Some(_)) if !meant.is_empty() => return Ok(meant),
-        (Some((source, reason)), _) => format!("the capture of {source} cannot be asked: {reason}"),
+        (Some((source, reason)), _) => format!("the capture of {source} cannot be reached: {reason}"),
         (None, Some(table)) if !names.is_empty() => {
             format!("'{table}' is not captured; these are: {}", names.join(", "))
         }

@@ -30,7 +30,7 @@ pub struct Settings {
     pub chunk_bytes: ByteSize,
     /// Offsets of skipped batches after which the new offset is written to kv without rows.
     pub skipped_offsets: u64,
-    /// Batches that are read again after mq was away.
+    /// Batches that are read again after mq was unavailable.
     pub read_again: u64,
     /// Requests with an `Idempotency-Key` that one partition recognises again.
     pub keys_remembered: usize,

@@ -200,7 +200,7 @@ impl Member {
             LinkState::Down { reason } => Some(format!("{address}: {reason}")),
         };
         let reasons: Option<Vec<String>> = links.iter().map(why).collect();
-        reasons.map(|reasons| format!("no master takes this node in; it tries again. {}", reasons.join("; ")))
+        reasons.map(|reasons| format!("no master accepts this node; retrying. {}", reasons.join("; ")))
     }
 
     /// Sends this node's view of the tiers to the active master at once, not only with the next report.

@@ -66,7 +66,7 @@ impl<T: SetValue> Multisets<T> {
     }
 }
 
-/// A copy has less spare room, so its memory is summed anew.
+/// A copy has less spare room, so its memory is summed again.
 impl<T: SetValue> Clone for Multisets<T> {
     fn clone(&self) -> Self {
         Self::new(self.sets.clone())

@@ -67,7 +67,7 @@ impl Moment {
 
 const BYTES: usize = size_of::<Arrival>();
 
-/// The body of rows that replace others. `as_of`: the time that their sender gave.
+/// The body of upserts. `as_of`: the time that their sender gave.
 pub fn with_arrival(mut rows: Vec<u8>, as_of: Option<Arrival>) -> Bytes {
     rows.extend_from_slice(&as_of.unwrap_or(0).to_le_bytes());
     rows.into()

@@ -280,7 +280,7 @@ impl Catalog {
         find(&self.metric_tables, name, |table| &table.name)
     }
 
-    /// The rows of a table, as questions see them.
+    /// The rows of a table, as queries see them.
     pub fn row_table(&self, name: &str) -> Option<&Arc<MetricTable>> {
         self.row_tables.iter().find(|rows| rows.metric.table.is_named(name))
     }

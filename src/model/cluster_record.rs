@@ -1,4 +1,4 @@
-//! What the masters have decided and nobody else knows, in the form that cold's store and backups keep. Pure.
+//! What the masters have decided and nobody else knows, in the form that cold storage and backups keep. Pure.
 //!
 //! Invariant: masters that know less than a record, or than any tier, have lost their log or a part of it. They go on in a new era: their
 //! next epoch is above all that the lost log can have given out, also those that no tier shows.

@@ -97,8 +97,8 @@ pub enum ChangeRefusal {
     )]
     UnmarkedColumns { what: String, columns: String },
     #[error(
-        "{what} is missing, and stored rows have it. If it has another name now, add was = \"{name}\" there. To drop it for good, keep \
-         it with {mark}"
+        "{what} is missing, and stored rows have it. If it has another name now, add was = \"{name}\" there. To drop \
+         it permanently, keep it with {mark}"
     )]
     LeftOut { what: String, name: String, mark: String },
 }
@@ -320,7 +320,7 @@ impl Difference {
                 Err(ChangeRefusal::LeftOut { what, name, mark: "dropped = true".into() })
             }
             (Some(_), Some(now)) if now.dropped => Ok(DescribedChange {
-                text: format!("table '{table}' is dropped with all its rows, for good"),
+                text: format!("table '{table}' is dropped with all its rows, permanently"),
                 drops: true,
             }),
             (Some(before), Some(now)) => self.of_columns(before, &now, is_captured(table)),
@@ -343,7 +343,7 @@ impl Difference {
                 return Err(ChangeRefusal::LeftOut { what, name: name.clone(), mark });
             };
             if is_dropped(present) && !is_dropped(column) {
-                said.push(format!("loses its column {name}, for good"));
+                said.push(format!("loses its column {name}, permanently"));
                 *column = dropped;
             }
         }

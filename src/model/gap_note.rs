@@ -35,7 +35,7 @@ pub enum GapReason {
     LostByKv,
     /// The rows were counted, except for a metric that cannot be computed over them.
     Rejected,
-    /// Values of the rows cannot be read. They count as soon as they are mended in the source.
+    /// Values of the rows cannot be read. They count as soon as they are repaired in the source.
     Unreadable,
 }
 

@@ -51,7 +51,7 @@ impl fmt::Display for Tip {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum SourceId {
     /// A stream with a name (`push/orders`, `orders-db/shop.orders`) and an incarnation, which grows whenever its log
-    /// starts anew. The upper half of a captured stream's incarnation is its [`generation`].
+    /// starts from scratch. The upper half of a captured stream's incarnation is its [`generation`].
     Stream { name: Arc<str>, incarnation: u64 },
     /// One ingest request with an `Idempotency-Key`: xxh3-128 of table and key. It has one span per partition.
     Request(u128),
@@ -89,7 +89,7 @@ const GAP_NOTE: &str = "/shed/";
 /// Behind the stream whose rows are retracted.
 const RETRACTION: &str = "/taken-back";
 
-/// The generation of a captured stream's incarnation. With a higher one the table begins anew: its rows were read again,
+/// The generation of a captured stream's incarnation. With a higher one the table begins from scratch: its rows were read again,
 /// and what older generations have brought, or still bring, does not count.
 pub fn generation(incarnation: u64) -> u32 {
     (incarnation >> 32) as u32

@@ -86,7 +86,7 @@ pub struct MetricTable {
 }
 
 impl MetricTable {
-    /// The rows of a table themselves, as questions see them.
+    /// The rows of a table themselves, as queries see them.
     pub fn of_rows(table: &Arc<Table>) -> Self {
         let metric = Metric {
             name: table.name.clone(),
@@ -167,7 +167,7 @@ impl Metric {
         if !table.has_time() {
             let name = &table.present_name;
             let reason =
-                format!("table '{name}' has no `time`, so it has no windows; ask for its rows, or define a [[view]]");
+                format!("table '{name}' has no `time`, so it has no windows; query its rows, or define a [[view]]");
             return Err(plain("table", reason));
         }
         let filter = config.filter.as_deref().map(|text| parse_filter(text, table)).transpose();

@@ -75,14 +75,16 @@ impl Tier {
                 "Rows go directly to kv, up to [gate] direct_rate. Above that rate whole partitions are shed, and answers say what is \
                  missing until mq is back."
             }
-            Self::Kv => "Slaves' memory replaces it: answers go on and stay exact. Rows that mq refuses are refused.",
+            Self::Kv => {
+                "Slaves' memory replaces it: answers continue and stay exact. Rows that mq refuses are refused."
+            }
             Self::Hot => "Queries are answered from the cache. What it does not hold, slaves answer from their memory.",
             Self::Cache => {
-                "Queries are answered from hot, as many as it can bear. Others are refused, with the time to try again."
+                "Queries are answered from hot, up to its limit. Others are refused, with the time to try again."
             }
             Self::Cold => {
-                "Days that hot keeps are answered as usual. Questions over older days, or over all partition keys and many days, are \
-                 refused."
+                "Days that hot keeps are answered as usual. Queries over older days, or over all partition keys and \
+                 many days, are refused."
             }
         }
     }

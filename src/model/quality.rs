@@ -144,7 +144,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// Do the blocks have everything that the owner's `state` had? Another owner numbers its states anew, and one whose state is withheld
+    /// Do the blocks have everything that the owner's `state` had? Another owner numbers its states from scratch, and one whose state is withheld
     /// writes no blocks.
     pub fn shows(&self, state: (Epoch, u64)) -> bool {
         let (epoch, number) = state_of(self.version);

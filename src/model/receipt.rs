@@ -33,22 +33,22 @@ impl RowsDigest {
     }
 }
 
-/// What became of rows. Each is in one of the first six numbers; one that has moved to another key is removed and new.
+/// The outcome of rows. Each row is in one of the first six numbers; a row whose key changed counts as both removed and new.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RowOutcomes {
-    /// No row had their key.
+    /// Rows with a new key.
     pub new: u64,
-    /// They took the place of rows with other values.
+    /// Upserts that changed an existing row.
     pub replaced: u64,
-    /// Removals that took a row away.
+    /// Deletes that removed a row.
     pub removed: u64,
-    /// They say what held already.
+    /// Rows that changed nothing.
     pub unchanged: u64,
-    /// They lost against newer rows or removals.
+    /// Rows that were ignored, because a newer row or delete exists.
     pub outdated: u64,
-    /// Their partition key was deleted for good.
+    /// Rows that were ignored, because their partition key is permanently deleted.
     pub erased: u64,
-    /// Of all these, rows whose key and version another row of the same request or load has, with other values.
+    /// Rows that have the same key and version as another row of the request or load, but different values.
     pub repeated: u64,
     /// The key of one of those.
     pub repeated_key: Option<String>,

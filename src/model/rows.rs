@@ -30,7 +30,7 @@ pub const PARTIAL_ROW: i64 = 3;
 /// Stands before a partial update that empties columns, and has its key, version and arrival. It has some value in each of those columns.
 pub const EMPTIED_COLUMNS: i64 = -5;
 /// Added to the size of a weight if values of the row cannot be read. Such a row counts nowhere, and is stated as missing
-/// until its source takes it away or mends it: then it comes again with the opposite weight.
+/// until its source takes it away or repairs it: then it comes again with the opposite weight.
 const UNREADABLE: i64 = 1 << 62;
 
 /// The weight of a row whose values cannot be read.

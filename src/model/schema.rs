@@ -250,7 +250,7 @@ impl Table {
         self.key.iter().copied().chain(partition_by)
     }
 
-    /// The order in which questions see the columns of rows: time and partition key first, as in every metric table.
+    /// The order in which queries see the columns of rows: time and partition key first, as in every metric table.
     pub fn columns_of_rows(&self) -> Vec<usize> {
         let first = [self.time, self.partition_by];
         let is_other = |column: &usize| !first.contains(column) && !self.columns[*column].dropped;
@@ -395,7 +395,7 @@ fn check_version(columns: &[Column], key: &[usize], column: usize) -> Result<(),
         return Err(format!("'{name}' must be int or timestamp"));
     }
     if key.is_empty() {
-        return Err("without a key, no row replaces another".into());
+        return Err("without a key there are no upserts, so a version has no effect".into());
     }
     if key.contains(&column) {
         return Err(format!("'{name}' is part of the key, so rows with other versions have other keys"));

@@ -15,7 +15,7 @@ pub struct TableConfig {
     /// Its first name, if it was renamed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub was: Option<String>,
-    /// Its rows are removed, for good.
+    /// Its rows are removed, permanently.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dropped: bool,
     /// Tells the rows of one partition key apart: a pushed row replaces the one with its key. Empty: each row is new.

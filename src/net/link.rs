@@ -54,7 +54,7 @@ pub trait Link: Send + Sync {
 
     fn state(&self) -> watch::Receiver<LinkState>;
 
-    /// Ends the connection for good.
+    /// Ends the connection permanently.
     fn close(&self, reason: &str);
 }
 

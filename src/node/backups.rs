@@ -1,4 +1,4 @@
-//! Gives a backup its parts, from the masters, the partitions' owners and cold's store.
+//! Gives a backup its parts, from the masters, the partitions' owners and cold storage.
 //!
 //! Invariant: a partition's part is one whole snapshot with all files that it names. Every call ends within a limit.
 
@@ -102,7 +102,7 @@ impl NodeBackups {
         }
     }
 
-    /// Reads from cold's store, and works on what was read away from the caller's thread.
+    /// Reads from cold storage, and works on what was read away from the caller's thread.
     async fn read<T: Send + 'static, U: Send + 'static, E: std::fmt::Display>(
         &self,
         partition: PartitionId,
@@ -115,9 +115,7 @@ impl NodeBackups {
             let found = read.await.map_err(|error| unavailable(partition, error))?;
             spawn_blocking(move || work(found)).await.map_err(|error| unavailable(partition, error))?
         };
-        timeout(READ_TIMEOUT, done)
-            .await
-            .map_err(|_| unavailable(partition, "the cold tier's store does not answer"))?
+        timeout(READ_TIMEOUT, done).await.map_err(|_| unavailable(partition, "cold storage does not answer"))?
     }
 }
 
@@ -151,7 +149,7 @@ impl BackupSource for NodeBackups {
             let read = snapshot_service::newer((&*self.cold, partition), None);
             self.read(partition, read, move |found| {
                 let found =
-                    found.ok_or_else(|| unavailable(partition, "the copy of its state is gone from cold's store"))?;
+                    found.ok_or_else(|| unavailable(partition, "the copy of its state is gone from cold storage"))?;
                 let names = snapshot::files_named(&found).map_err(|error| unavailable(partition, error))?;
                 let mut seals = snapshot::file_seals(&found).map_err(|error| unavailable(partition, error))?;
                 let named = |name: Arc<str>| BackupFile { seals: seals.remove(&name).unwrap_or_default(), name };
@@ -171,7 +169,7 @@ impl BackupSource for NodeBackups {
             if let Some(checksum) = self.checksums.get(&path).filter(|checksum| known.contains(checksum)) {
                 return Ok((checksum, None));
             }
-            let missing = BackupError::NotFound(format!("the cold tier's store has no file {path}"));
+            let missing = BackupError::NotFound(format!("cold storage has no file {path}"));
             let with_checksum = |bytes: Option<bytes::Bytes>| bytes.map(|it| (checksum(&it), it)).ok_or(missing);
             let (checksum, bytes) = self.read(partition, self.cold.file(partition, name), with_checksum).await?;
             self.checksums.insert(path, checksum, CHECKSUM_BYTES);

@@ -132,7 +132,7 @@ impl NodeCredentials {
 }
 
 async fn fetch(address: &str) -> Result<String, String> {
-    let address: Uri = address.parse().map_err(|_| "it is no address")?;
+    let address: Uri = address.parse().map_err(|_| "it is not an address")?;
     let tls = Trust::in_system(address.scheme_str()).tls().map_err(|error| error.to_string())?;
     let request = Request::get(address).body(Bytes::new()).map_err(|error| error.to_string())?;
     let answer =

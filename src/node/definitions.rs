@@ -30,7 +30,7 @@ use crate::runtime::locks::lock;
 use crate::runtime::present_catalog::PresentCatalog;
 
 const CHANGE_OVER_POLL: Duration = Duration::from_millis(250);
-/// After the serving database has refused, or was away.
+/// After the serving database has refused, or was unavailable.
 const CHANGE_OVER_RETRY: Duration = Duration::from_secs(10);
 
 /// The definitions in force in this process.
@@ -127,7 +127,7 @@ impl NodeDefinitions {
                     }
                 }
                 Err(error) => {
-                    warn!(?error, "changed metrics go on answering by their earlier definitions");
+                    warn!(?error, "changed metrics keep using their earlier definitions");
                     sleep(CHANGE_OVER_RETRY).await;
                 }
             }
@@ -151,7 +151,7 @@ impl NodeDefinitions {
         let loaded = read.and_then(|definitions| self.loaded.with_definitions(definitions));
         let Loaded { config, catalog, .. } = match loaded {
             Ok(loaded) => loaded,
-            Err(error) => return error!(error, "cannot use the masters' definitions; those from before stay in force"),
+            Err(error) => return error!(error, "cannot use the masters' definitions; the previous ones stay in use"),
         };
         let definitions = config.definitions();
         let mut in_force = lock(&self.in_force);
@@ -162,7 +162,7 @@ impl NodeDefinitions {
         let captures = |table: &str| config.captures(table);
         match in_force.definitions.changes(&definitions, captures) {
             Ok(changes) => changes.iter().for_each(|change| info!(change = change.text, "definitions have changed")),
-            // This node was away for long, or has another file.
+            // This node was unavailable for long, or has another file.
             Err(refusal) => {
                 warn!(%refusal, "the masters have other definitions than this node had; theirs are in force")
             }

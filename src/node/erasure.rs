@@ -38,7 +38,7 @@ pub const ROLES: [Role; 3] = [Role::Store, Role::Slave, Role::Query];
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const LEDGER_FILE: &str = "erasure";
 const PAUSE: Duration = Duration::from_secs(1);
-/// A purge writes whole stores anew. The pause after it is so many times as long as it took.
+/// A purge writes whole stores again. The pause after it is so many times as long as it took.
 const PURGE_PAUSES: u32 = 10;
 
 struct ErasedByOwnerRpc;
@@ -188,7 +188,7 @@ impl NodeErasure {
             let erased = queries.erase(keys, has_store || self.parts.tiers.is_cold_a_service()).await;
             erased.map_err(|error| failed(format!("precomputed answers and alerts: {error}")))?;
         }
-        info!(keys = keys.len(), "this node has nothing of these deleted keys any more");
+        info!(keys = keys.len(), "this node has erased these deleted keys");
         Ok(())
     }
 

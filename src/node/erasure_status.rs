@@ -20,7 +20,7 @@ use crate::net::directory_lookup;
 use crate::net::link::LinkState;
 use crate::net::rpc;
 
-/// For the last trim, and for the stores to be written anew.
+/// For the last trim, and for the stores to be written again.
 const MARGIN_MS: i64 = 300_000;
 
 pub fn source(erasure: Arc<NodeErasure>, config: &Config) -> ErasureSource {
@@ -45,7 +45,7 @@ async fn view(erasure: &NodeErasure, key: String, takes_ms: i64) -> ErasureView 
     let answers: Vec<NotErased> = join_all(asked).await.into_iter().flatten().collect();
     let mut remaining: BTreeSet<KeyPlace> = answers.iter().flat_map(|answer| answer.places.clone()).collect();
     if directory_lookup::not_lost(&directory, Role::Slave).next().is_none() {
-        remaining.insert(KeyPlace::new("slaves", "none runs that could tell"));
+        remaining.insert(KeyPlace::new("slaves", "no running node can check it"));
     }
     let deadline_ms = answers.iter().filter_map(|answer| answer.since_ms).min().map(|since_ms| since_ms + takes_ms);
     ErasureView {
@@ -71,7 +71,7 @@ async fn ask(erasure: &NodeErasure, node: &NodeProfile, key: &str) -> Vec<NotEra
         }
     };
     let silent = |reason: String| {
-        let reason = format!("it cannot tell; it is away, or of an earlier release: {reason}");
+        let reason = format!("it cannot tell; it is unavailable, or runs an earlier release: {reason}");
         vec![NotErased { since_ms: None, places: vec![KeyPlace::new(format!("node {}", node.name), reason)] }]
     };
     answer.map_or_else(silent, |Unerased(answers)| answers)
@@ -89,7 +89,7 @@ fn out_of_reach(config: &Config) -> Vec<KeyPlace> {
         let reason = match kind {
             TierKind::Embedded => return None,
             TierKind::Kafka => "Kafka's segments, until the topic's retention removes them",
-            TierKind::Redis => "Redis' append-only file and dumps, until it writes them anew",
+            TierKind::Redis => "Redis' append-only file and dumps, until it rewrites them",
             TierKind::Mysql => "MySQL's binary, redo and undo logs, and unused pages",
             TierKind::S3 => "earlier versions and replicas of objects, if the bucket keeps them",
             TierKind::Elasticsearch => "Elasticsearch's segments, until it merges them, and its snapshots",
@@ -100,11 +100,8 @@ fn out_of_reach(config: &Config) -> Vec<KeyPlace> {
     let always = [
         ("backups", "those made before the erasure was done, and folders of nodes that no longer run"),
         ("sources", "databases and files that the rows came from"),
-        (
-            "later rows",
-            "rows that come after the deletion count for nothing, but pass through mq and kv like all others",
-        ),
-        ("tables without an owner", "nothing says whose their rows are; delete them at their source"),
+        ("later rows", "rows that come after the deletion are ignored, but pass through mq and kv like all others"),
+        ("tables without an owner", "their rows have no partition key; delete them at their source"),
         ("disks", "the blocks of deleted files, until the file system uses them again"),
         ("logs", "they may quote a row that could not be counted"),
         ("the key", "masters and nodes keep its value, to refuse its rows"),

@@ -1,4 +1,4 @@
-//! The cluster's record in cold's store, and the epochs that the tiers show.
+//! The cluster's record in cold storage, and the epochs that the tiers show.
 //!
 //! Invariant: the record is there twice, so that one damaged file loses nothing. A tier that does not answer is not taken for an empty one.
 

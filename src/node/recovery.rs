@@ -1,4 +1,4 @@
-//! Compares the catalog of masters that start with what the tiers show, and keeps their record in cold's store afterwards.
+//! Compares the catalog of masters that start with what the tiers show, and keeps their record in cold storage afterwards.
 //!
 //! Invariant: masters that start give out no epoch before that comparison, and new ones none before the tiers have answered. What they have
 //! lost they take back only from their own cluster, and only at their start: two groups of masters never outbid each other (design I5).
@@ -272,7 +272,7 @@ impl RecordKeeper {
         let Some((own, _)) = self.decisions().await else { return Ok(QUICK_RETRY) };
         let cluster = &self.config.cluster;
         if let Some(reason) = survey.record.as_ref().and_then(|it| it.refusal(cluster.partitions, &cluster.timezone)) {
-            return Err(format!("cannot start on the store of [tiers.cold]: {reason}"));
+            return Err(format!("cannot start on the cold storage of [tiers.cold]: {reason}"));
         }
         let found = survey.found(&own);
         let has_lost = own.lack(&found);
@@ -296,8 +296,8 @@ impl RecordKeeper {
                 known_epoch = own.last_epoch,
                 found_epoch = found.last_epoch,
                 has_record = survey.record.is_some(),
-                "the masters' log was lost or cut: they go on behind the epochs of the tiers, with the definitions and deleted \
-                 keys of the record in cold's store. Captured tables are read again"
+                "the masters' log was lost or cut: they continue after the tiers' latest epochs, with the definitions \
+                 and deleted keys of the record in cold storage. Captured tables are read again"
             );
         }
         self.state.send_replace(RecoveryState::Fine);

@@ -184,9 +184,9 @@ fn compute_task(base: TaskReport, report: Option<&PartitionReport>, away: AwayTi
         PartitionPhase::Counting => match trouble {
             Some(trouble) => (TaskState::Failing, trouble.clone()),
             None if report.stands_in && !report.is_saved => {
-                (TaskState::Running, "stands in for kv; no other node has its state yet".to_owned())
+                (TaskState::Running, "bypasses kv; no other node has its state yet".to_owned())
             }
-            None if report.stands_in => (TaskState::Running, "stands in for kv".to_owned()),
+            None if report.stands_in => (TaskState::Running, "bypasses kv".to_owned()),
             None => (TaskState::Running, String::new()),
         },
     };

@@ -44,7 +44,7 @@ pub fn body(answer: Vec<u8>, unread: &ByteBudget) -> Result<BoxBody, Problem> {
     }
     let memory = unread.try_reserve(answer.len()).ok_or_else(|| {
         let detail = format!(
-            "{} bytes of answers wait for clients to read them, and this one has {} more: try again, or ask for less",
+            "{} bytes of answers wait for clients to read them, and this one has {} more: try again, or narrow the query",
             unread.reserved_bytes(),
             answer.len()
         );

@@ -56,7 +56,7 @@ fn keys_in(table: &Table, only: &KeySet) -> Result<Vec<Key>, QueryError> {
     let key = |key: &Key| match (key.value(), column.kind) {
         (KeyValue::Int(value), ColumnType::Text) => Ok(Key::text(&value.to_string())),
         (KeyValue::Text(text), ColumnType::Int) => {
-            Err(QueryError::Keys(format!("the key '{text}' is no whole number, as {} is", column.name)))
+            Err(QueryError::Keys(format!("the key '{text}' is not a whole number, as {} is", column.name)))
         }
         _ => Ok(key.clone()),
     };

@@ -85,7 +85,7 @@ pub struct AggregateDocument {
     pub function: &'static str,
     #[serde(rename = "type")]
     pub kind: String,
-    /// The SQL for its value over several rows of a metric table. Null: they do not tell it.
+    /// The SQL for its value over several rows of a metric table. Null: it cannot be computed from them.
     #[schema(example = "sum(gmv)")]
     pub combined: Option<String>,
 }

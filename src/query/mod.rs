@@ -96,10 +96,10 @@ pub enum QueryError {
     #[error("{0}")]
     QualityNotMet(String),
     /// The query must show the rows of a request that are not counted yet, or in no tier that can be read.
-    #[error("the answer does not have that request's rows yet (partition {partition}: {reason}); ask again")]
+    #[error("the answer does not have that request's rows yet (partition {partition}: {reason}); try again")]
     NotVisibleYet { partition: PartitionId, reason: String },
-    /// The question needs days that only the cold tier has.
-    #[error("the cold tier cannot be read now ({reason}); without it, ask for days from {from} on")]
+    /// The query needs days that only the cold tier has.
+    #[error("the cold tier cannot be read now ({reason}); without it, query days from {from} on")]
     ColdUnavailable { from: String, reason: String },
     #[error("a block cannot be read: {0}")]
     Damaged(#[from] CodecError),
@@ -112,7 +112,7 @@ impl QueryError {
     /// For a caller with keys, of a table or a view.
     fn no_owner(name: &str) -> Self {
         Self::Keys(format!(
-            "the rows of '{name}' have no owner, so they cannot be kept to some keys; ask a view that has an `owner`"
+            "the rows of '{name}' have no owner, so they cannot be restricted to some keys; query a view that has an `owner`"
         ))
     }
 

@@ -139,11 +139,11 @@ pub struct UnavailablePart {
     #[schema(example = "gmv_day 2026-11-22, partition 7")]
     pub what: String,
     pub reason: String,
-    /// Only there if earlier days are not affected.
+    /// Present only if earlier days are not affected.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(example = "2026-11-22")]
     pub first_day: Option<String>,
-    /// Only there if later days are not affected.
+    /// Present only if later days are not affected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_day: Option<String>,
 }
@@ -172,12 +172,12 @@ pub struct Quality {
     #[schema(rename = "as_of_newest", value_type = Option<String>)]
     pub as_of_newest_ms: Option<i64>,
     pub age_ms: Option<i64>,
-    /// When the rows of a captured table were last known to equal the database's. Only there if that is known.
+    /// When the rows of a captured table were last known to equal the database's. Present only if that is known.
     #[schema(rename = "verified_at", value_type = Option<String>)]
     pub verified_ms: Option<i64>,
-    /// `local`: memory of the node that answers; `cache`, `hot`: the tiers; `state`: memory of the partitions' owners,
-    /// if no tier has everything; `cold`: long spans of days, from the tier of that name;
-    /// `precomputed`: computed ahead, because cold is away; `archive`: rows of a table.
+    /// `local`: memory of the node that answers; `cache`, `hot`: the tiers; `state`: memory of the partitions' owners, if no tier has
+    /// everything; `cold`: long spans of days, from the tier of that name; `precomputed`: a precomputed answer, because cold is
+    /// unavailable; `archive`: rows of a table.
     #[schema(value_type = Vec<String>, example = json!(["local", "cache"]))]
     pub served_by: Vec<ServedBy>,
     /// Changes known to be missing. Gaps of unknown size are listed with `changes` null.
@@ -189,7 +189,7 @@ pub struct Quality {
     pub unavailable: Vec<UnavailablePart>,
     #[schema(required = false)]
     pub unavailable_more: u64,
-    /// What a number is, where it is easily misread, and how to ask instead. Only there if there is a note.
+    /// Notes on numbers that are easily misread, with a better query. Absent if there are none.
     #[schema(required = false)]
     pub notes: Vec<String>,
     #[schema(value_type = Object)]

@@ -91,7 +91,7 @@ pub struct QueryBody<'a> {
     pub max_age_ms: Option<u64>,
     /// Fail if the answer lacks more changes, or an unknown number.
     pub max_missing: Option<u64>,
-    /// The `token` of an ingest request: the answer has what that request brought, or it is an error.
+    /// The `token` of an ingest request: fail unless the answer includes that request's rows.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub after: Option<Cow<'a, str>>,
@@ -284,7 +284,7 @@ fn with_position(problem: Problem, error: &SqlError) -> Problem {
     problem.with("line", error.line).with("column", error.column)
 }
 
-/// A tier that is away is tried again about as often.
+/// A tier that is unavailable is tried again about as often.
 const COLD_RETRY_S: u64 = 10;
 
 /// The problem document for an error. Quality that is not met is 503: a retry may succeed.

@@ -48,7 +48,7 @@ pub struct LoggedQuery {
     rank: f64,
 }
 
-/// Queries with the same key are counted together. The same form with another span is another question: it reads other
+/// Queries with the same key are counted together. The same form with another span is another query: it reads other
 /// days, and costs more or less.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct EntryKey {

@@ -21,20 +21,20 @@ struct Parameters {
     top: Option<usize>,
 }
 
-/// What was asked of one node. Only queries with an answer count.
+/// The queries that one node has answered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QueriesDocument {
     /// When the node started.
     pub since: String,
     /// Those that took the most time in total come first.
     pub queries: Vec<LoggedQueryDocument>,
-    /// The cluster's precomputed queries, at most 500: pinned ones, then those that were asked most.
+    /// The cluster's precomputed queries, at most 500: pinned ones, then the most frequent.
     #[serde(default)]
     pub ahead: Vec<AheadDocument>,
     /// How many more there are.
     #[serde(default)]
     pub ahead_more: usize,
-    /// Only there if they cannot be listed now.
+    /// Present only if they cannot be listed now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ahead_error: Option<String>,
     /// Only for operators.
@@ -56,7 +56,7 @@ pub struct AheadTotals {
 pub struct AheadDocument {
     /// Names it in `PUT` and `DELETE /api/v1/queries/{id}`.
     pub id: u64,
-    /// As it was asked last.
+    /// Its most recent text.
     pub sql: String,
     pub caller: String,
     pub key: Option<String>,
@@ -67,7 +67,7 @@ pub struct AheadDocument {
     /// These answers are as of then. Null: there is none.
     pub as_of: Option<String>,
     pub took_us: u64,
-    /// It is kept however seldom it is asked.
+    /// It is kept even if it is rarely used.
     pub pinned: bool,
 }
 
@@ -88,7 +88,7 @@ impl From<ListedQuery> for AheadDocument {
     }
 }
 
-/// An operator's order about a precomputed query.
+/// A change to a precomputed query.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PinOrder {
@@ -112,7 +112,7 @@ async fn order(precomputation: &Precomputation, id: u64, request: AnalysisReques
     }
 }
 
-/// Pins a precomputed query, so that it stays however seldom it is asked; or unpins it.
+/// Pins a precomputed query, so that it stays even if it is rarely used; or unpins it.
 #[utoipa::path(
     put,
     path = "/api/v1/queries/{id}",
@@ -121,7 +121,7 @@ async fn order(precomputation: &Precomputation, id: u64, request: AnalysisReques
     request_body = PinOrder,
     responses(
         (status = 204, description = "Done"),
-        (status = 202, description = "In force; a restart loses it until the cold tier is back"),
+        (status = 202, description = "Applied, but not saved until the cold tier is back"),
         (status = 404, description = "query-unknown", body = ProblemDocument),
         (status = 503, description = "analysis-unavailable", body = ProblemDocument),
     )
@@ -134,7 +134,7 @@ pub async fn pin(
     order(&precomputation, *id, AnalysisRequest::Pin { id: *id, is_pinned: pin.pinned }).await
 }
 
-/// Stops precomputing a query until it is next asked.
+/// Stops precomputing a query until it is next used.
 #[utoipa::path(
     delete,
     path = "/api/v1/queries/{id}",
@@ -142,7 +142,7 @@ pub async fn pin(
     params(("id" = u64, Path, description = "From the list of queries")),
     responses(
         (status = 204, description = "Done"),
-        (status = 202, description = "In force; a restart loses it until the cold tier is back"),
+        (status = 202, description = "Applied, but not saved until the cold tier is back"),
         (status = 404, description = "query-unknown", body = ProblemDocument),
         (status = 503, description = "analysis-unavailable", body = ProblemDocument),
     )
@@ -177,7 +177,7 @@ pub struct LoggedQueryDocument {
     pub example: Option<String>,
 }
 
-/// Lists what is asked of this node, how often, and what it costs. Callers see their own queries; operators see all.
+/// Lists this node's queries with their counts and costs. Callers see their own queries; operators see all.
 #[utoipa::path(
     get,
     path = "/api/v1/queries",

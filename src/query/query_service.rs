@@ -422,7 +422,7 @@ impl QueryService {
         }
         let today = self.catalog().calendar().day_of(query.now_us);
         let from = text::day(today.saturating_sub_unsigned(self.settings().broad_days.saturating_sub(1)));
-        QueryError::ColdUnavailable { from, reason: "the question needs too much of the others".into() }
+        QueryError::ColdUnavailable { from, reason: "without the cold tier, this query exceeds `scan_limit`".into() }
     }
 
     async fn read_all(

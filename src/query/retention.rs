@@ -42,7 +42,7 @@ impl RetentionCut {
         let (what, reason) = (format!("{} before {first}", plan.table.name), format!("kept for {days} days"));
         if self.is_asked_for {
             let time = plan.table.schema.field(0).name();
-            let reason = format!("{reason}; to leave them out, ask where {time} >= '{first}'");
+            let reason = format!("{reason}; to leave them out, add where {time} >= '{first}'");
             quality.add_unavailable_days(&what, &reason, (Day::MIN, self.first_day - 1));
         } else {
             quality.notes.push(format!("without {what}: {reason}"));

@@ -72,7 +72,7 @@ pub struct ReadReceipts {
     pub last_rows: Vec<RowPlace>,
 }
 
-/// A backup asks a partition's owner for a copy of its state in the cold tier's store, until it is there. The answer is the copy's `as_of`,
+/// A backup asks a partition's owner for a copy of its state in cold storage, until it is there. The answer is the copy's `as_of`,
 /// or what is waited for.
 #[derive(Debug, Clone, Copy, Message, Serialize, Deserialize)]
 #[rtype(result = "Result<i64, String>")]

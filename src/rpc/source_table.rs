@@ -47,7 +47,7 @@ pub struct Verification {
     pub differences: Vec<String>,
     /// Further rows that only holdfast has. They stay, since they may have been loaded or pushed.
     pub left: u64,
-    /// Too much differed to go on, or changes were missing: the whole table is read again.
+    /// Too many rows differed, or changes were missing: the whole table is read again.
     pub is_read_again: bool,
     /// Why it could not be finished.
     pub error: Option<String>,

@@ -1,4 +1,4 @@
-//! Questions to owners in this process and another, with real actors behind their mailboxes.
+//! Queries to owners in this process and another, with real actors behind their mailboxes.
 
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ fn query(table: u64) -> SinkQuery {
 async fn an_owner_answers_wherever_it_lives_and_says_why_if_it_cannot() {
     let (states, _parts) = cluster().await;
     for partition in [HERE, THERE] {
-        // The first question to a node is answered, too, although nothing has connected to it before.
+        // The first query to a node is answered, too, although nothing has connected to it before.
         let read = states.read(partition, query(1), None).await.expect("an answer");
         assert_eq!(read.blocks[0].0.key, Key::int(partition.0.into()));
         let refused = states.read(partition, query(404), None).await.expect_err("it has nothing to say");

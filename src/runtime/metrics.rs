@@ -86,12 +86,12 @@ fn registry_of(m: &Metrics) -> Registry {
     registry.register("query_rejected", "Queries refused by a limit", m.query_rejected.clone());
     registry.register(
         "precomputed_answers",
-        "Answers that were computed before the cold tier went away",
+        "Precomputed answers served while the cold tier was unavailable",
         m.precomputed_answers.clone(),
     );
     registry.register(
         "query_cold_unavailable",
-        "Queries that nothing but the cold tier could answer, while it was away",
+        "Queries refused because they needed the cold tier while it was unavailable",
         m.query_cold_unavailable.clone(),
     );
     registry.register("tasks", "Tasks by kind and state", m.tasks.clone());
@@ -117,7 +117,7 @@ fn registry_of(m: &Metrics) -> Registry {
     registry.register("resident_bytes", "Resident memory of the process", m.resident_bytes.clone());
     registry.register(
         "hour_store_bytes",
-        "Size of the chunks that this process keeps while it stands in for kv",
+        "Size of this process's bypass buffer, which holds chunks while kv is bypassed",
         m.hour_store_bytes.clone(),
     );
     let help = "Memory for the results and rows that this process's partitions keep";

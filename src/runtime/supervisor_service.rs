@@ -214,7 +214,7 @@ impl<T: PartitionTask> Supervisor<T> {
         })
     }
 
-    /// Changes the assigned tasks and counts them anew.
+    /// Changes the assigned tasks and counts them again.
     fn change<R>(&self, change: impl FnOnce(&mut Assigned<T::Actor>) -> R) -> R {
         let mut assigned = write(&self.tasks.assigned);
         let result = change(&mut assigned);

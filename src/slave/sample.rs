@@ -246,7 +246,7 @@ pub fn read<'a>(
     found
 }
 
-/// Cold's store, which may be away.
+/// Cold storage, which may be away.
 pub struct Store {
     pub inner: ParquetStore,
     pub is_away: bool,

@@ -13,7 +13,7 @@ use crate::model::mode::Tier;
 /// Why a tier did not do what it was asked.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum TierError {
-    /// A writer with a higher epoch was here: the caller lost its task and must stop writing for good.
+    /// A writer with a higher epoch was here: the caller lost its task and must stop writing permanently.
     #[error("{tier}: fenced: a newer owner has written {found}")]
     Fenced { tier: &'static str, found: Tip },
     /// The tier's tip is not the one that the write builds on: the tier lost writes, or the caller is new. Read the head

@@ -129,7 +129,7 @@ impl OwnerReads for () {
 }
 
 fn no_owner() -> TierError {
-    TierError::Unavailable { tier: STATE, reason: "no owner can be asked".into() }
+    TierError::Unavailable { tier: STATE, reason: "no owner can be reached".into() }
 }
 
 /// The state of a partition in a sink, without its blocks.
@@ -158,7 +158,7 @@ pub struct SinkWrite {
     /// Blocks that became empty. Only beside a record: a reader must not see them vanish earlier. Blocks that the owner
     /// does not know need no removal: they are older than the record's `base`.
     pub remove: Vec<BlockKey>,
-    /// Metric tables that have begun anew with this emission, or are gone: what earlier owners wrote of them counts no more. Only beside a
+    /// Metric tables that have begun from scratch with this emission, or are gone: what earlier owners wrote of them counts no more. Only beside a
     /// record. Cold must drop it at once. Other sinks may, since queries ignore their blocks that are too old.
     pub anew: Vec<MetricTableId>,
     pub record: Option<Record>,

@@ -60,7 +60,7 @@ fn what_cannot_be_followed_has_the_child_read_again() {
     shop.assert_children("a verification");
 
     shop.sql("alter table orders change total sum_total int; delete from orders where id = 5");
-    let is_parked = || shop.run("status").1.contains("its rows go with those of 'orders'");
+    let is_parked = || shop.run("status").1.contains("its rows are deleted with those of 'orders'");
     eventually("the child is parked with its parent", LONG, is_parked);
     let is_exact = || shop.server.client.query("select count(*) from item_options").body["quality"]["exact"] == true;
     eventually("its answers say so", LONG, || !is_exact());

@@ -45,7 +45,7 @@ fn wait_stand_in(cluster: &mut Cluster) {
         let view = cluster.view("query-0")?;
         let tasks = view["tasks"].as_array().ok_or("no tasks")?;
         let others: Vec<_> =
-            tasks.iter().filter(|it| it["kind"] == "compute" && it["detail"] != "stands in for kv").collect();
+            tasks.iter().filter(|it| it["kind"] == "compute" && it["detail"] != "bypasses kv").collect();
         if others.is_empty() { Ok(()) } else { Err(format!("{others:?}")) }
     });
 }

@@ -186,7 +186,7 @@ fn what_a_file_leaves_open_is_asked_for_and_the_flag_settles_it() {
         ("id,shop,day\n", "", "no rows"),
         ("id,shop,day\n1,a,2026-11-22\n", "--merchant shops", "no column 'shops'"),
         ("id,shop,day\n1,a,2026-11-22\n", "--time shop", "has no dates or times"),
-        ("id,shop,day\n1,a,2026-11-22\n", "--amount shop", "no column with numbers"),
+        ("id,shop,day\n1,a,2026-11-22\n", "--amount shop", "not a column with numbers"),
     ] {
         fs::write(sandbox.path("a.csv"), text).expect("writing the file");
         assert_says(&shell(&sandbox, &format!("holdfast init a.csv --output new.toml {flags}"), 1), &[reason]);

@@ -136,7 +136,7 @@ fn all_visible_sheets_with_the_tables_columns_are_loaded_and_the_others_are_name
     assert_eq!(rows(&running, "old"), json!([[1, "100.000", october, null]]));
     assert_says(&ingest(&sandbox, &book, &["--sheet", "Dec"], 1), &["no sheet 'Dec'", "'Oct', 'Nov'"]);
     assert_says(&ingest(&sandbox, &book, &["--sheet", "Oct", "--sheet", "Refunds"], 1), &["load each by itself"]);
-    assert_says(&ingest(&sandbox, b"id,shop,paid_at\n", &["--sheet", "Oct"], 1), &["no workbook"]);
+    assert_says(&ingest(&sandbox, b"id,shop,paid_at\n", &["--sheet", "Oct"], 1), &["not a workbook"]);
     let all_hidden = workbook(&[("hidden", &format!("{HEADER}\n1|b|1|@46300")), ("Empty", "")], false);
     assert_says(&ingest(&sandbox, &all_hidden, &[], 1), &["no visible sheet has rows", "--sheet"]);
 }

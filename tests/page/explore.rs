@@ -142,7 +142,7 @@ fn an_analyst_logs_in_filters_compares_drills_down_and_shares() {
             .value(&format!("document.getElementById('token').value = {}; document.forms[0].submit()", json!(token)));
     };
     log_in(&mut browser, "wrong");
-    shows(&mut browser, ".refused", "no token of this cluster");
+    shows(&mut browser, ".refused", "not valid for this cluster");
     browser.picture("login");
     log_in(&mut browser, &shop.token("--sub analyst --scope rows --all-keys"));
     shows(&mut browser, TOTAL, "7,123.00");

@@ -132,7 +132,7 @@ export function table({ columns, rows, quality }, zone) {
     : `${rows.length} row${rows.length === 1 ? "" : "s"}`;
   return [
     ...remarks(quality),
-    make("div", { className: "wide", tabIndex: 0, role: "region", ariaLabel: "A table that scrolls" }, grid),
+    make("div", { className: "wide", tabIndex: 0, role: "region", ariaLabel: "A scrollable table" }, grid),
     ...[`${count}. Times are in ${zone}.`, ...quality.notes ?? []].map((it) => make("p", { className: "quiet" }, it)),
   ];
 }

@@ -15,7 +15,7 @@ const OLD_MS = 15000;
 const BUILDING = /being computed|% of the rows/;
 
 /** What stands in for a tier that rows pass on their way in. @type {Record<string, string>} */
-const WITHOUT = { mq: "new rows go straight to kv", kv: "the slaves’ memory stands in for it" };
+const WITHOUT = { mq: "new rows go straight to kv", kv: "new rows go to the bypass buffer" };
 /** @type {Record<string, string>} */
 const SOURCES = { local: "this node’s memory", state: "the slaves’ memory", precomputed: "a precomputed answer" };
 
@@ -51,7 +51,7 @@ export function marksOf(quality, { zone, metric, now }) {
     add("old", "Old", reason, asOf > 0 ? now - (quality.age_ms ?? 0) : -Infinity, Infinity);
   }
   if (quality.served_by.includes("precomputed")) {
-    add("fallback", "Precomputed", "the cold tier is unavailable; this answer was computed before");
+    add("fallback", "Precomputed", "the cold tier is unavailable; this answer was precomputed");
   }
   for (const [tier, mode] of Object.entries(quality.modes)) {
     const sources = quality.served_by.map((it) => SOURCES[it] ?? it).join(" and ") || "nowhere";

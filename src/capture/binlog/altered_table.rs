@@ -19,7 +19,7 @@ pub enum ColumnOrigin {
     New,
     /// The column that had this index, as it was.
     Kept(usize),
-    /// That column, defined anew, renamed or converted.
+    /// That column, defined again, renamed or converted.
     Redefined(usize),
 }
 

@@ -113,8 +113,8 @@ impl GtidLookup {
                     self.log.file(self.place.file),
                     self.read
                 );
-                let remedy = "wait until it has them (it is checked again automatically; a replica needs \
-                    log_slave_updates=ON); if they are lost for good, capture under a new source name";
+                let remedy = "wait until it has them (it is checked again automatically; a replica needs log_slave_updates=ON); if \
+                 they are permanently lost, capture under a new source name";
                 Err(BlockingError::new(BlockingErrorKind::Server, reason, remedy))
             }
         }

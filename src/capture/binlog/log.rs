@@ -245,7 +245,7 @@ impl LogReader {
             let reason =
                 format!("the log's events from offset {} to {} did not arrive", self.place.offset, start.offset);
             return Err(
-                BlockingError::unreadable(reason, "the order `retry` asks the server for them again").at(self.place)
+                BlockingError::unreadable(reason, "the command `retry` asks the server for them again").at(self.place)
             );
         }
         if start != self.place {
@@ -460,7 +460,7 @@ impl LogReader {
             return error;
         }
         let remedy =
-            "the order `pass` continues after it and leaves a permanent gap; or capture it under a new source name";
+            "the command `pass` continues after it and leaves a permanent gap; or capture it under a new source name";
         BlockingError { kind: BlockingErrorKind::Loss, remedy: remedy.to_owned(), ..error }
     }
 

@@ -33,7 +33,7 @@ pub struct Checkpoint {
     pub server: String,
     /// Part of the source's names in mq. Each failover to another server gets a new one.
     pub incarnation: u64,
-    /// By `[[table]]`: how often its rows were read anew. Only the last time counts.
+    /// By `[[table]]`: how often its rows were read again. Only the last time counts.
     pub generations: Generations,
     pub stage: Stage,
     /// Incarnations whose rows were retracted. Each shows as a gap until mq has the rows that replace them.
@@ -46,7 +46,7 @@ pub type Generations = BTreeMap<String, TableGeneration>;
 /// Tells the readings of a table apart.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TableGeneration {
-    /// With a higher one, the table begins anew.
+    /// With a higher one, the table begins from scratch.
     pub number: u32,
     /// How often it was read by difference since. It is added to the source's incarnation, so that a stream's grows with either.
     pub readings: u32,

@@ -54,7 +54,7 @@ impl CountedSide {
             if begun.elapsed() > most {
                 let table = &table.present_name;
                 return Err(WorkError::Failed(format!(
-                    "partition {partition} does not tell its rows of '{table}': {reason}"
+                    "partition {partition} cannot return its rows of '{table}': {reason}"
                 )));
             }
             tokio::time::sleep(POLL).await;

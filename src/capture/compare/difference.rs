@@ -132,7 +132,7 @@ pub fn described(table: &Table, rows: &RecordBatch, most: usize) -> Result<Vec<S
     let describe = |run: Range<usize>| {
         let of_key = rows.slice(run.start, run.len());
         if weights(&of_key).unwrap_or_default().iter().any(|weight| as_unreadable(*weight).is_some()) {
-            return Ok("rows with values that cannot be read: the database has another number of them".to_owned());
+            return Ok("rows with values that cannot be read: the database has a different number of them".to_owned());
         }
         let value = |column: usize| {
             let text: String = array_value_to_string(of_key.column(column), 0)?.chars().take(SHOWN_CHARS).collect();
@@ -141,7 +141,7 @@ pub fn described(table: &Table, rows: &RecordBatch, most: usize) -> Result<Vec<S
         let key = identity(table).map(value).collect::<Result<Vec<String>, ArrowError>>()?;
         let fault = match counts(&of_key) {
             (_, 0) => "was missing",
-            (0, _) => "was counted, and the database does not have it so often",
+            (0, _) => "was counted more often than the database has it",
             _ => "had other values",
         };
         Ok(format!("{}: {fault}", key.join(", ")))

@@ -233,7 +233,7 @@ pub async fn check_retained(
             log.file(first.file)
         );
         let remedy =
-            "the order `pass` continues there and leaves a permanent gap; or capture it under a new source name";
+            "the command `pass` continues there and leaves a permanent gap; or capture it under a new source name";
         return Err(BlockingError::new(BlockingErrorKind::Purged { first }, reason, remedy).at(place).into());
     }
     let end = files.iter().find(|end| end.file == place.file).unwrap_or(last);

@@ -16,7 +16,7 @@ use crate::runtime::secret::Secret;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SourceSettings {
-    /// Part of the ids of the source's changes: under another name, all rows count anew.
+    /// Part of the ids of the source's changes: under another name, all rows count again.
     pub name: String,
     pub kind: SourceKind,
     /// `mysql://user@host:3306`, without the password.

@@ -56,7 +56,7 @@ impl WritePause {
         }
         let names: Vec<String> = tables.iter().take(3).map(TableName::to_string).collect();
         Err(WorkError::Failed(format!(
-            "a transaction that has changed {} has not ended for long, so no snapshot can begin",
+            "a transaction that has changed {} has been open too long, so no snapshot can begin",
             names.join(", ")
         )))
     }

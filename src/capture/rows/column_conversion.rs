@@ -121,7 +121,7 @@ pub enum FitError {
     TooFine(String),
     #[error("{0} is not a calendar date")]
     NoSuchDay(String),
-    #[error("its bytes are no text in the column's character set")]
+    #[error("its bytes are not text in the column's character set")]
     NotText,
     #[error("its enum or set has no label number {0}")]
     NoSuchLabel(u64),

@@ -18,7 +18,7 @@ use crate::model::schema::Table;
 pub struct KeptRows<'a> {
     pub table: &'a Table,
     pub name: &'a TableName,
-    /// If not, a doubt stops the source for good, and less is doubted.
+    /// If not, a doubt stops the source permanently, and less is doubted.
     pub can_read_again: bool,
 }
 
@@ -60,7 +60,7 @@ impl KeptRows<'_> {
             check_same(old, new.index)?;
             keeps(&before.definition.columns[old.index], new.index)?;
         }
-        // A server may copy the table for any statement, and then computes such columns anew: from inputs that have changed, or
+        // A server may copy the table for any statement, and then computes such columns again: from inputs that have changed, or
         // in another time zone. If that is only assumed, or would stop the source, the most usual statements pass.
         let only_adds = !alteration.is_converted
             && alteration.columns.iter().all(|change| matches!(change.edit, ColumnEdit::Added(_)));
@@ -68,7 +68,7 @@ impl KeptRows<'_> {
             self.rules(column).is_generated && (!only_adds || column.rules.is_some() && self.can_read_again)
         };
         if let Some(column) = before.read_columns().find(is_computed) {
-            return Err(format!("{} may be a generated column, and computed anew", column.name));
+            return Err(format!("{} may be a generated column, and recomputed", column.name));
         }
         if misfits == Misfits::Deleted {
             if alteration.may_refuse_rows {
@@ -115,7 +115,7 @@ impl KeptRows<'_> {
         column.rules.unwrap_or(if self.can_read_again { ColumnRules::WORST } else { ColumnRules::BEST })
     }
 
-    /// The column was defined anew.
+    /// The column was defined again.
     fn check_values(&self, old: &DeclaredColumn, new: &DeclaredColumn) -> Result<(), String> {
         let (before, after, name) = (self.rules(old), self.rules(new), &new.name);
         if before.is_generated || after.is_generated {

@@ -86,7 +86,7 @@ impl RowBuffer {
     }
 
     /// Adds a row. `cells` has the order of the table's columns. An error names a column whose value cannot be read: then
-    /// the row counts nowhere, and answers state it as missing until it is mended or deleted.
+    /// the row counts nowhere, and answers state it as missing until it is repaired or deleted.
     pub fn push(
         &mut self,
         mapping: &ColumnMapping,

@@ -56,7 +56,7 @@ const MAX_COPIES: usize = 64;
 pub struct SourceTables {
     tables: Vec<SourceTable>,
     pub case: NameCase,
-    /// If not, a doubt stops the source for good. So some things that no statement shows are assumed then, as
+    /// If not, a doubt stops the source permanently. So some things that no statement shows are assumed then, as
     /// `docs/migrations.md` says.
     pub can_read_again: bool,
 }

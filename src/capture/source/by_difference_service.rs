@@ -4,7 +4,7 @@
 //! nothing more of them counts. Then the partitions' rows stand still, and are compared with a snapshot of the database.
 //!
 //! Invariant: an interrupted reading needs no repair: the next one compares whatever is counted by then. A table whose history outlives its source never
-//! begins anew while it has rows.
+//! begins from scratch while it has rows.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ pub async fn choose(
     let generation = before.generations.get(&*table.name).copied().unwrap_or_default();
     let anew = (ReadingWay::Anew, generation.anew(parts.clock.now_ms()));
     let way = if known.trouble.is_some() { ReadingWay::Parked } else { ReadingWay::ByDifference };
-    // Partitions remember each id for good, and an outage may cost many attempts.
+    // Partitions remember each id permanently, and an outage may cost many attempts.
     let unused = u32::from(known.has_unused_ids);
     let mut next = TableGeneration { readings: generation.readings + 1 - unused, ..generation };
     let Some(counted) = counted else { return Ok(if known.trouble.is_some() { (way, next) } else { anew }) };
@@ -68,7 +68,11 @@ pub async fn choose(
             Ok(found) => found,
             Err(error) if table.history.outlives_source() || way == ReadingWay::Parked => return Err(error),
             Err(error) => {
-                warn!(source = parts.source.name, ?error, "the table begins anew, since its rows cannot be compared");
+                warn!(
+                    source = parts.source.name,
+                    ?error,
+                    "the table is counted from scratch, since its rows cannot be compared"
+                );
                 return Ok(anew);
             }
         };
@@ -106,8 +110,10 @@ pub async fn check_pushed_rows(counted: &CountedSide, table: &Table, partitions:
 }
 
 fn lacks_rows(table: &Table, complete_from: Day) -> BlockingError {
-    let reason =
-        format!("'{}' must be read again, and the archive lacks rows to keep its history by", table.present_name);
+    let reason = format!(
+        "'{}' must be read again, and the archive lacks the rows needed to keep its history",
+        table.present_name
+    );
     let remedy = match complete_from {
         Day::MAX => format!("give the cluster a cold tier, or set archived_after_days = {NEVER_ARCHIVED}"),
         day => format!("set captured_from = \"{}\" to leave earlier days as they are", day_text(day)),

@@ -72,7 +72,7 @@ impl CascadingCut<'_> {
             }
             let name = &self.parts.tables[link.child].table.name;
             deletes.extend(self.remove_children(link, own, &mut rows[link.child]).await.map_err(|error| {
-                let reason = format!("it is not known which rows of '{name}' went with their parents: {error}");
+                let reason = format!("it is not known which rows of '{name}' were deleted with their parents: {error}");
                 BlockingError::read_again(vec![name.clone()], &reason)
             })?);
         }
@@ -91,7 +91,7 @@ impl CascadingCut<'_> {
         rows: &mut Vec<PartitionBuffer>,
     ) -> Result<Vec<ParentDelete>> {
         let (parts, table) = (self.parts, &self.parts.tables[link.child].table);
-        let counted = parts.counted.as_ref().context("no partition can be asked")?;
+        let counted = parts.counted.as_ref().context("no partition can be reached")?;
         let parents = Arc::new(DeletedParents::new(table.clone(), link.column, deletes)?);
         let (keys, mut lookups) = (parents.partition_keys(), Vec::new());
         for partition in partitions(parts) {

@@ -83,11 +83,13 @@ pub fn tables_to_read(
             () if defined(log, captured).any(|it| it.since == Position::LAST) => "was not read to its end",
             () if defined(log, captured).any(is_unread) => "has columns that were not read so far",
             () if reading.and_then(|it| it.captured_from) != captured.table.history.captured_from() => {
-                "is captured from another day on"
+                "has a different captured_from now"
             }
             // Without a reading, these hold for changes from now on.
             () if !can_read => continue,
-            () if read_by != Some(rules(captured)) => "is read from other tables or columns, or archives otherwise",
+            () if read_by != Some(rules(captured)) => {
+                "is read from other tables or columns, or has a different archiving rule"
+            }
             () if is_moved && defined(log, captured).any(has_local_times) => {
                 "has another zone for its datetime values, or other rules for it"
             }

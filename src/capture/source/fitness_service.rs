@@ -39,8 +39,9 @@ pub async fn misfit(
     };
     parts.known.change(&captured.table.name, |table| table.found_cascade = cascade);
     if let Some(parent) = captured.parent.as_ref().filter(|parent| cascade.is_some() && parts.is_parked(parent)) {
-        let reason = format!("its rows go with those of '{}', which cannot be captured", parent.table.present_name);
-        return Ok(Some(BlockingError::new(BlockingErrorKind::Server, reason, "mend that table")));
+        let reason =
+            format!("its rows are deleted with those of '{}', which cannot be captured", parent.table.present_name);
+        return Ok(Some(BlockingError::new(BlockingErrorKind::Server, reason, "repair that table")));
     }
     let facts = Facts { tables: found.iter().map(|table| table.facts(captured)).collect(), ..facts.clone() };
     let unmapped = |table: FoundTable| ColumnMapping::new(&captured.table, &table.name, table.created.definition).err();

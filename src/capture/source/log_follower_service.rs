@@ -392,7 +392,7 @@ impl LogFollower {
         let changes = std::mem::take(&mut self.unreported_changes);
         let unreadable = self.reader.mapping().notable.unreadable.take();
         if let Some(row) = &unreadable {
-            warn!(row, "a row has a value that cannot be read; it is missing until it is mended in the source");
+            warn!(row, "a row has a value that cannot be read; it is missing until it is repaired in the source");
         }
         report.send_modify(|report| {
             report.changes += changes;

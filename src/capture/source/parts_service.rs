@@ -45,7 +45,7 @@ pub struct CaptureParts {
     pub known_zones: BTreeMap<String, String>,
     /// Empty at the start.
     pub known: KnownTables,
-    /// `None`: nothing is verified, and a table that is read again begins anew.
+    /// `None`: nothing is verified, and a table that is read again begins from scratch.
     pub counted: Option<CountedSide>,
 }
 

@@ -50,7 +50,7 @@ fn outgoing(from: u128) -> OutgoingBatch {
     }
 }
 
-/// Publishes two batches while mq is away, and waits for them once it is back.
+/// Publishes two batches while mq is unavailable, and waits for them once it is back.
 async fn publish_over_an_outage(may_pass: bool) {
     let mq = Arc::new(MemoryMq::new(1));
     let settings = Settings { retry_first: Millis(5), retry_most: Millis(20), ..Settings::defaults() };

@@ -78,8 +78,7 @@ fn check_kept(partition: PartitionId, offset: Offset, read: &MqRead) -> Result<(
         return Ok(());
     }
     let reason = format!("mq has trimmed rows in partition {partition} that have to be taken back");
-    let remedy = "capture it under a new source name, and create the metrics' tables anew; [gate] mq_keep sets how \
-        long mq keeps rows";
+    let remedy = "capture it under a new source name, and recreate the metrics' tables; [gate] mq_keep sets how long mq keeps rows";
     Err(BlockingError::unreadable(reason, remedy))
 }
 

@@ -92,7 +92,7 @@ impl RowPublishing {
                     // Today's numbers must not wait for cold (design I12).
                     Err(error) => {
                         let (source, reason) = (&parts.source.name, error.to_text());
-                        warn!(source, reason, "the table begins anew, since its rows cannot be compared");
+                        warn!(source, reason, "the table is counted from scratch, since its rows cannot be compared");
                         (comparable[index], before) = (false, begun);
                         continue 'choice;
                     }
@@ -182,7 +182,7 @@ impl RowPublishing {
             let id = self.cutter.source(index).clone();
             for (partition, last) in published {
                 let has_all = |found: &CountedTable| progress(found, &id).is_some_and(|it| it.top() >= last);
-                // An owner that is away must not hold up the reading.
+                // An owner that is unavailable must not hold up the reading.
                 if counted.once((&table, partition), COUNTING_WAIT, has_all).await.is_err() {
                     break;
                 }

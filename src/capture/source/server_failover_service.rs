@@ -31,10 +31,10 @@ pub async fn begin(worker: &mut SourceWorker) -> Result<(), WorkError> {
         return Err(WorkError::Failed("the source has no checkpoint in a log".into()));
     };
     if log.direct_path_used {
-        let reason = "the url leads to another server, but while mq was away rows were counted that mq lacks: they \
-            cannot be taken back";
-        let remedy = "point the url at the old server until mq has them; or capture under a new source name, and \
-            create the metrics' tables anew";
+        let reason = "the url leads to another server, but rows that were counted while mq was unavailable are not in mq yet, so \
+         they cannot be taken back";
+        let remedy = "point the url at the old server until mq has them; or capture under a new source name, and recreate the \
+         metrics' tables";
         return Err(BlockingError::new(BlockingErrorKind::Server, reason, remedy).into());
     }
     let stage = Stage::FailingOver { from: incarnation, log };

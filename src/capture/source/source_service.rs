@@ -188,7 +188,7 @@ fn log_input(source: &str, input: &Input) {
         Input::Failed(reason) => warn!(source, reason, "capture failed, retrying"),
         Input::Blocked(error) => error!(source, %error, "capture stopped"),
         Input::Fenced => warn!(source, "another owner captures the source"),
-        Input::Order(order) => info!(source, ?order, "received an operator's order"),
+        Input::Order(order) => info!(source, ?order, "received an operator's command"),
         Input::Progress | Input::Tick => {}
     }
 }

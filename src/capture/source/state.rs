@@ -2,7 +2,7 @@
 //! full stop at errors that need someone to act. Pure.
 //!
 //! Invariant: a failure is retried with growing back-off. A blocked source waits for an operator's order; if the
-//! server's settings are at fault, they are also checked again regularly. A fenced source ends for good.
+//! server's settings are at fault, they are also checked again regularly. A fenced source ends permanently.
 
 use serde::{Deserialize, Serialize};
 

@@ -58,7 +58,7 @@ fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable)
 pub fn parked(parts: &CaptureParts) -> Option<String> {
     let parked = parts.known.each(|table| table.trouble.clone());
     let said: Vec<String> = parked.iter().map(|(table, why)| format!("'{table}' is not captured: {why}")).collect();
-    (!said.is_empty()).then(|| format!("{}. The other tables go on", said.join("; ")))
+    (!said.is_empty()).then(|| format!("{}. The other tables continue", said.join("; ")))
 }
 
 pub fn differed(parts: &CaptureParts) -> Option<String> {

@@ -141,7 +141,7 @@ impl TableWatcher {
     /// Gives the reason why the whole table has to be read again, if it has.
     async fn compare(&self, captured: &CapturedTable, found: &mut Verification) -> Result<Option<String>, WorkError> {
         let (parts, client, table) = (&self.parts, &self.client, &captured.table);
-        let counted = parts.counted.as_ref().ok_or_else(|| WorkError::Failed("no partition can be asked".into()))?;
+        let counted = parts.counted.as_ref().ok_or_else(|| WorkError::Failed("no partition can be reached".into()))?;
         let mut conn = client.connect().await?;
         let facts = mysql::facts(client, &mut conn).await?;
         if facts.identity() != self.followed.server {

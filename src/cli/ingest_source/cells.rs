@@ -56,7 +56,7 @@ impl TypedCell<'_> {
                 "its formula has no stored result; open the file in a spreadsheet and save it, which computes it"
                     .into(),
             ),
-            Self::Error(error) => Some(format!("it holds the error {error}; mend or empty it")),
+            Self::Error(error) => Some(format!("it holds the error {error}; repair or empty it")),
             _ => None,
         }
     }

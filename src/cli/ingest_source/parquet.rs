@@ -195,7 +195,7 @@ pub fn parquet_cell(column: &dyn Array, row: usize) -> TypedCell<'_> {
         // Older programs do not mark their texts.
         DataType::Binary => match std::str::from_utf8(column.as_binary::<i32>().value(row)) {
             Ok(text) => TypedCell::Text(text.into()),
-            Err(_) => TypedCell::Error("bytes that are no text".into()),
+            Err(_) => TypedCell::Error("bytes that are not text".into()),
         },
         DataType::FixedSizeBinary(_) => TypedCell::Text(hexadecimal(column.as_fixed_size_binary().value(row)).into()),
         DataType::Date32 => DateTime::from_timestamp(i64::from(value!(Date32Type)) * 86_400, 0)

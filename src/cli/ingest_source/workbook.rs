@@ -62,7 +62,9 @@ impl Workbook {
                 } else if let Ok(book) = Ods::new(again()?) {
                     (false, Sheets::Ods(book))
                 } else {
-                    return Err(format!("it is no spreadsheet that can be read ({error}); unpack a zip archive first"));
+                    return Err(format!(
+                        "it is not a spreadsheet that can be read ({error}); unpack a zip archive first"
+                    ));
                 }
             }
         };

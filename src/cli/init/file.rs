@@ -180,7 +180,7 @@ impl<'a> FileScan<'a> {
         let mut lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()).peekable();
         while let Some((index, line)) = lines.next().filter(|_| self.is_whole || lines.peek().is_some()) {
             let members = serde_json::Deserializer::from_str(line).deserialize_map(JsonMembers);
-            let members = members.map_err(|error| format!("line {} is no JSON object ({error})", index + 1))?;
+            let members = members.map_err(|error| format!("line {} is not a JSON object ({error})", index + 1))?;
             let mut cells = vec![TypedCell::Empty; self.names.len()];
             for (name, value) in members {
                 let column = self.names.iter().position(|known| *known == name).unwrap_or(self.names.len());
@@ -282,7 +282,7 @@ impl<'a> FileScan<'a> {
             told.numbers.map_or_else(|| number_form(&self.columns, self.is_usual), |form| Ok(Some(form)))?;
         if self.has_points && numbers == Some(NumberForm::Comma) {
             self.remarks
-                .push("it has JSON numbers with a decimal point, so texts with a decimal comma are no numbers".into());
+                .push("it has JSON numbers with a decimal point, so texts with a decimal comma are not numbers".into());
             numbers = Some(NumberForm::Point);
         }
         let dates = told.dates.map_or_else(|| date_order(&self.columns), |order| Ok(Some(order)))?;

@@ -34,10 +34,10 @@ use crate::gate::parse::file_form::KnownForms;
 use crate::gate::parse::number_form::NumberForm;
 use crate::model::window::Calendar;
 
-/// Write a configuration for a database or a file: its columns and key, whose rows they are, their time, and a first metric.
+/// Write a configuration for a database or a file: columns, key, merchant, time and a first metric.
 ///
-/// What is guessed is told, with the flag that decides it. A database's password is read from HOLDFAST_DB_PASSWORD, or from
-/// --password-file; the configuration only says where it is.
+/// Each guess is printed with the flag that overrides it. A database's password is read from HOLDFAST_DB_PASSWORD, or from
+/// --password-file; it is never written to the configuration.
 #[derive(Debug, Args)]
 pub struct Init {
     /// mysql://user@host:3306/database, or a file: CSV, JSON, a workbook or Parquet.
@@ -68,10 +68,10 @@ pub struct Init {
     /// The sheet of a workbook; may be repeated [default: the visible one with most columns, and those like it].
     #[arg(long, value_name = "NAME", help_heading = "Files")]
     sheet: Vec<String>,
-    /// The order of dates like 03/04/2026, where the file leaves it open.
+    /// The order of dates like 03/04/2026, if the file is ambiguous.
     #[arg(long, help_heading = "Files")]
     dates: Option<DateOrder>,
-    /// The decimal mark, where the file leaves it open: point for 1,234.50, comma for 1.234,50.
+    /// The decimal mark, if the file is ambiguous: point for 1,234.50, comma for 1.234,50.
     #[arg(long, help_heading = "Files")]
     numbers: Option<NumberForm>,
     /// The encoding of a CSV file, such as gbk or windows-1252 [default: found in the file].

@@ -252,7 +252,10 @@ impl Proposer<'_> {
             (None, [first, others @ ..], _) => decided(*first, self.guessed("merchant", others)),
             (None, [], [first, others @ ..]) => decided(
                 *first,
-                format!("no column looks like a merchant, so this stands in: {}", self.guessed("merchant", others)),
+                format!(
+                    "no column looks like a merchant, so this is used instead: {}",
+                    self.guessed("merchant", others)
+                ),
             ),
             (None, [], []) => {
                 return Err(format!(
@@ -306,7 +309,7 @@ impl Proposer<'_> {
         Ok(match (ids.iter().filter(is_whole).find(|at| !repeats(&[**at])), ids.first()) {
             (Some(id), _) => decided(
                 vec![*id],
-                "guessed, since no row repeats it; a later file's row with the same one replaces it. --key names another",
+                "guessed, since no row repeats it; a later row with the same key is an upsert. --key names another",
             ),
             (None, id) => {
                 let why = id.map_or("no column looks like an id".into(), |id| {
@@ -348,7 +351,7 @@ impl Proposer<'_> {
                 Err(_) if amount.contains(['*', '+', '-', '/', '(']) => Some((amount.clone(), "amount".into())),
                 _ => {
                     return Err(format!(
-                        "--amount: '{amount}' is no column with numbers; these are: {}",
+                        "--amount: '{amount}' is not a column with numbers; these are: {}",
                         self.listed(|it| it.is_number())
                     ));
                 }

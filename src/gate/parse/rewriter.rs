@@ -69,7 +69,7 @@ impl Rewriter {
 /// What a file is whose bytes are packed; rows cannot be read from it as it is.
 pub fn packed(head: &[u8]) -> Option<&'static str> {
     match head {
-        [0x1f, 0x8b, ..] => Some("packed by gzip"),
+        [0x1f, 0x8b, ..] => Some("compressed with gzip"),
         [b'P', b'K', 3, 4, ..] => Some("a spreadsheet or another zip archive"),
         [0xd0, 0xcf, 0x11, 0xe0, ..] => Some("an old spreadsheet"),
         _ => None,

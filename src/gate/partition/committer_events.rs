@@ -100,7 +100,7 @@ pub enum OperatorNote {
         offset: Offset,
     },
     Failed(TierError),
-    /// A newer gate owns the partition; this one stops for good.
+    /// A newer gate owns the partition; this one stops permanently.
     Fenced {
         found: Tip,
     },

@@ -44,7 +44,7 @@ pub struct DirectQueue {
     stand_in_only_bytes: usize,
 }
 
-/// More notes than this wait only if kv is away for long. Then the notes of a source are merged.
+/// More notes than this wait only if kv is unavailable for long. Then the notes of a source are merged.
 const MOST_NOTES: usize = 64;
 
 impl DirectQueue {

@@ -22,15 +22,15 @@ pub struct IngestReport {
     pub duplicate: u64,
     /// The weakest place that holds any of the accepted changes.
     pub durability: Durability,
-    /// Names the accepted changes. A query with it as `after` has them in its answer.
+    /// A token for the accepted changes. Pass it as `after` in a query to get an answer that includes them.
     pub token: String,
     /// With `wait`: are the accepted changes in answers? `false`: not yet; they stay accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub visible: Option<bool>,
-    /// With `visible`: what became of the rows, for a retry the first time. Absent if that is not known any more.
+    /// With `visible`: the outcome of the rows; for a retry, that of the first attempt. Absent if it is no longer known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows: Option<RowOutcomes>,
-    /// Columns of the table that some rows have come without, and have null in.
+    /// Columns that were missing in some rows, and were set to null.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_columns: Vec<String>,
     /// Columns or members of the body that the table does not have. They were left out.
@@ -45,7 +45,7 @@ pub struct IngestReport {
     /// By column, the currency that stood beside its numbers. It is not kept.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub currencies: BTreeMap<String, String>,
-    /// What may not be as the sender meant, each with its way out. For people.
+    /// Possible mistakes in the request, each with advice. Meant for people.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -69,7 +69,7 @@ pub struct VisibleReport {
 /// What became of the rows of a request?
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OutcomeReport {
-    /// `false`: not within the time given. Answers have counted rows a moment later.
+    /// `false`: not within the time given. Counted rows appear in answers a moment later.
     pub counted: bool,
     /// Absent until they are counted, and if it is not known any more.
     #[serde(default, skip_serializing_if = "Option::is_none")]

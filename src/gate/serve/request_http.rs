@@ -95,14 +95,14 @@ pub fn idempotency_key(request: &HttpRequest) -> Result<Option<Arc<str>>, Proble
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct FormParameters {
-    /// The decimal mark, where rows leave it open: `point` (1,234.50) or `comma` (1.234,50).
+    /// The decimal mark, if rows are ambiguous: `point` (1,234.50) or `comma` (1.234,50).
     pub numbers: Option<NumberForm>,
-    /// The order of dates, where rows leave it open: `dmy`, `mdy` or `ymd`.
+    /// The order of dates, if rows are ambiguous: `dmy`, `mdy` or `ymd`.
     pub dates: Option<DateOrder>,
-    /// As of when the rows are, such as `2026-11-22T10:03:04Z`: they do not replace rows that came later. Not in the future. Default: now.
+    /// When the data was exported, such as `2026-11-22T10:03:04Z`. Newer rows are not replaced. Must not be in the future. Default: now.
     #[param(value_type = Option<String>)]
     pub as_of: Option<DateTime<FixedOffset>>,
-    /// Rows name only what changes: other columns keep their values.
+    /// Rows are partial updates: other columns keep their values.
     pub partial: Option<bool>,
     /// For `holdfast ingest`: when the load began, in Unix milliseconds. It is part of the key, and decides among loads with one `as_of`.
     pub load: Option<i64>,

@@ -34,7 +34,7 @@ pub struct Visibility {
     pub hot: Arc<dyn Sink>,
     /// Query nodes answer from their memory for so long.
     pub memory: Millis,
-    /// The same while the cache is away.
+    /// The same while the cache is unavailable.
     pub uncached_memory: Millis,
 }
 

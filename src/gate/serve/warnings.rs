@@ -10,7 +10,7 @@ pub const OUTCOMES_UNKNOWN: &str = "the rows are counted, but it is not known an
     a partition has another owner, has got many requests since, or had to wait for the cold tier";
 pub const AS_OF_AHEAD: &str =
     "as_of is ahead of the server's clock, and until then no later row replaces these; set the sender's clock";
-pub const AS_OF_UNUSED: &str = "it does not matter as of when these rows are: the table adds all rows up";
+pub const AS_OF_UNUSED: &str = "as_of has no effect: the table adds all rows up";
 
 /// What a user should know of these outcomes.
 pub fn of_outcomes(table: &Table, outcomes: &RowOutcomes) -> Vec<String> {
@@ -34,7 +34,7 @@ pub fn of_outcomes(table: &Table, outcomes: &RowOutcomes) -> Vec<String> {
     let all = [
         (repeated, of_repeated),
         (outdated, format!("rows that lost against newer ones, and changed nothing: {outdated}. {way_out}")),
-        (erased, format!("rows whose '{}' was deleted for good: {erased}", table.columns[table.partition_by].name)),
+        (erased, format!("rows whose '{}' was deleted permanently: {erased}", table.columns[table.partition_by].name)),
     ];
     all.into_iter().filter(|(count, _)| **count > 0).map(|(_, warning)| warning).collect()
 }
@@ -57,10 +57,7 @@ pub fn of_null_versions(table: &Table, changes: u64) -> Option<String> {
 
 pub fn of_unknown_parameters(names: &[String]) -> Option<String> {
     (!names.is_empty()).then(|| {
-        format!(
-            "parameters that mean nothing: {}; known are wait, as_of, partial, set.COLUMN, dates and numbers",
-            quoted(names)
-        )
+        format!("unknown parameters: {}; known are wait, as_of, partial, set.COLUMN, dates and numbers", quoted(names))
     })
 }
 

@@ -140,7 +140,7 @@ impl Alarms {
             kind: IncidentKind::Other,
             subject: "slaves for kv".to_owned(),
             text: lacks_slaves
-                .then(|| format!("{wanted} slaves are needed while they stand in for kv, and {count} are running")),
+                .then(|| format!("{wanted} slaves are needed while kv is bypassed, and {count} are running")),
             opens_after_ms: 0,
             closes_after_ms: 0,
         }

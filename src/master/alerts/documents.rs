@@ -10,7 +10,7 @@ pub fn condition<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> Condition
     let mut of_documents = reports.flat_map(|report| &report.tiers).filter(|report| report.kind == DOCUMENTS);
     let text = |trouble| {
         format!(
-            "documents in Elasticsearch are behind, and follow once it takes them; answers are not affected: {trouble}"
+            "documents in Elasticsearch are behind, and catch up once it accepts writes; answers are not affected: {trouble}"
         )
     };
     Condition {

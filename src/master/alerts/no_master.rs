@@ -52,8 +52,8 @@ impl NoMasterAlarm {
             kind: IncidentKind::Other,
             subject: NO_MASTER.to_owned(),
             text: format!(
-                "{me} reaches no majority of the masters. Rows and queries go on, but lost nodes are not replaced and no other \
-                 incident is reported; start the missing masters again"
+                "{me} reaches no majority of the masters. Rows and queries continue, but lost nodes are not replaced \
+                 and no other incident is reported; start the missing masters again"
             ),
             opened_ms: self.since_ms,
             closed_ms: None,

@@ -88,7 +88,7 @@ impl TierHealth {
         let trouble = self.checks[tier as usize].as_ref().and_then(|check| check.trouble.as_ref());
         // Each node does without the other tiers by itself. But all slaves together have to stand in for kv.
         let meanwhile = match tier {
-            Tier::Kv => "Slaves do not stand in for it",
+            Tier::Kv => "It is not bypassed",
             _ => "Nodes do without it where they can, and its mode stays normal",
         };
         let text = trouble.filter(|_| is_undecided).map(|trouble| {

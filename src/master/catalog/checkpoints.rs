@@ -49,7 +49,7 @@ impl StoredCheckpoints {
         }
         match self.0.get(&source) {
             Some(before) if before.epoch > checkpoint.epoch => return Err("a later owner has saved a checkpoint"),
-            None if self.0.len() >= SOURCES_MAX => return Err("the catalog has as many sources as it can hold"),
+            None if self.0.len() >= SOURCES_MAX => return Err("the limit on sources is reached"),
             _ => {}
         }
         self.0.insert(source, checkpoint);

@@ -104,7 +104,7 @@ pub enum CatalogChange {
     },
     /// Carries its time only, which ends operators' decisions that are due.
     PassTime,
-    /// An operator's decision, for good: rows of these partition keys count no longer.
+    /// An operator's permanent decision: rows of these partition keys count no longer.
     DeleteKeys(Vec<Key>),
     /// As `Define`, with the metric tables.
     DefineTables {

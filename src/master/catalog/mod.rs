@@ -225,7 +225,7 @@ impl ClusterCatalog {
         }
         let before = self.nodes.get(&name).map(|node| (node.profile.boot, node.state));
         if before.is_none() && self.nodes.len() >= NODES_MAX && !self.make_room(effects) {
-            return nothing("the catalog has as many nodes as it can hold", effects);
+            return nothing("the limit on nodes is reached", effects);
         }
         // A process that was draining still is when it registers again, perhaps after a bad connection.
         let same = before.filter(|(boot, _)| *boot == profile.boot);
@@ -378,7 +378,7 @@ impl ClusterCatalog {
             return Err("the task has another assignment by now");
         }
         if now.is_none() && self.tasks.len() >= TASKS_MAX {
-            return Err("the catalog has as many tasks as it can hold");
+            return Err("the limit on tasks is reached");
         }
         if matches!(&task, Task::Capture(source) if source.len() > NAME_BYTES_MAX) {
             return Err("the source's name is too long");
@@ -440,7 +440,7 @@ impl ClusterCatalog {
         }
         let new = keys.iter().filter(|key| !self.deleted_keys.contains(key)).count();
         if self.deleted_keys.len() + new > DELETED_KEYS_MAX {
-            return nothing("as many keys are deleted as can be remembered", effects);
+            return nothing("the limit on deleted keys is reached", effects);
         }
         Arc::make_mut(&mut self.deleted_keys).extend(keys);
         effects.push(Effect::KeysDeleted);

@@ -57,7 +57,7 @@ impl ClusterCatalog {
         let back = match policy {
             Policy::Auto => format!("Bring {name} back: it is used again by itself"),
             _ if policy.until_ms().is_some() => "It ends by itself".to_owned(),
-            _ => format!("`holdfast tier {name} auto` gives it back"),
+            _ => format!("`holdfast tier {name} auto` ends the hold"),
         };
         let incidents = [
             (IncidentKind::TierDegraded, mode != Mode::Normal, format!("{reason}. {} {back}", tier.without())),

@@ -61,7 +61,7 @@ pub struct Elections {
     timing: ElectionTiming,
     random: Random,
     ticked_ms: i64,
-    /// Ticks of silence after which this master starts an election; chosen anew after each message of the active
+    /// Ticks of silence after which this master starts an election; chosen again after each message of the active
     /// master.
     timeout: Option<usize>,
     /// Rounds without a winner since there was an active master.

@@ -18,7 +18,7 @@ use crate::model::id::Epoch;
 use crate::model::mode::{Mode, Tier};
 use crate::model::task::{Assignment, BootId, NodeName, NodeProfile, NodeStanding, Role, Task};
 
-/// Computations of one node that begin anew at once. Nothing hurries, and each one's answers age meanwhile.
+/// Computations of one node that begin again at once. Nothing hurries, and each one's answers age meanwhile.
 const RENEWALS: usize = 2;
 
 /// The computations whose owners have earlier definitions.
@@ -241,9 +241,9 @@ impl Controller {
         at_once
     }
 
-    /// Owners with earlier definitions get their tasks anew, a few at a time.
+    /// Owners with earlier definitions get their tasks again, a few at a time.
     fn renew_outdated(&mut self, group: &GroupView<'_>, moves: &[Move]) {
-        // Slaves that stand in for kv have what it lacks, and should not begin anew meanwhile.
+        // Slaves that stand in for kv have what it lacks, and should not begin again meanwhile.
         if group.catalog.tier(Tier::Kv).mode != Mode::Normal {
             return;
         }

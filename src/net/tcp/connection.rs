@@ -242,7 +242,7 @@ impl PeerConnection {
             }
             let frame = match received {
                 Ok(Some(frame)) => frame,
-                Ok(None) => return format!("it said nothing for {} ms", silence.as_millis()),
+                Ok(None) => return format!("it sent nothing for {} ms", silence.as_millis()),
                 Err(error) => return error.to_string(),
             };
             match self.accept(frame, &mut handlers) {

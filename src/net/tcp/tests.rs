@@ -227,7 +227,7 @@ async fn a_silent_peer_is_noticed_within_the_configured_time() {
     let link = pair.services.link().expect("connected");
     let waiting = link.call(ECHO, Bytes::new(), SOON);
     assert!(matches!(waiting.await, Err(NetError::Lost { ref peer, .. }) if peer == "c"));
-    until_down(&link, "said nothing for 1000 ms").await;
+    until_down(&link, "sent nothing for 1000 ms").await;
     assert!(begun.elapsed() >= Duration::from_millis(800), "{:?}", begun.elapsed());
     drop(halves);
     assert!(pair.link.state().borrow().peer().is_some(), "a peer that has nothing to say but is alive stays");

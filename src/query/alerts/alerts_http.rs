@@ -34,7 +34,7 @@ pub struct AlertsDocument {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct AlertDocument {
     pub name: String,
-    /// `firing` if it does for any key; otherwise `unknown` if that is so for any partition; otherwise `clear`.
+    /// `firing` if it fires for any key; otherwise `unknown` if any partition is undecided; otherwise `clear`.
     pub state: String,
     pub query: String,
     pub interval: String,
@@ -46,7 +46,7 @@ pub struct AlertDocument {
     pub unknown: Vec<UnknownDocument>,
     /// Notices that the webhook has not taken yet.
     pub notices_waiting: usize,
-    /// Why not. Only the node that sends knows it.
+    /// Why delivery fails. Only the sending node knows this.
     pub webhook_error: Option<String>,
     /// Checks that could not be decided within 1,440 intervals, counted for each partition.
     pub checks_given_up: u64,

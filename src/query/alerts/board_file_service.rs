@@ -39,7 +39,7 @@ impl BoardFile {
             },
         };
         read.unwrap_or_else(|error| {
-            warn!(file = %file.display(), error, "cannot read the states of alerts; unless another query node has them, they begin anew");
+            warn!(file = %file.display(), error, "cannot read the states of alerts; unless another query node has them, they start from scratch");
             StoredBoard::default()
         })
     }

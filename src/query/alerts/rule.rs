@@ -128,7 +128,7 @@ fn complaint(plan: &QueryPlan, is_open_ended: bool) -> Option<&'static str> {
         return Some("two of its columns have one name; give one another with `as`");
     }
     (is_open_ended && plan.table.metric.zone_by.is_some()).then_some(
-        "with zone_by each merchant has another now; name the last window, as by window_start < current_date",
+        "with zone_by the current time differs between merchants; name the last window, as by window_start < current_date",
     )
 }
 

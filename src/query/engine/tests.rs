@@ -257,7 +257,7 @@ fn distinct_rows_aliases_in_having_and_mysqls_limit() {
         vec!["sum(gmv)"; 30].join("+"),
         vec!["s > 1"; 400].join(" and ")
     );
-    assert!(run(&long, &rows, 1).expect_err("too long").to_string().contains("stand for too much"));
+    assert!(run(&long, &rows, 1).expect_err("too long").to_string().contains("expand to too much SQL"));
     let chain =
         |terms: usize| format!("select count(*) from gmv_hour where {}", vec!["orders = 3"; terms].join(" or "));
     assert_eq!(ints(&run(&chain(500), &rows, 1).expect("a long chain"), 0), [Some(1)]);

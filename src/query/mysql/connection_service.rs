@@ -270,8 +270,7 @@ impl Connection<'_> {
         let QueryResult { rows, quality, .. } = answer.map_err(|error| query.error(error))?;
         let (bytes, mut memory) = (rows.get_array_memory_size(), None::<Box<dyn Send>>);
         if bytes > PIECE_BYTES || self.session.wants_cursor() {
-            let reason =
-                "too many answers wait for clients to read them ([query] unread_memory): try again, or ask for less";
+            let reason = "too many answers wait for clients to read them ([query] unread_memory): try again, or narrow the query";
             memory = Some(Box::new(
                 deps.service.unread().try_reserve(bytes).ok_or_else(|| ErrorCode::LimitReached.because(reason))?,
             ));

@@ -179,7 +179,7 @@ impl MysqlLogin {
             _ if self.is_local => out.parts(&[b"\xfemysql_clear_password\0"]),
             _ => {
                 return Err(ErrorCode::AccessDenied
-                    .because("the password is no configured token, and signed tokens need TLS ([http] tls)"));
+                    .because("the password is not a configured token, and signed tokens need TLS ([http] tls)"));
             }
         }
         self.awaited = Awaited::Password;

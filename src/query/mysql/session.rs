@@ -306,7 +306,7 @@ impl MysqlSession {
         self.add_prepared(text.into(), nulls.len(), plain_columns(&schema).collect())
     }
 
-    /// A plan may need the value or type of a parameter. Then the columns are told as texts; each execution tells them anew.
+    /// A plan may need the value or type of a parameter. Then the columns are told as texts; each execution tells them again.
     pub fn described(
         &mut self,
         query: &Translation,

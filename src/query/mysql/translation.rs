@@ -1,6 +1,6 @@
 //! Translates MySQL's dialect into holdfast's SQL: literals, names, operators and variables here; `clauses` and `calls` do the rest. Pure.
 //!
-//! Invariant: every text and name is quoted anew, and tokens stay apart, so the planner sees the tokens that the lexer saw. Each token of a
+//! Invariant: every text and name is quoted again, and tokens stay apart, so the planner sees the tokens that the lexer saw. Each token of a
 //! translation knows its place in the client's text. Its size is limited.
 
 use std::collections::BTreeMap;

@@ -84,7 +84,7 @@ pub struct ListedQuery {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Survival {
     pub queries: u64,
-    /// Those that had a precomputed answer when they were asked, and so would have survived an outage.
+    /// Those that had a precomputed answer when they ran, and so would have survived an outage.
     pub precomputed: u64,
 }
 

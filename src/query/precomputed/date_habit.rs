@@ -1,12 +1,12 @@
-//! Which dates a repeated question will have on another day. Pure.
+//! Which dates a repeated query will have on another day. Pure.
 //!
-//! Invariant: a guess agrees with every day on which the question was asked. Only dates change, never the rest of the text.
+//! Invariant: a guess agrees with every day on which the query was asked. Only dates change, never the rest of the text.
 
 use chrono::{Datelike, Days, NaiveDate};
 
 use crate::model::block::Day;
 
-/// A question without its dates, and the dates that it had on one day.
+/// A query without its dates, and the dates that it had on one day.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatedText {
     /// With a mark in place of each date.
@@ -16,7 +16,7 @@ pub struct DatedText {
 
 /// Stands for a date in a template; no SQL text has it.
 const MARK: char = '\u{0}';
-/// A question is expected in so many forms at most.
+/// A query is expected in so many forms at most.
 const TEXTS: usize = 12;
 /// A date as `2026-11-22`.
 const DATE_LENGTH: usize = 10;
@@ -144,7 +144,7 @@ impl DatedText {
                 if rules.is_empty() { vec![Rule::Before(i64::from(*last_asked) - i64::from(*used))] } else { rules }
             })
             .collect();
-        // Dates of one question mostly move alike: "last month". Or one of them does not: "this month until today".
+        // Dates of one query mostly move alike: "last month". Or one of them does not: "this month until today".
         let most = rules.iter().map(Vec::len).max().unwrap_or(1);
         let alike = (0..most).map(|choice| vec![choice; rules.len()]);
         let one_differs = (0..rules.len()).flat_map(|place| {

@@ -1,4 +1,4 @@
-//! Habits of people who write dates into their questions.
+//! Habits of people who write dates into their queries.
 
 use proptest::prelude::*;
 
@@ -8,7 +8,7 @@ fn on(text: &str) -> Day {
     day(text.parse().expect("a date"))
 }
 
-/// What a question is expected to be on `today`, after it was asked so on these days, the first one first.
+/// What a query is expected to be on `today`, after it was asked so on these days, the first one first.
 fn expected(asked: &[(&str, &str)], today: &str) -> Vec<String> {
     let history: Vec<(Day, Vec<Day>)> =
         asked.iter().rev().map(|(day, text)| (on(day), DatedText::of(text).dates)).collect();

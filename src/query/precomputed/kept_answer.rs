@@ -50,7 +50,7 @@ pub fn deleted_among(keys: Option<&[Key]>, deleted: &BTreeSet<Key>) -> usize {
 pub struct AnswerSubject {
     pub dates: Vec<Day>,
     pub coverage: Coverage,
-    /// By `deleted_among`. Keys are deleted for good, so it only grows.
+    /// By `deleted_among`. Keys are deleted permanently, so it only grows.
     pub deleted: usize,
     /// What `now()` was.
     pub at_ms: i64,

@@ -1,4 +1,4 @@
-//! The list of frequent queries in cold's store.
+//! The list of frequent queries in cold storage.
 //!
 //! Invariant: what a save has confirmed, every later owner loads. An owner leaves its mark before it looks for the list, and looks for later
 //! marks after it has written one: so one of two owners sees the other. The list is there twice, so that one damaged file loses no pin.

@@ -33,7 +33,7 @@ fn origin(step: &ReadStep) -> BlockOrigin {
     }
 }
 
-/// Cold is asked before the owner, and is away.
+/// Cold is asked before the owner, and is unavailable.
 fn without_cold(reading: &mut PartitionReading, step: ReadStep) -> ReadStep {
     assert!(matches!(step, ReadStep::Read(BlockOrigin::Cold, _)), "{step:?}");
     reading.on_cold(Err(down()))

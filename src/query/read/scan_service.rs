@@ -29,7 +29,7 @@ use crate::tiers::archive::file_service::{Compute, InBackground, OffThread};
 use crate::tiers::archive::{ArchivedRows, FileError};
 use crate::tiers::{STATE, TierError};
 
-/// How often to begin anew because a file was merged into another meanwhile.
+/// How often to begin again because a file was merged into another meanwhile.
 const ATTEMPTS: usize = 3;
 const ANOTHER_OWNER: &str = "the partition has another owner by now";
 

@@ -99,7 +99,7 @@ impl BlockReader {
     ) -> Result<T, QueryError> {
         let mut attempts = 0;
         loop {
-            // Asked each time: another owner numbers its states anew.
+            // Asked each time: another owner numbers its states from scratch.
             let owner = self.owners.read(key.partition, SinkQuery::record_only(key.table), Some(place.clone())).await;
             let reason = match owner.map(|state| state.record) {
                 Ok(Some(record)) => match read(state_of(record.version)).await? {

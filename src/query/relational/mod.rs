@@ -232,7 +232,7 @@ fn owner_place(view: &View, result: &Relation, columns: &QueryColumns) -> Result
     let refuse = |message: String| Err(SqlError::at(&view.sql, Span::empty(), message));
     let Some(place) = result.names.iter().position(|name| name.eq_ignore_ascii_case(owner)) else {
         let known = advice(owner, result.names.iter().map(String::as_str));
-        return refuse(format!("the owner '{owner}' is no column of the view{known}"));
+        return refuse(format!("the owner '{owner}' is not a column of the view{known}"));
     };
     match &columns[result.columns[place]].data_type {
         DataType::Int64 | DataType::Utf8 => Ok(Some(place)),

@@ -19,7 +19,7 @@ use crate::rpc::caller::Caller;
 const FIRST_WORDS: [&str; 3] = ["show", "describe", "desc"];
 const KNOWN: &str = "known are: show tables, describe TABLE, show columns from TABLE";
 
-/// `None`: the text is no question about the catalog.
+/// `None`: the text is no query about the catalog.
 pub fn answer(text: &str, catalog: &Catalog, caller: &Caller) -> Option<Result<RecordBatch, QueryError>> {
     let first = text.trim_start().split(|character: char| !character.is_ascii_alphabetic()).next()?;
     FIRST_WORDS.iter().any(|word| word.eq_ignore_ascii_case(first)).then(|| listing(text, catalog, caller))

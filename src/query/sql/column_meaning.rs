@@ -115,7 +115,7 @@ pub fn caution(table: &MetricTable, function: Function, column: usize) -> Option
                 let (key, time) = (&rows.columns[rows.partition_by].name, &rows.columns[rows.time].name);
                 let condition = if metric.filter.is_some() { " and the metric's own condition" } else { "" };
                 format!(
-                    ". For any time and group ask the rows: select count(distinct {column}) from {} where {key} = … and {time} >= …{condition}",
+                    ". For any time and group query the rows: select count(distinct {column}) from {} where {key} = … and {time} >= …{condition}",
                     rows.present_name
                 )
             });

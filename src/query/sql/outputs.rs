@@ -102,7 +102,7 @@ impl<'a> Outputs<'a> {
                 let meant = &self.columns[index].ast;
                 parts += size(meant);
                 if parts > MAX_REPLACED_PARTS {
-                    let message = "the aliases in having stand for too much: write a shorter condition";
+                    let message = "the aliases in having expand to too much SQL: write a shorter condition";
                     return Err(SqlError::at(self.text, name.span, message));
                 }
                 Ok(Some(Expr::Nested(Box::new(meant.clone()))))

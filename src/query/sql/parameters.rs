@@ -83,7 +83,9 @@ pub fn bind(text: QueryText<'_>, tokens: &mut [TokenWithSpan]) -> Result<Vec<usi
 fn value_token(value: &RawValue) -> Result<Token, &'static str> {
     let json = value.get();
     match json.as_bytes().first() {
-        Some(b'"') => serde_json::from_str(json).map(Token::SingleQuotedString).map_err(|_| "is no valid Unicode text"),
+        Some(b'"') => {
+            serde_json::from_str(json).map(Token::SingleQuotedString).map_err(|_| "is not valid Unicode text")
+        }
         Some(b'[' | b'{') => Err("must be a number, a text, true, false or null; write one parameter for each value"),
         Some(b't' | b'f' | b'n') => Ok(Token::make_keyword(json)),
         _ => Ok(Token::Number(json.to_owned(), false)),

@@ -5,7 +5,7 @@
 //! Invariant: everything that a block contains is announced in the sink before the block is written, and the record comes last. An owner
 //! that does not know the sink's tip reads its head first. It writes no blocks before it has counted everything that is announced there.
 //! Then it writes every block again, unless the previous owner's checkpoint shows what the sink has. An owner whose state is withheld
-//! writes records alone. What the sink lacks is a set of names, however long it is away (design I1, I5, I6).
+//! writes records alone. What the sink lacks is a set of names, however long it is unavailable (design I1, I5, I6).
 
 mod closed_blocks;
 pub mod cpu_contention;

@@ -1,4 +1,4 @@
-//! The slave's disk before the cold tier's store. Files that the store does not take wait there and move later. Files of the key index are
+//! The slave's disk before cold storage. Files that the store does not take wait there and move later. Files of the key index are
 //! cached there, so that lookups cost no requests and go on in an outage.
 //!
 //! Invariant: a put that returned `Ok` is durable, in the store or on this disk. A file leaves the disk only once the store has it, or

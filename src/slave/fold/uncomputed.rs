@@ -1,6 +1,6 @@
 //! Rows over which a metric cannot be computed, for example because a cast fails. That metric alone lacks them. Pure.
 //!
-//! Invariant: they are summed with their weights, as everything is. So a row that is mended or deleted takes its gap with it.
+//! Invariant: they are summed with their weights, as everything is. So a row that is repaired or deleted takes its gap with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -28,7 +28,7 @@ const SHOWN_MS: RangeInclusive<i64> = -62_135_596_800_000..=253_402_300_799_999;
 pub struct ZoneLedger {
     /// The zones that rows have named for `zone_by`.
     pub named: BTreeSet<Tz>,
-    /// Tables that this owner has begun anew for other rules.
+    /// Tables that this owner has begun from scratch for other rules.
     pub recounted: BTreeSet<MetricTableId>,
     doubts: Doubts,
 }

@@ -57,7 +57,7 @@ impl Partition {
                     self.state.archive.begin_read();
                     tasks.push(FileTask::ReadFile { table, name });
                 }
-                // Its table began anew: all rows came again.
+                // Its table began from scratch: all rows came again.
                 None => self.uncollected |= !self.state.backfill.take(&name).is_empty(),
             }
         }

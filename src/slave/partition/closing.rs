@@ -1,6 +1,6 @@
 //! Lets results of earlier days leave memory, and reads them when they change. The part of `partition` that deals with closed days.
 //!
-//! Invariant: no sink gets a block that is not whole. Counting and emissions wait for states that are read, but not for a store that is away:
+//! Invariant: no sink gets a block that is not whole. Counting and emissions wait for states that are read, but not for a store that is unavailable:
 //! then answers over these days say what they lack.
 
 use std::collections::BTreeMap;

@@ -32,7 +32,7 @@ pub enum Input {
     SinkHead(SinkName, Result<SinkHead, TierError>),
     Written(SinkName, Result<(), TierError>),
     SnapshotPut(Result<(), TierError>),
-    /// The cold tier's store has a copy of the snapshot that was made at this time, Unix milliseconds. `None`: it could not be put.
+    /// Cold storage has a copy of the snapshot that was made at this time, Unix milliseconds. `None`: it could not be put.
     SnapshotCopied(Option<i64>),
     File(FileResult),
     /// kv has carried out a `Trim`.
@@ -45,12 +45,12 @@ pub enum Input {
     /// kv works again: failed calls are retried at once.
     KvIsBack,
     SinkIsBack(SinkName),
-    /// `true`: kv is bypassed from now on, and this slave's hour store takes its place. `false`: kv is in use again.
+    /// `true`: kv is bypassed from now on, and this slave's bypass buffer takes its place. `false`: kv is in use again.
     KvSwitched(bool),
     Stop,
 }
 
-/// A snapshot for the cold tier's store.
+/// A snapshot for cold storage.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SnapshotCopy {
     /// Unix milliseconds.
@@ -74,7 +74,7 @@ pub enum Effect {
     File(FileTask),
     /// For the log.
     Warn(String),
-    /// Gives the hour store the head from which gates go on.
+    /// Gives the bypass buffer the head from which gates go on.
     StandIn(Head),
     /// A failure gives no input: the next trim covers this one.
     Trim {
@@ -115,17 +115,17 @@ pub struct PartitionReport {
     pub last_snapshot_ms: Option<i64>,
     /// kv's last error; `None` again once kv works.
     pub kv_trouble: Option<String>,
-    /// What an operator must mend: a file that cannot be read, no room for files, a metric that is stopped or cannot change over.
+    /// What an operator must repair: a file that cannot be read, no room for files, a metric that is stopped or cannot change over.
     pub trouble: Option<String>,
     /// Of the cluster's deleted keys, so many are known here, and nothing is left of them.
     pub erased_keys: u32,
-    /// Why the state is withheld: it lacks too much, for good or until that arrives.
+    /// Why the state is withheld: it lacks too much, permanently or until that arrives.
     pub lacks: Option<String>,
     /// Why answers over the partition are not exact; `None`: they are exact.
     pub inexact: Option<String>,
     /// Is there a snapshot for the next owner?
     pub is_saved: bool,
-    /// kv is bypassed, and gates go on from this slave's hour store.
+    /// kv is bypassed, and gates go on from this slave's bypass buffer.
     pub stands_in: bool,
     /// New metric tables: of the rows from before, how many are counted, and all.
     pub building: BTreeMap<String, (u64, u64)>,

@@ -86,8 +86,8 @@ impl Partition {
     fn unreadable_text(&self, name: &str, reason: &str) -> String {
         let path = format!("archive/partition={}/{name}", self.id);
         format!(
-            "cannot read {path} ({reason}); what needs it waits. Put it back into cold's store, from a backup or from a slave's folder \
-             'spool', or give it up: holdfast declare-lost {path}"
+            "cannot read {path} ({reason}); what needs it waits. Put it back into cold storage, from a backup or from \
+             a slave's folder 'spool', or give it up: holdfast declare-lost {path}"
         )
     }
 
@@ -107,7 +107,7 @@ impl Partition {
             // Sinks may have lost its blocks meanwhile.
             FileHealth::Whole => self.state.is_rewritten |= self.state.closed.can_read(name),
             FileHealth::DeclaredLost => {
-                effects.push(Effect::Warn(format!("goes on without {name}, which was declared lost")));
+                effects.push(Effect::Warn(format!("continues without {name}, which was declared lost")));
                 self.lose_file(name);
             }
         }

@@ -165,7 +165,7 @@ impl Partition {
                         break;
                     }
                 }
-                // Chunks of an hour store may not connect to this state. Then none was counted, and there is nothing more to read.
+                // Chunks of a bypass buffer may not connect to this state. Then none was counted, and there is nothing more to read.
                 let at_end = chunks.is_empty() || self.cursor.last() == Tip::default();
                 match at_end {
                     true => self.cursor.at_end(now_ms),

@@ -50,7 +50,7 @@ impl Partition {
         }
     }
 
-    /// Why the state is withheld, if it lacks too much: for good, or until it comes.
+    /// Why the state is withheld, if it lacks too much: permanently, or until it comes.
     pub(super) fn withheld_reason(&self) -> Option<&String> {
         self.loss.as_ref().map(Loss::reason).or(self.withheld_by_kv())
     }
@@ -60,7 +60,7 @@ impl Partition {
         if let Reconciliation::Behind(deficit) = &self.reconciliation { deficit.withheld() } else { None }
     }
 
-    /// Gates cannot bring anything while kv is away.
+    /// Gates cannot bring anything while kv is unavailable.
     pub(super) fn wait_again(&mut self, now_ms: i64) {
         if let Reconciliation::Behind(deficit) = &mut self.reconciliation {
             deficit.wait_again(now_ms);
@@ -115,7 +115,7 @@ impl Partition {
         if self.stand_in.is_some() {
             return self.close_withheld();
         }
-        // One read of kv at a time: its answer would be taken for that to another question.
+        // One read of kv at a time: its answer would be taken for that to another query.
         if !matches!(self.kv_read, KvRead::None) || self.cursor.is_being_read() {
             return;
         }
@@ -196,7 +196,7 @@ impl Partition {
         (self.kv_read, self.uncollected) = (KvRead::DueHead, true);
     }
 
-    /// kv's deficit ends with gaps that are named, unless there are too many. Then the state is withheld, for good once kv would have
+    /// kv's deficit ends with gaps that are named, unless there are too many. Then the state is withheld, permanently once kv would have
     /// trimmed the chunks in any case.
     fn declare_missing_in_kv(&mut self, now_ms: i64, missing: Vec<(SourceId, Span)>) {
         let Reconciliation::Behind(deficit) = &mut self.reconciliation else { return };
@@ -281,7 +281,7 @@ impl Partition {
         self.loss = Some(Loss::Pending { missing, reason, since_ms: now_ms });
     }
 
-    /// Notes each span as a gap for good, unless it arrives after all.
+    /// Notes each span as a permanent gap, unless it arrives after all.
     pub(super) fn declare_missing(&mut self, missing: Vec<(SourceId, Span)>) {
         for (source, span) in missing {
             let table = self.state.tables.get(&source).cloned().unwrap_or_default();

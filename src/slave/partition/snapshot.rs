@@ -62,7 +62,7 @@ pub struct ChunkPosition {
 /// Where the number stands: behind the frame's version, the form, the definitions and the body's length.
 const NUMBER_AT: usize = 1 + 4 + 8 + 8;
 
-/// The number that the owner gave a snapshot; 0: it has none. A state that is withheld for good is the last that an owner saves.
+/// The number that the owner gave a snapshot; 0: it has none. A state that is withheld permanently is the last that an owner saves.
 pub fn number(bytes: &[u8]) -> u64 {
     match form(bytes) {
         FORM_WITHHELD => u64::MAX,
@@ -86,7 +86,7 @@ pub fn is_whole(bytes: &[u8]) -> bool {
     codec::unseal("snapshot", bytes).is_ok()
 }
 
-/// `number`: greater than those that this owner gave before. `checkpoints`: an error is the reason why the state is withheld for good.
+/// `number`: greater than those that this owner gave before. `checkpoints`: an error is the reason why the state is withheld permanently.
 pub fn encode(
     catalog: &Catalog,
     (number, position): (u64, ChunkPosition),
@@ -161,7 +161,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
     let UnsentDefinitions { unpublished, anew } = parts.publication;
     let tables = rows.as_ref().map_or_else(|| Fold::new(catalog).tables(), |rows: &Rows| rows.tables.clone());
     let is_gone = |table: &MetricTableId| !catalog.is_in_force(*table) && !unpublished.contains(table);
-    // One that is gone may be staged again by now. It begins anew, since its closed days are given up.
+    // One that is gone may be staged again by now. It begins from scratch, since its closed days are given up.
     let gone: Vec<MetricTableId> = tables.iter().flatten().copied().filter(is_gone).collect();
     let (mut fold, new) = Fold::restore(catalog, body.fold, &tables, &gone).ok_or(SnapshotError::Contradiction)?;
     for (checkpoint, anew) in checkpoints.iter_mut().flatten().zip(anew) {

@@ -50,7 +50,7 @@ const FORM_WITHOUT_KEY_INDEX: u32 = 6;
 const FORM_WITHOUT_ROWS: u32 = 5;
 /// There was no cold tier, and nothing was removed.
 const FORM_TWO_SINKS: u32 = 4;
-/// The reason why the state is withheld for good stands before the body. A release that does not know this form rejects it, and so does not
+/// The reason why the state is withheld permanently stands before the body. A release that does not know this form rejects it, and so does not
 /// take the state for complete.
 pub(super) const FORM_WITHHELD: u32 = 3;
 /// The body alone: releases that wrote this form saved no sink checkpoints.
@@ -66,7 +66,7 @@ pub(super) struct SnapshotHeader {
 }
 
 pub(super) struct Parts {
-    /// An error is the reason why the state is withheld for good.
+    /// An error is the reason why the state is withheld permanently.
     pub checkpoints: Result<SinkCheckpoints, String>,
     pub removed: RemovedDays,
     /// `None`: there was no archive.

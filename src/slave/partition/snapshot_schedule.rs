@@ -3,7 +3,7 @@
 //! A snapshot holds the whole state, however little has changed. So it waits until the chunks since the last one are larger than it is, as
 //! databases rewrite their logs: what is written stays a fixed part of what comes in.
 //!
-//! Invariant: one snapshot is written at a time, and none that has nothing new for kv or for the copy in the cold tier's store.
+//! Invariant: one snapshot is written at a time, and none that has nothing new for kv or for the copy in cold storage.
 
 use super::snapshot::ChunkPosition;
 use crate::model::units::Millis;
@@ -35,7 +35,7 @@ pub struct SnapshotSchedule {
     is_copying: bool,
     /// When the next copy is due, Unix milliseconds. `None`: the first snapshot is still to come.
     next_copy_ms: Option<i64>,
-    /// When the last snapshots were made: the last one of all, that in kv, and that in the cold tier's store, Unix milliseconds.
+    /// When the last snapshots were made: the last one of all, that in kv, and that in cold storage, Unix milliseconds.
     made_ms: i64,
     saved_ms: Option<i64>,
     copied_ms: Option<i64>,
@@ -226,7 +226,7 @@ impl SnapshotSchedule {
     }
 
     /// Neither kv's snapshot nor the copy names a file that was replaced before this time, Unix milliseconds. Only kv fences: an owner that
-    /// was replaced may still reach the cold tier's store, and must not remove what the next one needs.
+    /// was replaced may still reach cold storage, and must not remove what the next one needs.
     pub fn kept_ms(&self) -> Option<i64> {
         self.saved_ms.min(self.copied_ms)
     }

@@ -1,7 +1,7 @@
 //! Saves a partition's state in kv, or in the stand-in that takes its place, starts a new owner from it, and tells kv which chunks may go.
 //! The part of `partition` that deals with snapshots.
 //!
-//! Invariant: the snapshot of a state that is withheld for good says so. kv trims no chunk that is in no snapshot.
+//! Invariant: the snapshot of a state that is withheld permanently says so. kv trims no chunk that is in no snapshot.
 
 use super::Partition;
 use super::events::{Effect, SnapshotCopy};
@@ -23,7 +23,7 @@ const SOURCES_WAIT_MS: i64 = 10_000;
 const FIRST_TURNS: i64 = 8;
 
 impl Partition {
-    /// Gives the `as_of` of this owner's copy in the cold tier's store, if that has all rows that were acknowledged by `after_ms`. Otherwise
+    /// Gives the `as_of` of this owner's copy in cold storage, if that has all rows that were acknowledged by `after_ms`. Otherwise
     /// the next step begins such a copy if it can, and the error says what is waited for.
     pub fn copy_for_backup(&mut self, now_ms: i64, after_ms: i64) -> Result<i64, String> {
         let has_all = |counted: &CountedUntil| {
@@ -40,7 +40,7 @@ impl Partition {
             return Err("its owner has not counted all rows that were acknowledged".into());
         }
         self.snapshots.hurry();
-        Err("the cold tier's store has not taken its state and files".into())
+        Err("cold storage has not taken its state and files".into())
     }
 
     fn counted_until(&self) -> CountedUntil {

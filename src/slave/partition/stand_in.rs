@@ -1,7 +1,7 @@
-//! What a partition does while kv is bypassed: its hour store takes kv's place, and gates go on from what is counted here. The part of
+//! What a partition does while kv is bypassed: its bypass buffer takes kv's place, and gates go on from what is counted here. The part of
 //! `partition` that deals with it.
 //!
-//! Invariant: the head that gates get from the hour store covers exactly what is counted here. So what an hour store lacks comes again from
+//! Invariant: the head that gates get from the bypass buffer covers exactly what is counted here. So what a bypass buffer lacks comes again from
 //! mq and leaves no gap. A snapshot is saved soon after each switch, in the place that is now in use (design I3, I4).
 
 use super::events::Effect;
@@ -19,12 +19,12 @@ const TURNS_MS: i64 = 2_000;
 const TURNS_WITHIN: i64 = 10;
 const TURNS: i64 = 16;
 
-/// This slave's hour store, in kv's place.
+/// This slave's bypass buffer, in kv's place.
 #[derive(Debug)]
 pub struct StandIn {
-    /// The last chunk of kv's own chain that was counted before the bypass. Hour stores do not outlive it.
+    /// The last chunk of kv's own chain that was counted before the bypass. Bypass buffers do not outlive it.
     pub(super) kv_last: Tip,
-    /// All that the hour store held is counted, and gates may go on from there.
+    /// All that the bypass buffer held is counted, and gates may go on from there.
     pub(super) is_open: bool,
 }
 
@@ -64,7 +64,7 @@ impl Partition {
         self.stand_in.is_some() && !self.phase.has_baseline()
     }
 
-    /// Lets gates go on from here once all is counted that the hour store held.
+    /// Lets gates go on from here once all is counted that the bypass buffer held.
     pub(super) fn open_stand_in(&mut self, effects: &mut Vec<Effect>) {
         let has_counted = !self.cursor.is_behind() || !self.phase.counts();
         let is_due = has_counted && self.phase.emits() && matches!(self.kv_read, KvRead::None);
@@ -76,7 +76,7 @@ impl Partition {
         effects.push(Effect::StandIn(Head { tip, offset: self.mq_offset, applied, ..Head::default() }));
     }
 
-    /// Is everything before this chunk counted? The oldest chunk of an hour store may follow others that were dropped; mq has those.
+    /// Is everything before this chunk counted? The oldest chunk of a bypass buffer may follow others that were dropped; mq has those.
     pub(super) fn connects(&self, chunk: &Chunk) -> bool {
         let counted = self.state.applied.get(&SourceId::mq()).map_or(Position::ZERO, Progress::top);
         let offsets = chunk.mq_offsets().next();

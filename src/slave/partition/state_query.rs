@@ -42,7 +42,7 @@ impl Partition {
             return Err(unavailable("the partition's owner does not have this metric yet"));
         }
         if self.state.closed.has_days(query.table, &query.days) {
-            return Err(unavailable("the partition's owner has not all of these days in memory"));
+            return Err(unavailable("the partition's owner does not have all of these days in memory"));
         }
         let names = self.state.fold.find(query);
         self.answer(&names)
@@ -122,7 +122,7 @@ impl Partition {
                 blocks.push((name.clone(), StoredBlock { version: Tip::default(), rows }));
             }
             if bytes > most.bytes() {
-                let way_out = "ask for fewer partition keys or days, or raise [slave] state_bytes";
+                let way_out = "query fewer partition keys or days, or raise [slave] state_bytes";
                 return Err(unavailable(format!("an owner gives no more than {most} at once: {way_out}")));
             }
         }

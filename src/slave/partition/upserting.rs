@@ -1,4 +1,4 @@
-//! Counts rows that replace others. Chunks wait while the latest rows of their keys are looked up. The part of `partition` that deals with
+//! Counts upserts. Chunks wait while the latest rows of their keys are looked up. The part of `partition` that deals with
 //! them.
 //!
 //! Invariant: chunks are counted in the order of kv's chain. They wait for one lookup of each key: a row whose lookup fails is deferred, and

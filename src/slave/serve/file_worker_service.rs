@@ -102,7 +102,7 @@ impl FileWorker {
                 spool.distrust(partition, name).await;
             }
             let result = file_task_service::run(&access, task).await;
-            // The damage may be in the cached copy alone, or have come from the store and be mended there.
+            // The damage may be in the cached copy alone, or have come from the store and be repaired there.
             for error in result.errors() {
                 if let FileError::Unreadable { name, .. } = error {
                     spool.distrust(partition, name).await;
@@ -120,7 +120,7 @@ async fn move_files(spool: Weak<Spool>, cold: Arc<dyn Cold>) {
             Ok(0) => {}
             Ok(_) if spool.waiting_bytes() > 0 => continue,
             Ok(_) => info!("cold has all files that waited on this disk"),
-            Err(error) => debug!(%error, bytes = spool.waiting_bytes(), "files go on waiting for cold"),
+            Err(error) => debug!(%error, bytes = spool.waiting_bytes(), "files are still waiting for cold"),
         }
         sleep(MOVE_PAUSE).await;
     }

@@ -12,7 +12,7 @@ use crate::runtime::clock;
 
 /// The rest after a merge, as a multiple of its time.
 const REST: u32 = 9;
-/// A merge may have waited for a store that was away.
+/// A merge may have waited for a store that was unavailable.
 const MOST_REST: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone)]

@@ -1,4 +1,4 @@
-//! Keeps a copy of each partition's snapshot in the cold tier's store, beside the files that the snapshot names. So a kv that has lost
+//! Keeps a copy of each partition's snapshot in cold storage, beside the files that the snapshot names. So a kv that has lost
 //! everything costs no history, even if the queue no longer has the first batches.
 //!
 //! Invariant: the newest snapshot counts, wherever it is. One of a later owner is newer, whatever its number. A copy counts only once all
@@ -26,7 +26,7 @@ use crate::tiers::{Sink, SinkHead, TierError};
 const ROW_FILES: &str = "files.csv";
 /// HBase takes no more than 10 MB at once.
 const PART_BYTES: usize = 4 << 20;
-/// How often a read begins anew because a later copy has replaced what it reads.
+/// How often a read begins again because a later copy has replaced what it reads.
 const ATTEMPTS: usize = 5;
 
 /// An owner, and the number that it gave the snapshot.
@@ -170,7 +170,7 @@ pub fn sound(in_kv: &Result<Option<Snapshot>, TierError>) -> Option<&Snapshot> {
     in_kv.as_ref().ok()?.as_ref().filter(|found| snapshot::is_whole(&found.state))
 }
 
-/// The snapshot to start from. A store that is away keeps no owner from starting with what kv has. If that is nothing, the partition is new,
+/// The snapshot to start from. A store that is unavailable keeps no owner from starting with what kv has. If that is nothing, the partition is new,
 /// or it waits for the store: `hot` shows whether it ever had results.
 pub async fn newest(
     newer: Result<Option<Snapshot>, TierError>,
@@ -184,7 +184,7 @@ pub async fn newest(
         Err(_) if hot.head(partition).await? == SinkHead::default() => in_kv,
         Err(error) => Err(error),
     };
-    // To count again without it could lose for good what it has.
+    // To count again without it could permanently lose what it has.
     if sound(&found).is_some_and(|found| snapshot::is_of_later_release(&found.state)) {
         let reason = "a later release has saved this partition's state; upgrade this slave".into();
         return Err(TierError::Unavailable { tier: "kv", reason });

@@ -71,7 +71,7 @@ impl Deficit<Announcements> {
     }
 
     /// A gate had caught up with mq at `drained_ms`, and this owner has counted everything up to there. Can the missing changes still come?
-    /// Rows that went to kv directly while mq was away are copied to mq by gates and captures within `patience_ms`.
+    /// Rows that went to kv directly while mq was unavailable are copied to mq by gates and captures within `patience_ms`.
     pub fn is_final(&mut self, drained_ms: i64, patience_ms: i64) -> bool {
         if drained_ms < self.since_ms.saturating_add(CLOCKS_DIFFER_MS) {
             return false;
@@ -172,7 +172,7 @@ impl Deficit<KvChain> {
         }
     }
 
-    /// Gates cannot bring anything while kv is away.
+    /// Gates cannot bring anything while kv is unavailable.
     pub fn wait_again(&mut self, now_ms: i64) {
         self.since_ms = now_ms;
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: every gap in `Applied` is missing, with or without a note. A note adds the reason and the number of changes, and shows gaps
 //! behind the last change that was counted. The number covers only uncounted changes of the note's span, and is absent if unknown. Rows that
-//! an earlier release has rejected are missing for good.
+//! an earlier release has rejected are missing permanently.
 
 use std::sync::Arc;
 
@@ -118,7 +118,7 @@ impl GapLedger {
         });
     }
 
-    /// Adds unreadable rows to those of their table. `weight` is the sum of their weights: of rows that were mended or
+    /// Adds unreadable rows to those of their table. `weight` is the sum of their weights: of rows that were repaired or
     /// taken away it is negative, and without any left the note is gone.
     pub fn note_unreadable(&mut self, source: &SourceId, span: Span, table: &Arc<str>, weight: i64) {
         let is_it = |note: &GapNote| note.table == *table && note.reason == GapReason::Unreadable;

@@ -210,7 +210,7 @@ impl AggregateState {
         if new_part == NewPart::None {
             return Ok(None);
         }
-        // Rows that replace others may count again.
+        // Upserts may count again.
         let replaced = upsert_table(catalog, header);
         if replaced.is_none() && self.is_uncertain(header, replay) {
             if self.ledger.is_gone(&header.source, header.span) {

@@ -1,4 +1,4 @@
-//! Makes and reads an archive's files in the cold tier's store.
+//! Makes and reads an archive's files in cold storage.
 //!
 //! Invariant: a file that was made is whole, and in the store. No row is taken from a file that fails its checksum.
 

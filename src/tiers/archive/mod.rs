@@ -1,4 +1,4 @@
-//! Files with the rows that partitions have counted, in the cold tier's store. Owners make them (`slave::archive`), and whoever asks for rows
+//! Files with the rows that partitions have counted, in cold storage. Owners make them (`slave::archive`), and whoever asks for rows
 //! reads them.
 //!
 //! Invariant: a file never changes, and its name has the CRC-32 of all its bytes. Their partition's snapshot says which ones count.

@@ -1,6 +1,6 @@
-//! Which rows of a table a question asks for. Pure.
+//! Which rows of a table a query asks for. Pure.
 //!
-//! Invariant: rows that are left out match no condition of the question.
+//! Invariant: rows that are left out match no condition of the query.
 
 use std::ops::{Range, RangeInclusive};
 

@@ -26,7 +26,7 @@ pub struct BulkOutcome {
     pub again: BulkActions,
     /// Why they have to wait.
     pub busy: Option<String>,
-    /// The first change that failed for good, and how many others did.
+    /// The first change that failed permanently, and how many others did.
     pub refused: Option<(String, usize)>,
 }
 

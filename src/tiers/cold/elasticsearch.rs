@@ -123,7 +123,7 @@ pub struct Answer {
 
 impl Answer {
     pub fn json(&self) -> Result<Value, TierError> {
-        serde_json::from_slice(&self.body).map_err(|error| unavailable(format!("its answer is no JSON: {error}")))
+        serde_json::from_slice(&self.body).map_err(|error| unavailable(format!("its answer is not JSON: {error}")))
     }
 
     /// The type of the error, such as `index_not_found_exception`.
@@ -141,7 +141,7 @@ impl Answer {
                 let index = self.json().ok().and_then(|answer| answer.pointer("/error/index").cloned());
                 format!("the index {} is closed; open it", index.unwrap_or_default())
             }
-            NO_INDEX => format!("{reason}; restore it, or run `holdfast doctor` to go on with an empty one"),
+            NO_INDEX => format!("{reason}; restore it, or run `holdfast doctor` to continue with an empty one"),
             _ => format!("{}: {reason}", self.status),
         };
         match self.status {
@@ -190,7 +190,7 @@ impl Elasticsearch {
         }
         let request = request.body(body).map_err(unavailable)?;
         let answer = self.client.request(request).await.map_err(|failure| match failure {
-            HttpFailure::TooLong(_) => unavailable(format!("{failure}; ask for fewer days")),
+            HttpFailure::TooLong(_) => unavailable(format!("{failure}; query fewer days")),
             other => unavailable(other),
         })?;
         Ok(Answer { status: answer.status(), body: answer.into_body() })

@@ -77,7 +77,7 @@ impl Folder {
         let advice = || {
             let (root, marker) = (self.root.display(), marker.display());
             format!(
-                "{root} is missing or not mounted; bring it back, or create the file {marker} to go on without its files"
+                "{root} is missing or not mounted; bring it back, or create the file {marker} to continue without its files"
             )
         };
         found(fs::metadata(&marker))?.map(drop).ok_or_else(|| io::Error::other(advice()))

@@ -177,8 +177,8 @@ impl Hbase {
         if !answer.status().is_success() {
             let (table, status) = (&self.table, answer.status());
             return Err(unavailable(format!(
-                "cannot scan the table {table} ({status}); if it is disabled, enable it; if it is gone, restore it, or run `holdfast doctor` \
-                 to go on with an empty one"
+                "cannot scan the table {table} ({status}); if it is disabled, enable it; if it is gone, restore it, \
+                 or run `holdfast doctor` to continue with an empty one"
             )));
         }
         let found: Rows = serde_json::from_slice(answer.body()).map_err(unavailable)?;

@@ -1,4 +1,4 @@
-//! The cold tier: the results of all days, for years. It serves what hot no longer keeps, and questions over many partition keys
+//! The cold tier: the results of all days, for years. It serves what hot no longer keeps, and queries over many partition keys
 //! and days, because its files hold all keys of a day side by side.
 //!
 //! Partitions' owners write to it as to hot and the cache, but every few minutes. A query joins what cold has with what the owner has
@@ -53,7 +53,7 @@ pub const TIER: &str = "cold";
 /// A block's place within a metric table.
 pub type BlockPlace = (Day, Key);
 
-/// The files that partitions' owners keep in the cold tier's store: rows, key indexes, closed days and snapshots.
+/// The files that partitions' owners keep in cold storage: rows, key indexes, closed days and snapshots.
 ///
 /// A file is absent only if the store answers and its folder, bucket, index or table is in service. Everything else is an error.
 pub trait PartitionFiles: Send + Sync {

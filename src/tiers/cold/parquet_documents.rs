@@ -110,7 +110,7 @@ impl ParquetStore {
         })
     }
 
-    /// The note of a root with these files. `anew`: metric tables that begin anew.
+    /// The note of a root with these files. `anew`: metric tables that begin from scratch.
     pub(super) fn documents_note(&self, before: &Root, files: &[FileEntry], anew: &[MetricTableId]) -> DocumentsNote {
         let Some(mirror) = &self.mirror else {
             // They stay as they are.

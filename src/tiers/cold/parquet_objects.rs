@@ -30,7 +30,7 @@ use crate::tiers::cache::sharded_cache::ShardedCache;
 
 /// Requests of one call at a time.
 pub const REQUESTS: usize = 8;
-/// How often a read begins anew because what it reads was replaced.
+/// How often a read begins again because what it reads was replaced.
 pub const READ_ATTEMPTS: usize = 5;
 
 /// Few enough rows to write a file again for a late change, and enough that a year has few files.

@@ -1,7 +1,7 @@
 //! The cold tier as Parquet files in a folder, a bucket or another store. Reads are here, writes in `parquet_write`.
 //!
-//! Invariant: a read is of one root. If a file is gone, there is a newer root, and the read begins anew. No file is decoded before its
-//! checksum is checked. If one is damaged or missing, the error names it, the partition begins anew, and its owner writes everything again.
+//! Invariant: a read is of one root. If a file is gone, there is a newer root, and the read begins again. No file is decoded before its
+//! checksum is checked. If one is damaged or missing, the error names it, the partition begins from scratch, and its owner writes everything again.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};

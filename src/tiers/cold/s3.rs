@@ -64,12 +64,12 @@ pub enum S3Error {
     #[error("[tiers.cold] cannot reach the bucket: {0}")]
     Away(String),
     #[error(
-        "[tiers.cold] the store ignores conditions on writes (If-None-Match: *) or refuses them, so two writers could destroy each other's files; use a \
-         store or a version that honours them"
+        "[tiers.cold] cold storage ignores conditions on writes (If-None-Match: *) or refuses them, so two writers \
+         could destroy each other's files; use a service or a version that honours them"
     )]
     Unconditional,
     #[error(
-        "[tiers.cold] the store {0}, so files could be taken for lost; use a store with the consistency of Amazon S3"
+        "[tiers.cold] cold storage {0}, so files could be taken for lost; use a service with the consistency of Amazon S3"
     )]
     Unfit(&'static str),
 }

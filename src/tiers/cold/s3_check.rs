@@ -18,7 +18,7 @@ fn failed(error: StoreError) -> S3Error {
     let text = error.to_string();
     let says = |words: &[&str]| words.iter().any(|word| text.contains(word));
     if says(&["SecondLevelDomainForbidden", "PathStyleDomainForbidden", "PathStyleRequestNotAllowed"]) {
-        let reason = "the store takes the bucket's name only as part of the host; set it to true".to_owned();
+        let reason = "the service takes the bucket's name only as part of the host; set it to true".to_owned();
         return S3Error::Setting { key: "s3.virtual_hosted", reason };
     }
     if matches!(error, StoreError::Generic { .. }) { S3Error::Away(text) } else { S3Error::Store(text) }

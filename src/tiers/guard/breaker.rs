@@ -1,6 +1,6 @@
 //! A circuit breaker: decides whether calls to a tier are let through. Pure.
 //!
-//! Callers report how their calls end, but only a probe decides that the tier is away: a harmless call of the breaker's own,
+//! Callers report how their calls end, but only a probe decides that the tier is unavailable: a harmless call of the breaker's own,
 //! one at a time, beside the callers. A probe is due when calls fail, when nobody has been answered for a while, when a
 //! caller waits in vain, and again and again while the tier is refused.
 //!

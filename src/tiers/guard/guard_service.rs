@@ -191,7 +191,7 @@ impl TierGuard {
                     outcome = &mut called => return outcome,
                     // The sender lives as long as `self`.
                     _ = condition.wait_for(|condition| condition.silent) => {
-                        return Err(self.refused("it answers nobody now"));
+                        return Err(self.refused("it is not responding"));
                     }
                     () = sleep(self.check_interval()) => {
                         let mut breaker = lock(&self.breaker);

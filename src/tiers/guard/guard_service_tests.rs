@@ -142,7 +142,7 @@ async fn who_has_another_way_takes_it_before_the_tier_is_refused() {
     };
     let reading = async { (post.ask().await, instant()) };
     let ((written, refused), (read, left)) = futures::future::join(writing, reading).await;
-    assert!(read.is_err_and(|error| error.to_string().contains("answers nobody")));
+    assert!(read.is_err_and(|error| error.to_string().contains("is not responding")));
     assert!(written.is_err_and(|error| error.to_string().contains("no answer for")) && left < refused);
 }
 
@@ -152,7 +152,7 @@ async fn who_waits_in_vain_for_the_cache_has_it_asked_at_once() {
     assert!(post.ask().await.is_ok());
     post.set(HANGS);
     let read = tokio::time::timeout(SOON, post.ask()).await.expect("long before the tier is idle");
-    assert!(read.is_err_and(|error| error.to_string().contains("answers nobody")));
+    assert!(read.is_err_and(|error| error.to_string().contains("is not responding")));
 }
 
 #[actix_rt::test]

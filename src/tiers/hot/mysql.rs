@@ -290,7 +290,7 @@ impl ServingDatabase {
         self.writers.lease().await
     }
 
-    /// Makes the next call check the server again, which may create the tables anew. So no row is assumed to exist any
+    /// Makes the next call check the server again, which may create the tables again. So no row is assumed to exist any
     /// more.
     pub(super) async fn require_check(&self) {
         *self.prepared.lock().await = None;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: writing a chunk's link commits it; the link contains all of the chunk's changes to the head. So after a
 //! crash the head is rebuilt up to the last link, whatever else was lost. A partition that needs a chunk or a link which a damaged file
-//! has lost begins anew, but for its snapshot: as after any lost writes, its gate appends again what mq has. What mq lacks is
+//! has lost begins from scratch, but for its snapshot: as after any lost writes, its gate appends again what mq has. What mq lacks is
 //! durable before it is acknowledged or read.
 //!
 //! | key | value |

@@ -197,7 +197,7 @@ impl EmbeddedMq {
     fn append_behind_lost(&self, id: PartitionId, end: Offset, is_last: bool) -> TierError {
         let span = Span::new(Position(end.into()), Position((end + 1).into()));
         let appended = is_last.then(|| self.append(id, Batch::without_rows(SourceId::mq(), span, BatchTime::Unknown)));
-        let wait = || TierError::Busy { tier: TIER, reason: format!("partition {id} goes on behind lost batches") };
+        let wait = || TierError::Busy { tier: TIER, reason: format!("partition {id} continues after lost batches") };
         appended.and_then(Result::err).unwrap_or_else(wait)
     }
 
@@ -275,7 +275,7 @@ impl Mq for EmbeddedMq {
     fn publish(&self, partition: PartitionId, batch: Batch) -> TierFuture<'static, Offset> {
         let published = self.append(partition, batch);
         async move {
-            let closed = || TierError::Unavailable { tier: TIER, reason: "the store was closed".into() };
+            let closed = || TierError::Unavailable { tier: TIER, reason: "the database was closed".into() };
             published?.await.map_err(|_| closed())?
         }
         .boxed()

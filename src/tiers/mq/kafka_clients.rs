@@ -104,7 +104,7 @@ pub enum Suspicion {
     TopicMissing,
     /// The consumer gets nothing from a partition that has more batches.
     NoProgress,
-    /// The producer has failed for good.
+    /// The producer has failed permanently.
     ProducerFailed,
     /// The log may have been replaced.
     LogReplaced,

@@ -144,7 +144,7 @@ fn create(admin: &AdminClient<DefaultClientContext>, settings: &Settings, partit
 }
 
 /// Tells whether there are too few brokers. Kafka gives no partitions to brokers that have just started or were silent
-/// for a while, and returns the same error as if there were too few for good.
+/// for a while, and returns the same error as if there would never be enough.
 fn too_few_brokers(
     admin: &AdminClient<DefaultClientContext>,
     settings: &Settings,

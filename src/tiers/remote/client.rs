@@ -150,7 +150,7 @@ impl RemoteStore {
             Ok(link.call(self.service, request.to_bytes(), deadline).await)
         };
         match timeout(deadline, called).await {
-            Err(_) if !has_slot => Err(busy(tier, "other calls to the store took all the time that this one had")),
+            Err(_) if !has_slot => Err(busy(tier, "the call timed out while waiting for other calls to the store")),
             Err(_) => Err(unavailable(tier, late(deadline))),
             Ok(Err(error)) => Err(error),
             Ok(Ok(Ok(reply))) => Ok(Some(reply)),

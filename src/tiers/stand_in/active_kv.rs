@@ -47,7 +47,7 @@ impl ActiveKv {
 
 /// The call may have been done.
 pub fn switched_error() -> TierError {
-    TierError::Unavailable { tier: "kv", reason: "kv was switched to or from its stand-in during the call".into() }
+    TierError::Unavailable { tier: "kv", reason: "a bypass of kv began or ended during the call".into() }
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ impl GateStandIn {
     ) -> Result<T, TierError> {
         let owner = owners(&self.0.router.directories.borrow(), partition).0.cloned();
         let Some(store) = owner.as_ref().and_then(|owner| self.0.store_of(owner)) else {
-            let reason = "it is bypassed, and the partition has no owner to stand in for it".into();
+            let reason = "it is bypassed, and the partition has no owner to buffer its chunks".into();
             return Err(TierError::Unavailable { tier: "kv", reason });
         };
         let is_valid = |now: &Directory| is_bypassed(now) && owners(now, partition).0 == owner.as_ref();

@@ -1,4 +1,4 @@
-//! The slaves' memory in place of kv while kv is away. Configuration and metrics call it the hour store.
+//! The slaves' memory in place of kv while kv is unavailable. Configuration and metrics call it the bypass buffer.
 //!
 //! ```text
 //!  gates ──▶ active_kv ──▶ routes ─┬─▶ kv                              while kv is in use

@@ -36,7 +36,7 @@ impl StandInPartition {
             Some(_) => Ok(self.chain.head().clone()),
             None => Err(TierError::Unavailable {
                 tier: TIER,
-                reason: "the partition's owner has not taken kv's place yet".into(),
+                reason: "the partition's owner has not opened its bypass buffer yet".into(),
             }),
         }
     }

@@ -60,7 +60,7 @@ impl Binder<'_> {
             }
             found.sets = found.sets.iter().flat_map(|one| sets.iter().map(|more| [&one[..], more].concat())).collect();
         }
-        // An expression that is not recognised as its key would be computed anew, from columns that some sets make null.
+        // An expression that is not recognised as its key would be computed again, from columns that some sets make null.
         if found.sets.len() > 1 && self.views.is_empty() && !self.params.is_empty() {
             return self.fail(place, "grouping sets are planned with the values of literals");
         }

@@ -97,7 +97,7 @@ impl Binder<'_> {
         self.input.budget.check()?;
         self.copied_parts += parts;
         if self.copied_parts > MAX_COPIED_PARTS || self.facts.columns.len() > MAX_COLUMNS {
-            return self.fail(place, "the views, aliases and stars in this query stand for too much: use fewer");
+            return self.fail(place, "the views, aliases and stars in this query expand to too much SQL: use fewer");
         }
         Ok(())
     }

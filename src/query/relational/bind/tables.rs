@@ -144,9 +144,10 @@ impl<'a> Binder<'a> {
             (KeyValue::Int(value), DataType::Int64) => Ok(Value::Number(value.to_string(), false)),
             (KeyValue::Int(value), _) => Ok(Value::SingleQuotedString(value.to_string())),
             (KeyValue::Text(text), DataType::Utf8) => Ok(Value::SingleQuotedString(text.to_owned())),
-            (KeyValue::Text(text), _) => {
-                Err(QueryError::Keys(format!("the key '{text}' is no whole number, as {} is", relation.names[place])))
-            }
+            (KeyValue::Text(text), _) => Err(QueryError::Keys(format!(
+                "the key '{text}' is not a whole number, as {} is",
+                relation.names[place]
+            ))),
         };
         let list: Vec<_> = only.keys().iter().map(|key| literal(key).map(ast::Expr::value)).collect::<Planned<_>>()?;
         let is_own = match list.is_empty() {

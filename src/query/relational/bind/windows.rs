@@ -138,7 +138,7 @@ impl Binder<'_> {
             }
             _ => {
                 let known = AGGREGATES.join(", ");
-                return self.fail(call.span(), format!("'{name}' is no window function; known: {known}, {OTHERS}"));
+                return self.fail(call.span(), format!("'{name}' is not a window function; known: {known}, {OTHERS}"));
             }
         };
         let columns = &mut self.facts.columns;

@@ -1,5 +1,5 @@
 //! The house rules that a machine can check: layers and file names here, names and words in `tidy/names.rs`, README and `docs/` in
-//! `tidy/documents.rs`.
+//! `tidy/documents.rs`, the size of functions and types in `tidy/shape.rs`, what users read in `tidy/wording.rs`.
 //!
 //! Two orders hold at once, and imports only go down in both. Folders are **layers**: a role never imports a role, and nothing
 //! below the roles knows them. Within them the file's name tells its **floor**: 0 `model/`, 1 a plain noun (pure), 2 an adapter, in
@@ -13,6 +13,10 @@ use std::path::{Path, PathBuf};
 mod documents;
 #[path = "tidy/names.rs"]
 mod names;
+#[path = "tidy/shape.rs"]
+mod shape;
+#[path = "tidy/wording.rs"]
+mod wording;
 
 /// Each may import those before it, and none of its own row but itself.
 const LAYERS: [&[&str]; 10] = [
@@ -46,7 +50,6 @@ const ADAPTERS: [&str; 13] = [
 const BANNED_NAMES: [&str; 6] = ["util", "utils", "common", "helper", "helpers", "manager"];
 /// No arbiter opens a database; waiting for its lock may block.
 const ALLOWED: [(&str, &str); 1] = [("tiers/sled/database.rs", "thread::sleep")];
-const MOST_LINES: usize = 450;
 
 /// A source file with its code, tests and comments taken out.
 struct Source {
@@ -394,15 +397,9 @@ fn only_the_clock_reads_a_clock_and_nothing_bypasses_a_mailbox_limit() {
 }
 
 #[test]
-fn files_are_of_one_idea_and_named_for_it() {
+fn files_are_named_for_their_job() {
     let mut complaints = Vec::new();
     for source in &sources() {
-        // A folder's table of contents is as long as the folder.
-        let is_module = |code: &str| code.ends_with(';') && (code.starts_with("mod ") || code.contains(" mod "));
-        let lines = source.code.iter().filter(|(_, code)| !is_module(code)).count();
-        if lines > MOST_LINES && !is_test(&source.path) {
-            complaints.push(format!("src/{}: {lines} lines of code; at most {MOST_LINES}", source.path));
-        }
         let words = source.path.trim_end_matches(".rs").split(['/', '_']);
         for word in words.filter(|word| BANNED_NAMES.contains(word)) {
             complaints.push(format!("src/{}: '{word}' says nothing; name the job", source.path));

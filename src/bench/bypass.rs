@@ -1,4 +1,4 @@
-//! `holdfast bench bypass`: how old answers get when slaves' memory begins to stand in for kv, when a slave fails or
+//! `holdfast bench bypass`: how old answers get when the bypass of kv begins, when a slave fails or
 //! joins then, and when kv is used again.
 //!
 //! Invariant: rows flow and answers are checked all the time. An operator's command degrades kv, so the time to detect
@@ -60,7 +60,7 @@ pub async fn bypass(rounds: u32, rows: u64) -> Result<()> {
     let mut missed = Vec::new();
     let figures = [
         ("nothing happens", 1_000.0, calm),
-        ("slaves stand in for kv", 1_000.0, begun),
+        ("the bypass of kv begins", 1_000.0, begun),
         ("one of them is killed meanwhile", 3_000.0, killed),
         ("twice as many slaves have their share", 5_000.0, vec![doubled]),
         ("kv is used again", 30_000.0, ended),

@@ -1,4 +1,4 @@
-//! `holdfast bench hours`: memory of the store that stands in for kv, compared with the size of its batches.
+//! `holdfast bench hours`: memory of the bypass buffer, compared with the size of its batches.
 //!
 //! Invariant: the store is the product's own, with the shipped limit. Every batch has its own memory, as batches from
 //! the network have.

@@ -156,7 +156,7 @@ fn batch(part: &PartitionRows, from: &mut [u64], body: Bytes, fingerprint: u64) 
 
 /// The time of each step, and the number of metric rows written to hot.
 async fn run(tiers: &Tiers, rows: u64) -> Result<([Duration; STEPS.len()], usize)> {
-    let Tiers { mq, kv, hot, .. } = tiers;
+    let Tiers { mq, kv, .. } = tiers;
     let catalog = catalog(orders::DEFINITION)?;
     let table = catalog.table("orders").context("the table was just defined")?.clone();
     let mut folds: Vec<Fold> = (0..PARTITIONS).map(|_| Fold::new(&catalog)).collect();
@@ -224,18 +224,20 @@ async fn run(tiers: &Tiers, rows: u64) -> Result<([Duration; STEPS.len()], usize
             .collect::<Result<Vec<_>>>()?;
         taken[5] += start.elapsed();
 
-        let start = clock::instant();
-        for (partition, rows) in &decoded {
-            folds[partition.0 as usize].apply(&table, rows, None)?;
+        // With new groups, and again with known ones.
+        for taken in &mut taken[6..=7] {
+            let start = clock::instant();
+            decoded.iter().try_for_each(|(partition, rows)| folds[partition.0 as usize].apply(&table, rows, None))?;
+            *taken += start.elapsed();
         }
-        taken[6] += start.elapsed();
-
-        let start = clock::instant();
-        for (partition, rows) in &decoded {
-            folds[partition.0 as usize].apply(&table, rows, None)?;
-        }
-        taken[7] += start.elapsed();
     }
+    let metric_rows = emit(tiers, &mut folds, &mut taken).await?;
+    taken[10] = fold_alone(&catalog, rows)?;
+    Ok((taken, metric_rows))
+}
+
+/// Encodes all blocks and writes them to hot. Gives the number of their rows.
+async fn emit(Tiers { hot, .. }: &Tiers, folds: &mut [Fold], taken: &mut [Duration]) -> Result<usize> {
     let mut metric_rows = 0;
     for (index, fold) in folds.iter_mut().enumerate() {
         let partition = PartitionId(index as u16);
@@ -253,8 +255,7 @@ async fn run(tiers: &Tiers, rows: u64) -> Result<([Duration; STEPS.len()], usize
         hot.write(partition, write).await?;
         taken[HOT] += start.elapsed();
     }
-    taken[10] = fold_alone(&catalog, rows)?;
-    Ok((taken, metric_rows))
+    Ok(metric_rows)
 }
 
 /// Folds one partition's rows in batches as large as a chunk, after all groups are known.

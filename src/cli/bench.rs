@@ -132,7 +132,7 @@ pub enum Benchmark {
     },
     /// How soon every node notices that a tier was killed or hangs, and that it is back.
     Detect(ServiceFaults),
-    /// How old answers get when slaves' memory begins to stand in for kv, when a slave fails or joins then, and when kv
+    /// How old answers get when the bypass of kv begins, when a slave fails or joins then, and when kv
     /// is back.
     Bypass {
         #[arg(long, default_value_t = 5)]
@@ -151,7 +151,7 @@ pub enum Benchmark {
         #[arg(long, default_value_t = 30)]
         seconds: u64,
     },
-    /// Memory of the store that stands in for kv, with as many batches as it can hold, and with ten times as many.
+    /// Memory of the bypass buffer, with as many batches as it can hold, and with ten times as many.
     Hours,
     /// Resident memory after one and two days of the same load.
     Memory {

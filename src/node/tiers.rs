@@ -109,15 +109,7 @@ impl Tiers {
         let hot: Arc<dyn Sink> = match (&services.hot, &store) {
             (Some(mysql), _) => mysql.clone(),
             (None, Store::At(store)) => Arc::new(RemoteSink::hot(store)),
-            (None, Store::Here(folder)) => {
-                let cache_bytes = tiers.hot.page_cache.bytes();
-                let (calendar, clock) = (deps.catalog.calendar().clone(), deps.clock.clone());
-                let retention = HotRetention::new(tiers.hot.keep_days, SMALL_STORE_BYTES, calendar, clock);
-                let open = move |dir: &Path| {
-                    EmbeddedHot::open(dir, partitions, cache_bytes).map(|hot| hot.keeping(retention.clone()))
-                };
-                embedded.hot.insert(Reopening::open("hot", folder.join("hot"), open)?).clone()
-            }
+            (None, Store::Here(folder)) => embedded.hot.insert(open_hot(folder, &deps)?).clone(),
         };
         let cache: Arc<dyn Sink> = match (&services.cache, &store) {
             (Some(redis), _) => redis.clone(),
@@ -278,6 +270,16 @@ impl Tiers {
             None => Ok(()),
         }
     }
+}
+
+fn open_hot(folder: &Path, deps: &AdapterDeps<'_>) -> Result<Arc<Reopening<EmbeddedHot>>, TierError> {
+    let (partitions, tiers) = (deps.config.cluster.partitions, &deps.config.tiers);
+    let cache_bytes = tiers.hot.page_cache.bytes();
+    let (calendar, clock) = (deps.catalog.calendar().clone(), deps.clock.clone());
+    let retention = HotRetention::new(tiers.hot.keep_days, SMALL_STORE_BYTES, calendar, clock);
+    let open =
+        move |dir: &Path| EmbeddedHot::open(dir, partitions, cache_bytes).map(|hot| hot.keeping(retention.clone()));
+    Reopening::open("hot", folder.join("hot"), open)
 }
 
 fn embedded_report(tier: Tier, holds: bool, used_bytes: Option<u64>, limit_bytes: Option<u64>) -> TierReport {

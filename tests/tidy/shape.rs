@@ -6,8 +6,6 @@ use super::{assert_none, folder, is_test, named_paths, sources};
 
 /// Of a function's body, without comments and blank lines: one screen.
 const MOST_LINES: usize = 70;
-/// Functions above that limit, with their lines. The numbers may only fall.
-const LONG_FUNCTIONS: [(&str, &str, usize); 2] = [("bench/stages.rs", "run", 89), ("node/tiers.rs", "open", 75)];
 
 /// With inherent methods of one type.
 const MOST_FILES: usize = 4;
@@ -57,10 +55,8 @@ fn functions_fit_a_screen() {
     for source in sources().iter().filter(|source| !is_test(&source.path)) {
         let lines: Vec<&str> = source.code.iter().map(|(_, code)| code.as_str()).collect();
         for (name, length) in (0..lines.len()).filter_map(|at| function(&lines[at..])) {
-            let listed = LONG_FUNCTIONS.iter().find(|it| it.0 == source.path && it.1 == name);
-            let most = listed.map_or(MOST_LINES, |it| it.2);
-            if length > most {
-                complaints.push(format!("src/{}: {name} has {length} lines; at most {most}", source.path));
+            if length > MOST_LINES {
+                complaints.push(format!("src/{}: {name} has {length} lines; at most {MOST_LINES}", source.path));
             }
         }
     }

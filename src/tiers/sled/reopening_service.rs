@@ -1,4 +1,4 @@
-//! Opens an embedded tier anew after its disk has failed or was full, because no flush succeeds from then on.
+//! Opens an embedded tier again after its disk has failed or was full, because no flush succeeds from then on.
 //!
 //! Invariant: to its users the tier is away for a while, as if its process had been killed: what was flushed is there again, and
 //! chained writes show what was lost (I5). No more than one copy is ever open. Attempts have pauses, and none is made before
@@ -125,7 +125,7 @@ async fn reopen_after_failures<T: Embedded>(tier: &'static str, current: watch::
             Err(_) => return,
         };
         let Some(reason) = failure.await else { return };
-        warn!(tier, reason = &*reason, "the store is closed, and opened anew once its disk works");
+        warn!(tier, reason = &*reason, "the store is closed, and opened again once its disk works");
         let Ok(store) = current.send_replace(Err(reason)) else { return };
         close(store).await;
         let store = open_when_possible(tier, &current, &open).await;

@@ -19,7 +19,7 @@ pub const SWEPT_KEY: &[u8] = b"!swept";
 /// Records that one step examines.
 const STEP: usize = 256;
 pub const FILE_MISSING: &str =
-    "it is missing. If it is lost for good, make an empty file of that name: answers then say what they lack";
+    "it is missing. If it is lost permanently, make an empty file of that name: answers then say what they lack";
 
 /// How far the oldest file has been examined.
 #[derive(Debug, Default)]

@@ -75,7 +75,7 @@ impl Writer {
     fn check(&self) -> io::Result<()> {
         match self.failed {
             true => {
-                Err(io::Error::other("an earlier write could not be made durable; the store has to be opened anew"))
+                Err(io::Error::other("an earlier write could not be made durable; the store has to be opened again"))
             }
             false => Ok(()),
         }

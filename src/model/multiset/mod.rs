@@ -1,7 +1,7 @@
 //! Values with weights, for min, max and exact distinct counts. Millions of groups hold one, so its form follows its contents.
 //!
 //! Invariant: a value whose weights cancel out is not kept; a value of negative weight (its −1 came before its +1) is
-//! kept, but is in no result. Neither results nor stored bytes depend on the form.
+//! kept, but is in no result. No result depends on the form.
 
 mod hashed;
 mod stored;
@@ -26,6 +26,7 @@ const FEW: usize = 32;
 /// A type of values. A *narrow* value fits into 32 bits, as most amounts and ids do.
 pub(super) trait SetValue: Ord + Hash + Clone + Borrow<Self::Borrowed> {
     type Borrowed: Ord + Hash + ToOwned<Owned = Self> + ?Sized;
+    const HAS_NARROW: bool = true;
 
     /// Keeps the order.
     fn narrow(value: &Self::Borrowed) -> Option<i32>;
@@ -56,6 +57,7 @@ integer_values!(i32, i64, i128);
 
 impl SetValue for String {
     type Borrowed = str;
+    const HAS_NARROW: bool = false;
 
     fn narrow(_: &str) -> Option<i32> {
         None

@@ -25,7 +25,7 @@ fn assert_same<T: SetValue + Debug + Serialize + DeserializeOwned>(set: &Multise
         _ => Released::Many(model.clone()),
     };
     let bytes = codec::to_bytes(&(released, present.len() as u32));
-    assert_eq!(codec::to_bytes(set), bytes);
+    assert_eq!(codec::from_bytes("values", &codec::to_bytes(set)).as_ref(), Ok(set));
     assert_eq!(codec::from_bytes("values", &bytes).as_ref(), Ok(set));
 }
 
@@ -56,7 +56,7 @@ fn fill_and_empty<T: SetValue + Debug + Serialize + DeserializeOwned>(value: imp
 }
 
 #[test]
-fn every_form_has_the_results_of_a_map_and_the_bytes_of_earlier_releases() {
+fn every_form_has_the_results_of_a_map_and_is_read_from_its_bytes_and_those_of_earlier_releases() {
     assert_eq!(fill_and_empty(|value| value), 4);
     assert_eq!(fill_and_empty(|value| i128::from(value) << if value > 990 { 80 } else { 0 }), 5);
     assert_eq!(fill_and_empty(|value| value.to_string()), 3);
@@ -73,4 +73,16 @@ fn a_few_amounts_need_no_heap() {
 fn stored_values_out_of_order_are_refused() {
     let bytes = codec::to_bytes(&(Released::Few(vec![(2_i64, 1), (1, 1)]), 2_u32));
     assert!(codec::from_bytes::<Multiset<i64>>("values", &bytes).is_err());
+}
+
+#[test]
+fn stored_differences_span_all_narrow_values_and_unsound_ones_are_refused() {
+    let set = Multiset::<i64>::from_entries(vec![(i32::MIN.into(), 5), (i32::MAX.into(), 4)]);
+    assert_eq!(codec::from_bytes("values", &codec::to_bytes(&set)), Ok(set));
+    let stored = |bytes: &[u8]| codec::to_bytes(&(2_u32, bytes));
+    let read =
+        |bytes: &[u8]| codec::from_bytes::<Multiset<i64>>("values", &stored(bytes)).ok().map(|set| set.entries());
+    assert_eq!(read(&[5, 0, 0x80, 1]), Some(vec![(5, 2), (133, 1)]));
+    assert_eq!([read(&[5, 0x80]), read(&[5, 0xff, 0xff, 0xff, 0xff, 0x0f])], [None, None]);
+    assert!(codec::from_bytes::<Multiset<String>>("values", &stored(&[5])).is_err());
 }

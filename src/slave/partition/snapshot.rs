@@ -124,7 +124,7 @@ pub fn encode(
     codec::encode(&SnapshotHeader { form, definitions: catalog.fingerprint(), body: body.into() }).into()
 }
 
-/// As a stream: before compression, distinct values take five times the memory that the state needs for them.
+/// As a stream: before compression, weighted values take several times the memory that the state needs for them.
 fn compressed(number: u64, parts: &impl Serialize) -> std::io::Result<Vec<u8>> {
     let encoder = zstd::Encoder::new(number.to_le_bytes().to_vec(), ZSTD_LEVEL)?;
     let mut buffered = std::io::BufWriter::with_capacity(128 << 10, encoder);

@@ -124,7 +124,13 @@ fn i4_snapshots_of_earlier_releases_are_read() {
         );
         let latest_rows = |state: &AggregateState| codec::encode(&state.key_index.snapshot(&sample::catalog()).0);
         assert_eq!(latest_rows(&found), latest_rows(&aggregates));
-        assert_eq!(codec::encode(&found.closed.snapshot()), codec::encode(&aggregates.closed.snapshot()));
+        // Not the sizes of its files: today's are smaller.
+        let closed = |it: &ClosedDays| {
+            let files =
+                it.files().filter_map(|name| it.file(name)).map(|file| (file.name.clone(), file.table, file.days()));
+            (Vec::from_iter(files), it.late().clone(), codec::encode(&it.snapshot()).len())
+        };
+        assert_eq!(closed(&found.closed), closed(&aggregates.closed));
         assert_eq!(rows(&mut found), rows(&mut aggregates));
     }
 }

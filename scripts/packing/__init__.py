@@ -1,0 +1,1 @@
+"""Modules of scripts/package, scripts/check-package and scripts/check-examples."""

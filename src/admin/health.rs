@@ -385,7 +385,13 @@ impl Found<'_> {
             let own = self.view.nodes.iter().find(|node| node.name == self.view.answered_by);
             let state = own.map_or("starting", |node| node.state.name());
             let what = format!("Not ready: node {} is {state}", self.view.answered_by);
-            self.add(Subject::Apart, Level::Warn, what, None, "It accepts no requests until it is ready.");
+            self.add(
+                Subject::Apart,
+                Level::Warn,
+                what,
+                None,
+                "Until it is ready, /readyz tells load balancers to avoid it.",
+            );
         }
     }
 }
@@ -431,7 +437,7 @@ fn subject(task: &TaskView) -> String {
 fn affected(kind: TaskKind, subjects: &[String]) -> String {
     match kind {
         TaskKind::Gate | TaskKind::Compute => format!("in {}", partitions(subjects)),
-        _ => format!("of {}", list(subjects, NAMES_MOST)),
+        _ => format!("for {}", list(subjects, NAMES_MOST)),
     }
 }
 

@@ -96,6 +96,11 @@ pub trait Sink: Send + Sync {
         std::future::ready(Ok(())).boxed()
     }
 
+    /// The bytes that it holds of one partition, if it understands `SinkWrite::omitted`.
+    fn partition_capacity(&self) -> Option<usize> {
+        None
+    }
+
     /// Metric tables have changed.
     fn define(&self, _: &Catalog) {}
 }
@@ -161,6 +166,9 @@ pub struct SinkWrite {
     /// Metric tables that have begun from scratch with this emission, or are gone: what earlier owners wrote of them counts no more. Only beside a
     /// record. Cold must drop it at once. Other sinks may, since queries ignore their blocks that are too old.
     pub anew: Vec<MetricTableId>,
+    /// Metric tables whose blocks up to this day the record's base leaves out, as if they were evicted. Only beside a record, and only
+    /// to a sink with a `partition_capacity`.
+    pub omitted: Vec<(MetricTableId, Day)>,
     pub record: Option<Record>,
 }
 

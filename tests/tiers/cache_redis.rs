@@ -80,6 +80,7 @@ impl<'a> Owner<'a> {
             blocks: blocks.clone(),
             remove: remove.to_vec(),
             anew: vec![],
+            omitted: vec![],
             record: Some(Record { base: self.base, ..record(version) }),
         };
         wait(self.cache.write(P0, write))?;

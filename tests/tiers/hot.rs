@@ -84,6 +84,7 @@ fn emit(hot: &dyn Sink, numbers: std::ops::RangeInclusive<u64>) {
                 ],
                 remove: if number > 1 { vec![key(number as i32 - 1, 0)] } else { vec![] },
                 anew: vec![],
+                omitted: vec![],
                 record: Some(record(version)),
             },
         ))

@@ -40,6 +40,8 @@ const WANTED_BLOCKS: usize = 256;
 const MOST_LATE: usize = 1 << 16;
 /// So long an emission waits for late blocks.
 const TIMEOUT_MS: i64 = 1_000;
+/// About what a metric row takes in the cache, with its share of its block.
+const CACHED_ROW_BYTES: u64 = 128;
 
 #[derive(Debug, Default)]
 pub struct ClosedDays {
@@ -370,6 +372,14 @@ impl ClosedDays {
     }
 
     // --- all blocks ---
+
+    /// The last closed day of each table, if a cache needs more than `bytes` for all blocks. Otherwise nothing.
+    pub fn last_days_if_above(&self, bytes: usize) -> Vec<(MetricTableId, Day)> {
+        let rows: u64 = self.tables.values().flat_map(|tree| tree.runs()).map(StateRun::rows).sum();
+        let last_day = |runs: &[StateRun]| runs.iter().flat_map(|run| &run.files).map(|file| file.days().end - 1).max();
+        let tables = self.tables.iter().filter(|_| rows * CACHED_ROW_BYTES > bytes as u64);
+        tables.filter_map(|(table, tree)| Some((*table, last_day(tree.runs())?))).collect()
+    }
 
     /// Reads all blocks.
     pub fn reader(&self) -> StateReader {

@@ -15,6 +15,11 @@ impl SinkWriter {
         self.dirty.extend(blocks);
     }
 
+    /// Is the next emission one of all blocks?
+    pub fn lacks_any(&self) -> bool {
+        self.lacks_any
+    }
+
     /// Does the sink need this block from memory?
     pub fn needs(&self, name: &BlockKey) -> bool {
         let is_under_way = matches!(&self.in_flight, InFlight::Writing(flight) if flight.names.contains(name));

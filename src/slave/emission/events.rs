@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::model::applied::Applied;
-use crate::model::block::{BlockKey, MetricTableId};
+use crate::model::block::{BlockKey, Day, MetricTableId};
 use crate::model::id::Tip;
 use crate::model::quality::{Missing, Unavailable};
 use crate::slave::state::AggregateState;
@@ -52,6 +52,8 @@ pub struct EmissionInput<'a> {
     pub blocks: Option<&'a HashMap<BlockKey, Option<Bytes>>>,
     /// There are others that are not in memory.
     pub has_closed: bool,
+    /// If not empty, the sink gets this in their place: the last closed day of each table.
+    pub omitted: &'a [(MetricTableId, Day)],
 }
 
 /// How far an owner had written to a sink when its state was saved. The next owner goes on from there.

@@ -277,7 +277,7 @@ impl SinkWriter {
             ..SinkWrite::default()
         };
         let is_all = input.blocks.is_some() && std::mem::take(&mut self.lacks_any);
-        let has_closed = is_all && input.has_closed;
+        let has_closed = is_all && input.has_closed && input.omitted.is_empty();
         let cut = |first| cut(first, &names, input.blocks, settings.emit_bytes.bytes());
         // What is announced goes first. Closed blocks follow, and then those in memory, with the record.
         let mut rest = if has_closed { cut(SinkWrite::default()) } else { cut(first.clone()) };
@@ -305,6 +305,7 @@ impl SinkWriter {
         let last = rest.back_mut().expect("there is at least one write");
         last.record = Some(record.clone());
         last.anew.clone_from(&self.anew);
+        last.omitted.extend(input.omitted.iter().filter(|_| is_all));
         let mut flight = InFlightWrite {
             names,
             announced,

@@ -661,3 +661,29 @@ fn i12_history_waits_for_slow_sinks_but_only_once_for_those_that_hang() {
     }
     assert_eq!(world.owner.rows_applied(), 4_000);
 }
+
+#[test]
+fn an_empty_cache_gets_the_closed_days_only_if_they_fit_and_is_told_which_it_lacks() {
+    let (mut world, all) = with_closed_days();
+    let truth = sample::truth(&world.catalog, &all);
+    for (capacity, fits) in [(1 << 20, true), (1_000, false)] {
+        world.sinks.iter().for_each(|sink| sink.clear(PARTITION));
+        world.restart();
+        world.owner.set_cache_capacity(Some(capacity));
+        let mut omitted = BTreeMap::new();
+        while let Some(effect) = world.waiting.front() {
+            if let Effect::Write(_, write) = effect {
+                omitted.extend(write.omitted.clone());
+            }
+            world.run(1);
+        }
+        let cached = world.exact_rows(SinkName::Cache).expect("it has a record");
+        assert_eq!((cached == truth, omitted.is_empty()), (fits, fits));
+        for (window, start_us, ..) in truth.keys().filter(|name| !cached.contains_key(name)) {
+            let table =
+                world.catalog.metric_tables().iter().find(|table| table.window == *window).expect("it is defined");
+            assert!(world.catalog.calendar().day_of(*start_us) <= omitted[&table.id]);
+        }
+        assert_eq!(world.exact_rows(SinkName::Hot).as_ref(), Some(&truth));
+    }
+}

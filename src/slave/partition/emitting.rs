@@ -119,7 +119,11 @@ impl Partition {
         let (applied, blocks_version, blocks) = (&self.state.applied, self.blocks_version, blocks.as_ref());
         let has_closed = !self.state.closed.is_empty();
         for name in &names {
-            let input = EmissionInput { applied, quality: &quality, blocks_version, blocks, has_closed };
+            // Each restart empties the embedded cache. It must not cost a read of all the years, which would only evict each other.
+            let capacity =
+                self.cache_capacity.filter(|_| *name == SinkName::Cache && self.sinks[*name as usize].lacks_any());
+            let omitted = &capacity.map(|bytes| self.state.closed.last_days_if_above(bytes)).unwrap_or_default();
+            let input = EmissionInput { applied, quality: &quality, blocks_version, blocks, has_closed, omitted };
             let write = self.sinks[*name as usize].begin(now_ms, input, &self.settings);
             effects.push(Effect::Write(*name, write));
             if self.sinks[*name as usize].lacks_closed() {

@@ -96,6 +96,8 @@ pub struct Partition {
     // What is emitted.
     sinks: [SinkWriter; SINKS.len()],
     share: CpuShare,
+    /// The cache's `partition_capacity`.
+    cache_capacity: Option<usize>,
     /// Those of this partition; nothing of them is kept. And the number of all in the cluster.
     deleted_keys: Arc<BTreeSet<Key>>,
     known_deletions: u32,
@@ -158,6 +160,7 @@ impl Partition {
                 if name == SinkName::Cold { sink.first_after(turn(id, settings.cold_interval)) } else { sink }
             }),
             share: CpuShare::default(),
+            cache_capacity: None,
             deleted_keys: Arc::default(),
             known_deletions: 0,
             uncollected: false,
@@ -198,6 +201,10 @@ impl Partition {
             let own = keys.iter().filter(|key| key.partition(partitions) == self.id);
             (self.deleted_keys, self.known_deletions) = (Arc::new(own.cloned().collect()), keys.len() as u32);
         }
+    }
+
+    pub fn set_cache_capacity(&mut self, bytes: Option<usize>) {
+        self.cache_capacity = bytes;
     }
 
     pub fn set_has_cold(&mut self, has_cold: bool) {

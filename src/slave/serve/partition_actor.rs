@@ -134,6 +134,7 @@ impl PartitionActor {
         let deleted_keys = self.parts.directories.borrow().deleted_keys.clone();
         self.core.set_deleted_keys(&deleted_keys, self.parts.partitions);
         self.core.set_has_cold(self.parts.files.has_cold());
+        self.core.set_cache_capacity(self.parts.cache.partition_capacity());
         let thread_us = || clock::thread_time().as_micros() as i64;
         for effect in self.core.step_timed(self.parts.clock.now_ms(), input, thread_us) {
             self.run(effect, context);

@@ -59,6 +59,8 @@ struct Partition {
     lost_version: Option<Tip>,
     /// The `base` of the last record.
     base: Tip,
+    /// The last day of each table that this base has left out.
+    omitted: BTreeMap<MetricTableId, Day>,
 }
 
 #[derive(Debug, Default)]
@@ -150,6 +152,9 @@ impl MemoryCache {
             if let Some(record) = &sink_write.record {
                 partition.drop_obsolete(record.base);
             }
+            for (table, day) in sink_write.omitted {
+                partition.omitted.entry(table).and_modify(|last| *last = day.max(*last)).or_insert(day);
+            }
             partition.state.accept(sink_write.tip, sink_write.record, &sink_write.forget);
             partition.limit_directory(self.directory_limit());
             self.publish_sizes(cell, &partition);
@@ -215,6 +220,9 @@ impl MemoryCache {
         if partition.lost_version.is_some() {
             // Some days were dropped, so any day that is not listed may have had blocks.
             found.absent.add_others(&query.days, partition.days_in(query).map(|(day, _)| day));
+        }
+        if let Some(last) = partition.omitted.get(&query.table).filter(|_| query.keys.as_deref() != Some(&[])) {
+            found.absent.add(*query.days.start()..=*last.min(query.days.end()));
         }
         Ok(found)
     }
@@ -308,6 +316,7 @@ impl Partition {
             return;
         }
         self.base = base;
+        self.omitted.clear();
         let settled = |lost: Option<Tip>| lost.filter(|version| *version >= base);
         self.lost_version = settled(self.lost_version);
         self.days.retain(|_, day| {
@@ -381,5 +390,9 @@ impl Sink for MemoryCache {
 
     fn read(&self, partition: PartitionId, query: SinkQuery) -> TierFuture<'_, SinkRead> {
         ready(self.read_now(partition, &query)).boxed()
+    }
+
+    fn partition_capacity(&self) -> Option<usize> {
+        Some(self.limit_bytes / self.cells.len())
     }
 }

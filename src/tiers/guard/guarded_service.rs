@@ -169,6 +169,10 @@ impl Sink for Guarded<dyn Sink> {
         self.adapter.check_definitions(catalog)
     }
 
+    fn partition_capacity(&self) -> Option<usize> {
+        self.adapter.partition_capacity()
+    }
+
     fn define(&self, catalog: &Catalog) {
         self.adapter.define(catalog);
     }

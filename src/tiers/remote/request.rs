@@ -134,7 +134,8 @@ impl Message for SinkWrite {
     type Meta = SinkWriteMeta;
 
     fn split(self, bodies: &mut Vec<Bytes>) -> SinkWriteMeta {
-        let Self { expect, tip, announce, forget, blocks, remove, anew, record } = self;
+        let Self { expect, tip, announce, forget, blocks, remove, anew, omitted, record } = self;
+        assert!(omitted.is_empty(), "a remote sink names no capacity");
         let blocks = blocks.into_iter().map(|block| block.split(bodies)).collect();
         SinkWriteMeta { expect, tip, announce, forget, blocks, remove, anew, record }
     }
@@ -148,7 +149,7 @@ impl Message for SinkWrite {
         remove.iter().try_for_each(|block| wire::check_key(&block.key))?;
         let blocks = blocks.into_iter().map(|block| <(BlockKey, StoredBlock)>::join(block, bodies));
         let blocks = blocks.collect::<Result<_, _>>()?;
-        Ok(Self { expect, tip, announce, forget, blocks, remove, anew, record })
+        Ok(Self { expect, tip, announce, forget, blocks, remove, anew, omitted: Vec::new(), record })
     }
 }
 

@@ -67,6 +67,7 @@ fn write() -> SinkWrite {
             .collect(),
         remove: vec![key(Key::text("größe"))],
         anew: vec![MetricTableId(7)],
+        omitted: vec![],
         record: Some(record),
     }
 }

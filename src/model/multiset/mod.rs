@@ -192,7 +192,9 @@ impl<T: SetValue> Multiset<T> {
             {
                 let at = place_in(values, value);
                 *distinct += u16::from(values.get(at) != Some(&value));
-                reserve_for(values, values.len() + 1);
+                if values.len() == values.capacity() {
+                    reserve_for(values, list_capacity(values.len() + 1));
+                }
                 values.insert(at, value);
             }
             (Form::Listed { distinct, values }, Some(value), -1) if values.len() > INLINE => {
@@ -295,6 +297,12 @@ fn place_in(sorted: &[i32], value: i32) -> usize {
     }
     let start = end.saturating_sub(LINE);
     start + sorted[start..end].iter().map(|known| u32::from(*known < value)).sum::<u32>() as usize
+}
+
+/// Long lists grow by whole KiB. jemalloc puts eight of the sizes between into one slab, which stays until the last has outgrown it.
+fn list_capacity(len: usize) -> usize {
+    const KIB: usize = 1_024 / size_of::<i32>();
+    if len > 2 * KIB { len.next_multiple_of(KIB) } else { len }
 }
 
 #[inline]

@@ -129,6 +129,9 @@ def go_on(binary, stored, services, say, tell):
             # Stored results are months old, and a busy machine may need long to renew them.
             if incident["subject"] == "old answers" and incident["closed"]:
                 continue
+            # The stored data has the history of its own making.
+            if incident["closed"] and datetime.fromisoformat(incident["closed"]) < opened:
+                continue
             say(f"an incident is open: {json.dumps(incident, ensure_ascii=False)[:300]}")
     finally:
         node.stop()

@@ -40,10 +40,10 @@ fn table(view: &ClusterView, owners: &OwnerColours<'_>, nodes: &[&NodeView]) -> 
                 caption.hidden { "Nodes with state and load" }
                 thead {
                     tr {
-                        th scope="col" { "Node" } th scope="col" { "State" } th scope="col" { "Roles" }
+                        th scope="col" { "Node" } th scope="col" { "State" } th scope="col" { "Roles and version" }
                         th scope="col" { "Load" } th.number scope="col" { "Memory" } th.number scope="col" { "Tasks" }
                         th.number scope="col" { "Rows in/s" } th.number scope="col" { "Counted/s" }
-                        th.number scope="col" { "Queries/s" } th scope="col" { "Version" }
+                        th.number scope="col" { "Queries/s" }
                     }
                 }
                 tbody { @for node in nodes { (row(view, owners, node)) } }
@@ -72,14 +72,13 @@ fn row(view: &ClusterView, owners: &OwnerColours<'_>, node: &NodeView) -> Markup
                     span.quiet { " since " (time(&node.since, view)) }
                 } @else if !node.reports { span.quiet { " no report" } }
             }
-            td.quiet data-name="Roles" { (node.roles.join(", ")) }
+            td.quiet data-name="Roles" { span { (node.roles.join(", ")) br; (node.version) } }
             td.load data-name="Load" { @if node.reports { (load(node)) } @else { "–" } }
             td.number data-name="Memory" { (figure(bytes(node.resident_bytes))) }
             td.number data-name="Tasks" { (node.tasks) @if node.standby_tasks > 0 { span.quiet { " +" (node.standby_tasks) } } }
             td.number data-name="Rows in/s" { (rate("gate", node.rates.changes_ingested)) }
             td.number data-name="Counted/s" { (rate("slave", node.rates.changes_applied)) }
             td.number data-name="Queries/s" { (rate("query", node.rates.queries)) }
-            td.quiet data-name="Version" { @if node.version.is_empty() { "–" } @else { (node.version) } }
         }
     }
 }

@@ -36,7 +36,7 @@ pub fn numbers(view: &ClusterView) -> Markup {
                     p #metric-tables {}
                     label for="sql" { "Query" }
                     textarea #sql rows="2" spellcheck="false" autocapitalize="off" {}
-                    button { "Ask" }
+                    button { "Run" }
                     p #quality role="status" {}
                     div #answer.wide tabindex="0" role="region" aria-label="Answer, a scrollable table" {}
                 }

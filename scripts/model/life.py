@@ -26,6 +26,7 @@ timezone = "{zone}"
 heartbeat = "100ms"
 retry_most = "200ms"
 [slave]
+patch_rows = 2
 threads = 1
 emit_interval = "20ms"
 hot_interval = "50ms"

@@ -33,6 +33,7 @@ pub mod metric;
 pub mod mode;
 mod multiset;
 pub mod own_clocks;
+pub mod patch;
 pub mod position;
 pub mod quality;
 pub mod receipt;

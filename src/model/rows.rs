@@ -146,6 +146,11 @@ pub(super) fn split_message(bytes: &[u8]) -> Result<(Message<'_>, ipc::RecordBat
     Ok((message, header, 8 + metadata_len))
 }
 
+/// The number of encoded rows.
+pub fn count_rows(bytes: &[u8]) -> Result<usize, CodecError> {
+    usize::try_from(split_message(bytes)?.1.length()).map_err(malformed)
+}
+
 /// Any bytes, compressed as the only value of a row.
 pub fn compress(bytes: &[u8]) -> Vec<u8> {
     let value = Arc::new(BinaryArray::from_vec(vec![bytes]));

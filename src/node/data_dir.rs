@@ -25,7 +25,7 @@ use crate::tiers::cold::embedded::WAS_MARKED;
 
 /// Stored in the state file; a build with a lower number refuses the folder. To be raised when the format or the
 /// meaning of stored data changes.
-const FORMAT: u32 = 7;
+const FORMAT: u32 = 8;
 /// Its stores had no write-ahead log. They open as they are.
 const FIRST_RELEASED_FORMAT: u32 = 4;
 pub const STATE_FILE: &str = "node.json";

@@ -32,6 +32,8 @@ pub struct Settings {
     pub sink_pause_most: Millis,
     /// One atomic write to a sink carries about so many bytes of blocks.
     pub emit_bytes: ByteSize,
+    /// Of blocks with so many rows, hot and the cache get only those that changed.
+    pub patch_rows: usize,
     /// Without changes, the quality record is written this often, so that answers do not look old.
     pub heartbeat: Millis,
     /// A snapshot of each partition is saved in kv this often.
@@ -104,6 +106,7 @@ impl Settings {
             sink_percent: 50,
             sink_pause_most: Millis(200),
             emit_bytes: ByteSize(2_000),
+            patch_rows: 2,
             heartbeat: Millis(50),
             snapshot_interval: Millis(100),
             snapshot_pause_most: Millis(300),

@@ -32,6 +32,9 @@ pub enum TierError {
     Full { tier: &'static str, reason: String },
     #[error("{tier}: {place}: {source}")]
     Damaged { tier: &'static str, place: String, source: CodecError },
+    /// The write was not done. The same blocks are accepted whole.
+    #[error("{tier}: it does not have the block that a patch builds on")]
+    Unpatchable { tier: &'static str },
 }
 
 impl TierError {
@@ -64,6 +67,7 @@ enum SentKind {
     Busy { reason: String },
     Full { reason: String },
     Damaged { place: String, reason: String },
+    Unpatchable,
 }
 
 impl Serialize for TierError {
@@ -74,6 +78,7 @@ impl Serialize for TierError {
             TierError::Unavailable { tier, reason } => (tier, SentKind::Unavailable { reason }),
             TierError::Busy { tier, reason } => (tier, SentKind::Busy { reason }),
             TierError::Full { tier, reason } => (tier, SentKind::Full { reason }),
+            TierError::Unpatchable { tier } => (tier, SentKind::Unpatchable),
             TierError::Damaged { tier, place, source } => {
                 (tier, SentKind::Damaged { place, reason: source.to_string() })
             }
@@ -93,6 +98,7 @@ impl<'de> Deserialize<'de> for TierError {
             SentKind::Unavailable { reason } => Self::Unavailable { tier, reason },
             SentKind::Busy { reason } => Self::Busy { tier, reason },
             SentKind::Full { reason } => Self::Full { tier, reason },
+            SentKind::Unpatchable => Self::Unpatchable { tier },
             SentKind::Damaged { place, reason } => {
                 Self::Damaged { tier, place, source: CodecError::malformed("its node says", reason) }
             }

@@ -34,6 +34,7 @@ use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
 use crate::model::catalog::Catalog;
 use crate::model::days::Days;
 use crate::model::id::{Key, PartitionId, SourceId, Tip};
+use crate::model::patch::BlockPatch;
 use crate::model::quality::Record;
 use crate::model::receipt::Receipt;
 use crate::model::token::RowPlace;
@@ -160,6 +161,11 @@ pub struct SinkWrite {
     /// Sources that need not be remembered any more.
     pub forget: Vec<SourceId>,
     pub blocks: Vec<(BlockKey, StoredBlock)>,
+    /// Changes of blocks that this owner has written since the record's base; not to cold. Reads give whole blocks. A sink that lacks such a
+    /// block refuses the write as `Unpatchable`, unless it does not keep the day.
+    pub patches: Vec<(BlockKey, BlockPatch)>,
+    /// The first write of an emission that makes all older versions obsolete. So no row may be skipped because it is stored already.
+    pub begins_base: bool,
     /// Blocks that became empty. Only beside a record: a reader must not see them vanish earlier. Blocks that the owner
     /// does not know need no removal: they are older than the record's `base`.
     pub remove: Vec<BlockKey>,

@@ -133,7 +133,7 @@ impl Platform {
         let folder = TempDir::new().expect("a temporary folder");
         let config = format!(
             "[cluster]\nname = \"shop\"\npartitions = {PARTITIONS}\nsecret = {{ file = \"secret\" }}\n[http]\nworkers = 1\n\
-             [gate]\ndirect_rate = 1_000\ndirect_burst = 2_000\n[slave]\nthreads = 1\nsnapshot_interval = \"3s\"\ncold_interval = \"2s\"\nmissing_most = 200\n\
+             [gate]\ndirect_rate = 1_000\ndirect_burst = 2_000\n[slave]\nthreads = 1\nsnapshot_interval = \"3s\"\ncold_interval = \"2s\"\nmissing_most = 200\npatch_rows = 2\n\
              [tiers.mq]\nkind = \"kafka\"\nbrokers = [\"{}\"]\n[tiers.kv]\nkind = \"redis\"\nurls = [\"{}\"]\n\
              [tiers.hot]\nkind = \"mysql\"\nurl = \"{}\"\nkeep_days = 0\n[tiers.cache]\nkind = \"redis\"\nurls = [\"{}\"]\n\
              [[source]]\nname = \"orders-db\"\nkind = \"mysql\"\nurl = \"{}\"\ntables = [\"shop.orders\", \"shop.visits\", \"shop.pings\"]\n\

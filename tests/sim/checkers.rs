@@ -201,6 +201,7 @@ impl Checkers {
         applied: &Applied,
     ) {
         let block = write.blocks.first().map(|(_, block)| block.version);
+        let block = block.or(write.patches.first().map(|(_, patch)| patch.version));
         let version = block.or(write.record.as_ref().map(|record| record.version));
         // The first write may announce only. Then its tip is the version.
         let emission = (origin_of(name), partition, version.unwrap_or(write.tip));
@@ -316,7 +317,7 @@ impl Checkers {
         let tier = crate::calls::sink_tier(name);
         self.moved(tier, partition, write.expect, write.tip)?;
         let tier_state = self.tier_states.entry((tier, partition)).or_default();
-        tier_state.is_seen &= write.blocks.is_empty() && write.remove.is_empty();
+        tier_state.is_seen &= write.blocks.is_empty() && write.patches.is_empty() && write.remove.is_empty();
         let Some(record) = &write.record else { return Ok(false) };
         if !record.unavailable.is_empty() {
             // The old blocks are still there, but no longer count as exact.

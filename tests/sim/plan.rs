@@ -158,6 +158,9 @@ impl Plan {
         if seed % 5 < 2 {
             plan.slave.standby_memory = ByteSize(1 << 30);
         }
+        if seed % 7 < 4 {
+            plan.slave.patch_rows = 2;
+        }
         if seed % 3 == 1 {
             plan.slave.key_filter_memory = ByteSize(200);
         }

@@ -17,6 +17,7 @@ use holdfast::tiers::cache::redis::RedisCache;
 use holdfast::tiers::redis::store::Settings;
 use holdfast::tiers::{Sink, SinkHead, SinkRead, SinkWrite, TierError};
 
+use crate::patches::{self, PatchingOwner};
 use crate::redis_faults::{is_full, is_unavailable, patient, settings};
 use crate::services::eventually;
 use crate::services::redis::{Redis, RedisCluster};
@@ -52,6 +53,26 @@ fn a_redis_server_passes_the_suite_of_sinks() {
 fn a_redis_cluster_passes_the_suite_of_sinks() {
     let Some(cluster) = RedisCluster::start_if_installed() else { return };
     suite(&|| fresh(&cluster.urls()));
+    patches::suite(&*fresh(&cluster.urls()));
+}
+
+#[test]
+fn patches_leave_redis_with_their_blocks() {
+    let Some(server) = Redis::start_if_installed() else { return };
+    patches::suite(&one(&server));
+    assert_eq!(server.cli(&["keys", "*blocks*"]).trim(), "");
+}
+
+#[test]
+fn a_patch_of_an_expired_day_is_accepted_and_the_day_is_absent() {
+    let Some(server) = Redis::start_if_installed() else { return };
+    let mut owner = PatchingOwner::new(&one(&server));
+    let later = connect(&settings(&[server.url()]), Clock::manual(100 * DAY_MS));
+    for number in 200..202 {
+        owner.count(number..number + 1, 1);
+        owner.emit(&later).unwrap();
+        assert!(wait(later.read(P0, owner.query())).unwrap().is_incomplete());
+    }
 }
 
 /// A writer, and the blocks that it has written.
@@ -79,9 +100,8 @@ impl<'a> Owner<'a> {
             forget: vec![],
             blocks: blocks.clone(),
             remove: remove.to_vec(),
-            anew: vec![],
-            omitted: vec![],
             record: Some(Record { base: self.base, ..record(version) }),
+            ..SinkWrite::default()
         };
         wait(self.cache.write(P0, write))?;
         self.at = version;

@@ -83,9 +83,8 @@ fn emit(hot: &dyn Sink, numbers: std::ops::RangeInclusive<u64>) {
                     (key(number as i32, 0), block(version, 50)),
                 ],
                 remove: if number > 1 { vec![key(number as i32 - 1, 0)] } else { vec![] },
-                anew: vec![],
-                omitted: vec![],
                 record: Some(record(version)),
+                ..SinkWrite::default()
             },
         ))
         .unwrap();

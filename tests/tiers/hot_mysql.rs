@@ -32,7 +32,7 @@ use crate::services::database::Kind;
 use crate::services::eventually;
 use crate::services::mariadb::MariaDb;
 use crate::sink::{record, suite};
-use crate::{P0, P1, PARTITIONS, tip, wait};
+use crate::{P0, P1, PARTITIONS, patches, tip, wait};
 
 fn settings(url: String) -> Settings {
     Settings {
@@ -152,6 +152,7 @@ fn a_serving_database_of_any_version_passes_the_suite_of_sinks() {
             let hot = connect(&server, &format!("suite_{}", count.get()), &catalog);
             Arc::new(AsRows::new(hot.unwrap_or_else(|error| panic!("{kind:?}: {error}")), &catalog))
         });
+        patches::suite(&connect(&server, "patches", &patches::catalog()).unwrap());
     }
 }
 
@@ -171,6 +172,20 @@ fn unavailable<T>(result: Result<T, TierError>) -> String {
         Err(other) => panic!("{other}"),
         Ok(_) => panic!("it was done"),
     }
+}
+
+#[test]
+fn unchanged_rows_survive_when_the_same_owner_writes_all_blocks_again() {
+    let Some(server) = MariaDb::start_if_installed() else { return };
+    let catalog = gmv(&GMV);
+    let hot = connect(&server, "again", &catalog).unwrap();
+    let block = |key, version| rows(&catalog, 20_000, key, version, &[Metric { channel: None, ..PLAIN }, PLAIN]);
+    let (first, second) = (tip(1, 1), tip(1, 2));
+    wait(hot.write(P0, put(Tip::default(), first, first, vec![block(7, first), block(8, first)]))).unwrap();
+    wait(hot.write(P0, SinkWrite { begins_base: true, ..put(first, second, second, vec![block(7, second)]) })).unwrap();
+    let blocks = || read(&hot, &catalog, 20_000..=20_000).unwrap().blocks;
+    eventually("the obsolete block is deleted", Duration::from_secs(20), || blocks().len() == 1);
+    assert_eq!(blocks(), [block(7, second)]);
 }
 
 #[test]

@@ -24,6 +24,7 @@ mod kv_redis;
 mod metric_rows;
 mod mq;
 mod mq_kafka;
+mod patches;
 mod precomputed;
 mod precomputed_week;
 mod precomputed_world;

@@ -112,27 +112,27 @@ impl ClosedDays {
         files.map(|file| file.days()).any(|ours| ours.start <= *days.end() && *days.start() < ours.end)
     }
 
-    /// A block changed. Gives its name if it is whole. `are_ours`: this owner has written to all sinks, so they show nothing that
+    /// A block changed. Gives whether it is whole. `are_ours`: this owner has written to all sinks, so they show nothing that
     /// it has not counted.
-    pub fn changed(&mut self, changed: ChangedBlock, are_ours: bool) -> Option<BlockKey> {
-        let ChangedBlock { name, is_new, is_empty } = changed;
+    pub fn changed(&mut self, changed: &ChangedBlock, are_ours: bool) -> bool {
+        let ChangedBlock { name, is_new, is_empty, .. } = changed;
         if self.tables.is_empty() {
-            return Some(name);
+            return true;
         }
-        self.closing.remove(&name);
-        let is_here = !is_new || self.emptied.contains(&name);
-        if self.late.contains(&name) || !is_here && self.has(&name) {
+        self.closing.remove(name);
+        let is_here = !is_new || self.emptied.contains(name);
+        if self.late.contains(name) || !is_here && self.has(name) {
             // What came and went again has changed nothing, unless an earlier owner has shown what came.
             if !is_empty || !are_ours {
-                self.late.insert(name);
+                self.late.insert(name.clone());
             }
-            return None;
+            return false;
         }
-        match is_empty && self.has(&name) {
+        match *is_empty && self.has(name) {
             true => self.emptied.insert(name.clone()),
-            false => self.emptied.remove(&name),
+            false => self.emptied.remove(name),
         };
-        Some(name)
+        true
     }
 
     // --- late blocks ---

@@ -12,6 +12,7 @@ impl SinkWriter {
     /// Writes every block again, so that all others are obsolete. `blocks`: those in memory.
     pub fn write_all(&mut self, blocks: impl IntoIterator<Item = BlockKey>) {
         (self.inherited, self.base, self.shown, self.lacks_any) = (None, None, None, true);
+        self.patches.end_all();
         self.dirty.extend(blocks);
     }
 

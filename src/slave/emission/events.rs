@@ -47,7 +47,7 @@ pub struct EmissionInput<'a> {
     pub quality: &'a QualityStatement,
     /// Grows whenever blocks have changed.
     pub blocks_version: u64,
-    /// At least the dirty blocks, as they are now. `None`: the owner's state is withheld, because blocks made from it would replace better
+    /// At least the blocks that the sink needs whole, as they are now. `None`: the owner's state is withheld, because blocks made from it would replace better
     /// ones. Then the record goes alone, and blocks stay dirty.
     pub blocks: Option<&'a HashMap<BlockKey, Option<Bytes>>>,
     /// There are others that are not in memory.

@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
 
+use super::patch_chains::PatchChains;
 use crate::model::block::{BlockKey, StoredBlock};
 use crate::model::id::{Epoch, SourceId, Tip};
 use crate::model::quality::Record;
@@ -45,28 +46,42 @@ impl InFlightWrite {
 }
 
 /// Cuts blocks into writes of about `most_bytes`. `first` gets the first blocks. The last write gets the removals, and later the record.
-/// Blocks get their version later.
+/// Patches go first, since the sink may refuse them. All get their version later.
 pub fn cut(
     first: SinkWrite,
     names: &BTreeSet<BlockKey>,
+    patches: &mut PatchChains,
     blocks: Option<&HashMap<BlockKey, Option<Bytes>>>,
     most_bytes: usize,
 ) -> VecDeque<SinkWrite> {
     let mut writes = VecDeque::from([first]);
-    let mut remove = Vec::new();
-    let mut bytes = 0;
-    for name in names {
-        let Some(rows) = blocks.and_then(|blocks| blocks.get(name)).expect("the input has every dirty block") else {
-            remove.push(name.clone());
-            continue;
-        };
-        if bytes > 0 && bytes + rows.len() > most_bytes {
+    let (mut whole, mut remove, mut bytes) = (Vec::with_capacity(names.len()), Vec::new(), 0);
+    // Gives the index of a write that has room.
+    let mut reserve = |writes: &mut VecDeque<SinkWrite>, more: usize| {
+        if bytes > 0 && bytes + more > most_bytes {
             writes.push_back(SinkWrite::default());
             bytes = 0;
         }
-        bytes += rows.len();
-        let write = writes.back_mut().expect("there is at least one write");
-        write.blocks.push((name.clone(), StoredBlock { version: Tip::default(), rows: rows.clone() }));
+        bytes += more;
+        writes.len() - 1
+    };
+    for name in names {
+        match patches.take_patch(name) {
+            Some(patch) => {
+                let at = reserve(&mut writes, patch.bytes());
+                writes[at].patches.push((name.clone(), patch));
+            }
+            None => whole.push(name),
+        }
+    }
+    for name in whole {
+        match blocks.and_then(|blocks| blocks.get(name)).expect("the input has every block that is needed whole") {
+            Some(rows) => {
+                let at = reserve(&mut writes, rows.len());
+                writes[at].blocks.push((name.clone(), StoredBlock { version: Tip::default(), rows: rows.clone() }));
+            }
+            None => remove.push(name.clone()),
+        }
     }
     writes.back_mut().expect("there is at least one write").remove = remove;
     writes

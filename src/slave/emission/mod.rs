@@ -5,7 +5,7 @@
 //! Invariant: everything that a block contains is announced in the sink before the block is written, and the record comes last. An owner
 //! that does not know the sink's tip reads its head first. It writes no blocks before it has counted everything that is announced there.
 //! Then it writes every block again, unless the previous owner's checkpoint shows what the sink has. An owner whose state is withheld
-//! writes records alone. What the sink lacks is a set of names, however long it is unavailable (design I1, I5, I6).
+//! writes records alone. What the sink lacks is a set of names and bounded patches, however long it is unavailable (design I1, I5, I6).
 
 mod closed_blocks;
 pub mod cpu_contention;
@@ -13,10 +13,12 @@ pub mod events;
 mod heartbeat;
 pub mod in_flight_write;
 pub mod pacer;
+mod patch_chains;
 mod takeover;
 
 use std::collections::BTreeSet;
 
+use super::fold::ChangedBlock;
 use super::settings::Settings;
 use super::state::AggregateState;
 use super::state::deficit::{Announcements, Deficit};
@@ -34,6 +36,7 @@ pub use events::{
 use heartbeat::Heartbeat;
 use in_flight_write::{InFlightWrite, cut};
 use pacer::{EmissionCost, EmissionPacer};
+use patch_chains::PatchChains;
 
 /// Who may write to the sink, as far as this owner knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +67,7 @@ pub struct SinkWriter {
     in_flight: InFlight,
     /// Blocks that the sink does not have in their present form.
     dirty: BTreeSet<BlockKey>,
+    patches: PatchChains,
     /// Sources of which more was counted than announced.
     unannounced: BTreeSet<SourceId>,
     /// Requests that were announced and need not be remembered any more.
@@ -108,6 +112,11 @@ impl SinkWriter {
         Self { first_after, ..self }
     }
 
+    /// For a sink that takes patches: of blocks with so many rows.
+    pub fn with_patches(self, least_rows: usize) -> Self {
+        Self { patches: PatchChains::new(least_rows), ..self }
+    }
+
     /// Writes changes about once each `interval`.
     pub fn new(epoch: Epoch, interval: Millis, settings: &Settings) -> Self {
         Self {
@@ -115,6 +124,7 @@ impl SinkWriter {
             lease: SinkLease::Unclaimed,
             in_flight: InFlight::Nothing,
             dirty: BTreeSet::new(),
+            patches: PatchChains::new(usize::MAX),
             unannounced: BTreeSet::new(),
             forgotten: BTreeSet::new(),
             waiting_ms: Vec::new(),
@@ -146,8 +156,26 @@ impl SinkWriter {
         Some((self.shown?, self.dirty.iter().chain(under_way.into_iter().flatten())))
     }
 
+    /// The sink needs these blocks whole.
     pub fn mark_dirty(&mut self, names: impl IntoIterator<Item = BlockKey>) {
-        self.dirty.extend(names);
+        self.dirty.extend(names.into_iter().inspect(|name| self.patches.end(name)));
+    }
+
+    /// `withheld`: changes that the sink must not get yet. Later patches cannot skip them.
+    pub fn on_settled(&mut self, changed: &[ChangedBlock], withheld: &[ChangedBlock]) {
+        withheld.iter().for_each(|block| self.patches.end(&block.name));
+        for ChangedBlock { name, rows, .. } in changed {
+            match rows {
+                Some(rows) => self.patches.extend(name, rows),
+                None => self.patches.end(name),
+            }
+            self.dirty.insert(name.clone());
+        }
+    }
+
+    /// The dirty blocks that have no patch.
+    pub fn needs_whole(&self) -> impl Iterator<Item = &BlockKey> {
+        self.dirty.iter().filter(|name| !self.patches.has_patch(name))
     }
 
     /// More of `source` was counted. `at_ms`: when the change was made.
@@ -274,11 +302,12 @@ impl SinkWriter {
         let first = SinkWrite {
             announce: input.applied.delta(&announced),
             forget: forgotten.iter().cloned().collect(),
+            begins_base: input.blocks.is_some() && self.base.is_none(),
             ..SinkWrite::default()
         };
         let is_all = input.blocks.is_some() && std::mem::take(&mut self.lacks_any);
         let has_closed = is_all && input.has_closed && input.omitted.is_empty();
-        let cut = |first| cut(first, &names, input.blocks, settings.emit_bytes.bytes());
+        let mut cut = |first| cut(first, &names, &mut self.patches, input.blocks, settings.emit_bytes.bytes());
         // What is announced goes first. Closed blocks follow, and then those in memory, with the record.
         let mut rest = if has_closed { cut(SinkWrite::default()) } else { cut(first.clone()) };
         if has_closed {
@@ -287,7 +316,7 @@ impl SinkWriter {
         // The tip of the last write: so the next owner sees that the emission is whole. It is not known yet how many writes closed blocks need.
         let writes = if has_closed { 1 } else { rest.len() as u64 };
         let version = Tip::new(self.epoch, self.number + writes);
-        rest.iter_mut().flat_map(|write| &mut write.blocks).for_each(|(_, block)| block.version = version);
+        rest.iter_mut().for_each(|write| self.patches.stamp(write, version));
         let base = match input.blocks {
             Some(_) => *self.base.get_or_insert(version),
             // Blocks older than the base count as deleted, and this emission does not write them again.
@@ -341,7 +370,7 @@ impl SinkWriter {
             panic!("a result follows a write");
         };
         if let Err(error) = result {
-            self.dirty.append(&mut flight.names);
+            self.mark_dirty(flight.names);
             self.unannounced.append(&mut flight.announced);
             self.forgotten.append(&mut flight.forgotten);
             self.waiting_ms.splice(0..0, flight.waiting_ms);
@@ -352,9 +381,13 @@ impl SinkWriter {
             self.lease = match error {
                 TierError::Fenced { found, .. } => SinkLease::Fenced { found },
                 TierError::Moved { .. } => SinkLease::Unclaimed,
+                TierError::Unpatchable { .. } => SinkLease::Owned { tip: flight.before },
                 _ => SinkLease::Uncertain { before: flight.before, after: flight.after },
             };
-            self.failed(now_ms, &error);
+            // A refused patch is no trouble: whole blocks follow at once.
+            if !self.is_owned() {
+                self.failed(now_ms, &error);
+            }
             return WriteOutcome::Failed;
         }
         self.lease = SinkLease::Owned { tip: flight.after };

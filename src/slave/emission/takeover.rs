@@ -76,6 +76,7 @@ impl SinkWriter {
 
     fn take_over(&mut self, now_ms: i64, head: SinkHead, owner: OwnerState<'_>) {
         self.lease = SinkLease::Unclaimed;
+        self.patches.end_all();
         let state = owner.state;
         self.deficit = Deficit::<Announcements>::of(now_ms, self.deficit.take(), &head.announced, state);
         if let Some(deficit) = self.deficit.as_ref().filter(|_| !owner.is_withheld) {

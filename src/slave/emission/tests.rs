@@ -1,5 +1,7 @@
 use std::collections::HashMap;
+use std::sync::Arc;
 
+use arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use bytes::Bytes;
 
 use super::*;
@@ -7,8 +9,10 @@ use crate::model::applied::Applied;
 use crate::model::block::MetricTableId;
 use crate::model::catalog::Catalog;
 use crate::model::id::Key;
+use crate::model::patch::RowChanges;
 use crate::model::position::{Position, Span};
 use crate::model::quality::Unavailable;
+use crate::model::rows::{Compression, encode_rows};
 use crate::model::window::Calendar;
 use crate::tiers::SinkHead;
 
@@ -385,4 +389,75 @@ fn i6_requests_that_come_and_go_while_a_sink_is_away_are_not_announced_there() {
         has_closed: false,
     };
     assert_eq!(owner.emission.begin(10, input, &owner.settings).forget, []);
+}
+
+/// Has written one block of this many rows. Gives a change of one of them.
+fn with_large_block(rows: i64) -> (Owner, [ChangedBlock; 1]) {
+    let column = || Arc::new(Int64Array::from_iter_values(0..rows)) as ArrayRef;
+    let rows = RecordBatch::try_from_iter([("group", column()), ("sum", column())]).expect("columns of one length");
+    let mut owner = Owner::new(5, 9, 0..0);
+    owner.emission = owner.emission.with_patches(100);
+    owner.blocks.insert(key(0), Some(encode_rows(&rows, Compression::Plain).into()));
+    owner.read_head(0, head(Tip::default(), Applied::default()));
+    owner.emit(10);
+    let rows = Some(RowChanges::new(&rows.slice(0, 1), 1, vec![false].into()));
+    (owner, [ChangedBlock { name: key(0), is_new: false, is_empty: false, rows }])
+}
+
+#[test]
+fn a_change_costs_the_same_bytes_however_large_its_block_is() {
+    for rows in [5_000, 100_000] {
+        let (mut owner, change) = with_large_block(rows);
+        let (mut bytes, mut whole) = (0, 0);
+        for round in 1..=2_000 {
+            owner.emission.on_settled(&change, &[]);
+            whole += owner.emission.needs_whole().count();
+            let write = owner.emit(round * 100).remove(0);
+            assert!(
+                write.patches.iter().all(|(_, patch)| (patch.previous, patch.version) == (write.expect, write.tip))
+            );
+            bytes += write.patches.first().map_or_else(|| write.blocks[0].1.rows.len(), |(_, patch)| patch.bytes());
+        }
+        assert!(bytes / 2_000 < 3_500, "{rows} rows: {bytes}");
+        assert!(whole > 0, "patches do not pile up");
+    }
+}
+
+#[test]
+fn a_block_is_written_whole_unless_the_sink_has_every_earlier_change() {
+    let breaks: [fn(&mut Owner, &[ChangedBlock]); 6] = [
+        |owner, _| owner.emission.mark_dirty([key(0)]),
+        |owner, change| owner.emission.on_settled(&[], change),
+        |owner, change| owner.emission.on_settled(&[ChangedBlock { rows: None, ..change[0].clone() }], &[]),
+        |owner, _| owner.emission.write_all([key(0)]),
+        |owner, _| owner.read_head(50, head(Tip::default(), Applied::default())),
+        |owner, _| {
+            let write = owner.begin(50);
+            owner.written(50, Err(unavailable()));
+            owner.read_head(60, head(write.expect, applied(9)));
+        },
+    ];
+    for (case, break_chain) in breaks.into_iter().enumerate() {
+        let (mut owner, change) = with_large_block(100);
+        owner.emission.on_settled(&change, &[]);
+        break_chain(&mut owner, &change);
+        let shapes = [100, 200].map(|now_ms| {
+            owner.emission.on_settled(&change, &[]);
+            let write = owner.emit(now_ms).remove(0);
+            assert_eq!(write.begins_base, write.record.is_some_and(|record| record.base == write.tip), "case {case}");
+            (write.blocks.len(), write.patches.len())
+        });
+        assert_eq!(shapes, [(1, 0), (0, 1)], "case {case}");
+    }
+}
+
+#[test]
+fn a_refused_patch_is_followed_by_its_block_at_once() {
+    let (mut owner, change) = with_large_block(100);
+    owner.emission.on_settled(&change, &[]);
+    let refused = owner.begin(50);
+    owner.written(50, Err(TierError::Unpatchable { tier: "cache" }));
+    assert_eq!(owner.emission.report().trouble, None);
+    let write = owner.begin(50);
+    assert_eq!((write.expect, write.blocks.len(), refused.patches.len()), (refused.expect, 1, 1));
 }

@@ -104,7 +104,7 @@ impl MetricFold {
             dense.add_states(window, &self.states_of(window, &places), calendar, scratch);
             // Nothing changed by that.
             let MetricFold { groups, windows, .. } = &mut dense;
-            windows[window].rows.settle(groups, |_| false);
+            windows[window].rows.settle(groups, usize::MAX, |_| false);
         }
         *self = dense;
     }

@@ -6,12 +6,13 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, Int64Array, RecordBatch, TimestampMicrosecondArray};
+use arrow::array::{ArrayRef, BooleanArray, Int64Array, RecordBatch, TimestampMicrosecondArray};
 use bytes::Bytes;
 
 use super::metric_fold::{MetricFold, WindowFold};
 use super::plan::ResultOrigin;
 use crate::model::block::BlockKey;
+use crate::model::patch::RowChanges;
 use crate::model::split_rows::PartEncoder;
 use crate::tiers::cold::BlockPlace;
 
@@ -95,6 +96,16 @@ impl MetricFold {
             start = end;
         }
         gathered.slots.clear();
+    }
+
+    /// For each block that the next `settle` names, its changed rows if they are known.
+    pub(super) fn changed_rows(&mut self, window: usize) -> Vec<Option<RowChanges>> {
+        let changed = self.windows[window].rows.changed_slots();
+        let encode = |slots: Vec<u32>| {
+            let deleted: Vec<bool> = slots.iter().map(|slot| self.windows[window].rows.weight(*slot) == 0).collect();
+            RowChanges::new(&self.rows(window, &slots), 1 + self.metric.group.len(), BooleanArray::from(deleted))
+        };
+        changed.into_iter().map(|slots| slots.map(encode)).collect()
     }
 
     fn rows(&self, window: usize, slots: &[u32]) -> RecordBatch {

@@ -10,12 +10,18 @@ use std::ops::RangeInclusive;
 use hashbrown::HashTable;
 use serde::{Deserialize, Serialize};
 
+use super::changed_slots::ChangedSlots;
 use super::groups::{GroupNumbers, mix};
 use super::slot_order::SlotOrder;
 use crate::model::block::Day;
 use crate::model::id::Key;
 use crate::model::window::Calendar;
 use crate::tiers::cold::BlockPlace;
+
+/// Finding vacant slots takes a walk over the block. A patched block waits until so large a part of it may be vacant.
+const VACANT_PART: usize = 8;
+/// So many slots are looked at to see that a block still has a row.
+const SAMPLES: usize = 16;
 
 fn hash_slot(start_us: i64, group: u32) -> u64 {
     mix(start_us as u64, u64::from(group) << 32 | 1)
@@ -37,8 +43,18 @@ struct Block {
     dirty: bool,
     /// It was not here before the last `settle`.
     is_new: bool,
-    /// The weight of a slot was 0 since the last `settle`. Otherwise that need not look at any slot.
-    may_shrink: bool,
+    /// How often a weight has become 0 since vacant slots were last freed.
+    emptied: u32,
+    /// Since the last `settle`.
+    changed: ChangedSlots,
+}
+
+impl Block {
+    /// Any row may have changed. False: it was dirty before.
+    fn mark(&mut self) -> bool {
+        self.changed = ChangedSlots::default();
+        !std::mem::replace(&mut self.dirty, true)
+    }
 }
 
 /// A block that changed.
@@ -204,8 +220,9 @@ impl MetricRows {
     }
 
     fn insert_block(&mut self, day: Day, key: Key) -> u32 {
-        let block =
-            Block { day, key: key.clone(), slots: SlotOrder::default(), dirty: false, is_new: true, may_shrink: true };
+        let (slots, changed) = Default::default();
+        // A restored block may have vacant slots.
+        let block = Block { day, key: key.clone(), slots, dirty: false, is_new: true, emptied: 1, changed };
         let index = match self.free_blocks.pop() {
             Some(index) => {
                 self.blocks[index as usize] = Some(block);
@@ -229,11 +246,14 @@ impl MetricRows {
     }
 
     #[inline(always)]
-    fn touch_one(&mut self, slot: u32, weight: i64) {
-        let slot = &mut self.hot[slot as usize];
+    fn touch_one(&mut self, number: u32, weight: i64) {
+        let slot = &mut self.hot[number as usize];
         slot.weight += weight;
         let block = self.blocks[slot.block as usize].as_mut().expect("a slot in use has a block");
-        block.may_shrink |= slot.weight == 0;
+        block.emptied = block.emptied.saturating_add(u32::from(slot.weight == 0));
+        if block.changed.is_known() {
+            block.changed.add(number);
+        }
         if !block.dirty {
             block.dirty = true;
             self.dirty.push(slot.block);
@@ -252,7 +272,7 @@ impl MetricRows {
         for (index, block) in self.blocks.iter_mut().enumerate() {
             if let Some(block) = block.as_mut().filter(|block| is_wanted(block.day, &block.key)) {
                 found = true;
-                if !std::mem::replace(&mut block.dirty, true) {
+                if block.mark() {
                     self.dirty.push(index as u32);
                 }
             }
@@ -264,7 +284,7 @@ impl MetricRows {
     pub fn mark_one(&mut self, place: BlockPlace) {
         let index = self.names.get(&place).copied().unwrap_or_else(|| self.insert_block(place.0, place.1));
         let block = self.blocks[index as usize].as_mut().expect("a named block is there");
-        if !std::mem::replace(&mut block.dirty, true) {
+        if block.mark() {
             self.dirty.push(index);
         }
     }
@@ -275,7 +295,7 @@ impl MetricRows {
         for index in &self.dirty {
             let block = self.blocks[*index as usize].as_mut().expect("a dirty block is there");
             if is_wanted(block.day, &block.key) {
-                block.may_shrink = true;
+                (block.emptied, block.changed) = (u32::MAX, ChangedSlots::default());
                 emptied.extend(block.slots.all());
             }
         }
@@ -283,13 +303,34 @@ impl MetricRows {
         emptied
     }
 
-    /// Frees slots of dirty blocks that are `vacant` and have no weight left. Names the blocks that changed since the last call.
-    pub fn settle(&mut self, groups: &mut GroupNumbers, vacant: impl Fn(u32) -> bool) -> Vec<SettledBlock> {
+    /// For each block that the next `settle` names, its changed slots. `None`: they are unknown, or no row may be left.
+    pub fn changed_slots(&mut self) -> Vec<Option<Vec<u32>>> {
+        let changed = |index: &u32| {
+            let block = self.blocks[*index as usize].as_mut().expect("a dirty block is there");
+            let mut samples = block.slots.all().iter().step_by(block.slots.all().len() / SAMPLES + 1);
+            if block.changed.is_known() && samples.all(|slot| self.hot[*slot as usize].weight == 0) {
+                block.mark();
+            }
+            block.changed.sorted()
+        };
+        self.dirty.iter().map(changed).collect()
+    }
+
+    /// Frees slots of dirty blocks that are `vacant` and have no weight left. Names the blocks that changed since the last call. Those with
+    /// `patch_rows` slots track their next changes.
+    pub fn settle(
+        &mut self,
+        groups: &mut GroupNumbers,
+        patch_rows: usize,
+        vacant: impl Fn(u32) -> bool,
+    ) -> Vec<SettledBlock> {
         let mut changed = Vec::with_capacity(self.dirty.len());
         for index in std::mem::take(&mut self.dirty) {
             let mut block = self.blocks[index as usize].take().expect("a dirty block is there");
             block.dirty = false;
-            if std::mem::take(&mut block.may_shrink) {
+            let tolerated = if block.changed.is_known() { block.slots.all().len() / VACANT_PART } else { 0 };
+            if block.emptied as usize > tolerated {
+                block.emptied = 0;
                 block.slots.retain(|slot| {
                     let keep = self.hot[slot as usize].weight != 0 || !vacant(slot);
                     if !keep {
@@ -298,9 +339,11 @@ impl MetricRows {
                     keep
                 });
             }
+            let slots = block.slots.all().len();
+            block.changed = if slots >= patch_rows { ChangedSlots::none_of(slots) } else { ChangedSlots::default() };
             let (place, is_new) = ((block.day, block.key.clone()), std::mem::take(&mut block.is_new));
-            changed.push(SettledBlock { place, is_new, is_empty: block.slots.all().is_empty() });
-            if block.slots.all().is_empty() {
+            changed.push(SettledBlock { place, is_new, is_empty: slots == 0 });
+            if slots == 0 {
                 self.names.remove(&(block.day, block.key));
                 self.free_blocks.push(index);
             } else {

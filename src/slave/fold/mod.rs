@@ -6,6 +6,7 @@
 //! Invariant: the state is the sum over all weighted rows, in whatever order they came.
 
 mod block_states;
+mod changed_slots;
 pub mod counting;
 mod encoding;
 pub mod groups;
@@ -29,6 +30,7 @@ use crate::model::aggregate::AggregateStates;
 use crate::model::block::{BlockKey, Day, MetricTableId};
 use crate::model::catalog::Catalog;
 use crate::model::id::Key;
+use crate::model::patch::RowChanges;
 use crate::model::window::Calendar;
 use crate::tiers::SinkQuery;
 use groups::GroupNumbersSnapshot;
@@ -59,6 +61,8 @@ pub struct ChangedBlock {
     pub is_new: bool,
     /// Nothing is left of it.
     pub is_empty: bool,
+    /// All rows that changed. `None`: any may have.
+    pub rows: Option<RowChanges>,
 }
 
 /// The stored form: for each metric its groups, and for each of its windows slots and aggregate states.
@@ -142,20 +146,28 @@ impl Fold {
 
     /// Names the blocks that changed since the last call, and frees what became empty.
     pub fn settle(&mut self) -> Vec<ChangedBlock> {
+        self.settle_with_rows(usize::MAX)
+    }
+
+    /// As `settle`. For blocks of `patch_rows` rows or more, the next call also gives the rows that changed.
+    pub fn settle_with_rows(&mut self, patch_rows: usize) -> Vec<ChangedBlock> {
         let mut changed = Vec::new();
         for fold in &mut self.metrics {
-            for WindowFold { table, rows, states, large, .. } in &mut fold.windows {
+            for window in 0..fold.windows.len() {
                 if !self.removals.is_empty() {
+                    let WindowFold { table, rows, states, .. } = &mut fold.windows[window];
                     let emptied = rows.empty(|day, key| self.removals.remove(table.id, day, key));
                     emptied.iter().for_each(|slot| states.iter_mut().for_each(|state| state.clear(*slot)));
                 }
+                // Before deleted rows lose their groups.
+                let changed_rows = fold.changed_rows(window);
+                let WindowFold { table, rows, states, large, .. } = &mut fold.windows[window];
                 let vacant = |slot| states.iter().all(|state| state.is_vacant(slot));
-                let names =
-                    rows.settle(&mut fold.groups, vacant).into_iter().inspect(|block| large.forget(&block.place));
-                changed.extend(names.map(|SettledBlock { place: (day, key), is_new, is_empty }| {
-                    let name = BlockKey { table: table.id, day, key };
-                    ChangedBlock { name, is_new, is_empty }
-                }));
+                for (block, rows) in rows.settle(&mut fold.groups, patch_rows, vacant).into_iter().zip(changed_rows) {
+                    large.forget(&block.place);
+                    let SettledBlock { place: (day, key), is_new, is_empty } = block;
+                    changed.push(ChangedBlock { name: BlockKey { table: table.id, day, key }, is_new, is_empty, rows });
+                }
             }
         }
         changed

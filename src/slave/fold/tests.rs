@@ -89,6 +89,25 @@ fn a_large_block_is_encoded_once_for_each_change() {
 }
 
 #[test]
+fn deleted_rows_of_a_large_block_are_freed_in_few_walks() {
+    let catalog = sample::catalog_of(&sample::METRIC.replace("\"channel\"", "\"buyer_id\"").replace("\"hour\", ", ""));
+    let mut fold = Fold::new(&catalog);
+    let order = |buyer, weight| Change { buyer: Some(buyer), weight, ..Change::simple(1, 5) };
+    apply(&catalog, &mut fold, &(0..800).map(|buyer| order(buyer, 1)).collect::<Vec<_>>());
+    assert_eq!(fold.settle_with_rows(100)[0].rows, None);
+    let mut walks = 0;
+    for buyer in 0..500 {
+        apply(&catalog, &mut fold, &[order(buyer, -1), order(buyer + 800, 1)]);
+        assert!(fold.settle_with_rows(100)[0].rows.as_ref().is_some_and(|rows| rows.bytes() < 1_200));
+        assert!(fold.rows() < 920);
+        walks += usize::from(fold.rows() == 800);
+    }
+    assert_eq!(walks, 4);
+    fold.mark_changed(catalog.metric_tables()[0].id);
+    assert_eq!((fold.settle_with_rows(100).remove(0).rows, fold.rows()), (None, 800));
+}
+
+#[test]
 fn days_begin_at_the_midnight_of_each_rows_own_zone() {
     let metric = "name = 'own'\ntable = 'orders'\nselect = ['count(*) as n']\nwindows = ['day']\nzone_by = 'channel'";
     let catalog = sample::catalog_of(metric);

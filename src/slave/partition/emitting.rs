@@ -138,8 +138,9 @@ impl Partition {
     pub(super) fn collect(&mut self) {
         if std::mem::take(&mut self.uncollected) {
             self.blocks_version += 1;
-            let changed = self.state.settle(&self.catalog, self.sinks.iter().all(SinkWriter::has_written));
-            self.sinks.iter_mut().for_each(|sink| sink.mark_dirty(changed.iter().cloned()));
+            let are_ours = self.sinks.iter().all(SinkWriter::has_written);
+            let (changed, withheld) = self.state.settle(&self.catalog, are_ours, self.settings.patch_rows);
+            self.sinks.iter_mut().for_each(|sink| sink.on_settled(&changed, &withheld));
         }
         if std::mem::take(&mut self.state.is_rewritten) {
             let blocks = self.state.whole_blocks();
@@ -147,12 +148,13 @@ impl Partition {
         }
     }
 
-    /// The dirty blocks of these sinks, each encoded once. `None`: the state is withheld.
+    /// The blocks that these sinks need whole, each encoded once. `None`: the state is withheld.
     fn encode(&mut self, names: &[SinkName]) -> Option<HashMap<BlockKey, Option<Bytes>>> {
         if self.withheld_reason().is_some() {
             return None;
         }
-        let dirty: BTreeSet<_> = names.iter().flat_map(|name| self.sinks[*name as usize].dirty()).cloned().collect();
+        let dirty: BTreeSet<_> =
+            names.iter().flat_map(|name| self.sinks[*name as usize].needs_whole()).cloned().collect();
         let encoded = self.state.fold.encode(&dirty);
         Some(dirty.into_iter().zip(encoded).collect())
     }

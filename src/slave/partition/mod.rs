@@ -157,7 +157,11 @@ impl Partition {
             waiting: None,
             sinks: SINKS.map(|name| {
                 let sink = SinkWriter::new(epoch, settings.interval(name), &settings);
-                if name == SinkName::Cold { sink.first_after(turn(id, settings.cold_interval)) } else { sink }
+                if name == SinkName::Cold {
+                    sink.first_after(turn(id, settings.cold_interval))
+                } else {
+                    sink.with_patches(settings.patch_rows)
+                }
             }),
             share: CpuShare::default(),
             cache_capacity: None,

@@ -88,7 +88,7 @@ fn closed_days(aggregates: &AggregateState) -> ClosedDays {
     let run = Run { files: vec![Arc::new(file)], deleted_keys: 0 };
     closed.on_made(0, &jobs[0].name, Ok(run), Backoff { first: Millis(1), most: Millis(1) });
     let name = BlockKey { table, day: places[0].0, key: places[0].1.clone() };
-    assert_eq!(closed.changed(ChangedBlock { name, is_new: true, is_empty: false }, true), None, "it is late");
+    assert!(!closed.changed(&ChangedBlock { rows: None, name, is_new: true, is_empty: false }, true), "it is late");
     closed
 }
 

@@ -148,9 +148,14 @@ impl AggregateState {
         }
     }
 
-    /// Names the blocks that changed since the last call, and are whole.
+    /// Names the blocks that changed since the last call: those that are published and whole, and the others.
     /// `are_ours`: as in `ClosedDays::changed`.
-    pub fn settle(&mut self, catalog: &Catalog, are_ours: bool) -> Vec<BlockKey> {
+    pub fn settle(
+        &mut self,
+        catalog: &Catalog,
+        are_ours: bool,
+        patch_rows: usize,
+    ) -> (Vec<ChangedBlock>, Vec<ChangedBlock>) {
         for table in catalog.metric_tables() {
             match self.backfill.is_building(table.id) {
                 true => self.has_built = true,
@@ -162,8 +167,8 @@ impl AggregateState {
         let is_for_sinks = |ChangedBlock { name, is_empty, .. }: &ChangedBlock| {
             !self.unpublished.contains(&name.table) || *is_empty && catalog.is_in_force(name.table)
         };
-        let changed = self.fold.settle().into_iter().filter(is_for_sinks);
-        changed.filter_map(|block| self.closed.changed(block, are_ours)).collect()
+        let changed = self.fold.settle_with_rows(patch_rows).into_iter();
+        changed.partition(|block| is_for_sinks(block) && self.closed.changed(block, are_ours))
     }
 
     /// From the next `settle` on, sinks get the blocks of this table, which is in force.

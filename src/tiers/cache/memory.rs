@@ -16,6 +16,7 @@ use serde::Serialize;
 use super::eviction::{SecondChance, SlotId};
 use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
 use crate::model::id::{Key, PartitionId, Tip};
+use crate::model::patch::{self, BlockPatch};
 use crate::runtime::locks::{read, write};
 use crate::tiers::sink_state::SinkState;
 use crate::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture};
@@ -82,11 +83,24 @@ impl DayBlocks {
 struct CachedBlock {
     key: BlockKey,
     block: StoredBlock,
+    /// Since the block was last read, oldest first.
+    patches: Vec<BlockPatch>,
 }
+
+/// The patches of the blocks that a read has found, by their index.
+type FoundPatches = Vec<(usize, Vec<BlockPatch>)>;
 
 impl CachedBlock {
     fn size(&self) -> usize {
-        self.key.key.as_bytes().len() + self.block.rows.len() + BLOCK_OVERHEAD
+        let patches: usize = self.patches.iter().map(BlockPatch::bytes).sum();
+        self.key.key.as_bytes().len() + self.block.rows.len() + patches + BLOCK_OVERHEAD
+    }
+
+    fn add_to(&self, found: &mut SinkRead, patches: &mut FoundPatches) {
+        if !self.patches.is_empty() {
+            patches.push((found.blocks.len(), self.patches.clone()));
+        }
+        found.blocks.push((self.key.clone(), self.block.clone()));
     }
 }
 
@@ -142,6 +156,7 @@ impl MemoryCache {
         {
             let mut partition = write(&cell.partition);
             partition.state.check(TIER, &sink_write)?;
+            partition.add_patches(sink_write.patches)?;
             partition.state.announce(&sink_write.announce);
             for (key, block) in sink_write.blocks {
                 partition.put(key, block);
@@ -203,32 +218,71 @@ impl MemoryCache {
 
     fn read_now(&self, id: PartitionId, query: &SinkQuery) -> Result<SinkRead, TierError> {
         self.check_up()?;
-        let partition = read(&self.cells[usize::from(id.0)].partition);
-        let mut found = SinkRead { record: partition.state.record.clone(), ..SinkRead::default() };
-        if query.days.is_empty() {
-            return Ok(found);
-        }
-        match &query.keys {
-            Some(keys) => {
-                let mut keys: Vec<&Key> = keys.iter().collect();
-                keys.sort_unstable();
-                keys.dedup();
-                partition.read_keys(query, &keys, &mut found);
-            }
-            None => partition.read_all(query, &mut found),
-        }
-        if partition.lost_version.is_some() {
-            // Some days were dropped, so any day that is not listed may have had blocks.
-            found.absent.add_others(&query.days, partition.days_in(query).map(|(day, _)| day));
-        }
-        if let Some(last) = partition.omitted.get(&query.table).filter(|_| query.keys.as_deref() != Some(&[])) {
-            found.absent.add(*query.days.start()..=*last.min(query.days.end()));
+        let (cell, mut patches) = (&self.cells[usize::from(id.0)], FoundPatches::new());
+        let mut found = read(&cell.partition).read(query, &mut patches);
+        for (index, patches) in patches {
+            let (key, block) = &mut found.blocks[index];
+            // Without the lock: the owner's thread would wait for it.
+            let damaged = |source| TierError::Damaged { tier: TIER, place: format!("partition {id}"), source };
+            *block = patch::apply(block.clone(), &patches).map_err(damaged)?;
+            let mut partition = write(&cell.partition);
+            partition.keep_merged(key, block);
+            self.publish_sizes(cell, &partition);
+            drop(partition);
+            self.evict_to_limit();
         }
         Ok(found)
     }
 }
 
 impl Partition {
+    fn read(&self, query: &SinkQuery, patches: &mut FoundPatches) -> SinkRead {
+        let mut found = SinkRead { record: self.state.record.clone(), ..SinkRead::default() };
+        if query.days.is_empty() {
+            return found;
+        }
+        match &query.keys {
+            Some(keys) => {
+                let mut keys: Vec<&Key> = keys.iter().collect();
+                keys.sort_unstable();
+                keys.dedup();
+                self.read_keys(query, &keys, &mut found, patches);
+            }
+            None => self.read_all(query, &mut found, patches),
+        }
+        if self.lost_version.is_some() {
+            // Some days were dropped, so any day that is not listed may have had blocks.
+            found.absent.add_others(&query.days, self.days_in(query).map(|(day, _)| day));
+        }
+        if let Some(last) = self.omitted.get(&query.table).filter(|_| query.keys.as_deref() != Some(&[])) {
+            found.absent.add(*query.days.start()..=*last.min(query.days.end()));
+        }
+        found
+    }
+
+    fn slot(&self, key: &BlockKey) -> Option<SlotId> {
+        self.days.get(&(key.table, key.day))?.cached.get(&key.key).copied()
+    }
+
+    /// All or none.
+    fn add_patches(&mut self, patches: Vec<(BlockKey, BlockPatch)>) -> Result<(), TierError> {
+        let slots: Option<Vec<SlotId>> = patches.iter().map(|(key, _)| self.slot(key)).collect();
+        for (slot, (_, patch)) in slots.ok_or(TierError::Unpatchable { tier: TIER })?.into_iter().zip(patches) {
+            self.block_bytes += patch.bytes();
+            self.values.get_mut(slot).patches.push(patch);
+        }
+        Ok(())
+    }
+
+    /// Saves the next read the merge, unless the block was replaced meanwhile.
+    fn keep_merged(&mut self, key: &BlockKey, merged: &StoredBlock) {
+        let Some(cached) = self.slot(key).map(|slot| self.values.get_mut(slot)) else { return };
+        let Some(last) = cached.patches.iter().position(|patch| patch.version == merged.version) else { return };
+        self.block_bytes -= cached.size();
+        (cached.block, cached.patches) = (merged.clone(), cached.patches.split_off(last + 1));
+        self.block_bytes += cached.size();
+    }
+
     fn put(&mut self, key: BlockKey, block: StoredBlock) {
         // Copy the rows: a slice would keep the whole received buffer alive, which the limit does not count.
         let block = StoredBlock { version: block.version, rows: Bytes::copy_from_slice(&block.rows) };
@@ -239,15 +293,16 @@ impl Partition {
         });
         if let Some(&slot) = day.cached.get(&key.key) {
             let cached = self.values.get_mut(slot);
-            self.block_bytes = self.block_bytes + block.rows.len() - cached.block.rows.len();
-            cached.block = block;
+            self.block_bytes -= cached.size();
+            (cached.block, cached.patches) = (block, Vec::new());
+            self.block_bytes += cached.size();
             return;
         }
         if day.evicted.remove(&key.key).is_some() {
             self.directory_bytes -= marker_size(&key.key);
         }
         let owned = Key::from_bytes(Bytes::copy_from_slice(key.key.as_bytes())).expect("it was a key");
-        let cached = CachedBlock { key: BlockKey { key: owned.clone(), ..key }, block };
+        let cached = CachedBlock { key: BlockKey { key: owned.clone(), ..key }, block, patches: Vec::new() };
         self.block_bytes += cached.size();
         day.cached.insert(owned, self.values.insert(cached));
     }
@@ -270,10 +325,11 @@ impl Partition {
     }
 
     fn evict_one(&mut self) -> bool {
-        let Some((_, CachedBlock { key, block })) = self.values.evict() else {
+        let Some((_, cached)) = self.values.evict() else {
             return false;
         };
-        self.block_bytes -= key.key.as_bytes().len() + block.rows.len() + BLOCK_OVERHEAD;
+        self.block_bytes -= cached.size();
+        let CachedBlock { key, block, .. } = cached;
         let day = self.days.get_mut(&(key.table, key.day)).expect("a held block's day is in the directory");
         day.cached.remove(&key.key);
         if day.lost_version.is_some() {
@@ -341,11 +397,11 @@ impl Partition {
         self.days.range(days).map(|((_, day), blocks)| (*day, blocks))
     }
 
-    fn read_keys(&self, query: &SinkQuery, keys: &[&Key], found: &mut SinkRead) {
+    fn read_keys(&self, query: &SinkQuery, keys: &[&Key], found: &mut SinkRead, patches: &mut FoundPatches) {
         for (day, blocks) in self.days_in(query) {
             for &key in keys {
                 match blocks.cached.get(key) {
-                    Some(&slot) => found.blocks.push(self.values.get(slot).to_pair()),
+                    Some(&slot) => self.values.get(slot).add_to(found, patches),
                     None if blocks.lost_version.is_some() || blocks.evicted.contains_key(key) => {
                         found.absent.add(day..=day)
                     }
@@ -355,22 +411,17 @@ impl Partition {
         }
     }
 
-    fn read_all(&self, query: &SinkQuery, found: &mut SinkRead) {
+    fn read_all(&self, query: &SinkQuery, found: &mut SinkRead, patches: &mut FoundPatches) {
         for (day, blocks) in self.days_in(query) {
             if blocks.lost_version.is_some() || !blocks.evicted.is_empty() {
                 found.absent.add(day..=day);
             }
             let mut sorted: Vec<_> = blocks.cached.iter().map(|(key, slot)| (key.prefix(), key, *slot)).collect();
             sorted.sort_unstable_by_key(|(prefix, key, _)| (*prefix, *key));
+            found.blocks.reserve(sorted.len());
             // Do not mark them as used: reads of whole days would mark everything.
-            found.blocks.extend(sorted.into_iter().map(|(.., slot)| self.values.peek(slot).to_pair()));
+            sorted.into_iter().for_each(|(.., slot)| self.values.peek(slot).add_to(found, patches));
         }
-    }
-}
-
-impl CachedBlock {
-    fn to_pair(&self) -> (BlockKey, StoredBlock) {
-        (self.key.clone(), self.block.clone())
     }
 }
 

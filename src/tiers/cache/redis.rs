@@ -10,7 +10,7 @@
 //! | `place` | hash: `tip`, `record`, the number of `sources` and `days`; `floor`: days up to this one were dropped from `days`, `floor_newest`: the newest version among them |
 //! | `sources` | hash: source (bincode) → announced progress |
 //! | `days` | hash: `TABLE:DAY` → newest version ever put, and newest version lost |
-//! | `blocks:TABLE:DAY` | hash: partition key → block; expires at the end of the retention |
+//! | `blocks:TABLE:DAY` | hash: partition key → block, and patches as `redis_tip.lua` has them; expires at the end of the retention |
 //! | `answers` | see `redis_answers` |
 //!
 //! One key holds a whole day of a table, so that a query over all merchants reads few keys, and Redis evicts whole
@@ -71,6 +71,7 @@ pub struct RedisCache {
 struct Group {
     newest: Tip,
     put: Vec<(Bytes, Bytes)>,
+    patches: Vec<(Bytes, Bytes)>,
     remove: Vec<Bytes>,
 }
 
@@ -138,7 +139,8 @@ impl RedisCache {
         let today = self.clock.now_ms().div_euclid(DAY_SECONDS * 1_000);
         let first_kept_day = today - i64::from(self.keep_days) - GRACE_DAYS;
         let mut keys = self.state_keys(partition);
-        let mut args: Vec<Bytes> = vec![
+        let (mut patches, mut args) = (Vec::new(), Vec::new());
+        let head: [Bytes; 6] = [
             format_tip(expect).into(),
             format_tip(tip).into(),
             write.record.as_ref().map_or_else(Bytes::new, |record| codec::encode(record).into()),
@@ -154,17 +156,24 @@ impl RedisCache {
             keys.push(self.group_key(partition, table, day));
             let ttl = (i64::from(day) - first_kept_day) * DAY_SECONDS
                 - self.clock.now_ms().div_euclid(1_000).rem_euclid(DAY_SECONDS);
+            // A day beyond the retention expires with this write.
+            for (key, patch) in group.patches.into_iter().filter(|_| ttl > 0) {
+                patches.push([Bytes::from(keys.len().to_string()), key, patch]);
+            }
             let numbers = [ttl.clamp(-1, MAX_TTL_SECONDS), group.put.len() as i64, group.remove.len() as i64];
             args.extend([day_field(table, day).into(), format_tip(group.newest).into()]);
             args.extend(numbers.map(|number| Bytes::from(number.to_string())));
             args.extend(group.put.into_iter().flat_map(|(key, block)| [key, block]));
             args.extend(group.remove);
         }
+        let count = Bytes::from(patches.len().to_string());
+        let args = head.into_iter().chain([count]).chain(patches.into_iter().flatten()).chain(args).collect();
         let refused = self.store.eval(partition, ScriptCall { script: &WRITE, keys, args }).await?;
         let found = text(refused).map_err(|error| self.damaged(partition, error))?;
-        match found.is_empty() {
-            true => Ok(()),
-            false => {
+        match found.as_str() {
+            "" => Ok(()),
+            "unpatchable" => Err(TierError::Unpatchable { tier: TIER }),
+            _ => {
                 let found = parse_tip(&found).map_err(|error| self.damaged(partition, error))?;
                 check_chain(TIER, found, expect, tip)
             }
@@ -225,6 +234,11 @@ fn groups(write: SinkWrite) -> BTreeMap<(MetricTableId, Day), Group> {
         let group = groups.entry((table, day)).or_default();
         group.newest = group.newest.max(block.version);
         group.put.push((key_field(&key), block.encode().into()));
+    }
+    for (BlockKey { table, day, key }, patch) in write.patches {
+        let group = groups.entry((table, day)).or_default();
+        group.newest = group.newest.max(patch.version);
+        group.patches.push((key_field(&key), patch.encode().into()));
     }
     for BlockKey { table, day, key } in &write.remove {
         groups.entry((*table, *day)).or_default().remove.push(key_field(key));

@@ -3,12 +3,30 @@
 -- for 'some', the keys of the blocks.
 -- Returns tip, record, floor, newest version below the floor, the day where the next piece begins (empty if this is the last),
 -- and for each group: its day, its entry in KEYS[3], whether its key exists, and its blocks (keys and blocks for 'all', otherwise
--- one value for each requested key).
+-- one value for each requested key). The parts of a patched block follow its value.
 local tip = current_tip()
 if tip == UNWRITTEN then
   return {}
 end
 local name, limit, all = tonumber(ARGV[1]), tonumber(ARGV[2]), ARGV[3] == 'all'
+
+-- Slower than one command, so only for groups with patched blocks.
+local function read_with_parts(group)
+  local keys, blocks = all and redis.call('HKEYS', KEYS[group]) or ARGV, {}
+  for index = all and 1 or 4, #keys do
+    local key = keys[index]
+    if string.sub(key, 1, 1) ~= PATCHED then
+      if all then
+        blocks[#blocks + 1] = key
+      end
+      blocks[#blocks + 1] = redis.call('HGET', KEYS[group], key)
+      for number = 1, count_parts(group, key) or 0 do
+        blocks[#blocks + 1] = redis.call('HGET', KEYS[group], part_field(key, number))
+      end
+    end
+  end
+  return blocks
+end
 
 local groups, bytes, rest = {}, 0, ''
 for group = 4, #KEYS do
@@ -20,7 +38,9 @@ for group = 4, #KEYS do
   end
   if entry then
     local blocks, exists = {}, 1
-    if all then
+    if redis.call('HEXISTS', KEYS[group], PATCHED) == 1 then
+      blocks = read_with_parts(group)
+    elseif all then
       blocks = redis.call('HGETALL', KEYS[group])
       if #blocks == 0 then
         exists = 0

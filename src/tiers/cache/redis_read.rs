@@ -13,6 +13,7 @@ use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
 use crate::model::codec::{self, CodecError};
 use crate::model::days::Days;
 use crate::model::id::{Key, Tip};
+use crate::model::patch::{self, BlockPatch};
 use crate::model::quality::Record;
 use crate::tiers::redis::reply::{ReplyList, parse_tip};
 use crate::tiers::{SinkQuery, SinkRead};
@@ -156,23 +157,20 @@ impl Group {
             group.is_partial = asked.keys.as_ref().is_none_or(|keys| !keys.is_empty());
             return Ok(group);
         }
-        let mut add = |key: Key, block: Bytes| {
-            group.blocks.push((BlockKey { table: asked.table, day, key }, StoredBlock::decode(&block)?));
-            Ok::<_, CodecError>(())
-        };
+        let mut add = |key, block| group.blocks.push((BlockKey { table: asked.table, day, key }, block));
         match &asked.keys {
             None => {
                 while values.len() > 0 {
                     let key = Key::from_bytes(values.bytes()?.unwrap_or_default());
                     let key = key.ok_or_else(|| CodecError::malformed("block key", "not a partition key"))?;
-                    add(key, values.bytes()?.unwrap_or_default())?;
+                    add(key, read_block(&values.bytes()?.unwrap_or_default(), &mut values)?);
                 }
             }
             Some(keys) => {
                 let mut missing = false;
                 for key in keys {
                     match values.bytes()? {
-                        Some(block) => add(key.clone(), block)?,
+                        Some(value) => add(key.clone(), read_block(&value, &mut values)?),
                         None => missing = true,
                     }
                 }
@@ -181,6 +179,15 @@ impl Group {
         }
         Ok(group)
     }
+}
+
+/// `value` is a block, or says how many of the next values are a block and its patches.
+fn read_block(value: &Bytes, next: &mut ReplyList) -> Result<StoredBlock, CodecError> {
+    let parts = value.strip_prefix(b"P").and_then(|count| str::from_utf8(count).ok()?.parse::<usize>().ok());
+    let Some(parts) = parts else { return StoredBlock::decode(value) };
+    let block = StoredBlock::decode(&next.bytes()?.unwrap_or_default())?;
+    let patches = (1..parts).map(|_| BlockPatch::decode(&next.bytes()?.unwrap_or_default()));
+    patch::apply(block, &patches.collect::<Result<Vec<_>, _>>()?)
 }
 
 /// Parses a field of `days`: `TABLE:DAY`.

@@ -18,3 +18,17 @@ end
 local function day_of(field)
   return tonumber(string.sub(field, 18))
 end
+
+-- A patched block has `P` and the number of its parts in its own field, which is an error to versions that know no patches. The parts are
+-- the block and its patches. The field PATCHED counts such blocks in a group. No partition key begins as these fields do.
+local PATCHED = '\255'
+
+local function part_field(key, number)
+  return PATCHED .. string.format('%d:', number) .. key
+end
+
+-- Nil for a plain block. The length is checked first, so that no block is copied.
+local function count_parts(group, key)
+  local value = redis.call('HSTRLEN', KEYS[group], key) < 16 and redis.call('HGET', KEYS[group], key)
+  return value and tonumber(string.sub(value, 2)) or nil
+end

@@ -1,15 +1,22 @@
 -- Applies one write if the tip is the expected one. KEYS[4] and on: the groups of blocks that it changes.
 -- ARGV: expected tip, new tip, record (empty: unchanged), first day that is kept, number of announced sources, number of sources
--- to forget; then name and progress of each announced source, and the names of the sources to forget; then for each group its
+-- to forget, number of patches; then for each patch the index of its group in KEYS, its key and itself; name and progress of each
+-- announced source, and the names of the sources to forget; then for each group its
 -- field in KEYS[3], newest version among its new blocks, seconds to live, number of blocks to put, number of blocks to remove,
 -- key and block of each one to put, and the keys to remove.
--- Returns the tip if it is not the expected one, otherwise nothing.
+-- Returns the tip if it is not the expected one, `unpatchable` if a patch has no block, otherwise nothing.
 --
 -- KEYS[3]: `TABLE:DAY` -> `NEWEST LOST`: the newest version that the group ever had, and the newest one among blocks that Redis has
 -- evicted since. A group without an entry does not exist; a key with its name is a leftover.
 local tip = current_tip()
 if tip ~= ARGV[1] then
   return tip
+end
+local at = 8 + 3 * tonumber(ARGV[7])
+for patch = 8, at - 1, 3 do
+  if redis.call('HEXISTS', KEYS[tonumber(ARGV[patch])], ARGV[patch + 1]) == 0 then
+    return 'unpatchable'
+  end
 end
 -- Begin with a write that a full server refuses, so that nothing is applied in that case.
 redis.call('HSET', KEYS[1], 'tip', ARGV[2])
@@ -21,7 +28,17 @@ if ARGV[3] ~= '' then
   redis.call('HSET', KEYS[1], 'record', ARGV[3])
 end
 
-local at = 7
+for patch = 8, at - 1, 3 do
+  local group, key = tonumber(ARGV[patch]), ARGV[patch + 1]
+  local parts = count_parts(group, key)
+  if not parts then
+    parts = 1
+    redis.call('HSET', KEYS[group], part_field(key, 1), redis.call('HGET', KEYS[group], key))
+    redis.call('HINCRBY', KEYS[group], PATCHED, 1)
+  end
+  redis.call('HSET', KEYS[group], part_field(key, parts + 1), ARGV[patch + 2], key, string.format('P%d', parts + 1))
+end
+
 for _ = 1, tonumber(ARGV[5]) do
   redis.call('HSET', KEYS[2], ARGV[at], ARGV[at + 1])
   at = at + 2
@@ -38,6 +55,16 @@ local function each(command, group, count)
     local to = math.min(at + 999, last)
     redis.call(command, KEYS[group], unpack(ARGV, at, to))
     at = to + 1
+  end
+end
+
+local function remove_parts(group, key)
+  local parts = count_parts(group, key)
+  for number = 1, parts or 0 do
+    redis.call('HDEL', KEYS[group], part_field(key, number))
+  end
+  if parts and redis.call('HINCRBY', KEYS[group], PATCHED, -1) <= 0 then
+    redis.call('HDEL', KEYS[group], PATCHED)
   end
 end
 
@@ -62,6 +89,14 @@ for group = 4, #KEYS do
       lost = floor[2]
     end
     is_new_day = true
+  end
+  if redis.call('HEXISTS', KEYS[group], PATCHED) == 1 then
+    for put = 0, puts - 1 do
+      remove_parts(group, ARGV[at + 2 * put])
+    end
+    for remove = 0, removes - 1 do
+      remove_parts(group, ARGV[at + 2 * puts + remove])
+    end
   end
   each('HSET', group, 2 * puts)
   each('HDEL', group, removes)

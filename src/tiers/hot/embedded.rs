@@ -10,6 +10,7 @@
 //! | `a`, partition (u16 be), source (bincode) | announced progress; written before the blocks |
 //! | `d`, partition, table (u64 be), day (i32 be, sign flipped) | empty; tells that the day may have blocks, and is written before them |
 //! | `b`, partition, table, day, key | the block, as `block_values` has it |
+//! | `c`, partition, table, day, key, version (two u64 be) | a patch; one that is older than its block was left by a crash |
 //! | `k`, partition | the first day that has its blocks; written before an earlier one loses any |
 //! | `p`, partition | `CommitEntry`: tip, record, and the blocks that it removes |
 
@@ -23,12 +24,16 @@ use futures::FutureExt;
 use serde::{Deserialize, Serialize};
 
 use super::block_values;
+use super::embedded_keys::{
+    block_key, day_key, partition_key, patch_key, read_block_key, read_day_key, read_patch_key, source_key,
+};
 use super::embedded_retention::HotRetention;
 use crate::model::applied::Progress;
 use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
-use crate::model::codec::{self, CodecError};
+use crate::model::codec;
 use crate::model::days::Days;
 use crate::model::id::{Key, PartitionId, SourceId, Tip};
+use crate::model::patch::{self, BlockPatch};
 use crate::model::quality::Record;
 use crate::runtime::locks::{read, write};
 use crate::tiers::sink_state::SinkState;
@@ -55,6 +60,8 @@ struct Partition {
     state: SinkState,
     /// Days that may have blocks, so that a query over many days skips the others.
     days: BTreeMap<MetricTableId, BTreeSet<Day>>,
+    /// The versions of stored patches, oldest first.
+    patches: BTreeMap<BlockKey, Vec<Tip>>,
     /// Earlier days may lack blocks, and get none.
     kept_from: Option<Day>,
     /// It had all days until some moment since the store was opened.
@@ -114,6 +121,12 @@ impl EmbeddedHot {
         let mut partition = write(self.partition(id));
         partition.check()?;
         partition.state.check(TIER, &sink_write)?;
+        sink_write.patches.retain(|(key, _)| partition.kept_from.is_none_or(|first| key.day >= first));
+        for (key, _) in &sink_write.patches {
+            if !partition.patches.contains_key(key) && !self.store.contains(&block_key(id, key))? {
+                return Err(TierError::Unpatchable { tier: TIER });
+            }
+        }
         for (source, progress) in partition.state.announce(&sink_write.announce) {
             self.store.put(&source_key(id, &source), codec::encode(&(&source, progress)));
         }
@@ -121,6 +134,11 @@ impl EmbeddedHot {
         for ((key, _), value) in sink_write.blocks.iter().zip(block_values::encode(&sink_write.blocks)) {
             partition.add_day(&self.store, id, key);
             self.store.put(&block_key(id, key), value);
+            partition.remove_patches(&self.store, id, key);
+        }
+        for (key, patch) in &sink_write.patches {
+            self.store.put(&patch_key(id, key, patch.version), patch.encode());
+            partition.patches.entry(key.clone()).or_default().push(patch.version);
         }
         for table in &sink_write.anew {
             let blocks = self.read_all(id, &SinkQuery { table: *table, keys: None, days: Day::MIN..=Day::MAX })?;
@@ -172,11 +190,32 @@ impl EmbeddedHot {
             absent.add(from..=to.min(first - 1));
             query.days = first..=to;
         }
-        let blocks = match &query.keys {
+        let mut blocks = match &query.keys {
             Some(keys) => self.read_keys(id, &partition, &query, keys)?,
             None => self.read_all(id, &query)?,
         };
-        Ok(SinkRead { record: partition.state.record.clone(), blocks, absent })
+        let patches = blocks.iter().map(|(key, block)| self.read_patches(id, &partition, key, block.version));
+        let (patches, record) = (patches.collect::<Result<Vec<_>, _>>()?, partition.state.record.clone());
+        // The owner's thread need not wait for merges.
+        drop(partition);
+        for ((_, block), patches) in blocks.iter_mut().zip(patches).filter(|(_, patches)| !patches.is_empty()) {
+            *block = self.store.decoded(format_args!("partition {id}"), patch::apply(block.clone(), &patches))?;
+        }
+        Ok(SinkRead { record, blocks, absent })
+    }
+
+    fn read_patches(
+        &self,
+        id: PartitionId,
+        partition: &Partition,
+        key: &BlockKey,
+        after: Tip,
+    ) -> Result<Vec<BlockPatch>, TierError> {
+        let read = |version: &Tip| {
+            let bytes = self.store.get(&patch_key(id, key, *version))?.unwrap_or_default();
+            self.store.decoded(format_args!("partition {id}"), BlockPatch::decode(&bytes))
+        };
+        partition.patches.get(key).into_iter().flatten().filter(|version| **version > after).map(read).collect()
     }
 
     fn read_keys(
@@ -251,6 +290,10 @@ impl Partition {
             let (table, day, _) = store.decoded(named("day"), read_day_key(&key?))?;
             partition.days.entry(table).or_default().insert(day);
         }
+        for key in store.keys(prefixed(&partition_key(b'c', id))) {
+            let (block, version) = store.decoded(named("patch"), read_patch_key(&key?))?;
+            partition.patches.entry(block).or_default().push(version);
+        }
         if let Some(value) = store.get(&partition_key(b'k', id))? {
             partition.kept_from = Some(store.decoded(named("first day"), codec::decode("first day", &value))?);
         }
@@ -278,6 +321,10 @@ impl Partition {
         }
     }
 
+    fn remove_patches(&mut self, store: &SledStore, id: PartitionId, key: &BlockKey) {
+        self.patches.remove(key).into_iter().flatten().for_each(|version| store.remove(&patch_key(id, key, version)));
+    }
+
     /// Completes a committed write: removals.
     fn finish(
         &mut self,
@@ -288,6 +335,7 @@ impl Partition {
     ) -> Result<(), TierError> {
         for key in remove {
             store.remove(&block_key(id, key));
+            self.remove_patches(store, id, key);
         }
         let days: BTreeSet<(MetricTableId, Day)> = remove.iter().map(|key| (key.table, key.day)).collect();
         for (table, day) in days {
@@ -331,71 +379,11 @@ impl Sink for EmbeddedHot {
     }
 }
 
-fn partition_key(kind: u8, partition: PartitionId) -> Vec<u8> {
-    let mut key = Vec::with_capacity(32);
-    key.push(kind);
-    key.extend_from_slice(&partition.0.to_be_bytes());
-    key
-}
-
-fn source_key(partition: PartitionId, source: &SourceId) -> Vec<u8> {
-    let mut key = partition_key(b'a', partition);
-    key.extend_from_slice(&codec::to_bytes(source));
-    key
-}
-
-fn day_key(kind: u8, partition: PartitionId, table: MetricTableId, day: Day) -> Vec<u8> {
-    let mut key = partition_key(kind, partition);
-    key.extend_from_slice(&table.0.to_be_bytes());
-    // With the sign flipped, the byte order is the order of days.
-    key.extend_from_slice(&(day ^ Day::MIN).to_be_bytes());
-    key
-}
-
-fn block_key(partition: PartitionId, block: &BlockKey) -> Vec<u8> {
-    let mut key = day_key(b'b', partition, block.table, block.day);
-    key.extend_from_slice(block.key.as_bytes());
-    key
-}
-
-fn read_day_key(key: &[u8]) -> Result<(MetricTableId, Day, &[u8]), CodecError> {
-    let truncated = || CodecError::Truncated { what: "block key", len: key.len() };
-    let (_, rest) = key.split_first_chunk::<3>().ok_or_else(truncated)?;
-    let (table, rest) = rest.split_first_chunk::<8>().ok_or_else(truncated)?;
-    let (day, rest) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
-    Ok((MetricTableId(u64::from_be_bytes(*table)), Day::from_be_bytes(*day) ^ Day::MIN, rest))
-}
-
-fn read_block_key(key: &[u8]) -> Result<BlockKey, CodecError> {
-    let (table, day, key) = read_day_key(key)?;
-    let key = Key::from_bytes(Bytes::copy_from_slice(key));
-    let key = key.ok_or_else(|| CodecError::malformed("block key", "not a partition key"))?;
-    Ok(BlockKey { table, day, key })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::model::window::Calendar;
     use crate::runtime::clock::Clock;
-
-    #[test]
-    fn stored_keys_are_in_the_order_of_block_keys_and_read_back() {
-        let mut keys = Vec::new();
-        for table in [0, 1, u64::MAX] {
-            for day in [Day::MIN, -1, 0, 1, Day::MAX] {
-                for key in [Key::int(-1), Key::int(1), Key::text(""), Key::text("a")] {
-                    keys.push(BlockKey { table: MetricTableId(table), day, key });
-                }
-            }
-        }
-        keys.sort();
-        let stored: Vec<Vec<u8>> = keys.iter().map(|key| block_key(PartitionId(3), key)).collect();
-        assert!(stored.is_sorted());
-        let back: Vec<BlockKey> = stored.iter().map(|key| read_block_key(key).unwrap()).collect();
-        assert_eq!(back, keys);
-        assert!(read_block_key(b"b00").is_err());
-    }
 
     #[test]
     fn days_that_a_large_store_gives_up_are_absent_and_never_empty() {

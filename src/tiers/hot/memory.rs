@@ -12,9 +12,10 @@ use futures::FutureExt;
 use futures::future::ready;
 
 use crate::model::block::{BlockKey, StoredBlock};
-use crate::model::codec;
+use crate::model::codec::{self, CodecError};
 use crate::model::days::Days;
 use crate::model::id::{Key, PartitionId};
+use crate::model::patch;
 use crate::model::quality::Record;
 use crate::runtime::locks::{read, write};
 use crate::tiers::sink_state::SinkState;
@@ -88,9 +89,18 @@ impl MemoryHot {
     }
 }
 
+fn damaged(source: CodecError) -> TierError {
+    TierError::Damaged { tier: TIER, place: "memory".into(), source }
+}
+
 impl Partition {
-    fn write(&mut self, sink_write: SinkWrite) -> Result<(), TierError> {
+    fn write(&mut self, mut sink_write: SinkWrite) -> Result<(), TierError> {
         self.state.check(TIER, &sink_write)?;
+        for (key, patch) in sink_write.patches {
+            let stored = self.blocks.get(&key).ok_or(TierError::Unpatchable { tier: TIER })?;
+            let patched = StoredBlock::decode(stored).and_then(|block| patch::apply(block, &[patch]));
+            sink_write.blocks.push((key, patched.map_err(damaged)?));
+        }
         let touched = sink_write.blocks.iter().map(|(key, _)| key).chain(&sink_write.remove);
         let blocks = touched.map(|key| (key.clone(), self.blocks.get(key).cloned())).collect();
         self.undo.push_back(Undo { state: self.state.clone(), record: self.record.clone(), blocks });
@@ -125,7 +135,6 @@ impl Partition {
     }
 
     fn read(&self, query: &SinkQuery) -> Result<SinkRead, TierError> {
-        let damaged = |source| TierError::Damaged { tier: TIER, place: "memory".into(), source };
         let first = BlockKey { table: query.table, day: *query.days.start(), key: Key::int(i64::MIN) };
         let in_days = |key: &BlockKey| key.table == query.table && query.days.contains(&key.day);
         let is_requested = |key: &Key| query.keys.as_ref().is_none_or(|keys| keys.contains(key));

@@ -5,6 +5,7 @@
 
 mod block_values;
 pub mod embedded;
+mod embedded_keys;
 pub mod embedded_retention;
 pub mod memory;
 pub mod mysql;

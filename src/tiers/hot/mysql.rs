@@ -48,6 +48,7 @@ use crate::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, Ti
 const CLEAN_INTERVAL: Duration = Duration::from_secs(600);
 /// Back-off between attempts to delete a previous owner's rows.
 pub(super) const SWEEP_BACKOFF: Backoff = Backoff { first: Millis(100), most: Millis(30_000) };
+const BYTES_PER_DEADLINE: usize = 4 << 20;
 /// Limit for connecting, including authentication.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 /// The server's error code for a missing database.
@@ -80,7 +81,7 @@ pub(super) struct ServingDatabase {
     /// `None` until the server has been checked and the tables exist. Locked meanwhile.
     prepared: Arc<tokio::sync::Mutex<Option<CheckedServer>>>,
     /// The rows that this process has written.
-    written: WrittenRows,
+    pub(super) written: WrittenRows,
     /// For each partition, the `base` below which obsolete rows have been deleted or are being deleted.
     swept_base: Mutex<HashMap<PartitionId, Tip>>,
 }
@@ -95,6 +96,16 @@ enum Request {
     Head,
     Write(SinkWrite),
     Read(SinkQuery),
+}
+
+impl Request {
+    /// A block is never cut, so a write may be of any size. With a fixed deadline it would be retried for ever.
+    fn deadlines(&self) -> u32 {
+        let Self::Write(write) = self else { return 1 };
+        let blocks = write.blocks.iter().map(|(_, block)| block.rows.len());
+        let bytes: usize = blocks.chain(write.patches.iter().map(|(_, patch)| patch.bytes())).sum();
+        bytes.div_ceil(BYTES_PER_DEADLINE).max(1) as u32
+    }
 }
 
 enum Reply {
@@ -195,7 +206,7 @@ impl MysqlHot {
     fn call(&self, partition: PartitionId, request: Request) -> TierFuture<'_, Reply> {
         async move {
             let database = Arc::clone(&self.database);
-            let limit = database.settings.deadline.duration();
+            let limit = database.settings.deadline.duration().saturating_mul(request.deadlines());
             let called = self.runtime.spawn(async move {
                 match timeout(limit, database.call_with_retries(partition, &request)).await {
                     Ok(done) => {
@@ -410,10 +421,12 @@ impl ServingDatabase {
                 Reply::Head(reading::head(conn, partition).await?)
             }
             Request::Write(write) => {
+                if write.begins_base {
+                    self.written.forget(partition);
+                }
                 let basis = self.written.begin(partition, write.expect, write.tip);
                 let known = KnownRows { written: &self.written, basis, kept_from: self.kept_from() };
-                let rows = writing::write(conn, &self.tables.all(), partition, write, limits, known).await?;
-                self.written.done(basis, write.tip, rows);
+                writing::write(conn, &self.tables.all(), partition, write, limits, known).await?;
                 Reply::Written
             }
             Request::Read(query) => {

@@ -114,6 +114,7 @@ pub async fn clean(shared: &Arc<ServingDatabase>) -> Result<u64, MysqlFailure> {
             }
         }
     }
+    shared.written.forget_before(first);
     lease.give_back();
     Ok(deleted)
 }

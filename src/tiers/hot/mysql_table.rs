@@ -13,9 +13,11 @@
 //! Invariant: the primary key is unique for each group and window of a partition. Collisions in `holdfast_row` are
 //! found before writing, and resolved by another hash.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use arrow::array::{AsArray, RecordBatch};
+use arrow::array::{AsArray, RecordBatch, UInt64Array};
+use arrow::compute::take_record_batch;
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
 use mysql_async::Value;
 use sha2::{Digest, Sha256};
@@ -28,6 +30,7 @@ use crate::model::catalog::Catalog;
 use crate::model::codec::CodecError;
 use crate::model::id::{Key, KeyValue, PartitionId, Tip};
 use crate::model::metric::{MetricTable, WINDOW_START};
+use crate::model::patch::{BlockPatch, NetChanges};
 use crate::model::rows::{Compression, decode_rows, encode_rows};
 use crate::tiers::mysql_pool::MysqlError;
 
@@ -269,7 +272,18 @@ impl SqlTable {
 
     /// Decodes a block's rows for this table.
     pub fn decode(&self, key: &BlockKey, block: &StoredBlock) -> Result<BlockRows<'_>, CodecError> {
-        let rows = decode_rows(&self.definition.schema, &block.rows)?;
+        self.numbered(key, block.version, decode_rows(&self.definition.schema, &block.rows)?)
+    }
+
+    /// The same for a patch. Also gives whether each row is deleted.
+    pub fn decode_patch(&self, key: &BlockKey, patch: &BlockPatch) -> Result<(BlockRows<'_>, Vec<bool>), CodecError> {
+        let NetChanges { rows, latest } = NetChanges::of(&self.definition.schema, std::slice::from_ref(patch))?;
+        let places = UInt64Array::from_iter_values(latest.iter().map(|(row, _)| *row as u64));
+        let rows = take_record_batch(&rows, &places).map_err(|error| CodecError::malformed("patch", error))?;
+        Ok((self.numbered(key, patch.version, rows)?, latest.into_iter().map(|(_, is_deleted)| is_deleted).collect()))
+    }
+
+    fn numbered(&self, key: &BlockKey, version: Tip, rows: RecordBatch) -> Result<BlockRows<'_>, CodecError> {
         let foreign = match key.key.value() {
             KeyValue::Int(value) if self.kinds[1] == SqlType::Int => {
                 rows.column(1).as_primitive::<Int64Type>().values().iter().any(|found| *found != value)
@@ -282,12 +296,12 @@ impl SqlTable {
         if foreign {
             return Err(CodecError::malformed("block", "its rows are of another partition key"));
         }
-        let numbers = self.row_numbers(&rows);
-        Ok(BlockRows { table: self, key: key.clone(), version: block.version, rows, numbers })
+        let (numbers, has_first_seed) = self.row_numbers(&rows);
+        Ok(BlockRows { table: self, key: key.clone(), version, rows, numbers, has_first_seed })
     }
 
-    /// A unique number for each row.
-    fn row_numbers(&self, rows: &RecordBatch) -> Vec<u64> {
+    /// A unique number for each row, and whether the first seed gave them.
+    fn row_numbers(&self, rows: &RecordBatch) -> (Vec<u64>, bool) {
         let starts = rows.column(0).as_primitive::<TimestampMicrosecondType>().values();
         let (mut bytes, mut ends) = (Vec::new(), Vec::with_capacity(rows.num_rows()));
         for (row, start) in starts.iter().enumerate() {
@@ -305,7 +319,7 @@ impl SqlTable {
 
 /// Hashes without collisions: uses the first seed that gives none. The seed is not stored. If a block's rows get other
 /// numbers, they are written again, and the old ones are deleted.
-fn unique_hashes(identities: &[&[u8]], hash: impl Fn(&[u8], u64) -> u64) -> Vec<u64> {
+fn unique_hashes(identities: &[&[u8]], hash: impl Fn(&[u8], u64) -> u64) -> (Vec<u64>, bool) {
     // If that many seeds fail, two identities are equal, and the rows are numbered by position.
     const SEEDS: u64 = 16;
     for seed in 0..SEEDS {
@@ -313,10 +327,10 @@ fn unique_hashes(identities: &[&[u8]], hash: impl Fn(&[u8], u64) -> u64) -> Vec<
         let mut sorted = hashes.clone();
         sorted.sort_unstable();
         if sorted.windows(2).all(|pair| pair[0] != pair[1]) {
-            return hashes;
+            return (hashes, seed == 0);
         }
     }
-    (0..identities.len() as u64).collect()
+    ((0..identities.len() as u64).collect(), false)
 }
 
 /// A block's rows, ready to be written as SQL.
@@ -326,6 +340,7 @@ pub struct BlockRows<'a> {
     version: Tip,
     rows: RecordBatch,
     numbers: Vec<u64>,
+    has_first_seed: bool,
 }
 
 impl BlockRows<'_> {
@@ -338,11 +353,14 @@ impl BlockRows<'_> {
         let mut values = Vec::new();
         let mark = |(row, number): (usize, &u64)| {
             values.clear();
-            for (kind, column) in self.table.kinds.iter().zip(self.rows.columns()) {
-                kind.write_identity(&mut values, column, row);
-            }
-            let digest = xxh3_128(&values);
-            RowFingerprint { number: *number, digest: [digest as u64, (digest >> 64) as u64] }
+            let mut hash_with = |columns: std::ops::Range<usize>| {
+                columns.for_each(|at| self.table.kinds[at].write_identity(&mut values, self.rows.column(at), row));
+                xxh3_128(&values)
+            };
+            let identity =
+                NonZeroU32::new(hash_with(0..self.table.groups_end) as u32 | 1).filter(|_| self.has_first_seed);
+            let digest = hash_with(self.table.groups_end..self.table.kinds.len());
+            RowFingerprint { number: *number, identity, digest: [0, 32, 64].map(|shift| (digest >> shift) as u32) }
         };
         self.numbers.iter().enumerate().map(mark).collect()
     }

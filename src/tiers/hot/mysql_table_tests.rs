@@ -107,8 +107,8 @@ fn colliding_hashes_are_hashed_again_until_they_differ() {
     let identities: [&[u8]; 4] = [&[0], &[1], &[2], &[3]];
     let weak =
         |identity: &[u8], seed: u64| if seed < 3 { u64::from(identity[0] / 2) } else { u64::from(identity[0]) + 90 };
-    assert_eq!(unique_hashes(&identities, weak), [90, 91, 92, 93]);
-    assert_eq!(unique_hashes(&identities, |_, _| 5), [0, 1, 2, 3]);
+    assert_eq!(unique_hashes(&identities, weak), (vec![90, 91, 92, 93], false));
+    assert_eq!(unique_hashes(&identities, |_, _| 5), (vec![0, 1, 2, 3], false));
 }
 
 #[test]

@@ -11,16 +11,17 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::mysql_error::{MysqlFailure, TIER, damaged, unknown_table};
-use super::mysql_table::{SqlTable, key_bytes};
+use super::mysql_table::{BlockRows, SqlTable, key_bytes, quoted};
 use super::mysql_value::{write_bytes, write_int};
-use super::mysql_written::{Difference, RowsAfterWrite, WriteChain, WrittenRows};
+use super::mysql_written::{Difference, RowFingerprint, RowsAfterWrite, WriteChain, WrittenRows};
 use crate::model::applied::Applied;
 use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
 use crate::model::codec;
 use crate::model::id::{Key, PartitionId, SourceId, Tip};
-use crate::tiers::SinkWrite;
+use crate::model::patch::BlockPatch;
 use crate::tiers::mysql_pool::MysqlError;
 use crate::tiers::sink_state::SinkState;
+use crate::tiers::{SinkWrite, TierError};
 
 /// Keys in one statement.
 const KEYS_AT_ONCE: usize = 500;
@@ -46,7 +47,33 @@ pub struct KnownRows<'a> {
     pub kept_from: Day,
 }
 
-/// Returns the rows that the blocks have after the write.
+/// A patch as rows of its table.
+struct DecodedPatch<'a> {
+    key: &'a BlockKey,
+    version: Tip,
+    rows: BlockRows<'a>,
+    /// With whether the row is deleted.
+    fingerprints: Vec<(RowFingerprint, bool)>,
+}
+
+impl<'a> DecodedPatch<'a> {
+    fn new(tables: &'a Tables, (key, patch): &'a (BlockKey, BlockPatch)) -> Result<Self, MysqlFailure> {
+        let table = tables.get(&key.table).ok_or_else(|| unknown_table(key.table))?;
+        let (rows, deleted) = table.decode_patch(key, patch).map_err(|error| damaged(place(table, key), error))?;
+        Ok(Self {
+            key,
+            version: patch.version,
+            fingerprints: rows.fingerprints().into_iter().zip(deleted).collect(),
+            rows,
+        })
+    }
+}
+
+fn place(table: &SqlTable, key: &BlockKey) -> String {
+    format!("block {} {} {}", table.name, key.day, key.key)
+}
+
+/// Also brings `known` up to date.
 pub async fn write(
     conn: &mut Conn,
     tables: &Tables,
@@ -54,19 +81,27 @@ pub async fn write(
     write: &SinkWrite,
     limits: StatementLimits,
     known: KnownRows<'_>,
-) -> Result<RowsAfterWrite, MysqlFailure> {
+) -> Result<(), MysqlFailure> {
     conn.query_drop("start transaction").await?;
     let tip = locked_tip(conn, partition).await?;
     SinkState { tip, ..SinkState::default() }.check(TIER, write)?;
+    let patches = write.patches.iter().map(|patch| DecodedPatch::new(tables, patch)).collect::<Result<Vec<_>, _>>()?;
+    if !patches.iter().all(|patch| known.written.can_patch(known.basis, patch.key, &patch.fingerprints)) {
+        known.written.done(known.basis, tip, Vec::new());
+        return Err(TierError::Unpatchable { tier: TIER }.into());
+    }
     let mut writer = Writer { conn, partition, limits, text: Vec::new() };
     writer.announce(write).await?;
     writer.forget(&write.forget).await?;
     let mut rows = writer.put(tables, &write.blocks, known).await?;
+    writer.patch(tables, &patches).await?;
     writer.remove(tables, &write.remove).await?;
     rows.extend(write.remove.iter().map(|key| (key.clone(), Vec::new())));
     writer.move_tip(write).await?;
     writer.conn.query_drop("commit").await?;
-    Ok(rows)
+    patches.iter().for_each(|patch| known.written.patched(known.basis, patch.key, &patch.fingerprints));
+    known.written.done(known.basis, write.tip, rows);
+    Ok(())
 }
 
 /// The partition's tip, locked until the transaction ends.
@@ -187,11 +222,7 @@ impl Writer<'_> {
         let mut open: Option<&SqlTable> = None;
         for (key, block) in blocks {
             let table = tables.get(&key.table).ok_or_else(|| unknown_table(key.table))?;
-            if open.is_some_and(|open| open.id != table.id) {
-                self.end_insert(&mut open).await?;
-            }
-            let place = || format!("block {} {} {}", table.name, key.day, key.key);
-            let rows = table.decode(key, block).map_err(|error| damaged(place(), error))?;
+            let rows = table.decode(key, block).map_err(|error| damaged(place(table, key), error))?;
             let fingerprints = rows.fingerprints();
             let before = known.written.rows(known.basis, key).filter(|_| key.day >= known.kept_from);
             let changed = match before.map(|before| Difference::between(&before, &fingerprints)) {
@@ -205,25 +236,59 @@ impl Writer<'_> {
                     (0..rows.len()).collect()
                 }
             };
-            for row in changed {
-                match open {
-                    Some(_) => self.add(","),
-                    None => {
-                        self.add(table.insert_head());
-                        open = Some(table);
-                    }
-                }
-                rows.write_row(&mut self.text, self.partition, row);
-                if self.text.len() >= self.limits.statement {
-                    self.end_insert(&mut open).await?;
-                }
-            }
+            self.upsert(&mut open, table, &rows, changed).await?;
             written.push((key.clone(), fingerprints));
         }
         self.end_insert(&mut open).await?;
         self.delete(tables, rewritten).await?;
         self.delete_rows(tables, &gone).await?;
         Ok(written)
+    }
+
+    async fn patch(&mut self, tables: &Tables, patches: &[DecodedPatch<'_>]) -> Result<(), MysqlFailure> {
+        let (mut open, mut gone, mut only_deletes) = (None, Vec::new(), Vec::new());
+        for patch in patches {
+            let (deleted, changed): (Vec<_>, Vec<_>) =
+                (0..patch.rows.len()).partition(|row| patch.fingerprints[*row].1);
+            only_deletes.extend(changed.is_empty().then_some(patch));
+            if !deleted.is_empty() {
+                gone.push((patch.key, deleted.iter().map(|row| patch.fingerprints[*row].0.number).collect()));
+            }
+            self.upsert(&mut open, &tables[&patch.key.table], &patch.rows, changed).await?;
+        }
+        self.end_insert(&mut open).await?;
+        self.delete_rows(tables, &gone).await?;
+        // A block's version is that of its newest row.
+        for DecodedPatch { key, version: Tip { epoch, number }, .. } in only_deletes {
+            let table = &tables[&key.table];
+            self.add(&format!("update {} set holdfast_epoch={epoch}, holdfast_number={number}", quoted(&table.name)));
+            self.add(&format!(" where holdfast_partition={} and holdfast_day={}", self.partition, key.day));
+            table.write_keys(&mut self.text, [&key.key].into_iter());
+            self.add(" order by holdfast_row limit 1");
+            self.send().await?;
+        }
+        Ok(())
+    }
+
+    /// `open`: the table of the statement being built.
+    async fn upsert<'a>(
+        &mut self,
+        open: &mut Option<&'a SqlTable>,
+        table: &'a SqlTable,
+        rows: &BlockRows<'_>,
+        changed: Vec<usize>,
+    ) -> Result<(), MysqlFailure> {
+        if open.is_some_and(|open| open.id != table.id) {
+            self.end_insert(open).await?;
+        }
+        for row in changed {
+            self.add(if open.replace(table).is_some() { "," } else { table.insert_head() });
+            rows.write_row(&mut self.text, self.partition, row);
+            if self.text.len() >= self.limits.statement {
+                self.end_insert(open).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn end_insert(&mut self, open: &mut Option<&SqlTable>) -> Result<(), MysqlFailure> {

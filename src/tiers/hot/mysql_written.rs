@@ -5,10 +5,11 @@
 //! each building on the previous one, and succeeded. If that chain breaks, or memory is short, whole blocks are written
 //! again, but no change is ever missed.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 
-use crate::model::block::BlockKey;
+use crate::model::block::{BlockKey, Day};
 use crate::model::id::{PartitionId, Tip};
 use crate::runtime::locks::lock;
 use crate::tiers::cache::eviction::{SecondChance, SlotId};
@@ -18,8 +19,11 @@ use crate::tiers::cache::eviction::{SecondChance, SlotId};
 pub struct RowFingerprint {
     /// `holdfast_row`, which identifies the row within its block.
     pub number: u64,
-    /// 128-bit xxh3 hash of all values, long enough to tell different rows apart.
-    pub digest: [u64; 2],
+    /// A second hash of window and groups, which shows if two rows have the same number. `None`: this block has such rows, so all are
+    /// numbered in another way.
+    pub identity: Option<NonZeroU32>,
+    /// 96 bits of the xxh3 hash of all values, enough to tell the versions of a row apart.
+    pub digest: [u32; 3],
 }
 
 /// The changes that turn a block's stored rows into the current ones.
@@ -60,6 +64,9 @@ impl Difference {
 /// The blocks of a write with the rows that they have after it; no rows if the block was removed.
 pub type RowsAfterWrite = Vec<(BlockKey, Vec<RowFingerprint>)>;
 
+/// The rows of a patch, and whether they are deleted.
+pub type PatchedRows = [(RowFingerprint, bool)];
+
 /// Identifies the chain of writes that a write continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WriteChain {
@@ -90,13 +97,30 @@ struct WrittenBlock {
     id: (PartitionId, BlockKey),
     chain: u64,
     rows: Arc<[RowFingerprint]>,
+    /// What patches have changed since, by number. `None`: the row is deleted.
+    patched: BTreeMap<u64, Option<RowFingerprint>>,
 }
 
 impl WrittenBlock {
     fn bytes(&self) -> usize {
         // The block's id is stored twice, but both copies share the key's bytes.
         let place = 2 * size_of::<(PartitionId, BlockKey)>() + self.id.1.key.as_bytes().len();
-        place + size_of::<Self>() + size_of_val(&*self.rows)
+        place + size_of::<Self>() + size_of_val(&*self.rows) + self.patched.len() * 3 * size_of::<RowFingerprint>()
+    }
+
+    fn row(&self, number: u64) -> Option<RowFingerprint> {
+        let unpatched = || self.rows.binary_search_by_key(&number, |row| row.number).ok().map(|at| self.rows[at]);
+        self.patched.get(&number).copied().unwrap_or_else(unpatched)
+    }
+
+    fn all_rows(&self) -> Arc<[RowFingerprint]> {
+        if self.patched.is_empty() {
+            return self.rows.clone();
+        }
+        let unpatched = self.rows.iter().filter(|row| !self.patched.contains_key(&row.number));
+        let mut rows: Vec<_> = unpatched.chain(self.patched.values().flatten()).copied().collect();
+        rows.sort_by_key(|row| row.number);
+        rows.into()
     }
 }
 
@@ -122,9 +146,24 @@ impl WrittenRows {
     /// The block's stored rows, sorted by number; `None` if they are unknown.
     pub fn rows(&self, write_chain: WriteChain, block: &BlockKey) -> Option<Arc<[RowFingerprint]>> {
         let inner = &*lock(&self.inner);
-        let slot = inner.slots.get(&(write_chain.partition, block.clone()))?;
-        let block = inner.blocks.peek(*slot);
-        (block.chain == write_chain.chain).then(|| block.rows.clone())
+        Some(inner.blocks.peek(inner.slot(write_chain, block)?).all_rows())
+    }
+
+    /// Is the block stored, and does each of these numbers mean the same row there, or none?
+    pub fn can_patch(&self, write_chain: WriteChain, block: &BlockKey, rows: &PatchedRows) -> bool {
+        let inner = &*lock(&self.inner);
+        let Some(block) = inner.slot(write_chain, block).map(|slot| inner.blocks.get(slot)) else { return false };
+        let fits = |row: &RowFingerprint| block.row(row.number).is_none_or(|stored| stored.identity == row.identity);
+        block.rows[0].identity.is_some() && rows.iter().all(|(row, _)| row.identity.is_some() && fits(row))
+    }
+
+    /// A patch was written. To be called before `done`.
+    pub fn patched(&self, write_chain: WriteChain, block: &BlockKey, rows: &PatchedRows) {
+        let inner = &mut *lock(&self.inner);
+        let Some(block) = inner.slot(write_chain, block).map(|slot| inner.blocks.get_mut(slot)) else { return };
+        inner.bytes -= block.bytes();
+        block.patched.extend(rows.iter().map(|(row, is_deleted)| (row.number, (!is_deleted).then_some(*row))));
+        inner.bytes += block.bytes();
     }
 
     /// The write has succeeded, and the partition's tip is now `tip`.
@@ -147,6 +186,14 @@ impl WrittenRows {
         lock(&self.inner).chains.remove(&partition);
     }
 
+    /// The same for the days before `first`, which may have been deleted.
+    pub fn forget_before(&self, first: Day) {
+        let inner = &mut *lock(&self.inner);
+        for (_, slot) in inner.slots.extract_if(|(_, block), _| block.day < first) {
+            inner.bytes -= inner.blocks.remove(slot).bytes();
+        }
+    }
+
     /// The same for all partitions.
     pub fn forget_all(&self) {
         let inner = &mut *lock(&self.inner);
@@ -156,6 +203,11 @@ impl WrittenRows {
 }
 
 impl WrittenState {
+    fn slot(&self, write_chain: WriteChain, block: &BlockKey) -> Option<SlotId> {
+        let slot = *self.slots.get(&(write_chain.partition, block.clone()))?;
+        (self.blocks.peek(slot).chain == write_chain.chain).then_some(slot)
+    }
+
     fn put(&mut self, write_chain: WriteChain, block: BlockKey, rows: Arc<[RowFingerprint]>) {
         let place = (write_chain.partition, block);
         if let Some(slot) = self.slots.remove(&place) {
@@ -165,7 +217,7 @@ impl WrittenState {
         if rows.is_empty() {
             return;
         }
-        let block = WrittenBlock { id: place.clone(), chain: write_chain.chain, rows };
+        let block = WrittenBlock { id: place.clone(), chain: write_chain.chain, rows, patched: BTreeMap::new() };
         self.bytes += block.bytes();
         let slot = self.blocks.insert(block);
         self.slots.insert(place, slot);

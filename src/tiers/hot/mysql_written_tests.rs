@@ -17,7 +17,7 @@ fn block(key: i64) -> BlockKey {
 }
 
 fn mark(number: u64, value: u64) -> RowFingerprint {
-    RowFingerprint { number, digest: [value, 0] }
+    RowFingerprint { number, identity: NonZeroU32::new(1), digest: [value as u32, 0, 0] }
 }
 
 /// A successful write of one row in each of these blocks.
@@ -89,6 +89,25 @@ fn i6_what_is_remembered_has_a_limit_and_the_oldest_goes_first() {
     assert_eq!(known(&written, at, tip(5, 1_001), &[1, 999, 1_000]), [999, 1_000]);
 }
 
+#[test]
+fn a_patch_is_refused_if_a_number_may_mean_another_row() {
+    let written = WrittenRows::new(1 << 20);
+    let unusual = RowFingerprint { identity: None, ..mark(1, 1) };
+    let basis = written.begin(P, tip(0, 0), tip(5, 1));
+    written.done(basis, tip(5, 1), vec![(block(1), vec![mark(1, 1), mark(3, 1)]), (block(2), vec![unusual])]);
+    written.patched(basis, &block(1), &[(mark(1, 1), true), (mark(2, 7), false)]);
+    assert_eq!(*written.rows(basis, &block(1)).unwrap(), [mark(2, 7), mark(3, 1)]);
+    let fits = |key, row| written.can_patch(basis, &block(key), &[(row, false)]);
+    let other = |number| RowFingerprint { identity: NonZeroU32::new(9), ..mark(number, 1) };
+    assert_eq!(
+        [mark(3, 2), other(1), other(2), other(3), unusual].map(|row| fits(1, row)),
+        [true, true, false, false, false]
+    );
+    assert!(!fits(2, mark(4, 1)) && !fits(3, mark(4, 1)));
+    written.forget_before(8);
+    assert!(!fits(1, mark(3, 2)) && lock(&written.inner).bytes == 0);
+}
+
 proptest! {
     #[test]
     fn what_differs_makes_of_the_rows_before_those_of_now(
@@ -105,7 +124,7 @@ proptest! {
             prop_assert!(rows.remove(number).is_some(), "nothing goes that was not there");
         }
         for index in &difference.changed {
-            rows.insert(shown[*index].number, shown[*index].digest[0]);
+            rows.insert(shown[*index].number, shown[*index].digest[0].into());
         }
         prop_assert_eq!(&rows, &now);
         prop_assert!(now.is_empty() || !difference.changed.is_empty(), "one row at least says which emission it was");

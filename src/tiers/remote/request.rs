@@ -15,6 +15,7 @@ use crate::model::batch::Chunk;
 use crate::model::block::{BlockKey, MetricTableId, StoredBlock};
 use crate::model::codec::CodecError;
 use crate::model::id::{Epoch, PartitionId, SourceId, Tip};
+use crate::model::patch::BlockPatch;
 use crate::model::quality::Record;
 use crate::net::envelope::{self, Bodies, Envelope, Message, PlainMessage};
 use crate::tiers::cache::{AnswerChanges, AnswerId};
@@ -76,6 +77,15 @@ pub enum TierCall {
     Answers(AnswerId),
     AnswerIds,
     ChangeAnswers(AnswerChanges),
+    /// A write with patches. A store that does not know this call refuses it, and then gets whole blocks.
+    SinkPatch(SinkName, SinkWriteMeta, Vec<(BlockKey, BlockPatch)>),
+}
+
+impl TierCall {
+    pub fn has_bodies(&self) -> bool {
+        let is_write = matches!(self, Self::SinkWrite(..) | Self::SinkPatch(..));
+        is_write || matches!(self, Self::KvAppend(_) | Self::KvPutSnapshot { .. } | Self::PutFile { .. })
+    }
 }
 
 impl TierRequest {
@@ -134,7 +144,10 @@ impl Message for SinkWrite {
     type Meta = SinkWriteMeta;
 
     fn split(self, bodies: &mut Vec<Bytes>) -> SinkWriteMeta {
-        let Self { expect, tip, announce, forget, blocks, remove, anew, omitted, record } = self;
+        // Embedded sinks skip no rows, so they need no `begins_base`.
+        let Self { expect, tip, announce, forget, blocks, patches, begins_base: _, remove, anew, omitted, record } =
+            self;
+        assert!(patches.is_empty(), "patches travel beside the write");
         assert!(omitted.is_empty(), "a remote sink names no capacity");
         let blocks = blocks.into_iter().map(|block| block.split(bodies)).collect();
         SinkWriteMeta { expect, tip, announce, forget, blocks, remove, anew, record }
@@ -149,7 +162,7 @@ impl Message for SinkWrite {
         remove.iter().try_for_each(|block| wire::check_key(&block.key))?;
         let blocks = blocks.into_iter().map(|block| <(BlockKey, StoredBlock)>::join(block, bodies));
         let blocks = blocks.collect::<Result<_, _>>()?;
-        Ok(Self { expect, tip, announce, forget, blocks, remove, anew, omitted: Vec::new(), record })
+        Ok(Self { expect, tip, announce, forget, blocks, remove, anew, record, ..Self::default() })
     }
 }
 

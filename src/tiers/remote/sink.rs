@@ -36,9 +36,13 @@ impl Sink for RemoteSink {
         self.store.call(self.tier, partition, TierCall::SinkHead(self.name), Vec::new()).boxed()
     }
 
-    fn write(&self, partition: PartitionId, write: SinkWrite) -> TierFuture<'_, ()> {
+    fn write(&self, partition: PartitionId, mut write: SinkWrite) -> TierFuture<'_, ()> {
         let mut rows = Vec::with_capacity(write.blocks.len());
-        let call = TierCall::SinkWrite(self.name, write.split(&mut rows));
+        let patches = std::mem::take(&mut write.patches);
+        let call = match patches.is_empty() {
+            true => TierCall::SinkWrite(self.name, write.split(&mut rows)),
+            false => TierCall::SinkPatch(self.name, write.split(&mut rows), patches),
+        };
         self.store.call(self.tier, partition, call, rows).boxed()
     }
 

@@ -67,8 +67,8 @@ fn write() -> SinkWrite {
             .collect(),
         remove: vec![key(Key::text("größe"))],
         anew: vec![MetricTableId(7)],
-        omitted: vec![],
         record: Some(record),
+        ..SinkWrite::default()
     }
 }
 

@@ -65,11 +65,7 @@ impl RequestHandler {
         mut bodies: Bodies,
     ) -> Result<Envelope, CodecError> {
         let LocalTiers { mq, kv, answers, .. } = &self.tiers;
-        let has_bodies = matches!(
-            call,
-            TierCall::KvAppend(_) | TierCall::KvPutSnapshot { .. } | TierCall::SinkWrite(..) | TierCall::PutFile { .. }
-        );
-        if !has_bodies {
+        if !call.has_bodies() {
             bodies.end()?;
         }
         Ok(match call {
@@ -100,6 +96,10 @@ impl RequestHandler {
                     SinkName::Cold => reply::encode(self.tiers.cold.write(partition, write).await),
                     _ => reply::encode(self.sink(name)?.write(partition, write).await),
                 }
+            }
+            TierCall::SinkPatch(name, meta, patches) => {
+                let write = SinkWrite { patches, ..join::<SinkWrite>(meta, bodies)? };
+                reply::encode(self.sink(name)?.write(partition, write).await)
             }
             TierCall::SinkRead(name, query) => {
                 query.check()?;

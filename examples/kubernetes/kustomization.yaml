@@ -7,7 +7,7 @@ images:
   - name: holdfast
     # Where you pushed the image of examples/container.
     newName: holdfast
-    newTag: 0.2.0
+    newTag: 0.2.1
 
 resources: [master.yaml, store.yaml, slave.yaml, gate.yaml, capture.yaml, query.yaml]
 

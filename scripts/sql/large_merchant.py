@@ -3,6 +3,8 @@
 
 Each order is a request that waits until it is visible. The time is the CPU time of the whole process, so it includes
 the request, the flushes and the idle work meanwhile. Exits with 1 unless the last answer is exact and right.
+
+With --services, use --groups 150000: a million groups are answered from cold storage, which lacks the last orders.
 """
 
 import contextlib
@@ -78,7 +80,7 @@ def measure(server: Holdfast, groups: int, runs: int) -> None:
         begun, answer = time.monotonic(), server.ask(TOTAL, require="exact")
         print(f"a sum over its groups, {when}: {(time.monotonic() - begun) * 1_000:.0f} ms")
         if answer.get("rows") != [[groups + runs * ORDERS, str(groups + 2 * runs * ORDERS)]]:
-            raise SystemExit(f"the answer is wrong: {answer}")
+            raise SystemExit(f"the answer is wrong or old: {answer}")
 
 
 def main() -> None:

@@ -37,7 +37,7 @@ pub fn place(candidates: &[Candidate<'_>], tasks: &[PlacementTask], slack_percen
         return vec![Placement::default(); tasks.len()];
     }
     let mut owners = Owners::new(candidates, tasks);
-    owners.assign_unowned();
+    owners.assign_unowned(slack_percent);
     owners.balance(slack_percent);
     let owner = owners.owner;
     let standby = standbys(candidates, tasks, &owner);
@@ -105,12 +105,14 @@ impl<'a> Owners<'a> {
 
     /// Tasks without an owner go to their standby, which is ready for them, if it has room; else where there is most
     /// room.
-    fn assign_unowned(&mut self) {
+    fn assign_unowned(&mut self, slack_percent: u32) {
+        let with_slack = self.sum + self.sum.saturating_mul(slack_percent.into()) / 100;
         for index in std::mem::take(&mut self.unowned) {
             let weight = weight_of(&self.tasks[index]);
             let has_room = |node: &usize| {
                 let load = &self.nodes[*node];
                 Load::is_less(load.sum, load.weight, self.sum, self.weights)
+                    || Load::is_less(load.sum + weight, load.weight, with_slack, self.weights)
             };
             let standby = self.tasks[index].standby.filter(|standby| *standby < self.nodes.len()).filter(has_room);
             let to = standby.unwrap_or_else(|| self.emptiest(weight));
@@ -213,7 +215,8 @@ impl<'a> Owners<'a> {
     }
 }
 
-/// Balances standbys by their number, not by weight: every task costs its standby about the same.
+/// Balances standbys by their number, not by weight: every task costs its standby about the same. Those of each owner
+/// are spread, too. Otherwise they would have no room for its tasks when it is lost, and other nodes would start them cold.
 fn standbys(candidates: &[Candidate<'_>], tasks: &[PlacementTask], owner: &[usize]) -> Vec<Option<usize>> {
     let hosts = host_numbers(candidates);
     let hosts_differ = hosts.iter().any(|host| *host != hosts[0]);
@@ -223,7 +226,15 @@ fn standbys(candidates: &[Candidate<'_>], tasks: &[PlacementTask], owner: &[usiz
     let weight = |node: usize| u64::from(candidates[node].weight.max(1));
     let weights: u64 = (0..candidates.len()).map(weight).sum();
     let wanted = tasks.iter().filter(|task| task.wants_standby).count() as u64;
-    let most: Vec<u64> = (0..candidates.len()).map(|node| (wanted * weight(node)).div_ceil(weights)).collect();
+    // One above its share, because a standby that moves starts cold.
+    let most: Vec<u64> = (0..candidates.len()).map(|node| (wanted * weight(node)).div_ceil(weights) + 1).collect();
+    let mut owned = vec![0_u64; candidates.len()];
+    tasks.iter().zip(owner).for_each(|(task, owner)| owned[*owner] += u64::from(task.wants_standby));
+    let valid = |owner: usize| (0..candidates.len()).filter(move |node| is_valid(*node, owner));
+    let valid_weights: Vec<u64> = (0..candidates.len()).map(|owner| valid(owner).map(weight).sum()).collect();
+    let is_below_share = |pairs: &[u32], owner: usize, node: usize| {
+        Load::is_less(pairs[owner * candidates.len() + node].into(), weight(node), owned[owner], valid_weights[owner])
+    };
 
     let mut counts = vec![0_u64; candidates.len()];
     let mut pairs = vec![0_u32; candidates.len() * candidates.len()];
@@ -233,7 +244,7 @@ fn standbys(candidates: &[Candidate<'_>], tasks: &[PlacementTask], owner: &[usiz
         // The previous owner has the task's state, and so does the present standby.
         let ready = [task.owner, task.standby].into_iter().flatten();
         let mut ready = ready.filter(|node| is_valid(*node, owner[index]) && counts[*node] < most[*node]);
-        match ready.next() {
+        match ready.find(|node| is_below_share(&pairs, owner[index], *node)) {
             None => open.push(index),
             Some(node) => {
                 standby[index] = Some(node);
@@ -243,11 +254,9 @@ fn standbys(candidates: &[Candidate<'_>], tasks: &[PlacementTask], owner: &[usiz
         }
     }
     for index in open {
-        // The node with the fewest standbys. Of several, the one with the fewest for this owner, so that after the
-        // owner's loss its tasks spread over many nodes.
+        // The node with the fewest standbys. Of several, the one with the fewest for this owner.
         let owner = owner[index];
-        let valid = (0..candidates.len()).filter(|node| is_valid(*node, owner));
-        let least = valid.reduce(|best, node| {
+        let least = valid(owner).filter(|node| is_below_share(&pairs, owner, *node)).reduce(|best, node| {
             let pair = |node: usize| pairs[owner * candidates.len() + node];
             let ((a, b), (c, d)) = ((counts[node] + 1, weight(node)), (counts[best] + 1, weight(best)));
             let equal = !Load::is_less(a, b, c, d) && !Load::is_less(c, d, a, b);

@@ -55,6 +55,23 @@ fn tasks_of_a_lost_node_go_to_their_standbys() {
 }
 
 #[test]
+fn standbys_take_over_also_after_nodes_have_joined_and_left_one_by_one() {
+    for (count, tasks, most_cold) in [(3, 64, 0), (4, 64, 1), (10, 1_024, 5)] {
+        let on = |works: Vec<PlacementTask>, count| settled(&works, &place(&nodes(count), &works, 10));
+        let mut works = (1..count).fold(fresh(tasks), on);
+        for round in 0..12 {
+            let renumber = |node: Option<usize>| node?.checked_sub(1);
+            let lose_first =
+                |it: &PlacementTask| PlacementTask { owner: renumber(it.owner), standby: renumber(it.standby), ..*it };
+            let left: Vec<_> = on(works, count).iter().map(lose_first).collect();
+            works = on(left.clone(), count - 1);
+            let cold = left.iter().zip(&works).filter(|(was, is)| was.owner.is_none() && was.standby != is.owner);
+            assert!(cold.count() <= most_cold, "{count} nodes, round {round}");
+        }
+    }
+}
+
+#[test]
 fn heavier_nodes_get_more_and_slack_is_left_alone() {
     let uneven = [Candidate { host: None, weight: 300 }, Candidate { host: None, weight: 100 }];
     assert_eq!(counts(&place(&uneven, &fresh(40), 0), 2), [30, 10]);

@@ -108,7 +108,7 @@ impl PartitionTask for ComputeTask {
             memory: self.memory.clone(),
             copies: self.copies.clone(),
         };
-        PartitionActor::new(parts, standbys.take(partition))
+        PartitionActor::new(parts, standbys.take_over(partition))
     }
 
     fn stop(partition: Addr<PartitionActor>, _is_replaced: bool) -> BoxFuture<'static, Result<(), MailboxError>> {

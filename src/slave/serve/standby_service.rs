@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,7 @@ use crate::net::link::Handler;
 use crate::net::peers::TaskRouter;
 use crate::net::rpc::{self, Rpc};
 use crate::net::service;
+use crate::runtime::clock;
 use crate::runtime::locks::lock;
 use crate::slave::files::access_service::FileAccess;
 use crate::slave::key_index::lookup_service;
@@ -28,6 +29,8 @@ use crate::tiers::archive::file_service::{Compute, OffThread};
 use crate::tiers::kv::ChunkRead;
 
 const PAUSE: Duration = Duration::from_secs(1);
+/// So long standbys leave the processors to a new owner.
+const TAKEOVER: Duration = Duration::from_millis(400);
 const CALL_TIMEOUT: Duration = Duration::from_millis(250);
 /// Lookups of keys for one partition in one round.
 const LOOKUPS: usize = 8;
@@ -60,24 +63,42 @@ pub fn handler(local: LocalPartitions) -> Arc<dyn Handler> {
     })
 }
 
-/// The standbys of this process, each with its memory.
+/// The standbys of this process.
 #[derive(Default)]
-pub struct WarmStandbys(Mutex<BTreeMap<PartitionId, (WarmStandby, usize)>>);
+pub struct WarmStandbys {
+    /// Each with its memory.
+    warm: Mutex<BTreeMap<PartitionId, (WarmStandby, usize)>>,
+    last_takeover: Mutex<Option<Instant>>,
+}
 
 impl WarmStandbys {
-    pub fn take(&self, partition: PartitionId) -> Option<WarmStandby> {
-        lock(&self.0).remove(&partition).map(|(standby, _)| standby)
+    /// For a new owner.
+    pub fn take_over(&self, partition: PartitionId) -> Option<WarmStandby> {
+        *lock(&self.last_takeover) = Some(clock::instant());
+        self.take(partition)
+    }
+
+    /// The loss of a slave brings new owners and new standbys at once. Only the owners are waited for.
+    async fn yield_to_takeover(&self) {
+        let left = lock(&self.last_takeover).and_then(|at| TAKEOVER.checked_sub(at.elapsed()));
+        if let Some(left) = left {
+            sleep(left).await;
+        }
+    }
+
+    fn take(&self, partition: PartitionId) -> Option<WarmStandby> {
+        lock(&self.warm).remove(&partition).map(|(standby, _)| standby)
     }
 
     fn put(&self, partition: PartitionId, standby: WarmStandby, most_bytes: usize) {
-        let (bytes, mut all) = (standby.bytes(), lock(&self.0));
+        let (bytes, mut all) = (standby.bytes(), lock(&self.warm));
         if all.values().map(|(_, bytes)| bytes).sum::<usize>() + bytes <= most_bytes {
             all.insert(partition, (standby, bytes));
         }
     }
 
     fn with<T>(&self, partition: PartitionId, work: impl FnOnce(&mut WarmStandby) -> T) -> Option<T> {
-        lock(&self.0).get_mut(&partition).map(|(standby, _)| work(standby))
+        lock(&self.warm).get_mut(&partition).map(|(standby, _)| work(standby))
     }
 }
 
@@ -85,12 +106,13 @@ impl WarmStandbys {
 pub async fn keep_warm<T>(parts: SlaveParts, router: TaskRouter, slave: Weak<T>) {
     let mut loaded: BTreeMap<PartitionId, LastSnapshot> = BTreeMap::new();
     while parts.settings.standby_memory.0 > 0 && slave.strong_count() > 0 {
+        parts.standbys.yield_to_takeover().await;
         let directory = parts.directories.borrow().clone();
         let own = directory.tasks.iter().filter(|(_, assignment)| assignment.standby.as_ref() == Some(&router.me));
         let own = own.filter_map(|(task, _)| if let Task::Compute(partition) = task { Some(*partition) } else { None });
         let own: Vec<PartitionId> = own.collect();
         // A round later than its role ends: the new owner may be about to take it.
-        lock(&parts.standbys.0).retain(|partition, _| loaded.contains_key(partition));
+        lock(&parts.standbys.warm).retain(|partition, _| loaded.contains_key(partition));
         loaded.retain(|partition, _| own.contains(partition));
         for partition in own {
             let new = new_partition((partition, parts.partitions), 0, parts.catalog.now(), &parts.settings, &directory);
@@ -104,7 +126,7 @@ pub async fn keep_warm<T>(parts: SlaveParts, router: TaskRouter, slave: Weak<T>)
             }
             follow(&parts, partition).await;
         }
-        parts.metrics.warm_standbys.set(lock(&parts.standbys.0).len() as i64);
+        parts.metrics.warm_standbys.set(lock(&parts.standbys.warm).len() as i64);
         sleep(PAUSE).await;
     }
 }

@@ -13,7 +13,7 @@ use crate::tiers::SinkWrite;
 
 /// A block is written whole again once its patches have this part of its size, but at least `LEAST_ROOM`.
 const ROOM_PART: usize = 8;
-const LEAST_ROOM: usize = 8 << 10;
+const LEAST_ROOM: usize = 2 << 10;
 /// A row has a window, a partition key and an aggregate.
 const LEAST_ROW_BYTES: usize = 12;
 /// The chain that was written longest ago ends first.

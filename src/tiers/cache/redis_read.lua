@@ -10,18 +10,22 @@ if tip == UNWRITTEN then
 end
 local name, limit, all = tonumber(ARGV[1]), tonumber(ARGV[2]), ARGV[3] == 'all'
 
--- Slower than one command, so only for groups with patched blocks.
-local function read_with_parts(group)
-  local keys, blocks = all and redis.call('HKEYS', KEYS[group]) or ARGV, {}
-  for index = all and 1 or 4, #keys do
-    local key = keys[index]
+-- Puts the parts of each patched block behind its value. `found`: the reply of HGETALL for 'all', which has the parts, or of HMGET.
+local function with_parts(group, found)
+  local blocks, fields, step = {}, {}, all and 2 or 1
+  for index = 2, all and #found or 0, 2 do
+    fields[found[index - 1]] = found[index]
+  end
+  for index = step, #found, step do
+    local key, value = all and found[index - 1] or ARGV[index + 3], found[index]
     if string.sub(key, 1, 1) ~= PATCHED then
       if all then
         blocks[#blocks + 1] = key
       end
-      blocks[#blocks + 1] = redis.call('HGET', KEYS[group], key)
-      for number = 1, count_parts(group, key) or 0 do
-        blocks[#blocks + 1] = redis.call('HGET', KEYS[group], part_field(key, number))
+      blocks[#blocks + 1] = value
+      for number = 1, parts_in(value) or 0 do
+        local field = part_field(key, number)
+        blocks[#blocks + 1] = fields[field] or redis.call('HGET', KEYS[group], field)
       end
     end
   end
@@ -38,9 +42,7 @@ for group = 4, #KEYS do
   end
   if entry then
     local blocks, exists = {}, 1
-    if redis.call('HEXISTS', KEYS[group], PATCHED) == 1 then
-      blocks = read_with_parts(group)
-    elseif all then
+    if all then
       blocks = redis.call('HGETALL', KEYS[group])
       if #blocks == 0 then
         exists = 0
@@ -53,6 +55,9 @@ for group = 4, #KEYS do
           blocks[#blocks + 1] = some[index]
         end
       end
+    end
+    if redis.call('HEXISTS', KEYS[group], PATCHED) == 1 then
+      blocks = with_parts(group, blocks)
     end
     for index = 1, #blocks do
       if blocks[index] then

@@ -27,8 +27,15 @@ local function part_field(key, number)
   return PATCHED .. string.format('%d:', number) .. key
 end
 
--- Nil for a plain block. The length is checked first, so that no block is copied.
+-- No block is this short.
+local MARKER_BYTES = 16
+
+-- Nil for a plain block, and for none.
+local function parts_in(value)
+  return value and #value < MARKER_BYTES and tonumber(string.sub(value, 2)) or nil
+end
+
+-- The length is checked first, so that no block is copied.
 local function count_parts(group, key)
-  local value = redis.call('HSTRLEN', KEYS[group], key) < 16 and redis.call('HGET', KEYS[group], key)
-  return value and tonumber(string.sub(value, 2)) or nil
+  return parts_in(redis.call('HSTRLEN', KEYS[group], key) < MARKER_BYTES and redis.call('HGET', KEYS[group], key))
 end

@@ -108,12 +108,18 @@ impl RowsCacheLease {
     }
 
     /// Drops an archive's other segments. Waiting rows change all the time, so even a small table would fill the cache.
-    pub(super) fn keep_only(&self, archive: ArchiveId, segments: &BTreeSet<u128>) {
+    /// `segments` is read only until all cached ones were among them.
+    pub(super) fn keep_only(&self, archive: ArchiveId, mut segments: impl Iterator<Item = u128>) {
         let all = (archive, 0, SegmentPart::Summary)..=(archive, u128::MAX, SegmentPart::Column(usize::MAX));
-        let is_gone = |key: &EntryKey| !segments.contains(&key.1);
-        let gone: Vec<_> = read(&self.cache.entries).slots.range(all).map(|(key, _)| *key).filter(is_gone).collect();
-        for key in gone {
-            write(&self.cache.entries).remove(&key);
+        let cached: Vec<EntryKey> = read(&self.cache.entries).slots.range(all).map(|(key, _)| *key).collect();
+        let mut gone: BTreeSet<u128> = cached.iter().map(|key| key.1).collect();
+        while !gone.is_empty()
+            && let Some(segment) = segments.next()
+        {
+            gone.remove(&segment);
+        }
+        for key in cached.iter().filter(|key| gone.contains(&key.1)) {
+            write(&self.cache.entries).remove(key);
         }
     }
 }

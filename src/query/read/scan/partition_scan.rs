@@ -119,15 +119,15 @@ impl PartitionScan {
         // A deleted merchant 42 is not order 42.
         let deleted = if request.table.has_owner() { archived.deleted_keys.clone() } else { Arc::default() };
         let (asked, bounds) = (request.key.keys.as_ref(), request.bounds());
-        let mut unseen = ArchiveSegment::all(&request.table, request.key.partition, archived, cache);
-        let ruled_out = unseen.extract_if(.., |segment| !segment.may_have(&bounds)).count();
+        let files: Vec<_> = archived.files.iter().filter(|name| bounds.may_be_in(&request.table, name)).collect();
+        let unseen = ArchiveSegment::select(&request.table, request.key.partition, archived, &files, cache);
         Self {
             keys: asked.map(|keys| SortedKeys::new(keys.iter().filter(|key| !deleted.contains(*key)))),
             deleted_keys: if asked.is_none() { SortedKeys::new(&*deleted) } else { SortedKeys::default() },
             unseen,
             chosen: Vec::new(),
             fetched_bytes: 0,
-            has_removals: ruled_out > 0,
+            has_removals: files.len() < archived.files.len(),
             removals: HashMap::new(),
             found_keys: Vec::new(),
             removed_keys: SortedKeys::default(),

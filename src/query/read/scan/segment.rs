@@ -23,7 +23,7 @@ use crate::model::id::PartitionId;
 use crate::model::schema::Table;
 use crate::tiers::archive::ArchivedRows;
 use crate::tiers::archive::encoded_rows::EncodedRows;
-use crate::tiers::archive::file_bounds::{AskedBounds, times_of};
+use crate::tiers::archive::file_bounds::times_of;
 use crate::tiers::archive::opened_rows::OpenedRows;
 
 /// A run of waiting batches ends with so many rows. New rows change only the last run.
@@ -73,14 +73,21 @@ pub(super) struct ArchiveSegment {
 }
 
 impl ArchiveSegment {
-    /// The cache forgets the archive's other segments.
-    pub fn all(table: &Arc<Table>, partition: PartitionId, rows: &ArchivedRows, cache: &RowsCacheLease) -> Vec<Self> {
+    /// The waiting rows, and these of the files. The cache forgets segments that the archive no longer has.
+    pub fn select(
+        table: &Arc<Table>,
+        partition: PartitionId,
+        rows: &ArchivedRows,
+        files: &[&Arc<str>],
+        cache: &RowsCacheLease,
+    ) -> Vec<Self> {
         let (archive, definition) = ((partition, xxh3_64(table.name.as_bytes())), definition_hash(table));
+        let id_of = |identity: &[u8]| xxh3_128_with_seed(identity, definition);
         let segment = |identity: &[u8], origin| {
-            let id = xxh3_128_with_seed(identity, definition);
+            let id = id_of(identity);
             Self { archive, id, origin, table: table.clone(), cache: cache.clone(), opened: None }
         };
-        let files = rows.files.iter().map(|name| segment(name.as_bytes(), Origin::File(name.clone())));
+        let files = files.iter().map(|&name| segment(name.as_bytes(), Origin::File(name.clone())));
         let mut count = 0;
         let ends_run = |batch: &EncodedRows| {
             count = if count < RUN_ROWS { count + batch.count } else { batch.count };
@@ -91,7 +98,8 @@ impl ArchiveSegment {
             segment(&digests, Origin::Waiting(run.to_vec()))
         });
         let segments: Vec<Self> = files.chain(waiting).collect();
-        cache.keep_only(archive, &segments.iter().map(|segment| segment.id).collect());
+        let all_files = rows.files.iter().rev().map(|name| id_of(name.as_bytes()));
+        cache.keep_only(archive, segments.iter().map(|segment| segment.id).chain(all_files));
         segments
     }
 
@@ -101,10 +109,6 @@ impl ArchiveSegment {
             Origin::File(name) => name,
             Origin::Waiting(_) => &self.table.present_name,
         }
-    }
-
-    pub fn may_have(&self, asked: &AskedBounds) -> bool {
-        !matches!(&self.origin, Origin::File(name) if !asked.may_be_in(&self.table, name))
     }
 
     pub fn open(&mut self, file: Bytes) -> Result<(), SegmentError> {

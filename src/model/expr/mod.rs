@@ -49,7 +49,7 @@ use node::TypedExpr;
 
 pub use literal::{literal_array, local_time};
 pub use node::CompareOperator;
-pub use parser::{expect_end, parse_whole, parser};
+pub use parser::{expect_end, parse_whole, parser, split_signs};
 pub use time_span::TimeSpan;
 pub use types::type_name;
 pub use zones::named_calendar;

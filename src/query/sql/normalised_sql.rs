@@ -14,7 +14,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Word};
 
 use super::parameters::{self, QueryText};
-use crate::model::expr::{literal_array, type_name};
+use crate::model::expr::{literal_array, split_signs, type_name};
 use crate::model::sql_error::SqlError;
 use crate::query::settings::Settings;
 
@@ -148,7 +148,7 @@ pub fn tokens(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     if text.contains('?') {
         tokens = parameters::split_operators(tokens, |signs| Tokenizer::new(&DIALECT, signs).tokenize().ok());
     }
-    Ok(tokens)
+    Ok(split_signs(tokens))
 }
 
 /// MySQL quotes names in backticks, which the tokenizer gives as single characters.

@@ -100,7 +100,7 @@ enum Request {
 
 impl Request {
     /// A block is never cut, so a write may be of any size. With a fixed deadline it would be retried for ever.
-    fn deadlines(&self) -> u32 {
+    fn deadline_factor(&self) -> u32 {
         let Self::Write(write) = self else { return 1 };
         let blocks = write.blocks.iter().map(|(_, block)| block.rows.len());
         let bytes: usize = blocks.chain(write.patches.iter().map(|(_, patch)| patch.bytes())).sum();
@@ -206,7 +206,7 @@ impl MysqlHot {
     fn call(&self, partition: PartitionId, request: Request) -> TierFuture<'_, Reply> {
         async move {
             let database = Arc::clone(&self.database);
-            let limit = database.settings.deadline.duration().saturating_mul(request.deadlines());
+            let limit = database.settings.deadline.duration().saturating_mul(request.deadline_factor());
             let called = self.runtime.spawn(async move {
                 match timeout(limit, database.call_with_retries(partition, &request)).await {
                     Ok(done) => {
@@ -505,4 +505,21 @@ impl Sink for MysqlHot {
 
 fn wrong_reply() -> TierError {
     TierError::Unavailable { tier: TIER, reason: "the adapter returned the reply to another request".into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::block::{BlockKey, MetricTableId, StoredBlock};
+    use crate::model::id::{Key, Tip};
+
+    #[test]
+    fn the_deadline_of_a_write_grows_with_its_size() {
+        let factor = |bytes: usize| {
+            let name = BlockKey { table: MetricTableId(1), day: 0, key: Key::int(1) };
+            let block = StoredBlock { version: Tip::default(), rows: vec![0; bytes].into() };
+            Request::Write(SinkWrite { blocks: vec![(name, block)], ..SinkWrite::default() }).deadline_factor()
+        };
+        assert_eq!([0, 4 << 20, 9 << 20].map(factor), [1, 1, 3]);
+    }
 }

@@ -17,7 +17,7 @@ use serde_json::Value;
 use crate::known_merchants::now_ms;
 use crate::platform::Platform;
 use crate::query_clients::{answer, as_of_ms};
-use crate::workload::Random;
+use crate::workload::{Random, connect};
 
 pub const CREATE: &str = "create table shop.visits (visit_id bigint primary key auto_increment, merchant_id int not null, \
     at datetime not null)";
@@ -173,7 +173,7 @@ async fn write(url: String, mut random: Random, stop: &AtomicBool) -> Vec<Step> 
 async fn step(opts: &Opts, conn: &mut Option<Conn>, steps: &mut Vec<Step>, random: &mut Random) -> Result<(), Error> {
     let open = match conn {
         Some(open) => open,
-        None => conn.insert(Conn::new(opts.clone()).await?),
+        None => conn.insert(connect(opts.clone()).await?),
     };
     if let Some(last) = steps.last_mut().filter(|last| last.committed_ms.is_none()) {
         let found: Option<u64> = open.query_first("select count(*) from visits").await?;

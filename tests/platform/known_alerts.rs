@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast::model::id::Key;
+use mysql_async::Opts;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Opts};
 use serde_json::{Value, json};
 
 use crate::known_merchants::now_ms;
 use crate::platform::{PARTITIONS, Platform};
 use crate::query_clients::{answer, as_of_ms};
 use crate::services::webhook::Webhook;
-use crate::workload::Random;
+use crate::workload::{Random, connect};
 
 pub const CREATE: &str = "create table shop.pings (id bigint primary key, shop int not null, at datetime(3) not null)";
 pub const DEFINITION: &str = r#"
@@ -286,7 +286,7 @@ async fn write(url: &str, shops: usize, mut random: Random, stop: &AtomicBool) -
         // It may be repeated, so it is until the source confirms it.
         while !rows.is_empty() {
             if connection.is_none() {
-                connection = Conn::new(Opts::from_url(url).expect("the test's own url")).await.ok();
+                connection = connect(Opts::from_url(url).expect("the test's own url")).await.ok();
             }
             let insert = format!("insert ignore into pings values {}", rows.join(", "));
             match connection.as_mut() {

@@ -14,7 +14,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
 use tokio::task::LocalSet;
 
-use crate::workload::Random;
+use crate::workload::{Random, connect};
 
 /// Above the shop's merchants.
 pub const MERCHANTS: std::ops::Range<u64> = 10_001..10_013;
@@ -140,7 +140,7 @@ impl Writer {
         let mut doubt: Option<Vec<(u64, i64)>> = None;
         while doubt.is_some() || !stop.load(Ordering::Relaxed) {
             let Some(open) = &mut conn else {
-                match Conn::new(opts.clone()).await {
+                match connect(opts.clone()).await {
                     Ok(opened) => conn = Some(opened),
                     Err(_) => tokio::time::sleep(PAUSE).await,
                 }

@@ -77,7 +77,7 @@ async fn work(url: &str, mut random: Random, stop: &AtomicBool, transactions: &A
     let mut conn: Option<Conn> = None;
     while !stop.load(Ordering::Relaxed) {
         let Some(open) = &mut conn else {
-            match Conn::new(Opts::from_url(url).expect("the test's own url")).await {
+            match connect(Opts::from_url(url).expect("the test's own url")).await {
                 Ok(opened) => conn = Some(opened),
                 Err(_) => tokio::time::sleep(PAUSE).await,
             }
@@ -174,4 +174,9 @@ fn insert(random: &mut Random) -> String {
     let rows: Vec<String> = (0..=random.below(12)).map(|_| row(random)).collect();
     let columns = "merchant_id, status, channel, amount, buyer_id, paid_at";
     format!("insert into orders ({columns}) values {}", rows.join(", "))
+}
+
+/// A server that is killed during the handshake may leave the connection half open, and the client waits for its greeting.
+pub async fn connect(opts: Opts) -> mysql_async::Result<Conn> {
+    tokio::time::timeout(Duration::from_secs(5), Conn::new(opts)).await.map_err(std::io::Error::from)?
 }

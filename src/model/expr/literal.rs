@@ -29,6 +29,9 @@ pub(super) fn number(text: &str) -> Result<ArrayRef, String> {
     if let Ok(int) = text.parse::<i64>() {
         return Ok(Arc::new(Int64Array::from(vec![int])));
     }
+    if text.contains('_') {
+        return Err(format!("write '{text}' without underscores"));
+    }
     let (value, scale) = exact_number(text).ok_or_else(|| format!("'{text}' has more than {MAX_PRECISION} digits"))?;
     // A number such as 1e3 has zeros after its digits.
     let too_large = || format!("'{text}' has more than {MAX_PRECISION} digits");

@@ -31,6 +31,7 @@ mod time;
 mod time_format;
 mod time_parsing;
 mod time_span;
+mod tokenizer;
 mod types;
 mod unify;
 mod zones;
@@ -49,8 +50,9 @@ use node::TypedExpr;
 
 pub use literal::{literal_array, local_time};
 pub use node::CompareOperator;
-pub use parser::{expect_end, parse_whole, parser, split_signs};
+pub use parser::{expect_end, parse_whole, parser};
 pub use time_span::TimeSpan;
+pub use tokenizer::tokenize;
 pub use types::type_name;
 pub use zones::named_calendar;
 

@@ -24,6 +24,8 @@ impl Compiler<'_> {
                 // Parse the sign with the digits: the smallest int has no positive counterpart.
                 if let (UnaryOperator::Minus, ast::Expr::Value(value)) = (op, of)
                     && let Value::Number(digits, _) = &value.value
+                    // A parameter's value may have a sign of its own.
+                    && !digits.starts_with('-')
                 {
                     let number = literal::number(&format!("-{digits}"));
                     return number.map(TypedExpr::literal).or_else(|reason| self.fail(of, reason));

@@ -7,8 +7,9 @@
 use sqlparser::ast;
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::Parser;
-use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::Token;
 
+use super::tokenizer::tokenize;
 use crate::model::sql_error::SqlError;
 
 /// The deepest nesting of parentheses, functions and the like.
@@ -20,8 +21,7 @@ static DIALECT: PostgreSqlDialect = PostgreSqlDialect {};
 
 /// A parser at the start of `text`. Convert its errors with `SqlError::from_parser`.
 pub fn parser(text: &str) -> Result<Parser<'static>, SqlError> {
-    let tokens = Tokenizer::new(&DIALECT, text).tokenize_with_location();
-    let tokens = split_signs(tokens.map_err(|error| SqlError::from_tokenizer(text, &error))?);
+    let tokens = tokenize(text)?;
     let mut counted = tokens.iter().filter(|token| {
         !matches!(
             token.token,
@@ -39,30 +39,6 @@ pub fn parser(text: &str) -> Result<Parser<'static>, SqlError> {
     Ok(Parser::new(&DIALECT).with_recursion_limit(NESTING).with_tokens_with_locations(tokens))
 }
 
-/// The tokenizer takes the `>-` of `a>-1` for one operator. We have none that ends in a sign.
-pub fn split_signs(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    let mut split = Vec::with_capacity(tokens.len());
-    for TokenWithSpan { token, span } in tokens {
-        match operator_and_sign(&token) {
-            None => split.push(TokenWithSpan::new(token, span)),
-            Some((operator, sign)) => {
-                let middle = Location::new(span.end.line, span.end.column - 1);
-                split.push(TokenWithSpan::new(operator, Span::new(span.start, middle)));
-                split.push(TokenWithSpan::new(sign, Span::new(middle, span.end)));
-            }
-        }
-    }
-    split
-}
-
-fn operator_and_sign(token: &Token) -> Option<(Token, Token)> {
-    let Token::CustomBinaryOperator(written) = token else { return None };
-    let before = written.strip_suffix(['-', '+'])?;
-    let operators = [Token::Gt, Token::GtEq, Token::Neq, Token::Mod, Token::Minus, Token::StringConcat];
-    let operator = operators.into_iter().find(|operator| operator.to_string() == before)?;
-    Some((operator, if written.ends_with('-') { Token::Minus } else { Token::Plus }))
-}
-
 /// Parses a text that is one expression and nothing else.
 pub fn parse_whole(text: &str) -> Result<ast::Expr, SqlError> {
     let mut parser = parser(text)?;
@@ -77,19 +53,5 @@ pub fn expect_end(parser: &Parser<'_>, text: &str) -> Result<(), SqlError> {
     match next.token {
         Token::EOF => Ok(()),
         other => Err(SqlError::at(text, next.span, format!("expected the end, found {other}"))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_sign_needs_no_space_after_an_operator() {
-        for operator in [">", ">=", "<", "<=", "=", "<>", "!=", "*", "/", "%", "+"] {
-            let [tight, spaced] = ["", " "].map(|gap| parse_whole(&format!("a{operator}{gap}-9")).expect(operator));
-            assert_eq!(tight.to_string(), spaced.to_string());
-        }
-        assert!(parse_whole("a>--9").is_ok_and(|it| it.to_string() == "a >-- 9"), "a comment is not two signs");
     }
 }

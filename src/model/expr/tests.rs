@@ -173,6 +173,7 @@ fn a_result_that_does_not_fit_its_type_is_an_error() {
             "d * 99999999999999999999999999999999999999",
             "error: the result of a multiplication does not fit decimal(38,2)",
         ),
+        ("1_000", "column 1: write '1_000' without underscores"),
         ("1e39", "column 1: '1e39' has more than 38 digits"),
         (
             "0.00000000000000000001 * 0.0000000000000000001",

@@ -11,10 +11,10 @@ use arrow::array::ArrayRef;
 use sqlparser::ast::Value;
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Word};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Word};
 
 use super::parameters::{self, QueryText};
-use crate::model::expr::{literal_array, split_signs, type_name};
+use crate::model::expr::{literal_array, tokenize, type_name};
 use crate::model::sql_error::SqlError;
 use crate::query::settings::Settings;
 
@@ -139,16 +139,10 @@ impl NormalisedSql {
 
 /// The tokens of a text without white space.
 pub fn tokens(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
-    let mut tokens = Vec::new();
-    Tokenizer::new(&DIALECT, text)
-        .tokenize_with_location_into_buf(&mut tokens)
-        .map_err(|error| SqlError::from_tokenizer(text, &error))?;
+    let mut tokens = tokenize(text)?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_) | Token::EOF));
     take_backticks_for_quotes(&mut tokens);
-    if text.contains('?') {
-        tokens = parameters::split_operators(tokens, |signs| Tokenizer::new(&DIALECT, signs).tokenize().ok());
-    }
-    Ok(split_signs(tokens))
+    Ok(tokens)
 }
 
 /// MySQL quotes names in backticks, which the tokenizer gives as single characters.

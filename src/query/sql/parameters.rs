@@ -5,7 +5,7 @@
 
 use serde_json::value::RawValue;
 use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
 use crate::model::sql_error::SqlError;
 
@@ -90,41 +90,6 @@ fn value_token(value: &RawValue) -> Result<Token, &'static str> {
         Some(b't' | b'f' | b'n') => Ok(Token::make_keyword(json)),
         _ => Ok(Token::Number(json.to_owned(), false)),
     }
-}
-
-/// The tokenizer takes `>=?` or `?-` for one operator, as Postgres does. We have no operator with a `?`.
-pub fn split_operators(
-    tokens: Vec<TokenWithSpan>,
-    tokenize: impl Fn(&str) -> Option<Vec<Token>>,
-) -> Vec<TokenWithSpan> {
-    let mut split = Vec::with_capacity(tokens.len());
-    for token in tokens {
-        let written = match &token.token {
-            Token::CustomBinaryOperator(operator) if operator.contains('?') => operator.clone(),
-            Token::AtQuestion
-            | Token::QuestionAnd
-            | Token::QuestionPipe
-            | Token::QuestionMarkDash
-            | Token::QuestionMarkSharp
-            | Token::QuestionMarkDashVerticalBar
-            | Token::QuestionMarkDoubleVerticalBar => token.token.to_string(),
-            _ => {
-                split.push(token);
-                continue;
-            }
-        };
-        let Location { line, mut column } = token.span.start;
-        for piece in written.split_inclusive('?') {
-            let (operator, mark) = piece.strip_suffix('?').map_or((piece, None), |rest| (rest, Some(Token::Question)));
-            let parts = tokenize(operator).unwrap_or_else(|| vec![Token::CustomBinaryOperator(operator.to_owned())]);
-            for part in parts.into_iter().chain(mark) {
-                let start = Location::new(line, column);
-                column += part.to_string().len() as u64;
-                split.push(TokenWithSpan::new(part, Span::new(start, Location::new(line, column))));
-            }
-        }
-    }
-    split
 }
 
 /// A value that is a whole item of `group by` or `order by` would be taken for the place of a column.

@@ -28,6 +28,7 @@ fn values_keep_their_types_and_digits_however_the_parameters_are_written() {
             "[12345678901234567.10, 1, -2]",
             "gmv>= 12345678901234567.10 and orders in (1, (-2))",
         ),
+        ("orders > 0 order by gmv * -?", "[-2]", "orders > 0 order by gmv * - (-2)"),
         ("orders=?-1 and channel=?||?", r#"[3,"a","b"]"#, "orders= 3 -1 and channel= 'a' || 'b'"),
         (
             "(? or channel = ?)\n and channel <> '?' -- $1",

@@ -1,6 +1,7 @@
 //! Lets partitions merge the files of their archives in turns, with long rests: counting and answers come first.
 //!
-//! Invariant: one merge at a time in a process, for a tenth of the time while it has other work, and half of the time at most.
+//! Invariant: one merge at a time in a process. Merges get a tenth of the time, or half while the process is otherwise idle.
+//! Long merges get more, because `MOST_REST` limits a rest.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use crate::runtime::clock;
 const REST: u32 = 9;
 /// A merge may have waited for a store that was unavailable.
 const MOST_REST: Duration = Duration::from_secs(30);
-/// A process that uses less of a core has no work that a merge would delay.
+/// Below this share of one core, the process counts as idle.
 const IDLE_PERCENT: u32 = 5;
 
 #[derive(Debug, Clone)]

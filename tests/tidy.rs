@@ -169,6 +169,7 @@ fn floor(source: &Source) -> u8 {
         // What all HTTP files share, and what reads a clock, a secret's file or counters, or waits for memory.
         "runtime/problem.rs" => return 4,
         "runtime/clock.rs"
+        | "runtime/durable.rs"
         | "runtime/http_client.rs"
         | "runtime/secret.rs"
         | "runtime/metrics.rs"

@@ -23,7 +23,7 @@ use super::failure::{CommandFailure, Exit};
 use crate::admin::backup_http::checksum;
 use crate::model::cluster_record::ClusterRecord;
 use crate::model::id::{Epoch, PartitionId};
-use crate::node::create_durably;
+use crate::runtime::durable;
 use crate::tiers::TierError;
 use crate::tiers::cold::file_store::FileStore;
 use crate::tiers::cold::parquet_folder::ObjectFolder;
@@ -141,7 +141,7 @@ impl BackupStore {
             return Err(unusable(&"backups are kept in a folder, or at s3://bucket/folder"));
         } else {
             if may_create {
-                create_durably(Path::new(place)).map_err(|error| unusable(&error))?;
+                durable::create_dir_if_missing(Path::new(place)).map_err(|error| unusable(&error))?;
             } else if !Path::new(place).is_dir() {
                 return Err(unusable(&"there is no such folder"));
             }

@@ -16,8 +16,9 @@ use crate::config::Loaded;
 use crate::model::cluster_record::{ClusterRecord, MasterDecisions, StoreState};
 use crate::model::id::{PartitionId, Tip};
 use crate::node::external::{AdapterDeps, Externals};
-use crate::node::{COLD_FOLDER, LOCK_FILE, create_durably, record_store};
+use crate::node::{COLD_FOLDER, LOCK_FILE, record_store};
 use crate::runtime::clock::Clock;
+use crate::runtime::durable;
 use crate::slave::partition::events::SnapshotCopy;
 use crate::slave::serve::snapshot_service;
 use crate::tiers::cold::{self, Cold};
@@ -145,7 +146,8 @@ impl RestoreArgs {
             return Ok(cold.clone());
         }
         let folder = self.data.join(COLD_FOLDER);
-        create_durably(&folder).map_err(|error| failed(format!("cannot use {}: {error}", folder.display())))?;
+        durable::create_dir_if_missing(&folder)
+            .map_err(|error| failed(format!("cannot use {}: {error}", folder.display())))?;
         let cold = cold::embedded::open(&folder, loaded.config.cluster.partitions, &loaded.catalog, (0, 1));
         Ok(Arc::new(cold.map_err(failed)?))
     }

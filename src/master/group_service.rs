@@ -41,8 +41,8 @@ use crate::net::control::{FromMaster, FromNode, MasterReply, MasterRequest};
 use crate::net::link::{Net, Peer};
 use crate::net::service;
 use crate::runtime::clock::Clock;
+use crate::runtime::durable;
 use crate::runtime::metrics::Metrics;
-use crate::tiers::sled::durable;
 
 /// Limit of events that are handled before a tick that is due.
 const EVENTS_BEFORE_TICK: usize = 256;

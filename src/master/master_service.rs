@@ -36,9 +36,9 @@ use crate::net::control::{FromNode, MasterReply, MasterRequest};
 use crate::net::link::{CallRefusal, CallRefusalKind, Handler, Link, Net, Peer};
 use crate::net::service;
 use crate::runtime::clock::Clock;
+use crate::runtime::durable;
 use crate::runtime::metrics::Metrics;
 use crate::tiers::TierError;
-use crate::tiers::sled::durable;
 
 /// Events that may wait for the master. Beyond that flow control slows the senders down.
 const QUEUE: usize = 1_024;

@@ -20,6 +20,7 @@ use crate::model::definition_set::{ChangeRefusal, DefinitionSet, StoredMeaning, 
 use crate::model::id::Epoch;
 use crate::model::left_out::keep_left_out;
 use crate::model::zone::ZoneDatabase;
+use crate::runtime::durable;
 use crate::runtime::locks::lock;
 use crate::tiers::cold::embedded::WAS_MARKED;
 
@@ -109,7 +110,7 @@ impl DataDir {
     /// Locks the folder, checks that it was created with this configuration, and counts the start.
     pub fn open(folder: &Path, config: &Config) -> Result<Self, DataDirError> {
         let io = |source| DataDirError::Io { folder: folder.to_owned(), source };
-        create_durably(folder).map_err(io)?;
+        durable::create_dir_if_missing(folder).map_err(io)?;
         let state_file = folder.join(STATE_FILE);
         if !state_file.exists() && !folder.join(LOCK_FILE).exists() && is_foreign(folder).map_err(io)? {
             return Err(DataDirError::Foreign { folder: folder.to_owned() });
@@ -202,10 +203,10 @@ impl DataDir {
                 let entry = entry?;
                 // Others, such as `lost+found`, may not be ours to open.
                 if OWN_FOLDERS.iter().any(|own| entry.file_name() == *own) {
-                    File::open(entry.path())?.sync_all()?;
+                    durable::sync_dir(&entry.path())?;
                 }
             }
-            File::open(&self.folder)?.sync_all()
+            durable::sync_dir(&self.folder)
         };
         sync().map_err(|source| DataDirError::Io { folder: self.folder.clone(), source })
     }
@@ -213,17 +214,6 @@ impl DataDir {
     pub fn path(&self) -> &Path {
         &self.folder
     }
-}
-
-/// Makes a folder and those above it, so that they outlast a loss of power.
-pub fn create_durably(folder: &Path) -> io::Result<()> {
-    if folder.is_dir() {
-        return Ok(());
-    }
-    let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    create_durably(parent)?;
-    fs::create_dir_all(folder)?;
-    File::open(parent)?.sync_all()
 }
 
 /// Does the folder hold anything but what is left of a data folder, or nodes' data folders? Those are allowed, since the default folder
@@ -292,14 +282,11 @@ fn split_checksum(text: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// After a crash the file is either the old or the new one.
 fn write(folder: &Path, state: &State) -> io::Result<()> {
-    let file = folder.join(STATE_FILE);
-    let fresh = file.with_extension("json.new");
-    let mut handle = File::create(&fresh)?;
     let rest = serde_json::to_string_pretty(state)?.replacen('{', "\",", 1);
-    handle.write_all(format!("{BEFORE_CHECKSUM}{}{rest}", checksum(rest.as_bytes())).as_bytes())?;
-    handle.sync_all()?;
-    fs::rename(&fresh, &file)?;
-    File::open(folder)?.sync_all()
+    durable::replace(
+        &folder.join(STATE_FILE),
+        format!("{BEFORE_CHECKSUM}{}{rest}", checksum(rest.as_bytes())).as_bytes(),
+    )
 }
 
 #[cfg(test)]

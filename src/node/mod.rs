@@ -53,7 +53,7 @@ use crate::net::link::Listening;
 use crate::net::peers::DirectoryWatch;
 use crate::net::tcp::TcpNet;
 use credentials::NodeCredentials;
-pub use data_dir::{COLD_FOLDER, DataDir, DataDirError, LOCK_FILE, STATE_FILE, create_durably};
+pub use data_dir::{COLD_FOLDER, DataDir, DataDirError, LOCK_FILE, STATE_FILE};
 pub use error::NodeError;
 pub use identity::NodeIdentity;
 use observe::Observer;

@@ -23,7 +23,6 @@ pub mod coverage;
 mod deleted_keys_service;
 pub mod engine;
 pub mod formula;
-mod local_files_service;
 pub mod mysql;
 mod offload_service;
 mod plan_reads_service;

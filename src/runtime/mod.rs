@@ -5,6 +5,7 @@
 pub mod backoff;
 pub mod byte_budget;
 pub mod clock;
+pub mod durable;
 pub mod http_client;
 pub mod linux_threads;
 pub mod locks;

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::board::StoredBoard;
 use crate::model::codec;
-use crate::query::local_files_service::write_durably;
+use crate::runtime::durable;
 
 const FILE: &str = "records";
 /// Grows with every change of the file's form.
@@ -45,7 +45,9 @@ impl BoardFile {
     }
 
     pub fn write(&self, board: &StoredBoard) -> Result<(), String> {
-        write_durably(&self.folder, FILE, &codec::encode(&(FORM, board)))
-            .map_err(|error| format!("cannot write {}: {error}", self.folder.join(FILE).display()))
+        let file = self.folder.join(FILE);
+        durable::create_dir_if_missing(&self.folder)
+            .and_then(|()| durable::replace(&file, &codec::encode(&(FORM, board))))
+            .map_err(|error| format!("cannot write {}: {error}", file.display()))
     }
 }

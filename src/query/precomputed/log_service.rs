@@ -12,8 +12,8 @@ use super::analysis_message::{AnalysisReply, AnalysisRequest, AskAnalysis, Numbe
 use super::cold_log::LogSegment;
 use super::pack;
 use crate::model::task::NodeName;
-use crate::query::local_files_service::{finished_files, write_durably};
 use crate::query::offload_service::in_background;
+use crate::runtime::durable;
 
 const MOST_SEGMENTS: usize = 10_000;
 const MOST_BYTES: u64 = 64 << 20;
@@ -37,7 +37,7 @@ fn name(number: u64) -> String {
 impl LogFiles {
     pub fn open(folder: PathBuf, node: NodeName) -> Self {
         let numbered = |(name, size): (String, u64)| Some((name.strip_suffix(".log")?.parse().ok()?, size));
-        let segments: BTreeMap<u64, u64> = finished_files(&folder).into_iter().filter_map(numbered).collect();
+        let segments: BTreeMap<u64, u64> = durable::finished_files(&folder).into_iter().filter_map(numbered).collect();
         let last_number = segments.keys().next_back().copied().unwrap_or(0);
         Self { folder, node, segments, last_number, merged: 0 }
     }
@@ -53,7 +53,8 @@ impl LogFiles {
         let folder = self.folder.clone();
         let write = move || {
             let bytes = pack(&segment);
-            write_durably(&folder, &name(number), &bytes).map(|()| bytes.len() as u64)
+            durable::create_dir_if_missing(&folder)?;
+            durable::replace(&folder.join(name(number)), &bytes).map(|()| bytes.len() as u64)
         };
         match in_background(write).await.unwrap_or_else(|error| Err(std::io::Error::other(error))) {
             Ok(size) => drop(self.segments.insert(number, size)),

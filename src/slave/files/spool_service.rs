@@ -17,6 +17,7 @@ use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 
 use crate::model::id::PartitionId;
+use crate::runtime::durable;
 use crate::runtime::locks::lock;
 use crate::slave::file_names::KEY_FILE;
 use crate::tiers::cold::PartitionFiles;
@@ -167,7 +168,7 @@ impl Spool {
         }
         let waiting = Shelf::in_folder(&waiting_folder, limits.waiting, true)?;
         let cached = Shelf::in_folder(&cache_folder, limits.cached, false)?;
-        fs::File::open(data)?.sync_all()?;
+        durable::sync_dir(data)?;
         find_waiting(&waiting_folder)?.into_iter().for_each(|(id, bytes)| waiting.note(id, bytes));
         Ok(Self { waiting, cached, moving: Default::default() })
     }

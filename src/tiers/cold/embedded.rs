@@ -2,7 +2,7 @@
 //!
 //! Invariant: a write that returned `Ok` is on the disk. A disk that is not mounted yet is not taken for an empty store.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use super::embedded_files::{FolderFiles, MARKER};
 use super::parquet_objects::{FILE_ROWS, FileStoreOptions, unavailable};
 use super::parquet_store::ParquetStore;
 use crate::model::catalog::Catalog;
+use crate::runtime::durable;
 use crate::tiers::TierError;
 
 const FOLDER: &str = "cold";
@@ -53,13 +54,12 @@ fn unusable(dir: &Path, error: io::Error) -> TierError {
 }
 
 fn mark(dir: &Path) -> io::Result<()> {
-    fs::create_dir_all(dir)?;
-    File::open(dir.join(".."))?.sync_all()?;
+    durable::create_dir(dir)?;
     create_synced(&dir.join(MARKER))
 }
 
 /// An empty file.
 fn create_synced(path: &Path) -> io::Result<()> {
-    File::create(path)?.sync_all()?;
-    File::open(path.with_file_name("."))?.sync_all()
+    durable::write(path, &[])?;
+    durable::sync_name(path)
 }

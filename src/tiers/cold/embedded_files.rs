@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,6 +20,7 @@ use tokio::task::spawn_blocking;
 
 use super::file_store::{FileStore, ListedFile};
 use super::parquet_objects::unavailable;
+use crate::runtime::durable::{self, unless_missing};
 use crate::runtime::locks::lock;
 use crate::tiers::TierFuture;
 
@@ -59,18 +60,6 @@ impl FolderFiles {
     }
 }
 
-fn sync_folder_of(path: &Path) -> io::Result<()> {
-    File::open(path.with_file_name("."))?.sync_all()
-}
-
-/// `None`: it is not there.
-fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
-    }
-}
-
 impl Folder {
     fn check(&self) -> io::Result<()> {
         let marker = self.root.join(MARKER);
@@ -80,7 +69,7 @@ impl Folder {
                 "{root} is missing or not mounted; bring it back, or create the file {marker} to continue without its files"
             )
         };
-        found(fs::metadata(&marker))?.map(drop).ok_or_else(|| io::Error::other(advice()))
+        unless_missing(fs::metadata(&marker))?.map(drop).ok_or_else(|| io::Error::other(advice()))
     }
 
     fn make_folder(&self, folder: &Path) -> io::Result<()> {
@@ -91,7 +80,7 @@ impl Folder {
         self.make_folder(folder.parent().unwrap_or(&self.root))?;
         match fs::create_dir(folder) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
-            _ => sync_folder_of(folder)?,
+            _ => durable::sync_name(folder)?,
         }
         lock(&self.durable).insert(folder.to_owned());
         Ok(())
@@ -106,10 +95,8 @@ impl Folder {
         lock(&WRITING).insert(number);
         let write = || {
             // A crash may have left this name as a second link to a file that counts.
-            found(fs::remove_file(&staged))?;
-            let mut file = File::create_new(&staged)?;
-            file.write_all(bytes)?;
-            file.sync_all()?;
+            unless_missing(fs::remove_file(&staged))?;
+            durable::write(Path::new(&staged), bytes)?;
             publish(Path::new(&staged))
         };
         let written = write();
@@ -117,14 +104,14 @@ impl Folder {
         let _ = fs::remove_file(&staged);
         lock(&WRITING).remove(&number);
         let written = written?;
-        sync_folder_of(path).map(|()| written)
+        durable::sync_name(path).map(|()| written)
     }
 
     /// Also removes what crashes have left of unfinished files: they may hold rows that are erased later.
     fn list(&self, folder: &Path, files: &mut Vec<ListedFile>) -> io::Result<()> {
-        for entry in found(fs::read_dir(folder))?.into_iter().flatten() {
+        for entry in unless_missing(fs::read_dir(folder))?.into_iter().flatten() {
             let path = entry?.path();
-            let Some(metadata) = found(fs::metadata(&path))? else { continue };
+            let Some(metadata) = unless_missing(fs::metadata(&path))? else { continue };
             let name = path.strip_prefix(&self.root).map_err(io::Error::other)?.to_string_lossy().into_owned();
             if metadata.is_dir() {
                 self.list(&path, files)?;
@@ -132,7 +119,7 @@ impl Folder {
                 // Under the lock, so that no write begins with this number meanwhile.
                 let writing = lock(&WRITING);
                 if !writing.contains(&number) {
-                    found(fs::remove_file(&path))?;
+                    unless_missing(fs::remove_file(&path))?;
                 }
             } else if name != MARKER {
                 let written = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -145,12 +132,12 @@ impl Folder {
 
 impl FileStore for FolderFiles {
     fn get<'a>(&'a self, path: &'a str) -> TierFuture<'a, Option<Bytes>> {
-        self.run(path, |_, path| Ok(found(fs::read(path))?.map(Bytes::from)))
+        self.run(path, |_, path| Ok(unless_missing(fs::read(path))?.map(Bytes::from)))
     }
 
     fn get_part<'a>(&'a self, path: &'a str, part: Range<u64>) -> TierFuture<'a, Option<Bytes>> {
         self.run(path, move |_, path| {
-            let Some(mut file) = found(File::open(path))? else { return Ok(None) };
+            let Some(mut file) = unless_missing(File::open(path))? else { return Ok(None) };
             let end = part.end.min(file.metadata()?.len());
             let start = file.seek(SeekFrom::Start(part.start.min(end)))?;
             let mut bytes = Vec::with_capacity((end - start) as usize);
@@ -174,7 +161,9 @@ impl FileStore for FolderFiles {
 
     fn remove<'a>(&'a self, path: &'a str) -> TierFuture<'a, ()> {
         // Synced, since a loss of power would bring erased rows back.
-        self.run(path, |_, path| found(fs::remove_file(path)).and_then(|_| found(sync_folder_of(path))).map(drop))
+        self.run(path, |_, path| {
+            unless_missing(fs::remove_file(path)).and_then(|_| unless_missing(durable::sync_name(path))).map(drop)
+        })
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> TierFuture<'a, Vec<ListedFile>> {

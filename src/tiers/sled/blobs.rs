@@ -13,7 +13,7 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 
-use super::durable;
+use crate::runtime::durable;
 use crate::runtime::locks::lock;
 
 /// Files that stay open until the next flush. Only a handle that was open during a failed write is sure to hear of it.

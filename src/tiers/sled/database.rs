@@ -29,7 +29,7 @@ use sled::{Db, IVec};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::disk::{Disk, damage};
-use super::durable;
+use crate::runtime::durable;
 use crate::runtime::locks::lock;
 use crate::tiers::TierError;
 

@@ -10,8 +10,8 @@ use std::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::disk::damage;
-use super::durable;
 use crate::model::codec;
+use crate::runtime::durable;
 use crate::runtime::locks::lock;
 
 pub const MANIFEST: &str = "manifest";

@@ -19,7 +19,6 @@ mod commit;
 mod damage_tests;
 mod database;
 pub mod disk;
-pub mod durable;
 pub mod flush;
 mod layers;
 mod logged;

@@ -12,7 +12,6 @@ use super::blobs::Blobs;
 use super::commit::FIRST_WAL;
 use super::database::{self, DB_FILE, SledDatabase};
 use super::disk::{Disk, MISSING, damage};
-use super::durable;
 use super::layers::{Memtables, StoreLayers};
 use super::logged::LoggedFile;
 use super::manifest::{MANIFEST, ManifestFile, StoreManifest};
@@ -22,6 +21,7 @@ use super::sweep;
 use super::tree::{self, Tree};
 use super::values::{Pointer, ValueLog};
 use super::wal::{self, Wal};
+use crate::runtime::durable;
 use crate::tiers::TierError;
 
 pub const VALUES_DIR: &str = "values";

@@ -11,7 +11,6 @@ use futures::executor::block_on;
 use sled::IVec;
 
 use super::database::{self, SledDatabase};
-use super::durable;
 use super::layers::LastPack;
 use super::memtable::Change;
 use super::open::{BLOBS_DIR, WAL_DIR};
@@ -20,6 +19,7 @@ use super::store::SledStore;
 use super::sweep::keys_in;
 use super::tree::{Tree, ValuePlace};
 use super::values::{NextRecord, Pointer};
+use crate::runtime::durable;
 use crate::runtime::locks::{lock, read, write};
 use crate::tiers::TierError;
 

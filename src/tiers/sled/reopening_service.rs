@@ -22,6 +22,7 @@ use crate::model::batch::Batch;
 use crate::model::id::{PartitionId, Tip};
 use crate::model::units::Millis;
 use crate::runtime::backoff::Backoff;
+use crate::runtime::durable;
 use crate::tiers::hot::embedded::EmbeddedHot;
 use crate::tiers::kv::embedded::EmbeddedKv;
 use crate::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot};
@@ -169,10 +170,7 @@ async fn open_when_possible<T: Embedded>(tier: &'static str, current: &watch::Se
 /// Opening a store on a full disk would leave more unfinished files.
 fn has_room(dir: &Path) -> std::io::Result<()> {
     let file = dir.join("room");
-    let written = fs::File::create(&file).and_then(|mut room| {
-        room.write_all(&vec![0; ROOM_BYTES])?;
-        room.sync_all()
-    });
+    let written = durable::write(&file, &vec![0; ROOM_BYTES]);
     fs::remove_file(&file).and(written)
 }
 

@@ -11,25 +11,19 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, Weak};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::runtime::durable::{self, SyncTarget};
 use crate::runtime::locks::lock;
 
 const SECTOR: usize = 512;
 /// Other threads write meanwhile.
 const SYNC_TIME: Duration = Duration::from_micros(500);
-
-static DISKS: Mutex<Vec<(PathBuf, Weak<SimulatedDisk>)>> = Mutex::new(Vec::new());
-
-/// The simulated disk with this file, if it is on one.
-pub fn below(path: &Path) -> Option<Arc<SimulatedDisk>> {
-    lock(&DISKS).iter().filter(|(root, _)| path.starts_with(root)).find_map(|(_, disk)| disk.upgrade())
-}
 
 /// Runs `test` with as many seeds as `HOLDFAST_DISK_SEEDS` says.
 pub fn with_seeds(usual: u64, test: impl Fn(Dice)) {
@@ -99,9 +93,7 @@ impl SimulatedDisk {
             State { dice, nodes: BTreeMap::new(), fault: None, after_cut: None, is_cut: false, syncs: 0, ended: 0 };
         state.take_as_durable(root.path());
         let disk = Arc::new(Self { root, state: Mutex::new(state) });
-        let mut disks = lock(&DISKS);
-        disks.retain(|(_, disk)| disk.strong_count() > 0);
-        disks.push((disk.root.path().into(), Arc::downgrade(&disk)));
+        durable::mount(disk.path(), Arc::<Self>::downgrade(&disk));
         disk
     }
 
@@ -122,26 +114,6 @@ impl SimulatedDisk {
         let mut state = lock(&self.state);
         state.cut(self.path());
         Self::with(state.after_cut.take().expect("a disk restarts once"), state.dice.another())
-    }
-
-    pub fn sync_file(&self, path: &Path) -> io::Result<()> {
-        let begin = |state: &mut State| {
-            if path.ends_with("db") {
-                state.notice_start_of_sled(path);
-            }
-            // The file may have been removed.
-            state.inode(path).map(|inode| (inode, state.content(inode)))
-        };
-        self.sync(begin, |state, (inode, content), fails| state.write_back(inode, content, fails))
-    }
-
-    pub fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let begin = |state: &mut State| Some((state.inode(dir)?, state.names(dir)));
-        self.sync(begin, |state, (inode, names), fails| {
-            if !fails {
-                state.node(inode).names = names;
-            }
-        })
     }
 
     #[expect(clippy::disallowed_methods, reason = "a sync blocks")]
@@ -173,9 +145,30 @@ impl SimulatedDisk {
         }
         if state.is_cut || fault.is_some() { Err(io::Error::other("the simulated disk fails")) } else { Ok(()) }
     }
+}
 
-    /// Follows a sync, so all pages are clean.
-    pub fn evict(&self, path: &Path) -> io::Result<()> {
+impl SyncTarget for SimulatedDisk {
+    fn sync_file(&self, path: &Path) -> io::Result<()> {
+        let begin = |state: &mut State| {
+            if path.ends_with("db") {
+                state.notice_start_of_sled(path);
+            }
+            // The file may have been removed.
+            state.inode(path).map(|inode| (inode, state.content(inode)))
+        };
+        self.sync(begin, |state, (inode, content), fails| state.write_back(inode, content, fails))
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        let begin = |state: &mut State| Some((state.inode(dir)?, state.names(dir)));
+        self.sync(begin, |state, (inode, names), fails| {
+            if !fails {
+                state.node(inode).names = names;
+            }
+        })
+    }
+
+    fn evict(&self, path: &Path) -> io::Result<()> {
         let mut state = lock(&self.state);
         let inode = state.inode(path).expect("it was just synced");
         let node = state.node(inode);

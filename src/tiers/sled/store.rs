@@ -16,7 +16,6 @@ use tracing::{error, warn};
 
 use super::commit::StoreWriter;
 use super::disk::{Disk, damage};
-use super::durable;
 use super::flush::{FlushCallback, Flusher};
 use super::layers::{LastPack, StoreLayers};
 use super::memtable::Change;
@@ -25,6 +24,7 @@ use super::sweep::{SWEPT_KEY, SweepCursor, Swept};
 use super::tree::{KeyRange, ValuePlace};
 use super::values::FilePin;
 use crate::model::codec::{self, CodecError};
+use crate::runtime::durable;
 use crate::runtime::locks::{lock, read, write};
 use crate::tiers::TierError;
 

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::disk::damage;
-use super::durable;
+use crate::runtime::durable;
 use crate::runtime::locks::lock;
 
 /// A new file begins after so many bytes. Files are deleted as a whole. Tests fill many.

@@ -15,8 +15,8 @@ use sled::IVec;
 use zstd::stream::write::{Decoder, Encoder};
 
 use super::disk::{MISSING, damage};
-use super::durable;
 use super::memtable::Change;
+use crate::runtime::durable;
 
 const HEADER_BYTES: usize = 12;
 const SUFFIX: &str = ".wal";

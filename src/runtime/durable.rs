@@ -1,16 +1,45 @@
-//! The calls that make files and names durable. Stores use no others, so that tests can put a simulated disk below them.
+//! The calls that make files and names durable. Nothing else syncs, so that tests can put a simulated disk below them.
 //!
 //! Invariant: what a call has returned `Ok` for survives a loss of power, unless an earlier sync of that file has failed. Such a file is
 //! not written to again, and is read only after `reload`.
 
+#![expect(clippy::disallowed_methods, reason = "this is the one place that syncs")]
+
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, Weak};
+
+use super::locks::lock;
+
+/// Ends a file's name while `replace` writes it.
+const UNFINISHED: &str = ".new";
+
+/// Takes the syncs of a folder in place of the operating system.
+pub trait SyncTarget: Send + Sync {
+    fn sync_file(&self, path: &Path) -> io::Result<()>;
+    fn sync_dir(&self, dir: &Path) -> io::Result<()>;
+    /// Drops the file from the page cache. Follows a sync, so all pages are clean.
+    fn evict(&self, path: &Path) -> io::Result<()>;
+}
+
+/// Empty outside of tests.
+static MOUNTS: Mutex<Vec<(PathBuf, Weak<dyn SyncTarget>)>> = Mutex::new(Vec::new());
+
+/// Sends the syncs below `root` to `disk`, for as long as that lives.
+pub fn mount(root: &Path, disk: Weak<dyn SyncTarget>) {
+    let mut mounts = lock(&MOUNTS);
+    mounts.retain(|(_, disk)| disk.strong_count() > 0);
+    mounts.push((root.into(), disk));
+}
+
+fn mounted_below(path: &Path) -> Option<Arc<dyn SyncTarget>> {
+    lock(&MOUNTS).iter().filter(|(root, _)| path.starts_with(root)).find_map(|(_, disk)| disk.upgrade())
+}
 
 /// Content and length, not the name.
 pub fn sync_file(file: &File, path: &Path) -> io::Result<()> {
-    #[cfg(test)]
-    if let Some(disk) = super::simulated_disk::below(path) {
+    if let Some(disk) = mounted_below(path) {
         return disk.sync_file(path);
     }
     file.sync_data().map_err(|error| at(path, &error))
@@ -18,11 +47,15 @@ pub fn sync_file(file: &File, path: &Path) -> io::Result<()> {
 
 /// The names in a folder.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    #[cfg(test)]
-    if let Some(disk) = super::simulated_disk::below(dir) {
+    if let Some(disk) = mounted_below(dir) {
         return disk.sync_dir(dir);
     }
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| at(dir, &error))
+}
+
+/// The name of a file or folder, or that it is gone.
+pub fn sync_name(path: &Path) -> io::Result<()> {
+    sync_dir(parent(path))
 }
 
 /// Makes a file durable, so that what is read from it next is what the disk has.
@@ -32,8 +65,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 pub fn reload(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     sync_file(&file, path)?;
-    #[cfg(test)]
-    if let Some(disk) = super::simulated_disk::below(path) {
+    if let Some(disk) = mounted_below(path) {
         return disk.evict(path);
     }
     #[cfg(target_os = "linux")]
@@ -43,28 +75,36 @@ pub fn reload(path: &Path) -> io::Result<()> {
 
 /// Makes a folder and those above it. Its name is synced also if it is there: a process may have been killed in between.
 pub fn create_dir(dir: &Path) -> io::Result<()> {
-    let above = parent(dir);
-    if !above.is_dir() {
-        create_dir(above)?;
-    }
+    create_dir_if_missing(parent(dir))?;
     fs::create_dir_all(dir)?;
-    sync_dir(above)
+    sync_name(dir)
+}
+
+/// For a folder that users may have made: the one above it need not be ours to open.
+pub fn create_dir_if_missing(dir: &Path) -> io::Result<()> {
+    if dir.is_dir() { Ok(()) } else { create_dir(dir) }
+}
+
+/// Writes a file and syncs its content, not its name.
+pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(content)?;
+    sync_file(&file, path)
 }
 
 /// A crash leaves the old content or the new one.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let fresh = path.with_extension("new");
-    let mut file = File::create(&fresh)?;
-    file.write_all(content)?;
-    sync_file(&file, &fresh)?;
+    let mut fresh = path.as_os_str().to_owned();
+    fresh.push(UNFINISHED);
+    write(Path::new(&fresh), content)?;
     fs::rename(&fresh, path)?;
-    sync_dir(parent(path))
+    sync_name(path)
 }
 
 /// Removes a file, if it is there.
 pub fn remove(path: &Path) -> io::Result<()> {
     unless_missing(fs::remove_file(path))?;
-    sync_dir(parent(path))
+    sync_name(path)
 }
 
 /// `None`: the file is not there.
@@ -79,6 +119,20 @@ pub fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 pub fn names(dir: &Path) -> io::Result<Vec<String>> {
     let entries = unless_missing(fs::read_dir(dir))?.into_iter().flatten();
     entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+}
+
+/// The names and sizes of the files that `replace` has written to a folder. Removes what a crash has left unfinished.
+pub fn finished_files(dir: &Path) -> Vec<(String, u64)> {
+    let finished = |entry: fs::DirEntry| {
+        let name = entry.file_name().into_string().ok()?;
+        if name.ends_with(UNFINISHED) {
+            // If that fails, the next start tries again.
+            let _ = fs::remove_file(entry.path());
+            return None;
+        }
+        Some((name, entry.metadata().ok()?.len()))
+    };
+    fs::read_dir(dir).into_iter().flatten().flatten().filter_map(finished).collect()
 }
 
 /// The numbers of the files with this suffix, in order.

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::runtime::problem::Problem;
 
 const FILES: [(&str, &str); 14] = [
-    ("icon.svg", super::page::ICON),
+    ("icon.svg", crate::admin::status::page::ICON),
     ("explore.css", include_str!("explore/explore.css")),
     ("api.js", include_str!("explore/api.js")),
     ("chart.js", include_str!("explore/chart.js")),

@@ -1,51 +1,19 @@
-//! admin: the status page, the operators' API, probes and metrics; and which token may use what.
+//! admin: what people see and use of a cluster, and who may.
 //!
-//! ```text
-//!  ClusterState ──▶ view_builder ──▶ ClusterView ──┬──▶ JSON, `holdfast status`
-//!  (the masters')     │                            ╰──▶ page, page_*, chart ──▶ hub_service ──▶ live events
-//!                     ├─ user_view: are answers right, are rows taken?
-//!                     ╰─ health: what is wrong and what to do; root_cause: what follows from what
-//! ```
+//! | folder | job |
+//! |---|---|
+//! | [`access`] | tokens, the login, and the sites that may send requests |
+//! | [`status`] | the operators' view: status page, probes, metrics |
+//! | [`control`] | the operators' commands |
+//! | [`explore`] | the merchants' pages |
 //!
-//! Invariant: the page, the command line and the API show the same document, a `ClusterView`.
+//! Invariant: no handler runs before `access` has checked its request.
 
 pub mod access;
-pub mod admin_http;
 pub mod assets_http;
-pub mod auth_http;
-pub mod backup_http;
-mod chart;
-pub mod clients;
-pub mod control_http;
-pub mod definitions_http;
-pub mod erasure_http;
-pub mod erasure_view;
-pub mod explore_http;
-#[cfg(test)]
-pub mod fixture_tests;
+pub mod control;
+pub mod explore;
 pub mod format;
-mod gauges_http;
-mod health;
-mod health_of_tiers;
-pub mod hub_service;
-pub mod linux;
-pub mod login_http;
-pub mod lost_files_http;
-mod owner_colours;
-pub mod page;
-mod page_charts;
-mod page_flow;
-mod page_incidents;
-mod page_map;
-mod page_nodes;
-mod page_numbers;
-pub mod partitions;
 pub mod ports;
 pub mod readiness;
-mod root_cause;
-pub mod scopes;
-pub mod signed_tokens;
-pub mod sources_http;
-pub mod user_view;
-pub mod view;
-pub mod view_builder;
+pub mod status;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
-use super::erasure_view::ErasureView;
-use super::view::ClusterView;
+use crate::admin::control::erasure_view::ErasureView;
+use crate::admin::status::view::ClusterView;
 use crate::model::definition_set::{DefinitionSet, DescribedChange, NewDefinitions};
 use crate::net::control::{MasterReply, MasterRequest};
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use holdfast::admin::view::{ClusterView, NodeState, TaskKind};
+use holdfast::admin::status::view::{ClusterView, NodeState, TaskKind};
 use holdfast::model::report::TaskState;
 use holdfast::runtime::clock;
 

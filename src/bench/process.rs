@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use holdfast::admin::view::ClusterView;
+use holdfast::admin::status::view::ClusterView;
 use holdfast::runtime::clock;
 use serde_json::Value;
 

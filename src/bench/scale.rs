@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use holdfast::admin::view::{ClusterView, TaskKind};
+use holdfast::admin::status::view::{ClusterView, TaskKind};
 use holdfast::runtime::clock;
 
 use super::fleet::{Cpu, Fleet};

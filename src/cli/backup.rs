@@ -22,7 +22,9 @@ use super::config::File;
 use super::failure::{CommandFailure, Exit};
 use super::table::{Align, render};
 use super::{Outcome, output};
-use crate::admin::backup_http::{BackupBeginning, BackupFile, PartitionBackup, checksum, entity_tag, tagged_checksum};
+use crate::admin::control::backup_http::{
+    BackupBeginning, BackupFile, PartitionBackup, checksum, entity_tag, tagged_checksum,
+};
 use crate::model::cluster_record::ClusterRecord;
 use crate::model::codec;
 use crate::model::id::PartitionId;

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::config::File;
 use super::failure::{CommandFailure, Exit};
-use crate::admin::backup_http::checksum;
+use crate::admin::control::backup_http::checksum;
 use crate::model::cluster_record::ClusterRecord;
 use crate::model::id::{Epoch, PartitionId};
 use crate::runtime::durable;

@@ -7,7 +7,7 @@ use clap::Args;
 use super::client::ServerAddress;
 use super::failure::CommandFailure;
 use super::{Outcome, output};
-use crate::admin::lost_files_http::DeclareLost;
+use crate::admin::control::lost_files_http::DeclareLost;
 use crate::tiers::archive::declared_losses::VALID_MINUTES;
 
 /// Give up files of the cold tier that are missing or damaged, and that no backup has.

@@ -8,7 +8,7 @@ use super::client::{Client, ServerAddress};
 use super::config::File;
 use super::failure::CommandFailure;
 use super::{Outcome, output};
-use crate::admin::definitions_http::{DefinitionChanges, DefinitionsDocument};
+use crate::admin::control::definitions_http::{DefinitionChanges, DefinitionsDocument};
 use crate::model::definition_set::DefinitionSet;
 
 /// Show or change what a running cluster counts: its tables, metrics, views and alerts.

@@ -15,7 +15,7 @@ use super::failure::{CommandFailure, Exit};
 use super::operate::encoded;
 use super::output::{grouped, print, print_data};
 use super::table::{Align, render};
-use crate::admin::erasure_view::{ErasureView, KeyPlace};
+use crate::admin::control::erasure_view::{ErasureView, KeyPlace};
 use crate::admin::format::clock as time_of;
 use crate::model::units::Millis;
 use crate::runtime::clock;

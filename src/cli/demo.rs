@@ -17,7 +17,7 @@ use super::demo_details::{OrderDetails, products};
 use super::demo_history::{DAY_MS, DAYS, paid_orders, paid_per_second};
 use super::failure::CommandFailure;
 use super::shop::Shop;
-use crate::admin::definitions_http::DefinitionsDocument;
+use crate::admin::control::definitions_http::DefinitionsDocument;
 use crate::model::schema::TableConfig;
 use crate::model::view::View;
 use crate::model::window::Calendar;

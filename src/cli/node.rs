@@ -11,11 +11,11 @@ use clap::Args;
 use super::config::File;
 use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output, serve};
-use crate::admin::linux;
 use crate::config::address::{HostPort, listening};
 use crate::config::{Loaded, MysqlPortSettings, Override};
 use crate::model::task::{NodeName, Role};
 use crate::node::NodeIdentity;
+use crate::runtime::linux_process;
 
 /// Run one node of a cluster: a process with a name and roles that joins the masters.
 ///
@@ -125,7 +125,7 @@ impl NodeArgs {
 
     fn identity(&self, loaded: &Loaded) -> NodeIdentity {
         let roles: BTreeSet<Role> = self.role.iter().copied().collect();
-        let unnamed = || NodeName::of_process(self.role[0], std::process::id(), linux::host_name().as_deref());
+        let unnamed = || NodeName::of_process(self.role[0], std::process::id(), linux_process::host_name().as_deref());
         let name = self.name.as_deref().map_or_else(unnamed, NodeName::new);
         let free = SocketAddr::new(loaded.config.node.listen.ip(), 0);
         // Other nodes find a master by the configured address; all others announce theirs.

@@ -16,7 +16,7 @@ use super::output::visible;
 use super::table::{Align, render};
 use super::{Outcome, output};
 use crate::admin::format::duration;
-use crate::admin::view::parse_rfc3339;
+use crate::admin::status::view::parse_rfc3339;
 use crate::model::mode::Mode;
 use crate::model::report::OLD_MS;
 use crate::model::units::Millis;

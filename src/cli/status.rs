@@ -11,7 +11,7 @@ use clap::{Args, ValueEnum};
 use super::client::{Client, ServerAddress};
 use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output, status_table};
-use crate::admin::view::ClusterView;
+use crate::admin::status::view::ClusterView;
 use crate::model::units::Millis;
 
 /// Show nodes, masters, tiers, the worst partitions and incidents; exit code 10 if anything is wrong.

@@ -6,9 +6,9 @@
 use super::output::{grouped, size};
 use super::table::{Align, render};
 use crate::admin::format::{clock, count, duration};
-use crate::admin::partitions::{PartitionRow, rows, worst};
-use crate::admin::user_view;
-use crate::admin::view::{ClusterView, Complaint, IncidentView, MasterView, NodeView, TierView};
+use crate::admin::status::partitions::{PartitionRow, rows, worst};
+use crate::admin::status::user_view;
+use crate::admin::status::view::{ClusterView, Complaint, IncidentView, MasterView, NodeView, TierView};
 use crate::model::task::Role;
 
 /// Partitions shown without `--partitions`.
@@ -276,7 +276,7 @@ fn incidents(view: &ClusterView, width: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::fixture_tests::{NOW_MS, about, broken, healthy};
+    use crate::admin::status::fixture_tests::{NOW_MS, about, broken, healthy};
 
     fn shown(state: &crate::net::control::ClusterState, width: usize) -> String {
         tables(&ClusterView::of(state, about(64, NOW_MS)), false, width)

@@ -12,7 +12,7 @@ use super::config::File;
 use super::demo::{Demo, SOLD_UNTIL_FILE};
 use super::failure::CommandFailure;
 use super::{Outcome, output, serve};
-use crate::admin::scopes::TokenScope;
+use crate::admin::access::scopes::TokenScope;
 use crate::config::address::listening;
 use crate::config::{Loaded, MysqlPortSettings, Override, Secret, TokenSettings};
 use crate::model::window::Calendar;

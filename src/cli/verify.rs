@@ -10,8 +10,8 @@ use super::client::{Client, ServerAddress};
 use super::failure::{CommandFailure, Exit};
 use super::operate::encoded;
 use super::{Outcome, output};
+use crate::admin::control::sources_http::{SourceDocument, SourcesDocument};
 use crate::admin::format;
-use crate::admin::sources_http::{SourceDocument, SourcesDocument};
 use crate::rpc::source_table::{SourceTableState, TableActivity, Verification};
 
 const POLL: Duration = Duration::from_millis(200);

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{PathStep, path};
 use super::{Mistake, Secret, address};
-use crate::admin::clients::{ProxyNetwork, SiteOrigin};
-use crate::admin::scopes::TokenScope;
-use crate::admin::signed_tokens::VerifyingKey;
+use crate::admin::access::clients::{ProxyNetwork, SiteOrigin};
+use crate::admin::access::scopes::TokenScope;
+use crate::admin::access::signed_tokens::VerifyingKey;
 use crate::model::catalog::Catalog;
 use crate::model::schema::ColumnType;
 use crate::model::units::{ByteSize, Millis};

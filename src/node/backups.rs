@@ -15,7 +15,9 @@ use super::recovery::without_readable_sources;
 use super::roles::Roles;
 use super::tiers::Tiers;
 use super::wiring;
-use crate::admin::backup_http::{BackupError, BackupFile, BackupSource, FileForBackup, PartitionBackup, checksum};
+use crate::admin::control::backup_http::{
+    BackupError, BackupFile, BackupSource, FileForBackup, PartitionBackup, checksum,
+};
 use crate::config::Config;
 use crate::member::member_service::Member;
 use crate::model::cluster_record::{ClusterRecord, StoreState};

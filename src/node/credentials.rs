@@ -13,10 +13,10 @@ use tracing::{info, warn};
 
 use super::NodeError;
 use super::https::{ServerCertificate, read_certificate};
-use crate::admin::access::{Access, KnownToken};
-use crate::admin::auth_http::{HttpPolicy, RequestAuthorizer};
+use crate::admin::access::auth_http::{HttpPolicy, RequestAuthorizer};
+use crate::admin::access::signed_tokens::{SignedTokens, VerifyingKey};
+use crate::admin::access::tokens::{Access, KnownToken};
 use crate::admin::readiness::Readiness;
-use crate::admin::signed_tokens::{SignedTokens, VerifyingKey};
 use crate::config::{HttpSettings, JwtSettings, Loaded, TokenSettings};
 use crate::net::tcp::TcpNet;
 use crate::runtime::clock::Clock;

@@ -19,7 +19,7 @@ use super::erasure_ledger::{ErasureLedger, NotErased, PartitionLook};
 use super::observe::Observer;
 use super::queries::QueryRole;
 use super::tiers::Tiers;
-use crate::admin::erasure_view::KeyPlace;
+use crate::admin::control::erasure_view::KeyPlace;
 use crate::model::codec;
 use crate::model::id::{Key, PartitionId};
 use crate::model::mode::{Mode, Tier};

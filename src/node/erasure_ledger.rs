@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::erasure_view::KeyPlace;
+use crate::admin::control::erasure_view::KeyPlace;
 use crate::model::id::{Key, PartitionId};
 use crate::tiers::mq::Offset;
 

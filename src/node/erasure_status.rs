@@ -10,9 +10,9 @@ use futures::future::join_all;
 
 use super::erasure::{CALL_TIMEOUT, ErasureRpc, NodeErasure, ROLES, Unerased, WrittenKey};
 use super::erasure_ledger::NotErased;
-use crate::admin::erasure_view::{ErasureView, KeyPlace};
+use crate::admin::control::erasure_view::{ErasureView, KeyPlace};
 use crate::admin::ports::ErasureSource;
-use crate::admin::view::to_rfc3339;
+use crate::admin::status::view::to_rfc3339;
 use crate::config::{Config, TierKind};
 use crate::model::id::Key;
 use crate::model::task::{NodeProfile, NodeStanding, Role};

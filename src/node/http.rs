@@ -22,15 +22,18 @@ use utoipa_swagger_ui::{Config as SwaggerConfig, SwaggerUi};
 use super::credentials::NodeCredentials;
 use super::idle_connections_service::OpenConnections;
 use super::queries::QueryRole;
-use crate::admin::admin_http::{self, AdminState};
-use crate::admin::auth_http::RequestVerdict;
-use crate::admin::backup_http::{self, BackupSource};
-use crate::admin::control_http;
-use crate::admin::definitions_http::{self, DefinitionsState};
-use crate::admin::explore_http::{self, ExploreState};
-use crate::admin::lost_files_http::{self, LostFilesState};
+use crate::admin::access::auth_http::RequestVerdict;
+use crate::admin::access::login_http;
+use crate::admin::assets_http;
+use crate::admin::control::backup_http::{self, BackupSource};
+use crate::admin::control::control_http;
+use crate::admin::control::definitions_http::{self, DefinitionsState};
+use crate::admin::control::erasure_http;
+use crate::admin::control::lost_files_http::{self, LostFilesState};
+use crate::admin::control::sources_http;
+use crate::admin::explore::explore_http::{self, ExploreState};
 use crate::admin::ports::ErasureSource;
-use crate::admin::{assets_http, erasure_http, login_http, sources_http};
+use crate::admin::status::status_http::{self, AdminState};
 use crate::config::HttpSettings;
 use crate::gate::serve::gate_http::{self, IngestState};
 use crate::gate::serve::visible_http;
@@ -61,8 +64,8 @@ use crate::runtime::watchdog_service;
         query_log_http::pin,
         query_log_http::forget,
         alerts_http::alerts,
-        admin_http::cluster,
-        admin_http::events,
+        status_http::cluster,
+        status_http::events,
         control_http::incidents,
         control_http::hold_tier,
         control_http::drain,
@@ -82,9 +85,9 @@ use crate::runtime::watchdog_service;
         backup_http::begin,
         backup_http::partition,
         backup_http::file,
-        admin_http::livez,
-        admin_http::readyz,
-        admin_http::metrics,
+        status_http::livez,
+        status_http::readyz,
+        status_http::metrics,
     ),
     components(schemas(crate::runtime::problem::ProblemDocument))
 )]
@@ -251,7 +254,7 @@ fn all_routes(parts: &HttpParts, config: &mut web::ServiceConfig) {
         .configure(login_http::routes)
         .configure(assets_http::routes)
         .configure(lost_files_http::routes)
-        .configure(admin_http::routes)
+        .configure(status_http::routes)
         .configure(erasure_http::routes)
         .configure(definitions_http::routes)
         .configure(backup_http::routes)

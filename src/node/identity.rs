@@ -73,7 +73,7 @@ impl NodeIdentity {
                 [if config.http.tls.is_some() { "https://" } else { "" }, &reachable(http, &self.advertised(listen))]
                     .concat(),
             ),
-            host: crate::admin::linux::host_name(),
+            host: crate::runtime::linux_process::host_name(),
             weight: config.node.weight,
         }
     }

@@ -16,7 +16,7 @@ use tracing::info;
 use super::credentials::NodeCredentials;
 use super::queries::QueryRole;
 use super::{NodeError, RunningNode};
-use crate::admin::scopes::TokenScope;
+use crate::admin::access::scopes::TokenScope;
 use crate::config::Config;
 use crate::model::schema::is_plain_name;
 use crate::query::mysql::login::{PasswordProof, Passwords};

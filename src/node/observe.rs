@@ -9,7 +9,6 @@ use std::time::Duration;
 use super::roles::Roles;
 use super::task_reports::{AwayTiers, KnownReports, Reports};
 use super::tiers::Tiers;
-use crate::admin::linux;
 use crate::gate::serve::gate_actor::GateReport;
 use crate::model::id::{Epoch, PartitionId};
 use crate::model::mode::Tier;
@@ -19,6 +18,7 @@ use crate::net::directory_lookup;
 use crate::net::peers::DirectoryWatch;
 use crate::query::read::differences::Differences;
 use crate::runtime::clock::Clock;
+use crate::runtime::linux_process;
 use crate::runtime::locks::lock;
 use crate::runtime::metrics::{Metrics, TaskLabel};
 use crate::slave::partition::events::PartitionReport;
@@ -127,7 +127,7 @@ impl Observer {
             version: crate::runtime::BUILD.to_owned(),
             cores: super::cores() as u32,
             load: sampled.load,
-            resident_bytes: linux::resident_bytes().unwrap_or(0),
+            resident_bytes: linux_process::resident_bytes().unwrap_or(0),
             rates: sampled.rates,
             freshness: sampled.freshness,
             tasks: self.tasks(&reports),
@@ -176,7 +176,7 @@ impl Observer {
             precomputed: metrics.precomputed_answers.get(),
             without_cold: metrics.query_cold_unavailable.get(),
             calls: self.observed.tiers.guards.all().each_ref().map(|guard| guard.calls()),
-            cpu_seconds: linux::cpu_seconds().unwrap_or(0.0),
+            cpu_seconds: linux_process::cpu_seconds().unwrap_or(0.0),
             freshness_buckets: metrics.freshness_buckets(),
             ..before
         };
@@ -200,7 +200,7 @@ impl Observer {
 
     fn set_gauges(&self, tasks: &[TaskReport]) {
         let metrics = &self.observed.metrics;
-        if let Some(bytes) = linux::resident_bytes() {
+        if let Some(bytes) = linux_process::resident_bytes() {
             metrics.resident_bytes.set(bytes);
         }
         metrics.hour_store_bytes.set(self.observed.roles.kv_routes.store.bytes() as u64);

@@ -28,10 +28,10 @@ use super::tiers::{Store, Tiers};
 use super::{
     DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure, erasure_status, http, mysql, sources, wiring,
 };
-use crate::admin::admin_http::AdminState;
-use crate::admin::definitions_http::DefinitionsState;
-use crate::admin::hub_service::Hub;
+use crate::admin::control::definitions_http::DefinitionsState;
 use crate::admin::readiness::Readiness;
+use crate::admin::status::hub_service::Hub;
+use crate::admin::status::status_http::AdminState;
 use crate::config::{Config, Loaded};
 use crate::gate::serve::ingest_service;
 use crate::master::master_service::{MasterParts, RunningMaster};

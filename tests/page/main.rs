@@ -7,7 +7,7 @@
 mod browser;
 mod explore;
 /// The clusters of the library's unit tests.
-#[path = "../../src/admin/fixture_tests.rs"]
+#[path = "../../src/admin/status/fixture_tests.rs"]
 mod fixture;
 mod server;
 mod stories;

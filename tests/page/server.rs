@@ -10,11 +10,11 @@ use actix_web::dev::ServerHandle;
 use actix_web::web::Data;
 use actix_web::{App, HttpServer, web};
 use futures::future::{BoxFuture, FutureExt};
-use holdfast::admin::admin_http::{self, AdminState};
-use holdfast::admin::hub_service::Hub;
 use holdfast::admin::ports::{MasterControl, ViewSource};
 use holdfast::admin::readiness::Readiness;
-use holdfast::admin::view::ClusterView;
+use holdfast::admin::status::hub_service::Hub;
+use holdfast::admin::status::status_http::{self, AdminState};
+use holdfast::admin::status::view::ClusterView;
 use holdfast::net::control::{ClusterState, MasterReply, MasterRequest};
 use holdfast::runtime::metrics::Metrics;
 
@@ -64,7 +64,7 @@ impl Server {
                 // No metrics are defined here; the story of the demo asks the real thing.
                 let catalog = || async { r#"{"tables":[],"metrics":[],"metric_tables":[]}"# };
                 let app = move || {
-                    let app = App::new().app_data(state.clone()).configure(admin_http::routes);
+                    let app = App::new().app_data(state.clone()).configure(status_http::routes);
                     let queries = || async { r#"{"since":"","queries":[],"ahead":[]}"# };
                     let app = app.route("/api/v1/queries", web::get().to(queries));
                     let app = app.route("/api/v1/alerts", web::get().to(|| async { r#"{"alerts":[]}"# }));

@@ -3,7 +3,7 @@
 use arrow::array::{BooleanArray, Date32Array, Decimal128Array, Float64Array};
 
 use super::*;
-use crate::admin::backup_http::BackupFile;
+use crate::admin::control::backup_http::BackupFile;
 use crate::slave::files::run::RunFile;
 use crate::slave::key_index::key_filter::KeyFilter;
 use crate::slave::key_index::packed_rows::RowPacker;

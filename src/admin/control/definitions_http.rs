@@ -1,0 +1,220 @@
+//! `GET` and `PUT /api/v1/definitions`: what is counted, changed while all goes on.
+//!
+//! Invariant: a change is made as a whole or not at all. 200 means that it is in force here, and at all slaves that are there.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_web::http::StatusCode;
+use actix_web::{HttpResponse, web};
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+use utoipa::ToSchema;
+
+use super::control_http::{done, read_body};
+use crate::admin::ports::{DefinitionControl, DefinitionError, DefinitionsInForce, MasterControl};
+use crate::model::alert::AlertConfig;
+use crate::model::definition_set::{DefinitionSet, SourceSelection};
+use crate::model::left_out::keep_left_out;
+use crate::model::metric::MetricConfig;
+use crate::model::schema::TableConfig;
+use crate::model::view::View;
+use crate::net::control::{MasterReply, MasterRequest};
+use crate::rpc::sources_service::{ClusterSources, SourceCall, SourceCallError};
+use crate::runtime::problem::{Problem, ProblemDocument};
+
+/// What the handlers work with.
+pub struct DefinitionsState {
+    pub definitions: Arc<dyn DefinitionControl>,
+    pub masters: Arc<dyn MasterControl>,
+}
+
+/// For the masters' decision to arrive here and at all slaves.
+const ARRIVAL: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(10);
+
+/// Needs `web::Data<DefinitionsState>`.
+pub fn routes(config: &mut web::ServiceConfig) {
+    let resource = web::resource("/api/v1/definitions");
+    config.service(resource.route(web::get().to(definitions)).route(web::put().to(define)));
+}
+
+/// All tables and metrics, with the keys that they have in a configuration file.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DefinitionsDocument {
+    /// Increases with each change. A `PUT` is refused if this is no longer the current version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    #[schema(value_type = Vec<Object>)]
+    pub table: Vec<TableConfig>,
+    #[schema(value_type = Vec<Object>)]
+    pub metric: Vec<MetricConfig>,
+    /// Each source's `name`, `tables` and `into`. Sources that are left out do not change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<Object>)]
+    pub source: Vec<SourceSelection>,
+    /// All alerts. Left out in a `PUT`: they stay as they are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<Object>>)]
+    pub alert: Option<Vec<AlertConfig>>,
+    /// All views. Left out in a `PUT`: they stay as they are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<Object>>)]
+    pub view: Option<Vec<View>>,
+}
+
+impl DefinitionsDocument {
+    pub fn of(version: Option<u64>, definitions: DefinitionSet) -> Self {
+        let DefinitionSet { tables: table, metrics: metric, sources: source, alerts, views, .. } = definitions;
+        // Earlier releases refuse these keys.
+        let view = (!views.is_empty()).then_some(views);
+        Self { version, table, metric, source, alert: (!alerts.is_empty()).then_some(alerts), view }
+    }
+}
+
+/// What a request changes, or would change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DefinitionChanges {
+    /// The version of the current definitions.
+    pub version: u64,
+    pub changes: Vec<DefinitionChange>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DefinitionChange {
+    #[schema(example = "metric 'visits' is new: it is being computed from all rows so far")]
+    pub text: String,
+    /// Whether the change drops something that can be queried now.
+    pub drops: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+pub struct DefineQuery {
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// The tables and metrics that are counted now.
+#[utoipa::path(get, path = "/api/v1/definitions", tag = "cluster", responses(
+    (status = 200, description = "The current definitions", body = DefinitionsDocument),
+    (status = 503, description = "This node has not received the definitions from a master yet", body = ProblemDocument),
+))]
+pub async fn definitions(state: web::Data<DefinitionsState>) -> Result<web::Json<DefinitionsDocument>, Problem> {
+    match state.definitions.in_force() {
+        DefinitionsInForce { version: 0, .. } => Err(problem(DefinitionError::Unknown)),
+        DefinitionsInForce { version, definitions, .. } => {
+            Ok(web::Json(DefinitionsDocument::of(Some(version), definitions)))
+        }
+    }
+}
+
+/// Applies new definitions without a restart. New metrics are computed from all stored rows.
+#[utoipa::path(put, path = "/api/v1/definitions", tag = "cluster", request_body = DefinitionsDocument,
+    params(("dry_run" = Option<bool>, Query, description = "Only say what would change")),
+    responses(
+        (status = 200, description = "The definitions are applied", body = DefinitionChanges),
+        (status = 400, description = "The body cannot be read", body = ProblemDocument),
+        (status = 409, description = "The change conflicts with stored rows, a source, the serving database or a concurrent change", body = ProblemDocument),
+        (status = 422, description = "A definition is wrong; `detail` says which, and why", body = ProblemDocument),
+        (status = 503, description = "No active master", body = ProblemDocument),
+        (status = 504, description = "The outcome is unknown; send the same request again", body = ProblemDocument),
+    ))]
+pub async fn define(
+    state: web::Data<DefinitionsState>,
+    captures: web::Data<ClusterSources>,
+    query: web::Query<DefineQuery>,
+    body: web::Bytes,
+) -> Result<HttpResponse, Problem> {
+    let DefinitionsDocument { version, table, metric, source, alert, view } =
+        read_body(&body, r#"{"table": […], "metric": […]}, as GET gives it"#)?;
+    let before = state.definitions.in_force();
+    if version.is_some_and(|version| version != before.version) {
+        let detail = format!("the current version is {}; review it, and try again", before.version);
+        return Err(Problem::new(StatusCode::CONFLICT, "refused", "The definitions have changed meanwhile", detail));
+    }
+    let is_known = |source: &SourceSelection| captures.names.iter().any(|name| **name == source.name);
+    let (source, unknown): (Vec<_>, Vec<_>) = source.into_iter().partition(is_known);
+    let unknown = unknown.iter().map(|source| {
+        format!(
+            "source '{}' is not captured yet: a new [[source]] needs a restart of the nodes, with it in their files",
+            source.name
+        )
+    });
+    let is_left_out = |known: &&SourceSelection| !source.iter().any(|source| source.name == known.name);
+    let others = before.definitions.sources.iter().filter(is_left_out).cloned().collect();
+    let (sources, alerts) = ([source, others].concat(), alert.unwrap_or_else(|| before.definitions.alerts.clone()));
+    let views = view.unwrap_or_else(|| before.definitions.views.clone());
+    let wanted = DefinitionSet { tables: table, metrics: metric, sources, answering: Vec::new(), alerts, views };
+    let kept = keep_left_out(&before.definitions.tables, &mut wanted.tables.clone());
+    let wanted = wanted.following(&before.definitions);
+    let (changes, new) = state.definitions.check(wanted.clone()).await.map_err(problem)?;
+    let is_same = changes.is_empty() && wanted == before.definitions;
+    let unchecked = check_sources(&captures, &before.definitions, &wanted).await?;
+    let changes = changes.into_iter().map(|change| DefinitionChange { text: change.text, drops: change.drops });
+    let remarks = kept.into_iter().chain(unknown).chain(unchecked).map(|text| DefinitionChange { text, drops: false });
+    let changes = changes.chain(remarks).collect();
+    if query.dry_run || is_same {
+        return Ok(HttpResponse::Ok().json(DefinitionChanges { version: before.version, changes }));
+    }
+    match state.masters.ask(MasterRequest::Define(Box::new(new))).await {
+        MasterReply::Done => {}
+        reply => return done(reply),
+    }
+    let arrived = async {
+        loop {
+            let now = state.definitions.in_force();
+            if now.version > before.version && now.is_everywhere && now.definitions.answering.is_empty() {
+                return;
+            }
+            sleep(POLL).await;
+        }
+    };
+    // Slaves that are unavailable get them later, and a changed metric with a long history changes over later.
+    let _ = timeout(ARRIVAL, arrived).await;
+    match state.definitions.in_force().version {
+        version if version > before.version => Ok(HttpResponse::Ok().json(DefinitionChanges { version, changes })),
+        _ => done(MasterReply::Unknown),
+    }
+}
+
+/// Refuses tables that cannot be captured. Says which sources could not be checked: that is no reason to refuse.
+async fn check_sources(
+    captures: &ClusterSources,
+    before: &DefinitionSet,
+    wanted: &DefinitionSet,
+) -> Result<Vec<String>, Problem> {
+    let mut unchecked = Vec::new();
+    if (&before.tables, &before.sources) == (&wanted.tables, &wanted.sources) {
+        return Ok(unchecked);
+    }
+    for source in captures.names.iter() {
+        match captures.call(source, SourceCall::Check(wanted.to_json())).await {
+            Ok(_) => {}
+            Err(SourceCallError::Refused(reason)) => {
+                return Err(problem(DefinitionError::Refused(format!("source '{source}': {reason}"))));
+            }
+            Err(SourceCallError::Unavailable(reason)) => {
+                unchecked.push(format!("the tables of source '{source}' could not be checked: {reason}"));
+            }
+        }
+    }
+    Ok(unchecked)
+}
+
+fn problem(error: DefinitionError) -> Problem {
+    match error {
+        DefinitionError::Unknown => {
+            let detail = "this node has not received the definitions from a master yet; try again in a moment";
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-active-master", "No active master", detail)
+                .retry_after_s(1)
+        }
+        DefinitionError::Invalid(reason) => {
+            let title = "A definition is wrong";
+            Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-definition", title, reason)
+        }
+        DefinitionError::Refused(reason) => {
+            Problem::new(StatusCode::CONFLICT, "refused", "This change is not possible", reason)
+        }
+    }
+}

@@ -78,6 +78,7 @@ SETUPS = {
         wait_for={"queries pin 7": SEVEN_PRECOMPUTED},
         exit_codes={"delete-key 42 --status": (10,)},
     ),
+    "ingestion.md": Setup(SHOP),
     "init.md": Setup([SMALL, ORDERS_CSV]),
     "joins.md": Setup(SHOP),
     "merchants.md": Setup([SMALL, DASHBOARD]),
@@ -97,8 +98,8 @@ SETUPS = {
         ],
         before={"holdfast token": f"cp {LATEST_CONFIG} holdfast.toml"},
     ),
-    "sources.md": Setup(SHOP),
     "sql.md": Setup(SHOP, wait_for={"--max-age": "holdfast query 'select sum(gmv) from gmv_day' --max-age 2s"}),
+    "time.md": Setup(SHOP),
     "tutorial.md": Setup(
         wait_for={
             "from drinks_day": has_rows("drinks_day"),

@@ -23,10 +23,11 @@ from decimal import Decimal
 from pathlib import Path
 
 SCRIPTS = Path(__file__).resolve().parent.parent
-sys.path.append(str(SCRIPTS / "model"))
+sys.path.extend([str(SCRIPTS), str(SCRIPTS / "model")])
 
+from harness import FailureError  # noqa: E402
 from migrated_table import DATABASE, LIFE, MigratedTable  # noqa: E402
-from server import FailureError, Server  # noqa: E402
+from server import ModelServer  # noqa: E402
 from statements import FAMILIES  # noqa: E402
 from wire import Connection, RefusedError  # noqa: E402
 
@@ -84,7 +85,7 @@ def row_of(values: list[object]) -> tuple[object, ...]:
 class Run:
     def __init__(self, options: argparse.Namespace, port: int, folder: Path) -> None:
         self.options, self.port, self.log = options, port, folder / "up.log"
-        self.holdfast = Server(options.binary.resolve(), folder, options.patience)
+        self.holdfast = ModelServer(options.binary, folder, patience=options.patience)
         self.database = Connection(port)
         is_maria = options.server.startswith("mariadb")
         names = [f"orders{index:02}" for index in range(options.tables)]
@@ -118,7 +119,7 @@ class Run:
         except FailureError:
             # Earlier versions have no verification.
             self.holdfast.config.write_text(configuration(SETTINGS, names, self.port))
-        self.holdfast.start()
+        self.holdfast.start_answering()
         self.compare(self.tables)
 
     def round(self) -> None:

@@ -17,14 +17,17 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from harness import FailureError
 from life import Life
-from server import FailureError, Server
+from server import ModelServer
 
 
 def run(options: argparse.Namespace, seed: int) -> tuple[int, str | None]:
     """How many answers were compared, and what went wrong."""
     folder = Path(tempfile.mkdtemp(prefix=f"holdfast-model-{seed}-"))
-    server = Server(options.binary.resolve(), folder, options.patience)
+    server = ModelServer(options.binary, folder, patience=options.patience)
     life = Life(seed, server, set(options.without))
     try:
         life.live(options.steps)

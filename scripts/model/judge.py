@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta
 from random import Random
 
-from server import FailureError, Server
+from harness import FailureError
+from server import ModelServer
 from truth import Calendar, Json, Ledger, Metric, Question, Request, Result, first_day, text
 
 MERCHANTS = (1, 2, 3, 4, 5, 6)
@@ -88,7 +89,7 @@ def promised_questions(world: World) -> list[Question]:
 
 
 class Judge:
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: ModelServer) -> None:
         self.server = server
         self.compared = 0
 

@@ -13,8 +13,9 @@ from functools import partial
 from random import Random
 from zoneinfo import ZoneInfo
 
+from harness import FailureError
 from judge import AGES, MERCHANTS, Judge, World, promised_questions, random_question
-from server import FailureError, Server
+from server import ModelServer
 from truth import FILTERS, Calendar, Json, Ledger, Metric, Order, Question, Request
 
 # Short intervals and little memory: days close, files are merged and snapshots are saved within a second.
@@ -75,7 +76,7 @@ def calendar_of(random: Random) -> Calendar:
 
 
 class Life:
-    def __init__(self, seed: int, server: Server, left_out: set[str]) -> None:
+    def __init__(self, seed: int, server: ModelServer, left_out: set[str]) -> None:
         self.random, self.server, self.judge, self.left_out = Random(seed), server, Judge(server), left_out
         # How many questions are asked depends on timing. The steps must not.
         self.asking = Random(seed)
@@ -118,7 +119,7 @@ class Life:
         self.put_metric(self.new_metric("sales"))
         self.write_config()
         self.say(f"start: rows {self.kind}, in {self.world.calendar.zone}, {self.world.metrics}")
-        self.server.start()
+        self.server.start_answering()
         self.deliver([self.new_order(age) for age in range(400)])
         for _ in range(steps):
             self.random.choices(list(weights), list(weights.values()))[0]()
@@ -299,7 +300,7 @@ class Life:
             time.sleep(after)
             self.say("stop, and start" if gently else "kill -9, and start")
             self.server.end("up", gently=gently)
-            self.server.start()
+            self.server.start_answering()
 
         self.deliver(self.random_changes(), restart)
 
@@ -321,7 +322,7 @@ class Life:
             for folder in (server.data, server.folder / "slave"):
                 shutil.rmtree(folder, ignore_errors=True)
             server.command("restore", target, "--config", server.config, "--data", server.data)
-            server.start()
+            server.start_answering()
             world, changes, key = self.backed_up
             self.world, self.last = deepcopy(world), None
             # The backup may have a part of it.
@@ -329,9 +330,7 @@ class Life:
             return
         self.say("backup")
         self.backed_up = _, changes, key = deepcopy(self.world), self.random_changes(), f"request-{next(self.numbers)}"
-        self.deliver(
-            changes, lambda: server.command("backup", target, "--server", f"http://127.0.0.1:{server.port}"), key
-        )
+        self.deliver(changes, lambda: server.command("backup", target, "--server", server.url), key)
 
     def settle(self) -> None:
         """Ends all failures. Then all answers must become exact, and have everything."""

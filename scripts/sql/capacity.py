@@ -13,13 +13,16 @@ import re
 import socket
 import socketserver
 import subprocess
+import sys
 import threading
 import time
-import urllib.request
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from harness import CSV, cpu_seconds, proc_number
 from running import Holdfast, arguments, folder_for, running
 
 SERVICES = ["mariadb", "redis", "kafka", "s3"]
@@ -77,18 +80,13 @@ def ports(service: Path) -> list[int]:
     return [int(port) for port in (service / "ports").read_text().split()]
 
 
-def cpu_seconds(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 def redis_bytes(port: int) -> int:
     info = subprocess.check_output(["redis-cli", "-h", "127.0.0.1", "-p", str(port), "info", "memory"], text=True)
     return int(info.partition("used_memory:")[2].split()[0])
 
 
 def read(server: Holdfast, folder: Path, counts: Counter[str]) -> Readings:
-    pids = {"holdfast": server.process.pid}
+    pids = {"holdfast": server.pid}
     pids |= {name: int((folder / place / "pid").read_text()) for name, place in FOLDERS.items()}
     kv, cache = map(redis_bytes, ports(folder / "redis"))
     kafka, s3 = (sum(it.stat().st_size for it in folder.glob(files)) for files in ("kafka/**/0*.log", "s3/data/*.dat"))
@@ -112,15 +110,8 @@ def template(options: argparse.Namespace) -> bytes:
 
 
 def send(server: Holdfast, number: int, rows: bytes) -> None:
-    headers = {"content-type": "text/csv", "idempotency-key": str(number)}
-    request = urllib.request.Request(f"http://127.0.0.1:{server.port}/api/v1/ingest/orders", rows, headers)
-
-    def is_taken() -> bool:
-        with contextlib.suppress(OSError), urllib.request.urlopen(request, timeout=60):
-            return True
-        return False
-
-    server.wait(f"request {number} to be taken", is_taken)
+    path, headers = "/api/v1/ingest/orders", CSV | {"idempotency-key": str(number)}
+    server.until(f"request {number} to be taken", lambda: server.request("POST", path, rows, headers, timeout=60))
 
 
 def load(server: Holdfast, templates: list[bytes], seconds: int) -> None:
@@ -163,15 +154,14 @@ def main() -> None:
         services(folder, counts) as tiers,
         running(options.binary, f"[cluster]\npartitions = {options.partitions}\n{tiers}") as server,
     ):
-        server.wait("an exact answer", lambda: "rows" in server.ask(TOTAL, require="exact"))
+        server.until("an exact answer", lambda: "rows" in server.ask(TOTAL, require="exact"))
         start = read(server, folder, counts)
         time.sleep(IDLE_S)
         idle = read(server, folder, counts)
         load(server, templates, options.seconds)
-        server.wait("all rows", lambda: has_counted(server, rows))
+        server.until("all rows", lambda: has_counted(server, rows))
         report(start, idle, read(server, folder, counts), rows)
-        peak = Path(f"/proc/{server.process.pid}/status").read_text().partition("VmHWM:")[2].split()[0]
-        print(f"holdfast's peak memory: {int(peak) / 1024:,.0f} MiB")
+        print(f"holdfast's peak memory: {proc_number(server.pid, 'VmHWM') / 1024:,.0f} MiB")
 
 
 if __name__ == "__main__":

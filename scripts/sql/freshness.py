@@ -5,15 +5,13 @@ The age is `age_ms` of answers about one of 10,000 merchants: all rows that are 
 Exits with 1 if a goal is missed: p99 of 300 ms under light load, 3 s in bulk.
 """
 
-import os
 import random
-import subprocess
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from running import Holdfast, Json, arguments, running
+from running import LOAD_TIMEOUT_S, Holdfast, Json, arguments, running
 
 MERCHANTS = 10_000
 CHANNELS = ("web", "app", "pos", "partner")
@@ -55,9 +53,7 @@ def write_day(file: Path, rows: int) -> None:
 
 
 def load(server: Holdfast, file: Path) -> None:
-    command = [str(server.binary), "ingest", "orders", str(file), "--server", f"http://127.0.0.1:{server.port}"]
-    environment = os.environ | {"XDG_STATE_HOME": str(server.folder)}
-    subprocess.run(command, env=environment, stdout=subprocess.DEVNULL, check=True)
+    server.command("ingest", "orders", file, timeout=LOAD_TIMEOUT_S)
 
 
 def age_ms(server: Holdfast) -> int:

@@ -48,7 +48,7 @@ def order(merchant: int, number: int, buyer: int, amount: int = 1) -> Json:
 
 def thread_times_ns(server: Holdfast) -> Counter[str]:
     times = Counter[str]()
-    for thread in Path(f"/proc/{server.process.pid}/task").iterdir():
+    for thread in Path(f"/proc/{server.pid}/task").iterdir():
         with contextlib.suppress(OSError):
             times[thread.name] = int((thread / "schedstat").read_text().split()[0])
     return times
@@ -94,10 +94,10 @@ def main() -> None:
         services(folder, Counter()) if options.services else contextlib.nullcontext("") as tiers,
         running(options.binary, CONFIG + tiers) as server,
     ):
-        server.wait("an exact answer", lambda: "rows" in server.ask(TOTAL, require="exact"))
+        server.until("an exact answer", lambda: "rows" in server.ask(TOTAL, require="exact"))
         for first in range(0, options.groups, BULK):
             server.send("orders", [order(LARGE, it, it) for it in range(first, min(first + BULK, options.groups))])
-        server.wait("the server to be idle", lambda: server.busy_cores(3) < 0.1)
+        server.until("the server to be idle", lambda: server.busy_cores(3) < 0.1)
         measure(server, options.groups, options.runs)
 
 

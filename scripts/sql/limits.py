@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 
 import reference
-from running import Holdfast, arguments, free_port, running
+from running import Holdfast, arguments, running
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "ddl"))
 from wire import Connection, RefusedError
@@ -91,13 +91,9 @@ def killed(port: int, sql: str, after_s: float) -> Outcome:
     return f"{took:.3f} s after KILL: {error}", is_right
 
 
-def memory_mib(server: Holdfast, field: str) -> int:
-    return int(Path(f"/proc/{server.process.pid}/status").read_text().split(f"{field}:")[1].split()[0]) // 1024
-
-
 def check(server: Holdfast, name: str, run: Callable[[], Outcome]) -> bool:
     usual, idle = usual_times(server), server.busy_cores(0.5)
-    resident = [memory_mib(server, "VmRSS")]
+    resident = [server.memory_mib("VmRSS")]
     # A thread would take the interpreter's lock from the point queries.
     outcome, sender = multiprocessing.Pipe()
 
@@ -106,7 +102,7 @@ def check(server: Holdfast, name: str, run: Callable[[], Outcome]) -> bool:
         sender.send(run())
 
     def is_over() -> bool:
-        resident.append(memory_mib(server, "VmRSS"))
+        resident.append(server.memory_mib("VmRSS"))
         return not large.is_alive()
 
     large = multiprocessing.get_context("fork").Process(target=run_alone)
@@ -136,19 +132,19 @@ def main() -> int:
     parser.add_argument("--only", default="", metavar="CASE", help="the cases whose names begin so")
     options = parser.parse_args()
     settings = f'deadline = "{DEADLINE_S}s"\nwork_memory = "{options.work_memory}"\nscan_limit = "8GiB"\n'
-    sizes, port = {"a": 1_000_000, "b": 1_000_000, "large": options.rows}, free_port()
+    sizes = {"a": 1_000_000, "b": 1_000_000, "large": options.rows}
     config = f"[query]\n{settings}{''.join(map(TABLE.format, sizes))}{METRIC}"
     print(f"set in [query]: {', '.join(settings.splitlines())}")
     kept = options.keep and options.keep / f"rows-{options.rows}"
-    with running(options.binary, config, "--mysql", f"127.0.0.1:{port}", kept=kept) as server:
+    with running(options.binary, config, kept=kept) as server:
         load(server, sizes)
-        server.wait("the end of the load's work", lambda: server.busy_cores(1) < 0.4)
+        server.until("the end of the load's work", lambda: server.busy_cores(1) < 0.4)
         cases = {
             "cross join": partial(stopped, server, CROSS, "query-deadline"),
             "join without a match": partial(stopped, server, UNEQUAL, "query-deadline"),
             "distinct values of a cross join": partial(stopped, server, DISTINCT, "work_memory"),
             "window": partial(stopped, server, WINDOW, "work_memory|query-deadline"),
-            "cross join, killed": partial(killed, port, CROSS, 2),
+            "cross join, killed": partial(killed, server.mysql_port, CROSS, 2),
         }
         results = [check(server, name, run) for name, run in cases.items() if name.startswith(options.only)]
     return not all(results)

@@ -1,23 +1,25 @@
-"""What the checks of SQL share: a `holdfast up` on free ports of loopback, and a list of failures."""
+"""What the checks of SQL share: a server with tables to fill, and a list of failures."""
 
 import argparse
-import http.client
 import json
-import os
 import re
-import socket
-import subprocess
+import sys
 import tempfile
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-Json = dict[str, Any]
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from harness import FailureError, Server, cpu_seconds, proc_number
+from harness import Json as Json
+
+LOAD_TIMEOUT_S = 3_600
 PATIENCE_S = 600
 
 
@@ -27,50 +29,25 @@ def arguments(description: str | None) -> argparse.ArgumentParser:
     return parser
 
 
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+class Holdfast(Server):
+    """Each thread keeps its connection."""
 
-
-class Holdfast:
-    def __init__(self, binary: Path, folder: Path, flags: tuple[str, ...]) -> None:
-        self.binary, self.folder, self.token, self.port = binary, folder, "", 0
-        self.of_thread = threading.local()
-        command = [str(binary), "up", "--config", "holdfast.toml", "--data", "data", "--http", "127.0.0.1:0", *flags]
-        with (folder / "log").open("wb") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, cwd=folder)
-
-    def log(self) -> str:
-        return (self.folder / "log").read_text(errors="replace")
-
-    def is_ready(self) -> bool:
-        page = re.search(r"page +http://127.0.0.1:(\d+)/", self.log())
-        self.port = int(page[1]) if page else 0
-        return page is not None
-
-    def wait(self, what: str, is_done: Callable[[], object]) -> None:
-        end = time.monotonic() + PATIENCE_S
-        while not is_done():
-            if self.process.poll() is not None or time.monotonic() > end:
-                raise SystemExit(f"waited in vain for {what}:\n{self.log()[-2000:]}")
-            time.sleep(0.1)
+    def __init__(self, binary: Path, folder: Path, config: str) -> None:
+        super().__init__(binary, folder, config, PATIENCE_S)
+        self.token, self.of_thread = "", threading.local()
 
     def post(self, path: str, body: Json | list[Json], token: str = "") -> Json:
         """An answer, or a problem document. All requests here may be repeated."""
         token = token or self.token
-        headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
         if not hasattr(self.of_thread, "connection"):
-            self.of_thread.connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE_S)
-        connection = self.of_thread.connection
+            self.of_thread.connection = self.connect()
         # The server closes idle connections.
         for _ in range(2):
-            try:
-                connection.request("POST", path, json.dumps(body).encode(), headers)
-                return dict(json.loads(connection.getresponse().read()))
-            except (OSError, http.client.HTTPException):
-                connection.close()
-        raise SystemExit(f"no answer to {str(body)[:2000]}\n{self.log()[-2000:]}")
+            status, content = self.exchange("POST", path, body, headers, kept=self.of_thread.connection)
+            if status:
+                return dict(json.loads(content))
+        raise FailureError(f"no answer to {str(body)[:2000]}")
 
     def ask(self, sql: str, token: str = "", **more: object) -> Json:
         return self.post("/api/v1/query", {"sql": sql, **more}, token)
@@ -83,12 +60,8 @@ class Holdfast:
         """Loads a relation of DuckDB, through a CSV file."""
         file = self.folder / f"{table}.csv"
         relation.write_csv(str(file))
-        command = [str(self.binary), "ingest", table, str(file), "--server", f"http://127.0.0.1:{self.port}"]
-        environment = os.environ | {"XDG_STATE_HOME": str(self.folder)}
-        done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+        self.command("ingest", table, file, timeout=LOAD_TIMEOUT_S)
         file.unlink()
-        if done.returncode != 0:
-            raise SystemExit(f"{file.name} is not loaded: {done.stderr}")
 
     def wait_for_rows(self, table: str, count: int) -> None:
         def has_all() -> bool:
@@ -97,18 +70,16 @@ class Holdfast:
                 raise SystemExit(f"{table} cannot be counted: {answer}")
             return answer.get("rows") == [[count]]
 
-        self.wait(f"{count} rows of {table}", has_all)
+        self.until(f"{count} rows of {table}", has_all)
+
+    def memory_mib(self, field: str) -> int:
+        return proc_number(self.pid, field) // 1024
 
     def busy_cores(self, seconds: float) -> float:
         """The CPU time that the process uses in the next seconds, for each second."""
-
-        def used() -> float:
-            fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
-            return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-        before = used()
+        before = cpu_seconds(self.pid)
         time.sleep(seconds)
-        return (used() - before) / seconds
+        return (cpu_seconds(self.pid) - before) / seconds
 
 
 @contextmanager
@@ -121,20 +92,13 @@ def folder_for(kept: Path | None) -> Iterator[Path]:
 
 @contextmanager
 def running(binary: Path, config: str, *flags: str, kept: Path | None = None) -> Iterator[Holdfast]:
-    with folder_for(kept) as folder:
-        (folder / "holdfast.toml").write_text(config)
-        server = Holdfast(binary, folder, flags)
+    with folder_for(kept) as folder, Holdfast(binary, folder, config) as server:
+        server.start(*flags)
         try:
-            server.wait("the start", server.is_ready)
             yield server
         finally:
-            try:
-                if kept:
-                    server.process.terminate()
-                    server.process.wait(60)
-            finally:
-                server.process.kill()
-                server.process.wait()
+            if kept and not server.has_ended():
+                server.end(gently=True, patience=60)
 
 
 @contextmanager
@@ -145,7 +109,7 @@ def demo(binary: Path, days: int, *flags: str) -> Iterator[Holdfast]:
         with running(binary, "", kept=folder):
             (folder / "data" / "demo-sold-until").write_text(str(int(time.time() - days * 86_400) * 1000))
         with running(binary, "", "--demo", "--demo-rate", "0", *flags, kept=folder) as server:
-            server.wait("the demo's history", lambda: "has sent its history" in server.log())
+            server.until("the demo's history", lambda: "has sent its history" in server.log())
             sent = time.time()
 
             def is_counted(table: str) -> bool:
@@ -155,7 +119,7 @@ def demo(binary: Path, days: int, *flags: str) -> Iterator[Holdfast]:
                 return "rows" in answer and datetime.fromisoformat(answer["quality"]["as_of"]).timestamp() > sent
 
             tables = ["gmv_day", "gmv_hour", "products", "refunds", "orders", "order_items"]
-            server.wait("the history to be counted", lambda: all(map(is_counted, tables)))
+            server.until("the history to be counted", lambda: all(map(is_counted, tables)))
             yield server
 
 

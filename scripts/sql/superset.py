@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from running import Holdfast, Json, arguments, demo, free_port
+from running import Holdfast, Json, arguments, demo
 
 FOLDER = Path(__file__).resolve().parents[2] / "target" / "superset"
 TOOLS = FOLDER / "python" / "bin"
@@ -115,9 +115,9 @@ def main() -> int:
     options = arguments(__doc__).parse_args()
     chromium = shutil.which("chromium") or sys.exit("chromium is missing: apt-get install chromium")
     install()
-    port, password = free_port(), secrets.token_hex()
+    password = secrets.token_hex()
     with (
-        demo(options.binary, 14, "--mysql", f"127.0.0.1:{port}") as server,
+        demo(options.binary, 14) as server,
         superset(server.folder, password) as url,
         importlib.import_module("playwright.sync_api").sync_playwright() as playwright,
     ):
@@ -125,7 +125,7 @@ def main() -> int:
         context = browser.new_context(base_url=url, viewport={"width": 1500, "height": 900}, locale="en-US")
         context.set_default_timeout(300_000)
         context.request.post("/login/", form={"username": "admin", "password": password})
-        return not check(context.new_page(), server, port)
+        return not check(context.new_page(), server, server.mysql_port)
 
 
 if __name__ == "__main__":

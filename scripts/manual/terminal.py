@@ -4,10 +4,12 @@ import contextlib
 import os
 import re
 import signal
-import socket
 import subprocess
 import time
+from collections import defaultdict
 from pathlib import Path
+
+from harness import free_address
 
 from manual.blocks import ExampleError
 
@@ -22,7 +24,7 @@ KEEP_EXPORTS = """source ~/.exports; trap 'export -p > ~/.exports' EXIT\n"""
 class Terminal:
     def __init__(self, binary: Path, folder: Path) -> None:
         self.folder = folder
-        self.ports: dict[str, socket.socket] = {}
+        self.addresses: dict[str, str] = defaultdict(free_address)
         self.servers: list[subprocess.Popen[str]] = []
         (folder / ".exports").touch()
         (folder / ".bin").mkdir()
@@ -41,12 +43,7 @@ class Terminal:
 
     def address(self, port: str) -> str:
         """The free address that replaces a port of the manual."""
-        if port not in self.ports:
-            # Bound but not listening: the kernel assigns the port to nobody else, and our server can still bind it.
-            reserved = self.ports[port] = socket.socket()
-            reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            reserved.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{self.ports[port].getsockname()[1]}"
+        return self.addresses[port]
 
     def run(self, command: str, exit_codes: tuple[int, ...] = (0,)) -> str:
         """Returns the command's output. A server is left running once it is ready."""
@@ -110,8 +107,6 @@ class Terminal:
 
     def close(self) -> None:
         self.stop_servers()
-        for reserved in self.ports.values():
-            reserved.close()
 
 
 def kill(process: subprocess.Popen[str]) -> None:

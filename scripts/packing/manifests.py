@@ -7,6 +7,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+from harness import free_address
+
 from . import tools, trial
 from .containers import EXAMPLES, image_environment, mount
 from .trial import expect, passed, run
@@ -24,7 +26,7 @@ class Pod:
         self.spec = workload["spec"]["template"]["spec"]
         (self.container,) = self.spec["containers"]
         self.ports = {it["name"]: it["containerPort"] for it in self.container["ports"]}
-        self.addresses = {port: trial.free_address() for port in self.ports.values()}
+        self.addresses = {port: free_address() for port in self.ports.values()}
         # The pod's name stands in for its IP address. Only pods of a StatefulSet are in DNS.
         self.hosts = [self.name]
         if service := workload["spec"].get("serviceName"):

@@ -6,6 +6,8 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import urlencode
 
+from harness import free_address
+
 from . import trial
 from .containers import EXAMPLES, mount
 from .trial import Environment, expect, passed, run
@@ -53,7 +55,7 @@ def check_scraping(prometheus: Path, node: Environment, folder: Path) -> None:
     mount(folder, "prometheus.yaml", config.replace("15s", "1s"))
     mount(folder, RULES.name, RULES.read_text())
     mount(folder, "holdfast.token", node["HOLDFAST_TOKEN"])
-    address = trial.free_address()
+    address = free_address()
     flags = ["--config.file=prometheus.yaml", "--storage.tsdb.path=data", f"--web.listen-address={address}"]
     with trial.server([prometheus, *flags], {}, folder):
         for query, legend in dashboard_queries().items():

@@ -1,35 +1,27 @@
 """Runs programs and servers for the checks of packages and examples, and reports on them."""
 
 import os
-import random
 import shlex
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
-import time
-import urllib.request
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
+
+from harness import Client, FailureError, Process, free_address, kill, spawn, wait
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 Environment = dict[str, str]
 ORDER = "order_id,merchant_id,status,channel,amount,paid_at\n1,42,paid,web,12.50,2026-11-22T10:03:00Z\n"
 
 _not_run: list[str] = []
-# Below the range for outgoing connections, which could take a port before its server starts.
-_ports = iter(range(random.randrange(30_000, 32_000), 32_768))
-
-
-class CheckError(Exception):
-    pass
 
 
 def expect(condition: object, complaint: str) -> None:
     if not condition:
-        raise CheckError(complaint)
+        raise FailureError(complaint)
 
 
 def passed(what: str) -> None:
@@ -50,14 +42,6 @@ def run(
     return done.stdout
 
 
-def free_address() -> str:
-    for port in _ports:
-        with socket.socket() as probe, suppress(OSError):
-            probe.bind(("127.0.0.1", port))
-            return f"127.0.0.1:{port}"
-    raise CheckError("no free port")
-
-
 def loopback() -> Environment:
     """Moves a node's listeners to free ports, and points commands at it."""
     env = {f"HOLDFAST_{section}__LISTEN": free_address() for section in ("HTTP", "NODE", "MYSQL")}
@@ -65,21 +49,19 @@ def loopback() -> Environment:
 
 
 def get(url: str, token: str = "") -> str:
-    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"} if token else {})
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=10) as response:
-        return str(response.read().decode())
+    address, _, path = url.removeprefix("http://").partition("/")
+    headers = {"Authorization": f"Bearer {token}"} if token else {}
+    return Client(address, patience=10).request("GET", f"/{path}", headers=headers).decode()
 
 
 def eventually(what: str, attempt: Callable[[], object]) -> None:
-    end, reason = time.monotonic() + 60, ""
-    while time.monotonic() < end:
+    def trouble() -> str | None:
         try:
-            if attempt():
-                return
-        except (OSError, CheckError) as error:
-            reason = f": {error}"
-        time.sleep(0.2)
-    raise CheckError(f"timeout: {what}{reason}")
+            return None if attempt() else "in vain"
+        except (OSError, FailureError) as error:
+            return str(error)
+
+    wait(what, trouble, patience=60, every=0.2)
 
 
 def await_ready(env: Environment, path: str = "/readyz") -> None:
@@ -98,21 +80,19 @@ def await_turnover(binary: Path, env: Environment, amount: str = "12.50") -> Non
 
 
 @contextmanager
-def server(command: Sequence[str | Path], env: Environment, cwd: Path) -> Iterator[subprocess.Popen[bytes]]:
-    with tempfile.TemporaryFile() as log:
-        process = subprocess.Popen(command, env=env, cwd=cwd, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+def server(command: Sequence[str | Path], env: Environment, cwd: Path) -> Iterator[Process]:
+    with tempfile.NamedTemporaryFile() as log:
+        process = spawn(command, Path(log.name), cwd, env)
         try:
             yield process
         except Exception:
-            log.seek(0)
             print("--", *command, "\n" + log.read()[-1500:].decode(errors="replace"), file=sys.stderr)
             raise
         finally:
-            process.kill()
-            process.wait()
+            kill(process)
 
 
-def stop(process: subprocess.Popen[bytes]) -> None:
+def stop(process: Process) -> None:
     process.terminate()
     expect(process.wait(60) == 0, f"exit code {process.returncode} after SIGTERM")
 
@@ -126,7 +106,7 @@ def main(check: Callable[[Path], None]) -> None:
     try:
         with tempfile.TemporaryDirectory(prefix=f"holdfast-{name}-") as folder:
             check(Path(folder))
-    except (CheckError, OSError, subprocess.TimeoutExpired) as error:
+    except (FailureError, OSError, subprocess.TimeoutExpired) as error:
         sys.exit(f"{name}: {error}")
     finally:
         for what in _not_run:

@@ -45,8 +45,8 @@
 //!                                            ╰─ master  member  admin ───────╯
 //! ```
 //!
-//! Imports follow the arrows, over any distance. None of the seven in the middle imports another one; they talk through
-//! [`rpc`] and the tiers.
+//! Each folder is a crate, and imports follow the arrows, over any distance. None of the seven in the middle imports
+//! another one; they talk through [`rpc`] and the tiers.
 //!
 //! # What a file's name says
 //!
@@ -57,41 +57,41 @@
 //! | `*_actor.rs`, `*_service.rs` | own mailboxes, timers and connections, and carry out what the pure files decide |
 //! | `*_http.rs` | translate HTTP requests and answers |
 //!
-//! `tests/tidy.rs` checks both rules.
-
-// Tests wait for real threads and read real clocks.
-#![cfg_attr(test, allow(clippy::disallowed_methods))]
+//! `tests/tidy.rs` checks what the compiler cannot.
 
 // The flow, in its order. Blank lines keep rustfmt from sorting it.
-pub mod capture;
+pub use holdfast_capture as capture;
 
-pub mod gate;
+pub use holdfast_gate as gate;
 
-pub mod slave;
+pub use holdfast_slave as slave;
 
-pub mod query;
+pub use holdfast_query as query;
 
 // Who does what, and how operators see it.
-pub mod master;
+pub use holdfast_master as master;
 
-pub mod member;
+pub use holdfast_member as member;
 
-pub mod admin;
+pub use holdfast_admin as admin;
 
 // What these stand on, from the top down.
-pub mod rpc;
+pub use holdfast_rpc as rpc;
 
-pub mod tiers;
+pub use holdfast_tiers as tiers;
 
-pub mod net;
+pub use holdfast_net as net;
 
-pub mod runtime;
+pub use holdfast_runtime as runtime;
 
-pub mod model;
+pub use holdfast_model as model;
 
 // What makes a program of them.
-pub mod config;
+pub use holdfast_config as config;
 
-pub mod node;
+pub use holdfast_node as node;
 
-pub mod cli;
+pub use holdfast_cli as cli;
+
+/// Version and commit, such as `0.2.0+1a2b3c4`. It is up here, since it changes with every source file.
+pub const BUILD: &str = env!("BUILD_VERSION");

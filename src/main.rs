@@ -8,5 +8,5 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     allocator::use_small_pages();
-    holdfast::cli::run()
+    holdfast::cli::run(holdfast::BUILD)
 }

@@ -1,9 +1,9 @@
-//! The house rules that a machine can check: layers and file names here, names and words in `tidy/names.rs`, README and `docs/` in
+//! The house rules that a machine can check: floors and file names here, names and words in `tidy/names.rs`, README and `docs/` in
 //! `tidy/documents.rs`, the size of functions and types in `tidy/shape.rs`, what users read in `tidy/wording.rs`.
 //!
-//! Two orders hold at once, and imports only go down in both. Folders are **layers**: a role never imports a role, and nothing
-//! below the roles knows them. Within them the file's name tells its **floor**: 0 `model/`, 1 a plain noun (pure), 2 an adapter, in
-//! a file or folder named by its technology, 3 `*_actor.rs` and `*_service.rs`, 4 `*_http.rs`, 5 what assembles (config, node, cli).
+//! The folders of `src/` are crates, so the compiler checks the layers. Within them a file's name tells its **floor**, and imports only
+//! go down: 0 `model/`, 1 a plain noun (pure), 2 an adapter, in a file or folder named by its technology, 3 `*_actor.rs` and
+//! `*_service.rs`, 4 `*_http.rs`, 5 what assembles (config, node, cli).
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,19 +18,6 @@ mod shape;
 #[path = "tidy/wording.rs"]
 mod wording;
 
-/// Each may import those before it, and none of its own row but itself.
-const LAYERS: [&[&str]; 10] = [
-    &["model"],
-    &["runtime"],
-    &["net"],
-    &["tiers"],
-    &["rpc"],
-    &["capture", "gate", "slave", "query", "master", "member", "admin"],
-    &["config"],
-    &["node"],
-    &["cli"],
-    &["bench", "allocator"],
-];
 /// Names of technologies: floor 2.
 const ADAPTERS: [&str; 13] = [
     "embedded",
@@ -82,13 +69,13 @@ fn sources() -> Vec<Source> {
     files.into_iter().map(read).collect()
 }
 
-/// Files that `#[cfg(test)] mod name;` declares.
+/// Files that `#[cfg(test)] mod name;` declares, or `#[doc(hidden)]`: those are for other crates' tests, too.
 fn declared_for_tests(root: &Path, files: &[PathBuf]) -> Vec<PathBuf> {
     let mut declared = Vec::new();
     for file in files {
         let text = fs::read_to_string(file).expect("a source file is UTF-8");
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
-        for pair in lines.windows(2).filter(|pair| pair[0] == "#[cfg(test)]") {
+        for pair in lines.windows(2).filter(|pair| matches!(pair[0], "#[cfg(test)]" | "#[doc(hidden)]")) {
             let folder = file.parent().unwrap_or(root);
             let path = pair[1].strip_prefix("#[path = \"").and_then(|rest| rest.strip_suffix("\"]"));
             declared.extend(path.map(|path| folder.join(path)));
@@ -152,11 +139,6 @@ fn folder(path: &str) -> &str {
     path.split('/').next().unwrap_or(path).trim_end_matches(".rs")
 }
 
-/// The layer of an entry of `src/`; `main.rs` and `lib.rs` are above all.
-fn layer(folder: &str) -> usize {
-    LAYERS.iter().position(|layer| layer.contains(&folder)).unwrap_or(LAYERS.len())
-}
-
 /// The floor that a file's name and header put it on.
 fn floor(source: &Source) -> u8 {
     let path = source.path.as_str();
@@ -194,7 +176,7 @@ fn floor(source: &Source) -> u8 {
     }
 }
 
-/// Every `crate::…` and `super::…` path that a file's code names, as absolute module paths.
+/// Every `crate::…`, `holdfast_…` and `super::…` path that a file's code names, as absolute module paths.
 fn named_paths(source: &Source) -> Vec<(usize, Vec<String>)> {
     let module = module_path(&source.path);
     let mut named = Vec::new();
@@ -231,7 +213,7 @@ fn module_path(path: &str) -> Vec<String> {
 
 /// `crate::a::b` within a line of code.
 fn inline_paths(line: &str) -> Vec<Vec<String>> {
-    let starts = line.match_indices("crate::").map(|(at, _)| at);
+    let starts = line.match_indices("crate::").chain(line.match_indices("holdfast_")).map(|(at, _)| at);
     starts
         .filter(|at| !line[..*at].ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == '$'))
         .map(|at| {
@@ -273,14 +255,14 @@ fn expand(prefix: &[String], tree: &str, leaves: &mut Vec<Vec<String>>) {
     }
 }
 
-/// A path from the crate's root; `None` for other crates.
+/// A path from `src/` on; `None` for the crates of others.
 fn absolute(module: &[String], path: &[String]) -> Option<Vec<String>> {
     let (first, rest) = path.split_first()?;
     let mut base = match first.as_str() {
-        "crate" => Vec::new(),
+        "crate" => module.iter().take(1).cloned().collect(),
         "self" => module.to_vec(),
         "super" => module[..module.len().saturating_sub(1)].to_vec(),
-        _ => return None,
+        other => vec![other.strip_prefix("holdfast_")?.to_owned()],
     };
     for part in rest {
         if part == "super" {
@@ -296,7 +278,7 @@ fn absolute(module: &[String], path: &[String]) -> Option<Vec<String>> {
 fn resolve<'a>(files: &BTreeMap<&'a str, &'a Source>, path: &[String]) -> Option<&'a str> {
     (1..=path.len()).rev().find_map(|len| {
         let module = path[..len].join("/");
-        [format!("{module}.rs"), format!("{module}/mod.rs")]
+        [format!("{module}.rs"), format!("{module}/mod.rs"), format!("{module}/lib.rs")]
             .iter()
             .find_map(|file| files.get_key_value(file.as_str()).map(|(file, _)| *file))
     })
@@ -307,20 +289,17 @@ fn assert_none(complaints: Vec<String>) {
 }
 
 #[test]
-fn imports_only_go_down_and_roles_do_not_know_each_other() {
+fn imports_only_go_down_the_floors() {
     let sources = sources();
     let files: BTreeMap<&str, &Source> = sources.iter().map(|source| (source.path.as_str(), source)).collect();
     let mut complaints = Vec::new();
     for source in sources.iter().filter(|source| !is_test(&source.path)) {
         // A folder's table of contents names what is in the folder.
-        let is_contents = stem(&source.path) == "mod";
+        let is_contents = matches!(stem(&source.path), "mod" | "lib");
         let (path, home) = (&source.path, folder(&source.path));
         for (line, named) in named_paths(source) {
             let Some(target) = resolve(&files, &named).filter(|target| target != path) else { continue };
             let there = folder(target);
-            if home != there && layer(there) >= layer(home) {
-                complaints.push(format!("src/{path}:{line}: {home} imports {there}, which is not below it"));
-            }
             let (from, to) = (floor(source), floor(files[target]));
             if from < to && !(is_contents && home == there) {
                 complaints.push(format!("src/{path}:{line}: floor {from} imports {target} on floor {to}"));
@@ -331,13 +310,28 @@ fn imports_only_go_down_and_roles_do_not_know_each_other() {
 }
 
 #[test]
-fn every_folder_has_a_layer() {
-    let unknown = |source: &Source| {
-        let folder = folder(&source.path);
-        (layer(folder) == LAYERS.len() && !["main", "lib"].contains(&folder))
-            .then(|| format!("src/{}: '{folder}' is in no layer", source.path))
+fn every_folder_is_a_tested_crate_and_no_role_depends_on_a_role() {
+    const ROLES: [&str; 7] = ["capture", "gate", "slave", "query", "master", "member", "admin"];
+    let manifest = |folder: &str| -> toml::Table {
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder).join("Cargo.toml");
+        fs::read_to_string(file).expect(folder).parse().expect("a manifest is TOML")
     };
-    assert_none(sources().iter().filter_map(unknown).collect());
+    let top = manifest(".");
+    let members = top["workspace"]["default-members"].as_array().expect("a list");
+    for source in sources().iter().filter(|source| source.path.contains('/') && folder(&source.path) != "bench") {
+        let member = format!("src/{}", folder(&source.path));
+        assert!(
+            members.contains(&member.as_str().into()),
+            "{member} is not among default-members, so its tests do not run"
+        );
+    }
+    // Cargo refuses cycles, which keeps the layers in order. It would let one role use another.
+    for role in ROLES {
+        let needs = manifest(&format!("src/{role}"));
+        for other in ROLES {
+            assert!(needs["dependencies"].get(format!("holdfast-{other}")).is_none(), "{role} depends on {other}");
+        }
+    }
 }
 
 #[test]
@@ -448,6 +442,6 @@ fn a_use_tree_is_read_whole() {
     let leaves: Vec<String> = leaves.iter().map(|leaf| leaf.join("::")).collect();
     assert_eq!(leaves, ["crate::a::B", "crate::a::c::D", "crate::f"]);
     let here = ["gate".to_owned(), "x".to_owned()];
-    let path = ["super", "super", "slave", "Y"].map(str::to_owned);
+    let path = ["holdfast_slave", "Y"].map(str::to_owned);
     assert_eq!(absolute(&here, &path), Some(vec!["slave".to_owned(), "Y".to_owned()]));
 }

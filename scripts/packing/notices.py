@@ -22,7 +22,7 @@ def render(repository: Path, features: str) -> str:
 
     lines = ["holdfast is built with these crates. The licence texts that they ship follow the list.", ""]
     texts: dict[str, set[str]] = {}
-    for crate in (it for it in metadata["packages"] if it["id"] in used):
+    for crate in (it for it in metadata["packages"] if it["id"] in used and it["source"]):
         lines.append(f"{crate['name']} {crate['version']}: {crate['license'] or 'see its text'}")
         folder = Path(crate["manifest_path"]).parent
         # Bundled C libraries have theirs one folder down.

@@ -6,13 +6,12 @@ use std::sync::LazyLock;
 
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpResponse, web};
+use holdfast_runtime::problem::Problem;
 use maud::{Markup, html};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::runtime::problem::Problem;
-
 const FILES: [(&str, &str); 14] = [
-    ("icon.svg", crate::admin::status::page::ICON),
+    ("icon.svg", crate::status::page::ICON),
     ("explore.css", include_str!("explore/explore.css")),
     ("api.js", include_str!("explore/api.js")),
     ("chart.js", include_str!("explore/chart.js")),

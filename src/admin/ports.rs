@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use holdfast_model::definition_set::{DefinitionSet, DescribedChange, NewDefinitions};
+use holdfast_net::control::{MasterReply, MasterRequest};
 
-use crate::admin::control::erasure_view::ErasureView;
-use crate::admin::status::view::ClusterView;
-use crate::model::definition_set::{DefinitionSet, DescribedChange, NewDefinitions};
-use crate::net::control::{MasterReply, MasterRequest};
+use crate::control::erasure_view::ErasureView;
+use crate::status::view::ClusterView;
 
 /// Builds the current document.
 pub type ViewSource = Arc<dyn Fn() -> BoxFuture<'static, ClusterView> + Send + Sync>;

@@ -43,7 +43,7 @@ use holdfast::cli::bench::{Bench, Benchmark};
 
 /// Measure holdfast on this machine. `holdfast bench` runs this program.
 #[derive(Parser)]
-#[command(name = "holdfast-bench", version = holdfast::runtime::BUILD, max_term_width = 100)]
+#[command(name = "holdfast-bench", version = holdfast::BUILD, max_term_width = 100)]
 struct Arguments {
     #[command(flatten)]
     bench: Bench,

@@ -3,6 +3,8 @@
 //! Invariant: one task does all of a source's work. When it ends, the checkpoint covers what mq has acknowledged, and
 //! nothing after it has to be remembered.
 
+use holdfast_model::task::SourceOrder;
+use holdfast_rpc::sources_service::{SourceCall, SourceReply};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -17,8 +19,6 @@ use super::settings::Settings;
 pub use super::source::parts_service::{CaptureParts, CaptureReport};
 use super::source::source_service::supervise;
 use super::source::table_orders_service;
-use crate::model::task::SourceOrder;
-use crate::rpc::sources_service::{SourceCall, SourceReply};
 
 /// Connects to the server and checks its settings. Returns its kind and version, and advice on safer settings.
 pub async fn check_source(

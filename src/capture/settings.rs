@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_runtime::backoff::Backoff;
 use serde::{Deserialize, Serialize};
 
 use super::rows::row_buffer::BufferSize;
-use crate::model::units::{ByteSize, Millis};
-use crate::runtime::backoff::Backoff;
 
 /// How sources are read. Each key names a good value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

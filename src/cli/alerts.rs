@@ -3,12 +3,12 @@
 //! Invariant: whatever was given up, or could not be sent, is shown.
 
 use clap::Args;
+use holdfast_query::alerts::alerts_http::{AlertDocument, AlertsDocument};
 
 use super::Outcome;
 use super::client::ServerAddress;
 use super::output::{grouped, print, print_data};
 use super::table::{Align, render};
-use crate::query::alerts::alerts_http::{AlertDocument, AlertsDocument};
 
 /// Show which alerts are firing, clear or unknown.
 #[derive(Debug, Args)]

@@ -10,6 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use futures::stream::{self, StreamExt, TryStreamExt};
+use holdfast_admin::control::backup_http::{
+    BackupBeginning, BackupFile, PartitionBackup, checksum, entity_tag, tagged_checksum,
+};
+use holdfast_model::cluster_record::ClusterRecord;
+use holdfast_model::codec;
+use holdfast_model::id::PartitionId;
+use holdfast_model::units::Millis;
+use holdfast_runtime::clock::instant;
 use reqwest::header::{ETAG, IF_NONE_MATCH};
 use reqwest::{RequestBuilder, StatusCode};
 use tokio::time::sleep;
@@ -22,14 +30,6 @@ use super::config::File;
 use super::failure::{CommandFailure, Exit};
 use super::table::{Align, render};
 use super::{Outcome, output};
-use crate::admin::control::backup_http::{
-    BackupBeginning, BackupFile, PartitionBackup, checksum, entity_tag, tagged_checksum,
-};
-use crate::model::cluster_record::ClusterRecord;
-use crate::model::codec;
-use crate::model::id::PartitionId;
-use crate::model::units::Millis;
-use crate::runtime::clock::instant;
 
 /// How often a partition or the whole backup begins again because the cluster has moved on.
 const ATTEMPTS: usize = 3;

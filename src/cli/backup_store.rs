@@ -15,19 +15,19 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use holdfast_admin::control::backup_http::checksum;
+use holdfast_model::cluster_record::ClusterRecord;
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_runtime::durable;
+use holdfast_tiers::TierError;
+use holdfast_tiers::cold::file_store::FileStore;
+use holdfast_tiers::cold::parquet_folder::ObjectFolder;
+use holdfast_tiers::cold::s3::{self, S3Bucket};
 use object_store::local::LocalFileSystem;
 use serde::{Deserialize, Serialize};
 
 use super::config::File;
 use super::failure::{CommandFailure, Exit};
-use crate::admin::control::backup_http::checksum;
-use crate::model::cluster_record::ClusterRecord;
-use crate::model::id::{Epoch, PartitionId};
-use crate::runtime::durable;
-use crate::tiers::TierError;
-use crate::tiers::cold::file_store::FileStore;
-use crate::tiers::cold::parquet_folder::ObjectFolder;
-use crate::tiers::cold::s3::{self, S3Bucket};
 
 /// Grows with every change that an earlier release could not restore.
 pub const FORMAT: u32 = 1;

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use clap::{Args, Subcommand, ValueEnum};
+use holdfast_model::mode::Tier;
 
 use super::Outcome;
 use super::failure::CommandFailure;
-use crate::model::mode::Tier;
 
 pub const COLD_DAYS: u32 = 30;
 /// Names the program to measure. Without it, that is the `holdfast` beside `holdfast-bench`.

@@ -9,15 +9,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_model::units::Millis;
+use holdfast_runtime::http_client::{Trust, reqwest_builder};
+use holdfast_runtime::locks::lock;
 use reqwest::header::{AUTHORIZATION, HeaderValue};
 use reqwest::{RequestBuilder, Response, StatusCode, Url};
 use serde::Deserialize;
 
 use super::Outcome;
 use super::failure::{CommandFailure, Exit};
-use crate::model::units::Millis;
-use crate::runtime::http_client::{Trust, reqwest_builder};
-use crate::runtime::locks::lock;
 
 /// The server's address, and the token to use.
 #[derive(Debug, Clone, Args)]

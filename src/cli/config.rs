@@ -5,10 +5,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use holdfast_config::{Loaded, Override};
 
 use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output};
-use crate::config::{Loaded, Override};
 
 /// Check or show the configuration.
 #[derive(Debug, Subcommand)]

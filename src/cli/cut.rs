@@ -4,10 +4,9 @@
 //! even at a line break in quotes. Every CSV body begins with the header row.
 
 use bytes::{Bytes, BytesMut};
+use holdfast_gate::parse::row_reader::BodyFormat;
 use memchr::{memchr, memchr2, memchr3, memrchr};
 use thiserror::Error;
-
-use crate::gate::parse::row_reader::BodyFormat;
 
 /// Plain rows are counted in steps of this size.
 const STEP_BYTES: usize = if cfg!(test) { 32 } else { 4 << 10 };

@@ -3,12 +3,12 @@
 //! Invariant: nothing is declared without `--yes`.
 
 use clap::Args;
+use holdfast_admin::control::lost_files_http::DeclareLost;
+use holdfast_tiers::archive::declared_losses::VALID_MINUTES;
 
 use super::client::ServerAddress;
 use super::failure::CommandFailure;
 use super::{Outcome, output};
-use crate::admin::control::lost_files_http::DeclareLost;
-use crate::tiers::archive::declared_losses::VALID_MINUTES;
 
 /// Give up files of the cold tier that are missing or damaged, and that no backup has.
 ///

@@ -3,13 +3,13 @@
 //! Invariant: `apply` drops nothing without `--yes`.
 
 use clap::{Args, Subcommand};
+use holdfast_admin::control::definitions_http::{DefinitionChanges, DefinitionsDocument};
+use holdfast_model::definition_set::DefinitionSet;
 
 use super::client::{Client, ServerAddress};
 use super::config::File;
 use super::failure::CommandFailure;
 use super::{Outcome, output};
-use crate::admin::control::definitions_http::{DefinitionChanges, DefinitionsDocument};
-use crate::model::definition_set::DefinitionSet;
 
 /// Show or change what a running cluster counts: its tables, metrics, views and alerts.
 #[derive(Debug, Subcommand)]

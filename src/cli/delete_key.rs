@@ -6,6 +6,10 @@
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_admin::control::erasure_view::{ErasureView, KeyPlace};
+use holdfast_admin::format::clock as time_of;
+use holdfast_model::units::Millis;
+use holdfast_runtime::clock;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -15,10 +19,6 @@ use super::failure::{CommandFailure, Exit};
 use super::operate::encoded;
 use super::output::{grouped, print, print_data};
 use super::table::{Align, render};
-use crate::admin::control::erasure_view::{ErasureView, KeyPlace};
-use crate::admin::format::clock as time_of;
-use crate::model::units::Millis;
-use crate::runtime::clock;
 
 /// Permanently delete all results of one partition key, such as a merchant. Later rows with that key are ignored.
 #[derive(Debug, Args)]

@@ -6,6 +6,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use holdfast_admin::control::definitions_http::DefinitionsDocument;
+use holdfast_model::schema::TableConfig;
+use holdfast_model::view::View;
+use holdfast_model::window::Calendar;
+use holdfast_runtime::clock::Clock;
 use reqwest::StatusCode;
 use reqwest::header::CONTENT_TYPE;
 use serde::Deserialize;
@@ -17,11 +22,6 @@ use super::demo_details::{OrderDetails, products};
 use super::demo_history::{DAY_MS, DAYS, paid_orders, paid_per_second};
 use super::failure::CommandFailure;
 use super::shop::Shop;
-use crate::admin::control::definitions_http::DefinitionsDocument;
-use crate::model::schema::TableConfig;
-use crate::model::view::View;
-use crate::model::window::Calendar;
-use crate::runtime::clock::Clock;
 
 const TICK: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_secs(1);

@@ -5,9 +5,10 @@
 use std::f64::consts::TAU;
 use std::ops::Range;
 
+use holdfast_model::window::Calendar;
+
 use super::demo_details::OrderDetails;
 use super::shop::{Order, Random};
-use crate::model::window::Calendar;
 
 pub const DAYS: i32 = 90;
 pub const DAY_MS: i64 = 86_400_000;

@@ -5,18 +5,18 @@
 
 use clap::Args;
 use futures::future::join_all;
+use holdfast_capture::blocking_error::WorkError;
+use holdfast_capture::capture_service::check_source;
+use holdfast_capture::mysql::settings::{SourceSettings, captured_tables};
+use holdfast_config::{Loaded, TierKind};
+use holdfast_model::zone::ZoneDatabase;
+use holdfast_node::external::{AdapterDeps, ExternalError, Externals};
+use holdfast_runtime::clock::Clock;
 
 use super::config::File;
 use super::failure::{CommandFailure, Exit};
 use super::table::{Align, render};
 use super::{Outcome, output};
-use crate::capture::blocking_error::WorkError;
-use crate::capture::capture_service::check_source;
-use crate::capture::mysql::settings::{SourceSettings, captured_tables};
-use crate::config::{Loaded, TierKind};
-use crate::model::zone::ZoneDatabase;
-use crate::node::external::{AdapterDeps, ExternalError, Externals};
-use crate::runtime::clock::Clock;
 
 /// Connect to every tier and source of the configuration, and say what is wrong and what to do.
 ///

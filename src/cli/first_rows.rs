@@ -4,9 +4,9 @@
 
 use std::collections::HashMap;
 
-use crate::gate::parse::file_form::{FileForm, records};
-use crate::model::column_name::assign_names;
-use crate::model::schema::{Column, ColumnType, Table};
+use holdfast_gate::parse::file_form::{FileForm, records};
+use holdfast_model::column_name::assign_names;
+use holdfast_model::schema::{Column, ColumnType, Table};
 
 const MOST_ROWS: usize = 1_000;
 /// Spreadsheets keep so many digits of a number.
@@ -77,8 +77,8 @@ fn alike(values: &[String]) -> Option<[&str; 2]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gate::parse::file_form::{FileHead, KnownForms};
-    use crate::model::schema::TableConfig;
+    use holdfast_gate::parse::file_form::{FileHead, KnownForms};
+    use holdfast_model::schema::TableConfig;
 
     fn doubts(text: &str) -> Vec<String> {
         let config: TableConfig = toml::from_str(

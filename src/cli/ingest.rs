@@ -12,6 +12,13 @@ use std::time::Duration;
 use clap::Args;
 use encoding_rs::Encoding;
 use futures::stream::{FuturesUnordered, StreamExt};
+use holdfast_gate::parse::date_form::DateOrder;
+use holdfast_gate::parse::file_form::KnownForms;
+use holdfast_gate::parse::number_form::NumberForm;
+use holdfast_gate::parse::row_options::RowOptions;
+use holdfast_model::schema::{Table, TableConfig};
+use holdfast_model::units::Millis;
+use holdfast_runtime::clock::{self, Clock};
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Response, StatusCode, Url};
 use tokio::sync::mpsc;
@@ -30,13 +37,6 @@ use super::ingest_source::notes::SourceNotes;
 use super::ingest_source::{OpenFile, Source};
 use super::ingest_totals::{Acknowledged, Totals};
 use super::{Outcome, output};
-use crate::gate::parse::date_form::DateOrder;
-use crate::gate::parse::file_form::KnownForms;
-use crate::gate::parse::number_form::NumberForm;
-use crate::gate::parse::row_options::RowOptions;
-use crate::model::schema::{Table, TableConfig};
-use crate::model::units::Millis;
-use crate::runtime::clock::{self, Clock};
 
 /// Send the rows of a file to a table.
 ///

@@ -6,14 +6,14 @@
 use std::cell::Cell;
 
 use chrono::{DateTime, SecondsFormat};
+use holdfast_gate::parse::timestamp::DayCache;
+use holdfast_gate::serve::warnings::AS_OF_UNUSED;
+use holdfast_model::arrival::Arrival;
+use holdfast_model::schema::Table;
+use holdfast_runtime::clock::Clock;
 
 use super::cut::Cut;
 use super::failure::CommandFailure;
-use crate::gate::parse::timestamp::DayCache;
-use crate::gate::serve::warnings::AS_OF_UNUSED;
-use crate::model::arrival::Arrival;
-use crate::model::schema::Table;
-use crate::runtime::clock::Clock;
 
 const NS_OF_MS: i64 = 1_000_000;
 /// The clock of a file server may be so far ahead.

@@ -4,14 +4,15 @@
 
 use std::sync::Arc;
 
+use holdfast_gate::parse::file_form::KnownForms;
+use holdfast_gate::parse::partitioned_rows::{PushMode, RequestLimits};
+use holdfast_gate::parse::row_error::RowError;
+use holdfast_gate::parse::row_options::RowOptions;
+use holdfast_gate::parse::row_reader::{Parsed, RowReader};
+use holdfast_gate::parse::value::ValueError;
+use holdfast_model::schema::Table;
+
 use super::cut::{Cut, RowFormat};
-use crate::gate::parse::file_form::KnownForms;
-use crate::gate::parse::partitioned_rows::{PushMode, RequestLimits};
-use crate::gate::parse::row_error::RowError;
-use crate::gate::parse::row_options::RowOptions;
-use crate::gate::parse::row_reader::{Parsed, RowReader};
-use crate::gate::parse::value::ValueError;
-use crate::model::schema::Table;
 
 /// If so many rows show no currency, the others are not read twice. The server's answers still show it.
 const TELLING_ROWS: usize = 20_000;

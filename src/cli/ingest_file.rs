@@ -9,6 +9,17 @@ use arrow::array::ArrayRef;
 use arrow::util::display::array_value_to_string;
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, UTF_8};
+use holdfast_gate::parse::csv_rows::missing_column;
+use holdfast_gate::parse::date_form::DateOrder;
+use holdfast_gate::parse::file_form::{KnownForms, unicode};
+use holdfast_gate::parse::number_form::NumberForm;
+use holdfast_gate::parse::rewriter::{Intake, Rewriter};
+use holdfast_gate::parse::row_options::RowOptions;
+use holdfast_gate::serve::warnings::of_missing_columns;
+use holdfast_model::column_name::assign_names;
+use holdfast_model::rows::{EMPTIED_COLUMNS, weights};
+use holdfast_model::schema::Table;
+use holdfast_model::zone::Tz;
 
 use super::cut::{CutError, CutLimits, Cutter, RowFormat};
 use super::failure::CommandFailure;
@@ -17,17 +28,6 @@ use super::ingest_check::RowCheck;
 use super::ingest_source::Source;
 use super::ingest_source::encoding::by_column_names;
 use super::table::{Align, render};
-use crate::gate::parse::csv_rows::missing_column;
-use crate::gate::parse::date_form::DateOrder;
-use crate::gate::parse::file_form::{KnownForms, unicode};
-use crate::gate::parse::number_form::NumberForm;
-use crate::gate::parse::rewriter::{Intake, Rewriter};
-use crate::gate::parse::row_options::RowOptions;
-use crate::gate::serve::warnings::of_missing_columns;
-use crate::model::column_name::assign_names;
-use crate::model::rows::{EMPTIED_COLUMNS, weights};
-use crate::model::schema::Table;
-use crate::model::zone::Tz;
 
 /// Rows that `--dry-run` shows.
 const SHOWN_ROWS: usize = 5;

@@ -4,15 +4,16 @@
 
 use std::collections::VecDeque;
 
+use holdfast_gate::serve::ingest_report::OutcomeReport;
+use holdfast_gate::serve::warnings;
+use holdfast_model::id::PartitionId;
+use holdfast_model::receipt::RowOutcomes;
+use holdfast_model::schema::Table;
+use holdfast_model::token::{IngestToken, RowPlace};
+
 use super::client::Client;
 use super::ingest_wait::MOST_PLACES;
 use super::output::grouped;
-use crate::gate::serve::ingest_report::OutcomeReport;
-use crate::gate::serve::warnings;
-use crate::model::id::PartitionId;
-use crate::model::receipt::RowOutcomes;
-use crate::model::schema::Table;
-use crate::model::token::{IngestToken, RowPlace};
 
 /// While owners do not answer, so many places are kept.
 const MOST_WAITING: usize = 1 << 16;

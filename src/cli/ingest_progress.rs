@@ -6,10 +6,10 @@ use std::cell::Cell;
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
+use holdfast_runtime::clock;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::output;
-use crate::runtime::clock;
 
 const BETWEEN_LINES: Duration = Duration::from_secs(5);
 

@@ -8,10 +8,11 @@ use std::io::{BufWriter, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use holdfast_gate::parse::row_error::RowError;
+
 use super::cut::{Cut, CutLimits, Cutter, RowFormat};
 use super::failure::CommandFailure;
 use super::ingest_check::RowCheck;
-use crate::gate::parse::row_error::RowError;
 
 /// The column that says why a row was refused.
 const REASON: &str = "_refused";

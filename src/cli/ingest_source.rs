@@ -16,14 +16,14 @@ use std::path::Path;
 use chrono::{DateTime, Utc};
 use encoding_rs::UTF_8;
 use flate2::read::MultiGzDecoder;
+use holdfast_gate::parse::file_form::{FileForm, FileHead, KnownForms};
+use holdfast_gate::parse::rewriter::packed;
+use holdfast_model::schema::{Column, Table};
 
 use self::notes::SourceNotes;
 use self::parquet::ParquetRows;
 use self::workbook::Workbook;
 use super::failure::CommandFailure;
-use crate::gate::parse::file_form::{FileForm, FileHead, KnownForms};
-use crate::gate::parse::rewriter::packed;
-use crate::model::schema::{Column, Table};
 
 /// So much of a text shows how it is written.
 const HEAD_BYTES: usize = 4 << 20;

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_gate::parse::row_options::Currencies;
+use holdfast_model::schema::Table;
 use serde::Deserialize;
 
 use super::cut::RowFormat;
@@ -11,8 +13,6 @@ use super::ingest_file::listed;
 use super::ingest_outcome::LoadOutcome;
 use super::ingest_wait::LastRows;
 use super::output;
-use crate::gate::parse::row_options::Currencies;
-use crate::model::schema::Table;
 
 /// Names of columns that are told, if they were left out.
 const MOST_LEFT_OUT: usize = 200;

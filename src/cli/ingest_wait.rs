@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use holdfast_model::id::PartitionId;
+use holdfast_model::token::{IngestToken, RowPlace};
+use holdfast_runtime::clock;
 use serde::Deserialize;
 
 use super::client::Client;
 use super::failure::CommandFailure;
-use crate::model::id::PartitionId;
-use crate::model::token::{IngestToken, RowPlace};
-use crate::runtime::clock;
 
 /// Where the last requests' rows are. One wait for them is a wait for all of the load, and memory does not grow with the file.
 #[derive(Debug, Default)]

@@ -7,15 +7,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use holdfast_config::address::{HostPort, listening};
+use holdfast_config::{Loaded, MysqlPortSettings, Override};
+use holdfast_model::task::{NodeName, Role};
+use holdfast_node::NodeIdentity;
+use holdfast_runtime::linux_process;
 
 use super::config::File;
 use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output, serve};
-use crate::config::address::{HostPort, listening};
-use crate::config::{Loaded, MysqlPortSettings, Override};
-use crate::model::task::{NodeName, Role};
-use crate::node::NodeIdentity;
-use crate::runtime::linux_process;
 
 /// Run one node of a cluster: a process with a name and roles that joins the masters.
 ///
@@ -66,10 +66,10 @@ fn role(text: &str) -> Result<Role, String> {
 }
 
 impl NodeArgs {
-    pub fn run(self) -> Outcome {
+    pub fn run(self, build: &'static str) -> Outcome {
         serve::start_logs();
         let loaded = self.load()?;
-        let identity = self.identity(&loaded);
+        let identity = self.identity(&loaded, build);
         let data = self.data.clone().unwrap_or_else(|| PathBuf::from("holdfast-data").join(&*identity.name.0));
         serve::run((loaded, &|| self.load()), identity, &data, |node, seconds| {
             let (url, listen) = (node.url(), node.listen());
@@ -123,7 +123,7 @@ impl NodeArgs {
         if self.join.is_empty() { loaded.config.cluster.masters.clone() } else { self.join.clone() }
     }
 
-    fn identity(&self, loaded: &Loaded) -> NodeIdentity {
+    fn identity(&self, loaded: &Loaded, build: &'static str) -> NodeIdentity {
         let roles: BTreeSet<Role> = self.role.iter().copied().collect();
         let unnamed = || NodeName::of_process(self.role[0], std::process::id(), linux_process::host_name().as_deref());
         let name = self.name.as_deref().map_or_else(unnamed, NodeName::new);
@@ -137,6 +137,7 @@ impl NodeArgs {
         let advertise = self.advertise.clone().or_else(listed).map(String::from);
         NodeIdentity {
             name,
+            build,
             roles,
             masters: masters.into_iter().map(String::from).collect(),
             listen,

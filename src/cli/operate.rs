@@ -6,16 +6,16 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use holdfast_admin::control::control_http::{HoldTier, OrderSource, WantedMode, WantedOrder};
+use holdfast_admin::status::view::{ClusterView, NodeState, NodeView, TaskKind};
+use holdfast_config::address::HostPort;
+use holdfast_model::task::Role;
+use holdfast_model::units::Millis;
+use holdfast_runtime::clock;
 
 use super::client::{Client, ServerAddress};
 use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output, status, verify};
-use crate::admin::control::control_http::{HoldTier, OrderSource, WantedMode, WantedOrder};
-use crate::admin::status::view::{ClusterView, NodeState, NodeView, TaskKind};
-use crate::config::address::HostPort;
-use crate::model::task::Role;
-use crate::model::units::Millis;
-use crate::runtime::clock;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum TierName {

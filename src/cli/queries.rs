@@ -7,6 +7,8 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
 use arrow::error::ArrowError;
 use clap::Args;
+use holdfast_query::answer::{CsvTexts, csv};
+use holdfast_query::query_log_http::{LoggedQueryDocument, QueriesDocument};
 
 use super::Outcome;
 use super::client::{Client, ServerAddress};
@@ -15,8 +17,6 @@ use super::output::{grouped, print, print_data, size};
 use super::queries_ahead::AheadCommand;
 use super::query::QueryOutput;
 use super::table::{Align, render};
-use crate::query::answer::{CsvTexts, csv};
-use crate::query::query_log_http::{LoggedQueryDocument, QueriesDocument};
 
 /// Show a node's queries with their counts and costs, sorted by total time.
 #[derive(Debug, Args)]

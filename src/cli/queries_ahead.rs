@@ -3,6 +3,8 @@
 //! Invariant: every query node gives the same list.
 
 use clap::{Args, Subcommand};
+use holdfast_query::precomputed::analysis_message::Survival;
+use holdfast_query::query_log_http::{AheadDocument, PinOrder};
 use reqwest::{Response, StatusCode};
 
 use super::Outcome;
@@ -11,8 +13,6 @@ use super::failure::CommandFailure;
 use super::output::{grouped, print};
 use super::queries::read_document;
 use super::table::{Align, render};
-use crate::query::precomputed::analysis_message::Survival;
-use crate::query::query_log_http::{AheadDocument, PinOrder};
 
 #[derive(Debug, Subcommand)]
 pub enum AheadCommand {

@@ -5,6 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, ValueEnum};
+use holdfast_admin::format::duration;
+use holdfast_admin::status::view::parse_rfc3339;
+use holdfast_model::mode::Mode;
+use holdfast_model::report::OLD_MS;
+use holdfast_model::units::Millis;
 use reqwest::header::ACCEPT;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -15,11 +20,6 @@ use super::failure::CommandFailure;
 use super::output::visible;
 use super::table::{Align, render};
 use super::{Outcome, output};
-use crate::admin::format::duration;
-use crate::admin::status::view::parse_rfc3339;
-use crate::model::mode::Mode;
-use crate::model::report::OLD_MS;
-use crate::model::units::Millis;
 
 /// Query metrics, e.g. `holdfast query "select * from gmv_hour where merchant_id = 42"`.
 #[derive(Debug, Args)]

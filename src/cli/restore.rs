@@ -7,24 +7,24 @@ use std::sync::Arc;
 
 use clap::Args;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use holdfast_config::Loaded;
+use holdfast_model::cluster_record::{ClusterRecord, MasterDecisions, StoreState};
+use holdfast_model::id::{PartitionId, Tip};
+use holdfast_node::external::{AdapterDeps, Externals};
+use holdfast_node::{COLD_FOLDER, LOCK_FILE, record_store};
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::durable;
+use holdfast_slave::partition::events::SnapshotCopy;
+use holdfast_slave::serve::snapshot_service;
+use holdfast_tiers::cold::{self, Cold};
+use holdfast_tiers::kv::{Kv, Snapshot};
+use holdfast_tiers::mq::{Mq, Offset};
+use holdfast_tiers::{Sink, TierError};
 
 use super::backup_store::{BackupManifest, BackupStore, SavedPartition, TRANSFERS};
 use super::config::File;
 use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output};
-use crate::config::Loaded;
-use crate::model::cluster_record::{ClusterRecord, MasterDecisions, StoreState};
-use crate::model::id::{PartitionId, Tip};
-use crate::node::external::{AdapterDeps, Externals};
-use crate::node::{COLD_FOLDER, LOCK_FILE, record_store};
-use crate::runtime::clock::Clock;
-use crate::runtime::durable;
-use crate::slave::partition::events::SnapshotCopy;
-use crate::slave::serve::snapshot_service;
-use crate::tiers::cold::{self, Cold};
-use crate::tiers::kv::{Kv, Snapshot};
-use crate::tiers::mq::{Mq, Offset};
-use crate::tiers::{Sink, TierError};
 
 /// Restore a backup into a new data folder, or into empty cold storage ([tiers.cold]). Then start holdfast on it.
 #[derive(Debug, Args)]

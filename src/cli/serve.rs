@@ -6,14 +6,14 @@
 use std::path::Path;
 use std::time::Duration;
 
+use holdfast_config::Loaded;
+use holdfast_node::{NodeError, NodeIdentity, RunningNode};
+use holdfast_runtime::{clock, watchdog_service};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};
 
 use super::Outcome;
 use super::failure::{CommandFailure, Exit};
-use crate::config::Loaded;
-use crate::node::{NodeError, NodeIdentity, RunningNode};
-use crate::runtime::{clock, watchdog_service};
 
 /// A node that is not ready after this time says why.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -157,13 +157,15 @@ fn failure(error: NodeError) -> CommandFailure {
 }
 
 /// `actix_http::h1` logs each malformed request as an error of ours.
-const DEFAULT_LOG: &str = "info,actix_server=warn,actix_http::h1=off,holdfast::slave::serve::partition_actor=warn";
+const DEFAULT_LOG: &str = "info,actix_server=warn,actix_http::h1=off,holdfast_slave::serve::partition_actor=warn";
 
 /// Logs go to stderr, with colours only on a terminal and without NO_COLOR.
 pub fn start_logs() {
     use std::io::IsTerminal;
     use tracing_subscriber::EnvFilter;
     let wanted = std::env::var("HOLDFAST_LOG").unwrap_or_else(|_| DEFAULT_LOG.to_owned());
+    // Filters may name a role as a module, as in `holdfast::slave=debug`.
+    let wanted = wanted.replace("holdfast::", "holdfast_");
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(wanted))

@@ -7,12 +7,12 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use holdfast_admin::status::view::ClusterView;
+use holdfast_model::units::Millis;
 
 use super::client::{Client, ServerAddress};
 use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output, status_table};
-use crate::admin::status::view::ClusterView;
-use crate::model::units::Millis;
 
 /// Show nodes, masters, tiers, the worst partitions and incidents; exit code 10 if anything is wrong.
 #[derive(Debug, Args)]

@@ -3,13 +3,14 @@
 //! Invariant: what users get comes first, then the cause of trouble. No line is wider than the terminal, unless a single
 //! word is. Every node is shown, and the worst partitions.
 
+use holdfast_admin::format::{clock, count, duration};
+use holdfast_admin::status::partitions::{PartitionRow, rows, worst};
+use holdfast_admin::status::user_view;
+use holdfast_admin::status::view::{ClusterView, Complaint, IncidentView, MasterView, NodeView, TierView};
+use holdfast_model::task::Role;
+
 use super::output::{grouped, size};
 use super::table::{Align, render};
-use crate::admin::format::{clock, count, duration};
-use crate::admin::status::partitions::{PartitionRow, rows, worst};
-use crate::admin::status::user_view;
-use crate::admin::status::view::{ClusterView, Complaint, IncidentView, MasterView, NodeView, TierView};
-use crate::model::task::Role;
 
 /// Partitions shown without `--partitions`.
 const WORST: usize = 10;
@@ -276,9 +277,9 @@ fn incidents(view: &ClusterView, width: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::status::fixture_tests::{NOW_MS, about, broken, healthy};
+    use holdfast_admin::status::fixture_tests::{NOW_MS, about, broken, healthy};
 
-    fn shown(state: &crate::net::control::ClusterState, width: usize) -> String {
+    fn shown(state: &holdfast_net::control::ClusterState, width: usize) -> String {
         tables(&ClusterView::of(state, about(64, NOW_MS)), false, width)
     }
 

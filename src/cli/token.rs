@@ -5,18 +5,18 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use holdfast_admin::access::scopes::TokenScope;
+use holdfast_admin::access::signed_tokens::{ALL_KEYS, ClaimedKeys, Claims, VerifyingKey};
+use holdfast_config::Loaded;
+use holdfast_model::units::Millis;
+use holdfast_rpc::caller::KeySetting;
+use holdfast_runtime::clock::Clock;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde::Serialize;
 
 use super::config::File;
 use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output};
-use crate::admin::access::scopes::TokenScope;
-use crate::admin::access::signed_tokens::{ALL_KEYS, ClaimedKeys, Claims, VerifyingKey};
-use crate::config::Loaded;
-use crate::model::units::Millis;
-use crate::rpc::caller::KeySetting;
-use crate::runtime::clock::Clock;
 
 /// Sign a token, e.g. `holdfast token --sub merchant-42 --key 42 --config holdfast.toml`.
 #[derive(Debug, Args)]

@@ -6,17 +6,17 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use holdfast_admin::access::scopes::TokenScope;
+use holdfast_config::address::listening;
+use holdfast_config::{Loaded, MysqlPortSettings, Override, Secret, TokenSettings};
+use holdfast_model::window::Calendar;
+use holdfast_node::{NodeIdentity, RunningNode, STATE_FILE};
 
 use super::client::Client;
 use super::config::File;
 use super::demo::{Demo, SOLD_UNTIL_FILE};
 use super::failure::CommandFailure;
 use super::{Outcome, output, serve};
-use crate::admin::access::scopes::TokenScope;
-use crate::config::address::listening;
-use crate::config::{Loaded, MysqlPortSettings, Override, Secret, TokenSettings};
-use crate::model::window::Calendar;
-use crate::node::{NodeIdentity, RunningNode, STATE_FILE};
 
 /// Run everything in one process.
 #[derive(Debug, Args)]
@@ -56,13 +56,13 @@ const DEMO_QUERY: &str =
     "select channel, sum(orders) as orders, sum(gmv) as gmv from gmv_hour group by channel order by gmv desc";
 
 impl Up {
-    pub fn run(self) -> Outcome {
+    pub fn run(self, build: &'static str) -> Outcome {
         serve::start_logs();
         let random = |error| CommandFailure::failed(format!("the system has no source of randomness: {error}"));
         let shop_token = format!("{:x}{:x}", getrandom::u64().map_err(random)?, getrandom::u64().map_err(random)?);
         let loaded = self.load(&shop_token)?;
         let calendar = loaded.catalog.calendar().clone();
-        let identity = NodeIdentity::alone(&loaded.config);
+        let identity = NodeIdentity::alone(&loaded.config, build);
         let identity = NodeIdentity { may_move: self.listen.is_none(), ..identity };
         let data = self.data.clone();
         let first_try = self.first_try(&loaded);

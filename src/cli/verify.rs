@@ -5,14 +5,14 @@
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_admin::control::sources_http::{SourceDocument, SourcesDocument};
+use holdfast_admin::format;
+use holdfast_rpc::source_table::{SourceTableState, TableActivity, Verification};
 
 use super::client::{Client, ServerAddress};
 use super::failure::{CommandFailure, Exit};
 use super::operate::encoded;
 use super::{Outcome, output};
-use crate::admin::control::sources_http::{SourceDocument, SourcesDocument};
-use crate::admin::format;
-use crate::rpc::source_table::{SourceTableState, TableActivity, Verification};
 
 const POLL: Duration = Duration::from_millis(200);
 /// Of differences, without `--all`.

@@ -5,12 +5,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_master::alerts::webhook_service::address;
+use holdfast_model::catalog::Catalog;
+use holdfast_query::alerts::rule::AlertRule;
+use holdfast_query::sql::plan_cache::PlanCache;
+
 use super::error::{PathStep, path};
 use super::{Config, Mistake};
-use crate::master::alerts::webhook_service::address;
-use crate::model::catalog::Catalog;
-use crate::query::alerts::rule::AlertRule;
-use crate::query::sql::plan_cache::PlanCache;
 
 /// Each has a record for each partition, on each query node.
 const MOST_ALERTS: usize = 2_000;

@@ -5,18 +5,18 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use holdfast_admin::access::clients::{ProxyNetwork, SiteOrigin};
+use holdfast_admin::access::scopes::TokenScope;
+use holdfast_admin::access::signed_tokens::VerifyingKey;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::schema::ColumnType;
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_rpc::caller::KeySetting;
 use hyper::Uri;
 use serde::{Deserialize, Serialize};
 
 use super::error::{PathStep, path};
 use super::{Mistake, Secret, address};
-use crate::admin::access::clients::{ProxyNetwork, SiteOrigin};
-use crate::admin::access::scopes::TokenScope;
-use crate::admin::access::signed_tokens::VerifyingKey;
-use crate::model::catalog::Catalog;
-use crate::model::schema::ColumnType;
-use crate::model::units::{ByteSize, Millis};
-use crate::rpc::caller::KeySetting;
 
 /// `[http]`: the HTTP server.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! Layers and their errors, from the text of a file to what the user reads.
 
 use super::*;
-use crate::config::Loaded;
+use crate::Loaded;
 
 fn source(text: &str) -> Option<ConfigFile> {
     Some(ConfigFile { file: "shop/cluster.toml".into(), text: text.to_owned() })

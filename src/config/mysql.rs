@@ -4,11 +4,11 @@
 
 use std::net::SocketAddr;
 
+use holdfast_query::mysql::settings::MysqlLimits;
 use serde::{Deserialize, Serialize};
 
 use super::error::path;
 use super::{DEFAULTS, HttpSettings, Mistake, Override, address};
-use crate::query::mysql::settings::MysqlLimits;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -5,16 +5,16 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_master::alerts::scale_out_service::ScaleOutSettings;
+use holdfast_model::mode::Tier;
+use holdfast_model::units::ByteSize;
+use holdfast_tiers::cold::{elasticsearch, hbase, s3};
+use holdfast_tiers::hot::mysql_settings;
+use holdfast_tiers::redis::settings::{self, RedisUrl};
+use holdfast_tiers::{mq, remote};
 use serde::{Deserialize, Serialize};
 
 use super::Secret;
-use crate::master::alerts::scale_out_service::ScaleOutSettings;
-use crate::model::mode::Tier;
-use crate::model::units::ByteSize;
-use crate::tiers::cold::{elasticsearch, hbase, s3};
-use crate::tiers::hot::mysql_settings;
-use crate::tiers::redis::settings::{self, RedisUrl};
-use crate::tiers::{mq, remote};
 
 /// `[tiers]`.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -2,11 +2,12 @@
 //!
 //! Invariant: every view of a checked configuration can be planned, so nothing that a view reads can be dropped.
 
+use holdfast_model::catalog::Catalog;
+use holdfast_model::view::View;
+use holdfast_query::relational::view_schema;
+
 use super::Mistake;
 use super::error::{PathStep, path};
-use crate::model::catalog::Catalog;
-use crate::model::view::View;
-use crate::query::relational::view_schema;
 
 /// Each is planned whenever definitions change, and for each listing of columns.
 const MOST_VIEWS: usize = 1_000;

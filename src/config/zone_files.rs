@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-use crate::model::zone::ZoneDatabase;
+use holdfast_model::zone::ZoneDatabase;
 
 const USUAL_FOLDER: &str = "/usr/share/zoneinfo";
 

@@ -2,14 +2,14 @@
 //!
 //! Invariant: every queue, wait and request of a gate has a limit here; defaults stand in the shipped file only.
 
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_runtime::backoff::Backoff;
 use serde::{Deserialize, Serialize};
 
 use super::parse::partitioned_rows::RequestLimits;
 use super::partition::committer::CommitterLimits;
 use super::partition::load_shedder::ShedderLimits;
 use super::partition::sequencer::SequencerLimits;
-use crate::model::units::{ByteSize, Millis};
-use crate::runtime::backoff::Backoff;
 
 /// How gates behave. What each value is for stands beside its default in `cluster.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

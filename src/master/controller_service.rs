@@ -5,6 +5,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_model::codec;
+use holdfast_net::control::{FromMaster, MasterReply};
+use holdfast_net::service;
 use tracing::{info, warn};
 
 use super::group_service::{GroupLoop, MasterEvent};
@@ -14,9 +17,6 @@ use super::raft::events::Input;
 use super::raft::wire::MasterId;
 use super::scheduler::controller::Controller;
 use super::scheduler::events::{self, AdminCallerId, GroupView, SessionId};
-use crate::model::codec;
-use crate::net::control::{FromMaster, MasterReply};
-use crate::net::service;
 
 /// The pauses before probes. A process that ends closes its sockets one after the other, so the first one may be too early.
 const PROBE_PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(100)];

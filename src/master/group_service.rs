@@ -17,6 +17,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::task::{BootId, NodeName};
+use holdfast_net::control::{FromMaster, FromNode, MasterReply, MasterRequest};
+use holdfast_net::link::{Net, Peer};
+use holdfast_net::service;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::durable;
+use holdfast_runtime::metrics::Metrics;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{debug, error, info};
@@ -36,13 +43,6 @@ use super::raft::wire::{self, MasterId};
 use super::scheduler::controller::{Controller, ControllerConfig};
 use super::scheduler::events::{self, AdminCallerId, SessionId};
 use super::scheduler::sessions_service::SessionLinks;
-use crate::model::task::{BootId, NodeName};
-use crate::net::control::{FromMaster, FromNode, MasterReply, MasterRequest};
-use crate::net::link::{Net, Peer};
-use crate::net::service;
-use crate::runtime::clock::Clock;
-use crate::runtime::durable;
-use crate::runtime::metrics::Metrics;
 
 /// Limit of events that are handled before a tick that is due.
 const EVENTS_BEFORE_TICK: usize = 256;

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 use bytes::Bytes;
+use holdfast_model::codec;
 
 use super::raft::consensus::Consensus;
 use super::raft::events::{Effect, Input};
@@ -16,7 +17,6 @@ use super::raft::memory::MemoryJournal;
 use super::raft::requests::{RequestOutcome, RequestToken};
 use super::raft::wire::{EntryKind, MasterId};
 use super::settings::Settings;
-use crate::model::codec;
 
 /// A planted bug: one rule is left out, and the checks have to notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

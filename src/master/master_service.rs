@@ -11,6 +11,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::executor::block_on;
 use futures::future::BoxFuture;
+use holdfast_model::codec;
+use holdfast_model::definition_set::NewDefinitions;
+use holdfast_model::mode::Tier;
+use holdfast_model::task::NodeName;
+use holdfast_net::control::{FromNode, MasterReply, MasterRequest};
+use holdfast_net::link::{CallRefusal, CallRefusalKind, Handler, Link, Net, Peer};
+use holdfast_net::service;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::durable;
+use holdfast_runtime::metrics::Metrics;
+use holdfast_tiers::TierError;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -28,17 +39,6 @@ use super::raft::wire::MasterId;
 use super::scheduler::controller::ControllerConfig;
 use super::scheduler::sessions_service::SessionLinks;
 use super::settings::Settings;
-use crate::model::codec;
-use crate::model::definition_set::NewDefinitions;
-use crate::model::mode::Tier;
-use crate::model::task::NodeName;
-use crate::net::control::{FromNode, MasterReply, MasterRequest};
-use crate::net::link::{CallRefusal, CallRefusalKind, Handler, Link, Net, Peer};
-use crate::net::service;
-use crate::runtime::clock::Clock;
-use crate::runtime::durable;
-use crate::runtime::metrics::Metrics;
-use crate::tiers::TierError;
 
 /// Events that may wait for the master. Beyond that flow control slows the senders down.
 const QUEUE: usize = 1_024;
@@ -342,7 +342,7 @@ impl Handler for ControlEndpoint {
                 Ok(message) => message,
                 Err(error) => return warn!(peer = peer.name, %error, "cannot decode a node's message"),
             };
-            let (FromNode::Hello { profile: crate::model::task::NodeProfile { name: node, .. } }
+            let (FromNode::Hello { profile: holdfast_model::task::NodeProfile { name: node, .. } }
             | FromNode::Heartbeat { node, .. }
             | FromNode::Tiers { node, .. }
             | FromNode::Released { node, .. }

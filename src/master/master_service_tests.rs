@@ -1,20 +1,20 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use holdfast_model::cluster_record::MasterDecisions;
+use holdfast_model::task::{NodeProfile, NodeStanding, Role};
+use holdfast_model::units::Millis;
+use holdfast_net::control::{ClusterState, Directory, FromMaster};
+use holdfast_net::link::{Fingerprint, Identity, LinkState, Listening};
+use holdfast_net::memory::MemoryNet;
+use holdfast_net::service::Services;
+use holdfast_net::settings::Settings as NetSettings;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::locks::lock;
 use tempfile::TempDir;
 
 use super::*;
-use crate::model::cluster_record::MasterDecisions;
-use crate::model::task::{NodeProfile, NodeStanding, Role};
-use crate::model::units::Millis;
-use crate::net::control::{ClusterState, Directory, FromMaster};
-use crate::net::link::{Fingerprint, Identity, LinkState, Listening};
-use crate::net::memory::MemoryNet;
-use crate::net::service::Services;
-use crate::net::settings::Settings as NetSettings;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock::instant;
-use crate::runtime::locks::lock;
 
 const SOON: Duration = Duration::from_secs(20);
 const PARTITIONS: u16 = 6;

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_net::link::{Link, LinkState, Net};
+use holdfast_net::service;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::group_service::MasterEvent;
 use super::raft::wire::MasterId;
-use crate::net::link::{Link, LinkState, Net};
-use crate::net::service;
 
 struct PeerMaster {
     address: String,

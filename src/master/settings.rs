@@ -2,9 +2,8 @@
 //!
 //! Invariant: every timeout and every queue of a master has its limit here. Defaults are in the shipped file only.
 
+use holdfast_model::units::{ByteSize, Millis};
 use serde::{Deserialize, Serialize};
-
-use crate::model::units::{ByteSize, Millis};
 
 /// `cluster.toml` explains each value beside its default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

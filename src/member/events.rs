@@ -5,10 +5,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::report::{NodeReport, TierReport};
+use holdfast_model::task::{BootId, NodeName, SourceOrder};
+use holdfast_net::control::{Directory, FromMaster, FromNode};
+
 use super::task_run::{ReleaseReason, TaskRun};
-use crate::model::report::{NodeReport, TierReport};
-use crate::model::task::{BootId, NodeName, SourceOrder};
-use crate::net::control::{Directory, FromMaster, FromNode};
 
 /// What happened.
 #[derive(Debug, Clone, PartialEq)]

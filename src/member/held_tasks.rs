@@ -4,13 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_model::actor_epoch::ActorEpoch;
+use holdfast_model::id::Epoch;
+use holdfast_model::task::Task;
+use holdfast_net::control::Directory;
+use holdfast_net::directory_lookup;
+
 use super::events::Effect;
 use super::task_run::{ReleaseReason, TaskRun};
-use crate::model::actor_epoch::ActorEpoch;
-use crate::model::id::Epoch;
-use crate::model::task::Task;
-use crate::net::control::Directory;
-use crate::net::directory_lookup;
 
 /// Limit of tasks that are released before the directory that assigns them arrives. Any beyond it are started, and then
 /// fenced.

@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_model::task::NodeName;
+
 use super::events::Effect;
-use crate::model::task::NodeName;
 
 /// Limit of connections to masters.
 const MASTERS_MAX: usize = 16;

@@ -11,6 +11,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::codec;
+use holdfast_model::report::{NodeReport, TierReport};
+use holdfast_model::task::{NodeName, NodeProfile, SourceOrder};
+use holdfast_model::units::Millis;
+use holdfast_net::control::{Directory, FromMaster, MasterReply, MasterRequest};
+use holdfast_net::error::{CallRefusal, NetError};
+use holdfast_net::link::{Handler, Link, LinkState, Net, Peer};
+use holdfast_net::service;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::clock::{Clock, instant};
+use holdfast_runtime::locks::lock;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -18,17 +29,6 @@ use tracing::{debug, error, info, warn};
 
 use super::node_agent::{AgentTiming, Effect, Input, NodeAgent};
 use super::task_run::{ReleaseReason, TaskRun};
-use crate::model::codec;
-use crate::model::report::{NodeReport, TierReport};
-use crate::model::task::{NodeName, NodeProfile, SourceOrder};
-use crate::model::units::Millis;
-use crate::net::control::{Directory, FromMaster, MasterReply, MasterRequest};
-use crate::net::error::{CallRefusal, NetError};
-use crate::net::link::{Handler, Link, LinkState, Net, Peer};
-use crate::net::service;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock::{Clock, instant};
-use crate::runtime::locks::lock;
 
 /// Runs the tasks that masters assign to this node. Calls do not wait, and take effect in their order.
 pub trait Tasks: Send + Sync {

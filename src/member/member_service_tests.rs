@@ -2,15 +2,16 @@
 
 use std::path::Path;
 
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_model::task::{Assignment, NodeStanding, SourceOrder, Task};
+use holdfast_net::control::{ClusterState, FromNode};
+use holdfast_net::link::{Fingerprint, Identity, Listening};
+use holdfast_net::memory::MemoryNet;
+use holdfast_net::service::Services;
+use holdfast_net::settings::Settings as NetSettings;
+use holdfast_net::tcp::TcpNet;
+
 use super::*;
-use crate::model::id::{Epoch, PartitionId};
-use crate::model::task::{Assignment, NodeStanding, SourceOrder, Task};
-use crate::net::control::{ClusterState, FromNode};
-use crate::net::link::{Fingerprint, Identity, Listening};
-use crate::net::memory::MemoryNet;
-use crate::net::service::Services;
-use crate::net::settings::Settings as NetSettings;
-use crate::net::tcp::TcpNet;
 
 const SETTINGS: Settings = Settings { heartbeat: Millis(20), reclaim: Millis(300) };
 const SOON: Duration = Duration::from_secs(10);

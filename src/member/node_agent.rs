@@ -10,16 +10,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::id::Epoch;
+use holdfast_model::report::NodeReport;
+use holdfast_model::task::{BootId, NodeName, NodeProfile, NodeStanding, Task};
+use holdfast_net::control::{Directory, FromMaster, FromNode};
+use holdfast_net::directory_lookup;
+
 pub use super::events::{Effect, Input};
 use super::held_tasks::HeldTasks;
 use super::master_links::{ConnectedMaster, MasterLinks};
 use super::reporting::Reporting;
 use super::task_run::TaskRun;
-use crate::model::id::Epoch;
-use crate::model::report::NodeReport;
-use crate::model::task::{BootId, NodeName, NodeProfile, NodeStanding, Task};
-use crate::net::control::{Directory, FromMaster, FromNode};
-use crate::net::directory_lookup;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AgentTiming {

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_model::id::PartitionId;
+use holdfast_model::mode::Tier;
+use holdfast_model::report::TierReport;
+use holdfast_model::task::{Assignment, Role, SourceOrder};
 use proptest::prelude::*;
 
 use super::*;
-use crate::member::task_run::ReleaseReason;
-use crate::model::id::PartitionId;
-use crate::model::mode::Tier;
-use crate::model::report::TierReport;
-use crate::model::task::{Assignment, Role, SourceOrder};
+use crate::task_run::ReleaseReason;
 
 const ME: &str = "n1";
 const BOOT: BootId = 7;

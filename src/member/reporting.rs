@@ -2,7 +2,7 @@
 //!
 //! Invariant: one report is made at a time. No report carries tier states that are older than those sent last.
 
-use crate::model::report::{NodeReport, TierReport};
+use holdfast_model::report::{NodeReport, TierReport};
 
 #[derive(Debug, Default)]
 pub struct Reporting {

@@ -2,9 +2,9 @@
 //!
 //! Invariant: no two runs of a task have an actor epoch in common.
 
-use crate::model::actor_epoch::ActorEpoch;
-use crate::model::id::Epoch;
-use crate::model::task::Task;
+use holdfast_model::actor_epoch::ActorEpoch;
+use holdfast_model::id::Epoch;
+use holdfast_model::task::Task;
 
 /// A task under one assignment. `attempt` counts how often this process had run it under that assignment before: a task
 /// that was released and that no other node got may run here again, under the same epoch.
@@ -34,7 +34,7 @@ pub enum ReleaseReason {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::id::PartitionId;
+    use holdfast_model::id::PartitionId;
 
     #[test]
     fn later_attempts_and_assignments_have_higher_epochs() {

@@ -123,8 +123,8 @@ proptest! {
             }
         }
         for state in &states {
-            let bytes = crate::model::codec::encode(state);
-            let restored: AggregateStates = crate::model::codec::decode("state", &bytes).expect("it was just encoded");
+            let bytes = crate::codec::encode(state);
+            let restored: AggregateStates = crate::codec::decode("state", &bytes).expect("it was just encoded");
             prop_assert_eq!(&restored, state);
         }
     }

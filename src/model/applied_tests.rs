@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::codec;
+use crate::codec;
 
 fn span(from: u128, to: u128) -> Span {
     Span::new(Position(from), Position(to))

@@ -122,3 +122,9 @@ pub fn unseal<'a>(what: &'static str, bytes: &'a [u8]) -> Result<&'a [u8], Codec
     }
     Ok(body)
 }
+
+/// Does each part end with its checksum? `bounds`: where the parts begin, and where the last one ends.
+pub fn are_sealed(bytes: &[u8], bounds: &[u32]) -> bool {
+    let part = |ends: &[u32]| bytes.get(ends[0] as usize..ends[1] as usize);
+    bounds.windows(2).all(|ends| part(ends).is_some_and(|part| unseal("file", part).is_ok()))
+}

@@ -77,7 +77,7 @@ pub fn assign_names<S: AsRef<str>>(columns: &[Column], names: &[S]) -> Result<Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::schema::ColumnType;
+    use crate::schema::ColumnType;
 
     fn columns(named: &[(&str, &[&str])]) -> Vec<Column> {
         let column = |(name, from): &(&str, &[&str])| Column {

@@ -424,7 +424,7 @@ mod tests {
         let today = 20_779;
         let first_row_day = |set: &DefinitionSet| catalog(set).first_row_day("orders", today);
         assert_eq!((first_row_day(&all), first_row_day(&month)), (None, Some(today - 31)));
-        month.metrics[0].windows = vec![crate::model::window::WindowKind::Month];
+        month.metrics[0].windows = vec![crate::window::WindowKind::Month];
         assert_eq!(first_row_day(&month), Some(today - 53), "all of October can be computed again");
     }
 

@@ -50,7 +50,7 @@ mod tests {
     use arrow::array::{RecordBatch, StringArray};
 
     use super::*;
-    use crate::model::rows::{Compression, decode_rows, encode_rows};
+    use crate::rows::{Compression, decode_rows, encode_rows};
 
     #[test]
     fn rows_are_read_with_a_footer_as_without() {

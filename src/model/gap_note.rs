@@ -159,7 +159,7 @@ impl GapNote {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::position::Position;
+    use crate::position::Position;
 
     fn shed(from: u128, to: u128, hours: (i32, i32)) -> GapNote {
         GapNote {

@@ -134,7 +134,7 @@ mod tests {
     use arrow::array::{BooleanArray, Date32Array, Decimal128Array, Float64Array, Int64Array, StringArray};
     use proptest::prelude::*;
 
-    use crate::model::rows::{Compression, encode_rows};
+    use crate::rows::{Compression, encode_rows};
 
     type Row = (Option<i64>, Option<String>, Option<bool>, i128);
 

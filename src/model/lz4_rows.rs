@@ -72,7 +72,7 @@ mod tests {
     use xxhash_rust::xxh3::xxh3_64;
 
     use super::*;
-    use crate::model::rows::{Compression, encode_rows, split_message};
+    use crate::rows::{Compression, encode_rows, split_message};
 
     /// In a large one, the first block of `id` cannot be compressed, and the second can.
     fn sample(count: i64) -> RecordBatch {

@@ -1,9 +1,9 @@
 //! Definitions of metrics and catalogs: what is accepted, and how what is not is reported.
 
 use super::*;
-use crate::model::catalog::{Catalog, CatalogError};
-use crate::model::schema::TableConfig;
-use crate::model::window::Calendar;
+use crate::catalog::{Catalog, CatalogError};
+use crate::schema::TableConfig;
+use crate::window::Calendar;
 
 fn orders() -> TableConfig {
     toml::from_str(

@@ -107,7 +107,7 @@ impl Calendar {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::zone_rules::HOUR_US;
+    use crate::zone_rules::HOUR_US;
 
     /// Their clocks skip 02:00, midnight, 23:00, half an hour and two hours.
     const CLUSTERS: [&str; 5] =

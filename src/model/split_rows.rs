@@ -152,7 +152,7 @@ mod tests {
     use arrow::compute::take_record_batch;
 
     use super::*;
-    use crate::model::rows::decode_rows;
+    use crate::rows::decode_rows;
 
     #[test]
     fn every_part_decodes_as_its_slice_and_has_nothing_of_its_neighbours() {

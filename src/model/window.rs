@@ -15,7 +15,7 @@ use thiserror::Error;
 use super::block::Day;
 use super::own_clocks::without_skips;
 use super::zone::Tz;
-pub(crate) use super::zone_rules::DAY_US;
+pub use super::zone_rules::DAY_US;
 use super::zone_rules::{HOUR_US, MINUTE_US, RulesMark, Segment, ZoneRules};
 
 /// How long a metric's windows are.

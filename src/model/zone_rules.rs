@@ -15,7 +15,7 @@ use super::codec;
 pub(super) const SECOND_US: i64 = 1_000_000;
 pub(super) const MINUTE_US: i64 = 60 * SECOND_US;
 pub(super) const HOUR_US: i64 = 60 * MINUTE_US;
-pub(crate) const DAY_US: i64 = 24 * HOUR_US;
+pub const DAY_US: i64 = 24 * HOUR_US;
 
 /// From 1850 to 2099.
 const CHANGING_S: Range<i64> = -3_786_825_600..4_102_444_800;
@@ -190,7 +190,7 @@ impl From<StoredRules> for ZoneRules {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::zone::Tz;
+    use crate::zone::Tz;
 
     fn present(zone: &str) -> &'static ZoneRules {
         zone.parse::<Tz>().expect("a zone").calendar().rules()

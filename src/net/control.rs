@@ -16,17 +16,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::cluster_record::MasterDecisions;
+use holdfast_model::codec;
+use holdfast_model::definition_set::NewDefinitions;
+use holdfast_model::id::{Epoch, Key};
+use holdfast_model::incident::Incident;
+use holdfast_model::mode::{Hold, Mode, Tier, TierStanding};
+use holdfast_model::report::{NodeReport, TierReport};
+use holdfast_model::task::{Assignment, BootId, NodeName, NodeProfile, NodeStanding, SourceOrder, Task};
 use serde::{Deserialize, Serialize};
-
-use crate::model::block::MetricTableId;
-use crate::model::cluster_record::MasterDecisions;
-use crate::model::codec;
-use crate::model::definition_set::NewDefinitions;
-use crate::model::id::{Epoch, Key};
-use crate::model::incident::Incident;
-use crate::model::mode::{Hold, Mode, Tier, TierStanding};
-use crate::model::report::{NodeReport, TierReport};
-use crate::model::task::{Assignment, BootId, NodeName, NodeProfile, NodeStanding, SourceOrder, Task};
 
 /// From a node to the master that it believes to be active.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_model::task::{Assignment, NodeName, NodeProfile, NodeStanding, Role, Task};
+
 use super::control::Directory;
-use crate::model::task::{Assignment, NodeName, NodeProfile, NodeStanding, Role, Task};
 
 pub fn assignment<'a>(directory: &'a Directory, task: &Task) -> Option<&'a Assignment> {
     let at = directory.tasks.binary_search_by(|(candidate, _)| candidate.cmp(task)).ok()?;

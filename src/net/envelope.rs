@@ -4,10 +4,11 @@
 //! the input's length does not allow. Decoded bodies share the memory of the message. There is no checksum here: the
 //! network's frames have one.
 
-use bytes::{Bytes, BytesMut};
-use serde::{Serialize, de::DeserializeOwned};
+use std::sync::Arc;
 
-use crate::model::codec::{self, CodecError};
+use bytes::{Bytes, BytesMut};
+use holdfast_model::codec::{self, CodecError};
+use serde::{Serialize, de::DeserializeOwned};
 
 /// Of this format; a message of another version is refused.
 const VERSION: u8 = 2;
@@ -47,6 +48,43 @@ impl<T: PlainMessage> Message for T {
 }
 
 impl PlainMessage for () {}
+
+impl PlainMessage for i64 {}
+
+impl PlainMessage for Arc<str> {}
+
+impl<T: PlainMessage> PlainMessage for Vec<T> {
+    fn check(&self) -> Result<(), CodecError> {
+        self.iter().try_for_each(T::check)
+    }
+}
+
+impl Message for Bytes {
+    /// The length.
+    type Meta = u64;
+
+    fn split(self, bodies: &mut Vec<Bytes>) -> u64 {
+        let length = self.len() as u64;
+        bodies.push(self);
+        length
+    }
+
+    fn join(length: u64, bodies: &mut Bodies) -> Result<Self, CodecError> {
+        bodies.take(length)
+    }
+}
+
+impl<T: Message> Message for Option<T> {
+    type Meta = Option<T::Meta>;
+
+    fn split(self, bodies: &mut Vec<Bytes>) -> Self::Meta {
+        self.map(|value| value.split(bodies))
+    }
+
+    fn join(meta: Self::Meta, bodies: &mut Bodies) -> Result<Self, CodecError> {
+        meta.map(|meta| T::join(meta, bodies)).transpose()
+    }
+}
 
 impl<T: Message, E: Serialize + DeserializeOwned> Message for Result<T, E> {
     type Meta = Result<T::Meta, E>;

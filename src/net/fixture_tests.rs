@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_runtime::locks::lock;
 use tokio::sync::Semaphore;
 
 use super::link::{
     CallRefusal, CallRefusalKind, Fingerprint, Handler, Identity, Link, LinkState, NetError, Peer, StreamReader,
     StreamWriter,
 };
-use crate::runtime::locks::lock;
 
 pub const ECHO: u16 = 1;
 pub const NEVER: u16 = 2;

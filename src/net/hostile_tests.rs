@@ -3,6 +3,7 @@
 //! Invariant: every input is either understood or refused; nothing panics, and memory stays within the limits.
 
 use bytes::{Bytes, BytesMut};
+use holdfast_model::codec;
 
 use super::settings::Settings;
 use super::wire::flow_class::{FlowClass, PieceHead};
@@ -11,7 +12,6 @@ use super::wire::frame::{Decoder, FrameKind, HEADER_BYTES, encode};
 use super::wire::handshake::{Credentials, HandshakeDialer, HandshakeListener, NONCE_BYTES};
 use super::wire::hello::{Hello, PeerLimits};
 use super::wire::mux::Mux;
-use crate::model::codec;
 
 const KINDS: [FrameKind; 10] = [
     FrameKind::Handshake,

@@ -5,6 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
+use holdfast_model::task::{NodeName, Role, Task};
+use holdfast_runtime::locks::lock;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::warn;
@@ -13,8 +15,6 @@ use super::control::Directory;
 use super::directory_lookup;
 use super::link::{Link, Net};
 use super::service::FindLink;
-use crate::model::task::{NodeName, Role, Task};
-use crate::runtime::locks::lock;
 
 /// The newest directory, and notice of the next one.
 pub type DirectoryWatch = watch::Receiver<Arc<Directory>>;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use holdfast_model::id::PartitionId;
+use holdfast_model::task::{Assignment, NodeProfile, NodeStanding};
+
 use super::super::fixture_tests::{identity, until_up};
 use super::super::memory::MemoryNet;
 use super::super::service::Services;
 use super::super::settings::Settings;
 use super::*;
-use crate::model::id::PartitionId;
-use crate::model::task::{Assignment, NodeProfile, NodeStanding};
 
 fn node(name: &str, roles: &[Role], state: NodeStanding) -> (NodeProfile, NodeStanding) {
     let roles = roles.iter().copied().collect();

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_model::task::Task;
+use holdfast_runtime::clock::instant;
 use tokio::time::timeout;
 
 use super::envelope::{self, Message};
 use super::link::{CallRefusal, CallRefusalKind, Handler, Link, LinkState, NetError, Peer};
 use super::peers::{TaskRoute, TaskRouter};
-use crate::model::task::Task;
-use crate::runtime::clock::instant;
 
 /// A kind of call.
 pub trait Rpc: 'static {

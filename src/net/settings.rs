@@ -5,10 +5,9 @@
 
 use std::path::PathBuf;
 
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_runtime::backoff::Backoff;
 use serde::{Deserialize, Serialize};
-
-use crate::model::units::{ByteSize, Millis};
-use crate::runtime::backoff::Backoff;
 
 /// Connections between nodes. `cluster.toml` explains each value beside its default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,7 +92,7 @@ impl Settings {
     }
 
     /// Small limits and short times.
-    #[cfg(test)]
+    #[doc(hidden)]
     pub fn for_tests() -> Self {
         Self {
             connections: 8,

@@ -7,6 +7,24 @@ use std::time::Duration;
 
 use actix_web::web::Data;
 use futures::future::{BoxFuture, FutureExt};
+use holdfast_admin::control::backup_http::{
+    BackupError, BackupFile, BackupSource, FileForBackup, PartitionBackup, checksum,
+};
+use holdfast_config::Config;
+use holdfast_member::member_service::Member;
+use holdfast_model::cluster_record::{ClusterRecord, StoreState};
+use holdfast_model::id::PartitionId;
+use holdfast_net::control::{MasterReply, MasterRequest};
+use holdfast_net::peers::TaskRouter;
+use holdfast_rpc::copy_service;
+use holdfast_rpc::message::CopyState;
+use holdfast_rpc::push_service::LocalPartition;
+use holdfast_runtime::clock::{Clock, instant};
+use holdfast_slave::partition::snapshot;
+use holdfast_slave::serve::snapshot_service;
+use holdfast_tiers::cache::sharded_cache::ShardedCache;
+use holdfast_tiers::cold::Cold;
+use holdfast_tiers::cold::parquet_objects::archive_path;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -15,24 +33,6 @@ use super::recovery::without_readable_sources;
 use super::roles::Roles;
 use super::tiers::Tiers;
 use super::wiring;
-use crate::admin::control::backup_http::{
-    BackupError, BackupFile, BackupSource, FileForBackup, PartitionBackup, checksum,
-};
-use crate::config::Config;
-use crate::member::member_service::Member;
-use crate::model::cluster_record::{ClusterRecord, StoreState};
-use crate::model::id::PartitionId;
-use crate::net::control::{MasterReply, MasterRequest};
-use crate::net::peers::TaskRouter;
-use crate::rpc::copy_service;
-use crate::rpc::message::CopyState;
-use crate::rpc::push_service::LocalPartition;
-use crate::runtime::clock::{Clock, instant};
-use crate::slave::partition::snapshot;
-use crate::slave::serve::snapshot_service;
-use crate::tiers::cache::sharded_cache::ShardedCache;
-use crate::tiers::cold::Cold;
-use crate::tiers::cold::parquet_objects::archive_path;
 
 const MASTER_TIMEOUT: Duration = Duration::from_secs(8);
 /// So long one request waits for an owner's copy. Callers ask again.

@@ -7,22 +7,22 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
+use holdfast_admin::ports::MasterControl;
+use holdfast_admin::readiness::Readiness;
+use holdfast_admin::status::view::ClusterView;
+use holdfast_admin::status::view_builder::ViewContext;
+use holdfast_config::Config;
+use holdfast_master::alerts::no_master::{MasterContact, NoMasterAlarm, is_reporter};
+use holdfast_master::alerts::webhook_service::Webhook;
+use holdfast_member::member_service::Member;
+use holdfast_model::mode::TierStanding;
+use holdfast_model::task::NodeName;
+use holdfast_net::control::{ClusterState, Directory, MasterReply, MasterRequest, MasterStatus, NodeStatus, Sample};
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::locks::lock;
 use tracing::{info, warn};
 
 use super::observe::Observer;
-use crate::admin::ports::MasterControl;
-use crate::admin::readiness::Readiness;
-use crate::admin::status::view::ClusterView;
-use crate::admin::status::view_builder::ViewContext;
-use crate::config::Config;
-use crate::master::alerts::no_master::{MasterContact, NoMasterAlarm, is_reporter};
-use crate::master::alerts::webhook_service::Webhook;
-use crate::member::member_service::Member;
-use crate::model::mode::TierStanding;
-use crate::model::task::NodeName;
-use crate::net::control::{ClusterState, Directory, MasterReply, MasterRequest, MasterStatus, NodeStatus, Sample};
-use crate::runtime::clock::Clock;
-use crate::runtime::locks::lock;
 
 /// For the active master's answer. An election takes less.
 const STATE_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -62,6 +62,7 @@ impl Past {
 /// Makes the cluster's view for people.
 pub struct ClusterKnowledge {
     pub me: NodeName,
+    pub build: &'static str,
     pub config: Config,
     pub member: Arc<Member>,
     pub observer: Arc<Observer>,
@@ -110,7 +111,7 @@ impl ClusterKnowledge {
         let no_master_since_ms = lock(&self.no_master).open().map(|open| open.opened_ms).or(alone_since_ms);
         let about = ViewContext {
             name: self.config.cluster.name.clone(),
-            version: crate::runtime::BUILD.to_owned(),
+            version: self.build.to_owned(),
             timezone: self.config.cluster.timezone.clone(),
             partitions: self.config.cluster.partitions,
             now_ms,
@@ -133,7 +134,7 @@ impl ClusterKnowledge {
         let directory: Arc<Directory> = self.member.directory().borrow().clone();
         let at_ms = self.clock.now_ms();
         let node = |(profile, state): &(_, _)| {
-            let profile: &crate::model::task::NodeProfile = profile;
+            let profile: &holdfast_model::task::NodeProfile = profile;
             let is_me = profile.name == self.me;
             NodeStatus {
                 profile: profile.clone(),

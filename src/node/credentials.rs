@@ -7,21 +7,21 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_admin::access::auth_http::{HttpPolicy, RequestAuthorizer};
+use holdfast_admin::access::signed_tokens::{SignedTokens, VerifyingKey};
+use holdfast_admin::access::tokens::{Access, KnownToken};
+use holdfast_admin::readiness::Readiness;
+use holdfast_config::{HttpSettings, JwtSettings, Loaded, TokenSettings};
+use holdfast_net::tcp::TcpNet;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::http_client::{HttpClient, Trust};
+use holdfast_runtime::locks::lock;
 use hyper::{Request, Uri};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::NodeError;
 use super::https::{ServerCertificate, read_certificate};
-use crate::admin::access::auth_http::{HttpPolicy, RequestAuthorizer};
-use crate::admin::access::signed_tokens::{SignedTokens, VerifyingKey};
-use crate::admin::access::tokens::{Access, KnownToken};
-use crate::admin::readiness::Readiness;
-use crate::config::{HttpSettings, JwtSettings, Loaded, TokenSettings};
-use crate::net::tcp::TcpNet;
-use crate::runtime::clock::Clock;
-use crate::runtime::http_client::{HttpClient, Trust};
-use crate::runtime::locks::lock;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const KEY_SET_BYTES: usize = 1 << 20;

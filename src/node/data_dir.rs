@@ -6,23 +6,23 @@
 
 use std::fmt::Display;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use holdfast_config::Config;
+use holdfast_model::definition_set::{ChangeRefusal, DefinitionSet, StoredMeaning, changes};
+use holdfast_model::id::Epoch;
+use holdfast_model::left_out::keep_left_out;
+use holdfast_model::zone::ZoneDatabase;
+use holdfast_runtime::durable;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::cold::embedded::WAS_MARKED;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tracing::info;
 
 use super::record_store;
-use crate::config::Config;
-use crate::model::definition_set::{ChangeRefusal, DefinitionSet, StoredMeaning, changes};
-use crate::model::id::Epoch;
-use crate::model::left_out::keep_left_out;
-use crate::model::zone::ZoneDatabase;
-use crate::runtime::durable;
-use crate::runtime::locks::lock;
-use crate::tiers::cold::embedded::WAS_MARKED;
 
 /// Stored in the state file; a build with a lower number refuses the folder. To be raised when the format or the
 /// meaning of stored data changes.
@@ -292,8 +292,8 @@ fn write(folder: &Path, state: &State) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Layers, Loaded};
-    use crate::model::metric::MetricConfig;
+    use holdfast_config::{Layers, Loaded};
+    use holdfast_model::metric::MetricConfig;
 
     fn config(variables: &[(&str, &str)]) -> Config {
         let variables = variables.iter().map(|(name, text)| (name.into(), text.into()));

@@ -9,6 +9,19 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
+use holdfast_admin::ports::{
+    CheckedDefinitions, DefinitionControl, DefinitionError, DefinitionsInForce, MasterControl,
+};
+use holdfast_config::Loaded;
+use holdfast_model::actor_epoch::ActorEpoch;
+use holdfast_model::alert::AlertConfig;
+use holdfast_model::definition_set::{ChangeRefusal, DefinitionSet, NewDefinitions};
+use holdfast_model::id::Epoch;
+use holdfast_model::report::{TaskReport, TaskState};
+use holdfast_model::task::{Assignment, Task};
+use holdfast_net::control::{ClusterState, Directory, DirectoryDefinitions, MasterReply, MasterRequest};
+use holdfast_runtime::locks::lock;
+use holdfast_runtime::present_catalog::PresentCatalog;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
@@ -17,17 +30,6 @@ use super::captures::Captures;
 use super::data_dir::DataDir;
 use super::tiers::Tiers;
 use super::wiring::configured_tables;
-use crate::admin::ports::{CheckedDefinitions, DefinitionControl, DefinitionError, DefinitionsInForce, MasterControl};
-use crate::config::Loaded;
-use crate::model::actor_epoch::ActorEpoch;
-use crate::model::alert::AlertConfig;
-use crate::model::definition_set::{ChangeRefusal, DefinitionSet, NewDefinitions};
-use crate::model::id::Epoch;
-use crate::model::report::{TaskReport, TaskState};
-use crate::model::task::{Assignment, Task};
-use crate::net::control::{ClusterState, Directory, DirectoryDefinitions, MasterReply, MasterRequest};
-use crate::runtime::locks::lock;
-use crate::runtime::present_catalog::PresentCatalog;
 
 const CHANGE_OVER_POLL: Duration = Duration::from_millis(250);
 /// After the serving database has refused, or was unavailable.

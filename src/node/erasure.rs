@@ -10,6 +10,18 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
+use holdfast_admin::control::erasure_view::KeyPlace;
+use holdfast_model::codec;
+use holdfast_model::id::{Key, PartitionId};
+use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::task::{Role, Task};
+use holdfast_net::envelope::PlainMessage;
+use holdfast_net::link::Handler;
+use holdfast_net::peers::TaskRouter;
+use holdfast_net::rpc::{self, Rpc};
+use holdfast_net::service;
+use holdfast_runtime::clock::{Clock, instant};
+use holdfast_runtime::locks::lock;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -19,18 +31,6 @@ use super::erasure_ledger::{ErasureLedger, NotErased, PartitionLook};
 use super::observe::Observer;
 use super::queries::QueryRole;
 use super::tiers::Tiers;
-use crate::admin::control::erasure_view::KeyPlace;
-use crate::model::codec;
-use crate::model::id::{Key, PartitionId};
-use crate::model::mode::{Mode, Tier};
-use crate::model::task::{Role, Task};
-use crate::net::envelope::PlainMessage;
-use crate::net::link::Handler;
-use crate::net::peers::TaskRouter;
-use crate::net::rpc::{self, Rpc};
-use crate::net::service;
-use crate::runtime::clock::{Clock, instant};
-use crate::runtime::locks::lock;
 
 /// Nodes with these roles have something of a key.
 pub const ROLES: [Role; 3] = [Role::Store, Role::Slave, Role::Query];

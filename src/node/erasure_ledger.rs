@@ -5,11 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_admin::control::erasure_view::KeyPlace;
+use holdfast_model::id::{Key, PartitionId};
+use holdfast_tiers::mq::Offset;
 use serde::{Deserialize, Serialize};
-
-use crate::admin::control::erasure_view::KeyPlace;
-use crate::model::id::{Key, PartitionId};
-use crate::tiers::mq::Offset;
 
 /// The step that is under way may lead to files with the key. The next one does not, and is over when a third begins.
 const DOCUMENT_STEPS: u64 = 2;
@@ -144,7 +143,7 @@ impl ErasureLedger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::codec;
+    use holdfast_model::codec;
 
     const PARTITION: PartitionId = PartitionId(0);
 

@@ -7,18 +7,18 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::join_all;
+use holdfast_admin::control::erasure_view::{ErasureView, KeyPlace};
+use holdfast_admin::ports::ErasureSource;
+use holdfast_admin::status::view::to_rfc3339;
+use holdfast_config::{Config, TierKind};
+use holdfast_model::id::Key;
+use holdfast_model::task::{NodeProfile, NodeStanding, Role};
+use holdfast_net::directory_lookup;
+use holdfast_net::link::LinkState;
+use holdfast_net::rpc;
 
 use super::erasure::{CALL_TIMEOUT, ErasureRpc, NodeErasure, ROLES, Unerased, WrittenKey};
 use super::erasure_ledger::NotErased;
-use crate::admin::control::erasure_view::{ErasureView, KeyPlace};
-use crate::admin::ports::ErasureSource;
-use crate::admin::status::view::to_rfc3339;
-use crate::config::{Config, TierKind};
-use crate::model::id::Key;
-use crate::model::task::{NodeProfile, NodeStanding, Role};
-use crate::net::directory_lookup;
-use crate::net::link::LinkState;
-use crate::net::rpc;
 
 /// For the last trim, and for the stores to be written again.
 const MARGIN_MS: i64 = 300_000;

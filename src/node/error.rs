@@ -6,14 +6,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use holdfast_config::SecretError;
+use holdfast_master::master_service::MasterError;
+use holdfast_net::link::NetError;
+use holdfast_tiers::TierError;
 use thiserror::Error;
 
 use super::data_dir::DataDirError;
 use super::external::ExternalError;
-use crate::config::SecretError;
-use crate::master::master_service::MasterError;
-use crate::net::link::NetError;
-use crate::tiers::TierError;
 
 #[derive(Debug, Error)]
 pub enum NodeError {

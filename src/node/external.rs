@@ -8,32 +8,31 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, try_join_all};
+use holdfast_config::{Config, SecretError, TierKind};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::mode::Tier;
+use holdfast_model::report::{DOCUMENTS, TierReport};
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::TierError;
+use holdfast_tiers::cache::redis::RedisCache;
+use holdfast_tiers::cold::cut_files::CutFiles;
+use holdfast_tiers::cold::elasticsearch::{Elasticsearch, ElasticsearchError};
+use holdfast_tiers::cold::elasticsearch_documents::ElasticsearchDocuments;
+use holdfast_tiers::cold::file_store::FileStore;
+use holdfast_tiers::cold::hbase::{Hbase, HbaseError};
+use holdfast_tiers::cold::parquet_documents::DOCUMENTS_WAIT;
+use holdfast_tiers::cold::parquet_store::ParquetStore;
+use holdfast_tiers::cold::s3::{S3Bucket, S3Error};
+use holdfast_tiers::hot::mysql::MysqlHot;
+use holdfast_tiers::kv::redis::RedisKv;
+use holdfast_tiers::mq::kafka::{KafkaMq, KafkaMqError, Settings as KafkaSettings};
+use holdfast_tiers::mysql_pool::MysqlError;
+use holdfast_tiers::redis::dialer::RedisError;
+use holdfast_tiers::redis::store::RedisStore;
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
-
-use crate::config::{Config, SecretError, TierKind};
-use crate::model::catalog::Catalog;
-use crate::model::mode::Tier;
-use crate::model::report::{DOCUMENTS, TierReport};
-use crate::runtime::clock::Clock;
-use crate::runtime::locks::lock;
-use crate::tiers::TierError;
-use crate::tiers::cache::redis::RedisCache;
-use crate::tiers::cold::cut_files::CutFiles;
-use crate::tiers::cold::elasticsearch::{Elasticsearch, ElasticsearchError};
-use crate::tiers::cold::elasticsearch_documents::ElasticsearchDocuments;
-use crate::tiers::cold::file_store::FileStore;
-use crate::tiers::cold::hbase::{Hbase, HbaseError};
-use crate::tiers::cold::parquet_documents::DOCUMENTS_WAIT;
-use crate::tiers::cold::parquet_store::ParquetStore;
-use crate::tiers::cold::s3::{S3Bucket, S3Error};
-use crate::tiers::hot::mysql::MysqlHot;
-use crate::tiers::kv::redis::RedisKv;
-use crate::tiers::mq::kafka::{KafkaMq, KafkaMqError, Settings as KafkaSettings};
-use crate::tiers::mysql_pool::MysqlError;
-use crate::tiers::redis::dialer::RedisError;
-use crate::tiers::redis::store::RedisStore;
 
 /// Long, since it costs a service something to tell its size.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
@@ -165,7 +164,7 @@ impl Externals {
         let service = |tier, kind, address, adapter| {
             Arc::new(External { tier, kind, address, adapter, partitions, state: Mutex::default() })
         };
-        let urls = |urls: &[crate::tiers::redis::settings::RedisUrl]| {
+        let urls = |urls: &[holdfast_tiers::redis::settings::RedisUrl]| {
             urls.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
         };
         if tiers.mq.kind == TierKind::Kafka {

@@ -22,28 +22,28 @@ use utoipa_swagger_ui::{Config as SwaggerConfig, SwaggerUi};
 use super::credentials::NodeCredentials;
 use super::idle_connections_service::OpenConnections;
 use super::queries::QueryRole;
-use crate::admin::access::auth_http::RequestVerdict;
-use crate::admin::access::login_http;
-use crate::admin::assets_http;
-use crate::admin::control::backup_http::{self, BackupSource};
-use crate::admin::control::control_http;
-use crate::admin::control::definitions_http::{self, DefinitionsState};
-use crate::admin::control::erasure_http;
-use crate::admin::control::lost_files_http::{self, LostFilesState};
-use crate::admin::control::sources_http;
-use crate::admin::explore::explore_http::{self, ExploreState};
-use crate::admin::ports::ErasureSource;
-use crate::admin::status::status_http::{self, AdminState};
-use crate::config::HttpSettings;
-use crate::gate::serve::gate_http::{self, IngestState};
-use crate::gate::serve::visible_http;
-use crate::query::alerts::alerts_http;
-use crate::query::query_log_http;
-use crate::query::{catalog_http, query_http};
-use crate::rpc::sources_service::ClusterSources;
-use crate::runtime::misdirected_http::Misdirected;
-use crate::runtime::problem::Problem;
-use crate::runtime::watchdog_service;
+use holdfast_admin::access::auth_http::RequestVerdict;
+use holdfast_admin::access::login_http;
+use holdfast_admin::assets_http;
+use holdfast_admin::control::backup_http::{self, BackupSource};
+use holdfast_admin::control::control_http;
+use holdfast_admin::control::definitions_http::{self, DefinitionsState};
+use holdfast_admin::control::erasure_http;
+use holdfast_admin::control::lost_files_http::{self, LostFilesState};
+use holdfast_admin::control::sources_http;
+use holdfast_admin::explore::explore_http::{self, ExploreState};
+use holdfast_admin::ports::ErasureSource;
+use holdfast_admin::status::status_http::{self, AdminState};
+use holdfast_config::HttpSettings;
+use holdfast_gate::serve::gate_http::{self, IngestState};
+use holdfast_gate::serve::visible_http;
+use holdfast_query::alerts::alerts_http;
+use holdfast_query::query_log_http;
+use holdfast_query::{catalog_http, query_http};
+use holdfast_rpc::sources_service::ClusterSources;
+use holdfast_runtime::misdirected_http::Misdirected;
+use holdfast_runtime::problem::Problem;
+use holdfast_runtime::watchdog_service;
 
 /// The public API.
 #[derive(OpenApi)]
@@ -89,7 +89,7 @@ use crate::runtime::watchdog_service;
         status_http::readyz,
         status_http::metrics,
     ),
-    components(schemas(crate::runtime::problem::ProblemDocument))
+    components(schemas(holdfast_runtime::problem::ProblemDocument))
 )]
 struct Documentation;
 

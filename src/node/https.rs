@@ -5,6 +5,8 @@
 use std::path::Path;
 use std::sync::{Arc, RwLock};
 
+use holdfast_config::HttpTlsFiles;
+use holdfast_runtime::locks::{read, write};
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
@@ -13,8 +15,6 @@ use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
 use tokio_rustls::rustls::sign::CertifiedKey;
 
 use super::NodeError;
-use crate::config::HttpTlsFiles;
-use crate::runtime::locks::{read, write};
 
 #[derive(Debug)]
 pub struct ServerCertificate(RwLock<Arc<CertifiedKey>>);

@@ -6,13 +6,15 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 
-use crate::config::Config;
-use crate::model::task::{NodeName, NodeProfile, Role};
+use holdfast_config::Config;
+use holdfast_model::task::{NodeName, NodeProfile, Role};
 
 /// From the command line.
 #[derive(Debug, Clone)]
 pub struct NodeIdentity {
     pub name: NodeName,
+    /// The program's version and commit.
+    pub build: &'static str,
     pub roles: BTreeSet<Role>,
     /// The addresses of the first masters; empty: this process is the only one.
     pub masters: Vec<String>,
@@ -33,9 +35,10 @@ pub struct ReservedAddress {
 
 impl NodeIdentity {
     /// All roles in one process, without other nodes.
-    pub fn alone(config: &Config) -> Self {
+    pub fn alone(config: &Config, build: &'static str) -> Self {
         Self {
             name: NodeName::new("local"),
+            build,
             roles: [Role::Master, Role::Capture, Role::Gate, Role::Slave, Role::Query, Role::Store].into(),
             masters: Vec::new(),
             listen: config.node.listen,
@@ -73,7 +76,7 @@ impl NodeIdentity {
                 [if config.http.tls.is_some() { "https://" } else { "" }, &reachable(http, &self.advertised(listen))]
                     .concat(),
             ),
-            host: crate::runtime::linux_process::host_name(),
+            host: holdfast_runtime::linux_process::host_name(),
             weight: config.node.weight,
         }
     }

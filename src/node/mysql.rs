@@ -9,6 +9,13 @@ use std::time::Duration;
 
 use actix_service::fn_service;
 use actix_web::dev::{Server, ServerHandle};
+use holdfast_admin::access::scopes::TokenScope;
+use holdfast_config::Config;
+use holdfast_model::schema::is_plain_name;
+use holdfast_query::mysql::login::{PasswordProof, Passwords};
+use holdfast_query::mysql::server_service::{MysqlFrontend, MysqlServerDeps};
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::watchdog_service;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tracing::info;
@@ -16,13 +23,6 @@ use tracing::info;
 use super::credentials::NodeCredentials;
 use super::queries::QueryRole;
 use super::{NodeError, RunningNode};
-use crate::admin::access::scopes::TokenScope;
-use crate::config::Config;
-use crate::model::schema::is_plain_name;
-use crate::query::mysql::login::{PasswordProof, Passwords};
-use crate::query::mysql::server_service::{MysqlFrontend, MysqlServerDeps};
-use crate::rpc::caller::Caller;
-use crate::runtime::watchdog_service;
 
 const STOP_POLL: Duration = Duration::from_millis(10);
 

@@ -6,29 +6,31 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_gate::serve::gate_actor::GateReport;
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_model::mode::Tier;
+use holdfast_model::report::{Freshness, NodeRates, NodeReport, TaskReport};
+use holdfast_model::task::{NodeName, Role, Task};
+use holdfast_net::directory_lookup;
+use holdfast_net::peers::DirectoryWatch;
+use holdfast_query::read::differences::Differences;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::linux_process;
+use holdfast_runtime::locks::lock;
+use holdfast_runtime::metrics::{Metrics, TaskLabel};
+use holdfast_slave::partition::events::PartitionReport;
+use holdfast_slave::partition::phase::PartitionPhase;
+
 use super::roles::Roles;
 use super::task_reports::{AwayTiers, KnownReports, Reports};
 use super::tiers::Tiers;
-use crate::gate::serve::gate_actor::GateReport;
-use crate::model::id::{Epoch, PartitionId};
-use crate::model::mode::Tier;
-use crate::model::report::{Freshness, NodeRates, NodeReport, TaskReport};
-use crate::model::task::{NodeName, Role, Task};
-use crate::net::directory_lookup;
-use crate::net::peers::DirectoryWatch;
-use crate::query::read::differences::Differences;
-use crate::runtime::clock::Clock;
-use crate::runtime::linux_process;
-use crate::runtime::locks::lock;
-use crate::runtime::metrics::{Metrics, TaskLabel};
-use crate::slave::partition::events::PartitionReport;
-use crate::slave::partition::phase::PartitionPhase;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
 /// What a node's report is made from.
 pub struct Observed {
     pub me: NodeName,
+    pub build: &'static str,
     pub roles: Roles,
     pub tiers: Tiers,
     pub directories: DirectoryWatch,
@@ -124,7 +126,7 @@ impl Observer {
         NodeReport {
             at_ms: self.observed.clock.now_ms(),
             started_ms: self.started_ms,
-            version: crate::runtime::BUILD.to_owned(),
+            version: self.observed.build.to_owned(),
             cores: super::cores() as u32,
             load: sampled.load,
             resident_bytes: linux_process::resident_bytes().unwrap_or(0),

@@ -8,25 +8,25 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_config::Config;
+use holdfast_model::alert::AlertConfig;
+use holdfast_model::id::Key;
+use holdfast_model::task::{BootId, NodeName, Role, Task};
+use holdfast_net::link::Handler;
+use holdfast_net::peers::TaskRouter;
+use holdfast_net::rpc::{self, Rpc};
+use holdfast_net::{directory_lookup, service};
+use holdfast_query::alerts::alerts_service::{AlertCluster, AlertDeps, Alerts};
+use holdfast_query::alerts::exchange::AlertExchange;
+use holdfast_query::precomputed::analysis_message::{AnalysisReply, AnalysisRequest, AskAnalysis};
+use holdfast_query::precomputed::analysis_service::Analysis;
+use holdfast_query::precomputed::precomputation_service::{DeletedKeys, Precomputation, PrecomputationDeps};
+use holdfast_query::query_service::QueryService;
 use tokio::task::JoinHandle;
 
 use super::definitions::NodeDefinitions;
 use super::roles::Roles;
 use super::tiers::Tiers;
-use crate::config::Config;
-use crate::model::alert::AlertConfig;
-use crate::model::id::Key;
-use crate::model::task::{BootId, NodeName, Role, Task};
-use crate::net::link::Handler;
-use crate::net::peers::TaskRouter;
-use crate::net::rpc::{self, Rpc};
-use crate::net::{directory_lookup, service};
-use crate::query::alerts::alerts_service::{AlertCluster, AlertDeps, Alerts};
-use crate::query::alerts::exchange::AlertExchange;
-use crate::query::precomputed::analysis_message::{AnalysisReply, AnalysisRequest, AskAnalysis};
-use crate::query::precomputed::analysis_service::Analysis;
-use crate::query::precomputed::precomputation_service::{DeletedKeys, Precomputation, PrecomputationDeps};
-use crate::query::query_service::QueryService;
 
 /// For requests that wait for the list to be saved, or for a batch of answers.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);

@@ -6,18 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
-
-use crate::model::actor_epoch::ActorEpoch;
-use crate::model::block::MetricTableId;
-use crate::model::cluster_record::ClusterRecord;
-use crate::model::id::{Epoch, PartitionId};
-use crate::model::mode::Tier;
-use crate::slave::serve::snapshot_service;
-use crate::tiers::cold::parquet_objects::archive_path;
-use crate::tiers::cold::{Cold, ColdQuery, Columns, TIER};
-use crate::tiers::mq::Offset;
-use crate::tiers::remote::server::server_service::LocalTiers;
-use crate::tiers::{SinkQuery, TierError};
+use holdfast_model::actor_epoch::ActorEpoch;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::cluster_record::ClusterRecord;
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_model::mode::Tier;
+use holdfast_slave::serve::snapshot_service;
+use holdfast_tiers::cold::parquet_objects::archive_path;
+use holdfast_tiers::cold::{Cold, ColdQuery, Columns, TIER};
+use holdfast_tiers::mq::Offset;
+use holdfast_tiers::remote::server::server_service::LocalTiers;
+use holdfast_tiers::{SinkQuery, TierError};
 
 /// Every cluster has this partition.
 const HOME: PartitionId = PartitionId(0);

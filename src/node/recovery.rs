@@ -8,6 +8,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use holdfast_config::{Config, TierKind};
+use holdfast_master::master_service::MasterHandle;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::cluster_record::{ClusterRecord, MasterDecisions, StoreState};
+use holdfast_model::id::Epoch;
+use holdfast_model::mode::{Mode, Tier};
+use holdfast_net::control::{MasterReply, MasterRequest};
+use holdfast_net::peers::DirectoryWatch;
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::present_catalog::PresentCatalog;
+use holdfast_tiers::TierError;
+use holdfast_tiers::remote::server::server_service::LocalTiers;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
@@ -16,18 +28,6 @@ use tracing::{debug, warn};
 use super::data_dir::DataDir;
 use super::definitions::NodeDefinitions;
 use super::{record_store, wiring};
-use crate::config::{Config, TierKind};
-use crate::master::master_service::MasterHandle;
-use crate::model::block::MetricTableId;
-use crate::model::cluster_record::{ClusterRecord, MasterDecisions, StoreState};
-use crate::model::id::Epoch;
-use crate::model::mode::{Mode, Tier};
-use crate::net::control::{MasterReply, MasterRequest};
-use crate::net::peers::DirectoryWatch;
-use crate::runtime::clock::instant;
-use crate::runtime::present_catalog::PresentCatalog;
-use crate::tiers::TierError;
-use crate::tiers::remote::server::server_service::LocalTiers;
 
 /// Masters that have a catalog go on without a tier that has not answered by then (design I7).
 const TIER_TIMEOUT: Duration = Duration::from_secs(2);

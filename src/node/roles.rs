@@ -9,6 +9,31 @@ use std::sync::Arc;
 
 use actix::Addr;
 use futures::future::{BoxFuture, FutureExt};
+use holdfast_capture::capture_service::CaptureReport;
+use holdfast_config::Config;
+use holdfast_gate::serve::gate_actor::GateReport;
+use holdfast_gate::serve::gates_service::{GateTask, GatesParts, LocalGates};
+use holdfast_member::member_service::Tasks;
+use holdfast_member::task_run::{ReleaseReason, TaskRun};
+use holdfast_model::id::Epoch;
+use holdfast_model::task::{SourceOrder, Task};
+use holdfast_net::control::Directory;
+use holdfast_net::peers::TaskRouter;
+use holdfast_rpc::counted_service::ReadCounted;
+use holdfast_rpc::message::CopyState;
+use holdfast_rpc::push_service::{ClusterOwners, LocalOwners, LocalPartition};
+use holdfast_rpc::state_service::LocalStates;
+use holdfast_runtime::byte_budget::ByteBudget;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::metrics::Metrics;
+use holdfast_runtime::supervisor_service::{Supervisor, TaskReports};
+use holdfast_slave::files::spool_service::{Spool, SpoolLimits};
+use holdfast_slave::partition::events::PartitionReport;
+use holdfast_slave::serve::file_worker_service::FilePlaces;
+use holdfast_slave::serve::partitions_service::{ComputeTask, LocalPartitions, SlaveParts};
+use holdfast_slave::serve::standby_service;
+use holdfast_tiers::stand_in::routes::KvRoutes;
+use holdfast_tiers::stand_in::store::StandInStore;
 use tokio::sync::watch;
 use tracing::{error, warn};
 
@@ -17,32 +42,6 @@ use super::captures::Captures;
 use super::definitions::NodeDefinitions;
 use super::tiers::Tiers;
 use super::wiring::is_cold_configured;
-use crate::capture::capture_service::CaptureReport;
-use crate::config::Config;
-use crate::gate::serve::gate_actor::GateReport;
-use crate::gate::serve::gates_service::{GateTask, GatesParts, LocalGates};
-use crate::member::member_service::Tasks;
-use crate::member::task_run::{ReleaseReason, TaskRun};
-use crate::model::id::Epoch;
-use crate::model::task::{SourceOrder, Task};
-use crate::net::control::Directory;
-use crate::net::peers::TaskRouter;
-use crate::rpc::counted_service::ReadCounted;
-use crate::rpc::message::CopyState;
-use crate::rpc::push_service::{ClusterOwners, LocalOwners, LocalPartition};
-use crate::rpc::state_service::LocalStates;
-use crate::runtime::byte_budget::ByteBudget;
-use crate::runtime::clock::Clock;
-use crate::runtime::metrics::Metrics;
-use crate::runtime::supervisor_service::{Supervisor, TaskReports};
-use crate::slave;
-use crate::slave::files::spool_service::{Spool, SpoolLimits};
-use crate::slave::partition::events::PartitionReport;
-use crate::slave::serve::file_worker_service::FilePlaces;
-use crate::slave::serve::partitions_service::{ComputeTask, LocalPartitions, SlaveParts};
-use crate::slave::serve::standby_service;
-use crate::tiers::stand_in::routes::KvRoutes;
-use crate::tiers::stand_in::store::StandInStore;
 
 /// The tasks of this process. A role that it lacks has no supervisor, and its actors are never found.
 #[derive(Clone)]
@@ -128,7 +127,7 @@ impl Roles {
                 files,
                 partitions: config.cluster.partitions,
                 catalog: definitions.present.clone(),
-                settings: slave::settings::Settings { threads, ..config.slave.clone() },
+                settings: holdfast_slave::settings::Settings { threads, ..config.slave.clone() },
                 clock: clock.clone(),
                 metrics: metrics.clone(),
                 directories: router.directories.clone(),

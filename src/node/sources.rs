@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
+use holdfast_config::Config;
+use holdfast_net::peers::TaskRouter;
+use holdfast_rpc::sources_service::{ClusterSources, SourceCall};
+
 use super::captures::Captures;
 use super::queries::QueryRole;
-use crate::config::Config;
-use crate::net::peers::TaskRouter;
-use crate::rpc::sources_service::{ClusterSources, SourceCall};
 
 const POLL: Duration = Duration::from_secs(2);
 

@@ -8,6 +8,33 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use actix_web::web::Data;
+use holdfast_admin::control::definitions_http::DefinitionsState;
+use holdfast_admin::readiness::Readiness;
+use holdfast_admin::status::hub_service::Hub;
+use holdfast_admin::status::status_http::AdminState;
+use holdfast_config::{Config, Loaded};
+use holdfast_gate::serve::gates_service;
+use holdfast_gate::serve::ingest_service;
+use holdfast_master::master_service::{MasterParts, RunningMaster};
+use holdfast_member::member_service::{Mailbox, Member, MemberParts, Reporter, Settings as MemberSettings};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::task::{BootId, Role};
+use holdfast_model::units::Millis;
+use holdfast_net::link::{Handler, Net};
+use holdfast_net::peers::{DirectoryWatch, Peers, TaskRouter};
+use holdfast_net::service::{self, Services};
+use holdfast_net::tcp::TcpNet;
+use holdfast_query::read::differences::Differences;
+use holdfast_rpc::counted_service::{self, CountedTables};
+use holdfast_rpc::direct_append_service::{self, ClusterGates};
+use holdfast_rpc::push_service::PushService;
+use holdfast_rpc::sources_service::ClusterSources;
+use holdfast_rpc::{copy_service, sources_service, state_service};
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::metrics::Metrics;
+use holdfast_slave::serve::standby_service;
+use holdfast_tiers::remote::client::RemoteStore;
+use holdfast_tiers::remote::server::server_service::{LocalTiers, TierServer};
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tracing::info;
@@ -28,32 +55,6 @@ use super::tiers::{Store, Tiers};
 use super::{
     DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure, erasure_status, http, mysql, sources, wiring,
 };
-use crate::admin::control::definitions_http::DefinitionsState;
-use crate::admin::readiness::Readiness;
-use crate::admin::status::hub_service::Hub;
-use crate::admin::status::status_http::AdminState;
-use crate::config::{Config, Loaded};
-use crate::gate::serve::ingest_service;
-use crate::master::master_service::{MasterParts, RunningMaster};
-use crate::member::member_service::{Mailbox, Member, MemberParts, Reporter, Settings as MemberSettings};
-use crate::model::catalog::Catalog;
-use crate::model::task::{BootId, Role};
-use crate::model::units::Millis;
-use crate::net::link::{Handler, Net};
-use crate::net::peers::{DirectoryWatch, Peers, TaskRouter};
-use crate::net::service::{self, Services};
-use crate::net::tcp::TcpNet;
-use crate::query::read::differences::Differences;
-use crate::rpc::counted_service::{self, CountedTables};
-use crate::rpc::direct_append_service::{self, ClusterGates};
-use crate::rpc::push_service::PushService;
-use crate::rpc::sources_service::ClusterSources;
-use crate::rpc::{copy_service, sources_service, state_service};
-use crate::runtime::clock::Clock;
-use crate::runtime::metrics::Metrics;
-use crate::slave::serve::standby_service;
-use crate::tiers::remote::client::RemoteStore;
-use crate::tiers::remote::server::server_service::{LocalTiers, TierServer};
 
 /// A node whose tiers are open, and that neither listens nor knows the masters yet.
 struct StartingNode {
@@ -269,8 +270,12 @@ impl StartingNode {
         handlers.extend(sources.local.clone().map(|local| (service::SOURCES, sources_service::handler(local))));
         if identity.has(Role::Gate) {
             let gates = &roles.local_gates;
-            handlers.insert(service::INGEST, ingest_service::handler(definitions.for_rows.clone(), gates.lookup()));
-            handlers.insert(service::DIRECT_APPEND, direct_append_service::handler(gates.direct_appends()));
+            handlers.insert(
+                service::INGEST,
+                ingest_service::handler(definitions.for_rows.clone(), gates_service::lookup(gates)),
+            );
+            handlers
+                .insert(service::DIRECT_APPEND, direct_append_service::handler(gates_service::direct_appends(gates)));
         }
         Ok(handlers)
     }
@@ -280,6 +285,7 @@ impl StartingNode {
         let differences = Arc::new(Differences::default());
         let observer = Arc::new(Observer::new(Observed {
             me: identity.name.clone(),
+            build: identity.build,
             roles: roles.clone(),
             tiers: tiers.clone(),
             directories: directories.clone(),
@@ -333,7 +339,7 @@ impl StartingNode {
         ));
         if let Some(captures) = captures {
             let gates = Arc::new(ClusterGates {
-                local: roles.local_gates.direct_appends(),
+                local: gates_service::direct_appends(&roles.local_gates),
                 router: router.clone(),
                 // The gate itself answers within `direct_wait`.
                 deadline: Millis(config.gate.direct_wait.0 * 2),
@@ -370,6 +376,7 @@ impl StartingNode {
         let Self { config, identity, clock, readiness, .. } = self;
         Arc::new(ClusterKnowledge {
             me: identity.name.clone(),
+            build: identity.build,
             config: config.clone(),
             member: member.clone(),
             observer: observer.clone(),

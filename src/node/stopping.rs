@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use futures::future::OptionFuture;
+use holdfast_model::task::{NodeProfile, NodeStanding};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use super::RunningNode;
-use crate::model::task::{NodeProfile, NodeStanding};
 
 /// For a stopping node's gates to be drained.
 const DRAIN_POLL: Duration = Duration::from_millis(20);

@@ -6,16 +6,16 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::capture::capture_service::CaptureReport;
-use crate::gate::serve::gate_actor::GateReport;
-use crate::model::actor_epoch::ActorEpoch;
-use crate::model::id::Epoch;
-use crate::model::mode::Tier;
-use crate::model::report::{TaskReport, TaskState};
-use crate::model::task::Task;
-use crate::runtime::supervisor_service::TaskReports;
-use crate::slave::partition::events::PartitionReport;
-use crate::slave::partition::phase::PartitionPhase;
+use holdfast_capture::capture_service::CaptureReport;
+use holdfast_gate::serve::gate_actor::GateReport;
+use holdfast_model::actor_epoch::ActorEpoch;
+use holdfast_model::id::Epoch;
+use holdfast_model::mode::Tier;
+use holdfast_model::report::{TaskReport, TaskState};
+use holdfast_model::task::Task;
+use holdfast_runtime::supervisor_service::TaskReports;
+use holdfast_slave::partition::events::PartitionReport;
+use holdfast_slave::partition::phase::PartitionPhase;
 
 /// What the actors say.
 pub struct Reports {
@@ -199,9 +199,9 @@ fn compute_task(base: TaskReport, report: Option<&PartitionReport>, away: AwayTi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gate::serve::gate_actor::GateCounters;
-    use crate::model::id::{PartitionId, Tip};
-    use crate::slave::emission::EmissionReport;
+    use holdfast_gate::serve::gate_actor::GateCounters;
+    use holdfast_model::id::{PartitionId, Tip};
+    use holdfast_slave::emission::EmissionReport;
 
     const PARTITION: PartitionId = PartitionId(3);
 

@@ -8,18 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_all;
+use holdfast_model::mode::Tier;
+use holdfast_model::task::Role;
+use holdfast_model::units::Millis;
+use holdfast_net::peers::DirectoryWatch;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::metrics::{Metrics, TierLabel};
+use holdfast_tiers::guard::breaker;
+use holdfast_tiers::guard::guard_service::TierGuard;
+use holdfast_tiers::guard::guarded_service::ProbeScope;
 use tokio::time::sleep;
-
-use crate::model::mode::Tier;
-use crate::model::task::Role;
-use crate::model::units::Millis;
-use crate::net::peers::DirectoryWatch;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock::Clock;
-use crate::runtime::metrics::{Metrics, TierLabel};
-use crate::tiers::guard::breaker;
-use crate::tiers::guard::guard_service::TierGuard;
-use crate::tiers::guard::guarded_service::ProbeScope;
 
 /// In the order of `Tier::ALL`.
 #[derive(Clone)]
@@ -118,8 +117,8 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::model::mode::{Hold, Mode};
-    use crate::net::control::Directory;
+    use holdfast_model::mode::{Hold, Mode};
+    use holdfast_net::control::Directory;
 
     const SETTINGS: breaker::Settings = breaker::Settings {
         failures: 3,

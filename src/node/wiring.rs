@@ -8,6 +8,30 @@ use std::path::Path;
 use std::sync::Arc;
 
 use actix_web::web::Data;
+use holdfast_admin::control::lost_files_http::LostFilesState;
+use holdfast_admin::status::view_builder::http_url;
+use holdfast_config::{Config, TierKind};
+use holdfast_gate::serve::gate_http::IngestState;
+use holdfast_gate::serve::gates_service;
+use holdfast_gate::serve::ingest_service::{self, IngestRouter};
+use holdfast_gate::serve::push_mode_service::PushModes;
+use holdfast_gate::serve::visibility_service::Visibility;
+use holdfast_model::actor_epoch::ActorEpoch;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::definition_set::{ConfiguredTables, NewDefinitions};
+use holdfast_model::id::Epoch;
+use holdfast_model::mode::{Mode, Modes, Tier};
+use holdfast_model::task::{BootId, Role};
+use holdfast_net::directory_lookup;
+use holdfast_net::link::{Fingerprint, Identity, Peer};
+use holdfast_net::peers::{DirectoryWatch, TaskRouter};
+use holdfast_net::tcp::inbound_peers::LISTEN_PURPOSE;
+use holdfast_query::query_service::{self, QueryService};
+use holdfast_query::read::differences::Differences;
+use holdfast_rpc::state_service::ClusterStates;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::metrics::Metrics;
+use holdfast_runtime::misdirected_http::Misdirected;
 use tokio::net::TcpSocket;
 
 use super::captures::{self, Captures};
@@ -16,29 +40,6 @@ use super::http::RoleRoutes;
 use super::roles::Roles;
 use super::tiers::Tiers;
 use super::{NodeError, NodeIdentity};
-use crate::admin::control::lost_files_http::LostFilesState;
-use crate::admin::status::view_builder::http_url;
-use crate::config::{Config, TierKind};
-use crate::gate::serve::gate_http::IngestState;
-use crate::gate::serve::ingest_service::{self, IngestRouter};
-use crate::gate::serve::push_mode_service::PushModes;
-use crate::gate::serve::visibility_service::Visibility;
-use crate::model::actor_epoch::ActorEpoch;
-use crate::model::catalog::Catalog;
-use crate::model::definition_set::{ConfiguredTables, NewDefinitions};
-use crate::model::id::Epoch;
-use crate::model::mode::{Mode, Modes, Tier};
-use crate::model::task::{BootId, Role};
-use crate::net::directory_lookup;
-use crate::net::link::{Fingerprint, Identity, Peer};
-use crate::net::peers::{DirectoryWatch, TaskRouter};
-use crate::net::tcp::inbound_peers::LISTEN_PURPOSE;
-use crate::query::query_service::{self, QueryService};
-use crate::query::read::differences::Differences;
-use crate::rpc::state_service::ClusterStates;
-use crate::runtime::clock::Clock;
-use crate::runtime::metrics::Metrics;
-use crate::runtime::misdirected_http::Misdirected;
 
 /// Binds the HTTP address. Until the node listens on it, connections are refused at once, so clients can try another
 /// node.
@@ -101,7 +102,7 @@ pub fn ingest(
     };
     let directories = router.directories.clone();
     let remote = ingest_service::RemoteGates { router, body_bytes: config.net.body.bytes() };
-    let gates = IngestRouter::new(roles.local_gates.lookup(), Some(remote), config.gate.publish_timeout);
+    let gates = IngestRouter::new(gates_service::lookup(&roles.local_gates), Some(remote), config.gate.publish_timeout);
     let settings = Arc::new(config.gate.clone());
     RoleRoutes::Yes(Data::new(IngestState::new(
         roles.definitions.for_rows.clone(),

@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use holdfast_model::catalog::Catalog;
+use holdfast_model::schema::Table;
+use holdfast_runtime::locks::lock;
+
 use super::query_service::QueryService;
-use crate::model::catalog::Catalog;
-use crate::model::schema::Table;
-use crate::runtime::locks::lock;
 
 /// Unix milliseconds, by a table's first name.
 #[derive(Debug, Default)]

@@ -8,6 +8,8 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::Schema;
 use arrow::error::ArrowError;
 use arrow::ipc::writer::StreamWriter;
+use holdfast_model::expr::type_name;
+use holdfast_model::mode::Modes;
 use serde::Serialize;
 
 use super::formula::is_formula;
@@ -15,8 +17,6 @@ use super::quality::Quality;
 use super::text::{
     AnswerColumn, write_day, write_decimal, write_double, write_int, write_timestamp, write_timestamp_ms,
 };
-use crate::model::expr::type_name;
-use crate::model::mode::Modes;
 
 /// The formats of an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

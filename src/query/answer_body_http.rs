@@ -10,9 +10,8 @@ use std::task::{Context, Poll};
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::http::StatusCode;
 use bytes::Bytes;
-
-use crate::runtime::byte_budget::{ByteBudget, ByteReservation};
-use crate::runtime::problem::Problem;
+use holdfast_runtime::byte_budget::{ByteBudget, ByteReservation};
+use holdfast_runtime::problem::Problem;
 
 /// Up to this size an answer is sent at once, and not counted.
 const SMALL_BYTES: usize = 32 << 10;

@@ -7,11 +7,11 @@ use arrow::array::{
     TimestampMicrosecondArray,
 };
 use arrow::ipc::reader::StreamReader;
+use holdfast_model::mode::Mode;
 use serde_json::{Value, json as value};
 
 use super::*;
-use crate::model::mode::Mode;
-use crate::query::quality::{MissingChanges, QueryScope, ServedBy, UnavailablePart};
+use crate::quality::{MissingChanges, QueryScope, ServedBy, UnavailablePart};
 
 fn sample() -> RecordBatch {
     let decimals = Decimal128Array::from(vec![Some(123_450), None]).with_precision_and_scale(38, 2);

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use crate::model::block::Day;
+use holdfast_model::block::Day;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AskedDays {

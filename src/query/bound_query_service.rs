@@ -6,6 +6,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arrow::array::RecordBatch;
+use holdfast_model::block::Day;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::expr::EvaluationContext;
+use holdfast_model::id::PartitionId;
+use holdfast_model::mode::Modes;
+use holdfast_model::window::Calendar;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::instant;
 
 use super::QueryError;
 use super::caller_view::CallerView;
@@ -21,14 +29,6 @@ use super::settings::Settings;
 use super::sql::plan::{BoundPlan, QueryPlan};
 use super::sql::plan_cache::PreparedQuery;
 use super::sql::pruning::Scan;
-use crate::model::block::Day;
-use crate::model::catalog::Catalog;
-use crate::model::expr::EvaluationContext;
-use crate::model::id::PartitionId;
-use crate::model::mode::Modes;
-use crate::model::window::Calendar;
-use crate::rpc::caller::Caller;
-use crate::runtime::clock::instant;
 
 /// Stored bytes of small blocks that are processed at once.
 pub const GROUPED_RUN_BYTES: usize = 4 << 20;

@@ -2,16 +2,17 @@
 //!
 //! Invariant: no block of a key that the caller may not see is read, whatever the query says. A time zone that is not used is told.
 
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{Key, KeyValue};
+use holdfast_model::schema::{ColumnType, Table};
+use holdfast_model::window::Calendar;
+use holdfast_rpc::caller::{Caller, KeySet};
+
 use super::QueryError;
 use super::asked_days::AskedDays;
 use super::retention::RetentionCut;
 use super::sql::plan::{BoundPlan, QueryPlan};
 use super::sql::plan_cache::PreparedQuery;
-use crate::model::catalog::Catalog;
-use crate::model::id::{Key, KeyValue};
-use crate::model::schema::{ColumnType, Table};
-use crate::model::window::Calendar;
-use crate::rpc::caller::{Caller, KeySet};
 
 /// A plan's constants for one caller at one time.
 #[derive(Debug)]

@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use actix_web::{HttpMessage, HttpRequest, web};
 use arrow::datatypes::Schema;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::expr::type_name;
+use holdfast_model::metric::{Metric, MetricTable};
+use holdfast_model::schema::{Column, ColumnType, Table};
+use holdfast_rpc::caller::Caller;
+use holdfast_tiers::archive::file_service::{Compute, OffThread};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::query_service::QueryService;
 use super::relational::view_schema;
 use super::sql::column_meaning::combined;
-use crate::model::catalog::Catalog;
-use crate::model::expr::type_name;
-use crate::model::metric::{Metric, MetricTable};
-use crate::model::schema::{Column, ColumnType, Table};
-use crate::rpc::caller::Caller;
-use crate::tiers::archive::file_service::{Compute, OffThread};
 
 /// A column with its type: int, decimal(p,s), double, text, bool, timestamp or date.
 #[derive(Debug, Serialize, ToSchema)]

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::locks::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
 use super::admission::ClientId;
-use crate::runtime::clock::instant;
-use crate::runtime::locks::lock;
 
 /// A client with more expensive queries than this is flooding. A page asks fewer at once.
 const FLOOD_QUERIES: usize = 16;

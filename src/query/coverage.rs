@@ -2,13 +2,13 @@
 //!
 //! Invariant: over the same results, one text gives the same answer at all times at which it has the same coverage.
 
+use holdfast_model::block::MetricTableId;
+use holdfast_model::codec;
+use holdfast_model::window::Calendar;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::sql::plan::{BoundPlan, QueryPlan};
-use crate::model::block::MetricTableId;
-use crate::model::codec;
-use crate::model::window::Calendar;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {

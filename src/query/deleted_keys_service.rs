@@ -2,9 +2,10 @@
 //!
 //! Invariant: no example stays that names such a key, or whose caller is bound to it.
 
+use holdfast_model::id::Key;
+use holdfast_rpc::caller::Caller;
+
 use super::query_service::QueryService;
-use crate::model::id::Key;
-use crate::rpc::caller::Caller;
 
 impl QueryService {
     pub fn forget_keys(&self, keys: &[Key]) {

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use holdfast_rpc::caller::Caller;
 use tokio::task::spawn_blocking;
 
 use super::QueryError;
@@ -13,7 +14,6 @@ use super::query_service::{QueryRequest, QueryService};
 use super::read::reading::PartitionRead;
 use super::sql::parameters::QueryText;
 use super::sql::plan_cache::{PlanCache, PreparedQuery};
-use crate::rpc::caller::Caller;
 
 /// To run a query over so many stored bytes takes several times as long as a point query, and so does planning a text of so many.
 const LONG_READ_BYTES: usize = 16 << 10;

@@ -7,6 +7,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use holdfast_model::block::Day;
+use holdfast_model::id::Key;
+use holdfast_model::window::Calendar;
+use holdfast_rpc::caller::Caller;
 
 use super::asked_days::AskedDays;
 use super::bound_query_service::{BoundQuery, GROUPED_RUN_BYTES, read_keys};
@@ -22,10 +26,6 @@ use super::sql::plan_cache::PreparedQuery;
 use super::sql::pruning::Scan;
 use super::sql::query_form::QueryForm;
 use super::{QueryError, text};
-use crate::model::block::Day;
-use crate::model::id::Key;
-use crate::model::window::Calendar;
-use crate::rpc::caller::Caller;
 
 pub struct PlanReads<'a> {
     thread: &'a QueryThread,

@@ -6,15 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_model::catalog::Catalog;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::locks::{read, write};
 use tokio::time::sleep;
 
 use super::QueryError;
 use super::query_service::{QueryRequest, QueryResult, QueryService, Started};
 use super::sql::plan_cache::PlanCache;
-use crate::model::catalog::Catalog;
-use crate::rpc::caller::Caller;
-use crate::runtime::clock::instant;
-use crate::runtime::locks::{read, write};
 
 /// A directory arrives within milliseconds, unless this node has lost the masters.
 const DIRECTORY_PATIENCE: Duration = Duration::from_secs(1);

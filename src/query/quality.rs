@@ -5,16 +5,16 @@
 
 use std::sync::Arc;
 
+use holdfast_model::block::Day;
+use holdfast_model::days::Days;
+use holdfast_model::id::{Key, PartitionId};
+use holdfast_model::mode::Modes;
+use holdfast_model::quality::{Missing, Record};
 use serde::{Deserialize, Serialize};
 
 use super::QueryError;
 use super::text::{day, rfc3339_ms};
 use super::unavailable_parts::UnavailableParts;
-use crate::model::block::Day;
-use crate::model::days::Days;
-use crate::model::id::{Key, PartitionId};
-use crate::model::mode::Modes;
-use crate::model::quality::{Missing, Record};
 
 /// The most gaps that an answer lists. The others are counted.
 const MAX_LISTED: usize = 256;

@@ -1,11 +1,11 @@
 //! Merged quality: what may not be exact is never called exact.
 
+use holdfast_model::id::{SourceId, Tip};
+use holdfast_model::position::{Position, Span};
+use holdfast_model::quality::Unavailable;
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::id::{SourceId, Tip};
-use crate::model::position::{Position, Span};
-use crate::model::quality::Unavailable;
 
 const HOUR_MS: i64 = 3_600_000;
 

@@ -10,6 +10,11 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{self, HeaderName, HeaderValue};
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 use bytes::Bytes;
+use holdfast_model::sql_error::SqlError;
+use holdfast_model::token::IngestToken;
+use holdfast_model::window::UnknownZone;
+use holdfast_rpc::caller::{Caller, ClientAddress, KeySet, KeySetting};
+use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -26,11 +31,6 @@ use super::query_log_http;
 use super::query_service::{QueryRequest, QueryResult, QueryService, QueryTiming};
 use super::sql::parameters::QueryText;
 use super::text::{write_int, write_three_digits};
-use crate::model::sql_error::SqlError;
-use crate::model::token::IngestToken;
-use crate::model::window::UnknownZone;
-use crate::rpc::caller::{Caller, ClientAddress, KeySet, KeySetting};
-use crate::runtime::problem::{Problem, ProblemDocument};
 
 /// Carries the quality if the answer is not JSON.
 const QUALITY_HEADER: HeaderName = HeaderName::from_static("holdfast-quality");

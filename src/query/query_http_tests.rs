@@ -5,8 +5,8 @@ use actix_web::{App, test};
 use serde_json::{Value, json as value};
 
 use super::*;
-use crate::query::fixture::{World, row};
-use crate::query::settings::Settings;
+use crate::fixture::{World, row};
+use crate::settings::Settings;
 
 async fn ask(
     world: World,

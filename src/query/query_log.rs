@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hashbrown::{DefaultHashBuilder, HashMap};
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::locks::lock;
 
 use super::asked_days::{AskedDays, RecentDays};
 use super::sql::query_form::QueryForm;
-use crate::rpc::caller::Caller;
-use crate::runtime::locks::lock;
 
 /// A query that was answered.
 #[derive(Debug, Clone, Copy)]

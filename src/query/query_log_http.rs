@@ -4,6 +4,7 @@
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
+use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -14,7 +15,6 @@ use super::query_http::caller_of;
 use super::query_log::LoggedQuery;
 use super::query_service::QueryService;
 use super::text::rfc3339_ms;
-use crate::runtime::problem::{Problem, ProblemDocument};
 
 #[derive(Debug, Deserialize)]
 struct Parameters {

@@ -11,6 +11,18 @@ use std::time::{Duration, Instant};
 
 use arrow::array::RecordBatch;
 use futures::stream::{self, StreamExt};
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::Epoch;
+use holdfast_model::mode::Modes;
+use holdfast_model::token::IngestToken;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::byte_budget::ByteBudget;
+use holdfast_runtime::clock::{Clock, instant};
+use holdfast_runtime::metrics::{Metrics, ServedByLabel};
+use holdfast_runtime::present_catalog::PresentCatalog;
+use holdfast_tiers::cold::{Cold, Columns};
+use holdfast_tiers::{OwnerReads, Sink};
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::Semaphore;
 use tokio::task::yield_now;
@@ -38,18 +50,6 @@ use super::sql::catalog_listing;
 use super::sql::parameters::{self, QueryText};
 use super::sql::plan_cache::PlanCache;
 use super::text;
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::model::id::Epoch;
-use crate::model::mode::Modes;
-use crate::model::token::IngestToken;
-use crate::rpc::caller::Caller;
-use crate::runtime::byte_budget::ByteBudget;
-use crate::runtime::clock::{Clock, instant};
-use crate::runtime::metrics::{Metrics, ServedByLabel};
-use crate::runtime::present_catalog::PresentCatalog;
-use crate::tiers::cold::{Cold, Columns};
-use crate::tiers::{OwnerReads, Sink};
 
 /// Everything that the query service needs.
 pub struct QueryDeps {

@@ -6,16 +6,16 @@ use arrow::array::AsArray;
 use arrow::datatypes::{Decimal128Type, Int64Type};
 use futures::FutureExt;
 use futures::future::{join_all, pending};
+use holdfast_model::block::StoredBlock;
+use holdfast_model::id::{PartitionId, Tip};
+use holdfast_model::quality::{Record, Unavailable};
+use holdfast_tiers::cold::parquet_store::ParquetStore;
+use holdfast_tiers::{SinkHead, SinkQuery, SinkRead, SinkWrite, TierFuture};
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::block::StoredBlock;
-use crate::model::id::{PartitionId, Tip};
-use crate::model::quality::{Record, Unavailable};
-use crate::query::fixture::{NOW_MS, PARTITIONS, Row, World, record, request, row};
-use crate::query::read::blocks::runs;
-use crate::tiers::cold::parquet_store::ParquetStore;
-use crate::tiers::{SinkHead, SinkQuery, SinkRead, SinkWrite, TierFuture};
+use crate::fixture::{NOW_MS, PARTITIONS, Row, World, record, request, row};
+use crate::read::blocks::runs;
 
 const ALL: &str = "select channel, sum(gmv) as s, sum(orders) from gmv_hour group by channel order by channel";
 
@@ -61,8 +61,8 @@ async fn small_blocks_are_decoded_together_and_large_ones_alone() {
     world.emit_all(1, &rows).await;
     let table = world.table();
     let stored = |rows: &[Row]| {
-        let blocks = crate::query::fixture::blocks(&table, rows).into_iter();
-        let encode = |rows| crate::model::rows::encode_rows(&rows, crate::model::rows::Compression::Plain).into();
+        let blocks = crate::fixture::blocks(&table, rows).into_iter();
+        let encode = |rows| holdfast_model::rows::encode_rows(&rows, holdfast_model::rows::Compression::Plain).into();
         blocks.map(|(key, rows)| (key, StoredBlock { version: Tip::default(), rows: encode(rows) })).collect::<Vec<_>>()
     };
     let lengths = |rows: &[Row], most| runs(&stored(rows), most).map(<[_]>::len).collect::<Vec<_>>();
@@ -85,7 +85,7 @@ async fn the_catalog_answers_like_a_table() {
 async fn a_merchants_query_reads_its_partition_only() {
     let world = World::started().await;
     world.emit_all(1, &rows()).await;
-    let home = crate::model::id::partition_of_int(7, PARTITIONS);
+    let home = holdfast_model::id::partition_of_int(7, PARTITIONS);
     for partition in (0..PARTITIONS).map(PartitionId).filter(|partition| *partition != home) {
         world.cache.clear(partition);
         world.hot.clear(partition);
@@ -108,7 +108,7 @@ async fn a_merchants_query_reads_its_partition_only() {
 async fn an_answer_meets_the_callers_requirement_or_is_refused() {
     let world = World::started().await;
     let unavailable = vec![Unavailable { what: "gmv_day".into(), reason: "kv bypass: last hour only".into() }];
-    let home = crate::model::id::partition_of_int(7, PARTITIONS);
+    let home = holdfast_model::id::partition_of_int(7, PARTITIONS);
     let flawed = Record { unavailable, ..record(2, NOW_MS) };
     world.emit(&*world.cache, home, 1, &[row(1, 7, "app", 1, 1)], Some(flawed)).await;
     let ask = async |merchant: i64, requirement| {
@@ -118,7 +118,7 @@ async fn an_answer_meets_the_callers_requirement_or_is_refused() {
     let exact = QualityRequirement { exact: true, ..QualityRequirement::default() };
     assert_eq!(ask(7, QualityRequirement::default()).await, Ok(1));
     assert!(matches!(ask(7, exact).await, Err(QueryError::QualityNotMet(reason)) if reason.contains("bypass")));
-    let other = (0..100).find(|key| crate::model::id::partition_of_int(*key, PARTITIONS) != home).expect("one");
+    let other = (0..100).find(|key| holdfast_model::id::partition_of_int(*key, PARTITIONS) != home).expect("one");
     assert_eq!(ask(other, exact).await, Ok(0));
     world.clock.advance(1_001);
     let young = QualityRequirement { max_age_ms: Some(1_000), ..QualityRequirement::default() };
@@ -216,11 +216,11 @@ async fn a_query_ends_at_the_deadline_and_releases_its_slot() {
     settings.client_in_flight = 2;
     let silent = Arc::new(Silent::default());
     let service = QueryService::new(QueryDeps {
-        catalog: crate::query::fixture::catalog().into(),
+        catalog: crate::fixture::catalog().into(),
         partitions: PARTITIONS,
         cache: silent.clone(),
         hot: silent,
-        cold: Arc::new(ParquetStore::in_memory(PARTITIONS, &crate::query::fixture::catalog())),
+        cold: Arc::new(ParquetStore::in_memory(PARTITIONS, &crate::fixture::catalog())),
         owners: Arc::new(()),
         clock: Clock::manual(0),
         metrics: Metrics::default(),
@@ -334,13 +334,13 @@ async fn offloaded_queries_give_the_same_answer() {
 async fn damaged_blocks_in_the_cache_are_read_from_hot() {
     let world = World::started().await;
     world.emit_all(1, &rows()).await;
-    let home = crate::model::id::partition_of_int(7, PARTITIONS);
+    let home = holdfast_model::id::partition_of_int(7, PARTITIONS);
     let table = world.table();
-    let key = crate::query::fixture::blocks(&table, &[row(7, 7, "web", 1, 700)]).into_keys().next().expect("a key");
-    let tip = crate::model::id::Tip::new(1, 3);
-    let damaged = crate::model::block::StoredBlock { version: tip, rows: bytes::Bytes::from_static(b"damaged") };
+    let key = crate::fixture::blocks(&table, &[row(7, 7, "web", 1, 700)]).into_keys().next().expect("a key");
+    let tip = holdfast_model::id::Tip::new(1, 3);
+    let damaged = holdfast_model::block::StoredBlock { version: tip, rows: bytes::Bytes::from_static(b"damaged") };
     let write = SinkWrite {
-        expect: crate::model::id::Tip::new(1, 2),
+        expect: holdfast_model::id::Tip::new(1, 2),
         tip,
         blocks: vec![(key, damaged)],
         record: Some(record(3, NOW_MS)),
@@ -395,7 +395,7 @@ proptest! {
                 // Nothing comes while a query waits.
                 settings.state_deadline.0 = 0;
             });
-            let home = crate::model::id::partition_of_int(7, PARTITIONS);
+            let home = holdfast_model::id::partition_of_int(7, PARTITIONS);
             // For each sink: its emissions so far, and whether the last one has its record.
             let mut truth: std::collections::BTreeMap<i64, i64> = std::collections::BTreeMap::new();
             let (mut cached, mut stored) = (0u64, 0u64);
@@ -410,11 +410,11 @@ proptest! {
                         let (sink, number): (&dyn Sink, _) =
                             if cache { (&*world.cache, &mut cached) } else { (&*world.hot, &mut stored) };
                         let full = whole.then(|| record(*number + 1, now_ms));
-                        let tip = crate::model::id::Tip::new(1, *number + 1);
-                        let expect = if *number == 0 { Default::default() } else { crate::model::id::Tip::new(1, *number) };
-                        let blocks = crate::query::fixture::blocks(&world.table(), &rows).into_iter().map(|(key, rows)| {
-                            let rows = crate::model::rows::encode_rows(&rows, crate::model::rows::Compression::Plain);
-                            (key, crate::model::block::StoredBlock { version: tip, rows: rows.into() })
+                        let tip = holdfast_model::id::Tip::new(1, *number + 1);
+                        let expect = if *number == 0 { Default::default() } else { holdfast_model::id::Tip::new(1, *number) };
+                        let blocks = crate::fixture::blocks(&world.table(), &rows).into_iter().map(|(key, rows)| {
+                            let rows = holdfast_model::rows::encode_rows(&rows, holdfast_model::rows::Compression::Plain);
+                            (key, holdfast_model::block::StoredBlock { version: tip, rows: rows.into() })
                         }).collect();
                         let write = SinkWrite { expect, tip, blocks, record: full, ..SinkWrite::default() };
                         if sink.write(home, write).await.is_ok() {

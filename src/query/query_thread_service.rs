@@ -6,6 +6,13 @@ use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use arrow::array::{RecordBatch, StringArray};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::expr::EvaluationContext;
+use holdfast_model::mode::Modes;
+use holdfast_model::schema::Table;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::linux_threads;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::QueryError;
@@ -23,13 +30,6 @@ use super::sql::normalised_sql::NormalisedSql;
 use super::sql::parameters::QueryText;
 use super::sql::plan_cache::PLANNER_STACK_BYTES;
 use super::sql::query_form::QueryForm;
-use crate::model::catalog::Catalog;
-use crate::model::expr::EvaluationContext;
-use crate::model::mode::Modes;
-use crate::model::schema::Table;
-use crate::rpc::caller::Caller;
-use crate::runtime::clock::instant;
-use crate::runtime::linux_threads;
 
 /// The threads that one query computes on. Each has groups of its own, so more would cost memory and merging.
 static THREADS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from).min(8));

@@ -10,6 +10,10 @@ use std::time::{Duration, Instant};
 use arrow::datatypes::SchemaRef;
 use futures::FutureExt;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::Epoch;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::instant;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 use tokio::time::sleep_until;
@@ -28,10 +32,6 @@ use super::relational::budget::WorkBudget;
 use super::sql::catalog_listing;
 use super::sql::parameters::QueryText;
 use super::sql::plan_cache::PLANNER_STACK_BYTES;
-use crate::model::catalog::Catalog;
-use crate::model::id::Epoch;
-use crate::rpc::caller::Caller;
-use crate::runtime::clock::instant;
 
 /// To find a query too large takes a call to every owner. A client that retries at once must not keep them all busy.
 const EARLIEST_REFUSAL: Duration = Duration::from_millis(100);

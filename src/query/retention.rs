@@ -5,13 +5,14 @@
 
 use std::cell::Cell;
 
+use holdfast_model::block::Day;
+use holdfast_model::expr::{EvaluationContext, Expr, TimeSpan};
+
 use super::quality::Quality;
 use super::sql::matching_days::{STEPS, ends_of};
 use super::sql::plan::{Grouping, QueryPlan};
 use super::sql::pruning::Scan;
 use super::text;
-use crate::model::block::Day;
-use crate::model::expr::{EvaluationContext, Expr, TimeSpan};
 
 /// A query reaches back beyond the days that its table keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

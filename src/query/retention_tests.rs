@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use arrow::array::AsArray;
 use arrow::datatypes::Decimal128Type;
+use holdfast_model::id::PartitionId;
+use holdfast_model::quality::{Missing, Record};
 
-use crate::model::id::PartitionId;
-use crate::model::quality::{Missing, Record};
-use crate::query::fixture::{DAY_START_US, DEFINITIONS, NOW_MS, PARTITIONS, World, record, request, row};
+use crate::fixture::{DAY_START_US, DEFINITIONS, NOW_MS, PARTITIONS, World, record, request, row};
 
 /// One order on each of the last 40 days, in all sinks. The owners state `missing`.
 async fn world(keep_days: &str, missing: Vec<Missing>) -> World {

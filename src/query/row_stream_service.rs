@@ -9,6 +9,10 @@ use std::time::Instant;
 use arrow::array::RecordBatch;
 use futures::future::{Either, select};
 use futures::stream::{self, StreamExt};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::expr::EvaluationContext;
+use holdfast_model::token::IngestToken;
+use holdfast_runtime::clock::instant;
 use tokio::sync::mpsc;
 
 use super::QueryError;
@@ -21,10 +25,6 @@ use super::quality::PartitionEvidence;
 use super::query_service::QueryService;
 use super::read::reader_service::BlockReader;
 use super::read::scan_service::{AskedRows, RowsMoment, ScanUse};
-use crate::model::catalog::Catalog;
-use crate::model::expr::EvaluationContext;
-use crate::model::token::IngestToken;
-use crate::runtime::clock::instant;
 
 /// Partitions that are scanned at once. Each holds whole files in memory.
 const PARALLEL_SCANS: usize = 3;

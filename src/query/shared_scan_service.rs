@@ -7,6 +7,13 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use futures::stream::{self, StreamExt};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{Key, PartitionId};
+use holdfast_model::metric::MetricTable;
+use holdfast_model::mode::Modes;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::instant;
+use holdfast_tiers::cold::Columns;
 use tokio::time::timeout;
 
 use super::QueryError;
@@ -19,13 +26,6 @@ use super::read::blocks::{BlockOrigin, ReadKey, runs};
 use super::read::reader_service::BlockReader;
 use super::read::reading::{PartitionRead, ReadBlocks, ReadRequirement};
 use super::read::shared_rows::SharedRows;
-use crate::model::catalog::Catalog;
-use crate::model::id::{Key, PartitionId};
-use crate::model::metric::MetricTable;
-use crate::model::mode::Modes;
-use crate::rpc::caller::Caller;
-use crate::runtime::clock::instant;
-use crate::tiers::cold::Columns;
 
 const CLOCK_SLACK_MS: i64 = 2;
 

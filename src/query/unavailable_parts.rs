@@ -2,8 +2,9 @@
 //!
 //! Invariant: no partition is left out silently: a part counts all of them, though it may not name each.
 
+use holdfast_model::id::PartitionId;
+
 use super::quality::{DayRange, UnavailablePart};
-use crate::model::id::PartitionId;
 
 /// The most parts that an answer lists. The others are counted.
 const MAX_LISTED: usize = 256;
@@ -102,7 +103,7 @@ mod tests {
     fn parts(all: &[(u16, &str, &str)]) -> Vec<(String, String)> {
         let mut parts = UnavailableParts::default();
         for (partition, what, reason) in all {
-            parts.add(PartitionId(*partition), what, reason, crate::query::quality::ALL_DAYS);
+            parts.add(PartitionId(*partition), what, reason, crate::quality::ALL_DAYS);
         }
         parts.finish().0.into_iter().map(|part| (part.what, part.reason)).collect()
     }

@@ -7,10 +7,9 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
 
+use holdfast_model::id::{Key, KeyValue};
+use holdfast_model::zone::Tz;
 use serde::{Deserialize, Serialize};
-
-use crate::model::id::{Key, KeyValue};
-use crate::model::zone::Tz;
 
 /// A request's sender, as its token says; travels in the request's extensions. Equal callers get equal answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +38,7 @@ impl Hash for Caller {
 }
 
 mod zone_name {
-    use crate::model::zone::Tz;
+    use holdfast_model::zone::Tz;
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -151,7 +150,7 @@ impl fmt::Display for KeySet {
     }
 }
 
-#[cfg(test)]
+#[doc(hidden)]
 impl Caller {
     /// With a token for these keys, or for all.
     pub fn for_tests(tenant: u64, keys: Option<&[i64]>) -> Self {

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use holdfast_model::task::Task;
+use holdfast_net::envelope::PlainMessage;
+use holdfast_net::link::Handler;
+use holdfast_net::peers::TaskRouter;
+use holdfast_net::rpc::{self, Rpc};
+use holdfast_net::service;
 
 use super::message::CopyState;
 use super::push_service::LocalPartition;
-use crate::model::task::Task;
-use crate::net::envelope::PlainMessage;
-use crate::net::link::Handler;
-use crate::net::peers::TaskRouter;
-use crate::net::rpc::{self, Rpc};
-use crate::net::service;
 
 /// An owner may be busy with a large snapshot.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -28,8 +28,6 @@ impl Rpc for CopyStateRpc {
 }
 
 impl PlainMessage for CopyState {}
-
-impl PlainMessage for i64 {}
 
 async fn ask_here(owners: LocalPartition<CopyState>, copy: CopyState) -> Result<i64, String> {
     let owner = owners(copy.partition).ok_or("its owner is being started")?;

@@ -6,19 +6,19 @@ use std::sync::Arc;
 
 use actix::Message;
 use futures::FutureExt;
+use holdfast_model::id::PartitionId;
+use holdfast_model::task::Task;
+use holdfast_model::units::Millis;
+use holdfast_net::envelope::PlainMessage;
+use holdfast_net::link::Handler;
+use holdfast_net::peers::TaskRouter;
+use holdfast_net::rpc::{self, Rpc};
+use holdfast_net::service;
+use holdfast_tiers::{STATE, TierError};
 use serde::{Deserialize, Serialize};
 
 use super::counted_table::CountedTable;
 use super::push_service::LocalPartition;
-use crate::model::id::PartitionId;
-use crate::model::task::Task;
-use crate::model::units::Millis;
-use crate::net::envelope::PlainMessage;
-use crate::net::link::Handler;
-use crate::net::peers::TaskRouter;
-use crate::net::rpc::{self, Rpc};
-use crate::net::service;
-use crate::tiers::{STATE, TierError};
 
 #[derive(Debug, Clone, Message, Serialize, Deserialize)]
 #[rtype(result = "Result<CountedTable, TierError>")]

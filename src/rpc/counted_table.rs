@@ -5,12 +5,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::applied::AppliedDelta;
+use holdfast_model::block::Day;
+use holdfast_model::id::Key;
+use holdfast_tiers::archive::encoded_rows::EncodedRows;
 use serde::{Deserialize, Serialize};
-
-use crate::model::applied::AppliedDelta;
-use crate::model::block::Day;
-use crate::model::id::Key;
-use crate::tiers::archive::encoded_rows::EncodedRows;
 
 /// What one partition has of a table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -7,22 +7,22 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::batch::Batch;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::PartitionId;
+use holdfast_model::task::Task;
+use holdfast_model::units::Millis;
+use holdfast_net::envelope::{Bodies, Message, PlainMessage};
+use holdfast_net::link::Handler;
+use holdfast_net::peers::TaskRouter;
+use holdfast_net::row_messages::BatchMeta;
+use holdfast_net::rpc::{self, Rpc};
+use holdfast_net::service;
 use serde::{Deserialize, Serialize};
 
 use super::direct_append::DirectAppendOutcome;
 use super::message::{DirectAppend, DirectGates};
 use super::push_service::LocalPartition;
-use crate::model::batch::Batch;
-use crate::model::codec::CodecError;
-use crate::model::id::PartitionId;
-use crate::model::task::Task;
-use crate::model::units::Millis;
-use crate::net::envelope::{Bodies, Message, PlainMessage};
-use crate::net::link::Handler;
-use crate::net::peers::TaskRouter;
-use crate::net::rpc::{self, Rpc};
-use crate::net::service;
-use crate::tiers::remote::wire::BatchMeta;
 
 struct DirectAppendRpc;
 
@@ -95,10 +95,10 @@ pub fn handler(gates: LocalPartition<DirectAppend>) -> Arc<dyn Handler> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::batch::{BatchHeader, BatchTime};
-    use crate::model::id::SourceId;
-    use crate::model::position::{Position, Span};
-    use crate::net::envelope;
+    use holdfast_model::batch::{BatchHeader, BatchTime};
+    use holdfast_model::id::SourceId;
+    use holdfast_model::position::{Position, Span};
+    use holdfast_net::envelope;
 
     #[test]
     fn a_batch_arrives_as_it_was_sent_and_a_part_of_it_is_none() {

@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use actix::Message;
 use futures::future::BoxFuture;
+use holdfast_model::batch::{Batch, Chunk};
+use holdfast_model::id::{PartitionId, Tip};
+use holdfast_model::receipt::Receipt;
+use holdfast_model::token::RowPlace;
+use holdfast_runtime::byte_budget::ByteReservation;
+use holdfast_tiers::archive::ArchivedRows;
+use holdfast_tiers::cold::ChangesSinceCold;
+use holdfast_tiers::{SinkQuery, SinkRead, TierError};
 use serde::{Deserialize, Serialize};
 
 use super::direct_append::DirectAppendOutcome;
-use crate::model::batch::{Batch, Chunk};
-use crate::model::id::{PartitionId, Tip};
-use crate::model::receipt::Receipt;
-use crate::model::token::RowPlace;
-use crate::runtime::byte_budget::ByteReservation;
-use crate::tiers::archive::ArchivedRows;
-use crate::tiers::cold::ChangesSinceCold;
-use crate::tiers::{SinkQuery, SinkRead, TierError};
 
 /// A gate tells the owner of a partition what it appended to kv. A hint: if it is lost, the owner reads kv.
 #[derive(Debug, Clone, Message)]

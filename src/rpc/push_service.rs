@@ -9,21 +9,21 @@ use actix::Recipient;
 use actix::prelude::SendError;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_model::batch::Chunk;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::PartitionId;
+use holdfast_model::task::Task;
+use holdfast_net::envelope::{self, Bodies, Message};
+use holdfast_net::error::{CallRefusal, NetError};
+use holdfast_net::link::{Handler, Peer};
+use holdfast_net::peers::{TaskRoute, TaskRouter};
+use holdfast_net::row_messages::ChunkMeta;
+use holdfast_net::service;
+use holdfast_runtime::byte_budget::ByteBudget;
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
 use super::message::{CaughtUp, PartitionOwners, PushChunk};
-use crate::model::batch::Chunk;
-use crate::model::codec::CodecError;
-use crate::model::id::PartitionId;
-use crate::model::task::Task;
-use crate::net::envelope::{self, Bodies, Message};
-use crate::net::error::{CallRefusal, NetError};
-use crate::net::link::{Handler, Peer};
-use crate::net::peers::{TaskRoute, TaskRouter};
-use crate::net::service;
-use crate::runtime::byte_budget::ByteBudget;
-use crate::tiers::remote::wire::ChunkMeta;
 
 /// Finds the actor of a partition; `None`: it is on another node, or is being restarted.
 pub type LocalPartition<M> = Arc<dyn Fn(PartitionId) -> Option<Recipient<M>> + Send + Sync>;

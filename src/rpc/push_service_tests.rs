@@ -4,21 +4,21 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use actix::{Actor, Addr, Context, Handler as Handles};
+use holdfast_model::batch::{Batch, BatchHeader, BatchTime};
+use holdfast_model::id::{SourceId, Tip};
+use holdfast_model::position::{Position, Span};
+use holdfast_model::task::{Assignment, NodeName, NodeProfile, NodeStanding};
+use holdfast_net::control::Directory;
+use holdfast_net::fixture_tests::{eventually, identity, until_up};
+use holdfast_net::link::{Listening, Net};
+use holdfast_net::memory::MemoryNet;
+use holdfast_net::peers::Peers;
+use holdfast_net::service::Services;
+use holdfast_net::settings::Settings;
+use holdfast_runtime::locks::lock;
 use tokio::sync::watch;
 
 use super::*;
-use crate::model::batch::{Batch, BatchHeader, BatchTime};
-use crate::model::id::{SourceId, Tip};
-use crate::model::position::{Position, Span};
-use crate::model::task::{Assignment, NodeName, NodeProfile, NodeStanding};
-use crate::net::control::Directory;
-use crate::net::fixture_tests::{eventually, identity, until_up};
-use crate::net::link::{Listening, Net};
-use crate::net::memory::MemoryNet;
-use crate::net::peers::Peers;
-use crate::net::service::Services;
-use crate::net::settings::Settings;
-use crate::runtime::locks::lock;
 
 const HERE: PartitionId = PartitionId(0);
 const THERE: PartitionId = PartitionId(1);
@@ -108,7 +108,7 @@ struct Pair {
     owners: ClusterOwners,
     heard_here: Heard,
     heard_there: Heard,
-    link: Arc<dyn crate::net::link::Link>,
+    link: Arc<dyn holdfast_net::link::Link>,
     _parts: (Listening, watch::Sender<Arc<Directory>>, Arc<dyn Net>),
 }
 
@@ -124,7 +124,7 @@ async fn pair(pause: Duration, budget: usize) -> Pair {
     let link = peers.link_to("b:1").expect("room");
     until_up(&link).await;
     let (sender, directories) = watch::channel(directory());
-    let router = crate::net::peers::TaskRouter { me: NodeName::new("a"), directories, peers };
+    let router = holdfast_net::peers::TaskRouter { me: NodeName::new("a"), directories, peers };
     let owners = ClusterOwners { local: local(HERE, &here, budget), router };
     Pair { owners, heard_here, heard_there, link, _parts: (listening, sender, other) }
 }

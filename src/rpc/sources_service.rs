@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use holdfast_model::task::Task;
+use holdfast_net::envelope::PlainMessage;
+use holdfast_net::link::Handler;
+use holdfast_net::peers::TaskRouter;
+use holdfast_net::rpc::{self, Rpc};
+use holdfast_net::service;
 use serde::{Deserialize, Serialize};
 
 use super::source_table::SourceTableState;
-use crate::model::task::Task;
-use crate::net::envelope::PlainMessage;
-use crate::net::link::Handler;
-use crate::net::peers::TaskRouter;
-use crate::net::rpc::{self, Rpc};
-use crate::net::service;
 
 const DEADLINE: Duration = Duration::from_secs(3);
 /// A check talks to the database.

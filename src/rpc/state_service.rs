@@ -6,24 +6,24 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::PartitionId;
+use holdfast_model::receipt::Receipt;
+use holdfast_model::task::Task;
+use holdfast_model::token::RowPlace;
+use holdfast_model::units::Millis;
+use holdfast_net::envelope::PlainMessage;
+use holdfast_net::link::Handler;
+use holdfast_net::peers::TaskRouter;
+use holdfast_net::rpc::{self, Rpc};
+use holdfast_net::service;
+use holdfast_tiers::archive::ArchivedRows;
+use holdfast_tiers::cold::ChangesSinceCold;
+use holdfast_tiers::{OwnerReads, STATE, SinkQuery, SinkRead, TierError, TierFuture};
 use tokio::sync::Semaphore;
 
 use super::message::{ReadArchive, ReadChangesSinceCold, ReadReceipts, ReadState};
 use super::push_service::LocalPartition;
-use crate::model::codec::CodecError;
-use crate::model::id::PartitionId;
-use crate::model::receipt::Receipt;
-use crate::model::task::Task;
-use crate::model::token::RowPlace;
-use crate::model::units::Millis;
-use crate::net::envelope::PlainMessage;
-use crate::net::link::Handler;
-use crate::net::peers::TaskRouter;
-use crate::net::rpc::{self, Rpc};
-use crate::net::service;
-use crate::tiers::archive::ArchivedRows;
-use crate::tiers::cold::ChangesSinceCold;
-use crate::tiers::{OwnerReads, STATE, SinkQuery, SinkRead, TierError, TierFuture};
 
 struct ReadStateRpc;
 
@@ -59,11 +59,7 @@ impl Rpc for ReadReceiptsRpc {
 
 impl PlainMessage for ReadReceipts {}
 
-impl PlainMessage for Vec<Receipt> {}
-
 impl PlainMessage for ReadArchive {}
-
-impl PlainMessage for ArchivedRows {}
 
 impl PlainMessage for ReadChangesSinceCold {
     fn check(&self) -> Result<(), CodecError> {

@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use actix::{Actor, Context, Handler as Handles, ResponseFuture};
 use bytes::Bytes;
+use holdfast_model::block::{BlockKey, MetricTableId, StoredBlock};
+use holdfast_model::id::Key;
+use holdfast_model::task::{Assignment, NodeName, NodeProfile, NodeStanding};
+use holdfast_net::control::Directory;
+use holdfast_net::fixture_tests::identity;
+use holdfast_net::link::{Listening, Net};
+use holdfast_net::memory::MemoryNet;
+use holdfast_net::peers::Peers;
+use holdfast_net::service::Services;
+use holdfast_net::settings::Settings;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::*;
-use crate::model::block::{BlockKey, MetricTableId, StoredBlock};
-use crate::model::id::Key;
-use crate::model::task::{Assignment, NodeName, NodeProfile, NodeStanding};
-use crate::net::control::Directory;
-use crate::net::fixture_tests::identity;
-use crate::net::link::{Listening, Net};
-use crate::net::memory::MemoryNet;
-use crate::net::peers::Peers;
-use crate::net::service::Services;
-use crate::net::settings::Settings;
 
 const HERE: PartitionId = PartitionId(0);
 const THERE: PartitionId = PartitionId(1);

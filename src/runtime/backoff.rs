@@ -2,9 +2,8 @@
 //!
 //! Invariant: there is no randomness, so the same failures give the same waits. No wait is longer than the limit.
 
+use holdfast_model::units::Millis;
 use serde::{Deserialize, Serialize};
-
-use crate::model::units::Millis;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

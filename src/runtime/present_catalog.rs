@@ -4,8 +4,9 @@
 
 use std::sync::{Arc, RwLock};
 
+use holdfast_model::catalog::Catalog;
+
 use super::locks::{read, write};
-use crate::model::catalog::Catalog;
 
 /// Clones see the same catalog.
 #[derive(Debug, Clone)]

@@ -142,7 +142,7 @@ impl<A: Actor<Context = Context<A>>> Supervised<A> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::units::Millis;
+    use holdfast_model::units::Millis;
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::time::Duration;
 

@@ -12,6 +12,8 @@ use std::time::Duration;
 use actix::{Actor, Addr, Context, MailboxError};
 use actix_rt::Arbiter;
 use futures::future::{BoxFuture, join_all};
+use holdfast_model::actor_epoch::ActorEpoch;
+use holdfast_model::id::{Epoch, PartitionId};
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -19,8 +21,6 @@ use super::backoff::Backoff;
 use super::locks::{read, write};
 use super::metrics::Metrics;
 use super::supervised_actor::Supervised;
-use crate::model::actor_epoch::ActorEpoch;
-use crate::model::id::{Epoch, PartitionId};
 
 /// An actor that works on a message for longer is reported as busy.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(1);

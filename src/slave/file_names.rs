@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::model::id::Epoch;
+use holdfast_model::id::Epoch;
 
 /// The folder for copies of snapshots. Tables cannot have this name.
 pub const SNAPSHOTS: &str = "saved-state";

@@ -4,33 +4,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Addr;
+use holdfast_model::actor_epoch::ActorEpoch;
+use holdfast_model::applied::Applied;
+use holdfast_model::batch::{BatchTime, Chunk};
+use holdfast_model::id::{PartitionId, SourceId, Tip};
+use holdfast_model::position::{Position, Span};
+use holdfast_model::task::{Assignment, NodeName, NodeProfile, NodeStanding, Task};
+use holdfast_model::units::Millis;
+use holdfast_net::control;
+use holdfast_net::link::{Fingerprint, Handler, Identity, Net, Peer};
+use holdfast_net::memory::MemoryNet;
+use holdfast_net::peers::{Peers, TaskRouter};
+use holdfast_net::service::{self, Services};
+use holdfast_rpc::message::PartitionOwners;
+use holdfast_rpc::push_service::{ClusterOwners, LocalOwners, PushService};
+use holdfast_runtime::byte_budget::ByteBudget;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::metrics::Metrics;
+use holdfast_tiers::cache::memory::MemoryCache;
+use holdfast_tiers::cold::parquet_store::ParquetStore;
+use holdfast_tiers::hot::memory::MemoryHot;
+use holdfast_tiers::kv::memory::MemoryKv;
+use holdfast_tiers::kv::{Append, Kv};
 use tokio::sync::watch;
 
 use super::sample::{self, Change};
 use super::serve::partitions_service::{ComputeTask, LocalPartitions, SlaveParts};
 use super::settings::Settings;
-use crate::model::actor_epoch::ActorEpoch;
-use crate::model::applied::Applied;
-use crate::model::batch::{BatchTime, Chunk};
-use crate::model::id::{PartitionId, SourceId, Tip};
-use crate::model::position::{Position, Span};
-use crate::model::task::{Assignment, NodeName, NodeProfile, NodeStanding, Task};
-use crate::model::units::Millis;
-use crate::net::control;
-use crate::net::link::{Fingerprint, Handler, Identity, Net, Peer};
-use crate::net::memory::MemoryNet;
-use crate::net::peers::{Peers, TaskRouter};
-use crate::net::service::{self, Services};
-use crate::rpc::message::PartitionOwners;
-use crate::rpc::push_service::{ClusterOwners, LocalOwners, PushService};
-use crate::runtime::byte_budget::ByteBudget;
-use crate::runtime::clock::Clock;
-use crate::runtime::metrics::Metrics;
-use crate::tiers::cache::memory::MemoryCache;
-use crate::tiers::cold::parquet_store::ParquetStore;
-use crate::tiers::hot::memory::MemoryHot;
-use crate::tiers::kv::memory::MemoryKv;
-use crate::tiers::kv::{Append, Kv};
 
 const PARTITION: PartitionId = PartitionId(0);
 
@@ -100,10 +100,10 @@ async fn chunks_pushed_from_another_node_are_counted_before_kv_is_polled() {
     let services = Arc::new(Services::default());
     let service: Arc<dyn Handler> = Arc::new(PushService { local: owners(&local) });
     services.set([(service::PUSH, service)].into());
-    let there = net.node(identity("b"), crate::net::settings::Settings::for_tests(), services);
+    let there = net.node(identity("b"), holdfast_net::settings::Settings::for_tests(), services);
     let _listening = there.listen("b:1").await.expect("free");
     let own: Arc<dyn Net> =
-        net.node(identity("a"), crate::net::settings::Settings::for_tests(), Arc::new(Services::default()));
+        net.node(identity("a"), holdfast_net::settings::Settings::for_tests(), Arc::new(Services::default()));
     let peers = Peers::new(own, 8);
     let link = peers.link_to("b:1").expect("room");
     link.state().wait_for(|state| state.peer().is_some()).await.expect("the link lives");

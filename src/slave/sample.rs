@@ -12,27 +12,27 @@ use arrow::array::{
 use arrow::datatypes::{Decimal128Type, Int64Type, TimestampMicrosecondType};
 use bytes::Bytes;
 use futures::FutureExt;
+use holdfast_model::batch::{Batch, BatchHeader, BatchTime};
+use holdfast_model::block::BlockKey;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{PartitionId, SourceId};
+use holdfast_model::metric::MetricConfig;
+use holdfast_model::position::{Position, Span};
+use holdfast_model::rows::{Compression, body_schema, decode_rows, encode_rows};
+use holdfast_model::schema::{Table, TableConfig};
+use holdfast_model::window::{Calendar, WindowKind};
+use holdfast_tiers::TierFuture;
+use holdfast_tiers::archive::file_service::Compute;
+use holdfast_tiers::cold::parquet_objects::unavailable;
+use holdfast_tiers::cold::parquet_store::ParquetStore;
+use holdfast_tiers::cold::{Cold, PartitionFiles};
 
-use crate::model::batch::{Batch, BatchHeader, BatchTime};
-use crate::model::block::BlockKey;
-use crate::model::catalog::Catalog;
-use crate::model::id::{PartitionId, SourceId};
-use crate::model::metric::MetricConfig;
-use crate::model::position::{Position, Span};
-use crate::model::rows::{Compression, body_schema, decode_rows, encode_rows};
-use crate::model::schema::{Table, TableConfig};
-use crate::model::window::{Calendar, WindowKind};
-use crate::slave::files::access_service::FileAccess;
-use crate::slave::files::spool_service::{Spool, SpoolLimits};
-use crate::slave::partition::events::Input;
-use crate::slave::partition::file_tasks::FileTask;
-use crate::slave::serve::file_task_service;
-use crate::slave::serve::file_worker_service::FilePlaces;
-use crate::tiers::TierFuture;
-use crate::tiers::archive::file_service::Compute;
-use crate::tiers::cold::parquet_objects::unavailable;
-use crate::tiers::cold::parquet_store::ParquetStore;
-use crate::tiers::cold::{Cold, PartitionFiles};
+use crate::files::access_service::FileAccess;
+use crate::files::spool_service::{Spool, SpoolLimits};
+use crate::partition::events::Input;
+use crate::partition::file_tasks::FileTask;
+use crate::serve::file_task_service;
+use crate::serve::file_worker_service::FilePlaces;
 
 pub const TABLE: &str = r#"
 name = "orders"
@@ -237,7 +237,7 @@ pub fn read<'a>(
             let channel = channels.is_valid(row).then(|| channels.value(row).to_string());
             let name = (table.window, starts.value(row), int(1, row), channel);
             assert_eq!(catalog.calendar().day_of(name.1), key.day);
-            assert_eq!(crate::model::id::Key::int(name.2), key.key);
+            assert_eq!(holdfast_model::id::Key::int(name.2), key.key);
             assert!(last.replace(name.clone()) < Some(name.clone()), "rows are in order, each once");
             let values = (int(3, row), decimal(4, row), decimal(5, row), decimal(6, row), decimal(7, row), int(8, row));
             assert_eq!(found.insert(name, values), None, "a row is in one block");

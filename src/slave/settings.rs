@@ -2,11 +2,10 @@
 //!
 //! Invariant: every key is mandatory here; the defaults are in the embedded `cluster.toml` alone.
 
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_runtime::backoff::Backoff;
+use holdfast_tiers::SinkName;
 use serde::{Deserialize, Serialize};
-
-use crate::model::units::{ByteSize, Millis};
-use crate::runtime::backoff::Backoff;
-use crate::tiers::SinkName;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

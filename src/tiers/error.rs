@@ -3,12 +3,11 @@
 //! Invariant: an error says what its caller may rely on: whether the call was done, and whether it may succeed later. It
 //! arrives at another node as the same kind of error.
 
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::Tip;
+use holdfast_model::mode::Tier;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thiserror::Error;
-
-use crate::model::codec::CodecError;
-use crate::model::id::Tip;
-use crate::model::mode::Tier;
 
 /// Why a tier did not do what it was asked.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]

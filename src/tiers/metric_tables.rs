@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
 
-use crate::model::block::MetricTableId;
-use crate::runtime::locks::{read, write};
+use holdfast_model::block::MetricTableId;
+use holdfast_runtime::locks::{read, write};
 
 /// By id.
 pub type ById<T> = BTreeMap<MetricTableId, T>;

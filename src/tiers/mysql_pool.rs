@@ -9,15 +9,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::locks::lock;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, DriverError, IoError, Opts, OptsBuilder, ServerError, SslOpts, UrlError};
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_rustls::rustls::{self, CertificateError};
-
-use crate::runtime::clock::instant;
-use crate::runtime::locks::lock;
 
 /// Limit for closing a connection in an orderly way; after it the connection is dropped.
 const CLOSE_LIMIT: Duration = Duration::from_millis(500);

@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
+use holdfast_model::applied::{Applied, AppliedDelta, Progress};
+use holdfast_model::id::{SourceId, Tip};
+use holdfast_model::quality::Record;
 use serde::{Deserialize, Serialize};
 
-use crate::model::applied::{Applied, AppliedDelta, Progress};
-use crate::model::id::{SourceId, Tip};
-use crate::model::quality::Record;
-use crate::tiers::{SinkHead, SinkWrite, TierError, check_chain};
+use crate::{SinkHead, SinkWrite, TierError, check_chain};
 
 /// What a sink's adapter keeps of a partition beside its blocks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,11 +6,7 @@
 
 mod browser;
 mod explore;
-/// The clusters of the library's unit tests.
-#[path = "../../src/admin/status/fixture_tests.rs"]
-mod fixture;
 mod server;
 mod stories;
 
-// The fixture uses `crate::` paths of the library.
-use holdfast::{admin, model, net};
+use holdfast::admin::status::fixture_tests as fixture;

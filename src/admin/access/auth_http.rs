@@ -9,6 +9,10 @@ use actix_web::dev::ServiceRequest;
 use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpMessage, HttpResponse, ResponseError};
+use holdfast_rpc::caller::ClientAddress;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::locks::{read, write};
+use holdfast_runtime::problem::Problem;
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -17,11 +21,7 @@ use super::login_http;
 use super::scopes::{Grant, TokenScope};
 use super::signed_tokens::TokenFault;
 use super::tokens::{Access, Unauthenticated};
-use crate::admin::readiness::{Phase, Readiness};
-use crate::rpc::caller::ClientAddress;
-use crate::runtime::clock::Clock;
-use crate::runtime::locks::{read, write};
-use crate::runtime::problem::Problem;
+use crate::readiness::{Phase, Readiness};
 
 /// Who may ask, and from where. Replaced as a whole while the node runs.
 pub struct HttpPolicy {
@@ -211,7 +211,7 @@ mod tests {
     use actix_web::test::TestRequest;
 
     use super::*;
-    use crate::admin::access::tokens::KnownToken;
+    use crate::access::tokens::KnownToken;
 
     fn authorizer() -> RequestAuthorizer {
         let token =

@@ -8,12 +8,12 @@ use actix_web::http::header::{self, HeaderMap};
 use actix_web::{HttpRequest, HttpResponse, web};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use holdfast_runtime::problem::Problem;
 use maud::{DOCTYPE, html};
 use serde::Deserialize;
 
 use super::auth_http::RequestAuthorizer;
-use crate::admin::assets_http::{self, asset};
-use crate::runtime::problem::Problem;
+use crate::assets_http::{self, asset};
 
 const COOKIE: &str = "holdfast_login";
 /// Browsers drop a longer cookie without a word.

@@ -5,11 +5,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use holdfast_model::zone::Tz;
+use holdfast_rpc::caller::{Caller, KeySet};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-
-use crate::model::zone::Tz;
-use crate::rpc::caller::{Caller, KeySet};
 
 /// What a token may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,9 @@
 //! Invariant: a key is used with one algorithm, whatever a token's header says. No claim counts before the signature is verified. A token
 //! sees all partition keys only if it says so.
 
+use holdfast_model::window::UnknownZone;
+use holdfast_model::zone::Tz;
+use holdfast_rpc::caller::{KeySet, KeySetting};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
@@ -10,9 +13,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::scopes::{Grant, TokenScope};
-use crate::model::window::UnknownZone;
-use crate::model::zone::Tz;
-use crate::rpc::caller::{KeySet, KeySetting};
 
 /// As long as the hash, as RFC 7518 demands. Whoever has one token can try shorter secrets at leisure.
 pub const LEAST_SECRET_BYTES: usize = 32;

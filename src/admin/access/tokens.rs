@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use holdfast_rpc::caller::{KeySet, KeySetting};
+use holdfast_tiers::cache::sharded_cache::ShardedCache;
 use sha2::{Digest, Sha256};
 
 use super::scopes::{Grant, TokenScope};
 use super::signed_tokens::{SignedTokens, TokenFault, VerifyingKey};
-use crate::rpc::caller::{KeySet, KeySetting};
-use crate::tiers::cache::sharded_cache::ShardedCache;
 
 type TokenDigest = [u8; 32];
 

@@ -10,14 +10,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_model::cluster_record::ClusterRecord;
+use holdfast_model::codec;
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_runtime::problem::{Problem, ProblemDocument};
+use holdfast_tiers::archive::checksum_in;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-
-use crate::model::cluster_record::ClusterRecord;
-use crate::model::codec;
-use crate::model::id::{Epoch, PartitionId};
-use crate::runtime::problem::{Problem, ProblemDocument};
-use crate::tiers::archive::checksum_in;
 
 const BYTES: &str = "application/octet-stream";
 
@@ -43,11 +42,8 @@ pub struct BackupFile {
 impl BackupFile {
     /// Are these the bytes that its owner has written, as far as checksums tell?
     pub fn is_sound(&self, bytes: &[u8]) -> bool {
-        let is_sealed = |ends: &[u32]| {
-            bytes.get(ends[0] as usize..ends[1] as usize).is_some_and(|part| codec::unseal("file", part).is_ok())
-        };
         checksum_in(&self.name).is_none_or(|checksum| checksum == crc32fast::hash(bytes))
-            && self.seals.windows(2).all(is_sealed)
+            && codec::are_sealed(bytes, &self.seals)
     }
 }
 

@@ -6,17 +6,17 @@
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
+use holdfast_model::id::Key;
+use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::task::{NodeName, SourceOrder};
+use holdfast_net::control::{MasterReply, MasterRequest};
+use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::admin::status::status_http::AdminState;
-use crate::admin::status::view::IncidentsView;
-use crate::model::id::Key;
-use crate::model::mode::{Mode, Tier};
-use crate::model::task::{NodeName, SourceOrder};
-use crate::net::control::{MasterReply, MasterRequest};
-use crate::runtime::problem::{Problem, ProblemDocument};
+use crate::status::status_http::AdminState;
+use crate::status::view::IncidentsView;
 
 /// Elections take less.
 const RETRY_AFTER_S: u64 = 1;

@@ -4,14 +4,14 @@ use std::sync::{Arc, Mutex};
 
 use actix_web::{App, test};
 use futures::future::{BoxFuture, FutureExt};
+use holdfast_runtime::metrics::Metrics;
 
 use super::*;
-use crate::admin::ports::{MasterControl, ViewSource};
-use crate::admin::readiness::Readiness;
-use crate::admin::status::fixture_tests::{NOW_MS, about, broken};
-use crate::admin::status::hub_service::Hub;
-use crate::admin::status::view::ClusterView;
-use crate::runtime::metrics::Metrics;
+use crate::ports::{MasterControl, ViewSource};
+use crate::readiness::Readiness;
+use crate::status::fixture_tests::{NOW_MS, about, broken};
+use crate::status::hub_service::Hub;
+use crate::status::view::ClusterView;
 
 /// Gives always the same reply, and records the requests.
 struct Scripted {

@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpResponse, web};
+use holdfast_model::alert::AlertConfig;
+use holdfast_model::definition_set::{DefinitionSet, SourceSelection};
+use holdfast_model::left_out::keep_left_out;
+use holdfast_model::metric::MetricConfig;
+use holdfast_model::schema::TableConfig;
+use holdfast_model::view::View;
+use holdfast_net::control::{MasterReply, MasterRequest};
+use holdfast_rpc::sources_service::{ClusterSources, SourceCall, SourceCallError};
+use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use utoipa::ToSchema;
 
 use super::control_http::{done, read_body};
-use crate::admin::ports::{DefinitionControl, DefinitionError, DefinitionsInForce, MasterControl};
-use crate::model::alert::AlertConfig;
-use crate::model::definition_set::{DefinitionSet, SourceSelection};
-use crate::model::left_out::keep_left_out;
-use crate::model::metric::MetricConfig;
-use crate::model::schema::TableConfig;
-use crate::model::view::View;
-use crate::net::control::{MasterReply, MasterRequest};
-use crate::rpc::sources_service::{ClusterSources, SourceCall, SourceCallError};
-use crate::runtime::problem::{Problem, ProblemDocument};
+use crate::ports::{DefinitionControl, DefinitionError, DefinitionsInForce, MasterControl};
 
 /// What the handlers work with.
 pub struct DefinitionsState {

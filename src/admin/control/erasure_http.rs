@@ -5,7 +5,7 @@
 use actix_web::web;
 
 use super::erasure_view::ErasureView;
-use crate::admin::ports::ErasureSource;
+use crate::ports::ErasureSource;
 
 /// Needs `web::Data<ErasureSource>`.
 pub fn routes(config: &mut web::ServiceConfig) {

@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use actix_web::http::StatusCode;
 use actix_web::web;
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::problem::{Problem, ProblemDocument};
+use holdfast_tiers::TierError;
+use holdfast_tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
+use holdfast_tiers::cold::Cold;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::control_http::Done;
-use crate::model::id::PartitionId;
-use crate::runtime::clock::Clock;
-use crate::runtime::problem::{Problem, ProblemDocument};
-use crate::tiers::TierError;
-use crate::tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
-use crate::tiers::cold::Cold;
 
 pub struct LostFilesState {
     pub cold: Arc<dyn Cold>,

@@ -4,12 +4,11 @@
 
 use actix_web::http::StatusCode;
 use actix_web::web;
+use holdfast_rpc::source_table::SourceTableState;
+use holdfast_rpc::sources_service::{ClusterSources, SourceCall, SourceCallError, SourceReply};
+use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
-
-use crate::rpc::source_table::SourceTableState;
-use crate::rpc::sources_service::{ClusterSources, SourceCall, SourceCallError, SourceReply};
-use crate::runtime::problem::{Problem, ProblemDocument};
 
 /// Needs `web::Data<ClusterSources>`.
 pub fn routes(config: &mut web::ServiceConfig) {

@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::Clock;
 use maud::{DOCTYPE, Markup, html};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::admin::access::auth_http::RequestAuthorizer;
-use crate::admin::access::clients::SiteOrigin;
-use crate::admin::assets_http::{self, asset};
-use crate::rpc::caller::Caller;
-use crate::runtime::clock::Clock;
+use crate::access::auth_http::RequestAuthorizer;
+use crate::access::clients::SiteOrigin;
+use crate::assets_http::{self, asset};
 
 pub struct ExploreState {
     pub is_demo: bool,

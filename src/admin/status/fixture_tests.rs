@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::admin::readiness::Phase;
-use crate::admin::status::view_builder::ViewContext;
-use crate::model::id::PartitionId;
-use crate::model::incident::{Incident, IncidentKind};
-use crate::model::mode::{Mode, Policy, Tier, TierStanding};
-use crate::model::report::{Freshness, NodeRates, NodeReport, TaskReport, TaskState, TierReport};
-use crate::model::task::{Assignment, NodeName, NodeProfile, NodeStanding, Role, Task};
-use crate::net::control::{ClusterState, MasterStatus, NodeStatus, Sample};
+use holdfast_model::id::PartitionId;
+use holdfast_model::incident::{Incident, IncidentKind};
+use holdfast_model::mode::{Mode, Policy, Tier, TierStanding};
+use holdfast_model::report::{Freshness, NodeRates, NodeReport, TaskReport, TaskState, TierReport};
+use holdfast_model::task::{Assignment, NodeName, NodeProfile, NodeStanding, Role, Task};
+use holdfast_net::control::{ClusterState, MasterStatus, NodeStatus, Sample};
+
+use crate::readiness::Phase;
+use crate::status::view_builder::ViewContext;
 
 /// 2026-11-22T10:03:07Z.
 pub const NOW_MS: i64 = 1_795_341_787_000;

@@ -3,8 +3,9 @@
 //! Invariant: they follow from the document that the page shows, on every node. An age that nobody knows is infinite, so that an
 //! alert on it fires.
 
+use holdfast_runtime::metrics::{Metrics, SourceLabel};
+
 use super::view::{ClusterView, TaskKind};
-use crate::runtime::metrics::{Metrics, SourceLabel};
 
 pub fn set(metrics: &Metrics, view: &ClusterView) {
     let seconds = |age_ms: Option<i64>| age_ms.map_or(f64::INFINITY, |age_ms| age_ms as f64 / 1_000.0);

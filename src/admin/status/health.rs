@@ -5,16 +5,17 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_model::incident::{IncidentKind, NO_MASTER, NO_STORE, OLD_ANSWERS};
+use holdfast_model::mode::Mode;
+use holdfast_model::report::TaskState;
+use holdfast_tiers::is_error_of;
+
 use super::root_cause::{self, Subject};
 use super::user_view::{of_unknown_age, old};
 use super::view::{
     ClusterView, Complaint, Level, NodeState, NodeView, Rates, TaskKind, TaskView, TierView, to_rfc3339,
 };
-use crate::admin::format::{capital, count, duration, list};
-use crate::model::incident::{IncidentKind, NO_MASTER, NO_STORE, OLD_ANSWERS};
-use crate::model::mode::Mode;
-use crate::model::report::TaskState;
-use crate::tiers::is_error_of;
+use crate::format::{capital, count, duration, list};
 
 /// A sentence lists this many names, and the number of the others.
 pub(super) const NAMES_MOST: usize = 5;

@@ -2,13 +2,14 @@
 //!
 //! Invariant: a tier that is out of use on purpose is a note only while users notice nothing.
 
+use holdfast_model::incident::{IncidentKind, NO_STORE};
+use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::report::EMBEDDED;
+
 use super::health::{Found, NAMES_MOST};
 use super::root_cause::Subject;
 use super::view::{Level, TierView};
-use crate::admin::format::{clock, list};
-use crate::model::incident::{IncidentKind, NO_STORE};
-use crate::model::mode::{Mode, Tier};
-use crate::model::report::EMBEDDED;
+use crate::format::{clock, list};
 
 impl Found<'_> {
     pub fn store(&mut self) {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, Stream};
+use holdfast_runtime::locks::lock;
 use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinHandle;
@@ -16,10 +17,9 @@ use tokio::time::MissedTickBehavior;
 
 use super::page;
 use super::view::ClusterView;
-use crate::admin::format::clock;
-use crate::admin::ports::ViewSource;
-use crate::admin::readiness::{Phase, Readiness};
-use crate::runtime::locks::lock;
+use crate::format::clock;
+use crate::ports::ViewSource;
+use crate::readiness::{Phase, Readiness};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How soon an open stream notices that the node stops.

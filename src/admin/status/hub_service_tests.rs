@@ -6,7 +6,7 @@ use futures::StreamExt;
 use futures::future::FutureExt;
 
 use super::*;
-use crate::admin::status::fixture_tests::{NOW_MS, about, healthy};
+use crate::status::fixture_tests::{NOW_MS, about, healthy};
 
 struct TestHub {
     hub: Hub,
@@ -65,7 +65,7 @@ async fn a_slow_watcher_gets_the_newest_update() {
     }
     let builds = test_hub.builds.load(Ordering::SeqCst) as i64;
     let late = text(events.next().await);
-    let newest = [builds - 1, builds].map(|build| crate::admin::status::view::to_rfc3339(NOW_MS + build * 1_000));
+    let newest = [builds - 1, builds].map(|build| crate::status::view::to_rfc3339(NOW_MS + build * 1_000));
     assert!(newest.iter().any(|at| late.contains(at)), "{newest:?} expected in {late}");
     assert!(!late.contains("event: incidents"), "they have not changed");
 }

@@ -9,7 +9,7 @@
 //!
 //! Invariant: the page, the command line and the API show the same document, a `ClusterView`.
 
-#[cfg(test)]
+#[doc(hidden)]
 pub mod fixture_tests;
 mod gauges_http;
 mod health;

@@ -2,10 +2,11 @@
 //!
 //! Invariant: every partition is listed once, with or without an owner.
 
+use holdfast_model::report::{OLD_MS, TaskState};
+
 use super::user_view::is_age_unknown;
 use super::view::{ClusterView, Level, TaskKind, TaskView};
-use crate::admin::format;
-use crate::model::report::{OLD_MS, TaskState};
+use crate::format;
 
 /// A partition with its two tasks.
 #[derive(Debug, Clone)]

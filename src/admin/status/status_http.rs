@@ -10,17 +10,17 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use actix_web::{HttpResponse, web};
 use futures::StreamExt;
+use holdfast_runtime::locks::lock;
+use holdfast_runtime::metrics::Metrics;
+use holdfast_runtime::problem::{Problem, ProblemDocument};
+use holdfast_runtime::watchdog_service;
 use serde::Deserialize;
 
 use super::hub_service::{Hub, WatchForm};
 use super::view::ClusterView;
 use super::{gauges_http, page};
-use crate::admin::ports::{MasterControl, ViewSource};
-use crate::admin::readiness::Readiness;
-use crate::runtime::locks::lock;
-use crate::runtime::metrics::Metrics;
-use crate::runtime::problem::{Problem, ProblemDocument};
-use crate::runtime::watchdog_service;
+use crate::ports::{MasterControl, ViewSource};
+use crate::readiness::Readiness;
 
 /// Shared by all handlers.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ pub fn routes(config: &mut web::ServiceConfig) {
         .route("/page.css", web::get().to(|| asset("text/css; charset=utf-8", page::STYLE)))
         .route("/page.js", web::get().to(|| asset("text/javascript; charset=utf-8", page::SCRIPT)))
         .route("/page.svg", web::get().to(|| asset("image/svg+xml", page::ICON)))
-        .configure(crate::admin::control::control_http::routes);
+        .configure(crate::control::control_http::routes);
 }
 
 /// The process is alive.

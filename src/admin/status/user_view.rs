@@ -4,14 +4,14 @@
 //! Invariant: answers are as good as those of the worst partition, and what nobody knows is never called well. Exactness, age
 //! and intake follow from what owners and gates say, never from the modes of tiers.
 
+use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::report::{OLD_MS, TaskState};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::health_of_tiers::is_expected;
 use super::view::{ClusterView, Level, TaskKind, TaskView, TierView};
-use crate::admin::format::{self, clock, duration, list};
-use crate::model::mode::{Mode, Tier};
-use crate::model::report::{OLD_MS, TaskState};
+use crate::format::{self, clock, duration, list};
 
 /// Answers over all partitions.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]

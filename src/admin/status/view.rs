@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, SecondsFormat};
+use holdfast_model::incident::IncidentKind;
+use holdfast_model::mode::Mode;
+use holdfast_model::report::TaskState;
+use holdfast_model::task::Role;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::user_view::{AnswersView, IntakeView};
-use crate::model::incident::IncidentKind;
-use crate::model::mode::Mode;
-use crate::model::report::TaskState;
-use crate::model::task::Role;
 
 /// The state of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]

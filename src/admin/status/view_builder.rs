@@ -6,19 +6,20 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use holdfast_model::id::Epoch;
+use holdfast_model::incident::{Incident, IncidentKind};
+use holdfast_model::mode::{Mode, Policy, Tier, TierStanding};
+use holdfast_model::report::{EMBEDDED, NodeReport, TaskReport, TaskState, TierReport};
+use holdfast_model::task::{self, Assignment, NodeName, Role, Task};
+use holdfast_net::control::{ClusterState, MasterStatus, NodeStatus, Sample};
+
 use super::health::{self, Findings, SETTLING_MS};
 use super::user_view::{AnswersView, IntakeView};
 use super::view::{
     ClusterView, Complaint, FreshnessView, IncidentView, Level, MasterView, Memory, NodeState, NodeView, Rates,
     SampleView, TaskKind, TaskView, TierView, to_rfc3339,
 };
-use crate::admin::readiness::Phase;
-use crate::model::id::Epoch;
-use crate::model::incident::{Incident, IncidentKind};
-use crate::model::mode::{Mode, Policy, Tier, TierStanding};
-use crate::model::report::{EMBEDDED, NodeReport, TaskReport, TaskState, TierReport};
-use crate::model::task::{self, Assignment, NodeName, Role, Task};
-use crate::net::control::{ClusterState, MasterStatus, NodeStatus, Sample};
+use crate::readiness::Phase;
 
 /// Without a heartbeat for this long, a node's report is no longer used.
 const STALE_MS: i64 = 5_000;

@@ -1,10 +1,11 @@
 //! The document for clusters in different states.
 
+use holdfast_model::id::PartitionId;
+
 use super::*;
-use crate::admin::status::fixture_tests::{NOW_MS, about, broken, change_report, change_task, healthy};
-use crate::admin::status::user_view::headline;
-use crate::admin::status::view::{ClusterView, Level};
-use crate::model::id::PartitionId;
+use crate::status::fixture_tests::{NOW_MS, about, broken, change_report, change_task, healthy};
+use crate::status::user_view::headline;
+use crate::status::view::{ClusterView, Level};
 
 fn of(state: &ClusterState) -> ClusterView {
     ClusterView::of(state, about(64, NOW_MS))
@@ -279,8 +280,8 @@ fn without_slaves(ago_ms: i64, is_remembered: bool) -> ClusterState {
 
 /// The lines of `/metrics` that tell of the whole cluster.
 fn gauges(view: &ClusterView) -> Vec<String> {
-    let metrics = crate::runtime::metrics::Metrics::default();
-    crate::admin::status::gauges_http::set(&metrics, view);
+    let metrics = holdfast_runtime::metrics::Metrics::default();
+    crate::status::gauges_http::set(&metrics, view);
     let names = ["status_level", "answers_age", "source_lag"];
     let is_wanted = |line: &&str| names.iter().any(|name| line.starts_with(name));
     let text = metrics.encode();

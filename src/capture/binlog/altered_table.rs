@@ -5,7 +5,7 @@
 
 use super::alteration::{Alteration, ColumnChange, ColumnEdit};
 use super::column_definition::{Place, TableDefinition};
-use crate::capture::rows::column_conversion::DeclaredColumn;
+use crate::rows::column_conversion::DeclaredColumn;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlteredTable {

@@ -6,8 +6,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::statement::{Word, keyword, names, outside, parts, within};
-use crate::capture::rows::column_conversion::DeclaredColumn;
-use crate::capture::rows::column_rules::ColumnRules;
+use crate::rows::column_conversion::DeclaredColumn;
+use crate::rows::column_rules::ColumnRules;
 
 /// The columns of a table at one place in the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -246,7 +246,7 @@ pub fn table(words: &[Word], has_usual_types: bool) -> Option<TableDefinition> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capture::binlog::statement::words;
+    use crate::binlog::statement::words;
 
     #[test]
     fn a_table_as_servers_print_it_is_read() {

@@ -5,8 +5,8 @@
 
 use super::column_definition::{TableDefinition, cascades, referenced};
 use super::statement::{Word, parts, within};
-use crate::capture::cascade::foreign_key::ForeignKey;
-use crate::capture::rows::column_conversion::DeclaredColumn;
+use crate::cascade::foreign_key::ForeignKey;
+use crate::rows::column_conversion::DeclaredColumn;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatedTable {
@@ -69,7 +69,7 @@ pub fn describe(columns: Vec<DeclaredColumn>, charset: Option<String>, text: &[W
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capture::binlog::statement::words;
+    use crate::binlog::statement::words;
 
     fn described(body: &str) -> CreatedTable {
         let column = |name: &str| DeclaredColumn { name: name.into(), ..DeclaredColumn::default() };

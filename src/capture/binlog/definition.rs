@@ -7,7 +7,7 @@ use super::alteration::{Alteration, NOT_KNOWN, Rewrite};
 use super::column_definition::{self, TableDefinition, is_listed};
 use super::logged_statement::{GARBLED, LoggedStatement};
 use super::statement::{Word, keyword, parts};
-use crate::capture::rows::table_names::TableName;
+use crate::rows::table_names::TableName;
 
 /// What a statement does to a table.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 use super::*;
-use crate::capture::binlog::alteration::{ColumnChange, ColumnEdit};
-use crate::capture::binlog::altered_table::AlteredTable;
-use crate::capture::binlog::column_definition::ColumnClause;
-use crate::capture::rows::column_conversion::DeclaredColumn;
+use crate::binlog::alteration::{ColumnChange, ColumnEdit};
+use crate::binlog::altered_table::AlteredTable;
+use crate::binlog::column_definition::ColumnClause;
+use crate::rows::column_conversion::DeclaredColumn;
 use proptest::prelude::*;
 
 fn of(text: &str) -> Vec<TableChange> {

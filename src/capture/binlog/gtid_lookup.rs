@@ -8,8 +8,8 @@ use super::gtid::{self, GtidComparison, GtidSet};
 use super::log::ARTIFICIAL;
 use super::position::{BinlogPosition, LogName};
 use super::rotation::rotated;
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
-use crate::capture::rows::table_mapping::damaged;
+use crate::blocking_error::{BlockingError, BlockingErrorKind};
+use crate::rows::table_mapping::damaged;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LookupResult {

@@ -4,6 +4,8 @@
 //! Invariant: positions never decrease. All captured rows up to `position` were buffered. An event that is refused is
 //! not passed.
 
+use holdfast_model::position::Position;
+
 use super::event::{self, BinlogEvent, kind};
 use super::gtid::{self, Gtid, GtidSet};
 use super::logged_statement::LoggedStatement;
@@ -14,12 +16,11 @@ use super::rotation::rotated;
 use super::server_version::ServerVersion;
 use super::statement::{self, TransactionControl};
 use super::transaction_state::TransactionState;
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
-use crate::capture::rows::row_buffer::{BufferSize, PartitionBuffer};
-use crate::capture::rows::source_tables::SourceTables;
-use crate::capture::rows::table_mapping::{RowCounter, TableMapping, TargetTable, damaged};
-use crate::capture::rows::table_names::NameCase;
-use crate::model::position::Position;
+use crate::blocking_error::{BlockingError, BlockingErrorKind};
+use crate::rows::row_buffer::{BufferSize, PartitionBuffer};
+use crate::rows::source_tables::SourceTables;
+use crate::rows::table_mapping::{RowCounter, TableMapping, TargetTable, damaged};
+use crate::rows::table_names::NameCase;
 
 /// The rows of an XA transaction stay in memory until its commit.
 const MOST_PREPARED_BYTES: usize = 64 << 20;

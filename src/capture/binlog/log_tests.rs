@@ -1,15 +1,16 @@
 use std::sync::Arc;
 
+use holdfast_model::schema::{Table, TableConfig};
+use holdfast_model::zone::Tz;
+
 use super::*;
-use crate::capture::binlog::gtid::GtidSet;
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::rows::column_conversion::DeclaredColumn;
-use crate::capture::rows::column_mapping::ColumnMapping;
-use crate::capture::rows::row_buffer::RowBuffer;
-use crate::capture::rows::source_tables::{SourceTable, TableRole};
-use crate::capture::rows::table_names::{TableName, TablePattern};
-use crate::model::schema::{Table, TableConfig};
-use crate::model::zone::Tz;
+use crate::binlog::gtid::GtidSet;
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::column_conversion::DeclaredColumn;
+use crate::rows::column_mapping::ColumnMapping;
+use crate::rows::row_buffer::RowBuffer;
+use crate::rows::source_tables::{SourceTable, TableRole};
+use crate::rows::table_names::{TableName, TablePattern};
 use arrow::array::AsArray;
 use arrow::datatypes::{Decimal128Type, Int64Type};
 use proptest::prelude::*;

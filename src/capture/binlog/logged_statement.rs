@@ -5,7 +5,7 @@
 
 use super::event::{ByteReader, StatementEvent, Truncated};
 use super::statement::{self, Quoting, Word};
-use crate::capture::rows::column_conversion::decoded;
+use crate::rows::column_conversion::decoded;
 
 /// Stands for a letter that could not be decoded.
 pub const GARBLED: char = char::REPLACEMENT_CHARACTER;

@@ -6,10 +6,9 @@
 //!
 //! Invariant: positions grow as the log does, across files. A snapshot's positions are lower than those of any log.
 
+use holdfast_model::position::Position;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-
-use crate::model::position::Position;
 
 const FILE_BITS: u32 = 96;
 const OFFSET_BITS: u32 = 48;

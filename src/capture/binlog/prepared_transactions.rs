@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use super::event::XaName;
 use super::gtid::GtidSet;
 use super::position::BinlogPosition;
-use crate::capture::blocking_error::BlockingError;
-use crate::capture::rows::row_buffer::RowBuffer;
+use crate::blocking_error::BlockingError;
+use crate::rows::row_buffer::RowBuffer;
 
 /// Where a reader can begin, and the transactions before, if all of them have GTIDs.
 #[derive(Debug, Clone, PartialEq, Eq)]

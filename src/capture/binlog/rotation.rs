@@ -4,8 +4,8 @@
 
 use super::event::{self, BinlogEvent};
 use super::position::{BinlogPosition, LogName, MAX_OFFSET};
-use crate::capture::blocking_error::BlockingError;
-use crate::capture::rows::table_mapping::damaged;
+use crate::blocking_error::BlockingError;
+use crate::rows::table_mapping::damaged;
 
 const CHECKSUM_BYTES: usize = 4;
 

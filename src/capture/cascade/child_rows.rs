@@ -9,16 +9,16 @@ use anyhow::{Result, ensure};
 use arrow::array::{ArrayRef, AsArray, BooleanArray, Decimal128Array, Int64Array, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, filter_record_batch, take, take_record_batch};
 use arrow::datatypes::{Decimal128Type, Int64Type};
+use holdfast_model::batch::hours;
+use holdfast_model::id::{Key, KeyValue, PartitionId};
+use holdfast_model::position::Position;
+use holdfast_model::rows::{as_unreadable, body_schema, weights};
+use holdfast_model::schema::Table;
+use holdfast_tiers::archive::rows_file::without_dropped_values;
 
 use super::parent_deletes::ParentDelete;
-use crate::capture::compare::range_sums::row_bytes;
-use crate::capture::rows::row_buffer::PartitionBuffer;
-use crate::model::batch::hours;
-use crate::model::id::{Key, KeyValue, PartitionId};
-use crate::model::position::Position;
-use crate::model::rows::{as_unreadable, body_schema, weights};
-use crate::model::schema::Table;
-use crate::tiers::archive::rows_file::without_dropped_values;
+use crate::compare::range_sums::row_bytes;
+use crate::rows::row_buffer::PartitionBuffer;
 
 /// The deletes of one cut that concern one child.
 pub struct DeletedParents {

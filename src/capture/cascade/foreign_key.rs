@@ -2,8 +2,8 @@
 //!
 //! Invariant: an action that is not known to leave the child's rows alone counts as one that changes them.
 
-use crate::capture::binlog::statement::{Word, keyword, names, within};
-use crate::capture::rows::table_names::TableName;
+use crate::binlog::statement::{Word, keyword, names, within};
+use crate::rows::table_names::TableName;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReferentialAction {

@@ -2,11 +2,12 @@
 //!
 //! Invariant: a delete is cut or dropped together with the rows at its position.
 
+use holdfast_model::id::Key;
+use holdfast_model::position::Position;
+
 use super::rule::CascadeRule;
-use crate::capture::binlog::statement::{Word, keyword};
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::model::id::Key;
-use crate::model::position::Position;
+use crate::binlog::statement::{Word, keyword};
+use crate::rows::captured_table::CapturedTable;
 
 /// A foreign key that is followed. Tables are given by their index in the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

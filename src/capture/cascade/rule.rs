@@ -2,13 +2,13 @@
 //!
 //! Invariant: a foreign key that changes rows without a trace in the log has a rule, or its table is refused with the way out.
 
+use holdfast_model::schema::{ColumnType, Table};
 use serde::{Deserialize, Serialize};
 
 use super::foreign_key::{ForeignKey, ReferentialAction};
-use crate::capture::binlog::created_table::CreatedTable;
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::rows::table_names::{NameCase, TableName};
-use crate::model::schema::{ColumnType, Table};
+use crate::binlog::created_table::CreatedTable;
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::table_names::{NameCase, TableName};
 
 /// What changes of its parent do to a table, and the log does not show. Checkpoints keep it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

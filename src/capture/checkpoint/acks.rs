@@ -6,13 +6,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::capture::binlog::gtid::GtidSet;
-use crate::capture::binlog::position::BinlogPosition;
-use crate::capture::rows::source_tables::DefinedTable;
-use crate::model::applied::Progress;
-use crate::model::id::PartitionId;
-use crate::model::position::{Position, Span};
-use crate::tiers::mq::Offset;
+use holdfast_model::applied::Progress;
+use holdfast_model::id::PartitionId;
+use holdfast_model::position::{Position, Span};
+use holdfast_tiers::mq::Offset;
+
+use crate::binlog::gtid::GtidSet;
+use crate::binlog::position::BinlogPosition;
+use crate::rows::source_tables::DefinedTable;
 
 /// A position at which the source's rows were cut, with all that is needed to resume there.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,12 +7,12 @@ use std::sync::Mutex;
 
 use futures::FutureExt;
 use futures::future::ready;
+use holdfast_model::codec;
+use holdfast_model::id::{Epoch, Tip};
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::{TierError, TierFuture};
 
 use super::{Checkpoint, CheckpointStore};
-use crate::model::codec;
-use crate::model::id::{Epoch, Tip};
-use crate::runtime::locks::lock;
-use crate::tiers::{TierError, TierFuture};
 
 const TIER: &str = "checkpoints";
 
@@ -64,7 +64,7 @@ impl CheckpointStore for MemoryCheckpoints {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capture::checkpoint::Stage;
+    use crate::checkpoint::Stage;
 
     #[actix_rt::test]
     async fn the_last_checkpoint_is_returned_and_an_older_epoch_is_refused() {

@@ -12,6 +12,11 @@ mod stored;
 
 use std::collections::BTreeMap;
 
+use holdfast_model::block::Day;
+use holdfast_model::id::{self, Epoch, SourceId};
+use holdfast_model::position::Position;
+use holdfast_tiers::TierFuture;
+use holdfast_tiers::mq::Offset;
 use serde::{Deserialize, Serialize};
 
 use super::binlog::gtid::GtidSet;
@@ -19,11 +24,6 @@ use super::binlog::position::{BinlogPosition, LogName};
 use super::cascade::rule::CascadeRule;
 use super::rows::captured_table::CapturedTable;
 use super::rows::source_tables::DefinedTable;
-use crate::model::block::Day;
-use crate::model::id::{self, Epoch, SourceId};
-use crate::model::position::Position;
-use crate::tiers::TierFuture;
-use crate::tiers::mq::Offset;
 use stored::EncodedCheckpoint;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,14 +15,13 @@ use arrow::array::{AsArray, BooleanArray, Int64Array, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Decimal128Type, Int64Type};
 use bytes::Bytes;
-
-use crate::model::applied::{NewPart, Progress};
-use crate::model::batch::{Batch, BatchHeader, BatchTime};
-use crate::model::codec::CodecError;
-use crate::model::id::SourceId;
-use crate::model::position::{Position, Span};
-use crate::model::rows::{Compression, body_schema, decode_rows, encode_rows};
-use crate::model::schema::Table;
+use holdfast_model::applied::{NewPart, Progress};
+use holdfast_model::batch::{Batch, BatchHeader, BatchTime};
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::SourceId;
+use holdfast_model::position::{Position, Span};
+use holdfast_model::rows::{Compression, body_schema, decode_rows, encode_rows};
+use holdfast_model::schema::Table;
 
 /// Published last in a snapshot. Until then, the missing span shows as a gap.
 pub const CLOSING_SPAN: Span = Span { from: Position::ZERO, to: Position(1) };

@@ -1,14 +1,15 @@
+use holdfast_model::applied::Applied;
+use holdfast_model::position::FULL_SPAN;
+use holdfast_model::schema::TableConfig;
+use holdfast_model::zone::Tz;
+
 use super::*;
-use crate::capture::binlog::cell::SourceCell;
-use crate::capture::rows::batch_cutter::{BatchCutter, OutgoingBatch};
-use crate::capture::rows::column_conversion::DeclaredColumn;
-use crate::capture::rows::column_mapping::ColumnMapping;
-use crate::capture::rows::row_buffer::RowBuffer;
-use crate::capture::rows::table_names::TableName;
-use crate::model::applied::Applied;
-use crate::model::position::FULL_SPAN;
-use crate::model::schema::TableConfig;
-use crate::model::zone::Tz;
+use crate::binlog::cell::SourceCell;
+use crate::rows::batch_cutter::{BatchCutter, OutgoingBatch};
+use crate::rows::column_conversion::DeclaredColumn;
+use crate::rows::column_mapping::ColumnMapping;
+use crate::rows::row_buffer::RowBuffer;
+use crate::rows::table_names::TableName;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 

@@ -9,10 +9,11 @@
 
 use std::sync::Arc;
 
-use crate::capture::binlog::position::BinlogPosition;
-use crate::model::id::PartitionId;
-use crate::model::position::Position;
-use crate::tiers::mq::Offset;
+use holdfast_model::id::PartitionId;
+use holdfast_model::position::Position;
+use holdfast_tiers::mq::Offset;
+
+use crate::binlog::position::BinlogPosition;
 
 type Offsets = Arc<Vec<Offset>>;
 

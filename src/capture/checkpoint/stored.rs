@@ -4,17 +4,17 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_model::position::Position;
+use holdfast_tiers::mq::Offset;
 use serde::{Deserialize, Serialize};
 
 use super::{Checkpoint, Generations, LogCheckpoint, Stage, TableGeneration};
-use crate::capture::binlog::column_definition::TableDefinition;
-use crate::capture::binlog::gtid::GtidSet;
-use crate::capture::binlog::position::{BinlogPosition, LogName};
-use crate::capture::rows::column_conversion::DeclaredColumn;
-use crate::capture::rows::source_tables::DefinedTable;
-use crate::capture::rows::table_names::TableName;
-use crate::model::position::Position;
-use crate::tiers::mq::Offset;
+use crate::binlog::column_definition::TableDefinition;
+use crate::binlog::gtid::GtidSet;
+use crate::binlog::position::{BinlogPosition, LogName};
+use crate::rows::column_conversion::DeclaredColumn;
+use crate::rows::source_tables::DefinedTable;
+use crate::rows::table_names::TableName;
 
 #[derive(Serialize, Deserialize)]
 pub struct EncodedCheckpoint {

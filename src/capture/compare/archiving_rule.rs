@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::error::ArrowError;
+use holdfast_model::schema::Table;
+use holdfast_model::table_history::RowTime;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::range_sums::row_bytes;
-use crate::model::schema::Table;
-use crate::model::table_history::RowTime;
 
 /// One of the values that a key has on either side.
 #[derive(Debug, Clone, Copy)]

@@ -8,12 +8,11 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, BooleanArray, Int64Array, RecordBatch, make_array, new_null_array};
 use arrow::compute::filter_record_batch;
 use arrow::error::ArrowError;
-
-use crate::model::id::Key;
-use crate::model::rows::{as_unreadable, body_schema, unreadable, weights};
-use crate::model::schema::Table;
-use crate::model::table_history::{RowTime, row_times};
-use crate::tiers::archive::rows_file;
+use holdfast_model::id::Key;
+use holdfast_model::rows::{as_unreadable, body_schema, unreadable, weights};
+use holdfast_model::schema::Table;
+use holdfast_model::table_history::{RowTime, row_times};
+use holdfast_tiers::archive::rows_file;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ComparedSide {

@@ -10,17 +10,17 @@ use std::sync::{Arc, Mutex};
 use anyhow::ensure;
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
+use holdfast_model::id::PartitionId;
+use holdfast_model::rows::{Compression, body_schema, decode_rows, encode_rows};
+use holdfast_model::schema::Table;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::archive::file_service::{Compute, OffThread};
 
 use super::archiving_rule::ArchivingRule;
 use super::compared_rows::{ComparedRows, ComparedSide, unreadable_rows};
 use super::difference::{difference, moved};
 use super::range_sums::{RangeSums, ranges_of};
-use crate::capture::blocking_error::WorkError;
-use crate::model::id::PartitionId;
-use crate::model::rows::{Compression, body_schema, decode_rows, encode_rows};
-use crate::model::schema::Table;
-use crate::runtime::locks::lock;
-use crate::tiers::archive::file_service::{Compute, OffThread};
+use crate::blocking_error::WorkError;
 
 /// About so many rows of both sides are in memory at a time.
 pub const GROUP_ROWS: usize = 500_000;

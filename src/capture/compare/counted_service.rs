@@ -6,18 +6,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_model::block::Day;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::PartitionId;
+use holdfast_model::schema::Table;
+use holdfast_rpc::counted_service::{CountedTables, ReadCounted};
+use holdfast_rpc::counted_table::CountedTable;
+use holdfast_runtime::clock::instant;
+use holdfast_tiers::archive::file_service::{self, OffThread};
+use holdfast_tiers::cold::{Cold, PartitionFiles};
+
 use super::compared_rows::{ComparedRows, ComparedSide};
 use super::comparison_service::{GROUP_ROWS, TableComparison};
-use crate::capture::blocking_error::WorkError;
-use crate::model::block::Day;
-use crate::model::catalog::Catalog;
-use crate::model::id::PartitionId;
-use crate::model::schema::Table;
-use crate::rpc::counted_service::{CountedTables, ReadCounted};
-use crate::rpc::counted_table::CountedTable;
-use crate::runtime::clock::instant;
-use crate::tiers::archive::file_service::{self, OffThread};
-use crate::tiers::cold::{Cold, PartitionFiles};
+use crate::blocking_error::WorkError;
 
 const POLL: Duration = Duration::from_millis(20);
 

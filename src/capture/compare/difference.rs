@@ -10,16 +10,16 @@ use arrow::array::{ArrayRef, BooleanArray, Decimal128Array, Int64Array, RecordBa
 use arrow::compute::{concat_batches, filter_record_batch, not, take};
 use arrow::error::ArrowError;
 use arrow::util::display::array_value_to_string;
+use holdfast_model::batch::hours;
+use holdfast_model::id::PartitionId;
+use holdfast_model::position::Position;
+use holdfast_model::rows::{as_unreadable, body_schema, weights};
+use holdfast_model::schema::Table;
+use holdfast_model::table_history::row_times;
 
 use super::archiving_rule::{ArchivingRule, RowVersion, traces};
 use super::range_sums::{identity, row_bytes};
-use crate::capture::rows::row_buffer::PartitionBuffer;
-use crate::model::batch::hours;
-use crate::model::id::PartitionId;
-use crate::model::position::Position;
-use crate::model::rows::{as_unreadable, body_schema, weights};
-use crate::model::schema::Table;
-use crate::model::table_history::row_times;
+use crate::rows::row_buffer::PartitionBuffer;
 
 /// Of a key's text, in messages.
 const SHOWN_CHARS: usize = 80;

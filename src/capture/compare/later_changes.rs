@@ -9,14 +9,13 @@ use std::sync::Arc;
 use arrow::array::{AsArray, BooleanArray, Int64Array, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::Decimal128Type;
-
-use crate::model::applied::{NewPart, Progress};
-use crate::model::batch::Batch;
-use crate::model::codec::CodecError;
-use crate::model::id::SourceId;
-use crate::model::position::{Position, Span};
-use crate::model::rows::{body_schema, decode_table_rows, weights};
-use crate::model::schema::Table;
+use holdfast_model::applied::{NewPart, Progress};
+use holdfast_model::batch::Batch;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::SourceId;
+use holdfast_model::position::{Position, Span};
+use holdfast_model::rows::{body_schema, decode_table_rows, weights};
+use holdfast_model::schema::Table;
 
 pub struct LaterChanges {
     source: SourceId,

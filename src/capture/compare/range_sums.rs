@@ -7,11 +7,11 @@
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::error::ArrowError;
 use arrow::row::{RowConverter, Rows, SortField};
+use holdfast_model::rows::weights;
+use holdfast_model::schema::Table;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::compared_rows::ComparedSide;
-use crate::model::rows::weights;
-use crate::model::schema::Table;
 
 pub const RANGES: usize = 1_024;
 

@@ -5,6 +5,12 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, Date32Array, Int64Array, RecordBatch};
 use arrow::datatypes::{Date32Type, Int64Type};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{Key, PartitionId, SourceId};
+use holdfast_model::position::Position;
+use holdfast_model::rows::{as_unreadable, body_schema, unreadable};
+use holdfast_model::schema::Table;
+use holdfast_model::window::{Calendar, DAY_US};
 use proptest::prelude::*;
 
 use super::archiving_rule::ArchivingRule;
@@ -12,13 +18,7 @@ use super::compared_rows::{ComparedRows, ComparedSide};
 use super::comparison_service::TableComparison;
 use super::difference::{at_position, counts, described, difference, moved, parts, split_removals};
 use super::later_changes::LaterChanges;
-use crate::capture::rows::batch_cutter::BatchCutter;
-use crate::model::catalog::Catalog;
-use crate::model::id::{Key, PartitionId, SourceId};
-use crate::model::position::Position;
-use crate::model::rows::{as_unreadable, body_schema, unreadable};
-use crate::model::schema::Table;
-use crate::model::window::{Calendar, DAY_US};
+use crate::rows::batch_cutter::BatchCutter;
 
 /// Shop, id, day and amount.
 type Order = (i64, i64, i32, i64);

@@ -7,11 +7,11 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{BinlogStream, BinlogStreamRequest, Conn};
 
 use super::SourceClient;
-use crate::capture::binlog::event::BinlogEvent;
-use crate::capture::binlog::position::{BinlogPosition, LogName};
-use crate::capture::blocking_error::{BlockingError, WorkError};
-use crate::capture::mysql;
-use crate::capture::settings::Settings;
+use crate::binlog::event::BinlogEvent;
+use crate::binlog::position::{BinlogPosition, LogName};
+use crate::blocking_error::{BlockingError, WorkError};
+use crate::mysql;
+use crate::settings::Settings;
 
 /// A raw event.
 pub struct LogEvent(pub mysql_async::binlog::events::Event);

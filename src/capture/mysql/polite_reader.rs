@@ -12,8 +12,8 @@ use mysql_async::{Conn, Error};
 
 use super::tables::quoted;
 use super::{SourceClient, classify_error};
-use crate::capture::blocking_error::WorkError;
-use crate::capture::rows::table_names::TableName;
+use crate::blocking_error::WorkError;
+use crate::rows::table_names::TableName;
 
 const PROBE_EVERY: Duration = Duration::from_millis(200);
 const LOCK_WAIT_TIMEOUT: u16 = 1205;

@@ -4,9 +4,10 @@
 
 use std::collections::HashMap;
 
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
-use crate::capture::rows::table_names::{NameCase, TableName};
-use crate::model::units::Millis;
+use holdfast_model::units::Millis;
+
+use crate::blocking_error::{BlockingError, BlockingErrorKind};
+use crate::rows::table_names::{NameCase, TableName};
 
 /// Their logs differ in some events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

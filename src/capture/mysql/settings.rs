@@ -4,13 +4,13 @@
 
 use std::path::PathBuf;
 
+use holdfast_model::catalog::Catalog;
+use holdfast_model::zone::Tz;
+use holdfast_runtime::secret::Secret;
 use serde::{Deserialize, Serialize};
 
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::rows::table_names::TablePattern;
-use crate::model::catalog::Catalog;
-use crate::model::zone::Tz;
-use crate::runtime::secret::Secret;
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::table_names::TablePattern;
 
 /// One database whose changes are captured.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
+use holdfast_model::schema::TableConfig;
+use holdfast_model::window::Calendar;
+
 use super::*;
-use crate::model::schema::TableConfig;
-use crate::model::window::Calendar;
 
 fn source(tables: &[&str], into: Option<&str>) -> SourceSettings {
     SourceSettings {

@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::StreamExt;
+use holdfast_runtime::clock::instant;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, ResultSetStream, Row, Value};
 
@@ -17,14 +18,13 @@ use super::server::Facts;
 use super::tables::quoted;
 use super::write_pause::WritePause;
 use super::{LogEnd, SourceClient};
-use crate::capture::binlog::cell::{Civil, SourceCell, decimal_text};
-use crate::capture::blocking_error::WorkError;
-use crate::capture::mysql;
-use crate::capture::rows::column_conversion::ColumnConversion;
-use crate::capture::rows::column_mapping::{ColumnMapping, UsedColumn};
-use crate::capture::rows::table_names::TableName;
-use crate::capture::settings::Settings;
-use crate::runtime::clock::instant;
+use crate::binlog::cell::{Civil, SourceCell, decimal_text};
+use crate::blocking_error::WorkError;
+use crate::mysql;
+use crate::rows::column_conversion::ColumnConversion;
+use crate::rows::column_mapping::{ColumnMapping, UsedColumn};
+use crate::rows::table_names::TableName;
+use crate::settings::Settings;
 
 /// Where a snapshot stands in the log.
 pub struct SnapshotStart {

@@ -7,15 +7,15 @@ use mysql_async::prelude::Queryable;
 
 use super::SourceClient;
 use super::server::{Facts, TableFacts};
-use crate::capture::binlog::created_table::{self, CreatedTable};
-use crate::capture::binlog::statement;
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::capture::cascade::rule::{CascadeRule, parent_key};
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::rows::column_conversion::DeclaredColumn;
-use crate::capture::rows::column_mapping::ColumnMapping;
-use crate::capture::rows::column_rules::ColumnRules;
-use crate::capture::rows::table_names::{NameCase, TableName};
+use crate::binlog::created_table::{self, CreatedTable};
+use crate::binlog::statement;
+use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
+use crate::cascade::rule::{CascadeRule, parent_key};
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::column_conversion::DeclaredColumn;
+use crate::rows::column_mapping::ColumnMapping;
+use crate::rows::column_rules::ColumnRules;
+use crate::rows::table_names::{NameCase, TableName};
 
 /// A table of the database that belongs to a `[[table]]`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,10 +10,10 @@ use mysql_async::{Conn, Error};
 
 use super::SourceClient;
 use super::tables::quoted;
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::capture::mysql::classify_error;
-use crate::capture::rows::table_names::TableName;
-use crate::capture::settings::Settings;
+use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
+use crate::mysql::classify_error;
+use crate::rows::table_names::TableName;
+use crate::settings::Settings;
 
 /// After a request that was taken back, writers have this many times `lock_wait` for themselves.
 const PAUSES: u32 = 10;

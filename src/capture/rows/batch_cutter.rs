@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::batch::{Batch, BatchHeader, BatchTime};
+use holdfast_model::id::{PartitionId, SourceId};
+use holdfast_model::position::{Position, Span};
+use holdfast_model::rows::{Compression, encode_rows};
+use holdfast_model::schema::Table;
 
 use super::row_buffer::PartitionBuffer;
-use crate::model::batch::{Batch, BatchHeader, BatchTime};
-use crate::model::id::{PartitionId, SourceId};
-use crate::model::position::{Position, Span};
-use crate::model::rows::{Compression, encode_rows};
-use crate::model::schema::Table;
 
 /// A batch on its way to mq.
 #[derive(Debug, Clone, PartialEq)]

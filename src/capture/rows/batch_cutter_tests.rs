@@ -1,6 +1,7 @@
+use holdfast_model::applied::Applied;
+use holdfast_model::schema::TableConfig;
+
 use super::*;
-use crate::model::applied::Applied;
-use crate::model::schema::TableConfig;
 use arrow::array::RecordBatch;
 use proptest::prelude::*;
 
@@ -19,7 +20,7 @@ fn cutter(heartbeat_ms: i64) -> BatchCutter {
 }
 
 fn part(partition: u16) -> PartitionBuffer {
-    let schema = crate::model::rows::body_schema(&table(), true, true);
+    let schema = holdfast_model::rows::body_schema(&table(), true, true);
     PartitionBuffer { partition: PartitionId(partition), rows: RecordBatch::new_empty(schema), changes: 0, hours: None }
 }
 

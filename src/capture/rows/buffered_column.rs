@@ -9,13 +9,13 @@ use arrow::array::{
     TimestampMicrosecondArray,
 };
 use arrow::buffer::{BooleanBuffer, Buffer, NullBuffer, OffsetBuffer, ScalarBuffer};
+use holdfast_model::id::{Key, PartitionId, partition_of_int, partition_of_text};
+use holdfast_model::schema::{Column, ColumnType};
+use holdfast_model::table_history::RowTime;
+use holdfast_model::zone::Tz;
 
 use super::column_conversion::{self, ColumnConversion, FitError};
-use crate::capture::binlog::cell::SourceCell;
-use crate::model::id::{Key, PartitionId, partition_of_int, partition_of_text};
-use crate::model::schema::{Column, ColumnType};
-use crate::model::table_history::RowTime;
-use crate::model::zone::Tz;
+use crate::binlog::cell::SourceCell;
 
 /// Which values of a column are not null. Empty as long as all of them are.
 #[derive(Default)]

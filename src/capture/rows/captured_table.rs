@@ -4,8 +4,9 @@
 
 use std::sync::Arc;
 
+use holdfast_model::schema::Table;
+
 use super::table_names::{NameCase, TableName, TablePattern};
-use crate::model::schema::Table;
 
 /// A `[[table]]`, and the tables of the database that bring its rows.
 #[derive(Debug, Clone, PartialEq)]

@@ -5,16 +5,16 @@
 
 use chrono::{NaiveDate, NaiveTime};
 use encoding_rs::Encoding;
+use holdfast_model::local_time::to_utc;
+use holdfast_model::schema::ColumnType;
+use holdfast_model::zone::Tz;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::column_rules::{ColumnRules, StoredColumn};
-use crate::capture::binlog::cell::{Civil, SourceCell};
-use crate::capture::binlog::logged_statement::GARBLED;
-use crate::capture::binlog::statement::quoted;
-use crate::model::local_time::to_utc;
-use crate::model::schema::ColumnType;
-use crate::model::zone::Tz;
+use crate::binlog::cell::{Civil, SourceCell};
+use crate::binlog::logged_statement::GARBLED;
+use crate::binlog::statement::quoted;
 
 /// A column as the database declares it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,13 +2,14 @@
 //!
 //! Invariant: rows are read only if the log stores them in the way that the table's definition says.
 
+use holdfast_model::column_name::assign_names;
+use holdfast_model::schema::Table;
+
 use super::column_conversion::{ColumnConversion, DeclaredColumn};
 use super::table_names::TableName;
-use crate::capture::binlog::column_definition::TableDefinition;
-use crate::capture::binlog::table_map::{StorageType, TableMap};
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
-use crate::model::column_name::assign_names;
-use crate::model::schema::Table;
+use crate::binlog::column_definition::TableDefinition;
+use crate::binlog::table_map::{StorageType, TableMap};
+use crate::blocking_error::{BlockingError, BlockingErrorKind};
 
 /// A database column that the `[[table]]` uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,7 +149,7 @@ fn is_stored_as(conversion: &ColumnConversion, physical: StorageType) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::schema::TableConfig;
+    use holdfast_model::schema::TableConfig;
 
     fn table() -> Table {
         let text = "name = 'orders'\nkey = ['id']\npartition_by = 'id'\ntime = 'at'\ncolumns = { id = 'int', amount = 'decimal(12,2)', at = 'timestamp' }";

@@ -63,7 +63,7 @@ impl From<StoredColumn> for DeclaredColumn {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capture::rows::column_conversion::ColumnConversion;
+    use crate::rows::column_conversion::ColumnConversion;
 
     #[test]
     fn rules_are_stored_where_earlier_releases_pass_them_over() {

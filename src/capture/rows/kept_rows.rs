@@ -3,16 +3,17 @@
 //! Invariant: they count as the same only if each column that is read is the column that it was, and none of its values and
 //! no row can have changed. Names and types alone prove nothing.
 
+use holdfast_model::schema::Table;
+
 use super::column_conversion::DeclaredColumn;
 use super::column_mapping::{ColumnMapping, UsedColumn};
 use super::column_rules::ColumnRules;
 use super::column_widening::is_widened;
 use super::table_names::TableName;
-use crate::capture::binlog::alteration::{Alteration, ColumnEdit};
-use crate::capture::binlog::altered_table::{AlteredTable, ColumnOrigin};
-use crate::capture::binlog::column_definition::TableDefinition;
-use crate::capture::binlog::definition::Misfits;
-use crate::model::schema::Table;
+use crate::binlog::alteration::{Alteration, ColumnEdit};
+use crate::binlog::altered_table::{AlteredTable, ColumnOrigin};
+use crate::binlog::column_definition::TableDefinition;
+use crate::binlog::definition::Misfits;
 
 /// Follows one table's definition. An error says why rows may have changed.
 pub struct KeptRows<'a> {

@@ -7,19 +7,19 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Decimal128Array, Int64Array, RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
+use holdfast_model::batch::hours;
+use holdfast_model::id::{Key, PartitionId};
+use holdfast_model::position::{FULL_SPAN, Position};
+use holdfast_model::rows::{body_schema, changes, unreadable};
+use holdfast_model::schema::Table;
+use holdfast_model::table_history::RowTime;
+use holdfast_model::zone::Tz;
 
 use super::buffered_column::BufferedColumn;
 use super::column_conversion::FitError;
 use super::column_mapping::ColumnMapping;
-use crate::capture::binlog::cell::SourceCell;
-use crate::capture::binlog::position::BinlogPosition;
-use crate::model::batch::hours;
-use crate::model::id::{Key, PartitionId};
-use crate::model::position::{FULL_SPAN, Position};
-use crate::model::rows::{body_schema, changes, unreadable};
-use crate::model::schema::Table;
-use crate::model::table_history::RowTime;
-use crate::model::zone::Tz;
+use crate::binlog::cell::SourceCell;
+use crate::binlog::position::BinlogPosition;
 
 /// Memory of a row besides its values.
 const ROW_BYTES: usize = 32;

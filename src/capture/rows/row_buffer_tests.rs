@@ -1,9 +1,10 @@
+use holdfast_model::id::partition_of_text;
+use holdfast_model::rows::{POSITION, WEIGHT};
+use holdfast_model::schema::TableConfig;
+
 use super::*;
-use crate::capture::rows::column_conversion::DeclaredColumn;
-use crate::capture::rows::table_names::TableName;
-use crate::model::id::partition_of_text;
-use crate::model::rows::{POSITION, WEIGHT};
-use crate::model::schema::TableConfig;
+use crate::rows::column_conversion::DeclaredColumn;
+use crate::rows::table_names::TableName;
 use arrow::array::AsArray;
 use arrow::datatypes::{Decimal128Type, Int64Type};
 use proptest::prelude::*;

@@ -6,16 +6,16 @@
 
 use std::sync::Arc;
 
+use holdfast_model::position::Position;
 use serde::{Deserialize, Serialize};
 
 use super::captured_table::CapturedTable;
 use super::column_mapping::ColumnMapping;
 use super::kept_rows::KeptRows;
 use super::table_names::{NameCase, TableName};
-use crate::capture::binlog::alteration::Alteration;
-use crate::capture::binlog::column_definition::TableDefinition;
-use crate::capture::binlog::definition::{Misfits, NewColumns, TableChange};
-use crate::model::position::Position;
+use crate::binlog::alteration::Alteration;
+use crate::binlog::column_definition::TableDefinition;
+use crate::binlog::definition::{Misfits, NewColumns, TableChange};
 
 /// A table of the database, as checkpoints keep it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

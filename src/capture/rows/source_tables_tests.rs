@@ -1,10 +1,11 @@
+use holdfast_model::schema::{Table, TableConfig};
+
 use super::*;
-use crate::capture::binlog::column_definition;
-use crate::capture::binlog::definition::changes;
-use crate::capture::binlog::logged_statement::LoggedStatement;
-use crate::capture::binlog::statement::words;
-use crate::capture::rows::table_names::TablePattern;
-use crate::model::schema::{Table, TableConfig};
+use crate::binlog::column_definition;
+use crate::binlog::definition::changes;
+use crate::binlog::logged_statement::LoggedStatement;
+use crate::binlog::statement::words;
+use crate::rows::table_names::TablePattern;
 
 const READ: &str = "id = 'int', state = 'text', at = 'timestamp'";
 const ORDERS: &str = "(id int primary key, note text, state varchar(9), at datetime) charset gbk";

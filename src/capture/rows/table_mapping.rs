@@ -6,22 +6,23 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use holdfast_model::position::Position;
+use holdfast_model::schema::Table;
+
 use super::captured_table::CapturedTable;
 use super::column_mapping::{ColumnMapping, LogLayout};
 use super::row_buffer::{BufferSize, PartitionBuffer, RowBuffer};
 use super::source_tables::{RowsChanged, SourceTable, SourceTables};
 use super::table_names::{NameCase, TableName};
-use crate::capture::binlog::cell::SourceCell;
-use crate::capture::binlog::definition;
-use crate::capture::binlog::event::{self, Action, BinlogEvent, Truncated, kind};
-use crate::capture::binlog::logged_statement::LoggedStatement;
-use crate::capture::binlog::position::{BinlogPosition, UNCOMMITTED};
-use crate::capture::binlog::row::{RowDecodeError, RowDecoder};
-use crate::capture::binlog::table_map::{self, TableMapError};
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
-use crate::capture::cascade::parent_deletes::{CascadeLink, ParentDeletes, ParentEvent, may_unlink};
-use crate::model::position::Position;
-use crate::model::schema::Table;
+use crate::binlog::cell::SourceCell;
+use crate::binlog::definition;
+use crate::binlog::event::{self, Action, BinlogEvent, Truncated, kind};
+use crate::binlog::logged_statement::LoggedStatement;
+use crate::binlog::position::{BinlogPosition, UNCOMMITTED};
+use crate::binlog::row::{RowDecodeError, RowDecoder};
+use crate::binlog::table_map::{self, TableMapError};
+use crate::blocking_error::{BlockingError, BlockingErrorKind};
+use crate::cascade::parent_deletes::{CascadeLink, ParentDeletes, ParentEvent, may_unlink};
 
 /// About the most table maps that are remembered.
 const MAX_TABLE_MAPS: usize = 1_000;

@@ -6,8 +6,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::capture::binlog::logged_statement::GARBLED;
-use crate::capture::binlog::statement::is_word;
+use crate::binlog::logged_statement::GARBLED;
+use crate::binlog::statement::is_word;
 
 /// Does the server tell names apart by the case of their letters (`lower_case_table_names=0`)?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,26 +9,26 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_model::applied::{NewPart, Progress};
+use holdfast_model::batch::Batch;
+use holdfast_model::block::Day;
+use holdfast_model::id::{PartitionId, SourceId};
+use holdfast_model::position::{FULL_SPAN, Position, Span};
+use holdfast_model::schema::Table;
+use holdfast_model::table_history::{NEVER_ARCHIVED, day_text};
+use holdfast_rpc::counted_table::CountedTable;
 use tracing::warn;
 
 use super::parts_service::CaptureParts;
 use super::publishing_service::BatchPublisher;
 use super::retraction_service::partitions;
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::capture::checkpoint::retraction::{OPENING_SPAN, beyond};
-use crate::capture::checkpoint::{Checkpoint, TableGeneration, correction_id, source_id, stream_incarnation};
-use crate::capture::compare::comparison_service::TableComparison;
-use crate::capture::compare::counted_service::CountedSide;
-use crate::capture::rows::batch_cutter::OutgoingBatch;
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::model::applied::{NewPart, Progress};
-use crate::model::batch::Batch;
-use crate::model::block::Day;
-use crate::model::id::{PartitionId, SourceId};
-use crate::model::position::{FULL_SPAN, Position, Span};
-use crate::model::schema::Table;
-use crate::model::table_history::{NEVER_ARCHIVED, day_text};
-use crate::rpc::counted_table::CountedTable;
+use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
+use crate::checkpoint::retraction::{OPENING_SPAN, beyond};
+use crate::checkpoint::{Checkpoint, TableGeneration, correction_id, source_id, stream_incarnation};
+use crate::compare::comparison_service::TableComparison;
+use crate::compare::counted_service::CountedSide;
+use crate::rows::batch_cutter::OutgoingBatch;
+use crate::rows::captured_table::CapturedTable;
 
 /// For owners that are being started.
 const OWNER_WAIT: Duration = Duration::from_secs(5);

@@ -4,15 +4,15 @@
 
 use std::sync::Arc;
 
+use holdfast_model::position::Position;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
-use crate::capture::checkpoint::{LogCheckpoint, TableReading, TableReadings};
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::rows::column_mapping::ColumnMapping;
-use crate::capture::rows::source_tables::DefinedTable;
-use crate::capture::rows::table_names::NameCase;
-use crate::model::position::Position;
+use crate::blocking_error::{BlockingError, BlockingErrorKind};
+use crate::checkpoint::{LogCheckpoint, TableReading, TableReadings};
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::column_mapping::ColumnMapping;
+use crate::rows::source_tables::DefinedTable;
+use crate::rows::table_names::NameCase;
 
 /// Why tables are read again, and which.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,11 +112,11 @@ pub fn tables_to_read(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capture::binlog::position::{BinlogPosition, LogName};
-    use crate::capture::checkpoint::{Checkpoint, Stage, TableGeneration};
-    use crate::capture::rows::table_names::TablePattern;
-    use crate::model::codec;
-    use crate::model::schema::Table;
+    use crate::binlog::position::{BinlogPosition, LogName};
+    use crate::checkpoint::{Checkpoint, Stage, TableGeneration};
+    use crate::rows::table_names::TablePattern;
+    use holdfast_model::codec;
+    use holdfast_model::schema::Table;
 
     fn captured(name: &str, amount: &str) -> CapturedTable {
         let columns = format!("columns = {{ m = 'int', at = 'date', amount = {{ type = 'int', from = [{amount}] }} }}");

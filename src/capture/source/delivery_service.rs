@@ -11,20 +11,20 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_model::batch::Batch;
+use holdfast_model::id::PartitionId;
+use holdfast_rpc::direct_append::DirectAppendOutcome;
+use holdfast_rpc::message::DirectGates;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::byte_budget::{ByteBudget, ByteReservation};
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::mq::{Mq, Offset};
+use holdfast_tiers::{TierError, TierFuture};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tracing::{debug, info, warn};
 
 use super::recently_published::RecentlyPublished;
-use crate::model::batch::Batch;
-use crate::model::id::PartitionId;
-use crate::rpc::direct_append::DirectAppendOutcome;
-use crate::rpc::message::DirectGates;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::byte_budget::{ByteBudget, ByteReservation};
-use crate::runtime::clock::instant;
-use crate::runtime::locks::lock;
-use crate::tiers::mq::{Mq, Offset};
-use crate::tiers::{TierError, TierFuture};
 
 /// What a source knows about mq's state, shared by all its batches.
 pub struct MqHealth {

@@ -5,12 +5,12 @@
 use mysql_async::Conn;
 
 use super::parts_service::CaptureParts;
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::capture::mysql::server::{self, Facts};
-use crate::capture::mysql::tables::{self, FoundTable};
-use crate::capture::mysql::{self, SourceClient};
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::rows::column_mapping::ColumnMapping;
+use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
+use crate::mysql::server::{self, Facts};
+use crate::mysql::tables::{self, FoundTable};
+use crate::mysql::{self, SourceClient};
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::column_mapping::ColumnMapping;
 
 /// How closely a table is looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use crate::capture::cascade::rule::CascadeRule;
-use crate::capture::checkpoint::{TableReading, TableReadings};
-use crate::rpc::source_table::Verification;
-use crate::runtime::locks::lock;
+use holdfast_rpc::source_table::Verification;
+use holdfast_runtime::locks::lock;
+
+use crate::cascade::rule::CascadeRule;
+use crate::checkpoint::{TableReading, TableReadings};
 
 #[derive(Debug, Clone, Default)]
 pub struct KnownTable {

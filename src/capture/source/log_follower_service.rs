@@ -6,6 +6,9 @@
 
 use std::sync::Arc;
 
+use holdfast_model::position::Position;
+use holdfast_runtime::metrics::SourceLabel;
+use holdfast_tiers::TierError;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tracing::warn;
@@ -15,24 +18,21 @@ use super::parts_service::{CaptureParts, CaptureReport};
 use super::publishing_service::{AckedBatch, BatchPublisher};
 use super::retraction_service::{StreamIncarnation, close_gaps};
 use super::source_service::SourceWorker;
-use crate::capture::binlog::log::{LogReader, LogStart};
-use crate::capture::binlog::position::{BinlogPosition, without_time};
-use crate::capture::binlog::prepared_transactions::RestartPoint;
-use crate::capture::blocking_error::BlockingError;
-use crate::capture::cascade::parent_deletes::ParentDeletes;
-use crate::capture::checkpoint::acks::{AckTracker, CheckpointCandidate};
-use crate::capture::checkpoint::rewind_offsets::RewindOffsets;
-use crate::capture::checkpoint::{Checkpoint, Generations, LogCheckpoint, Stage, source_id};
-use crate::capture::rows::batch_cutter::{BatchCutter, OutgoingBatch};
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::rows::column_mapping::ColumnMapping;
-use crate::capture::rows::row_buffer::{PartitionBuffer, RowBuffer};
-use crate::capture::rows::source_tables::{DefinedTable, SourceTable, TableRole};
-use crate::capture::rows::table_mapping::{TableMapping, TargetTable};
-use crate::capture::rows::table_names::NameCase;
-use crate::model::position::Position;
-use crate::runtime::metrics::SourceLabel;
-use crate::tiers::TierError;
+use crate::binlog::log::{LogReader, LogStart};
+use crate::binlog::position::{BinlogPosition, without_time};
+use crate::binlog::prepared_transactions::RestartPoint;
+use crate::blocking_error::BlockingError;
+use crate::cascade::parent_deletes::ParentDeletes;
+use crate::checkpoint::acks::{AckTracker, CheckpointCandidate};
+use crate::checkpoint::rewind_offsets::RewindOffsets;
+use crate::checkpoint::{Checkpoint, Generations, LogCheckpoint, Stage, source_id};
+use crate::rows::batch_cutter::{BatchCutter, OutgoingBatch};
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::column_mapping::ColumnMapping;
+use crate::rows::row_buffer::{PartitionBuffer, RowBuffer};
+use crate::rows::source_tables::{DefinedTable, SourceTable, TableRole};
+use crate::rows::table_mapping::{TableMapping, TargetTable};
+use crate::rows::table_names::NameCase;
 
 /// An idle source saves a checkpoint only after this many save intervals: about once a minute.
 const IDLE_SAVE_FACTOR: i64 = 60;

@@ -2,17 +2,17 @@
 //!
 //! Invariant: lost changes stay a gap, since no span ever covers their position.
 
+use holdfast_model::position::Position;
 use mysql_async::Conn;
 
 use super::parts_service::{CaptureParts, tier_failure};
 use super::snapshot_service::{defined, save_checkpoint};
 use super::source_service::SourceWorker;
 use super::state::{Skipped, SourceWork};
-use crate::capture::blocking_error::WorkError;
-use crate::capture::checkpoint::{Checkpoint, Stage};
-use crate::capture::mysql;
-use crate::capture::rows::source_tables::DefinedTable;
-use crate::model::position::Position;
+use crate::blocking_error::WorkError;
+use crate::checkpoint::{Checkpoint, Stage};
+use crate::mysql;
+use crate::rows::source_tables::DefinedTable;
 
 impl SourceWorker {
     /// The definitions that the tables have now: what was skipped may have changed them.

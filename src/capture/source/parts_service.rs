@@ -5,25 +5,25 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::id::Epoch;
+use holdfast_model::position::Position;
+use holdfast_model::zone::Tz;
+use holdfast_rpc::message::DirectGates;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::metrics::Metrics;
+use holdfast_tiers::TierError;
+use holdfast_tiers::mq::Mq;
 use serde::Serialize;
 
 use super::known_tables::KnownTables;
-use crate::capture::binlog::position::BinlogPosition;
-use crate::capture::blocking_error::{BlockingError, WorkError};
-use crate::capture::cascade::rule::CascadeRule;
-use crate::capture::checkpoint::CheckpointStore;
-use crate::capture::compare::counted_service::CountedSide;
-use crate::capture::mysql::settings::SourceSettings;
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::settings::Settings;
-use crate::model::id::Epoch;
-use crate::model::position::Position;
-use crate::model::zone::Tz;
-use crate::rpc::message::DirectGates;
-use crate::runtime::clock::Clock;
-use crate::runtime::metrics::Metrics;
-use crate::tiers::TierError;
-use crate::tiers::mq::Mq;
+use crate::binlog::position::BinlogPosition;
+use crate::blocking_error::{BlockingError, WorkError};
+use crate::cascade::rule::CascadeRule;
+use crate::checkpoint::CheckpointStore;
+use crate::compare::counted_service::CountedSide;
+use crate::mysql::settings::SourceSettings;
+use crate::rows::captured_table::CapturedTable;
+use crate::settings::Settings;
 
 /// Everything that a source needs to run.
 #[derive(Clone)]

@@ -6,18 +6,18 @@
 
 use std::sync::Arc;
 
+use holdfast_model::batch::Batch;
+use holdfast_model::id::PartitionId;
+use holdfast_model::position::Span;
+use holdfast_rpc::message::DirectGates;
+use holdfast_runtime::byte_budget::ByteBudget;
+use holdfast_tiers::mq::{Mq, Offset};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::delivery_service::{Delivery, DirectPath, MemoryPermit, MqHealth};
-use crate::capture::rows::batch_cutter::OutgoingBatch;
-use crate::capture::settings::Settings;
-use crate::model::batch::Batch;
-use crate::model::id::PartitionId;
-use crate::model::position::Span;
-use crate::rpc::message::DirectGates;
-use crate::runtime::byte_budget::ByteBudget;
-use crate::tiers::mq::{Mq, Offset};
+use crate::rows::batch_cutter::OutgoingBatch;
+use crate::settings::Settings;
 
 /// A batch that mq has acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,18 +6,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::batch::{BatchHeader, BatchTime};
+use holdfast_model::id::SourceId;
+use holdfast_model::position::Position;
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_rpc::direct_append::DirectAppendOutcome;
+use holdfast_tiers::mq::MqRead;
+use holdfast_tiers::mq::memory::MemoryMq;
+use holdfast_tiers::{TierError, TierFuture};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::*;
-use crate::model::batch::{BatchHeader, BatchTime};
-use crate::model::id::SourceId;
-use crate::model::position::Position;
-use crate::model::units::{ByteSize, Millis};
-use crate::rpc::direct_append::DirectAppendOutcome;
-use crate::tiers::mq::MqRead;
-use crate::tiers::mq::memory::MemoryMq;
-use crate::tiers::{TierError, TierFuture};
 
 const SOON: Duration = Duration::from_secs(10);
 

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use holdfast_runtime::clock::{Clock, instant};
 use mysql_async::Conn;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -18,15 +19,14 @@ use super::server_failover_service;
 use super::source_service::{SourceWorker, stop_requested};
 use super::state::SourceWork;
 use super::verification_service::TableWatcher;
-use crate::capture::binlog::gtid::GtidSet;
-use crate::capture::binlog::log::LogReader;
-use crate::capture::binlog::position::{BinlogPosition, without_time};
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::capture::checkpoint::Stage;
-use crate::capture::mysql::log::{self, LogEvent, LogStream};
-use crate::capture::mysql::server;
-use crate::capture::mysql::{self, LogEnd, SourceClient};
-use crate::runtime::clock::{Clock, instant};
+use crate::binlog::gtid::GtidSet;
+use crate::binlog::log::LogReader;
+use crate::binlog::position::{BinlogPosition, without_time};
+use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
+use crate::checkpoint::Stage;
+use crate::mysql::log::{self, LogEvent, LogStream};
+use crate::mysql::server;
+use crate::mysql::{self, LogEnd, SourceClient};
 
 /// The most events read in a row before publishing and saving get a turn.
 const MAX_EVENTS_PER_TURN: usize = 512;

@@ -7,8 +7,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use crate::model::batch::Batch;
-use crate::model::id::PartitionId;
+use holdfast_model::batch::Batch;
+use holdfast_model::id::PartitionId;
 
 /// Gates that lag further behind get the older batches from mq when it is back.
 const MAX_AGE: Duration = Duration::from_secs(2);
@@ -58,10 +58,10 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::model::batch::{BatchHeader, BatchTime};
-    use crate::model::id::SourceId;
-    use crate::model::position::{Position, Span};
-    use crate::runtime::clock::instant;
+    use holdfast_model::batch::{BatchHeader, BatchTime};
+    use holdfast_model::id::SourceId;
+    use holdfast_model::position::{Position, Span};
+    use holdfast_runtime::clock::instant;
 
     const HERE: PartitionId = PartitionId(3);
 

@@ -4,17 +4,17 @@
 //! between counts as exact.
 
 use futures::future::try_join_all;
+use holdfast_model::id::PartitionId;
+use holdfast_model::position::{FULL_SPAN, Position, Span};
+use holdfast_tiers::mq::{MqRead, Offset};
 
 use super::parts_service::{CaptureParts, tier_failure};
 use super::publishing_service::BatchPublisher;
-use crate::capture::blocking_error::{BlockingError, WorkError};
-use crate::capture::checkpoint::retraction::{OPENING_SPAN, Retraction, beyond};
-use crate::capture::checkpoint::{Generations, retraction_id, source_id};
-use crate::capture::rows::batch_cutter::OutgoingBatch;
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::model::id::PartitionId;
-use crate::model::position::{FULL_SPAN, Position, Span};
-use crate::tiers::mq::{MqRead, Offset};
+use crate::blocking_error::{BlockingError, WorkError};
+use crate::checkpoint::retraction::{OPENING_SPAN, Retraction, beyond};
+use crate::checkpoint::{Generations, retraction_id, source_id};
+use crate::rows::batch_cutter::OutgoingBatch;
+use crate::rows::captured_table::CapturedTable;
 
 pub fn partitions(parts: &CaptureParts) -> impl Iterator<Item = PartitionId> + use<> {
     (0..parts.partitions).map(PartitionId)

@@ -3,6 +3,10 @@
 //! Invariant: a table's gap opens before any of its rows is published, and closes after mq has the last. That of a parked table stays open.
 
 use arrow::array::RecordBatch;
+use holdfast_model::id::PartitionId;
+use holdfast_model::position::Position;
+use holdfast_rpc::counted_table::CountedTable;
+use holdfast_runtime::metrics::SourceLabel;
 use mysql_async::Conn;
 use tracing::warn;
 
@@ -14,23 +18,19 @@ use super::retraction_service::{StreamIncarnation, partitions};
 use super::snapshot_service::save_checkpoint;
 use super::source_service::SourceWorker;
 use super::verification_service::{arrow_failure, deleted_until_us};
-use crate::capture::blocking_error::WorkError;
-use crate::capture::checkpoint::Checkpoint;
-use crate::capture::checkpoint::retraction::{CLOSING_SPAN, OPENING_SPAN};
-use crate::capture::compare::compared_rows::ComparedSide;
-use crate::capture::compare::comparison_service::TableComparison;
-use crate::capture::compare::difference;
-use crate::capture::mysql::snapshot as rows_of;
-use crate::capture::rows::batch_cutter::BatchCutter;
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::rows::column_mapping::ColumnMapping;
-use crate::capture::rows::row_buffer::{PartitionBuffer, RowBuffer};
-use crate::capture::rows::table_mapping::unreadable_row;
-use crate::capture::rows::table_names::TableName;
-use crate::model::id::PartitionId;
-use crate::model::position::Position;
-use crate::rpc::counted_table::CountedTable;
-use crate::runtime::metrics::SourceLabel;
+use crate::blocking_error::WorkError;
+use crate::checkpoint::Checkpoint;
+use crate::checkpoint::retraction::{CLOSING_SPAN, OPENING_SPAN};
+use crate::compare::compared_rows::ComparedSide;
+use crate::compare::comparison_service::TableComparison;
+use crate::compare::difference;
+use crate::mysql::snapshot as rows_of;
+use crate::rows::batch_cutter::BatchCutter;
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::column_mapping::ColumnMapping;
+use crate::rows::row_buffer::{PartitionBuffer, RowBuffer};
+use crate::rows::table_mapping::unreadable_row;
+use crate::rows::table_names::TableName;
 
 /// A snapshot that is being published.
 pub struct RowPublishing {

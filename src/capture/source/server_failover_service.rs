@@ -7,21 +7,21 @@
 //! Invariant: nothing is retracted before the new server has shown that its log has exactly the transactions that stay
 //! counted before the place where reading continues. Partitions show a gap until the new server's changes were read.
 
+use holdfast_model::position::Position;
 use mysql_async::Conn;
 
 use super::retraction_service::{StreamIncarnation, close_gaps, mq_ends, retract};
 use super::snapshot_service::{publish_empty, save_checkpoint};
 use super::source_service::SourceWorker;
 use super::state::SourceWork;
-use crate::capture::binlog::gtid::GtidSet;
-use crate::capture::binlog::gtid_lookup::{GtidLookup, LookupResult};
-use crate::capture::binlog::position::BinlogPosition;
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::capture::checkpoint::{Checkpoint, LogCheckpoint, Stage};
-use crate::capture::mysql::log;
-use crate::capture::mysql::{self, LogEnd};
-use crate::capture::rows::source_tables::DefinedTable;
-use crate::model::position::Position;
+use crate::binlog::gtid::GtidSet;
+use crate::binlog::gtid_lookup::{GtidLookup, LookupResult};
+use crate::binlog::position::BinlogPosition;
+use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
+use crate::checkpoint::{Checkpoint, LogCheckpoint, Stage};
+use crate::mysql::log;
+use crate::mysql::{self, LogEnd};
+use crate::rows::source_tables::DefinedTable;
 
 /// Records in the checkpoint that a failover has started.
 pub async fn begin(worker: &mut SourceWorker) -> Result<(), WorkError> {

@@ -7,6 +7,7 @@
 //! Invariant: partitions show a gap until all rows of a snapshot are in mq, so that no answer takes a part for the
 //! whole.
 
+use holdfast_model::position::Position;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use tracing::{info, warn};
@@ -21,19 +22,18 @@ use super::retraction_service::{self, StreamIncarnation};
 use super::row_publishing_service::RowPublishing;
 use super::source_service::SourceWorker;
 use super::state::SourceWork;
-use crate::capture::binlog::gtid::GtidSet;
-use crate::capture::binlog::position::{BinlogPosition, without_time};
-use crate::capture::blocking_error::{BlockingError, WorkError};
-use crate::capture::checkpoint::{Checkpoint, Generations, LogCheckpoint, Stage, TableReading};
-use crate::capture::mysql::server::Facts;
-use crate::capture::mysql::snapshot::{self as rows_of, SnapshotStart};
-use crate::capture::mysql::tables::FoundTable;
-use crate::capture::mysql::{self, LogEnd};
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::rows::column_mapping::ColumnMapping;
-use crate::capture::rows::source_tables::DefinedTable;
-use crate::capture::rows::table_names::TableName;
-use crate::model::position::Position;
+use crate::binlog::gtid::GtidSet;
+use crate::binlog::position::{BinlogPosition, without_time};
+use crate::blocking_error::{BlockingError, WorkError};
+use crate::checkpoint::{Checkpoint, Generations, LogCheckpoint, Stage, TableReading};
+use crate::mysql::server::Facts;
+use crate::mysql::snapshot::{self as rows_of, SnapshotStart};
+use crate::mysql::tables::FoundTable;
+use crate::mysql::{self, LogEnd};
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::column_mapping::ColumnMapping;
+use crate::rows::source_tables::DefinedTable;
+use crate::rows::table_names::TableName;
 
 /// After tables were read again, this many times as long has to pass before the next time, so that statements that repeat do
 /// not keep the database busy.

@@ -5,6 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_model::task::SourceOrder;
+use holdfast_runtime::backoff::Retry;
+use holdfast_runtime::clock::Clock;
+use holdfast_tiers::TierError;
 use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
@@ -14,17 +18,13 @@ use super::parts_service::{CaptureParts, CaptureReport, tier_failure};
 use super::server_failover_service;
 use super::snapshot_service;
 use super::state::{Effect, Input, Skipped, SourceMachine, SourceState, SourceWork, skippable};
-use crate::capture::binlog::position::BinlogPosition;
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::capture::checkpoint::{Checkpoint, Stage, TableReadings};
-use crate::capture::mysql::SourceClient;
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::capture::rows::table_names::NameCase;
-use crate::capture::settings::Settings;
-use crate::model::task::SourceOrder;
-use crate::runtime::backoff::Retry;
-use crate::runtime::clock::Clock;
-use crate::tiers::TierError;
+use crate::binlog::position::BinlogPosition;
+use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
+use crate::checkpoint::{Checkpoint, Stage, TableReadings};
+use crate::mysql::SourceClient;
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::table_names::NameCase;
+use crate::settings::Settings;
 
 /// What all pieces of work share.
 pub struct SourceWorker {

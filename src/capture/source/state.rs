@@ -4,12 +4,12 @@
 //! Invariant: a failure is retried with growing back-off. A blocked source waits for an operator's order; if the
 //! server's settings are at fault, they are also checked again regularly. A fenced source ends permanently.
 
+use holdfast_model::task::SourceOrder;
+use holdfast_runtime::backoff::Retry;
 use serde::{Deserialize, Serialize};
 
-use crate::capture::binlog::position::BinlogPosition;
-use crate::capture::blocking_error::{BlockingError, BlockingErrorKind};
-use crate::model::task::SourceOrder;
-use crate::runtime::backoff::Retry;
+use crate::binlog::position::BinlogPosition;
+use crate::blocking_error::{BlockingError, BlockingErrorKind};
 
 /// A piece of a source's work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,8 +169,8 @@ pub fn skippable(error: &BlockingError) -> Option<Skipped> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::units::Millis;
-    use crate::runtime::backoff::Backoff;
+    use holdfast_model::units::Millis;
+    use holdfast_runtime::backoff::Backoff;
 
     fn machine() -> SourceMachine {
         let retry = Retry::new(Backoff { first: Millis(100), most: Millis(400) });

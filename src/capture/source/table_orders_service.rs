@@ -2,12 +2,13 @@
 //!
 //! Invariant: an order that cannot be carried out is refused with the reason, not noted.
 
+use holdfast_model::table_history::day_text;
+use holdfast_rpc::source_table::{SourceTableState, TableActivity};
+use holdfast_rpc::sources_service::{SourceCall, SourceCallError, SourceReply, SourceTableStates};
+
 use super::known_tables::KnownTable;
 use super::parts_service::{CaptureParts, CaptureReport};
-use crate::capture::rows::captured_table::CapturedTable;
-use crate::model::table_history::day_text;
-use crate::rpc::source_table::{SourceTableState, TableActivity};
-use crate::rpc::sources_service::{SourceCall, SourceCallError, SourceReply, SourceTableStates};
+use crate::rows::captured_table::CapturedTable;
 
 /// A difference is reported for so long, so that its incident opens and reaches the webhook.
 const REPORTED_MS: i64 = 60_000;

@@ -6,10 +6,9 @@ use std::borrow::Cow;
 use std::io::Write;
 
 use chrono::{NaiveDate, NaiveDateTime};
-
-use crate::gate::parse::csv_rows::TOTALS;
-use crate::gate::parse::number_form::is_null;
-use crate::model::schema::ColumnType;
+use holdfast_gate::parse::csv_rows::TOTALS;
+use holdfast_gate::parse::number_form::is_null;
+use holdfast_model::schema::ColumnType;
 
 /// The column that says what to do with a row.
 pub const OPERATION: &str = "_op";
@@ -128,8 +127,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::gate::parse::number_form::{NumberForm, plain_number, possible_forms};
-    use crate::gate::parse::value::decimal;
+    use holdfast_gate::parse::number_form::{NumberForm, plain_number, possible_forms};
+    use holdfast_gate::parse::value::decimal;
 
     proptest! {
         #[test]

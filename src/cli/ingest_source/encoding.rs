@@ -6,9 +6,8 @@ use encoding_rs::{
     BIG5, EUC_JP, EUC_KR, Encoding, GBK, ISO_8859_2, KOI8_R, SHIFT_JIS, WINDOWS_874, WINDOWS_1250, WINDOWS_1251,
     WINDOWS_1252, WINDOWS_1253, WINDOWS_1254, WINDOWS_1255, WINDOWS_1256, WINDOWS_1257,
 };
-
-use crate::gate::parse::file_form::{FileForm, FileHead, KnownForms};
-use crate::model::schema::Table;
+use holdfast_gate::parse::file_form::{FileForm, FileHead, KnownForms};
+use holdfast_model::schema::Table;
 
 /// Titles and the header take fewer.
 const HEADER_BYTES: usize = 16 << 10;

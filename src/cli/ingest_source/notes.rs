@@ -6,10 +6,11 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use crate::cli::failure::CommandFailure;
-use crate::cli::ingest_rejects::Rejects;
-use crate::cli::output::{grouped, visible};
-use crate::gate::parse::row_error::RowError;
+use holdfast_gate::parse::row_error::RowError;
+
+use crate::failure::CommandFailure;
+use crate::ingest_rejects::Rejects;
+use crate::output::{grouped, visible};
 
 /// Beyond so many, it is the file that needs mending.
 const MOST_HELD_BACK: usize = 10_000;

@@ -15,6 +15,9 @@ use arrow::datatypes::{
 };
 use arrow::util::display::array_value_to_string;
 use chrono::{DateTime, SubsecRound};
+use holdfast_model::column_name::assign_names;
+use holdfast_model::rows::WEIGHT;
+use holdfast_model::schema::{ColumnType, Table};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
@@ -23,9 +26,6 @@ use parquet::basic::{Compression, Type as PhysicalType};
 
 use super::cells::{OPERATION, TypedCell, header_row, with_lost_digits};
 use super::notes::{RowPlaces, SourceNotes};
-use crate::model::column_name::assign_names;
-use crate::model::rows::WEIGHT;
-use crate::model::schema::{ColumnType, Table};
 
 const BATCH_ROWS: usize = 4_096;
 const ARCHIVE: &str = "it has the column '_weight', as the files of holdfast's archive have. A row of weight -1 takes back one that may \

@@ -9,14 +9,15 @@ use std::io::{BufWriter, Seek, Write};
 use std::ops::Range;
 use std::sync::Arc;
 
+use holdfast_gate::parse::row_error::RowError;
+use holdfast_model::column_name::assign_names;
+use holdfast_model::schema::{ColumnType, Table};
+
 use super::cells::{OPERATION, TypedCell, header_row};
 use super::notes::SourceNotes;
 use super::temporary_file;
 use super::workbook::{SerialEpoch, SheetRow, Workbook, column_letters};
-use crate::cli::ingest_file::listed;
-use crate::gate::parse::row_error::RowError;
-use crate::model::column_name::assign_names;
-use crate::model::schema::{ColumnType, Table};
+use crate::ingest_file::listed;
 
 /// Empty rows stay empty lines, so that the first sheet's lines are its rows. Longer gaps are not worth it.
 const MOST_EMPTY_LINES: u64 = 1_000;

@@ -10,7 +10,7 @@ use calamine::{Data, Dimensions, Ods, Reader, SheetType, SheetVisible, Sheets, X
 use chrono::{NaiveDate, NaiveDateTime, NaiveTime, TimeDelta};
 
 use super::cells::{TypedCell, with_lost_digits};
-use crate::cli::ingest_file::listed;
+use crate::ingest_file::listed;
 
 /// Titles above the header take fewer rows.
 pub const MOST_ROWS_ABOVE: usize = 30;

@@ -5,6 +5,15 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use holdfast_capture::blocking_error::WorkError;
+use holdfast_capture::capture_service::check_without_locks;
+use holdfast_capture::mysql::SourceClient;
+use holdfast_capture::mysql::settings::{SourceSettings, captured_tables};
+use holdfast_capture::mysql::tables::{describe, quoted};
+use holdfast_capture::rows::column_conversion::{ColumnConversion, DeclaredColumn};
+use holdfast_capture::rows::table_names::TableName;
+use holdfast_config::{Layers, Loaded, Secret};
+use holdfast_model::schema::{ColumnType, MAX_COLUMN_PRECISION};
 use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable};
 
@@ -13,17 +22,8 @@ use super::meaning;
 use super::proposal::{ColumnChoices, TableProposal, means};
 use super::related::TableRelations;
 use super::survey::{SurveyedColumn, TableSurvey};
-use crate::capture::blocking_error::WorkError;
-use crate::capture::capture_service::check_without_locks;
-use crate::capture::mysql::SourceClient;
-use crate::capture::mysql::settings::{SourceSettings, captured_tables};
-use crate::capture::mysql::tables::{describe, quoted};
-use crate::capture::rows::column_conversion::{ColumnConversion, DeclaredColumn};
-use crate::capture::rows::table_names::TableName;
-use crate::cli::failure::{CommandFailure, Exit};
-use crate::cli::ingest_file::listed;
-use crate::config::{Layers, Loaded, Secret};
-use crate::model::schema::{ColumnType, MAX_COLUMN_PRECISION};
+use crate::failure::{CommandFailure, Exit};
+use crate::ingest_file::listed;
 
 const PASSWORD_VARIABLE: &str = "HOLDFAST_DB_PASSWORD";
 const SYSTEM_DATABASES: &str = "('mysql', 'sys', 'information_schema', 'performance_schema')";

@@ -9,6 +9,10 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use encoding_rs::UTF_8;
+use holdfast_gate::parse::date_form::{DateOrder, written_time};
+use holdfast_gate::parse::file_form::{KnownForms, records, unicode};
+use holdfast_gate::parse::json_lines::{JsonLines, needs_rewriting};
+use holdfast_gate::parse::number_form::{NumberForm, plain_number};
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -18,17 +22,13 @@ use super::profile::{ColumnProfile, ColumnRole, date_order, number_form};
 use super::proposal::{ColumnChoices, means};
 use super::survey::TableSurvey;
 use super::text::shell_word;
-use crate::cli::failure::CommandFailure;
-use crate::cli::ingest_file::legacy_encoding;
-use crate::cli::ingest_source::cells::TypedCell;
-use crate::cli::ingest_source::parquet::{ParquetRows, damaged, parquet_cell};
-use crate::cli::ingest_source::workbook::{MOST_ROWS_ABOVE, SheetRow, Workbook};
-use crate::cli::ingest_source::{OpenFile, SourceContent, begins_like_json, unreadable};
-use crate::cli::output::grouped;
-use crate::gate::parse::date_form::{DateOrder, written_time};
-use crate::gate::parse::file_form::{KnownForms, records, unicode};
-use crate::gate::parse::json_lines::{JsonLines, needs_rewriting};
-use crate::gate::parse::number_form::{NumberForm, plain_number};
+use crate::failure::CommandFailure;
+use crate::ingest_file::legacy_encoding;
+use crate::ingest_source::cells::TypedCell;
+use crate::ingest_source::parquet::{ParquetRows, damaged, parquet_cell};
+use crate::ingest_source::workbook::{MOST_ROWS_ABOVE, SheetRow, Workbook};
+use crate::ingest_source::{OpenFile, SourceContent, begins_like_json, unreadable};
+use crate::output::grouped;
 
 const MOST_ROWS: u64 = 500_000;
 const MOST_TEXT_BYTES: u64 = 64 << 20;

@@ -20,6 +20,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use encoding_rs::Encoding;
+use holdfast_config::{ConfigFile, Layers, Loaded};
+use holdfast_gate::parse::date_form::DateOrder;
+use holdfast_gate::parse::file_form::KnownForms;
+use holdfast_gate::parse::number_form::NumberForm;
+use holdfast_model::window::Calendar;
 
 use self::address::DatabaseAddress;
 use self::database::{CaptureAccess, SourceDatabase};
@@ -28,11 +33,6 @@ use self::proposal::{ColumnChoices, TableProposal};
 use self::text::shell_word;
 use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output};
-use crate::config::{ConfigFile, Layers, Loaded};
-use crate::gate::parse::date_form::DateOrder;
-use crate::gate::parse::file_form::KnownForms;
-use crate::gate::parse::number_form::NumberForm;
-use crate::model::window::Calendar;
 
 /// Write a configuration for a database or a file: columns, key, merchant, time and a first metric.
 ///

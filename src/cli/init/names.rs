@@ -2,11 +2,10 @@
 //!
 //! Invariant: a name that is plain already stays, and no two are the same.
 
+use holdfast_model::expr::parse_whole;
+use holdfast_model::metric::WINDOW_START;
 use sqlparser::ast;
 use sqlparser::keywords::{RESERVED_FOR_COLUMN_ALIAS, RESERVED_FOR_TABLE_ALIAS};
-
-use crate::model::expr::parse_whole;
-use crate::model::metric::WINDOW_START;
 
 /// Leaves room for a number, and for `_hour`.
 const LONGEST: usize = 56;

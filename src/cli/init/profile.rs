@@ -3,17 +3,17 @@
 //! Invariant: values are read by the functions that will read them in a load. A type is proposed if all values fit it; an amount or a time
 //! also if few do not, and that is told. What may mean two things is refused, with the flag that decides it.
 
+use holdfast_gate::parse::date_form::{DateOrder, WrittenTime, written_time};
+use holdfast_gate::parse::number_form::{NumberForm, is_null, plain_number};
+use holdfast_gate::parse::row_error::excerpt;
+use holdfast_gate::parse::timestamp::DAY_MICROS;
+use holdfast_gate::parse::value;
+use holdfast_model::schema::{ColumnType, MAX_COLUMN_PRECISION};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::meaning;
 use super::survey::SurveyedColumn;
-use crate::cli::ingest_source::cells::TypedCell;
-use crate::gate::parse::date_form::{DateOrder, WrittenTime, written_time};
-use crate::gate::parse::number_form::{NumberForm, is_null, plain_number};
-use crate::gate::parse::row_error::excerpt;
-use crate::gate::parse::timestamp::DAY_MICROS;
-use crate::gate::parse::value;
-use crate::model::schema::{ColumnType, MAX_COLUMN_PRECISION};
+use crate::ingest_source::cells::TypedCell;
 
 const FORMS: [NumberForm; 2] = [NumberForm::Point, NumberForm::Comma];
 /// After so many values that do not fit, a type is not tried any more.

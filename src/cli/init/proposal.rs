@@ -4,12 +4,12 @@
 //! wrong key would let rows replace each other. The metric leaves no row out by its values.
 
 use clap::Args;
+use holdfast_model::schema::ColumnType;
 
 use super::meaning;
 use super::names::{plain_name, sql_name, unique};
 use super::survey::{SurveyedColumn, TableSurvey};
-use crate::cli::ingest_file::listed;
-use crate::model::schema::ColumnType;
+use crate::ingest_file::listed;
 
 /// What the user decides.
 #[derive(Debug, Default, Args)]

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_capture::cascade::foreign_key::{ForeignKey, ReferentialAction};
+use holdfast_capture::rows::table_names::TableName;
+use holdfast_model::schema::ColumnType;
+
 use super::proposal::{ColumnChoices, TableProposal, means};
 use super::survey::TableSurvey;
-use crate::capture::cascade::foreign_key::{ForeignKey, ReferentialAction};
-use crate::capture::rows::table_names::TableName;
-use crate::model::schema::ColumnType;
 
 /// The foreign keys of a database, by the table that has them.
 #[derive(Default)]

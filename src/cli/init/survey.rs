@@ -2,7 +2,7 @@
 //!
 //! Invariant: it holds facts. What they suggest is decided in `proposal`, for both alike.
 
-use crate::model::schema::ColumnType;
+use holdfast_model::schema::ColumnType;
 
 #[derive(Clone)]
 pub struct TableSurvey {

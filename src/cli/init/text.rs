@@ -2,11 +2,12 @@
 //!
 //! Invariant: a name from a file or a database stays text: in TOML's strings and comments, and in a shell's words.
 
+use holdfast_capture::rows::table_names::TableName;
+use holdfast_config::Secret;
+
 use super::database::CaptureAccess;
 use super::names::words;
 use super::proposal::{ProposedColumn, TableProposal};
-use crate::capture::rows::table_names::TableName;
-use crate::config::Secret;
 
 /// Where comments behind values begin.
 const COMMENT_COLUMN: usize = 36;

@@ -3,11 +3,12 @@
 //! Invariant: what programs write is read first and as fast as can be; other forms are tried only after that. Digits that a
 //! spreadsheet has lost are an error, never a value.
 
+use holdfast_model::zone::Tz;
+
 use super::date_form::{DateOrder, WrittenTime, written_time};
 use super::number_form::{NumberForm, is_null, plain_number};
 use super::timestamp::{self, DAY_MICROS, DayCache};
 use super::value::{self, ValueError};
-use crate::model::zone::Tz;
 
 /// How a file writes what can be written in several ways.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -11,13 +11,13 @@ use arrow::array::{
     TimestampMicrosecondArray,
 };
 use arrow::buffer::{BooleanBuffer, Buffer, NullBuffer, OffsetBuffer, ScalarBuffer};
+use holdfast_model::id::{PartitionId, partition_of_int, partition_of_text, partitions_of_ints};
+use holdfast_model::schema::{Column, ColumnType};
 
 use super::cell_reader::CellReader;
 use super::csv_lines::FieldColumn;
 use super::partition_order::PartitionOrder;
 use super::value::{self, ValueError};
-use crate::model::id::{PartitionId, partition_of_int, partition_of_text, partitions_of_ints};
-use crate::model::schema::{Column, ColumnType};
 
 /// A column of a request.
 pub struct ColumnRows {

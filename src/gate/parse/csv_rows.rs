@@ -9,6 +9,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use holdfast_model::column_name::{ColumnNameError, assign_names};
+use holdfast_model::schema::{ColumnType, Table};
 use memchr::{memchr, memchr_iter};
 
 use super::column_builders::is_null_field;
@@ -16,8 +18,6 @@ use super::csv_lines::FieldFinder;
 use super::partitioned_rows::{AddRowError, FieldMapping, PartitionedRows, RowCells, weight};
 use super::row_error::{RowError, excerpt};
 use super::value::ValueError;
-use crate::model::column_name::{ColumnNameError, assign_names};
-use crate::model::schema::{ColumnType, Table};
 
 /// The most columns in a header; a table has far fewer.
 const MAX_HEADER_FIELDS: usize = 4_096;

@@ -1,12 +1,13 @@
 //! Exports as shops, banks and spreadsheets write them: the right rows, or an error that names the cause.
 
+use holdfast_model::schema::TableConfig;
+
 use super::super::csv_rows::LeftOut;
 use super::super::date_form::DateOrder;
 use super::super::file_form::KnownForms;
 use super::super::number_form::NumberForm;
 use super::tests::show_rows;
 use super::*;
-use crate::model::schema::TableConfig;
 
 fn table() -> Arc<Table> {
     let config: TableConfig = toml::from_str(

@@ -4,13 +4,13 @@
 //! form is taken only if all values that were looked at fit it, and no other one.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use holdfast_model::column_name::assign_names;
+use holdfast_model::schema::{Column, ColumnType, Table};
 
 use super::cell_reader::ValueForms;
 use super::date_form::{DateOrder, possible_orders};
 use super::number_form::{NumberForm, possible_forms};
 use super::timestamp;
-use crate::model::column_name::assign_names;
-use crate::model::schema::{Column, ColumnType, Table};
 
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// Titles, addresses and dates of an export take fewer rows.

@@ -6,9 +6,8 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
+use holdfast_model::schema::Table;
 use serde_json::value::RawValue;
-
-use crate::model::schema::Table;
 
 #[derive(Debug)]
 pub struct JsonPaths {

@@ -11,6 +11,8 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
+use holdfast_model::column_name::{NameFit, assign_names};
+use holdfast_model::schema::{ColumnType, Table};
 use memchr::memchr;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
 use serde_json::value::RawValue;
@@ -20,8 +22,6 @@ use super::json_paths::JsonPaths;
 use super::partitioned_rows::{AddRowError, PartitionedRows, RowCells};
 use super::row_error::{RowError, excerpt};
 use super::value::ValueError;
-use crate::model::column_name::{NameFit, assign_names};
-use crate::model::schema::{ColumnType, Table};
 
 /// Reads NDJSON.
 #[derive(Debug)]

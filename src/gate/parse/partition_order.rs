@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use crate::model::id::PartitionId;
+use holdfast_model::id::PartitionId;
 
 /// The partition of each row, in the order of the request.
 #[derive(Debug)]

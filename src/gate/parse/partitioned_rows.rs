@@ -8,6 +8,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{Int64Array, RecordBatch};
+use holdfast_model::batch::hours;
+use holdfast_model::id::PartitionId;
+use holdfast_model::rows::{EMPTIED_COLUMNS, OLD_ROW, PARTIAL_ROW, body_schema};
+use holdfast_model::schema::{Column, ColumnType, Table};
 
 use super::cell_reader::{CellReader, ValueForms};
 use super::column_builders::{ColumnRows, fixed_bytes};
@@ -15,10 +19,6 @@ use super::csv_lines::Lines;
 use super::partition_order::RowPartitions;
 use super::row_options::{Currencies, RowOptions};
 use super::value::ValueError;
-use crate::model::batch::hours;
-use crate::model::id::PartitionId;
-use crate::model::rows::{EMPTIED_COLUMNS, OLD_ROW, PARTIAL_ROW, body_schema};
-use crate::model::schema::{Column, ColumnType, Table};
 
 /// The cells of a row, by the index of the table's column. `None` is null.
 pub trait RowCells {

@@ -1,9 +1,10 @@
 //! Rows that replace those with their keys: what their senders may leave out, and what not.
 
+use holdfast_model::schema::TableConfig;
+
 use super::super::partitioned_rows::PushMode;
 use super::tests::show_rows;
 use super::*;
-use crate::model::schema::TableConfig;
 
 fn read(format: BodyFormat, body: &str) -> Result<Parsed, RowError> {
     read_with(Some("updated_at"), format, body)

@@ -2,12 +2,13 @@
 //!
 //! Invariant: what is plain already is not touched, byte for byte. Lines keep their numbers.
 
+use holdfast_model::schema::Table;
+
 use super::cell_reader::ValueForms;
 use super::file_form::{FileForm, FileHead, KnownForms};
 use super::json_lines::{JsonLines, needs_rewriting};
 use super::plain_csv::PlainCsv;
 use super::row_reader::BodyFormat;
-use crate::model::schema::Table;
 
 const BYTE_ORDER_MARK: &[u8; 3] = b"\xef\xbb\xbf";
 

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_model::schema::Table;
+
 use super::cell_reader::{CellReader, ValueForms};
 use super::column_builders::ColumnRows;
 use super::row_error::excerpt;
-use crate::model::schema::Table;
 
 /// By the names of columns, what stood beside their numbers.
 pub type Currencies = BTreeMap<String, String>;

@@ -6,6 +6,8 @@
 use std::sync::Arc;
 
 use arrow::array::Array;
+use holdfast_model::rows::{EMPTIED_COLUMNS, weights};
+use holdfast_model::schema::Table;
 
 use super::csv_rows::{CsvRows, LeftOut, too_long};
 use super::file_form::{FileHead, KnownForms};
@@ -14,8 +16,6 @@ use super::partitioned_rows::{PartitionRows, PartitionedRows, PushMode, RequestL
 use super::rewriter::{Intake, Rewriter, packed};
 use super::row_error::RowError;
 use super::row_options::{Currencies, RowOptions};
-use crate::model::rows::{EMPTIED_COLUMNS, weights};
-use crate::model::schema::Table;
 
 const BYTE_ORDER_MARK: &[u8; 3] = b"\xef\xbb\xbf";
 /// So much of a body shows how it is written.

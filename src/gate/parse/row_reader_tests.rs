@@ -6,11 +6,11 @@ use arrow::array::{Array, AsArray, Int64Array, RecordBatch};
 use arrow::compute::concat_batches;
 use arrow::datatypes::{Decimal128Type, Float64Type, Int64Type, TimestampMicrosecondType};
 use arrow::util::display::array_value_to_string;
+use holdfast_model::schema::TableConfig;
 use proptest::prelude::*;
 
 use super::super::row_error::RowErrorKind;
 use super::*;
-use crate::model::schema::TableConfig;
 
 pub fn table() -> Arc<Table> {
     let config: TableConfig = toml::from_str(
@@ -302,7 +302,7 @@ fn to_ndjson(rows: &[Row]) -> String {
 fn check_rows(parsed: &Parsed, rows: &[Row], partitions: u16) {
     assert_eq!(parsed.changes, rows.len() as u64);
     for part in &parsed.parts {
-        let of_part = |row: &&Row| crate::model::id::partition_of_int(row.1, partitions) == part.partition;
+        let of_part = |row: &&Row| holdfast_model::id::partition_of_int(row.1, partitions) == part.partition;
         let expected: Vec<&Row> = rows.iter().filter(of_part).collect();
         let batch = concat_batches(&part.rows.schema(), [&part.rows]).expect("one batch");
         assert_eq!(batch.num_rows(), expected.len());

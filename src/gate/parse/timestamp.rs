@@ -3,10 +3,10 @@
 //! Invariant: only days and times that exist are accepted, in years 1 to 9999, exact to the microsecond.
 
 use chrono::DateTime;
+use holdfast_model::local_time::to_utc;
+use holdfast_model::zone::Tz;
 
 use super::value::ValueError;
-use crate::model::local_time::to_utc;
-use crate::model::zone::Tz;
 
 pub const DAY_MICROS: i64 = 86_400_000_000;
 pub const SECOND_MICROS: i64 = 1_000_000;

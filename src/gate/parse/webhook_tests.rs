@@ -1,9 +1,10 @@
 //! Rows as webhooks have them: nested, without their merchant, or with only what has changed.
 
+use holdfast_model::receipt::RowsDigest;
+use holdfast_model::rows::{Compression, encode_rows};
+
 use super::tests::show_rows;
 use super::*;
-use crate::model::receipt::RowsDigest;
-use crate::model::rows::{Compression, encode_rows};
 
 const CSV: BodyFormat = BodyFormat::Csv;
 const JSON: BodyFormat = BodyFormat::Ndjson;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: later rows have a higher arrival, also after a gate whose clock was ahead, as far as kv has its rows.
 
-use crate::model::arrival::{Arrival, Turn};
+use holdfast_model::arrival::{Arrival, Turn};
 
 const NS_OF_MS: i64 = 1_000_000;
 

@@ -3,7 +3,7 @@
 //! Invariant: pauses double from the first to the longest, and end with the first push that is accepted. Chunks that were not pushed
 //! are in kv: nothing is lost, and the pauses keep the slave from falling far behind.
 
-use crate::runtime::backoff::Backoff;
+use holdfast_runtime::backoff::Backoff;
 
 /// The backpressure of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl Backpressure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::units::Millis;
+    use holdfast_model::units::Millis;
 
     #[test]
     fn pauses_grow_while_pushes_are_refused_and_end_with_the_first_taken() {

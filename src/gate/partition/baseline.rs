@@ -4,8 +4,8 @@
 //! those that were appended directly: only kv has them, and the owner's state does not show that they are missing. Invariant: as long
 //! as the stand-in lacks something that kv had, batches carry no watermark, so that answers get older, not wrong (design I1).
 
-use crate::model::applied::{Applied, Progress};
-use crate::model::id::SourceId;
+use holdfast_model::applied::{Applied, Progress};
+use holdfast_model::id::SourceId;
 
 /// What a gate knows about the heads of kv and of its stand-in.
 #[derive(Debug, Default)]
@@ -78,7 +78,7 @@ fn lacks(applied: &Applied, (source, had): &(&SourceId, &Progress)) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::position::{Position, Span};
+    use holdfast_model::position::{Position, Span};
 
     fn applied(orders: u128, requests: &[u128]) -> Applied {
         let mut applied = Applied::default();

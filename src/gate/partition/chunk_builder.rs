@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_model::applied::{Applied, NewPart};
+use holdfast_model::batch::{Batch, BatchTime};
+use holdfast_model::id::SourceId;
+use holdfast_model::position::{Position, Span};
+use holdfast_tiers::mq::Offset;
+
 use super::committer::CommitterLimits;
-use crate::model::applied::{Applied, NewPart};
-use crate::model::batch::{Batch, BatchTime};
-use crate::model::id::SourceId;
-use crate::model::position::{Position, Span};
-use crate::tiers::mq::Offset;
 
 /// The batches of the next chunk, and their sources.
 #[derive(Debug, Default)]

@@ -11,18 +11,19 @@ mod idle;
 
 use std::collections::VecDeque;
 
+use holdfast_model::applied::{Applied, NewPart};
+use holdfast_model::batch::{Batch, BatchHeader, BatchTime, Chunk};
+use holdfast_model::id::{Epoch, SourceId, Tip};
+use holdfast_tiers::TierError;
+use holdfast_tiers::kv::{Append, Head};
+use holdfast_tiers::mq::{MqRead, Offset};
+
 use super::baseline::BaselineCoverage;
 use super::chunk_builder::{ChunkBuilder, mq_offsets};
 pub use super::committer_events::{CommitterLimits, CommitterState, Effect, Input, OperatorNote};
 use super::direct_queue::{AckTarget, DirectQueue};
 use super::idempotency_keys::IdempotencyKeys;
 use super::truncation_check::{TruncationCheck, TruncationOutcome, is_counted};
-use crate::model::applied::{Applied, NewPart};
-use crate::model::batch::{Batch, BatchHeader, BatchTime, Chunk};
-use crate::model::id::{Epoch, SourceId, Tip};
-use crate::tiers::TierError;
-use crate::tiers::kv::{Append, Head};
-use crate::tiers::mq::{MqRead, Offset};
 
 /// How many batches before kv's offset are verified whenever this gate takes kv's head over.
 const VERIFIED_AT_TAKEOVER: u64 = 16;

@@ -2,14 +2,15 @@
 //!
 //! Invariant: plain data. The answer to an effect is exactly the input that the effect names.
 
+use holdfast_model::batch::{Batch, Chunk};
+use holdfast_model::gap_note::GapNote;
+use holdfast_model::id::Tip;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_tiers::TierError;
+use holdfast_tiers::kv::{Append, Head};
+use holdfast_tiers::mq::{MqRead, Offset};
+
 use super::direct_queue::AckTarget;
-use crate::model::batch::{Batch, Chunk};
-use crate::model::gap_note::GapNote;
-use crate::model::id::Tip;
-use crate::runtime::backoff::Backoff;
-use crate::tiers::TierError;
-use crate::tiers::kv::{Append, Head};
-use crate::tiers::mq::{MqRead, Offset};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommitterLimits {

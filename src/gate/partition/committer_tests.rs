@@ -1,13 +1,13 @@
 //! Each step gives the exact effects.
 
 use bytes::Bytes;
+use holdfast_model::applied::Progress;
+use holdfast_model::position::{Position, Span};
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
 
 use super::super::direct_queue::AckTarget;
 use super::*;
-use crate::model::applied::Progress;
-use crate::model::position::{Position, Span};
-use crate::model::units::Millis;
-use crate::runtime::backoff::Backoff;
 
 #[path = "committer_world_tests.rs"]
 mod world;

@@ -2,10 +2,10 @@
 
 use std::collections::HashSet;
 
+use holdfast_tiers::check_chain;
 use proptest::prelude::*;
 
 use super::*;
-use crate::tiers::check_chain;
 
 /// mq and kv as plain data, with the ways they fail.
 #[derive(Default)]

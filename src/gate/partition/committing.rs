@@ -2,15 +2,16 @@
 //!
 //! Invariant: a batch that mq acknowledged here and then lost is appended to kv directly (design I2).
 
+use holdfast_model::applied::NewPart;
+use holdfast_model::batch::{Batch, Chunk};
+use holdfast_model::id::BatchKind;
+
 use super::committer::{CommitterState, OperatorNote};
 use super::direct_queue::AckTarget;
 use super::events::Effect;
 use super::outbox::UnreadBatch;
 use super::retention::Retention;
 use super::{PartitionGate, committer};
-use crate::model::applied::NewPart;
-use crate::model::batch::{Batch, Chunk};
-use crate::model::id::BatchKind;
 
 impl PartitionGate {
     pub(super) fn step_committer(&mut self, now_ms: i64, input: committer::Input, effects: &mut Vec<Effect>) {

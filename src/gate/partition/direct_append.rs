@@ -3,18 +3,19 @@
 //! Invariant: rows are acknowledged only once kv has them, or for a capture once kv's stand-in has them. A shed batch is answered at
 //! once, and noted where it leaves a gap.
 
+use holdfast_model::applied::NewPart;
+use holdfast_model::batch::Batch;
+use holdfast_model::gap_note::GapNote;
+use holdfast_rpc::direct_append::DirectAppendOutcome;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::TierError;
+
 use super::committer;
 use super::direct_queue::AckTarget;
 use super::events::{CallerId, Durability, Effect, IngestError};
 use super::loss_marker;
 use super::publishing::publish_empty;
 use super::{CommitterState, PartitionGate};
-use crate::model::applied::NewPart;
-use crate::model::batch::Batch;
-use crate::model::gap_note::GapNote;
-use crate::rpc::direct_append::DirectAppendOutcome;
-use crate::runtime::locks::lock;
-use crate::tiers::TierError;
 
 impl PartitionGate {
     /// Does kv take clients' rows while mq refuses them? Clients have no log from which lost rows could be read again, so

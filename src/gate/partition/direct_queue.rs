@@ -5,13 +5,14 @@
 
 use std::collections::VecDeque;
 
+use holdfast_model::applied::{Applied, NewPart};
+use holdfast_model::batch::Batch;
+use holdfast_model::gap_note::GapNote;
+
 use super::chunk_builder::ChunkBuilder;
 use super::committer::CommitterLimits;
 use super::events::CallerId;
 use super::sequencer::PublicationId;
-use crate::model::applied::{Applied, NewPart};
-use crate::model::batch::Batch;
-use crate::model::gap_note::GapNote;
 
 /// Who gets the acknowledgement once kv has a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -162,10 +163,10 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::gate::settings::Settings;
-    use crate::model::batch::{BatchHeader, BatchTime};
-    use crate::model::id::SourceId;
-    use crate::model::position::{Position, Span};
+    use crate::settings::Settings;
+    use holdfast_model::batch::{BatchHeader, BatchTime};
+    use holdfast_model::id::SourceId;
+    use holdfast_model::position::{Position, Span};
 
     fn batch(source: SourceId) -> Batch {
         let header = BatchHeader {

@@ -5,20 +5,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::batch::{Batch, Chunk};
+use holdfast_model::id::{Epoch, PartitionId, Tip};
+use holdfast_model::schema::Table;
+use holdfast_model::token::RowPlace;
+use holdfast_rpc::direct_append::DirectAppendOutcome;
+use holdfast_tiers::TierError;
+use holdfast_tiers::kv::Append;
+use holdfast_tiers::mq::Offset;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use utoipa::ToSchema;
 
 use super::committer::{self, OperatorNote};
 use super::sequencer::PublicationId;
-use crate::model::batch::{Batch, Chunk};
-use crate::model::id::{Epoch, PartitionId, Tip};
-use crate::model::schema::Table;
-use crate::model::token::RowPlace;
-use crate::rpc::direct_append::DirectAppendOutcome;
-use crate::tiers::TierError;
-use crate::tiers::kv::Append;
-use crate::tiers::mq::Offset;
 
 /// The rows of one request for one partition. They are acknowledged when mq has them, or kv while mq refuses them.
 #[derive(Debug, Clone)]

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::applied::{Applied, Progress};
-use crate::model::batch::BatchHeader;
-use crate::model::id::SourceId;
+use holdfast_model::applied::{Applied, Progress};
+use holdfast_model::batch::BatchHeader;
+use holdfast_model::id::SourceId;
 
 /// Old keys are pruned at most this often: finding them takes a walk over all.
 const PRUNE_EVERY_MS: i64 = 60_000;

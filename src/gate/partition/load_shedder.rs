@@ -9,9 +9,8 @@
 
 use std::sync::{Arc, Mutex};
 
+use holdfast_model::id::PartitionId;
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::model::id::PartitionId;
 
 const DAY_MS: i64 = 86_400_000;
 /// How often the rate is adjusted to kv's latency.

@@ -7,10 +7,10 @@
 //! Invariant: kv has the marker before any row that it goes with, and mq has the marker only after all of these rows. So a reader that
 //! finds the mark without the marker knows that rows may be lost.
 
-use crate::model::applied::Applied;
-use crate::model::batch::{Batch, BatchHeader, BatchTime};
-use crate::model::id::{BatchKind, Epoch, SourceId};
-use crate::model::position::{Position, Span};
+use holdfast_model::applied::Applied;
+use holdfast_model::batch::{Batch, BatchHeader, BatchTime};
+use holdfast_model::id::{BatchKind, Epoch, SourceId};
+use holdfast_model::position::{Position, Span};
 
 /// The loss markers of one gate. A marker ends at an odd position, and its mark at the even one behind it.
 #[derive(Debug)]

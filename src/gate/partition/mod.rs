@@ -27,10 +27,11 @@ pub mod truncation_check;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_runtime::backoff::Backoff;
+use holdfast_tiers::mq::Offset;
+
 use super::settings::Settings;
-use crate::model::id::{Epoch, PartitionId};
-use crate::runtime::backoff::Backoff;
-use crate::tiers::mq::Offset;
 use arrival_clock::ArrivalClock;
 use backpressure::Backpressure;
 use committer::{ChunkCommitter, CommitterState};

@@ -8,13 +8,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use holdfast_model::batch::{Batch, BatchHeader};
+use holdfast_model::id::{Epoch, SourceId};
+use holdfast_model::position::{Position, Span};
+use holdfast_tiers::mq::{MqRead, Offset};
+
 use super::direct_queue::AckTarget;
 use super::loss_marker::LossMarker;
 use super::sequencer::PublicationId;
-use crate::model::batch::{Batch, BatchHeader};
-use crate::model::id::{Epoch, SourceId};
-use crate::model::position::{Position, Span};
-use crate::tiers::mq::{MqRead, Offset};
 
 /// How many batches are backfilled at the same time.
 const MAX_BACKFILLING: usize = 4;

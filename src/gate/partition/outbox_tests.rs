@@ -1,12 +1,12 @@
 //! What is appended directly, and when; and what mq gets afterwards.
 
 use bytes::Bytes;
+use holdfast_model::applied::Applied;
+use holdfast_model::batch::{BatchHeader, BatchTime};
 
 use super::super::sequencer::{Sequenced, Sequencer, SequencerLimits};
 use super::*;
-use crate::gate::parse::row_reader::tests::table;
-use crate::model::applied::Applied;
-use crate::model::batch::{BatchHeader, BatchTime};
+use crate::parse::row_reader::tests::table;
 
 /// Batches of two rows each, as a sequencer names them.
 fn batches(count: usize) -> Vec<(PublicationId, Batch)> {

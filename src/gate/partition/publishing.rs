@@ -3,19 +3,19 @@
 //! Invariant: only gaps of rows that were certainly never acknowledged are filled. All others stay, and answers state them (design I2).
 
 use bytes::Bytes;
+use holdfast_model::arrival;
+use holdfast_model::batch::{Batch, BatchHeader, BatchTime};
+use holdfast_model::id::SourceId;
+use holdfast_model::token::RowPlace;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::TierError;
+use holdfast_tiers::mq::Offset;
 
 use super::PartitionGate;
 use super::committer::CommitterState;
 use super::events::{self, CallerId, Durability, Effect, IngestAck, IngestError, IngestRequest};
 use super::request_digests::RequestDigest;
 use super::sequencer::{Publication, PublicationId, Sequenced};
-use crate::model::arrival;
-use crate::model::batch::{Batch, BatchHeader, BatchTime};
-use crate::model::id::SourceId;
-use crate::model::token::RowPlace;
-use crate::runtime::locks::lock;
-use crate::tiers::TierError;
-use crate::tiers::mq::Offset;
 
 /// While kv is bypassed, rows that mq refused wait until kv is back. Up to this many times `in_flight` of them do not count towards that
 /// limit, so that new rows can go to mq again.

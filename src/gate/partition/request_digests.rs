@@ -5,12 +5,12 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use holdfast_model::arrival;
+use holdfast_model::footer::Footer;
+use holdfast_model::receipt::RowsDigest;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::events::IngestRequest;
-use crate::model::arrival;
-use crate::model::footer::Footer;
-use crate::model::receipt::RowsDigest;
 
 #[derive(Debug)]
 pub struct RequestDigests {

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::tiers::mq::Offset;
+use holdfast_tiers::mq::Offset;
 
 /// How many samples cover the retention time.
 const SAMPLES: i64 = 32;

@@ -9,12 +9,13 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use holdfast_model::applied::Applied;
+use holdfast_model::batch::BatchHeader;
+use holdfast_model::id::{BatchKind, SourceId};
+use holdfast_model::position::{Position, Span};
+use holdfast_model::schema::Table;
+
 use super::loss_marker;
-use crate::model::applied::Applied;
-use crate::model::batch::BatchHeader;
-use crate::model::id::{BatchKind, SourceId};
-use crate::model::position::{Position, Span};
-use crate::model::schema::Table;
 
 /// Identifies a publication until its outcome is known. Ordered by when they began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

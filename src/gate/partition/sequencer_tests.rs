@@ -1,10 +1,10 @@
 //! Positions are given once, failed spans are filled, and requests with a key are recognised.
 
+use holdfast_model::batch::{BatchHeader, BatchTime};
 use proptest::prelude::*;
 
 use super::*;
-use crate::gate::parse::row_reader::tests::table;
-use crate::model::batch::{BatchHeader, BatchTime};
+use crate::parse::row_reader::tests::table;
 
 const LIMITS: SequencerLimits = SequencerLimits { failed_spans: 3, acknowledged_keys: 2 };
 

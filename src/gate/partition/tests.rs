@@ -1,18 +1,18 @@
 //! Each step gives the exact effects.
 
 use bytes::Bytes;
+use holdfast_model::batch::{Batch, BatchHeader};
+use holdfast_model::id::{SourceId, Tip};
+use holdfast_model::position::{Position, Span};
+use holdfast_model::token::RowPlace;
+use holdfast_tiers::TierError;
+use holdfast_tiers::kv::Head;
+use holdfast_tiers::mq::MqRead;
 
 use super::super::parse::row_reader::tests::table;
 use super::committer::OperatorNote;
 use super::load_shedder::LoadShedder;
 use super::*;
-use crate::model::batch::{Batch, BatchHeader};
-use crate::model::id::{SourceId, Tip};
-use crate::model::position::{Position, Span};
-use crate::model::token::RowPlace;
-use crate::tiers::TierError;
-use crate::tiers::kv::Head;
-use crate::tiers::mq::MqRead;
 
 const HERE: PartitionId = PartitionId(3);
 
@@ -502,7 +502,7 @@ fn a_chunk_that_kv_has_is_pushed_and_reading_pauses_while_the_owner_takes_none()
 
 #[test]
 fn i6_what_kv_has_had_for_long_enough_is_trimmed() {
-    let keep = crate::model::units::Millis(100);
+    let keep = holdfast_model::units::Millis(100);
     let mut gate = drained(Settings { mq_keep: keep, head_check: keep, ..Settings::for_tests() });
     gate.step(0, Input::Committer(committer::Input::Arrived(Ok(()))));
     let batches = vec![(0, batch(SourceId::push("orders", 7), (0, 2), Some(&offer(None, 2)), 0))];
@@ -520,7 +520,7 @@ fn i6_what_kv_has_had_for_long_enough_is_trimmed() {
 
 #[test]
 fn i2_mq_forgets_nothing_while_kv_is_bypassed() {
-    let keep = crate::model::units::Millis(100);
+    let keep = holdfast_model::units::Millis(100);
     let mut gate = drained(Settings { mq_keep: keep, head_check: keep, ..Settings::for_tests() });
     assert_eq!(gate.step(0, Input::KvSwitched(true)), [Effect::ReadHead], "the stand-in has a head of its own");
     let head = |offset| Ok(Head { tip: Tip::new(7, offset), offset, ..Head::default() });

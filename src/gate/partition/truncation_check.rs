@@ -6,10 +6,10 @@
 //!
 //! In Kafka's words: log truncation detection.
 
-use crate::model::applied::{Applied, NewPart};
-use crate::model::batch::BatchHeader;
-use crate::model::id::SourceId;
-use crate::tiers::mq::{MqRead, Offset};
+use holdfast_model::applied::{Applied, NewPart};
+use holdfast_model::batch::BatchHeader;
+use holdfast_model::id::SourceId;
+use holdfast_tiers::mq::{MqRead, Offset};
 
 /// How many times as many batches are read again if earlier ones may be new, too.
 const FURTHER: u64 = 16;
@@ -87,8 +87,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::model::batch::{Batch, BatchTime};
-    use crate::model::position::{Position, Span};
+    use holdfast_model::batch::{Batch, BatchTime};
+    use holdfast_model::position::{Position, Span};
 
     fn read(offsets: std::ops::Range<u64>) -> MqRead {
         let batch = |offset: u64| {

@@ -3,13 +3,13 @@
 //! Invariant: the same rows have the same digest, whenever they are sent and as of whatever time.
 
 use bytes::Bytes;
+use holdfast_model::arrival::{Arrival, Turn, with_arrival};
+use holdfast_model::footer::Footer;
+use holdfast_model::id::PartitionId;
+use holdfast_model::receipt::RowsDigest;
+use holdfast_model::rows::{Compression, encode_rows, without_old_rows};
 
-use crate::gate::parse::partitioned_rows::PartitionRows;
-use crate::model::arrival::{Arrival, Turn, with_arrival};
-use crate::model::footer::Footer;
-use crate::model::id::PartitionId;
-use crate::model::receipt::RowsDigest;
-use crate::model::rows::{Compression, encode_rows, without_old_rows};
+use crate::parse::partitioned_rows::PartitionRows;
 
 /// A partition's rows, encoded.
 pub struct EncodedPart {

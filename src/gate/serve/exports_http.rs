@@ -4,12 +4,11 @@
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, web};
-
-use crate::model::catalog::Catalog;
-use crate::model::schema::Table;
-use crate::model::table_history::day_text;
-use crate::rpc::sources_service::{ClusterSources, SourceCall};
-use crate::runtime::problem::Problem;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::schema::Table;
+use holdfast_model::table_history::day_text;
+use holdfast_rpc::sources_service::{ClusterSources, SourceCall};
+use holdfast_runtime::problem::Problem;
 
 /// Passes at once for tables that are not captured.
 pub async fn check_takes_exports(request: &HttpRequest, catalog: &Catalog, table: &Table) -> Result<(), Problem> {

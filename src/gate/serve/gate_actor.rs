@@ -12,24 +12,24 @@ use actix::prelude::*;
 use futures::channel::oneshot;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
+use holdfast_model::batch::{Batch, Chunk};
+use holdfast_model::id::{BatchKind, Epoch, PartitionId, Tip};
+use holdfast_rpc::direct_append::DirectAppendOutcome;
+use holdfast_rpc::message::{CaughtUp, DirectAppend, PartitionOwners};
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::metrics::{Metrics, PartitionLabel, SourceLabel};
+use holdfast_tiers::TierError;
+use holdfast_tiers::kv::Kv;
+use holdfast_tiers::mq::{Mq, Offset};
+use holdfast_tiers::stand_in::active_kv::ActiveKv;
 use tracing::{debug, error, info, warn};
 
-use crate::gate::partition::committer::{self, OperatorNote};
-use crate::gate::partition::load_shedder::SharedLoadShedder;
-use crate::gate::partition::sequencer::PublicationId;
-use crate::gate::partition::{CallerId, Effect, Input, PartitionGate};
-pub use crate::gate::partition::{Durability, GateCounters, GateReport, IngestAck, IngestError, IngestRequest};
-use crate::gate::settings::Settings;
-use crate::model::batch::{Batch, Chunk};
-use crate::model::id::{BatchKind, Epoch, PartitionId, Tip};
-use crate::rpc::direct_append::DirectAppendOutcome;
-use crate::rpc::message::{CaughtUp, DirectAppend, PartitionOwners};
-use crate::runtime::clock::Clock;
-use crate::runtime::metrics::{Metrics, PartitionLabel, SourceLabel};
-use crate::tiers::TierError;
-use crate::tiers::kv::Kv;
-use crate::tiers::mq::{Mq, Offset};
-use crate::tiers::stand_in::active_kv::ActiveKv;
+use crate::partition::committer::{self, OperatorNote};
+use crate::partition::load_shedder::SharedLoadShedder;
+use crate::partition::sequencer::PublicationId;
+use crate::partition::{CallerId, Effect, Input, PartitionGate};
+pub use crate::partition::{Durability, GateCounters, GateReport, IngestAck, IngestError, IngestRequest};
+use crate::settings::Settings;
 
 /// After pushed rows, mq is probed so many times a heartbeat, and so many times in all. That keeps answers fresh between the rows of a
 /// light load, and costs an idle gate nothing.

@@ -4,21 +4,21 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use holdfast_model::batch::{BatchHeader, BatchTime};
+use holdfast_model::id::SourceId;
+use holdfast_model::position::{Position, Span};
+use holdfast_model::token::RowPlace;
+use holdfast_rpc::message::PushChunk;
+use holdfast_rpc::push_service::LocalOwners;
+use holdfast_runtime::byte_budget::ByteBudget;
+use holdfast_tiers::kv::ChunkRead;
+use holdfast_tiers::kv::memory::MemoryKv;
+use holdfast_tiers::mq::memory::MemoryMq;
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::gate::parse::row_reader::tests::table;
-use crate::gate::partition::load_shedder::LoadShedder;
-use crate::model::batch::{BatchHeader, BatchTime};
-use crate::model::id::SourceId;
-use crate::model::position::{Position, Span};
-use crate::model::token::RowPlace;
-use crate::rpc::message::PushChunk;
-use crate::rpc::push_service::LocalOwners;
-use crate::runtime::byte_budget::ByteBudget;
-use crate::tiers::kv::ChunkRead;
-use crate::tiers::kv::memory::MemoryKv;
-use crate::tiers::mq::memory::MemoryMq;
+use crate::parse::row_reader::tests::table;
+use crate::partition::load_shedder::LoadShedder;
 
 const HERE: PartitionId = PartitionId(0);
 
@@ -238,7 +238,7 @@ async fn i4_what_was_taken_while_kv_was_away_comes_to_kv_when_it_returns_or_went
     let head = stage.kv.head(HERE).await.expect("kv is up");
     assert!(
         head.applied.get(&SourceId::push("orders", 1)).expect("the source").admit(Span::new(Position(0), Position(21)))
-            == crate::model::applied::NewPart::None
+            == holdfast_model::applied::NewPart::None
     );
 }
 
@@ -275,7 +275,7 @@ async fn i6_a_backlog_in_mq_is_limited() {
 #[actix::test]
 async fn i6_what_kv_has_had_for_long_enough_is_trimmed_from_mq() {
     let mut stage = Stage::new();
-    let keep = crate::model::units::Millis(40);
+    let keep = holdfast_model::units::Millis(40);
     stage.parts.settings = Arc::new(Settings { mq_keep: keep, ..Settings::for_tests() });
     let gate = stage.start(1);
     for _ in 0..5 {

@@ -11,6 +11,16 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{join_all, try_join};
+use holdfast_model::arrival::Turn;
+use holdfast_model::id::PartitionId;
+use holdfast_model::receipt::RowsDigest;
+use holdfast_model::schema::{Table, TableConfig};
+use holdfast_model::token::IngestToken;
+use holdfast_runtime::byte_budget::{ByteBudget, ByteReservation};
+use holdfast_runtime::locks::lock;
+use holdfast_runtime::metrics::Metrics;
+use holdfast_runtime::present_catalog::PresentCatalog;
+use holdfast_runtime::problem::{Problem, ProblemDocument};
 use tokio::time::timeout;
 
 use super::encoded_part::{EncodedPart, PartEncoding};
@@ -25,22 +35,12 @@ use super::request_http::{FormParameters, RequestTerms, find_table, format, idem
 use super::visibility_service::Visibility;
 use super::visible_http::{self, outcome, receipts_once_visible, visible, visible_report};
 use super::warnings;
-use crate::gate::parse::partitioned_rows::PushMode;
-use crate::gate::parse::row_error::{RowError, RowErrorKind};
-use crate::gate::parse::row_reader::{Parsed, RowReader};
-use crate::gate::partition::arrival_clock::TurnClock;
-use crate::gate::partition::events::key_of_load;
-use crate::gate::settings::Settings;
-use crate::model::arrival::Turn;
-use crate::model::id::PartitionId;
-use crate::model::receipt::RowsDigest;
-use crate::model::schema::{Table, TableConfig};
-use crate::model::token::IngestToken;
-use crate::runtime::byte_budget::{ByteBudget, ByteReservation};
-use crate::runtime::locks::lock;
-use crate::runtime::metrics::Metrics;
-use crate::runtime::present_catalog::PresentCatalog;
-use crate::runtime::problem::{Problem, ProblemDocument};
+use crate::parse::partitioned_rows::PushMode;
+use crate::parse::row_error::{RowError, RowErrorKind};
+use crate::parse::row_reader::{Parsed, RowReader};
+use crate::partition::arrival_clock::TurnClock;
+use crate::partition::events::key_of_load;
+use crate::settings::Settings;
 
 /// Bodies are parsed in slices of about this size.
 const SLICE_BYTES: usize = 256 << 10;

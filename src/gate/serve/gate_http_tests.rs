@@ -6,27 +6,27 @@ use actix::Actor;
 use actix_web::body::to_bytes;
 use actix_web::http::Method;
 use actix_web::{App, test};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{Tip, partition_of_int};
+use holdfast_model::rows::{body_schema, decode_rows};
+use holdfast_model::schema::TableConfig;
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_model::window::Calendar;
+use holdfast_net::control::Directory;
+use holdfast_runtime::clock::Clock;
+use holdfast_tiers::cache::memory::MemoryCache;
+use holdfast_tiers::hot::memory::MemoryHot;
+use holdfast_tiers::kv::Kv;
+use holdfast_tiers::kv::memory::MemoryKv;
+use holdfast_tiers::mq::Mq;
+use holdfast_tiers::mq::memory::MemoryMq;
 use serde_json::Value;
 use tokio::sync::watch;
 
 use super::super::gate_actor::{Durability, GateActor, GateParts};
 use super::super::ingest_service::GateLookup;
 use super::*;
-use crate::gate::partition::load_shedder::LoadShedder;
-use crate::model::catalog::Catalog;
-use crate::model::id::{Tip, partition_of_int};
-use crate::model::rows::{body_schema, decode_rows};
-use crate::model::schema::TableConfig;
-use crate::model::units::{ByteSize, Millis};
-use crate::model::window::Calendar;
-use crate::net::control::Directory;
-use crate::runtime::clock::Clock;
-use crate::tiers::cache::memory::MemoryCache;
-use crate::tiers::hot::memory::MemoryHot;
-use crate::tiers::kv::Kv;
-use crate::tiers::kv::memory::MemoryKv;
-use crate::tiers::mq::Mq;
-use crate::tiers::mq::memory::MemoryMq;
+use crate::partition::load_shedder::LoadShedder;
 
 const PARTITIONS: u16 = 4;
 
@@ -119,7 +119,7 @@ impl Stage {
     }
 
     /// Batches in mq, over all partitions.
-    async fn batches(&self) -> Vec<crate::model::batch::Batch> {
+    async fn batches(&self) -> Vec<holdfast_model::batch::Batch> {
         let mut all = Vec::new();
         for partition in (0..PARTITIONS).map(PartitionId) {
             let read = self.mq.read(partition, 0, usize::MAX).await.expect("mq is up");
@@ -132,10 +132,10 @@ impl Stage {
     async fn kv_rows(&self) -> usize {
         let mut rows = 0;
         for partition in (0..PARTITIONS).map(PartitionId) {
-            if let Ok(crate::tiers::kv::ChunkRead::Next(chunks)) =
+            if let Ok(holdfast_tiers::kv::ChunkRead::Next(chunks)) =
                 self.kv.chunks(partition, Tip::default(), usize::MAX).await
             {
-                rows += chunks.iter().map(crate::model::batch::Chunk::rows).sum::<usize>();
+                rows += chunks.iter().map(holdfast_model::batch::Chunk::rows).sum::<usize>();
             }
         }
         rows
@@ -159,7 +159,7 @@ async fn acknowledged_rows_are_in_mq_in_the_partition_of_their_key() {
     let batches = stage.batches().await;
     assert_eq!(batches.len(), usize::from(PARTITIONS));
     let schema = body_schema(&stage.table, false, false);
-    let rows = |batch: &crate::model::batch::Batch| decode_rows(&schema, &batch.body).expect("rows").num_rows();
+    let rows = |batch: &holdfast_model::batch::Batch| decode_rows(&schema, &batch.body).expect("rows").num_rows();
     assert_eq!(batches.iter().map(rows).sum::<usize>(), 100);
     assert!(batches.iter().all(|batch| batch.header.rows as usize == rows(batch) && batch.header.hours.is_some()));
     assert_eq!(stage.post_csv("order_id,merchant_id\n").await.body["accepted"], 0);
@@ -213,7 +213,7 @@ async fn rows_as_of_the_future_are_refused_and_those_as_of_long_ago_are_the_olde
     }
     assert_eq!(post("1970-01-01T00:00:00Z").await.status, 200);
     let batches = stage.batches().await.into_iter().filter(|batch| batch.header.rows > 0);
-    let arrivals: Vec<_> = batches.filter_map(|batch| Some(crate::model::arrival::split(&batch.body)?.1)).collect();
+    let arrivals: Vec<_> = batches.filter_map(|batch| Some(holdfast_model::arrival::split(&batch.body)?.1)).collect();
     assert_eq!(arrivals, [1]);
 }
 
@@ -322,7 +322,7 @@ async fn a_request_that_was_taken_in_part_says_whether_a_retry_is_safe() {
     assert_eq!((partial.retry_after.as_deref(), &partial.body["retry_safe"]), (Some("1"), &false.into()));
     let keyed = [("content-type", "text/csv"), ("idempotency-key", "k")];
     assert_eq!(stage.post("orders", &keyed, csv(0..100)).await.body["retry_safe"], true);
-    let lost = (0..100).find(|row| crate::model::id::partition_of_int(i64::from(*row), PARTITIONS) == PartitionId(2));
+    let lost = (0..100).find(|row| holdfast_model::id::partition_of_int(i64::from(*row), PARTITIONS) == PartitionId(2));
     let row = lost.expect("some row belongs there");
     let none = stage.post_csv(csv(row..row + 1)).await;
     assert_eq!((none.status, &none.body["code"]), (503, &"ingest-unavailable".into()), "nothing was taken");

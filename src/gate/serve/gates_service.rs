@@ -7,20 +7,20 @@ use std::sync::Arc;
 use actix::{Addr, MailboxError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_rpc::message::{DirectAppend, PartitionOwners};
+use holdfast_rpc::push_service::LocalPartition;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::metrics::{Metrics, PartitionLabel};
+use holdfast_runtime::supervisor_service::{LocalTasks, PartitionTask, Supervision, Supervisor};
+use holdfast_tiers::kv::Kv;
+use holdfast_tiers::mq::Mq;
 
 use super::gate_actor::{GateActor, GateParts, GateReport, ObserveGate, StopGate};
 use super::ingest_service::GateLookup;
-use crate::gate::partition::load_shedder::{LoadShedder, SharedLoadShedder};
-use crate::gate::settings::Settings;
-use crate::model::id::{Epoch, PartitionId};
-use crate::rpc::message::{DirectAppend, PartitionOwners};
-use crate::rpc::push_service::LocalPartition;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock::Clock;
-use crate::runtime::metrics::{Metrics, PartitionLabel};
-use crate::runtime::supervisor_service::{LocalTasks, PartitionTask, Supervision, Supervisor};
-use crate::tiers::kv::Kv;
-use crate::tiers::mq::Mq;
+use crate::partition::load_shedder::{LoadShedder, SharedLoadShedder};
+use crate::settings::Settings;
 
 /// What all gates of a process work with.
 #[derive(Clone)]
@@ -39,17 +39,15 @@ pub struct GatesParts {
 
 pub type LocalGates = LocalTasks<GateActor>;
 
-impl LocalGates {
-    pub fn lookup(&self) -> GateLookup {
-        let gates = self.clone();
-        Arc::new(move |partition| gates.find(partition))
-    }
+pub fn lookup(gates: &LocalGates) -> GateLookup {
+    let gates = gates.clone();
+    Arc::new(move |partition| gates.find(partition))
+}
 
-    /// The same for captures, whose batches mq refuses.
-    pub fn direct_appends(&self) -> LocalPartition<DirectAppend> {
-        let gates = self.clone();
-        Arc::new(move |partition| gates.find(partition).map(Addr::recipient))
-    }
+/// The same for captures, whose batches mq refuses.
+pub fn direct_appends(gates: &LocalGates) -> LocalPartition<DirectAppend> {
+    let gates = gates.clone();
+    Arc::new(move |partition| gates.find(partition).map(Addr::recipient))
 }
 
 /// The task of committing a partition's rows to kv.

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use holdfast_model::actor_epoch::ActorEpoch;
+use holdfast_model::units::Millis;
+use holdfast_tiers::kv::memory::MemoryKv;
+use holdfast_tiers::mq::memory::MemoryMq;
 
 use super::*;
-use crate::gate::parse::row_reader::tests::table;
-use crate::gate::partition::events::{IngestError, IngestRequest};
-use crate::model::actor_epoch::ActorEpoch;
-use crate::model::units::Millis;
-use crate::tiers::kv::memory::MemoryKv;
-use crate::tiers::mq::memory::MemoryMq;
+use crate::parse::row_reader::tests::table;
+use crate::partition::events::{IngestError, IngestRequest};
 
 const BACKOFF: Backoff = Backoff { first: Millis(2), most: Millis(20) };
 const HERE: PartitionId = PartitionId(1);

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_model::receipt::RowOutcomes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::gate::partition::events::Durability;
-use crate::model::receipt::RowOutcomes;
+use crate::partition::events::Durability;
 
 /// The outcome of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

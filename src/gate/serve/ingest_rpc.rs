@@ -6,14 +6,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::PartitionId;
+use holdfast_net::envelope::{Bodies, Message, PlainMessage};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::gate::partition::events::{IngestAck, IngestError, IngestRequest};
-use crate::model::catalog::Catalog;
-use crate::model::codec::CodecError;
-use crate::model::id::PartitionId;
-use crate::net::envelope::{Bodies, Message, PlainMessage};
+use crate::partition::events::{IngestAck, IngestError, IngestRequest};
 
 /// Why rows were not taken, or may not have been.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
@@ -139,9 +139,9 @@ impl PlainMessage for IngestAck {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gate::partition::events::Durability;
-    use crate::model::token::RowPlace;
-    use crate::net::envelope;
+    use crate::partition::events::Durability;
+    use holdfast_model::token::RowPlace;
+    use holdfast_net::envelope;
 
     #[test]
     fn rows_without_a_key_are_offered_again_only_where_nothing_was_taken() {

@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use actix::Addr;
 use futures::FutureExt;
+use holdfast_model::id::PartitionId;
+use holdfast_model::task::Task;
+use holdfast_model::units::Millis;
+use holdfast_net::error::{CallRefusalKind, NetError};
+use holdfast_net::link::Handler;
+use holdfast_net::peers::{TaskRoute, TaskRouter};
+use holdfast_net::rpc::{self, Rpc};
+use holdfast_net::service;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::present_catalog::PresentCatalog;
 
 use super::gate_actor::{GateActor, IngestAck, IngestRequest};
 use super::ingest_rpc::{self, IngestRpcError, RemoteIngest};
-use crate::model::id::PartitionId;
-use crate::model::task::Task;
-use crate::model::units::Millis;
-use crate::net::error::{CallRefusalKind, NetError};
-use crate::net::link::Handler;
-use crate::net::peers::{TaskRoute, TaskRouter};
-use crate::net::rpc::{self, Rpc};
-use crate::net::service;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock::instant;
-use crate::runtime::present_catalog::PresentCatalog;
 
 /// Finds the gate of a partition; `None`: it is on another node, or is being restarted.
 pub type GateLookup = Arc<dyn Fn(PartitionId) -> Option<Addr<GateActor>> + Send + Sync>;

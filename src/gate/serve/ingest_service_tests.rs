@@ -4,29 +4,29 @@ use std::sync::OnceLock;
 
 use actix::Actor;
 use bytes::Bytes;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::position::Position;
+use holdfast_model::schema::TableConfig;
+use holdfast_model::task::{Assignment, NodeName, NodeProfile, NodeStanding};
+use holdfast_model::token::RowPlace;
+use holdfast_model::window::Calendar;
+use holdfast_net::control::Directory;
+use holdfast_net::link::{Fingerprint, Identity, Listening, Net, Peer};
+use holdfast_net::memory::MemoryNet;
+use holdfast_net::peers::Peers;
+use holdfast_net::service::Services;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::metrics::Metrics;
+use holdfast_tiers::kv::memory::MemoryKv;
+use holdfast_tiers::mq::Mq;
+use holdfast_tiers::mq::memory::MemoryMq;
 use tokio::sync::watch;
 
 use super::super::gate_actor::GateParts;
 use super::*;
-use crate::gate::partition::events::{Durability, IngestError};
-use crate::gate::partition::load_shedder::LoadShedder;
-use crate::gate::settings::Settings;
-use crate::model::catalog::Catalog;
-use crate::model::position::Position;
-use crate::model::schema::TableConfig;
-use crate::model::task::{Assignment, NodeName, NodeProfile, NodeStanding};
-use crate::model::token::RowPlace;
-use crate::model::window::Calendar;
-use crate::net::control::Directory;
-use crate::net::link::{Fingerprint, Identity, Listening, Net, Peer};
-use crate::net::memory::MemoryNet;
-use crate::net::peers::Peers;
-use crate::net::service::Services;
-use crate::runtime::clock::Clock;
-use crate::runtime::metrics::Metrics;
-use crate::tiers::kv::memory::MemoryKv;
-use crate::tiers::mq::Mq;
-use crate::tiers::mq::memory::MemoryMq;
+use crate::partition::events::{Durability, IngestError};
+use crate::partition::load_shedder::LoadShedder;
+use crate::settings::Settings;
 
 const HERE: PartitionId = PartitionId(0);
 
@@ -94,12 +94,12 @@ async fn stage(publish_timeout: Millis) -> Stage {
             Arc::new(move |partition| gate.get().filter(|gate| partition == HERE && gate.connected()).cloned());
         let service = handler(catalog("").into(), gates);
         services.set([(service::INGEST, service)].into());
-        let node = net.node(identity(name), crate::net::settings::Settings::for_tests(), services);
+        let node = net.node(identity(name), holdfast_net::settings::Settings::for_tests(), services);
         let listening = node.listen(&format!("{name}:1")).await.expect("free");
         nodes.push((node, listening));
     }
     let (directories, newest) = watch::channel(directory(1, Some("b")));
-    let own = net.node(identity("a"), crate::net::settings::Settings::for_tests(), Arc::new(Services::default()));
+    let own = net.node(identity("a"), holdfast_net::settings::Settings::for_tests(), Arc::new(Services::default()));
     let peers = Peers::new(own, 8);
     let router = TaskRouter { me: NodeName::new("a"), directories: newest, peers: peers.clone() };
     let here: GateLookup = Arc::new(|_| None);
@@ -120,7 +120,7 @@ impl Stage {
         self.directories.send_replace(directory(2, Some("c")));
     }
 
-    async fn batches(&self) -> Vec<crate::model::batch::Batch> {
+    async fn batches(&self) -> Vec<holdfast_model::batch::Batch> {
         let read = self.mq.read(HERE, 0, usize::MAX).await.expect("mq is up");
         read.batches.into_iter().map(|(_, batch)| batch).filter(|batch| batch.header.rows > 0).collect()
     }

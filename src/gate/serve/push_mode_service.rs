@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_model::schema::{ColumnType, Table};
+use holdfast_net::peers::DirectoryWatch;
+use holdfast_runtime::clock::Clock;
 use tokio::time::timeout;
 
-use crate::gate::parse::partitioned_rows::PushMode;
-use crate::model::schema::{ColumnType, Table};
-use crate::net::peers::DirectoryWatch;
-use crate::runtime::clock::Clock;
+use crate::parse::partitioned_rows::PushMode;
 
 /// A version that is further ahead is a mistake: no later row could replace that one.
 const AHEAD_MS: i64 = 86_400_000;

@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
+use holdfast_model::id::PartitionId;
+use holdfast_model::receipt::{Receipt, RowOutcomes, RowsDigest};
+use holdfast_model::schema::Table;
+use holdfast_model::token::{IngestToken, RowPlace};
+use holdfast_runtime::clock::instant;
+use holdfast_tiers::OwnerReads;
 use tokio::time::{sleep, timeout};
 
 use super::ingest_report::OutcomeReport;
 use super::visibility_service::{MAX_PARALLEL, PAUSES};
 use super::warnings;
-use crate::model::id::PartitionId;
-use crate::model::receipt::{Receipt, RowOutcomes, RowsDigest};
-use crate::model::schema::Table;
-use crate::model::token::{IngestToken, RowPlace};
-use crate::runtime::clock::instant;
-use crate::tiers::OwnerReads;
 
 /// For owners that have counted the rows, and only have to answer.
 pub const ANSWER_TIME: Duration = Duration::from_secs(1);

@@ -8,19 +8,19 @@ use actix_web::http::{StatusCode, header};
 use actix_web::{HttpRequest, web};
 use chrono::{DateTime, FixedOffset};
 use encoding_rs::{Encoding, UTF_8};
+use holdfast_model::arrival::Arrival;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::schema::Table;
+use holdfast_runtime::problem::Problem;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::warnings;
-use crate::gate::parse::date_form::DateOrder;
-use crate::gate::parse::file_form::KnownForms;
-use crate::gate::parse::number_form::NumberForm;
-use crate::gate::parse::row_options::RowOptions;
-use crate::gate::parse::row_reader::BodyFormat;
-use crate::model::arrival::Arrival;
-use crate::model::catalog::Catalog;
-use crate::model::schema::Table;
-use crate::runtime::problem::Problem;
+use crate::parse::date_form::DateOrder;
+use crate::parse::file_form::KnownForms;
+use crate::parse::number_form::NumberForm;
+use crate::parse::row_options::RowOptions;
+use crate::parse::row_reader::BodyFormat;
 
 const MAX_KEY_CHARS: usize = 128;
 /// A sender's clock may be so far ahead.

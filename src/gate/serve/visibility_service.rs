@@ -8,16 +8,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::stream::{self, StreamExt};
+use holdfast_model::block::MetricTableId;
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_model::quality::state_of;
+use holdfast_model::token::{IngestToken, RowPlace};
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::clock::instant;
+use holdfast_tiers::{OwnerReads, Sink, SinkQuery};
 use tokio::time::{sleep, timeout};
-
-use crate::model::block::MetricTableId;
-use crate::model::id::{Epoch, PartitionId};
-use crate::model::quality::state_of;
-use crate::model::token::{IngestToken, RowPlace};
-use crate::model::units::Millis;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock::instant;
-use crate::tiers::{OwnerReads, Sink, SinkQuery};
 
 /// Between looks at one partition.
 pub(super) const PAUSES: Backoff = Backoff { first: Millis(10), most: Millis(80) };

@@ -2,14 +2,15 @@
 
 use std::sync::Mutex;
 
+use holdfast_model::id::{SourceId, Tip};
+use holdfast_model::position::Position;
+use holdfast_model::quality::{EMISSION_BITS, Record};
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::cache::memory::MemoryCache;
+use holdfast_tiers::hot::memory::MemoryHot;
+use holdfast_tiers::{STATE, SinkRead, SinkWrite, TierError, TierFuture};
+
 use super::*;
-use crate::model::id::{SourceId, Tip};
-use crate::model::position::Position;
-use crate::model::quality::{EMISSION_BITS, Record};
-use crate::runtime::locks::lock;
-use crate::tiers::cache::memory::MemoryCache;
-use crate::tiers::hot::memory::MemoryHot;
-use crate::tiers::{STATE, SinkRead, SinkWrite, TierError, TierFuture};
 
 const HERE: PartitionId = PartitionId(0);
 const TABLE: MetricTableId = MetricTableId(1);

@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, web};
+use holdfast_model::schema::Table;
+use holdfast_model::token::IngestToken;
+use holdfast_model::units::Millis;
+use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::Deserialize;
 
 use super::gate_http::IngestState;
@@ -13,10 +17,6 @@ use super::ingest_report::{OutcomeReport, VisibleReport};
 use super::receipt_service::{ANSWER_TIME, TokenReceipts};
 use super::request_http::find_table;
 use super::warnings::OUTCOMES_UNKNOWN;
-use crate::model::schema::Table;
-use crate::model::token::IngestToken;
-use crate::model::units::Millis;
-use crate::runtime::problem::{Problem, ProblemDocument};
 
 /// The longest wait. Proxies give up at about that time, too.
 const MOST_WAIT: Millis = Millis(60_000);

@@ -2,9 +2,10 @@
 //!
 //! Invariant: some senders mean exactly that, so none of this is refused. Each warning names a way out, for the command and for HTTP.
 
-use crate::gate::parse::row_error::excerpt;
-use crate::model::receipt::RowOutcomes;
-use crate::model::schema::Table;
+use holdfast_model::receipt::RowOutcomes;
+use holdfast_model::schema::Table;
+
+use crate::parse::row_error::excerpt;
 
 pub const OUTCOMES_UNKNOWN: &str = "the rows are counted, but it is not known any more how many were new or lost against newer ones: \
     a partition has another owner, has got many requests since, or had to wait for the cold tier";

@@ -5,16 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::master::catalog::command::CatalogChange;
-use crate::master::catalog::incidents::bounded;
-use crate::master::scheduler::events::GroupView;
-use crate::master::scheduler::node_sessions::{FRESH_MS, NodeSessions};
-use crate::model::id::Epoch;
-use crate::model::incident::{IncidentKind, NO_STORE, OLD_ANSWERS};
-use crate::model::mode::{Mode, Tier};
-use crate::model::report::{EMBEDDED, OLD_MS, TaskReport, TaskState};
-use crate::model::task::{Role, Task};
-use crate::tiers::is_error_of;
+use holdfast_model::id::Epoch;
+use holdfast_model::incident::{IncidentKind, NO_STORE, OLD_ANSWERS};
+use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::report::{EMBEDDED, OLD_MS, TaskReport, TaskState};
+use holdfast_model::task::{Role, Task};
+use holdfast_tiers::is_error_of;
+
+use crate::catalog::command::CatalogChange;
+use crate::catalog::incidents::bounded;
+use crate::scheduler::events::GroupView;
+use crate::scheduler::node_sessions::{FRESH_MS, NodeSessions};
 
 /// A text lists so many items of several, and counts the others.
 const LISTED_MAX: usize = 5;
@@ -336,9 +337,9 @@ fn masters(group: &GroupView<'_>) -> Condition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::master::catalog::ClusterCatalog;
-    use crate::master::catalog::command::Command;
-    use crate::master::raft::members::RaftMembers;
+    use crate::catalog::ClusterCatalog;
+    use crate::catalog::command::Command;
+    use crate::raft::members::RaftMembers;
 
     #[test]
     fn an_incident_opens_and_closes_only_after_its_cause_has_lasted() {

@@ -2,9 +2,10 @@
 //!
 //! Invariant: it changes no tier's mode: answers do not need documents.
 
+use holdfast_model::incident::IncidentKind;
+use holdfast_model::report::{DOCUMENTS, NodeReport};
+
 use super::alarms::Condition;
-use crate::model::incident::IncidentKind;
-use crate::model::report::{DOCUMENTS, NodeReport};
 
 pub fn condition<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> Condition {
     let mut of_documents = reports.flat_map(|report| &report.tiers).filter(|report| report.kind == DOCUMENTS);
@@ -25,8 +26,8 @@ pub fn condition<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> Condition
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::mode::Tier;
-    use crate::model::report::TierReport;
+    use holdfast_model::mode::Tier;
+    use holdfast_model::report::TierReport;
 
     fn report(kind: &str) -> NodeReport {
         let (tier, kind, trouble) = (Tier::Cold, kind.to_owned(), Some("no shards".to_owned()));

@@ -4,10 +4,11 @@
 
 use std::collections::VecDeque;
 
-use crate::master::scheduler::events::GroupView;
-use crate::master::scheduler::node_sessions::NodeSessions;
-use crate::model::task::Task;
-use crate::net::control::Sample;
+use holdfast_model::task::Task;
+use holdfast_net::control::Sample;
+
+use crate::scheduler::events::GroupView;
+use crate::scheduler::node_sessions::NodeSessions;
 
 pub const INTERVAL_MS: i64 = 1_000;
 const SAMPLES_MAX: usize = 600;
@@ -73,8 +74,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::master::catalog::ClusterCatalog;
-    use crate::master::raft::members::RaftMembers;
+    use crate::catalog::ClusterCatalog;
+    use crate::raft::members::RaftMembers;
 
     #[test]
     fn i6_ten_minutes_are_kept_a_sample_a_second() {

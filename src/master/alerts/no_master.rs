@@ -3,9 +3,9 @@
 //! Invariant: it opens after many checks in a row, so neither an election nor a pause of this process opens it. Only a few nodes
 //! report it, and one that has reported its start reports its end.
 
-use crate::model::incident::{Incident, IncidentKind, NO_MASTER};
-use crate::model::task::{NodeName, NodeStanding, Role};
-use crate::net::control::Directory;
+use holdfast_model::incident::{Incident, IncidentKind, NO_MASTER};
+use holdfast_model::task::{NodeName, NodeStanding, Role};
+use holdfast_net::control::Directory;
 
 /// Checks without an active master, one a second, until the incident opens.
 const CHECKS: u32 = 10;
@@ -76,7 +76,7 @@ pub fn is_reporter(me: &NodeName, is_master: bool, contact: MasterContact, direc
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::task::NodeProfile;
+    use holdfast_model::task::NodeProfile;
 
     #[test]
     fn an_election_or_a_pause_opens_nothing_and_a_lost_majority_is_reported_once_at_each_end() {

@@ -6,15 +6,15 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_model::incident::{Incident, IncidentKind};
+use holdfast_model::mode::Tier;
+use holdfast_model::units::Millis;
+use holdfast_runtime::clock::instant;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tracing::{info, warn};
 
-use crate::master::catalog::ClusterCatalog;
-use crate::model::incident::{Incident, IncidentKind};
-use crate::model::mode::Tier;
-use crate::model::units::Millis;
-use crate::runtime::clock::instant;
+use crate::catalog::ClusterCatalog;
 
 const POLL: Duration = Duration::from_millis(100);
 

@@ -8,12 +8,13 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_model::incident::IncidentKind;
+use holdfast_model::mode::{Mode, Policy, Tier};
+
 use super::alarms::Condition;
-use crate::master::catalog::command::CatalogChange;
-use crate::master::scheduler::events::GroupView;
-use crate::master::scheduler::node_sessions::NodeSessions;
-use crate::model::incident::IncidentKind;
-use crate::model::mode::{Mode, Policy, Tier};
+use crate::catalog::command::CatalogChange;
+use crate::scheduler::events::GroupView;
+use crate::scheduler::node_sessions::NodeSessions;
 
 /// A tier has to fail for so long before it is degraded: nodes can do without it for a moment.
 const DEGRADE_AFTER_MS: i64 = 400;

@@ -1,11 +1,12 @@
 //! Tier modes, from the reports of the nodes.
 
+use holdfast_model::report::{NodeReport, TierReport};
+use holdfast_model::task::{NodeName, NodeProfile, Role};
+
 use super::*;
-use crate::master::catalog::ClusterCatalog;
-use crate::master::catalog::command::Command;
-use crate::master::raft::members::RaftMembers;
-use crate::model::report::{NodeReport, TierReport};
-use crate::model::task::{NodeName, NodeProfile, Role};
+use crate::catalog::ClusterCatalog;
+use crate::catalog::command::Command;
+use crate::raft::members::RaftMembers;
 
 struct World {
     catalog: ClusterCatalog,

@@ -6,6 +6,10 @@
 use std::io;
 
 use bytes::Bytes;
+use holdfast_model::incident::Incident;
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::http_client::{HttpClient, Trust};
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Uri};
 use serde::{Deserialize, Serialize};
@@ -13,11 +17,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_rustls::rustls::ClientConfig;
 use tracing::warn;
-
-use crate::model::incident::Incident;
-use crate::model::units::Millis;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::http_client::{HttpClient, Trust};
 
 /// The `[alerts]` section. `cluster.toml` explains each value beside its default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,7 +148,7 @@ mod tests {
     use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
     use super::*;
-    use crate::model::incident::IncidentKind;
+    use holdfast_model::incident::IncidentKind;
 
     fn settings(webhook: String) -> AlertSettings {
         let retry = Backoff { first: Millis(5), most: Millis(10) };

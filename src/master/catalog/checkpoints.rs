@@ -8,10 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::codec;
+use holdfast_model::id::Epoch;
 use serde::{Deserialize, Serialize};
-
-use crate::model::codec;
-use crate::model::id::Epoch;
 
 /// Not configurable: limits of the replicated state must be the same on all masters.
 const SOURCES_MAX: usize = 256;

@@ -7,17 +7,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::cluster_record::MasterDecisions;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::definition_set::{ConfiguredTables, NewDefinitions};
+use holdfast_model::id::{Epoch, Key};
+use holdfast_model::incident::IncidentKind;
+use holdfast_model::mode::{Mode, Policy, Tier};
+pub use holdfast_model::task::NodeProfile;
+use holdfast_model::task::{Assignment, BootId, NodeName, NodeStanding, Task};
 use serde::{Deserialize, Serialize};
-
-use crate::model::block::MetricTableId;
-use crate::model::cluster_record::MasterDecisions;
-use crate::model::codec::{self, CodecError};
-use crate::model::definition_set::{ConfiguredTables, NewDefinitions};
-use crate::model::id::{Epoch, Key};
-use crate::model::incident::IncidentKind;
-use crate::model::mode::{Mode, Policy, Tier};
-pub use crate::model::task::NodeProfile;
-use crate::model::task::{Assignment, BootId, NodeName, NodeStanding, Task};
 
 /// A decision of the active master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::block::MetricTableId;
+use holdfast_model::definition_set::{ConfiguredTables, NewDefinitions, differ_only_in_queries};
+use holdfast_model::id::Epoch;
 use serde::{Deserialize, Serialize};
 
 use super::command::Effect;
 use super::{ClusterCatalog, nothing};
-use crate::model::block::MetricTableId;
-use crate::model::definition_set::{ConfiguredTables, NewDefinitions, differ_only_in_queries};
-use crate::model::id::Epoch;
 
 /// Every node gets them with each directory.
 const TEXT_BYTES_MAX: usize = 1 << 20;

@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use holdfast_model::incident::{Incident, IncidentKind};
 use serde::{Deserialize, Serialize};
 
 use super::command::Effect;
-use crate::model::incident::{Incident, IncidentKind};
 
 /// Not configurable: limits of the replicated state must be the same on all masters.
 const OPEN_MAX: usize = 512;

@@ -15,14 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::id::{Epoch, Key};
+use holdfast_model::incident::IncidentKind;
+use holdfast_model::mode::{Tier, TierStanding};
+use holdfast_model::task::{Assignment, BootId, NodeName, NodeStanding, Role, Task};
 use serde::{Deserialize, Serialize};
 
-use crate::model::block::MetricTableId;
-use crate::model::codec::{self, CodecError};
-use crate::model::id::{Epoch, Key};
-use crate::model::incident::IncidentKind;
-use crate::model::mode::{Tier, TierStanding};
-use crate::model::task::{Assignment, BootId, NodeName, NodeStanding, Role, Task};
 use checkpoints::{StoredCheckpoint, StoredCheckpoints};
 use command::{CatalogChange, Command, Effect, Move, NodeProfile};
 pub use definitions::{DefinitionText, Definitions, PushedRows};

@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
+use holdfast_model::cluster_record::{DecidedCheckpoint, DecidedDefinitions, MasterDecisions, next_era};
+
 use super::checkpoints::{StoredCheckpoint, StoredCheckpoints};
 use super::command::Effect;
 use super::{ClusterCatalog, DefinitionText, Definitions, PushedRows, nothing};
-use crate::model::cluster_record::{DecidedCheckpoint, DecidedDefinitions, MasterDecisions, next_era};
 
 impl ClusterCatalog {
     pub fn decisions(&self) -> MasterDecisions {
@@ -66,10 +67,10 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::master::catalog::command::{CatalogChange, Command, Move, NodeProfile};
-    use crate::model::definition_set::NewDefinitions;
-    use crate::model::id::{Key, PartitionId};
-    use crate::model::task::{NodeName, Role, Task};
+    use crate::catalog::command::{CatalogChange, Command, Move, NodeProfile};
+    use holdfast_model::definition_set::NewDefinitions;
+    use holdfast_model::id::{Key, PartitionId};
+    use holdfast_model::task::{NodeName, Role, Task};
 
     const TASK: Task = Task::Compute(PartitionId(0));
 

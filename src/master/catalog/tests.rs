@@ -1,12 +1,12 @@
 use std::collections::BTreeSet;
 
+use holdfast_model::definition_set::ConfiguredTables;
+use holdfast_model::id::PartitionId;
+use holdfast_model::mode::{Mode, Policy};
+use holdfast_model::task::Role;
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::definition_set::ConfiguredTables;
-use crate::model::id::PartitionId;
-use crate::model::mode::{Mode, Policy};
-use crate::model::task::Role;
 
 fn name(number: u8) -> NodeName {
     NodeName::new(&format!("n{number}"))

@@ -2,11 +2,12 @@
 //!
 //! Invariant: an operator's decision holds until it ends or is taken back, whatever nodes report.
 
+use holdfast_model::incident::IncidentKind;
+use holdfast_model::mode::{Mode, Policy, Tier, TierStanding};
+
 use super::command::Effect;
 use super::incidents::bounded;
 use super::{ClusterCatalog, nothing};
-use crate::model::incident::IncidentKind;
-use crate::model::mode::{Mode, Policy, Tier, TierStanding};
 
 impl ClusterCatalog {
     pub(super) fn set_mode(&mut self, tier: Tier, mode: Mode, reason: String, effects: &mut Vec<Effect>) {

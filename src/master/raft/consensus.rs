@@ -30,7 +30,7 @@ use super::message_validation::{Rejection, vet};
 use super::requests::{RequestOutcome, RequestToken, Requests};
 use super::wire::{self, HardState, LogEntry, LogSnapshot, MasterId};
 use super::writes::{AfterPersist, PendingWrites};
-use crate::master::settings::Settings;
+use crate::settings::Settings;
 
 /// A master that has not been heard for so many times `silence` does not count as reachable.
 const REACHABLE_SILENCES: i64 = 2;

@@ -10,7 +10,7 @@ use super::events::{Effect, Input};
 use super::journal::Stored;
 use super::members::MembershipChange;
 use super::wire::{self, EntryKind, LogEntry, MasterId};
-use crate::master::group_world::{Bug, World};
+use crate::group_world::{Bug, World};
 
 const SEEDS: u64 = 150;
 const STEPS: u64 = 60;

@@ -13,7 +13,7 @@ use raft::{RawNode, StateRole};
 
 use super::log::RaftLog;
 use super::wire::MasterId;
-use crate::master::settings::ElectionSettings;
+use crate::settings::ElectionSettings;
 
 /// A late tick counts as so many at most. With one, the election clock would run slow on a busy machine.
 const TICKS_MAX: i64 = 2;
@@ -36,7 +36,7 @@ pub struct ElectionTiming {
 impl ElectionTiming {
     pub fn new(settings: &ElectionSettings) -> Self {
         let tick = settings.tick.0.max(1);
-        let ticks = |duration: crate::model::units::Millis| (duration.0.div_ceil(tick)).max(1) as usize;
+        let ticks = |duration: holdfast_model::units::Millis| (duration.0.div_ceil(tick)).max(1) as usize;
         let heartbeat = ticks(settings.heartbeat);
         let lease = ticks(settings.lease).max(heartbeat + 1);
         Self {

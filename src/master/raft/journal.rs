@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_model::codec::CodecError;
+use holdfast_tiers::{TierError, TierFuture};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::members::GroupState;
 use super::wire::{EntryKind, HardState, LogEntry, LogSnapshot, MasterId};
-use crate::model::codec::CodecError;
-use crate::tiers::{TierError, TierFuture};
 
 /// The first index of a new cluster's log. To raft-rs, zero means "nothing".
 pub const BOOTSTRAP_INDEX: u64 = 1;

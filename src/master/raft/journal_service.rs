@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use futures::executor::block_on;
 use futures::future::try_join_all;
+use holdfast_tiers::TierError;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tracing::error;
 
 use super::journal::{Journal, JournalRecord};
-use crate::tiers::TierError;
 
 /// Records that may wait. Beyond that the master's loop waits.
 const QUEUE: usize = 1_024;

@@ -191,7 +191,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::master::raft::wire::EntryKind;
+    use crate::raft::wire::EntryKind;
 
     fn log() -> RaftLog {
         let masters: BTreeMap<MasterId, String> = [(1, "a:1".to_owned()), (2, "b:1".to_owned())].into();

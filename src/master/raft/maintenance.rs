@@ -9,7 +9,7 @@ use raft::{Progress, ProgressState, RawNode, SnapshotStatus, StateRole};
 use super::log::RaftLog;
 use super::members::RaftMembers;
 use super::wire::MasterId;
-use crate::master::settings::Settings;
+use crate::settings::Settings;
 
 /// A learner that lags by at most so many entries may vote.
 const LEARNER_LAG_MAX: u64 = 16;

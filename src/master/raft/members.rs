@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_model::codec::{self, CodecError};
 use raft::eraftpb::{ConfChange, ConfChangeType};
 use serde::{Deserialize, Serialize};
 
 use super::wire::MasterId;
-use crate::model::codec::{self, CodecError};
 
 /// Learners and voters together. More would only make elections slower.
 pub const MASTERS_MAX: usize = 7;

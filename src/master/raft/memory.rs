@@ -5,11 +5,11 @@
 use std::sync::Mutex;
 
 use futures::FutureExt;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::{TierError, TierFuture};
 
 use super::journal::{Journal, JournalRecord, Stored};
-use crate::model::codec::{self, CodecError};
-use crate::runtime::locks::lock;
-use crate::tiers::{TierError, TierFuture};
 
 const TIER: &str = "master";
 

@@ -6,7 +6,7 @@
 //! Invariant: every request gets exactly one answer, `Unknown` at the latest after its timeout. Their number is
 //! limited.
 //!
-//! [`Proposals`]: crate::master::scheduler::proposals::Proposals
+//! [`Proposals`]: crate::scheduler::proposals::Proposals
 
 use std::collections::BTreeMap;
 

@@ -11,12 +11,12 @@ use std::path::Path;
 use std::sync::Mutex;
 
 use futures::FutureExt;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::sled::store::{SledStore, StoreOptions, prefixed};
+use holdfast_tiers::{TierError, TierFuture};
 
 use super::journal::{Journal, JournalRecord, Stored};
-use crate::model::codec::{self, CodecError};
-use crate::runtime::locks::lock;
-use crate::tiers::sled::store::{SledStore, StoreOptions, prefixed};
-use crate::tiers::{TierError, TierFuture};
 
 const TIER: &str = "master";
 const RECORD: u8 = b'r';
@@ -128,8 +128,8 @@ mod tests {
     use futures::executor::block_on;
 
     use super::*;
-    use crate::master::raft::wire::{EntryKind, HardState, LogEntry};
-    use crate::tiers::sled::simulated_disk::{DiskFault, SimulatedDisk, with_seeds};
+    use crate::raft::wire::{EntryKind, HardState, LogEntry};
+    use holdfast_tiers::sled::simulated_disk::{DiskFault, SimulatedDisk, with_seeds};
 
     fn open(dir: &Path) -> SledJournal {
         SledJournal::open(dir, 64, 1 << 20).expect("opens")

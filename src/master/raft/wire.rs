@@ -7,10 +7,9 @@
 //! message that would make raft-rs panic is refused here or by [`super::message_validation`].
 
 use bytes::Bytes;
+use holdfast_model::codec::{self, CodecError};
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, Snapshot};
 use serde::{Deserialize, Serialize};
-
-use crate::model::codec::{self, CodecError};
 
 /// A master's id in the Raft group. Never zero, and never used with another disk: a master that has lost its disk comes
 /// back under a new id.

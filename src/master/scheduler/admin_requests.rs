@@ -5,20 +5,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::id::Epoch;
+use holdfast_model::mode::{Mode, Policy, Tier};
+use holdfast_model::report::TaskState;
+use holdfast_model::task::{NodeName, NodeStanding, SourceOrder, Task};
+use holdfast_net::control::{FromMaster, MasterReply, MasterRequest};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::events::{GroupView, SessionId};
 use super::node_sessions::NodeSessions;
 use super::rebalancing::outdated;
-use crate::master::catalog::command::{CatalogChange, Effect};
-use crate::master::raft::members::MembershipChange;
-use crate::master::raft::requests::RequestOutcome;
-use crate::master::raft::wire::MasterId;
-use crate::model::id::Epoch;
-use crate::model::mode::{Mode, Policy, Tier};
-use crate::model::report::TaskState;
-use crate::model::task::{NodeName, NodeStanding, SourceOrder, Task};
-use crate::net::control::{FromMaster, MasterReply, MasterRequest};
+use crate::catalog::command::{CatalogChange, Effect};
+use crate::raft::members::MembershipChange;
+use crate::raft::requests::RequestOutcome;
+use crate::raft::wire::MasterId;
 
 /// Limit of a hold or drill with an end.
 const HOLD_MAX_MS: u64 = 7 * 86_400_000;
@@ -245,9 +245,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::master::catalog::ClusterCatalog;
-    use crate::master::catalog::command::Command;
-    use crate::master::raft::members::RaftMembers;
+    use crate::catalog::ClusterCatalog;
+    use crate::catalog::command::Command;
+    use crate::raft::members::RaftMembers;
 
     fn decide(ask: MasterRequest, reachable: &[MasterId]) -> Result<AdminAction, String> {
         decide_with(&ClusterCatalog::default(), ask, reachable)

@@ -2,12 +2,13 @@
 //!
 //! Invariant: every request gets one answer, at once or with the outcome of its command.
 
+use holdfast_net::control::{MasterReply, MasterRequest};
+
 use super::admin_requests::{self, AdminAction};
 use super::controller::{Controller, Start};
 use super::events::{AdminCallerId, Effect, GroupView};
 use super::overview;
 use super::proposals::Purpose;
-use crate::net::control::{MasterReply, MasterRequest};
 
 impl Controller {
     pub(super) fn asked(

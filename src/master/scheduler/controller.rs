@@ -16,6 +16,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_model::definition_set::NewDefinitions;
+use holdfast_model::mode::Tier;
+use holdfast_model::report::NodeReport;
+use holdfast_model::task::{BootId, NodeName, NodeProfile, NodeStanding, Task};
+use holdfast_net::control::{Directory, FromMaster, FromNode, MasterReply};
+
 use super::admin_requests::{self, RejectedCommand};
 use super::answers::refused;
 use super::drained::Drained;
@@ -28,18 +34,13 @@ use super::plan::standing_tasks;
 use super::proposals::{ProposalLimits, Proposals, Purpose};
 use super::rebalancing::outdated;
 use super::weights::Weights;
-use crate::master::alerts::alarms::{self, Alarms};
-use crate::master::alerts::history::History;
-use crate::master::alerts::tier_health::TierHealth;
-use crate::master::catalog::command::{self, CatalogChange, Command};
-use crate::master::raft::members::MembershipChange;
-use crate::master::raft::requests::{RequestOutcome, RequestToken};
-use crate::master::settings::Settings;
-use crate::model::definition_set::NewDefinitions;
-use crate::model::mode::Tier;
-use crate::model::report::NodeReport;
-use crate::model::task::{BootId, NodeName, NodeProfile, NodeStanding, Task};
-use crate::net::control::{Directory, FromMaster, FromNode, MasterReply};
+use crate::alerts::alarms::{self, Alarms};
+use crate::alerts::history::History;
+use crate::alerts::tier_health::TierHealth;
+use crate::catalog::command::{self, CatalogChange, Command};
+use crate::raft::members::MembershipChange;
+use crate::raft::requests::{RequestOutcome, RequestToken};
+use crate::settings::Settings;
 
 /// Between two checks of conditions that last for seconds.
 const CHECK_INTERVAL_MS: i64 = 250;

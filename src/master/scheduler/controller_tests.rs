@@ -1,15 +1,15 @@
 use bytes::Bytes;
+use holdfast_model::id::PartitionId;
+use holdfast_model::incident::IncidentKind;
+use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::report::{TaskReport, TaskState};
+use holdfast_model::task::SourceOrder;
+use holdfast_net::control::MasterRequest;
 use proptest::prelude::*;
 
 use super::*;
-use crate::master::catalog::checkpoints;
-use crate::master::scheduler::controller_world::{PARTITIONS, World, name};
-use crate::model::id::PartitionId;
-use crate::model::incident::IncidentKind;
-use crate::model::mode::{Mode, Tier};
-use crate::model::report::{TaskReport, TaskState};
-use crate::model::task::SourceOrder;
-use crate::net::control::MasterRequest;
+use crate::catalog::checkpoints;
+use crate::scheduler::controller_world::{PARTITIONS, World, name};
 
 const ALL: usize = 2 * PARTITIONS as usize;
 

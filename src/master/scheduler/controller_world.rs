@@ -6,19 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_model::definition_set::NewDefinitions;
+use holdfast_model::id::Epoch;
+use holdfast_model::mode::Tier;
+use holdfast_model::task::{BootId, NodeName, NodeProfile, NodeStanding, Role, Task};
+use holdfast_net::control::{Directory, FromMaster, FromNode, MasterReply, MasterRequest};
+
 use super::controller::{Controller, ControllerConfig};
 use super::events::{Effect, GroupView, Input, SessionId};
-use crate::master::catalog::ClusterCatalog;
-use crate::master::catalog::command::{self, Command};
-use crate::master::group_world::Random;
-use crate::master::raft::members::RaftMembers;
-use crate::master::raft::requests::{RequestOutcome, RequestToken};
-use crate::master::settings::Settings;
-use crate::model::definition_set::NewDefinitions;
-use crate::model::id::Epoch;
-use crate::model::mode::Tier;
-use crate::model::task::{BootId, NodeName, NodeProfile, NodeStanding, Role, Task};
-use crate::net::control::{Directory, FromMaster, FromNode, MasterReply, MasterRequest};
+use crate::catalog::ClusterCatalog;
+use crate::catalog::command::{self, Command};
+use crate::group_world::Random;
+use crate::raft::members::RaftMembers;
+use crate::raft::requests::{RequestOutcome, RequestToken};
+use crate::settings::Settings;
 
 /// What the controller sees, while other fields of the world are borrowed.
 macro_rules! group {

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use crate::model::task::{BootId, NodeName};
+use holdfast_model::task::{BootId, NodeName};
 
 /// More than a cluster has nodes; beyond it the oldest entry is dropped.
 const ENTRIES_MAX: usize = 1_024;

@@ -4,14 +4,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::master::catalog::ClusterCatalog;
-use crate::master::catalog::command::{self, Command};
-use crate::master::raft::members::{MembershipChange, RaftMembers};
-use crate::master::raft::requests::{RequestOutcome, RequestToken};
-use crate::master::raft::wire::MasterId;
-use crate::model::incident::Incident;
-use crate::model::task::{BootId, NodeName};
-use crate::net::control::{FromMaster, FromNode, MasterReply, MasterRequest};
+use holdfast_model::incident::Incident;
+use holdfast_model::task::{BootId, NodeName};
+use holdfast_net::control::{FromMaster, FromNode, MasterReply, MasterRequest};
+
+use crate::catalog::ClusterCatalog;
+use crate::catalog::command::{self, Command};
+use crate::raft::members::{MembershipChange, RaftMembers};
+use crate::raft::requests::{RequestOutcome, RequestToken};
+use crate::raft::wire::MasterId;
 
 /// A connected process of a node. Never reused.
 pub type SessionId = u64;

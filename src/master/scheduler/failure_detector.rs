@@ -9,8 +9,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::master::settings::DetectorSettings;
-use crate::model::task::{BootId, NodeName, NodeStanding};
+use holdfast_model::task::{BootId, NodeName, NodeStanding};
+
+use crate::settings::DetectorSettings;
 
 /// The time between two checks counts as so many ticks at most.
 const TICKS_MAX: i64 = 4;
@@ -171,7 +172,7 @@ impl Watched {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::master::settings::Settings;
+    use crate::settings::Settings;
 
     const TICK_MS: i64 = 25;
 

@@ -6,12 +6,13 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_model::id::Epoch;
+use holdfast_model::task::{NodeName, Task};
+use holdfast_net::control::FromMaster;
+
 use super::events::SessionId;
-use crate::master::catalog::ClusterCatalog;
-use crate::master::catalog::command::Move;
-use crate::model::id::Epoch;
-use crate::model::task::{NodeName, Task};
-use crate::net::control::FromMaster;
+use crate::catalog::ClusterCatalog;
+use crate::catalog::command::Move;
 
 #[derive(Debug, Clone)]
 struct Handover {
@@ -143,7 +144,7 @@ impl Handovers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::id::PartitionId;
+    use holdfast_model::id::PartitionId;
 
     fn step(partition: u16, owner: &str) -> Move {
         let task = Task::Compute(PartitionId(partition));

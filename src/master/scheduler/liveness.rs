@@ -2,12 +2,13 @@
 //!
 //! Invariant: only a process whose last connection has closed is probed.
 
+use holdfast_model::task::{BootId, NodeName, NodeStanding};
+
 use super::controller::Controller;
 use super::events::{Effect, GroupView, SessionId};
 use super::failure_detector::{self, LivenessVerdict};
 use super::proposals::Purpose;
-use crate::master::catalog::command::CatalogChange;
-use crate::model::task::{BootId, NodeName, NodeStanding};
+use crate::catalog::command::CatalogChange;
 
 impl Controller {
     /// The connection is back, so the node is not lost for lack of one. If no message follows, it is lost for its

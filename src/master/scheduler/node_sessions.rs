@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::report::{NodeReport, TierReport};
+use holdfast_model::task::{BootId, NodeName, NodeStanding};
+
 use super::events::SessionId;
-use crate::master::catalog::ClusterCatalog;
-use crate::model::report::{NodeReport, TierReport};
-use crate::model::task::{BootId, NodeName, NodeStanding};
+use crate::catalog::ClusterCatalog;
 
 /// More than a cluster has nodes.
 const SESSIONS_MAX: usize = 4_096;

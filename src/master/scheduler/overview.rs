@@ -4,14 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_model::cluster_record::era;
+use holdfast_model::mode::Tier;
+use holdfast_model::task::{Assignment, NodeName, Task};
+use holdfast_net::control::{ClusterState, Directory, DirectoryDefinitions, MasterStatus, NodeStatus};
+
 use super::events::GroupView;
 use super::node_sessions::NodeSessions;
-use crate::master::alerts::history::History;
-use crate::master::catalog::PushedRows;
-use crate::model::cluster_record::era;
-use crate::model::mode::Tier;
-use crate::model::task::{Assignment, NodeName, Task};
-use crate::net::control::{ClusterState, Directory, DirectoryDefinitions, MasterStatus, NodeStatus};
+use crate::alerts::history::History;
+use crate::catalog::PushedRows;
 
 /// The part of a directory's version that is the index in the log.
 const INDEX_BITS: u32 = 40;
@@ -49,7 +50,7 @@ pub fn state(
     required: &BTreeSet<Task>,
     history_after_ms: i64,
 ) -> ClusterState {
-    let node = |node: &crate::master::catalog::NodeRecord| {
+    let node = |node: &crate::catalog::NodeRecord| {
         let heard = sessions.last_heard(&node.profile.name).filter(|heard| heard.boot == node.profile.boot);
         NodeStatus {
             profile: node.profile.clone(),
@@ -80,7 +81,7 @@ pub fn state(
 
 fn masters(me: &NodeName, group: &GroupView<'_>) -> Vec<MasterStatus> {
     let node_at = |address: &str| {
-        let is_it = |node: &&crate::master::catalog::NodeRecord| node.profile.listen.as_deref() == Some(address);
+        let is_it = |node: &&crate::catalog::NodeRecord| node.profile.listen.as_deref() == Some(address);
         group.catalog.nodes().find(is_it).map(|node| node.profile.name.clone())
     };
     let status = |(id, address): (&u64, &String)| MasterStatus {

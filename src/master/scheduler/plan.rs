@@ -5,11 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_model::id::PartitionId;
+use holdfast_model::task::{NodeName, NodeStanding, Role, Task};
+
 use super::placement::{Candidate, Placement, PlacementTask, place};
-use crate::master::catalog::command::{Move, NodeProfile};
-use crate::master::catalog::{ClusterCatalog, NodeRecord};
-use crate::model::id::PartitionId;
-use crate::model::task::{NodeName, NodeStanding, Role, Task};
+use crate::catalog::command::{Move, NodeProfile};
+use crate::catalog::{ClusterCatalog, NodeRecord};
 
 /// What a plan has to consider beside the catalog.
 #[derive(Debug, Clone, Copy, Default)]

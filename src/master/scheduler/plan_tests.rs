@@ -1,6 +1,7 @@
+use holdfast_model::task::BootId;
+
 use super::*;
-use crate::master::catalog::command::{CatalogChange, Command};
-use crate::model::task::BootId;
+use crate::catalog::command::{CatalogChange, Command};
 
 fn profile(name: &str, boot: BootId) -> NodeProfile {
     NodeProfile {
@@ -72,7 +73,7 @@ fn another_process_under_the_same_name_gets_new_epochs() {
     let last = catalog.last_epoch();
     join(&mut catalog, &profile("n1", 2));
     let name = NodeName::new("n1");
-    let of_it = |it: &&crate::model::task::Assignment| it.owner.as_ref() == Some(&name);
+    let of_it = |it: &&holdfast_model::task::Assignment| it.owner.as_ref() == Some(&name);
     assert!(catalog.tasks().map(|(_, it)| it).filter(of_it).all(|it| it.epoch > last));
     assert!(catalog.tasks().all(|(_, it)| it.owner.is_some()) && next(&catalog).is_empty());
     // The same process once more changes nothing.

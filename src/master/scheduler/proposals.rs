@@ -8,14 +8,15 @@
 //! Invariant: there is at most one proposal for a purpose, and at most one that moves tasks, since the next plan starts
 //! from its outcome. After a failure the purpose pauses. Every caller gets one answer. Bounded.
 //!
-//! [`Requests`]: crate::master::raft::requests::Requests
+//! [`Requests`]: crate::raft::requests::Requests
 
 use std::collections::BTreeMap;
 
+use holdfast_model::mode::Tier;
+use holdfast_model::task::{NodeName, Task};
+
 use super::events::AdminCallerId;
-use crate::master::raft::requests::{RequestOutcome, RequestToken};
-use crate::model::mode::Tier;
-use crate::model::task::{NodeName, Task};
+use crate::raft::requests::{RequestOutcome, RequestToken};
 
 /// After a proposal that failed.
 const PAUSE_MS: i64 = 200;

@@ -8,15 +8,16 @@
 //!
 //! Invariant: one command that moves tasks is pending at a time; if nothing calls for a change, nothing moves.
 
+use holdfast_model::id::Epoch;
+use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::task::{Assignment, BootId, NodeName, NodeProfile, NodeStanding, Role, Task};
+
 use super::controller::Controller;
 use super::events::{Effect, GroupView};
 use super::plan::{Situation, plan};
 use super::proposals::Purpose;
-use crate::master::catalog::NodeRecord;
-use crate::master::catalog::command::{CatalogChange, Command, Move};
-use crate::model::id::Epoch;
-use crate::model::mode::{Mode, Tier};
-use crate::model::task::{Assignment, BootId, NodeName, NodeProfile, NodeStanding, Role, Task};
+use crate::catalog::NodeRecord;
+use crate::catalog::command::{CatalogChange, Command, Move};
 
 /// Computations of one node that begin again at once. Nothing hurries, and each one's answers age meanwhile.
 const RENEWALS: usize = 2;

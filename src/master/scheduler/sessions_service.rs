@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use holdfast_net::link::{Link, LinkState, Peer};
+use holdfast_runtime::locks::lock;
 use tokio::sync::mpsc;
 
 use super::events::SessionId;
-use crate::master::group_service::MasterEvent;
-use crate::net::link::{Link, LinkState, Peer};
-use crate::runtime::locks::lock;
+use crate::group_service::MasterEvent;
 
 /// The connections of all sessions.
 pub struct SessionLinks {

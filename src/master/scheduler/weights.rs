@@ -7,10 +7,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::master::catalog::ClusterCatalog;
-use crate::model::id::Epoch;
-use crate::model::report::NodeReport;
-use crate::model::task::{NodeName, Task};
+use holdfast_model::id::Epoch;
+use holdfast_model::report::NodeReport;
+use holdfast_model::task::{NodeName, Task};
+
+use crate::catalog::ClusterCatalog;
 
 /// The shortest time that a rate is measured over.
 const INTERVAL_MS: i64 = 2_000;
@@ -45,8 +46,9 @@ impl Weights {
     /// Takes the rates of the tasks that the reporting node owns.
     pub fn report(&mut self, catalog: &ClusterCatalog, node: &NodeName, report: &NodeReport) {
         for reported in &report.tasks {
-            let is_own =
-                |now: &&crate::model::task::Assignment| now.owner.as_ref() == Some(node) && now.epoch == reported.epoch;
+            let is_own = |now: &&holdfast_model::task::Assignment| {
+                now.owner.as_ref() == Some(node) && now.epoch == reported.epoch
+            };
             if catalog.task(&reported.task).filter(is_own).is_none() {
                 continue;
             }
@@ -93,10 +95,10 @@ impl Weights {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::master::catalog::command::{CatalogChange, Command, Move};
-    use crate::model::id::PartitionId;
-    use crate::model::report::{TaskReport, TaskState};
-    use crate::model::task::{NodeProfile, Role};
+    use crate::catalog::command::{CatalogChange, Command, Move};
+    use holdfast_model::id::PartitionId;
+    use holdfast_model::report::{TaskReport, TaskState};
+    use holdfast_model::task::{NodeProfile, Role};
 
     fn catalog() -> ClusterCatalog {
         let (mut catalog, name) = (ClusterCatalog::default(), NodeName::new("a"));

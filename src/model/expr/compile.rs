@@ -13,9 +13,9 @@ use super::literal::literal_array;
 use super::node::{CompareOperator, ExprNode, Rounding, TypedExpr};
 use super::types::{self, TIMESTAMP, is_number, type_name};
 use super::{EvaluationContext, Expr, NameScope};
-use crate::model::sql_error::SqlError;
-use crate::model::suggestions::advice;
-use crate::model::window::Calendar;
+use crate::sql_error::SqlError;
+use crate::suggestions::advice;
+use crate::window::Calendar;
 
 /// The deepest expression. A chain of `and` or of `or` counts as one level.
 const MAX_DEPTH: usize = 100;

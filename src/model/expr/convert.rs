@@ -14,7 +14,7 @@ use super::kernels::{decimal_array, fits, overflow, rescale, scale_of};
 use super::literal::{self, ParsedTime, exact_number};
 use super::time::civil;
 use super::types::type_name;
-use crate::model::window::{Calendar, DAY_US};
+use crate::window::{Calendar, DAY_US};
 
 pub(super) fn convert(array: &ArrayRef, to: &DataType, calendar: &Calendar) -> Result<ArrayRef, EvaluationError> {
     match (array.data_type(), to) {

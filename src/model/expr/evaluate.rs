@@ -21,8 +21,8 @@ use super::node::{CompareOperator, ExprNode, TextFunction, TypedExpr};
 use super::time::DatePart;
 use super::zones::is_of_other_zone;
 use super::{EvaluationContext, EvaluationError, convert, kernels, patterns, text, time};
-use crate::model::window::Calendar;
-use crate::model::zone::Tz;
+use crate::window::Calendar;
+use crate::zone::Tz;
 
 impl From<ArrowError> for EvaluationError {
     fn from(error: ArrowError) -> Self {

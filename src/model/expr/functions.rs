@@ -14,8 +14,8 @@ use super::scalar_texts::concat_ws;
 use super::time::{DatePart, TruncateTo};
 use super::time_format::TimeFormat;
 use super::types::{self, Operator, TIMESTAMP, is_number};
-use crate::model::aggregate_call::function_name;
-use crate::model::sql_error::SqlError;
+use crate::aggregate_call::function_name;
+use crate::sql_error::SqlError;
 
 const KNOWN: &str = "abs, ceil, coalesce, concat, convert_tz, current_date, date, date_add, date_format, date_part, \
                      date_sub, date_trunc, datediff, day, dayname, extract, floor, hour, if, ifnull, length, lower, minute, month, \

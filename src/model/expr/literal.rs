@@ -10,7 +10,7 @@ use sqlparser::ast::Value;
 use super::kernels::pow10;
 use super::time::{Interval, day_of_civil};
 use super::types::MAX_PRECISION;
-use crate::model::window::DAY_US;
+use crate::window::DAY_US;
 
 /// A SQL literal as an array of length 1: int, decimal with exactly its digits, text, bool or null.
 pub fn literal_array(value: &Value) -> Result<ArrayRef, String> {

@@ -11,7 +11,7 @@ use super::node::{CompareOperator, ExprNode, TypedExpr};
 use super::time::Interval;
 use super::types::{self, Operator, TIMESTAMP, is_number, is_time, type_name};
 use super::unify::exact_type;
-use crate::model::sql_error::SqlError;
+use crate::sql_error::SqlError;
 
 impl Compiler<'_> {
     pub(super) fn unary(&mut self, op: UnaryOperator, of: &ast::Expr, ast: &ast::Expr) -> Result<TypedExpr, SqlError> {

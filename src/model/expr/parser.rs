@@ -10,7 +10,7 @@ use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
 
 use super::tokenizer::tokenize;
-use crate::model::sql_error::SqlError;
+use crate::sql_error::SqlError;
 
 /// The deepest nesting of parentheses, functions and the like.
 const NESTING: usize = 50;

@@ -15,8 +15,8 @@ use super::evaluate::{MAX_TEXT_BYTES, Value};
 use super::node::{ExprNode, TypedExpr};
 use super::types::TIMESTAMP;
 use super::{EvaluationError, scalar_numbers, scalar_texts, scalar_times};
-use crate::model::sql_error::SqlError;
-use crate::model::window::Calendar;
+use crate::sql_error::SqlError;
+use crate::window::Calendar;
 
 /// What an argument is converted to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use super::scalar::ArgumentType::Double;
 use super::scalar::ScalarFunction;
 use super::scalar::ScalarKernel::{Columns, ToDouble, ToInt};
 use super::types;
-use crate::model::sql_error::SqlError;
+use crate::sql_error::SqlError;
 
 pub(super) const FUNCTIONS: &[ScalarFunction] = &[
     ("exp", &[Double], ToDouble(|it| real(it.double(0).exp()))),

@@ -15,8 +15,8 @@ use super::time::{self, Interval, civil, day_of_civil};
 use super::time_format::TimeFormat;
 use super::types::{Operator, TIMESTAMP};
 use super::{EvaluationError, literal, time_parsing};
-use crate::model::sql_error::SqlError;
-use crate::model::window::DAY_US;
+use crate::sql_error::SqlError;
+use crate::window::DAY_US;
 
 const SECOND_US: i64 = 1_000_000;
 /// `to_days('1970-01-01')`.

@@ -11,7 +11,7 @@ use super::EvaluationError;
 use super::evaluate::{MAX_TEXT_BYTES, Value};
 use super::node::TextFunction;
 use super::time_format::TimeFormat;
-use crate::model::window::Calendar;
+use crate::window::Calendar;
 
 /// The index of a row's value, or `None` if it is null.
 fn valid_row(value: &Value, row: usize) -> Option<usize> {

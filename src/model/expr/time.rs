@@ -7,7 +7,7 @@ use std::str::FromStr;
 use arrow::array::{Int64Array, TimestampMicrosecondArray};
 
 use super::EvaluationError;
-use crate::model::window::{Calendar, DAY_US, WindowKind};
+use crate::window::{Calendar, DAY_US, WindowKind};
 
 /// The units of `date_trunc`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use super::scalar_times::week;
 use super::time::{self, DatePart};
-use crate::model::window::DAY_US;
+use crate::window::DAY_US;
 
 pub(super) const MONTHS: [&str; 12] = [
     "January",

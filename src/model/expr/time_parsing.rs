@@ -5,7 +5,7 @@
 use super::scalar_times::first_week_start;
 use super::time::{civil, day_of_civil};
 use super::time_format::{MONTHS, WEEKDAYS};
-use crate::model::window::DAY_US;
+use crate::window::DAY_US;
 
 const DATE_CODES: &str = "YymcMbdejWawXxVvUu%";
 const CLOCK_CODES: &str = "HkhIlisSfpT";

@@ -17,7 +17,7 @@ use super::time::{DatePart, extract_local};
 use super::types::Operator;
 use super::zones::is_of_other_zone;
 use super::{EvaluationContext, Expr, evaluate};
-use crate::model::window::Calendar;
+use crate::window::Calendar;
 
 /// Rows whose first column is a time between two ends.
 pub struct TimeSpan<'a> {

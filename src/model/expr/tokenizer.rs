@@ -7,7 +7,7 @@ use std::any::TypeId;
 use sqlparser::dialect::{Dialect, PostgreSqlDialect};
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
-use crate::model::sql_error::SqlError;
+use crate::sql_error::SqlError;
 
 const POSTGRES: PostgreSqlDialect = PostgreSqlDialect {};
 

@@ -13,8 +13,8 @@ use super::compile::Compiler;
 use super::literal::{self, ParsedTime};
 use super::node::{ExprNode, TypedExpr};
 use super::types::{self, TIMESTAMP, is_number, is_time, type_name};
-use crate::model::aggregate_call::function_name;
-use crate::model::sql_error::SqlError;
+use crate::aggregate_call::function_name;
+use crate::sql_error::SqlError;
 
 /// Can the text still become a time? Only literals and parameters can.
 fn is_untyped_text(typed: &TypedExpr) -> bool {

@@ -10,8 +10,8 @@ use super::Expr;
 use super::compile::Compiler;
 use super::node::{ExprNode, TypedExpr};
 use super::types::TIMESTAMP;
-use crate::model::sql_error::SqlError;
-use crate::model::window::{Calendar, UnknownZone};
+use crate::sql_error::SqlError;
+use crate::window::{Calendar, UnknownZone};
 
 #[derive(Debug, Clone)]
 pub(super) struct ZoneChange {

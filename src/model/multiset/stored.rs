@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Form, INLINE, Multiset, SetValue, is_listable, runs};
-use crate::model::codec;
+use crate::codec;
 
 #[derive(Serialize, Deserialize)]
 enum Stored<T> {

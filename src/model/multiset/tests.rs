@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::*;
-use crate::model::codec;
+use crate::codec;
 
 /// As earlier releases declared it.
 #[derive(Serialize)]

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_runtime::locks::lock;
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -24,7 +25,6 @@ use super::tcp::dialer::{Connect, Dialed, DialedLink};
 use super::tcp::inbound_peers::InboundPeers;
 use super::tcp::next_connection_number;
 use super::tcp::stream::{StreamReader, StreamWriter};
-use crate::runtime::locks::lock;
 use relay::{LinkFaults, connect_pipes};
 
 /// The network of a test. Nodes are named as in their identities.

@@ -1,8 +1,9 @@
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
+
 use super::*;
-use crate::model::units::Millis;
-use crate::net::fixture_tests::*;
-use crate::net::tcp::inbound_peers::LISTEN_PURPOSE;
-use crate::runtime::backoff::Backoff;
+use crate::fixture_tests::*;
+use crate::tcp::inbound_peers::LISTEN_PURPOSE;
 
 /// Node `a` with a link to node `b`.
 struct Pair {

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
+use holdfast_runtime::byte_budget::{ByteBudget, ByteReservation};
+use holdfast_runtime::locks::lock;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::task::AbortHandle;
@@ -17,16 +19,14 @@ use tokio::time::{sleep, timeout};
 use super::connection_setup::{Established, FrameReader, FrameWriter, Halves};
 use super::handlers::Handlers;
 use super::stream::{StreamReader, StreamWakers, StreamWriter, ends};
-use crate::net::error::{CallRefusal, NetError};
-use crate::net::link::{Handler, Link, LinkState, Peer};
-use crate::net::wire::frame::{self, FrameKind};
-use crate::net::wire::hello::PeerLimits;
-use crate::net::wire::incoming::Violation;
-use crate::net::wire::mux::{Mux, MuxEvent, SendDenied};
-use crate::net::wire::stream_state::Half;
-use crate::net::wire::streams::StreamRead;
-use crate::runtime::byte_budget::{ByteBudget, ByteReservation};
-use crate::runtime::locks::lock;
+use crate::error::{CallRefusal, NetError};
+use crate::link::{Handler, Link, LinkState, Peer};
+use crate::wire::frame::{self, FrameKind};
+use crate::wire::hello::PeerLimits;
+use crate::wire::incoming::Violation;
+use crate::wire::mux::{Mux, MuxEvent, SendDenied};
+use crate::wire::stream_state::Half;
+use crate::wire::streams::StreamRead;
 
 /// The most bytes passed to the socket in one write.
 const WRITE_BYTES: usize = 128 << 10;

@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use holdfast_model::codec;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::time::timeout;
 
-use crate::model::codec;
-use crate::net::link::Identity;
-use crate::net::settings::Settings;
-use crate::net::wire::flow_class::MAX_HEAD_BYTES;
-use crate::net::wire::frame::{self, Decoder, Frame, FrameError, FrameKind};
-use crate::net::wire::handshake::{Credentials, HandshakeDialer, HandshakeError, HandshakeListener, Nonce};
-use crate::net::wire::hello::{Hello, Peer, PeerLimits};
-use crate::net::wire::stream_state::{printable_reason, truncate_reason};
+use crate::link::Identity;
+use crate::settings::Settings;
+use crate::wire::flow_class::MAX_HEAD_BYTES;
+use crate::wire::frame::{self, Decoder, Frame, FrameError, FrameKind};
+use crate::wire::handshake::{Credentials, HandshakeDialer, HandshakeError, HandshakeListener, Nonce};
+use crate::wire::hello::{Hello, Peer, PeerLimits};
+use crate::wire::stream_state::{printable_reason, truncate_reason};
 
 /// A byte stream in both directions: a socket, TLS over one, or a pipe in memory.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::locks::lock;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
@@ -18,10 +20,8 @@ use super::connection::{AcceptedLink, PeerConnection};
 use super::connection_setup::SetupError;
 use super::inbound_peers::InboundPeers;
 use super::stream::{StreamReader, StreamWriter};
-use crate::net::error::NetError;
-use crate::net::link::{Link, LinkState};
-use crate::runtime::backoff::Backoff;
-use crate::runtime::locks::lock;
+use crate::error::NetError;
+use crate::link::{Link, LinkState};
 
 /// A connection, and the future that runs it and returns why it ended.
 pub struct Dialed {
@@ -154,7 +154,7 @@ impl Dialing {
                 Ok(Dialed { connection, run }) => {
                     info!(address = %self.address, peer = connection.peer().name, "connected");
                     logged = None;
-                    connected_at = Some(crate::runtime::clock::instant());
+                    connected_at = Some(holdfast_runtime::clock::instant());
                     let reason = self.run_connection(connection, run).await;
                     // The peer was connected all along, so only arrivals from now on count.
                     arrival = self.connector.inbound_peers().wait_for(&self.address);

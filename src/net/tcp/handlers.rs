@@ -13,8 +13,8 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::connection::PeerConnection;
 use super::stream::{StreamReader, StreamWriter};
-use crate::net::error::{CallRefusal, CallRefusalKind};
-use crate::net::link::Handler;
+use crate::error::{CallRefusal, CallRefusalKind};
+use crate::link::Handler;
 
 pub struct Handlers {
     connection: Arc<PeerConnection>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use crate::net::wire::hello::Peer;
+use crate::wire::hello::Peer;
 
 /// A dialer that is further behind assumes that its peer has arrived.
 const MAX_BEHIND: usize = 64;

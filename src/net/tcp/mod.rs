@@ -20,6 +20,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::locks::lock;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -29,8 +31,6 @@ use super::error::NetError;
 use super::link::{Handler, Identity, Link, LinkState, Listening, Net};
 use super::settings::{Settings, TlsFiles};
 use super::wire::handshake::is_valid_name;
-use crate::runtime::clock::Clock;
-use crate::runtime::locks::lock;
 use connection::{AcceptedLink, PeerConnection};
 use connection_setup::{ConnectionSetup, Established, Halves, Io, SetupError};
 use dialer::{Connect, Dialed, DialedLink};

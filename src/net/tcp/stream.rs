@@ -8,9 +8,9 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 
 use super::connection::PeerConnection;
-use crate::net::error::NetError;
-use crate::net::wire::stream_state::Half;
-use crate::net::wire::streams::{StreamRead, StreamWrite};
+use crate::error::NetError;
+use crate::wire::stream_state::Half;
+use crate::wire::streams::{StreamRead, StreamWrite};
 
 /// Wakes reader and writer. Each stores one wake-up for its next wait.
 #[derive(Debug, Default)]

@@ -1,12 +1,12 @@
 use bytes::{Bytes, BytesMut};
+use holdfast_model::units::Millis;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::model::units::Millis;
-use crate::net::fixture_tests::*;
-use crate::net::link::CallRefusalKind;
-use crate::net::settings::TlsFiles;
-use crate::net::wire::frame::{self, FrameKind, MAGIC, VERSION};
+use crate::fixture_tests::*;
+use crate::link::CallRefusalKind;
+use crate::settings::TlsFiles;
+use crate::wire::frame::{self, FrameKind, MAGIC, VERSION};
 
 fn node_with(identity: Identity, settings: Settings) -> (TcpNet, Arc<Services>) {
     let services = Services::new();

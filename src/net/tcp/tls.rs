@@ -16,8 +16,8 @@ use tokio_rustls::rustls::{ClientConfig, Error, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::connection_setup::{Io, SetupError};
-use crate::net::error::NetError;
-use crate::net::settings::TlsFiles;
+use crate::error::NetError;
+use crate::settings::TlsFiles;
 
 /// The configurations for accepting and for dialing.
 #[derive(Clone)]

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::flow_class::OVERHEAD_COST;
-use crate::net::settings::Settings;
+use crate::settings::Settings;
 
 /// A peer's description of itself. Only the name is authenticated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,6 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use bytes::{Buf, Bytes, BytesMut};
+use holdfast_model::codec;
 
 use super::flow_class::{self, FlowClass, cost};
 use super::frame::{self, Frame, FrameKind};
@@ -15,8 +16,7 @@ use super::incoming::{Reassembly, ReceivedBody, Violation};
 use super::outgoing::{Outbound, SendQueue, Withdrawn, Written};
 use super::stream_state::{self, Half};
 use super::streams::{MAX_IDLE_CONTROL_FRAMES, Queues, StreamRead, StreamWrite, Streams};
-use crate::model::codec;
-use crate::net::error::{CallRefusal, CallRefusalKind};
+use crate::error::{CallRefusal, CallRefusalKind};
 
 /// What a received frame means for the users of the connection.
 #[derive(Debug, PartialEq, Eq)]

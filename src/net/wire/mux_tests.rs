@@ -1,7 +1,7 @@
 use super::*;
-use crate::net::settings::Settings;
-use crate::net::wire::frame::Decoder;
-use crate::net::wire::frame::tests::Random;
+use crate::settings::Settings;
+use crate::wire::frame::Decoder;
+use crate::wire::frame::tests::Random;
 
 const QUEUE: u64 = 256 << 10;
 

@@ -4,6 +4,8 @@
 
 use actix_web::http::StatusCode;
 use actix_web::web;
+use holdfast_runtime::locks::lock;
+use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -12,9 +14,7 @@ use super::alerts_service::Alerts;
 use super::board::BoardEntry;
 use super::notice::key_json;
 use super::record::OVERDUE_MS;
-use crate::query::text::rfc3339_ms;
-use crate::runtime::locks::lock;
-use crate::runtime::problem::{Problem, ProblemDocument};
+use crate::text::rfc3339_ms;
 
 /// Keys of one alert, unless the request names it.
 const FEW_KEYS: usize = 20;

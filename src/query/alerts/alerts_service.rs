@@ -9,6 +9,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use holdfast_model::alert::AlertConfig;
+use holdfast_model::id::Key;
+use holdfast_model::task::{BootId, NodeName};
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::locks::lock;
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
@@ -20,15 +27,8 @@ use super::evaluation_service::evaluate;
 use super::exchange::AlertExchange;
 use super::replica::{AlertGroup, AlertReplica, DueChecks, Evaluated, WebhookRequest};
 use super::rule::AlertRule;
-use crate::model::alert::AlertConfig;
-use crate::model::id::Key;
-use crate::model::task::{BootId, NodeName};
-use crate::model::units::Millis;
-use crate::query::offload_service::in_background;
-use crate::query::query_service::QueryService;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock::instant;
-use crate::runtime::locks::lock;
+use crate::offload_service::in_background;
+use crate::query_service::QueryService;
 
 /// From one exchange to the next, and the timeout of each.
 const ROUND: Duration = Duration::from_millis(200);

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::id::Key;
+use holdfast_model::task::BootId;
 use serde::{Deserialize, Serialize};
 
 use super::exchange::{BoardId, RecordId};
@@ -13,8 +15,6 @@ use super::notice::Notice;
 use super::record::AlertRecord;
 use super::rule::AlertRule;
 use super::schedule::Check;
-use crate::model::id::Key;
-use crate::model::task::BootId;
 
 /// Records, keys and notices in one message, unless a single record has more.
 const MESSAGE_ITEMS: usize = 5_000;

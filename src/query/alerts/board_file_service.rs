@@ -4,11 +4,11 @@
 
 use std::path::PathBuf;
 
+use holdfast_model::codec;
+use holdfast_runtime::durable;
 use tracing::warn;
 
 use super::board::StoredBoard;
-use crate::model::codec;
-use crate::runtime::durable;
 
 const FILE: &str = "records";
 /// Grows with every change of the file's form.

@@ -5,9 +5,9 @@
 use std::ops::RangeInclusive;
 
 use super::schedule::Check;
-use crate::query::coverage::Coverage;
-use crate::query::quality::Quality;
-use crate::query::text::rfc3339_ms;
+use crate::coverage::Coverage;
+use crate::quality::Quality;
+use crate::text::rfc3339_ms;
 
 /// Decisions at one time, so that a backlog holds up no other alert.
 const MOST_READY: usize = 32;
@@ -108,7 +108,7 @@ pub fn choose<Q>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::block::MetricTableId;
+    use holdfast_model::block::MetricTableId;
 
     #[test]
     fn a_long_gap_costs_few_looks_and_holds_up_no_check_after_it() {

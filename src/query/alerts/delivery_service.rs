@@ -5,11 +5,10 @@
 use std::sync::OnceLock;
 
 use bytes::Bytes;
+use holdfast_model::units::Millis;
+use holdfast_runtime::http_client::{HttpClient, Trust};
 use hyper::Request;
 use hyper::header::CONTENT_TYPE;
-
-use crate::model::units::Millis;
-use crate::runtime::http_client::{HttpClient, Trust};
 
 /// Of the answer only the status matters.
 const ANSWER_BYTES: usize = 1 << 20;

@@ -8,6 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use holdfast_model::codec;
+use holdfast_model::id::PartitionId;
+use holdfast_model::quality::Record;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::instant;
+use holdfast_tiers::SinkQuery;
 use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -17,20 +23,14 @@ use super::record::Verdict;
 use super::replica::{DueChecks, Evaluated};
 use super::rule::AlertRule;
 use super::schedule::Check;
-use crate::model::codec;
-use crate::model::id::PartitionId;
-use crate::model::quality::Record;
-use crate::query::QueryError;
-use crate::query::bound_query_service::BoundQuery;
-use crate::query::caller_view::CallerView;
-use crate::query::offload_service::in_background;
-use crate::query::quality::PartitionEvidence;
-use crate::query::query_service::QueryService;
-use crate::query::read::blocks::BlockOrigin;
-use crate::query::shared_scan_service::ScanPlan;
-use crate::rpc::caller::Caller;
-use crate::runtime::clock::instant;
-use crate::tiers::SinkQuery;
+use crate::QueryError;
+use crate::bound_query_service::BoundQuery;
+use crate::caller_view::CallerView;
+use crate::offload_service::in_background;
+use crate::quality::PartitionEvidence;
+use crate::query_service::QueryService;
+use crate::read::blocks::BlockOrigin;
+use crate::shared_scan_service::ScanPlan;
 
 /// Records are renewed each second. If the cache's is older than this, hot and the owner are asked, too.
 const STALE_MS: i64 = 1_500;

@@ -2,12 +2,12 @@
 //!
 //! Invariant: a message may be lost or repeated. Changes are sent until a reply confirms them.
 
+use holdfast_model::task::{BootId, NodeName};
+use holdfast_net::envelope::PlainMessage;
 use serde::{Deserialize, Serialize};
 
 use super::leadership::Stance;
 use super::record::AlertRecord;
-use crate::model::task::{BootId, NodeName};
-use crate::net::envelope::PlainMessage;
 
 /// A process's board under one set of definitions. Versions of different boards are unrelated.
 pub type BoardId = (BootId, u64);

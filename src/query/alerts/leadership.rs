@@ -5,9 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_model::task::NodeName;
 use serde::{Deserialize, Serialize};
-
-use crate::model::task::NodeName;
 
 /// A node is silent after so many failed exchanges in a row and so much time. The count keeps a node that was paused itself from taking the
 /// others for silent.

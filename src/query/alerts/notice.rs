@@ -3,13 +3,13 @@
 //! Invariant: a notice is bounded, whatever its query returns, and says so if rows are left out.
 
 use arrow::array::RecordBatch;
+use holdfast_model::id::{Key, KeyValue, PartitionId};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::model::id::{Key, KeyValue, PartitionId};
-use crate::query::answer::row_object;
-use crate::query::text::rfc3339_ms;
+use crate::answer::row_object;
+use crate::text::rfc3339_ms;
 
 const MOST_ROWS: usize = 10;
 const ROWS_BYTES: usize = 4 << 10;

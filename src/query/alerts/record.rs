@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use arrow::array::RecordBatch;
+use holdfast_model::id::{Key, PartitionId};
 use serde::{Deserialize, Serialize};
 
 use super::notice::{AlertSubject, Notice, NoticeState, some_rows};
 use super::rule::AlertRule;
 use super::schedule::Check;
-use crate::model::id::{Key, PartitionId};
-use crate::query::read::shared_rows::key_at;
+use crate::read::shared_rows::key_at;
 
 /// A check that is so many intervals old is given up.
 const MOST_CHECKS: i64 = 1_440;

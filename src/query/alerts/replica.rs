@@ -5,6 +5,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::alert::AlertConfig;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{Key, PartitionId};
+use holdfast_model::task::{BootId, NodeName};
+use holdfast_runtime::backoff::Backoff;
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -16,12 +22,6 @@ use super::record::Verdict;
 use super::rule::AlertRule;
 use super::schedule::Check;
 use super::webhook_turns::WebhookTurns;
-use crate::model::alert::AlertConfig;
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::model::id::{Key, PartitionId};
-use crate::model::task::{BootId, NodeName};
-use crate::runtime::backoff::Backoff;
 
 const REQUEST_NOTICES: usize = 500;
 

@@ -6,18 +6,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::alert::AlertConfig;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::codec;
+use holdfast_model::id::{Key, PartitionId};
+use holdfast_rpc::caller::Caller;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::schedule::{Check, CheckSchedule};
-use crate::model::alert::AlertConfig;
-use crate::model::catalog::Catalog;
-use crate::model::codec;
-use crate::model::id::{Key, PartitionId};
-use crate::query::QueryError;
-use crate::query::caller_view::CallerView;
-use crate::query::sql::plan::QueryPlan;
-use crate::query::sql::plan_cache::{PlanCache, PreparedQuery};
-use crate::rpc::caller::Caller;
+use crate::QueryError;
+use crate::caller_view::CallerView;
+use crate::sql::plan::QueryPlan;
+use crate::sql::plan_cache::{PlanCache, PreparedQuery};
 
 const DAY_MS: i64 = 86_400_000;
 const NAME_BYTES: usize = 100;

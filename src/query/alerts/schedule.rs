@@ -2,7 +2,7 @@
 //!
 //! Invariant: all nodes give a check the same number and the same time.
 
-use crate::model::window::Calendar;
+use holdfast_model::window::Calendar;
 
 const HOUR_MS: i64 = 3_600_000;
 /// No zone is further ahead of UTC.
@@ -46,7 +46,7 @@ impl CheckSchedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::query::text::rfc3339_ms;
+    use crate::text::rfc3339_ms;
 
     fn checks(zone: &str, interval_ms: i64, now: &str) -> [String; 2] {
         let schedule = CheckSchedule::new(interval_ms, Calendar::new(zone).expect("a zone"));

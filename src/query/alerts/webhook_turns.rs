@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::runtime::backoff::Backoff;
+use holdfast_runtime::backoff::Backoff;
 
 #[derive(Debug)]
 pub struct WebhookTurns {

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Decimal128Array, Int64Array, StringArray};
 use arrow::datatypes::{DataType, Decimal128Type, Int64Type};
+use holdfast_model::aggregate_call::Function;
 
 use super::codes::{self, LongTexts};
 use super::groups::Distinct;
 use super::selection::{GroupedRows, OwnedGroupedRows};
 use super::sums::Sums;
-use crate::model::aggregate_call::Function;
-use crate::query::QueryError;
+use crate::QueryError;
 
 /// The largest number of 38 digits, and so the largest decimal in an answer.
 const MAX_DECIMAL: u128 = 99_999_999_999_999_999_999_999_999_999_999_999_999;

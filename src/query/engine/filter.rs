@@ -6,12 +6,12 @@
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::take_record_batch;
 use arrow::datatypes::{DataType, Int64Type, TimeUnit, TimestampMicrosecondType};
+use holdfast_model::expr::{ColumnComparison, CompareOperator, EvaluationContext, Expr};
 
 use super::block::Block;
 use super::selection::Selection;
-use crate::model::expr::{ColumnComparison, CompareOperator, EvaluationContext, Expr};
-use crate::query::QueryError;
-use crate::query::sql::plan::QueryPlan;
+use crate::QueryError;
+use crate::sql::plan::QueryPlan;
 
 /// The rows that pass, without copying them.
 pub struct PassingRows<'a> {

@@ -256,7 +256,7 @@ mod tests {
     use arrow::datatypes::Int64Type;
     use proptest::prelude::*;
 
-    use crate::query::engine::block::Block;
+    use crate::engine::block::Block;
 
     type Row = (Option<i64>, Option<String>);
 

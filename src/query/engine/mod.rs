@@ -17,10 +17,10 @@ pub mod sums;
 use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{concat, filter_record_batch, take};
 use arrow::datatypes::SchemaRef;
+use holdfast_model::expr::{EvaluationContext, EvaluationError, Expr};
 
 use super::QueryError;
 use super::sql::plan::{BoundPlan, Grouping, OrderValue, QueryPlan};
-use crate::model::expr::{EvaluationContext, EvaluationError, Expr};
 use accumulate::Accumulator;
 use block::Block;
 use filter::PassingRows;

@@ -11,8 +11,8 @@ use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 
 use super::block::Block;
 use super::order::{Slice, SortOrder, sorted_rows};
-use crate::query::QueryError;
-use crate::query::sql::plan::QueryPlan;
+use crate::QueryError;
+use crate::sql::plan::QueryPlan;
 
 /// A block's intermediate values stay in the processor's cache.
 const BLOCK_ROWS: usize = 16 << 10;

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use arrow::array::{AsArray, Int64Array};
 use arrow::datatypes::{Decimal128Type, Int64Type};
+use holdfast_model::metric::MetricTable;
+use holdfast_model::window::Calendar;
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::metric::MetricTable;
-use crate::model::window::Calendar;
-use crate::query::fixture::{DAY_START_US, HOUR_US, Row, batch, blocks, catalog, row};
-use crate::query::settings::Settings;
-use crate::query::sql::plan_cache::PlanCache;
+use crate::fixture::{DAY_START_US, HOUR_US, Row, batch, blocks, catalog, row};
+use crate::settings::Settings;
+use crate::sql::plan_cache::PlanCache;
 
 /// Runs a query over the blocks that its plan selects, cut into pieces of `piece` rows.
 fn run(sql: &str, rows: &[Row], piece: usize) -> Result<RecordBatch, QueryError> {

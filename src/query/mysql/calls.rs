@@ -2,10 +2,11 @@
 //!
 //! Invariant: a call keeps MySQL's meaning, or is refused.
 
+use holdfast_model::schema::is_plain_name;
+
 use super::error::ClientError;
 use super::translation::{COMPARISONS, Translator, identifier, quoted};
 use super::tree::{SqlLiteral, Syntax, SyntaxPart, items};
-use crate::model::schema::is_plain_name;
 
 /// What a call with so many arguments becomes.
 fn equivalent(name: &str, arguments: usize) -> Option<&'static str> {

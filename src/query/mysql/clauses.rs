@@ -5,7 +5,7 @@
 use super::error::ClientError;
 use super::translation::{ItemName, Translator, identifier, quoted};
 use super::tree::{SqlLiteral, Syntax, SyntaxPart, items};
-use crate::query::sql::information_schema::table_names;
+use crate::sql::information_schema::table_names;
 
 const HINTS: [&str; 6] = ["all", "sql_no_cache", "sql_cache", "sql_big_result", "sql_small_result", "straight_join"];
 /// As in MySQL.

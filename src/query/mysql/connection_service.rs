@@ -8,6 +8,9 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use bytes::{Buf, BytesMut};
+use holdfast_model::units::Millis;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::locks::lock;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::{spawn_blocking, yield_now};
@@ -23,13 +26,10 @@ use super::session::{CommandContext, Effect, MysqlSession};
 use super::show::{ints, listing};
 use super::translation::Translation;
 use super::variables::ConnectionFacts;
-use crate::model::units::Millis;
-use crate::query::QueryError;
-use crate::query::admission::ClientId;
-use crate::query::caller_view::check_token_keys;
-use crate::query::query_service::{QueryRequest, QueryResult};
-use crate::rpc::caller::Caller;
-use crate::runtime::locks::lock;
+use crate::QueryError;
+use crate::admission::ClientId;
+use crate::caller_view::check_token_keys;
+use crate::query_service::{QueryRequest, QueryResult};
 
 /// The longest packet before a client has logged in. It may be a signed token with many keys.
 const LOGIN_BYTES: usize = 64 << 10;

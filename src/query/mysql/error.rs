@@ -2,10 +2,10 @@
 //!
 //! Invariant: an error in a statement points into the text that the client sent.
 
+use holdfast_model::sql_error::SqlError;
 use sqlparser::tokenizer::Location;
 
-use crate::model::sql_error::SqlError;
-use crate::query::QueryError;
+use crate::QueryError;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorCode {

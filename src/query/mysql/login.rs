@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
+use holdfast_rpc::caller::Caller;
 use sha2::{Digest, Sha256};
 
 use super::error::{ClientError, ErrorCode};
 use super::packet::{PacketWriter, PayloadReader, utf8};
 use super::variables::VERSION;
-use crate::query::sql::information_schema::COLLATION_ID;
-use crate::rpc::caller::Caller;
+use crate::sql::information_schema::COLLATION_ID;
 
 const CONNECT_WITH_DB: u32 = 1 << 3;
 pub const PROTOCOL_41: u32 = 1 << 9;

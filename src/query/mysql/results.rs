@@ -6,11 +6,11 @@ use std::ops::Range;
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::DataType;
+use holdfast_model::window::{Calendar, DAY_US};
 
 use super::packet::{PacketWriter, write_count, write_counted};
-use crate::model::window::{Calendar, DAY_US};
-use crate::query::sql::information_schema::{COLLATION_ID, TEXT_LENGTH};
-use crate::query::text::{
+use crate::sql::information_schema::{COLLATION_ID, TEXT_LENGTH};
+use crate::text::{
     AnswerColumn, civil, write_day, write_decimal, write_double, write_int, write_three_digits, write_timestamp,
 };
 

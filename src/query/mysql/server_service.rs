@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use arrow::array::RecordBatch;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::locks::lock;
 use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
 
@@ -16,10 +18,8 @@ use super::login::Passwords;
 use super::session::TranslationCache;
 use super::settings::MysqlLimits;
 use super::show::{ints, listing, texts};
-use crate::query::precomputed::precomputation_service::Precomputation;
-use crate::query::query_service::QueryService;
-use crate::rpc::caller::Caller;
-use crate::runtime::locks::lock;
+use crate::precomputed::precomputation_service::Precomputation;
+use crate::query_service::QueryService;
 
 /// Of a statement in `show processlist`.
 const SHOWN_CHARACTERS: usize = 200;

@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use holdfast_model::catalog::Catalog;
+use holdfast_rpc::caller::Caller;
+use holdfast_tiers::cache::sharded_cache::ShardedCache;
 
 use super::error::{ClientError, ErrorCode};
 use super::lexer::first_statement;
@@ -19,11 +22,8 @@ use super::statement::{ClientStatement, StatementScope};
 use super::translation::{ItemName, Translation};
 use super::tree::{SqlLiteral, grouped};
 use super::variables::{ConnectionFacts, SessionVariables, VERSION};
-use crate::model::catalog::Catalog;
-use crate::query::QueryError;
-use crate::query::quality::Quality;
-use crate::rpc::caller::Caller;
-use crate::tiers::cache::sharded_cache::ShardedCache;
+use crate::QueryError;
+use crate::quality::Quality;
 
 const QUIT: u8 = 1;
 const INIT_DB: u8 = 2;

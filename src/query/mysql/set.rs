@@ -14,7 +14,7 @@ use super::results::write_plain;
 use super::statement::{ClientStatement, StatementScope};
 use super::tree::{SqlLiteral, Syntax, SyntaxPart, behind, items};
 use super::variables::SessionVariables;
-use crate::query::text::AnswerColumn;
+use crate::text::AnswerColumn;
 
 const MOST_ASSIGNMENTS: usize = 32;
 

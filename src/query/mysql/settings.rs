@@ -2,9 +2,8 @@
 //!
 //! Invariant: no key has a default here. Defaults exist only in the shipped `cluster.toml`.
 
+use holdfast_model::units::{ByteSize, Millis};
 use serde::{Deserialize, Serialize};
-
-use crate::model::units::{ByteSize, Millis};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

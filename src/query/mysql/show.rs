@@ -13,9 +13,9 @@ use super::statement::{ClientStatement, StatementScope};
 use super::translation::quoted;
 use super::tree::{Syntax, SyntaxPart, behind};
 use super::variables::SessionVariables;
-use crate::query::QueryError;
-use crate::query::sql::information_schema::{self, COLLATION, mysql_type};
-use crate::query::sql::visible_tables::{self, VisibleTable};
+use crate::QueryError;
+use crate::sql::information_schema::{self, COLLATION, mysql_type};
+use crate::sql::visible_tables::{self, VisibleTable};
 
 const KNOWN: &str = "databases, tables, table status, columns, index, create table, variables, status, warnings, \
     processlist, grants, engines, charset or collation";

@@ -5,15 +5,15 @@
 use std::time::Duration;
 
 use arrow::array::{ArrayRef, RecordBatch};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::expr::{EvaluationContext, Expr, NameScope, parse_whole};
+use holdfast_rpc::caller::Caller;
 
 use super::error::{ClientError, ErrorCode};
 use super::translation::{Translation, Translator};
 use super::tree::{SqlLiteral, Syntax, SyntaxPart, behind};
 use super::variables::SessionVariables;
-use crate::model::catalog::Catalog;
-use crate::model::expr::{EvaluationContext, Expr, NameScope, parse_whole};
-use crate::query::QueryError;
-use crate::rpc::caller::Caller;
+use crate::QueryError;
 
 const WRITES: [&str; 12] =
     ["insert", "update", "delete", "replace", "create", "alter", "drop", "truncate", "rename", "load", "grant", "lock"];

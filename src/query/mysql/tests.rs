@@ -5,6 +5,11 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use holdfast_model::mode::Modes;
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_model::window::Calendar;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::instant;
 use sqlparser::tokenizer::Token;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -15,16 +20,11 @@ use super::results::{UnsentRows, types};
 use super::session::{CommandContext, EXECUTE, Effect, MysqlSession, PREPARE, QUERY, TranslationCache};
 use super::settings::MysqlLimits;
 use super::variables::ConnectionFacts;
-use crate::model::mode::Modes;
-use crate::model::units::{ByteSize, Millis};
-use crate::model::window::Calendar;
-use crate::query::fixture;
-use crate::query::quality::Quality;
-use crate::query::settings::Settings;
-use crate::query::sql::normalised_sql::tokens;
-use crate::query::sql::plan_cache::PlanCache;
-use crate::rpc::caller::Caller;
-use crate::runtime::clock::instant;
+use crate::fixture;
+use crate::quality::Quality;
+use crate::settings::Settings;
+use crate::sql::normalised_sql::tokens;
+use crate::sql::plan_cache::PlanCache;
 
 const STATEMENTS: &str = "select * from shop.gmv_hour where merchant_id = ? and channel in (?, '1') order by 1 desc limit ?
 select channel c, sum(gmv) div 2, @@holdfast_quality, @a from `gmv_day` where window_start > '2026-01-02 03:04' group by 1

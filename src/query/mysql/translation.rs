@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Schema};
+use holdfast_model::expr::local_time;
+use holdfast_model::schema::is_plain_name;
+use holdfast_model::sql_error::SqlError;
 use sqlparser::keywords::ALL_KEYWORDS;
 
 use super::error::{ClientError, ErrorCode};
 use super::lexer::is_number;
 use super::tree::{SqlLiteral, Syntax, SyntaxPart};
 use super::variables::SessionVariables;
-use crate::model::expr::local_time;
-use crate::model::schema::is_plain_name;
-use crate::model::sql_error::SqlError;
-use crate::query::QueryError;
-use crate::query::text::write_timestamp;
+use crate::QueryError;
+use crate::text::write_timestamp;
 
 /// Variables and some functions repeat what they stand for.
 const MOST_BYTES: usize = 1 << 20;

@@ -6,7 +6,7 @@ use std::iter::Peekable;
 use std::vec::IntoIter;
 
 use super::error::{ClientError, ErrorCode};
-use crate::query::sql::information_schema::RESERVED_WORDS;
+use crate::sql::information_schema::RESERVED_WORDS;
 
 const MOST_DEPTH: usize = 64;
 const UNITS: [&str; 9] = ["microsecond", "second", "minute", "hour", "day", "week", "month", "quarter", "year"];

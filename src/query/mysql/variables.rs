@@ -4,15 +4,16 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_model::expr::named_calendar;
+use holdfast_model::units::Millis;
+use holdfast_model::window::Calendar;
+
 use super::error::{ClientError, ErrorCode};
 use super::settings::MysqlLimits;
 use super::tree::SqlLiteral;
-use crate::model::expr::named_calendar;
-use crate::model::units::Millis;
-use crate::model::window::Calendar;
-use crate::query::answer::quality_header;
-use crate::query::quality::{Quality, QualityRequirement};
-use crate::query::sql::information_schema::COLLATION;
+use crate::answer::quality_header;
+use crate::quality::{Quality, QualityRequirement};
+use crate::sql::information_schema::COLLATION;
 
 /// Drivers choose their statements by it, and fail on other forms.
 pub const VERSION: &str = "8.4.0-holdfast";

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_model::codec;
+use holdfast_model::id::Key;
+use holdfast_model::task::NodeName;
+use holdfast_net::envelope::PlainMessage;
+use holdfast_rpc::caller::Caller;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::cold_log::QueryUses;
-use crate::model::codec;
-use crate::model::id::Key;
-use crate::model::task::NodeName;
-use crate::net::envelope::PlainMessage;
-use crate::rpc::caller::Caller;
 
 /// Reaches the task's owner, wherever it is. An error says why not.
 pub type AskAnalysis = Arc<dyn Fn(AnalysisRequest) -> BoxFuture<'static, Result<AnalysisReply, String>> + Send + Sync>;

@@ -9,6 +9,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::select;
+use holdfast_model::block::Day;
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_model::mode::Mode;
+use holdfast_model::task::NodeName;
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::cache::{AnswerCache, AnswerChanges};
 use tokio::sync::{Mutex as AsyncMutex, Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -19,16 +26,9 @@ use super::frequent_queries::{DuePattern, FrequentQueries, PrecomputeLimits};
 use super::list_files_service::ListFiles;
 use super::precomputation_service::DeletedKeys;
 use super::{pack, unpack};
-use crate::model::block::Day;
-use crate::model::id::{Epoch, PartitionId};
-use crate::model::mode::Mode;
-use crate::model::task::NodeName;
-use crate::query::QueryError;
-use crate::query::offload_service::in_background;
-use crate::query::query_service::QueryService;
-use crate::runtime::clock::instant;
-use crate::runtime::locks::lock;
-use crate::tiers::cache::{AnswerCache, AnswerChanges};
+use crate::QueryError;
+use crate::offload_service::in_background;
+use crate::query_service::QueryService;
 
 /// Longest time between two looks for work: a new day is noticed this soon.
 const REST: Duration = Duration::from_secs(15);

@@ -5,21 +5,22 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::block::Day;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::Key;
+use holdfast_runtime::clock::instant;
+use holdfast_tiers::cache::EncodedAnswers;
+
 use super::date_habit::DatedText;
 use super::frequent_queries::{Computed, DuePattern};
 use super::habit::DAY_MS;
 use super::kept_answer::{AnswerSubject, KeptAnswer, deleted_among};
-use crate::model::block::Day;
-use crate::model::catalog::Catalog;
-use crate::model::id::Key;
-use crate::query::QueryError;
-use crate::query::bound_query_service::BoundQuery;
-use crate::query::offload_service::in_background;
-use crate::query::query_service::{QueryResult, QueryService};
-use crate::query::shared_scan_service::{ScanPlan, SharedScan};
-use crate::query::sql::plan_cache::PlanCache;
-use crate::runtime::clock::instant;
-use crate::tiers::cache::EncodedAnswers;
+use crate::QueryError;
+use crate::bound_query_service::BoundQuery;
+use crate::offload_service::in_background;
+use crate::query_service::{QueryResult, QueryService};
+use crate::shared_scan_service::{ScanPlan, SharedScan};
+use crate::sql::plan_cache::PlanCache;
 
 /// Of one pattern's answers, so that they fit into a message between nodes.
 const MOST_BYTES: usize = 8 << 20;

@@ -5,12 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::block::Day;
+use holdfast_model::id::Key;
+use holdfast_rpc::caller::Caller;
+use holdfast_tiers::cache::AnswerId;
 use serde::{Deserialize, Serialize};
-
-use crate::model::block::Day;
-use crate::model::id::Key;
-use crate::rpc::caller::Caller;
-use crate::tiers::cache::AnswerId;
 
 const SEGMENT_BYTES: usize = 4 << 20;
 /// Of an entry, beside its text and keys.

@@ -3,8 +3,7 @@
 //! Invariant: a guess agrees with every day on which the query was asked. Only dates change, never the rest of the text.
 
 use chrono::{Datelike, Days, NaiveDate};
-
-use crate::model::block::Day;
+use holdfast_model::block::Day;
 
 /// A query without its dates, and the dates that it had on one day.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,6 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_model::block::{Day, MetricTableId};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::Key;
+use holdfast_model::task::NodeName;
+use holdfast_rpc::caller::Caller;
+use holdfast_tiers::cache::AnswerId;
 use serde::{Deserialize, Serialize};
 
 use super::analysis_message::{ListedQuery, PrecomputedList, Survival};
@@ -11,12 +17,6 @@ use super::cold_log::{LogSegment, Occasion, QueryPattern, QueryUses};
 use super::date_habit::DatedText;
 use super::habit::{DAY_MS, Habit};
 use super::kept_answer::deleted_among;
-use crate::model::block::{Day, MetricTableId};
-use crate::model::catalog::Catalog;
-use crate::model::id::Key;
-use crate::model::task::NodeName;
-use crate::rpc::caller::Caller;
-use crate::tiers::cache::AnswerId;
 
 /// Queries that nobody asks for so long are forgotten: more than a month, for monthly reports.
 const FORGOTTEN_MS: i64 = 35 * DAY_MS;

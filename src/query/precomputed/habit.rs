@@ -2,11 +2,11 @@
 //!
 //! Invariant: a habit that was seen on several days is worth more than any number of queries on a single one.
 
+use holdfast_model::block::Day;
 use serde::{Deserialize, Serialize};
 
 use super::cold_log::{Occasion, QueryUses};
 use super::date_habit::DatedText;
-use crate::model::block::Day;
 
 /// So many days of a habit are remembered.
 const HABIT_DAYS: usize = 3;

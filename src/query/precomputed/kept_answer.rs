@@ -8,21 +8,21 @@ use std::collections::BTreeSet;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
+use holdfast_model::block::Day;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::id::Key;
+use holdfast_model::mode::Modes;
+use holdfast_model::rows::{Compression, decode_rows, encode_rows};
+use holdfast_rpc::caller::Caller;
+use holdfast_tiers::cache::{AnswerId, EncodedAnswers};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::date_habit::DatedText;
 use super::{pack, unpack};
-use crate::model::block::Day;
-use crate::model::codec::{self, CodecError};
-use crate::model::id::Key;
-use crate::model::mode::Modes;
-use crate::model::rows::{Compression, decode_rows, encode_rows};
-use crate::query::coverage::Coverage;
-use crate::query::quality::{MissingChanges, Quality, ServedBy, UnavailablePart};
-use crate::query::text;
-use crate::rpc::caller::Caller;
-use crate::tiers::cache::{AnswerId, EncodedAnswers};
+use crate::coverage::Coverage;
+use crate::quality::{MissingChanges, Quality, ServedBy, UnavailablePart};
+use crate::text;
 
 /// A longer text is not precomputed.
 const TEXT_BYTES: usize = 16 << 10;

@@ -6,15 +6,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::id::{Epoch, PartitionId, Tip};
+use holdfast_tiers::TierError;
+use holdfast_tiers::cold::parquet_objects::archive_path;
+use holdfast_tiers::cold::{Cold, TIER};
 use tracing::warn;
 
 use super::frequent_queries::FrequentQueries;
 use super::unpack;
-use crate::model::id::{Epoch, PartitionId, Tip};
-use crate::query::offload_service::in_background;
-use crate::tiers::TierError;
-use crate::tiers::cold::parquet_objects::archive_path;
-use crate::tiers::cold::{Cold, TIER};
+use crate::offload_service::in_background;
 
 /// Every cluster has this partition.
 const HOME: PartitionId = PartitionId(0);

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use holdfast_model::task::NodeName;
+use holdfast_runtime::durable;
 use tracing::warn;
 
 use super::analysis_message::{AnalysisReply, AnalysisRequest, AskAnalysis, NumberedSegment};
 use super::cold_log::LogSegment;
 use super::pack;
-use crate::model::task::NodeName;
-use crate::query::offload_service::in_background;
-use crate::runtime::durable;
+use crate::offload_service::in_background;
 
 const MOST_SEGMENTS: usize = 10_000;
 const MOST_BYTES: u64 = 64 << 20;

@@ -24,11 +24,10 @@ mod log_service;
 pub mod precomputation_service;
 
 use bytes::Bytes;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::rows::{compress, decompress};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::model::codec::{self, CodecError};
-use crate::model::rows::{compress, decompress};
 
 /// Grows with every change of what is stored. Lists and logs of earlier forms must stay readable, since they have pins.
 const FORM: u32 = 1;

@@ -7,6 +7,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
+use holdfast_model::block::Day;
+use holdfast_model::id::Key;
+use holdfast_model::task::NodeName;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::locks::{lock, read, write};
+use holdfast_tiers::cache::sharded_cache::ShardedCache;
+use holdfast_tiers::cache::{AnswerCache, AnswerId};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::sleep;
 use tracing::debug;
@@ -15,17 +22,10 @@ use super::analysis_message::{AnalysisReply, AnalysisRequest, AskAnalysis};
 use super::cold_log::{LogSegment, QueryPattern, QueryUses};
 use super::kept_answer::{AnswerSubject, KeptAnswer, deleted_among, identify};
 use super::log_service::LogFiles;
-use crate::model::block::Day;
-use crate::model::id::Key;
-use crate::model::task::NodeName;
-use crate::query::QueryError;
-use crate::query::bound_query_service::BoundQuery;
-use crate::query::quality::ServedBy;
-use crate::query::query_service::{QueryRequest, QueryResult, QueryService, QueryTiming};
-use crate::rpc::caller::Caller;
-use crate::runtime::locks::{lock, read, write};
-use crate::tiers::cache::sharded_cache::ShardedCache;
-use crate::tiers::cache::{AnswerCache, AnswerId};
+use crate::QueryError;
+use crate::bound_query_service::BoundQuery;
+use crate::quality::ServedBy;
+use crate::query_service::{QueryRequest, QueryResult, QueryService, QueryTiming};
 
 /// The partition keys that operators have deleted so far.
 pub type DeletedKeys = Arc<dyn Fn() -> Arc<BTreeSet<Key>> + Send + Sync>;

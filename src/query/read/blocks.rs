@@ -9,16 +9,16 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
+use holdfast_model::block::{BlockKey, Day, MetricTableId, StoredBlock};
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::{Key, PartitionId};
+use holdfast_model::joined_rows::decode_joined;
+use holdfast_model::quality::Record;
+use holdfast_model::rows::decode_rows;
+use holdfast_tiers::cache::sharded_cache::ShardedCache;
 
-use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
-use crate::model::codec::CodecError;
-use crate::model::id::{Key, PartitionId};
-use crate::model::joined_rows::decode_joined;
-use crate::model::quality::Record;
-use crate::model::rows::decode_rows;
-use crate::query::engine::block::Block;
-use crate::query::settings::Settings;
-use crate::tiers::cache::sharded_cache::ShardedCache;
+use crate::engine::block::Block;
+use crate::settings::Settings;
 
 /// Where blocks are read. The versions and contents of different origins are unrelated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -164,8 +164,8 @@ mod tests {
     use arrow::array::{ArrayRef, Int64Array};
 
     use super::*;
-    use crate::model::id::Tip;
-    use crate::model::rows::{Compression, encode_rows};
+    use holdfast_model::id::Tip;
+    use holdfast_model::rows::{Compression, encode_rows};
 
     fn rows(values: &[i64]) -> RecordBatch {
         RecordBatch::try_from_iter([("n", Arc::new(Int64Array::from(values.to_vec())) as ArrayRef)]).expect("a column")

@@ -7,12 +7,11 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-
-use crate::model::block::{BlockKey, StoredBlock};
-use crate::model::id::Epoch;
-use crate::model::quality::Record;
-use crate::tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, Columns, TIER};
-use crate::tiers::{SinkQuery, TierError};
+use holdfast_model::block::{BlockKey, StoredBlock};
+use holdfast_model::id::Epoch;
+use holdfast_model::quality::Record;
+use holdfast_tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, Columns, TIER};
+use holdfast_tiers::{SinkQuery, TierError};
 
 /// How often to ask again if an emission to cold ended in between.
 const ATTEMPTS: u32 = 3;

@@ -1,11 +1,12 @@
 //! Joins the owner's changes with cold's rows, in every order in which emissions may end.
 
+use holdfast_model::block::MetricTableId;
+use holdfast_model::id::{Key, Tip};
+use holdfast_tiers::SinkRead;
+use holdfast_tiers::cold::NewerBlocks;
+
 use super::*;
-use crate::model::block::MetricTableId;
-use crate::model::id::{Key, Tip};
-use crate::query::fixture::record;
-use crate::tiers::SinkRead;
-use crate::tiers::cold::NewerBlocks;
+use crate::fixture::record;
 
 fn reading() -> ColdReading {
     ColdReading::new(SinkQuery { table: MetricTableId(1), keys: None, days: 0..=99 }, Columns::ALL)

@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use holdfast_runtime::metrics::Metrics;
+use holdfast_runtime::present_catalog::PresentCatalog;
+use holdfast_tiers::{SinkQuery, SinkRead};
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -18,11 +21,8 @@ use super::comparison::{ComparisonOutcome, compare};
 use super::differences::Differences;
 use super::reader_service::BlockReader;
 use super::reading::PartitionRead;
-use crate::query::quality::ServedBy;
-use crate::query::text;
-use crate::runtime::metrics::Metrics;
-use crate::runtime::present_catalog::PresentCatalog;
-use crate::tiers::{SinkQuery, SinkRead};
+use crate::quality::ServedBy;
+use crate::text;
 
 /// Larger reads would cost more than they prove.
 const MAX_BLOCKS: usize = 256;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use holdfast_runtime::clock::instant;
+
 use super::*;
-use crate::query::fixture::{PARTITIONS, World, record, request, row};
-use crate::runtime::clock::instant;
+use crate::fixture::{PARTITIONS, World, record, request, row};
 
 /// Sends queries until that many answers were compared.
 async fn ask_until_compared(world: &World, times: u64) {
@@ -34,7 +35,7 @@ async fn a_share_of_answers_is_compared_and_equal_ones_are_not_reported() {
 #[actix_web::test]
 async fn i8_a_fallback_that_has_other_rows_is_counted_and_reported() {
     let world = world().await;
-    let home = crate::model::id::partition_of_int(7, PARTITIONS);
+    let home = holdfast_model::id::partition_of_int(7, PARTITIONS);
     // The same emission, but different rows.
     world.hot.clear(home);
     let now_ms = world.clock.now_ms();

@@ -7,12 +7,11 @@ use std::collections::HashMap;
 
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
-
-use crate::model::block::BlockKey;
-use crate::model::codec::CodecError;
-use crate::model::quality::{Record, state_of};
-use crate::model::rows::decode_rows;
-use crate::tiers::SinkRead;
+use holdfast_model::block::BlockKey;
+use holdfast_model::codec::CodecError;
+use holdfast_model::quality::{Record, state_of};
+use holdfast_model::rows::decode_rows;
+use holdfast_tiers::SinkRead;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ComparisonOutcome {
@@ -72,11 +71,11 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::model::block::StoredBlock;
-    use crate::model::id::{Epoch, Tip};
-    use crate::model::quality::EMISSION_BITS;
-    use crate::model::rows::{Compression, encode_rows};
-    use crate::query::fixture::{self, row};
+    use crate::fixture::{self, row};
+    use holdfast_model::block::StoredBlock;
+    use holdfast_model::id::{Epoch, Tip};
+    use holdfast_model::quality::EMISSION_BITS;
+    use holdfast_model::rows::{Compression, encode_rows};
 
     /// The version of a state's second emission.
     fn version(epoch: Epoch, state: u64) -> Tip {
@@ -130,7 +129,7 @@ mod tests {
             ComparisonOutcome::Different(key) => key.key,
             other => panic!("{other:?}"),
         };
-        let key = crate::model::id::Key::int;
+        let key = holdfast_model::id::Key::int;
         assert_eq!(named(compared(&cache, &read(1, 5, &[(1, 11, 4), (2, 20, 4)]))), key(1));
         assert_eq!(named(compared(&cache, &read(1, 8, &[(1, 10, 3)]))), key(2));
         let mut inherited = read(2, 1, &[(1, 10, 1)]);

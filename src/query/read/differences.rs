@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use crate::runtime::locks::lock;
+use holdfast_runtime::locks::lock;
 
 /// Long enough to be noticed as an incident. As long as there are differences, they are found again within this time.
 const REPORTED_FOR_MS: i64 = 10 * 60_000;

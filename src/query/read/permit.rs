@@ -4,8 +4,9 @@
 
 use std::sync::Mutex;
 
-use crate::query::admission::{AdmissionLimits, ClientId, QueryAdmission, QueryRefusal};
-use crate::runtime::locks::lock;
+use holdfast_runtime::locks::lock;
+
+use crate::admission::{AdmissionLimits, ClientId, QueryAdmission, QueryRefusal};
 
 /// The slots of a process, shared by all its queries.
 #[derive(Debug)]
@@ -64,7 +65,7 @@ impl LazyPermit<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::query::settings::Settings;
+    use crate::settings::Settings;
 
     #[test]
     fn a_query_acquires_one_slot_however_often_it_asks_and_releases_it() {

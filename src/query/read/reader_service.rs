@@ -6,6 +6,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use holdfast_model::id::PartitionId;
+use holdfast_model::units::Millis;
+use holdfast_runtime::clock::Clock;
+use holdfast_tiers::cold::{self, Cold, Columns};
+use holdfast_tiers::{OwnerReads, Sink, SinkQuery, TierError};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 
@@ -15,13 +20,8 @@ use super::permit::LazyPermit;
 use super::reading::{self, PartitionRead, PartitionReading, ReadRequirement, ReadStep, no_answer};
 use super::scan::cache::RowsCache;
 use super::single_flight::{self, SingleFlight};
-use crate::model::id::PartitionId;
-use crate::model::units::Millis;
-use crate::query::admission::QueryRefusal;
-use crate::query::settings::Settings;
-use crate::runtime::clock::Clock;
-use crate::tiers::cold::{self, Cold, Columns};
-use crate::tiers::{OwnerReads, Sink, SinkQuery, TierError};
+use crate::admission::QueryRefusal;
+use crate::settings::Settings;
 
 /// Everything that reads need.
 pub struct BlockReader {

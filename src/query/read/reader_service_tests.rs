@@ -1,19 +1,19 @@
 //! Reads in every state that two sinks can be in (design §7).
 
 use bytes::Bytes;
+use holdfast_model::block::StoredBlock;
+use holdfast_model::id::PartitionId;
+use holdfast_model::token::RowPlace;
+use holdfast_tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, PartitionFiles};
+use holdfast_tiers::{SinkHead, SinkWrite, TierFuture};
 
 use super::*;
-use crate::model::block::StoredBlock;
-use crate::model::id::PartitionId;
-use crate::model::token::RowPlace;
-use crate::query::admission::{AdmissionLimits, ClientId};
-use crate::query::fixture::{NOW_MS, PARTITIONS, World, record, row};
-use crate::query::quality::ServedBy;
-use crate::query::read::blocks::{LocalBlocks, runs};
-use crate::query::read::permit::QuerySlots;
-use crate::query::read::reading::ReadBlocks;
-use crate::tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, PartitionFiles};
-use crate::tiers::{SinkHead, SinkWrite, TierFuture};
+use crate::admission::{AdmissionLimits, ClientId};
+use crate::fixture::{NOW_MS, PARTITIONS, World, record, row};
+use crate::quality::ServedBy;
+use crate::read::blocks::{LocalBlocks, runs};
+use crate::read::permit::QuerySlots;
+use crate::read::reading::ReadBlocks;
 
 const ANY: ReadRequirement = ReadRequirement {
     max_age_ms: None,
@@ -28,7 +28,7 @@ const ANY: ReadRequirement = ReadRequirement {
 const MERCHANT: i64 = 42;
 
 fn partition() -> PartitionId {
-    crate::model::id::partition_of_int(MERCHANT, PARTITIONS)
+    holdfast_model::id::partition_of_int(MERCHANT, PARTITIONS)
 }
 
 fn reader(world: &World, local_max_age_ms: u64) -> BlockReader {
@@ -107,7 +107,7 @@ impl OwnerReads for Silent {
         Box::pin(std::future::pending())
     }
 
-    fn read(&self, _: PartitionId, _: SinkQuery, _: Option<RowPlace>) -> TierFuture<'_, crate::tiers::SinkRead> {
+    fn read(&self, _: PartitionId, _: SinkQuery, _: Option<RowPlace>) -> TierFuture<'_, holdfast_tiers::SinkRead> {
         Box::pin(std::future::pending())
     }
 }
@@ -264,9 +264,9 @@ async fn a_version_seen_twice_with_other_rows_is_decoded_again() {
     let world = World::started().await;
     let (reader, table) = (reader(&world, 0), world.table());
     let block = |orders| {
-        let rows = crate::query::fixture::blocks(&table, &[row(1, MERCHANT, "a", orders, 100)]);
+        let rows = crate::fixture::blocks(&table, &[row(1, MERCHANT, "a", orders, 100)]);
         let (key, rows) = rows.into_iter().next().expect("one block");
-        let bytes = crate::model::rows::encode_rows(&rows, crate::model::rows::Compression::Plain);
+        let bytes = holdfast_model::rows::encode_rows(&rows, holdfast_model::rows::Compression::Plain);
         let version = SinkWrite::default().tip;
         (key, StoredBlock { version, rows: bytes.into() }, rows)
     };

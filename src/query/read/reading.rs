@@ -8,18 +8,18 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use holdfast_model::block::{BlockKey, StoredBlock};
+use holdfast_model::id::Epoch;
+use holdfast_model::quality::Record;
+use holdfast_model::units::Millis;
+use holdfast_tiers::cold::Columns;
+use holdfast_tiers::{STATE, SinkQuery, SinkRead, TierError};
 
 use super::blocks::{BlockOrigin, DecodedBlock, LocalBlocks, ReadKey, RecentRead};
 use super::cold_reading::ColdAnswer;
-use crate::model::block::{BlockKey, StoredBlock};
-use crate::model::id::Epoch;
-use crate::model::quality::Record;
-use crate::model::units::Millis;
-use crate::query::admission::QueryRefusal;
-use crate::query::quality::{Caveat, PartitionEvidence, ServedBy};
-use crate::query::settings::Settings;
-use crate::tiers::cold::Columns;
-use crate::tiers::{STATE, SinkQuery, SinkRead, TierError};
+use crate::admission::QueryRefusal;
+use crate::quality::{Caveat, PartitionEvidence, ServedBy};
+use crate::settings::Settings;
 
 /// The blocks of one partition, and what is known of their quality.
 #[derive(Debug)]

@@ -1,10 +1,11 @@
 //! Compares each step exactly.
 
+use holdfast_model::block::MetricTableId;
+use holdfast_model::days::Days;
+use holdfast_model::id::{Key, PartitionId, Tip};
+use holdfast_tiers::cold::Columns;
+
 use super::*;
-use crate::model::block::MetricTableId;
-use crate::model::days::Days;
-use crate::model::id::{Key, PartitionId, Tip};
-use crate::tiers::cold::Columns;
 
 fn key() -> ReadKey {
     ReadKey { table: MetricTableId(1), partition: PartitionId(0), keys: None, days: 0..=9 }
@@ -14,7 +15,7 @@ fn key() -> ReadKey {
 fn read(record: u64, block: u64, as_of_ms: i64) -> SinkRead {
     let tip = |number| Tip::new(1, number);
     let name = BlockKey { table: MetricTableId(1), day: 1, key: Key::int(1) };
-    let record = Record { as_of_ms, ..crate::query::fixture::record(record, as_of_ms) };
+    let record = Record { as_of_ms, ..crate::fixture::record(record, as_of_ms) };
     SinkRead {
         record: Some(Arc::new(record)),
         blocks: vec![(name, StoredBlock { version: tip(block), rows: Default::default() })],
@@ -148,7 +149,7 @@ fn with_hot_at_its_limit_a_complete_cache_suffices_and_other_reads_are_refused()
 
 /// With the owner's changes.
 fn cold(as_of_ms: i64) -> ColdAnswer {
-    let record = crate::query::fixture::record(7, as_of_ms).into();
+    let record = crate::fixture::record(7, as_of_ms).into();
     ColdAnswer { record, rows: Vec::new(), written_by: 1, newer: Vec::new(), is_current: true }
 }
 

@@ -9,6 +9,15 @@ use std::time::Instant;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
+use holdfast_model::block::Day;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_model::metric::MetricTable;
+use holdfast_model::token::IngestToken;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::archive::file_service::{Compute, InBackground, OffThread};
+use holdfast_tiers::archive::{ArchivedRows, FileError};
+use holdfast_tiers::{STATE, TierError};
 use tokio::sync::OnceCell;
 use tokio::time::timeout_at;
 
@@ -17,17 +26,8 @@ use super::reader_service::BlockReader;
 use super::scan::cache::RowsCacheLease;
 pub use super::scan::partition_scan::ScanUse;
 use super::scan::partition_scan::{PartitionScan, ScanRequest, ScanStep};
-use crate::model::block::Day;
-use crate::model::catalog::Catalog;
-use crate::model::id::{Epoch, PartitionId};
-use crate::model::metric::MetricTable;
-use crate::model::token::IngestToken;
-use crate::query::QueryError;
-use crate::query::quality::{PartitionEvidence, ServedBy};
-use crate::runtime::locks::lock;
-use crate::tiers::archive::file_service::{Compute, InBackground, OffThread};
-use crate::tiers::archive::{ArchivedRows, FileError};
-use crate::tiers::{STATE, TierError};
+use crate::QueryError;
+use crate::quality::{PartitionEvidence, ServedBy};
 
 /// How often to begin again because a file was merged into another meanwhile.
 const ATTEMPTS: usize = 3;

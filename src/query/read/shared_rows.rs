@@ -10,8 +10,7 @@ use arrow::array::{ArrayRef, AsArray, RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
 use arrow::error::ArrowError;
-
-use crate::model::id::Key;
+use holdfast_model::id::Key;
 
 /// For each batch that has rows of a key: its number, and theirs.
 type RowsOfKey = Vec<(usize, Vec<u32>)>;

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::{SinkRead, TierError};
 
 use super::blocks::{BlockOrigin, ReadKey};
-use crate::runtime::locks::lock;
-use crate::tiers::{SinkRead, TierError};
 
 /// What is read, and from where.
 pub type ReadTarget = (BlockOrigin, ReadKey);
@@ -81,8 +81,8 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::model::block::MetricTableId;
-    use crate::model::id::PartitionId;
+    use holdfast_model::block::MetricTableId;
+    use holdfast_model::id::PartitionId;
 
     fn target(partition: u16) -> ReadTarget {
         let (table, partition) = (MetricTableId(1), PartitionId(partition));

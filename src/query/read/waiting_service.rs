@@ -7,22 +7,22 @@
 use std::time::Instant;
 
 use futures::TryFutureExt;
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_model::quality::{is_waiting, state_of};
+use holdfast_model::token::{IngestToken, RowPlace};
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::clock::instant;
+use holdfast_tiers::SinkQuery;
 use tokio::time::sleep;
 
 use super::blocks::ReadKey;
 use super::permit::LazyPermit;
 use super::reader_service::BlockReader;
 use super::reading::{PartitionRead, ReadRequirement};
-use crate::model::id::{Epoch, PartitionId};
-use crate::model::quality::{is_waiting, state_of};
-use crate::model::token::{IngestToken, RowPlace};
-use crate::model::units::Millis;
-use crate::query::QueryError;
-use crate::query::admission::QueryRefusal;
-use crate::query::quality::Quality;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock::instant;
-use crate::tiers::SinkQuery;
+use crate::QueryError;
+use crate::admission::QueryRefusal;
+use crate::quality::Quality;
 
 /// Rows are usually counted within a few milliseconds; after a loss of their owner it takes a second.
 const PAUSES: Backoff = Backoff { first: Millis(5), most: Millis(100) };

@@ -4,25 +4,25 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arrow::array::{Int64Array, RecordBatch, TimestampMicrosecondArray, new_null_array};
+use holdfast_model::block::StoredBlock;
+use holdfast_model::id::{PartitionId, SourceId, Tip, partition_of_int};
+use holdfast_model::position::Position;
+use holdfast_model::quality::{EMISSION_BITS, Record};
+use holdfast_model::rows::{Compression, encode_rows};
+use holdfast_model::token::{IngestToken, RowPlace};
+use holdfast_model::units::Millis;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::archive::ArchivedRows;
+use holdfast_tiers::archive::encoded_rows::EncodedRows;
+use holdfast_tiers::{OwnerReads, STATE, Sink, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture};
 use tokio::time::sleep;
 
-use crate::model::block::StoredBlock;
-use crate::model::id::{PartitionId, SourceId, Tip, partition_of_int};
-use crate::model::position::Position;
-use crate::model::quality::{EMISSION_BITS, Record};
-use crate::model::rows::{Compression, encode_rows};
-use crate::model::token::{IngestToken, RowPlace};
-use crate::model::units::Millis;
-use crate::query::QueryError;
-use crate::query::fixture::{
+use crate::QueryError;
+use crate::fixture::{
     DAY_START_US, DEFINITIONS, HOUR_US, NOW_MS, PARTITIONS, Row, World, blocks, record, request, row,
 };
-use crate::query::quality::ServedBy;
-use crate::query::query_service::{QueryRequest, QueryResult};
-use crate::runtime::locks::lock;
-use crate::tiers::archive::ArchivedRows;
-use crate::tiers::archive::encoded_rows::EncodedRows;
-use crate::tiers::{OwnerReads, STATE, Sink, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture};
+use crate::quality::ServedBy;
+use crate::query_service::{QueryRequest, QueryResult};
 
 const MERCHANT: i64 = 42;
 const SQL: &str = "select orders from gmv_hour where merchant_id = 42";
@@ -57,7 +57,7 @@ impl OwnerReads for Owner {
         let counted = *lock(&self.counted);
         let ago = [Some(0), Some(7), Some(8), None].into_iter().chain(counted.map(|_| Some(0)));
         let times: TimestampMicrosecondArray = ago.map(|ago| Some(DAY_START_US - ago? * 24 * HOUR_US)).collect();
-        let table = crate::query::fixture::catalog().table(&table).expect("it is defined").clone();
+        let table = crate::fixture::catalog().table(&table).expect("it is defined").clone();
         let fields = table.schema.fields().iter();
         let mut columns: Vec<_> = fields.map(|field| new_null_array(field.data_type(), times.len())).collect();
         columns[0] = Arc::new(Int64Array::from_iter_values(0..times.len() as i64));
@@ -75,8 +75,8 @@ impl OwnerReads for Owner {
     }
 }
 
-fn stored(rows: &[Row]) -> Vec<(crate::model::block::BlockKey, StoredBlock)> {
-    let table = crate::query::fixture::catalog().metric_table("gmv_hour").expect("it is defined").clone();
+fn stored(rows: &[Row]) -> Vec<(holdfast_model::block::BlockKey, StoredBlock)> {
+    let table = crate::fixture::catalog().metric_table("gmv_hour").expect("it is defined").clone();
     let encode = |(key, rows)| (key, encode_rows(&rows, Compression::Plain).into());
     let blocks = blocks(&table, rows).into_iter().map(encode);
     blocks.map(|(key, rows)| (key, StoredBlock { version: Tip::default(), rows })).collect()
@@ -124,7 +124,7 @@ impl Stage {
 
 fn shown(answer: QueryResult) -> (String, Vec<ServedBy>) {
     (
-        String::from_utf8(crate::query::answer::csv(&answer.rows, crate::query::answer::CsvTexts::Raw)).expect("text"),
+        String::from_utf8(crate::answer::csv(&answer.rows, crate::answer::CsvTexts::Raw)).expect("text"),
         answer.quality.served_by,
     )
 }

@@ -4,8 +4,9 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use crate::model::expr::EvaluationError;
-use crate::query::QueryError;
+use holdfast_model::expr::EvaluationError;
+
+use crate::QueryError;
 
 #[derive(Debug)]
 pub struct WorkBudget {

@@ -8,11 +8,11 @@ use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
+use holdfast_model::metric::MetricTable;
 use sqlparser::ast::{self, Ident};
 use sqlparser::tokenizer::Span;
 
-use crate::model::metric::MetricTable;
-use crate::query::sql::rewrite::without_parentheses;
+use crate::sql::rewrite::without_parentheses;
 
 /// In syntax trees whose names are resolved, column 7 is called `_7`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -12,7 +12,7 @@ use super::plan::{ALL_ROWS, PlanNode, PlanOperator, SubqueryResult, TableScan};
 use super::run::lookups;
 use super::scalar::Predicate;
 use super::trees::{nested, substituted};
-use crate::query::sql::rewrite::children;
+use crate::sql::rewrite::children;
 
 const MAX_LINE_CHARS: usize = 1_000;
 

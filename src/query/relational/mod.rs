@@ -22,6 +22,12 @@ use std::sync::Arc;
 
 use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::expr::{EvaluationContext, type_name};
+use holdfast_model::sql_error::SqlError;
+use holdfast_model::suggestions::advice;
+use holdfast_model::view::View;
+use holdfast_rpc::caller::Caller;
 use sqlparser::ast::{self, BinaryOperator, Ident};
 use sqlparser::tokenizer::{Span, TokenWithSpan};
 
@@ -31,12 +37,6 @@ use super::sql::parse::{SelectClauses, SelectItem};
 use super::sql::plan::QueryPlan;
 use super::sql::plan_cache::PLANNER_STACK_BYTES;
 use super::sql::planner;
-use crate::model::catalog::Catalog;
-use crate::model::expr::{EvaluationContext, type_name};
-use crate::model::sql_error::SqlError;
-use crate::model::suggestions::advice;
-use crate::model::view::View;
-use crate::rpc::caller::Caller;
 use bind::PlanFacts;
 use budget::WorkBudget;
 use columns::QueryColumns;

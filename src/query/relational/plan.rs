@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::Schema;
+use holdfast_model::aggregate_call::Function;
+use holdfast_model::metric::MetricTable;
 use sqlparser::ast::WindowFrameUnits;
 
 use super::columns::{ColumnNumber, ColumnSet};
 use super::scalar::{Predicate, Scalar};
-use crate::model::aggregate_call::Function;
-use crate::model::metric::MetricTable;
-use crate::query::engine::order::{Slice, SortOrder};
-use crate::query::sql::column_meaning::Caution;
+use crate::engine::order::{Slice, SortOrder};
+use crate::sql::column_meaning::Caution;
 
 #[derive(Debug, Clone)]
 pub struct PlanNode {

@@ -4,6 +4,7 @@
 //! row that a join, a view or an earlier condition leaves out.
 
 use arrow::datatypes::DataType;
+use holdfast_model::aggregate_call::function_name;
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::budget::WorkBudget;
@@ -11,9 +12,8 @@ use super::columns::{ColumnNumber, ColumnSet};
 use super::plan::{PlanNode, PlanOperator};
 use super::scalar::{Predicate, Scalar, ScalarCompiler};
 use super::trees::{alternatives, chain, columns_in, has_part, nested, substituted};
-use crate::model::aggregate_call::function_name;
-use crate::query::QueryError;
-use crate::query::sql::rewrite::size;
+use crate::QueryError;
+use crate::sql::rewrite::size;
 
 /// Planning may write so many parts of expressions. After that, conditions stay where they are.
 const MAX_WRITTEN_PARTS: usize = 200_000;

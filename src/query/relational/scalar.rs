@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use arrow::array::{RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use holdfast_model::expr::{EvaluationContext, Expr, NameScope, type_name};
+use holdfast_model::sql_error::SqlError;
 use sqlparser::ast::{self, BinaryOperator, Spanned, UnaryOperator};
 
 use super::columns::{ColumnNumber, ColumnSet, QueryColumns};
 use super::trees::{call, columns_in};
-use crate::model::expr::{EvaluationContext, Expr, NameScope, type_name};
-use crate::model::sql_error::SqlError;
-use crate::query::sql::rewrite::without_parentheses;
+use crate::sql::rewrite::without_parentheses;
 
 #[derive(Debug, Clone)]
 pub struct Scalar {

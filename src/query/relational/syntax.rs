@@ -5,15 +5,15 @@
 use std::any::TypeId;
 use std::cell::Cell;
 
+use holdfast_model::expr::expect_end;
+use holdfast_model::sql_error::SqlError;
 use sqlparser::ast;
 use sqlparser::dialect::{Dialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use crate::model::expr::expect_end;
-use crate::model::sql_error::SqlError;
-use crate::query::sql::normalised_sql::DIALECT;
+use crate::sql::normalised_sql::DIALECT;
 
 /// How often the parser may begin an expression, for each token.
 const ATTEMPTS: usize = 16;

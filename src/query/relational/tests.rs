@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use arrow::array::{Int64Array, RecordBatch, new_null_array};
 use arrow::util::display::array_value_to_string;
+use holdfast_model::id::{Key, SourceId, partition_of_int};
+use holdfast_model::position::{self, Position};
+use holdfast_model::quality::Missing;
+use holdfast_model::window::Calendar;
+use holdfast_rpc::caller::{KeySet, KeySetting};
 
 use super::run::{RunLimits, TableReader, run};
 use super::*;
-use crate::model::id::{Key, SourceId, partition_of_int};
-use crate::model::position::{self, Position};
-use crate::model::quality::Missing;
-use crate::model::window::Calendar;
-use crate::query::fixture::{self, NOW_MS, PARTITIONS, World, record, request, row};
-use crate::rpc::caller::{KeySet, KeySetting};
+use crate::fixture::{self, NOW_MS, PARTITIONS, World, record, request, row};
 
 fn text_of(rows: &RecordBatch) -> String {
     let line =

@@ -2,12 +2,12 @@
 //!
 //! Invariant: no text of a user is parsed here.
 
+use holdfast_model::expr::parse_whole;
 use sqlparser::ast::{self, BinaryOperator, FunctionArg, FunctionArguments, Value};
 
 use super::columns::{ColumnNumber, ColumnSet};
-use crate::model::expr::parse_whole;
-use crate::query::sql::pruning::conjuncts;
-use crate::query::sql::rewrite::{children, without_parentheses};
+use crate::sql::pruning::conjuncts;
+use crate::sql::rewrite::{children, without_parentheses};
 
 /// An expression that the planner writes, over numbered columns.
 pub fn written(sql: &str) -> ast::Expr {

@@ -5,16 +5,16 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::expr::type_name;
+use holdfast_model::sql_error::SqlError;
+use holdfast_rpc::caller::Caller;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::normalised_sql::tokens;
 use super::tables;
 use super::visible_tables::{self, VisibleTable};
-use crate::model::catalog::Catalog;
-use crate::model::expr::type_name;
-use crate::model::sql_error::SqlError;
-use crate::query::QueryError;
-use crate::rpc::caller::Caller;
+use crate::QueryError;
 
 const FIRST_WORDS: [&str; 3] = ["show", "describe", "desc"];
 const KNOWN: &str = "known are: show tables, describe TABLE, show columns from TABLE";
@@ -71,7 +71,7 @@ fn rows(columns: Vec<(&str, StringArray)>) -> Result<RecordBatch, QueryError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::query::fixture::catalog;
+    use crate::fixture::catalog;
     use arrow::array::AsArray;
 
     fn first_column(text: &str) -> Result<Vec<String>, String> {

@@ -2,9 +2,9 @@
 //!
 //! Invariant: there is a caution only where the number differs from what its text says, and it says how to ask instead.
 
-use crate::model::expr::Expr;
-use crate::model::metric::{Aggregate, Function, Metric, MetricTable};
-use crate::model::window::{Calendar, WindowKind};
+use holdfast_model::expr::Expr;
+use holdfast_model::metric::{Aggregate, Function, Metric, MetricTable};
+use holdfast_model::window::{Calendar, WindowKind};
 
 /// A note for answers with an aggregate that is easily misread.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -153,8 +153,8 @@ pub fn caution(table: &MetricTable, function: Function, column: usize) -> Option
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::catalog::Catalog;
-    use crate::query::fixture::catalog_of;
+    use crate::fixture::catalog_of;
+    use holdfast_model::catalog::Catalog;
 
     fn shop() -> Catalog {
         catalog_of(

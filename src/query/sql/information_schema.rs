@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::DataType;
+use holdfast_model::catalog::Catalog;
+use holdfast_rpc::caller::Caller;
 use serde_json::{Value, json};
 
 use super::visible_tables::{self, VisibleColumn, VisibleTable};
-use crate::model::catalog::Catalog;
-use crate::rpc::caller::Caller;
 
 /// Texts are compared by their bytes.
 pub const COLLATION: &str = "utf8mb4_bin";

@@ -8,10 +8,9 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Date32Array, TimestampMicrosecondArray, new_null_array};
 use arrow::datatypes::DataType;
-
-use crate::model::block::Day;
-use crate::model::expr::{EvaluationContext, Expr, TimeSpan};
-use crate::model::window::Calendar;
+use holdfast_model::block::Day;
+use holdfast_model::expr::{EvaluationContext, Expr, TimeSpan};
+use holdfast_model::window::Calendar;
 
 /// Rows have times of the years 1 to 9999. Zones and weeks move their windows by some days.
 const ALL_DAYS: RangeInclusive<Day> = -719_162 - 8..=2_932_897;

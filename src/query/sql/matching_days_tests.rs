@@ -4,10 +4,10 @@ use arrow::array::{Int64Array, RecordBatch};
 use proptest::prelude::*;
 
 use super::*;
-use crate::query::fixture::{DEFINITIONS, HOUR_US, NOW_MS, catalog_of};
-use crate::query::settings::Settings;
-use crate::query::sql::plan_cache::{PlanCache, PreparedQuery};
-use crate::query::sql::pruning::Scan;
+use crate::fixture::{DEFINITIONS, HOUR_US, NOW_MS, catalog_of};
+use crate::settings::Settings;
+use crate::sql::plan_cache::{PlanCache, PreparedQuery};
+use crate::sql::pruning::Scan;
 
 /// 2026-11-22
 const TODAY: Day = 20_779;

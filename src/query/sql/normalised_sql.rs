@@ -8,15 +8,15 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use arrow::array::ArrayRef;
+use holdfast_model::expr::{literal_array, tokenize, type_name};
+use holdfast_model::sql_error::SqlError;
 use sqlparser::ast::Value;
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Word};
 
 use super::parameters::{self, QueryText};
-use crate::model::expr::{literal_array, tokenize, type_name};
-use crate::model::sql_error::SqlError;
-use crate::query::settings::Settings;
+use crate::settings::Settings;
 
 /// The SQL dialect of queries: most people know Postgres.
 pub const DIALECT: PostgreSqlDialect = PostgreSqlDialect {};

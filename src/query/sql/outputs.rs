@@ -4,12 +4,12 @@
 //! references. `having` knows only aliases.
 
 use arrow::datatypes::Schema;
+use holdfast_model::aggregate_call::{AggregateCall, function_name};
+use holdfast_model::sql_error::SqlError;
 use sqlparser::ast::{Expr, Ident, Value, ValueWithSpan};
 
 use super::parse::SelectItem;
 use super::rewrite::{replace, size, without_parentheses};
-use crate::model::aggregate_call::{AggregateCall, function_name};
-use crate::model::sql_error::SqlError;
 
 /// What the aliases in `having` may stand for together, in parts of expressions. A text may name a long expression a
 /// thousand times.

@@ -3,11 +3,10 @@
 //! Invariant: a value becomes one token of its type after the text was split into tokens, so no value is ever read as SQL. Every
 //! parameter has a value, and every value a parameter.
 
+use holdfast_model::sql_error::SqlError;
 use serde_json::value::RawValue;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
-
-use crate::model::sql_error::SqlError;
 
 /// A query's text, and the values of its parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

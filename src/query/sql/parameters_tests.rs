@@ -1,12 +1,12 @@
+use holdfast_model::id::Key;
 use proptest::prelude::*;
 use serde_json::json;
 
 use super::super::normalised_sql::tokens;
 use super::super::plan_cache::PlanCache;
 use super::*;
-use crate::model::id::Key;
-use crate::query::fixture::catalog;
-use crate::query::settings::Settings;
+use crate::fixture::catalog;
+use crate::settings::Settings;
 
 fn plans() -> PlanCache {
     PlanCache::new(catalog(), &Settings::for_tests())

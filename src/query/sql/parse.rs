@@ -2,13 +2,13 @@
 //!
 //! Invariant: anything else is an error at its position. No part of a text is ignored.
 
+use holdfast_model::sql_error::SqlError;
 use sqlparser::ast::{Expr, Ident};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 
 use super::normalised_sql::DIALECT;
-use crate::model::sql_error::SqlError;
 
 /// One entry of the select list.
 #[derive(Debug, Clone, PartialEq)]

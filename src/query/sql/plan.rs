@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::{DataType, Int64Type, SchemaRef};
+use holdfast_model::aggregate_call::Function;
+use holdfast_model::expr::{EvaluationContext, Expr};
+use holdfast_model::metric::MetricTable;
 
 use super::column_meaning::Caution;
 use super::pruning::{Pruning, Scan};
-use crate::model::aggregate_call::Function;
-use crate::model::expr::{EvaluationContext, Expr};
-use crate::model::metric::MetricTable;
-use crate::query::QueryError;
-use crate::query::engine::order::{Slice, SortOrder};
+use crate::QueryError;
+use crate::engine::order::{Slice, SortOrder};
 
 #[derive(Debug)]
 pub struct QueryPlan {

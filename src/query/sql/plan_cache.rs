@@ -8,6 +8,10 @@ use std::sync::Arc;
 
 use arrow::array::ArrayRef;
 use arrow::datatypes::DataType;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::expr::EvaluationContext;
+use holdfast_model::window::Calendar;
+use holdfast_tiers::cache::sharded_cache::ShardedCache;
 
 use super::normalised_sql::{NormalisedSql, TextLimits};
 use super::parameters::QueryText;
@@ -15,12 +19,8 @@ use super::parse::parse;
 use super::plan::{BoundPlan, QueryPlan};
 use super::planner::plan;
 use super::query_form::QueryForm;
-use crate::model::catalog::Catalog;
-use crate::model::expr::EvaluationContext;
-use crate::model::window::Calendar;
-use crate::query::QueryError;
-use crate::query::settings::Settings;
-use crate::tiers::cache::sharded_cache::ShardedCache;
+use crate::QueryError;
+use crate::settings::Settings;
 
 /// A plan with the literals of one text.
 #[derive(Debug)]

@@ -5,6 +5,11 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use holdfast_model::aggregate_call::{AggregateCall, output_type};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::expr::{Expr, NameScope, type_name};
+use holdfast_model::metric::MetricTable;
+use holdfast_model::sql_error::SqlError;
 use sqlparser::ast::{self, Ident, Spanned};
 use sqlparser::tokenizer::Span;
 
@@ -15,13 +20,8 @@ use super::plan::{Grouping, OrderKey, OrderValue, PlannedAggregate, QueryPlan};
 use super::pruning::{ConditionFinder, Pruning, PruningCoverage, conjuncts};
 use super::rewrite::{check_depth, contains, replace, without_parentheses};
 use super::tables;
-use crate::model::aggregate_call::{AggregateCall, output_type};
-use crate::model::catalog::Catalog;
-use crate::model::expr::{Expr, NameScope, type_name};
-use crate::model::metric::MetricTable;
-use crate::model::sql_error::SqlError;
-use crate::query::QueryError;
-use crate::query::engine::order::SortOrder;
+use crate::QueryError;
+use crate::engine::order::SortOrder;
 
 /// Plans `query`, which was parsed from `text`. `params` are the types of its placeholders.
 pub fn plan(

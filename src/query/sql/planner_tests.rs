@@ -1,9 +1,9 @@
 //! Plans, and the positions of errors.
 
 use super::*;
-use crate::query::fixture::catalog;
-use crate::query::settings::Settings;
-use crate::query::sql::plan_cache::PlanCache;
+use crate::fixture::catalog;
+use crate::settings::Settings;
+use crate::sql::plan_cache::PlanCache;
 
 fn plans() -> PlanCache {
     PlanCache::new(catalog(), &Settings::for_tests())
@@ -77,8 +77,8 @@ fn errors_have_the_right_position() {
             }
             // A value that planning cannot find to be wrong is explained when it occurs.
             Ok(prepared) => {
-                let calendar = crate::model::window::Calendar::utc();
-                let context = crate::model::expr::EvaluationContext::new(&prepared.params, 0, &calendar);
+                let calendar = holdfast_model::window::Calendar::utc();
+                let context = holdfast_model::expr::EvaluationContext::new(&prepared.params, 0, &calendar);
                 let error = prepared.plan.bind(&context).expect_err(text);
                 assert!(plans().explain(text.into(), error).to_string().contains(message), "{text}");
             }
@@ -118,12 +118,12 @@ fn texts_of_one_shape_share_a_plan_and_keep_their_values() {
 
 #[test]
 fn conditions_on_key_and_window_prune_blocks() {
-    let (plans, calendar) = (plans(), crate::model::window::Calendar::utc());
+    let (plans, calendar) = (plans(), holdfast_model::window::Calendar::utc());
     let scan = |condition: &str| {
         let prepared = plans.prepare(&format!("select * from gmv_hour where {condition}")).expect(condition);
         // 2026-11-22T10:00:00Z
         let now_us = 1_795_341_600_000_000;
-        let context = crate::model::expr::EvaluationContext::new(&prepared.params, now_us, &calendar);
+        let context = holdfast_model::expr::EvaluationContext::new(&prepared.params, now_us, &calendar);
         let rest = prepared.plan.filter.len();
         (prepared.plan.bind(&context).expect(condition).scan, rest)
     };

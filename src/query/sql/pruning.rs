@@ -8,16 +8,16 @@ use std::ops::RangeInclusive;
 
 use arrow::array::{Array, AsArray};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema, TimeUnit, TimestampMicrosecondType};
+use holdfast_model::block::Day;
+use holdfast_model::expr::{EvaluationContext, Expr, NameScope};
+use holdfast_model::id::Key;
+use holdfast_model::metric::MetricTable;
+use holdfast_model::window::Calendar;
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::matching_days::TimeConditions;
 use super::rewrite::without_parentheses;
-use crate::model::block::Day;
-use crate::model::expr::{EvaluationContext, Expr, NameScope};
-use crate::model::id::Key;
-use crate::model::metric::MetricTable;
-use crate::model::window::Calendar;
-use crate::query::QueryError;
+use crate::QueryError;
 
 const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 

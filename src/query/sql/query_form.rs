@@ -118,7 +118,7 @@ fn has_space_between(previous: &Token, token: &Token) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::query::sql::normalised_sql::TextLimits;
+    use crate::sql::normalised_sql::TextLimits;
 
     fn form(text: &str) -> QueryForm {
         let limits = TextLimits { tokens: 2_000, nesting: 20 };

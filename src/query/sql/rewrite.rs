@@ -3,10 +3,9 @@
 //! Invariant: every part of an expression that the compiler looks at is visited, and `check_depth` measures it before
 //! any recursion. Parts of unsupported forms are not visited; for those, planning runs on a large stack (`plan_cache`).
 
+use holdfast_model::sql_error::SqlError;
 use sqlparser::ast::{BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned, WindowType};
 use sqlparser::tokenizer::Span;
-
-use crate::model::sql_error::SqlError;
 
 /// The direct parts of an expression. Unsupported forms count as leaves: the compiler refuses them.
 pub fn children(expr: &mut Expr) -> Vec<&mut Expr> {

@@ -2,15 +2,15 @@
 //!
 //! Invariant: the error for an unknown name says which tables there are.
 
+use holdfast_model::catalog::Catalog;
+use holdfast_model::metric::MetricTable;
+use holdfast_model::sql_error::SqlError;
+use holdfast_model::suggestions::{advice, nearest};
 use sqlparser::ast::Ident;
 
 use std::sync::Arc;
 
-use crate::model::catalog::Catalog;
-use crate::model::metric::MetricTable;
-use crate::model::sql_error::SqlError;
-use crate::model::suggestions::{advice, nearest};
-use crate::query::QueryError;
+use crate::QueryError;
 
 pub fn find<'a>(name: &Ident, catalog: &'a Catalog, text: &str) -> Result<&'a Arc<MetricTable>, QueryError> {
     if let Some(table) = catalog.metric_table(&name.value).or_else(|| catalog.row_table(&name.value)) {

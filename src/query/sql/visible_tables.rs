@@ -6,16 +6,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::datatypes::{FieldRef, SchemaRef};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::metric::MetricTable;
+use holdfast_model::view::View;
+use holdfast_rpc::caller::Caller;
 
 use super::column_meaning::meaning;
 use super::normalised_sql::{NormalisedSql, TextLimits};
 use super::plan_cache::PLANNER_STACK_BYTES;
-use crate::model::catalog::Catalog;
-use crate::model::metric::MetricTable;
-use crate::model::view::View;
-use crate::query::relational::budget::WorkBudget;
-use crate::query::relational::{PlanningInput, RelationalPlan};
-use crate::rpc::caller::Caller;
+use crate::relational::budget::WorkBudget;
+use crate::relational::{PlanningInput, RelationalPlan};
 
 pub enum VisibleTable<'a> {
     Stored(&'a Arc<MetricTable>),

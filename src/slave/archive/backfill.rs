@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_model::block::{Day, MetricTableId};
 use serde::{Deserialize, Serialize};
 
 use super::ArchivedFile;
-use crate::model::block::{Day, MetricTableId};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backfill(BTreeMap<MetricTableId, MissingHistory>);

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_tiers::archive::{FileContent, FileKind, checksum_in};
+
 use super::ArchivedFile;
-use crate::tiers::archive::{FileContent, FileKind, checksum_in};
 
 /// So many small files of like size are merged into one.
 const MERGED: usize = 8;
@@ -73,8 +74,8 @@ fn filling<'a>(files: &[&'a ArchivedFile]) -> Option<Vec<&'a ArchivedFile>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::block::Day;
-    use crate::tiers::archive::RowDays;
+    use holdfast_model::block::Day;
+    use holdfast_tiers::archive::RowDays;
 
     /// The days of the files that are chosen among one for each of `days`.
     fn chosen(days: &[Day], rows: u32, bytes: u64) -> Vec<Day> {

@@ -14,19 +14,19 @@ pub mod waiting_rows;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_model::block::Day;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::Key;
+use holdfast_model::schema::Table;
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_tiers::archive::encoded_rows::EncodedRows;
+use holdfast_tiers::archive::{FileContent, FileJob, FileOutcome, JobRows, MadeFile, RowDays, rows_file};
 use serde::{Deserialize, Serialize};
 
-use crate::model::block::Day;
-use crate::model::catalog::Catalog;
-use crate::model::id::Key;
-use crate::model::schema::Table;
-use crate::model::units::Millis;
-use crate::runtime::backoff::Backoff;
-use crate::slave::file_names::FileNames;
-use crate::slave::files::attempts::Attempts;
-use crate::slave::files::replaced::{ReplacedFile, ReplacedFiles};
-use crate::tiers::archive::encoded_rows::EncodedRows;
-use crate::tiers::archive::{FileContent, FileJob, FileOutcome, JobRows, MadeFile, RowDays, rows_file};
+use crate::file_names::FileNames;
+use crate::files::attempts::Attempts;
+use crate::files::replaced::{ReplacedFile, ReplacedFiles};
 use waiting_rows::WaitingRows;
 
 /// Rows that wait may need this many times their share of memory. Then counting waits.

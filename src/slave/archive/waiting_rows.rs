@@ -4,11 +4,10 @@
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
-
-use crate::model::codec::CodecError;
-use crate::model::rows::body_schema;
-use crate::model::schema::Table;
-use crate::tiers::archive::encoded_rows::EncodedRows;
+use holdfast_model::codec::CodecError;
+use holdfast_model::rows::body_schema;
+use holdfast_model::schema::Table;
+use holdfast_tiers::archive::encoded_rows::EncodedRows;
 
 /// A batch with fewer rows is small.
 const SMALL: u32 = 1_024;

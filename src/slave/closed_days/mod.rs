@@ -14,6 +14,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use holdfast_model::block::{BlockKey, Day, MetricTableId};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::Key;
+use holdfast_model::quality::{LATE_CHANGES_WAIT, Missing};
+use holdfast_runtime::backoff::Backoff;
+use holdfast_tiers::archive::FileError;
+use holdfast_tiers::cold::BlockPlace;
 use serde::{Deserialize, Serialize};
 
 use super::file_names::FileNames;
@@ -23,13 +30,6 @@ use super::files::run_tree::RunTree;
 use super::fold::ChangedBlock;
 use super::fold::removals::Removals;
 use super::fold::states::BlockStates;
-use crate::model::block::{BlockKey, Day, MetricTableId};
-use crate::model::catalog::Catalog;
-use crate::model::id::Key;
-use crate::model::quality::{LATE_CHANGES_WAIT, Missing};
-use crate::runtime::backoff::Backoff;
-use crate::tiers::archive::FileError;
-use crate::tiers::cold::BlockPlace;
 use state_file::{StateFile, StatePage};
 use state_merge::StateMerge;
 use state_runs::{StateReader, StateRun, StateRunJob, WantedStates};

@@ -9,12 +9,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::block::{Day, MetricTableId};
+use holdfast_tiers::cold::BlockPlace;
 use serde::{Deserialize, Serialize};
 
-use crate::model::block::{Day, MetricTableId};
-use crate::slave::files::run::{Run, RunFile};
-use crate::slave::fold::states::BlockStates;
-use crate::tiers::cold::BlockPlace;
+use crate::files::run::{Run, RunFile};
+use crate::fold::states::BlockStates;
 
 const PAGE_ROWS: usize = if cfg!(test) { 8 } else { 2_048 };
 

@@ -5,9 +5,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use holdfast_model::block::MetricTableId;
+
 use super::state_file::StatePage;
-use crate::model::block::MetricTableId;
-use crate::slave::fold::states::BlockStates;
+use crate::fold::states::BlockStates;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct StateMerge {

@@ -5,12 +5,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::block::MetricTableId;
+use holdfast_tiers::cold::BlockPlace;
+
 use super::state_file::{StateFile, StatePage};
 use super::state_merge::StateMerge;
-use crate::model::block::MetricTableId;
-use crate::slave::files::run::{Run, RunJob};
-use crate::slave::fold::states::BlockStates;
-use crate::tiers::cold::BlockPlace;
+use crate::files::run::{Run, RunJob};
+use crate::fold::states::BlockStates;
 
 pub type StateRun = Run<StateFile>;
 pub type StateRunJob = RunJob<StateFile, Arc<BlockStates>>;

@@ -4,18 +4,19 @@
 
 use std::sync::Arc;
 
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::metric::MetricTable;
+use holdfast_tiers::archive::FileError;
+use holdfast_tiers::archive::file_service::Compute;
+use holdfast_tiers::cold::BlockPlace;
+
 use super::state_file::{StateFile, StatePage};
 use super::state_merge::StateMerge;
 use super::state_runs::{ReadStates, StateReader, StateRun, StateRunJob, WantedStates};
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::model::metric::MetricTable;
-use crate::slave::files::access_service::FileAccess;
-use crate::slave::files::run::{Run, RunContent, RunJob};
-use crate::slave::fold::states::BlockStates;
-use crate::tiers::archive::FileError;
-use crate::tiers::archive::file_service::Compute;
-use crate::tiers::cold::BlockPlace;
+use crate::files::access_service::FileAccess;
+use crate::files::run::{Run, RunContent, RunJob};
+use crate::fold::states::BlockStates;
 
 /// Rows of one file, approximately.
 const FILE_ROWS: usize = if cfg!(test) { 30 } else { 32_768 };

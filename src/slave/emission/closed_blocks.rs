@@ -3,10 +3,10 @@
 //! Invariant: a block that memory has in a later form is not replaced by one from a file.
 
 use bytes::Bytes;
+use holdfast_model::block::{BlockKey, StoredBlock};
+use holdfast_tiers::SinkWrite;
 
 use super::{InFlight, SinkWriter, WriteOutcome};
-use crate::model::block::{BlockKey, StoredBlock};
-use crate::tiers::SinkWrite;
 
 impl SinkWriter {
     /// Writes every block again, so that all others are obsolete. `blocks`: those in memory.

@@ -5,14 +5,14 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
+use holdfast_model::applied::Applied;
+use holdfast_model::block::{BlockKey, Day, MetricTableId};
+use holdfast_model::id::Tip;
+use holdfast_model::quality::{Missing, Unavailable};
+use holdfast_tiers::{SinkHead, SinkWrite};
 use serde::{Deserialize, Serialize};
 
-use crate::model::applied::Applied;
-use crate::model::block::{BlockKey, Day, MetricTableId};
-use crate::model::id::Tip;
-use crate::model::quality::{Missing, Unavailable};
-use crate::slave::state::AggregateState;
-use crate::tiers::{SinkHead, SinkWrite};
+use crate::state::AggregateState;
 
 /// What an emission's record says about the quality of its blocks: the watermark and the known gaps.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -128,8 +128,8 @@ pub struct EmissionReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::id::SourceId;
-    use crate::model::position::{Position, Span};
+    use holdfast_model::id::SourceId;
+    use holdfast_model::position::{Position, Span};
 
     #[test]
     fn the_worst_reason_why_answers_are_inexact_comes_first() {

@@ -4,7 +4,7 @@
 //!
 //! Invariant: some seconds after the last row, records are as rare as configured.
 
-use crate::model::units::Millis;
+use holdfast_model::units::Millis;
 
 /// Heartbeats stay quick for so many periods.
 const QUICK_PERIODS: i64 = 5;

@@ -5,12 +5,12 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
+use holdfast_model::block::{BlockKey, StoredBlock};
+use holdfast_model::id::{Epoch, SourceId, Tip};
+use holdfast_model::quality::Record;
+use holdfast_tiers::SinkWrite;
 
 use super::patch_chains::PatchChains;
-use crate::model::block::{BlockKey, StoredBlock};
-use crate::model::id::{Epoch, SourceId, Tip};
-use crate::model::quality::Record;
-use crate::tiers::SinkWrite;
 
 /// An emission under way.
 #[derive(Debug)]

@@ -18,17 +18,18 @@ mod takeover;
 
 use std::collections::BTreeSet;
 
+use holdfast_model::applied::Applied;
+use holdfast_model::block::{BlockKey, MetricTableId};
+use holdfast_model::id::{Epoch, SourceId, Tip};
+use holdfast_model::quality::{EMISSION_BITS, Record};
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Retry;
+use holdfast_tiers::{SinkWrite, TierError};
+
 use super::fold::ChangedBlock;
 use super::settings::Settings;
 use super::state::AggregateState;
 use super::state::deficit::{Announcements, Deficit};
-use crate::model::applied::Applied;
-use crate::model::block::{BlockKey, MetricTableId};
-use crate::model::id::{Epoch, SourceId, Tip};
-use crate::model::quality::{EMISSION_BITS, Record};
-use crate::model::units::Millis;
-use crate::runtime::backoff::Retry;
-use crate::tiers::{SinkWrite, TierError};
 use cpu_contention::CpuShare;
 pub use events::{
     EmissionInput, EmissionReport, OwnerState, PendingWork, QualityStatement, SinkCheckpoint, WriteOutcome,

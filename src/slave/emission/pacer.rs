@@ -7,9 +7,10 @@
 //!
 //! Invariant: the pause after an emission is at least the interval and at most the configured limits.
 
+use holdfast_model::units::Millis;
+
 use super::cpu_contention::CpuShare;
-use crate::model::units::Millis;
-use crate::slave::settings::Settings;
+use crate::settings::Settings;
 
 /// The cost of an emission.
 #[derive(Debug, Clone, Copy, Default)]
@@ -161,7 +162,7 @@ impl EmissionPacer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tiers::SINKS;
+    use holdfast_tiers::SINKS;
 
     fn share(partitions: u32) -> CpuShare {
         CpuShare { partitions, ..CpuShare::default() }

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::block::BlockKey;
-use crate::model::id::Tip;
-use crate::model::patch::{BlockPatch, RowChanges};
-use crate::model::rows::count_rows;
-use crate::tiers::SinkWrite;
+use holdfast_model::block::BlockKey;
+use holdfast_model::id::Tip;
+use holdfast_model::patch::{BlockPatch, RowChanges};
+use holdfast_model::rows::count_rows;
+use holdfast_tiers::SinkWrite;
 
 /// A block is written whole again once its patches have this part of its size, but at least `LEAST_ROOM`.
 const ROOM_PART: usize = 8;

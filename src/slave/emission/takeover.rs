@@ -4,9 +4,10 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_tiers::{SinkHead, TierError};
+
 use super::{InFlight, OwnerState, SinkCheckpoint, SinkLease, SinkWriter};
-use crate::slave::state::deficit::{Announcements, Deficit};
-use crate::tiers::{SinkHead, TierError};
+use crate::state::deficit::{Announcements, Deficit};
 
 impl SinkWriter {
     /// For an owner that starts again from another state: takes the sink over again and writes every block. Nothing may be in flight.

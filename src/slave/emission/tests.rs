@@ -3,18 +3,18 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use bytes::Bytes;
+use holdfast_model::applied::Applied;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::Key;
+use holdfast_model::patch::RowChanges;
+use holdfast_model::position::{Position, Span};
+use holdfast_model::quality::Unavailable;
+use holdfast_model::rows::{Compression, encode_rows};
+use holdfast_model::window::Calendar;
+use holdfast_tiers::SinkHead;
 
 use super::*;
-use crate::model::applied::Applied;
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::model::id::Key;
-use crate::model::patch::RowChanges;
-use crate::model::position::{Position, Span};
-use crate::model::quality::Unavailable;
-use crate::model::rows::{Compression, encode_rows};
-use crate::model::window::Calendar;
-use crate::tiers::SinkHead;
 
 fn source() -> SourceId {
     SourceId::push("orders", 1)

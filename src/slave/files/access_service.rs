@@ -6,13 +6,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::PartitionId;
+use holdfast_tiers::archive::FileError;
+use holdfast_tiers::archive::file_service::Compute;
+use holdfast_tiers::cold::PartitionFiles;
 
 use super::run::{Run, RunFile};
-use crate::model::catalog::Catalog;
-use crate::model::id::PartitionId;
-use crate::tiers::archive::FileError;
-use crate::tiers::archive::file_service::Compute;
-use crate::tiers::cold::PartitionFiles;
 
 /// Where a partition's files are, and what work on them needs.
 pub struct FileAccess<'a, C> {

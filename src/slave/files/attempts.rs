@@ -2,7 +2,7 @@
 //!
 //! Invariant: without a failure it is due at once. So state that is restored from a snapshot needs no settings.
 
-use crate::runtime::backoff::{Backoff, Retry};
+use holdfast_runtime::backoff::{Backoff, Retry};
 
 #[derive(Debug, Default)]
 pub struct Attempts(Option<Retry>);

@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
 use serde::{Deserialize, Serialize};
 
 use super::attempts::Attempts;
-use crate::model::units::Millis;
-use crate::runtime::backoff::Backoff;
 
 /// Files in one removal, at most: it must end within the timeout of a call.
 const AT_ONCE: usize = 64;

@@ -5,9 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::id::Key;
 use serde::{Deserialize, Serialize};
-
-use crate::model::id::Key;
 
 /// What the owner of a file knows of it.
 pub trait RunFile: Clone {

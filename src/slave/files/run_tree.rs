@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use holdfast_model::id::Key;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_tiers::archive::FileError;
+
 use super::attempts::Attempts;
-use crate::model::id::Key;
-use crate::runtime::backoff::Backoff;
-use crate::slave::file_names::FileNames;
-use crate::slave::files::run::{Run, RunContent, RunFile, RunJob, file_names};
-use crate::tiers::archive::FileError;
+use crate::file_names::FileNames;
+use crate::files::run::{Run, RunContent, RunFile, RunJob, file_names};
 
 /// So many runs of like size are merged into one.
 const MERGED: usize = 4;

@@ -13,18 +13,18 @@ use std::{fs, io};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::join_all;
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::durable;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::cold::PartitionFiles;
+use holdfast_tiers::cold::file_store::FileStore;
+use holdfast_tiers::cold::parquet_folder::ObjectFolder;
+use holdfast_tiers::cold::parquet_objects::unavailable;
+use holdfast_tiers::{TierError, TierFuture};
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 
-use crate::model::id::PartitionId;
-use crate::runtime::durable;
-use crate::runtime::locks::lock;
-use crate::slave::file_names::KEY_FILE;
-use crate::tiers::cold::PartitionFiles;
-use crate::tiers::cold::file_store::FileStore;
-use crate::tiers::cold::parquet_folder::ObjectFolder;
-use crate::tiers::cold::parquet_objects::unavailable;
-use crate::tiers::{TierError, TierFuture};
+use crate::file_names::KEY_FILE;
 
 /// Files that move at once.
 const MOVES: usize = 8;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::slave::sample::{Store, now};
+use crate::sample::{Store, now};
 
 const P: PartitionId = PartitionId(1);
 

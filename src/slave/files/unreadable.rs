@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use holdfast_runtime::backoff::Backoff;
+
 use super::attempts::Attempts;
-use crate::runtime::backoff::Backoff;
 
 #[derive(Debug, Default)]
 pub struct UnreadableFiles {

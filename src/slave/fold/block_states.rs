@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, TimestampMicrosecondArray};
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
+use holdfast_model::aggregate::AggregateStates;
+use holdfast_model::block::{BlockKey, MetricTableId};
+use holdfast_model::window::Calendar;
+use holdfast_tiers::cold::BlockPlace;
 
 use super::Fold;
 use super::metric_fold::{MetricFold, Scratch};
 use super::metric_rows::MetricRows;
-use crate::model::aggregate::AggregateStates;
-use crate::model::block::{BlockKey, MetricTableId};
-use crate::model::window::Calendar;
-use crate::slave::fold::states::{BlockStates, state_schema};
-use crate::tiers::cold::BlockPlace;
+use crate::fold::states::{BlockStates, state_schema};
 
 /// Memory is given back once less than this part of many slots is in use.
 const USED_PART: usize = 4;

@@ -8,15 +8,15 @@ use std::collections::BTreeSet;
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::Int64Type;
+use holdfast_model::block::{Day, MetricTableId};
+use holdfast_model::expr::EvaluationError;
+use holdfast_model::rows::WEIGHT;
+use holdfast_model::schema::Table;
+use holdfast_tiers::archive::rows_file;
 use thiserror::Error;
 
 use super::Fold;
 use super::plan::times;
-use crate::model::block::{Day, MetricTableId};
-use crate::model::expr::EvaluationError;
-use crate::model::rows::WEIGHT;
-use crate::model::schema::Table;
-use crate::tiers::archive::rows_file;
 
 /// Each step goes over that many rows before the next step does: few enough that the results of one are still in the processor's cache.
 pub(super) const ROWS_AT_ONCE: usize = 2_048;

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, Int64Array, RecordBatch, TimestampMicrosecondArray};
 use bytes::Bytes;
+use holdfast_model::block::BlockKey;
+use holdfast_model::patch::RowChanges;
+use holdfast_model::split_rows::PartEncoder;
+use holdfast_tiers::cold::BlockPlace;
 
 use super::metric_fold::{MetricFold, WindowFold};
 use super::plan::ResultOrigin;
-use crate::model::block::BlockKey;
-use crate::model::patch::RowChanges;
-use crate::model::split_rows::PartEncoder;
-use crate::tiers::cold::BlockPlace;
 
 /// Rows of blocks that are encoded together. A text may have 1 MiB (`[gate] row_bytes`), and an Arrow column holds 2 GiB of text.
 const ENCODED_AT_ONCE: usize = if cfg!(test) { 7 } else { 1 << 10 };

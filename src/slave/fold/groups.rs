@@ -12,11 +12,11 @@ use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, NullBufferBuilder, St
 use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{DataType, Date32Type, Decimal128Type, Int64Type, TimestampMicrosecondType};
 use hashbrown::HashTable;
+use holdfast_model::aggregate;
+use holdfast_model::id::Key;
 use serde::{Deserialize, Serialize};
 
 use super::string_interner::{StringInterner, short_code};
-use crate::model::aggregate;
-use crate::model::id::Key;
 
 /// The codes of a group stand side by side: first one for each column, then a word of null bits.
 #[derive(Debug)]

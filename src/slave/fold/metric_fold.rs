@@ -6,15 +6,15 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
+use holdfast_model::aggregate::AggregateStates;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::metric::{Metric, MetricTable};
+use holdfast_model::window::{Calendar, WindowFinder};
 
 use super::encoding::LargeBlocks;
 use super::groups::{GroupNumbers, GroupNumbersSnapshot};
 use super::metric_rows::{MetricRows, MetricRowsSnapshot};
 use super::plan::{FoldPlan, PreparedRows};
-use crate::model::aggregate::AggregateStates;
-use crate::model::block::MetricTableId;
-use crate::model::metric::{Metric, MetricTable};
-use crate::model::window::{Calendar, WindowFinder};
 
 #[derive(Debug)]
 pub(super) struct MetricFold {

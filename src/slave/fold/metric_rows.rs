@@ -8,15 +8,15 @@ use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
 use hashbrown::HashTable;
+use holdfast_model::block::Day;
+use holdfast_model::id::Key;
+use holdfast_model::window::Calendar;
+use holdfast_tiers::cold::BlockPlace;
 use serde::{Deserialize, Serialize};
 
 use super::changed_slots::ChangedSlots;
 use super::groups::{GroupNumbers, mix};
 use super::slot_order::SlotOrder;
-use crate::model::block::Day;
-use crate::model::id::Key;
-use crate::model::window::Calendar;
-use crate::tiers::cold::BlockPlace;
 
 /// Finding vacant slots takes a walk over the block. A patched block waits until so large a part of it may be vacant.
 const VACANT_PART: usize = 8;

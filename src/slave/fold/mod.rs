@@ -24,15 +24,15 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::aggregate::AggregateStates;
+use holdfast_model::block::{BlockKey, Day, MetricTableId};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::Key;
+use holdfast_model::patch::RowChanges;
+use holdfast_model::window::Calendar;
+use holdfast_tiers::SinkQuery;
 use serde::{Deserialize, Serialize};
 
-use crate::model::aggregate::AggregateStates;
-use crate::model::block::{BlockKey, Day, MetricTableId};
-use crate::model::catalog::Catalog;
-use crate::model::id::Key;
-use crate::model::patch::RowChanges;
-use crate::model::window::Calendar;
-use crate::tiers::SinkQuery;
 use groups::GroupNumbersSnapshot;
 use metric_fold::{MetricFold, Scratch, WindowFold, WindowSnapshot};
 use metric_rows::SettledBlock;

@@ -11,12 +11,11 @@ use arrow::buffer::{BooleanBuffer, NullBuffer, ScalarBuffer};
 use arrow::compute::FilterBuilder;
 use arrow::datatypes::{DataType, Date32Type, Field, Schema, SchemaRef, TimestampMicrosecondType};
 use hashbrown::hash_map::{Entry, HashMap};
-
-use crate::model::aggregate::{AggregateKind, AggregateStates, Update};
-use crate::model::expr::{EvaluationContext, EvaluationError, Expr};
-use crate::model::metric::{Function, Metric};
-use crate::model::window::{Calendar, UnknownZone};
-use crate::model::zone::Tz;
+use holdfast_model::aggregate::{AggregateKind, AggregateStates, Update};
+use holdfast_model::expr::{EvaluationContext, EvaluationError, Expr};
+use holdfast_model::metric::{Function, Metric};
+use holdfast_model::window::{Calendar, UnknownZone};
+use holdfast_model::zone::Tz;
 
 /// One state that a metric's aggregates need; indexes into the plan's arguments and filters.
 #[derive(Debug)]

@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use crate::model::block::{Day, MetricTableId};
-use crate::model::id::Key;
-use crate::model::metric::MetricTable;
-use crate::model::quality::Missing;
-use crate::model::window::Calendar;
+use holdfast_model::block::{Day, MetricTableId};
+use holdfast_model::id::Key;
+use holdfast_model::metric::MetricTable;
+use holdfast_model::quality::Missing;
+use holdfast_model::window::Calendar;
 
 /// By metric table: something of the days before this one was removed.
 pub type RemovedDays = BTreeMap<MetricTableId, Day>;

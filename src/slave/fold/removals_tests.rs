@@ -1,9 +1,10 @@
 //! Days and keys that are not kept, and rows that still come for them.
 
+use holdfast_model::catalog::Catalog;
+
 use super::*;
-use crate::model::catalog::Catalog;
-use crate::slave::fold::Fold;
-use crate::slave::sample::{self, Change};
+use crate::fold::Fold;
+use crate::sample::{self, Change};
 
 const DAY_US: i64 = 86_400_000_000;
 

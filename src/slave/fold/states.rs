@@ -8,14 +8,13 @@ use arrow::array::RecordBatch;
 use arrow::compute::interleave_record_batch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use bytes::Bytes;
+use holdfast_model::aggregate::AggregateStates;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::metric::MetricTable;
+use holdfast_model::rows::{Compression, WEIGHT, compress, decode_rows, decompress, encode_rows};
+use holdfast_tiers::cold::BlockPlace;
 use serde::{Deserialize, Serialize};
-
-use crate::model::aggregate::AggregateStates;
-use crate::model::block::MetricTableId;
-use crate::model::codec::{self, CodecError};
-use crate::model::metric::MetricTable;
-use crate::model::rows::{Compression, WEIGHT, compress, decode_rows, decompress, encode_rows};
-use crate::tiers::cold::BlockPlace;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct BlockStates {

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::counting::ROWS_AT_ONCE;
 use super::*;
-use crate::slave::sample::{self, Change};
+use crate::sample::{self, Change};
 
 fn apply(catalog: &Catalog, fold: &mut Fold, changes: &[Change]) {
     let rows = sample::rows(catalog, changes);
@@ -126,7 +126,7 @@ fn days_begin_at_the_midnight_of_each_rows_own_zone() {
     names.sort_unstable();
     let counts = names.iter().zip(fold.encode(&names)).map(|(name, rows)| {
         let schema = &catalog.metric_tables()[0].schema;
-        let rows = crate::model::rows::decode_rows(schema, &rows.expect("it has rows")).expect("rows");
+        let rows = holdfast_model::rows::decode_rows(schema, &rows.expect("it has rows")).expect("rows");
         (name.table, name.day, rows.column(2).as_primitive::<Int64Type>().value(0))
     });
     assert_eq!(counts.collect::<Vec<_>>(), [(id, 20_779, 2), (id, 20_780, 1)]);
@@ -157,8 +157,8 @@ proptest! {
                 fold.settle();
             }
             if step == restore_at {
-                let bytes = crate::model::codec::encode(&fold.snapshot());
-                let snapshot = crate::model::codec::decode("fold", &bytes).expect("it was just encoded");
+                let bytes = holdfast_model::codec::encode(&fold.snapshot());
+                let snapshot = holdfast_model::codec::decode("fold", &bytes).expect("it was just encoded");
                 let tables = fold.tables();
                 fold = Fold::restore(&catalog, snapshot, &tables, &[]).expect("it is whole").0;
             }

@@ -4,13 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_model::block::{Day, MetricTableId};
+use holdfast_model::id::Key;
+use holdfast_model::metric::MetricTable;
+use holdfast_model::quality::Missing;
+use holdfast_model::window::Calendar;
 use serde::{Deserialize, Serialize};
-
-use crate::model::block::{Day, MetricTableId};
-use crate::model::id::Key;
-use crate::model::metric::MetricTable;
-use crate::model::quality::Missing;
-use crate::model::window::Calendar;
 
 /// Up to so many are stated one by one, each with its day.
 const STATED: usize = 8;

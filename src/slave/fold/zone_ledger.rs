@@ -6,18 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 
+use holdfast_model::block::{Day, MetricTableId};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::days::Days;
+use holdfast_model::expr::Expr;
+use holdfast_model::metric::{Metric, MetricTable};
+use holdfast_model::quality::Missing;
+use holdfast_model::schema::ColumnType;
+use holdfast_model::window::Calendar;
+use holdfast_model::zone::{Tz, ZoneDatabase};
+use holdfast_model::zone_rules::{FIRST_VERSION, ZoneRules};
 use serde::{Deserialize, Serialize};
-
-use crate::model::block::{Day, MetricTableId};
-use crate::model::catalog::Catalog;
-use crate::model::days::Days;
-use crate::model::expr::Expr;
-use crate::model::metric::{Metric, MetricTable};
-use crate::model::quality::Missing;
-use crate::model::schema::ColumnType;
-use crate::model::window::Calendar;
-use crate::model::zone::{Tz, ZoneDatabase};
-use crate::model::zone_rules::{FIRST_VERSION, ZoneRules};
 
 /// Beyond the days that rows can have, and far from the ends of `Day`.
 const ALL_DAYS: RangeInclusive<Day> = -800_000..=3_000_000;

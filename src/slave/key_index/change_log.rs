@@ -5,8 +5,9 @@
 //! Invariant: the verdict follows from the set of entries, so neither the order of counting nor repetition matters. While no row comes after
 //! it was cancelled, the verdict is the latest entry, as for keys without a log.
 
+use holdfast_model::arrival::Moment;
+
 use super::latest_rows::ChangeKind;
-use crate::model::arrival::Moment;
 
 /// A longer log is cut, to half of this at least. An update is two entries.
 const MOST_ENTRIES: usize = 128;

@@ -8,10 +8,9 @@ use std::collections::{BTreeSet, VecDeque};
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
-
-use crate::model::id::Key;
-use crate::model::schema::Table;
-use crate::tiers::archive::rows_file;
+use holdfast_model::id::Key;
+use holdfast_model::schema::Table;
+use holdfast_tiers::archive::rows_file;
 
 /// Rows of one attempt, at most. Chunks that need a lookup wait meanwhile.
 const BATCH_ROWS: usize = if cfg!(test) { 8 } else { 512 };

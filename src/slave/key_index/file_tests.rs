@@ -3,11 +3,10 @@
 use arrow::array::{BooleanArray, Date32Array, Decimal128Array, Float64Array};
 
 use super::*;
-use crate::admin::control::backup_http::BackupFile;
-use crate::slave::files::run::RunFile;
-use crate::slave::key_index::key_filter::KeyFilter;
-use crate::slave::key_index::packed_rows::RowPacker;
-use crate::slave::key_index::row_key::{KeyColumns, hash};
+use crate::files::run::RunFile;
+use crate::key_index::key_filter::KeyFilter;
+use crate::key_index::packed_rows::RowPacker;
+use crate::key_index::row_key::{KeyColumns, hash};
 
 /// A file and its entry in a snapshot as they were written in December 2026, in hexadecimal digits.
 const SAMPLE: &str = include_str!("file_sample.txt");
@@ -61,11 +60,11 @@ fn i11_a_stored_file_is_read_and_any_damaged_byte_is_noticed() {
     let stored = codec::decode("sample", &Vec::from_iter((0..SAMPLE.len() / 2).map(byte)));
     let (file, bytes): (LatestFile, Vec<u8>) = stored.unwrap_or_else(|_| panic!("as it is written now: {now}"));
     assert_eq!(file.decode(&table, &bytes.clone().into()), Ok(vec![rows]));
-    let backup = BackupFile { name: file.name.clone(), seals: file.seals() };
-    assert!(backup.is_sound(&bytes));
+    let passes_backup = |bytes: &[u8]| codec::are_sealed(bytes, &file.seals());
+    assert!(passes_backup(&bytes));
     for at in 0..bytes.len() {
         for damaged in [bytes[..at].to_vec(), [&bytes[..at], &[bytes[at] ^ 8], &bytes[at + 1..]].concat()] {
-            assert!(!backup.is_sound(&damaged) && file.decode(&table, &damaged.into()).is_err(), "at {at}");
+            assert!(!passes_backup(&damaged) && file.decode(&table, &damaged.into()).is_err(), "at {at}");
         }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use super::latest_file::{BlockIndex, LatestFile};
 use super::latest_rows::LatestRun;
-use crate::slave::files::run::RunFile;
+use crate::files::run::RunFile;
 
 /// An index leaves when the rows of so many runs have not needed it.
 const IDLE_RUNS: u8 = 3;

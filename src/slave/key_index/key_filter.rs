@@ -55,7 +55,7 @@ fn mask(key: KeyHash) -> impl Iterator<Item = u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::slave::key_index::row_key::hash;
+    use crate::key_index::row_key::hash;
 
     #[test]
     fn it_has_its_keys_and_hardly_any_other() {

@@ -11,6 +11,10 @@ use arrow::buffer::BooleanBuffer;
 use arrow::compute::kernels::cmp::not_distinct;
 use arrow::compute::{concat_batches, filter_record_batch, interleave_record_batch, take_record_batch};
 use arrow::row::{RowConverter, SortField};
+use holdfast_model::id::Key;
+use holdfast_model::rows::body_schema;
+use holdfast_model::schema::Table;
+use holdfast_tiers::archive::rows_file;
 
 use super::deferred_rows::DeferredRows;
 use super::index_cache;
@@ -21,12 +25,8 @@ use super::recent_rows::{RecentRow, RecentRows};
 use super::row_key::KeyHash;
 use super::tally::{ChangeResult, Tally};
 use super::upsert_batch::{CountedRows, UpsertBatch, rank, version};
-use crate::model::id::Key;
-use crate::model::rows::body_schema;
-use crate::model::schema::Table;
-use crate::slave::file_names::FileNames;
-use crate::slave::files::run_tree::RunTree;
-use crate::tiers::archive::rows_file;
+use crate::file_names::FileNames;
+use crate::files::run_tree::RunTree;
 
 /// While no file can be written, recent rows may need this many times their memory. Then counting waits. Otherwise it waits at half of that.
 const MEMORY_FACTOR: usize = 4;

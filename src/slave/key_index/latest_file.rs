@@ -11,17 +11,17 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::rows::decode_table_rows;
+use holdfast_model::schema::Table;
 use serde::{Deserialize, Serialize};
 
 use super::key_filter::KeyFilter;
 use super::latest_rows::{latest_schema, parts};
 use super::packed_rows::{self, RowPacker};
 use super::row_key::{KeyColumns, KeyHash, hash};
-use crate::model::codec::{self, CodecError};
-use crate::model::rows::decode_table_rows;
-use crate::model::schema::Table;
-use crate::slave::file_names::KEY_FILE;
-use crate::slave::files::run::{Run, RunFile};
+use crate::file_names::KEY_FILE;
+use crate::files::run::{Run, RunFile};
 
 const BLOCK_ROWS: usize = if cfg!(test) { 16 } else { 512 };
 const WHAT: &str = "latest rows";

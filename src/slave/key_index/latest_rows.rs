@@ -9,16 +9,16 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
+use holdfast_model::arrival::Moment;
+use holdfast_model::rows::{EMPTIED_COLUMNS, OLD_ROW, PARTIAL_ROW, WEIGHT};
+use holdfast_model::schema::Table;
+use holdfast_tiers::TierError;
+use holdfast_tiers::archive::FileError;
 
 use super::latest_file::{BlockIndex, LatestFile};
 use super::recent_rows::RecentRows;
 use super::row_key::KeyHash;
-use crate::model::arrival::Moment;
-use crate::model::rows::{EMPTIED_COLUMNS, OLD_ROW, PARTIAL_ROW, WEIGHT};
-use crate::model::schema::Table;
-use crate::slave::files::run::{Run, RunJob};
-use crate::tiers::TierError;
-use crate::tiers::archive::FileError;
+use crate::files::run::{Run, RunJob};
 
 const ARRIVAL: &str = "_arrival";
 /// A state's weight is between -8 and 7. The same number has the row's turn, in the bits above these.

@@ -12,6 +12,11 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, take_record_batch};
 use arrow::row::{Row, RowConverter, Rows, SortField};
+use holdfast_model::arrival::Moment;
+use holdfast_model::id::Key;
+use holdfast_model::rows::body_schema;
+use holdfast_model::schema::Table;
+use holdfast_tiers::archive::rows_file;
 
 use super::change_log::{ChangeLog, LogCut, LoggedChange};
 use super::latest_rows::{ChangeKind, RowState, latest_schema, states_of, with_states};
@@ -19,11 +24,6 @@ use super::patched_row::{PatchSource, PatchedRow};
 use super::row_key::KeyColumns;
 use super::tally::{ChangeResult, Tally};
 use super::upsert_batch::{Rank, has_more_than_key, rank, version};
-use crate::model::arrival::Moment;
-use crate::model::id::Key;
-use crate::model::rows::body_schema;
-use crate::model::schema::Table;
-use crate::tiers::archive::rows_file;
 
 pub struct LoggedKeys {
     /// The keys as they are now, as `latest_schema` describes them.

@@ -9,14 +9,14 @@ use arrow::array::UInt32Array;
 use arrow::compute::take_record_batch;
 use bytes::Bytes;
 use futures::future::join_all;
+use holdfast_model::schema::Table;
+use holdfast_tiers::archive::FileError;
+use holdfast_tiers::archive::file_service::{Compute, find_table};
 
 use super::latest_file::BlockIndex;
 use super::latest_rows::{FoundRows, WantedBlock, WantedRows};
 use super::row_key::{KeyColumns, KeyHash};
-use crate::model::schema::Table;
-use crate::slave::files::access_service::FileAccess;
-use crate::tiers::archive::FileError;
-use crate::tiers::archive::file_service::{Compute, find_table};
+use crate::files::access_service::FileAccess;
 
 /// Parts of files that are read at once.
 const READS: usize = 16;

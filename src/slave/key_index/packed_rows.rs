@@ -13,13 +13,13 @@ use arrow::array::{
 use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, Date32Type, Decimal128Type, Float64Type, Int64Type, TimestampMicrosecondType};
 use bytes::Bytes;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::rows::missing_columns;
+use holdfast_model::schema::Table;
 use serde::{Deserialize, Serialize};
 use zstd::bulk::{Compressor, decompress};
 
 use super::latest_rows::latest_schema;
-use crate::model::codec::{self, CodecError};
-use crate::model::rows::missing_columns;
-use crate::model::schema::Table;
 
 const WHAT: &str = "latest rows";
 

@@ -4,8 +4,7 @@
 
 use arrow::array::{Array, ArrayRef, DynComparator, RecordBatch, UInt32Array, make_comparator};
 use arrow::compute::{SortOptions, take};
-
-use crate::model::schema::Table;
+use holdfast_model::schema::Table;
 
 #[derive(Debug, Clone)]
 pub struct PatchedRow {

@@ -8,12 +8,12 @@ use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::compute::{concat_batches, interleave_record_batch};
 use hashbrown::hash_table::Entry;
 use hashbrown::{HashMap, HashTable};
+use holdfast_model::arrival::Moment;
+use holdfast_model::growth::reserve_for;
+use holdfast_model::schema::Table;
 
 use super::latest_rows::{RowState, states_of, with_states};
 use super::row_key::{KeyColumns, KeyHash, Keys, hash, prefix};
-use crate::model::arrival::Moment;
-use crate::model::growth::reserve_for;
-use crate::model::schema::Table;
 
 /// A batch with fewer rows is small.
 const SMALL: usize = 256;

@@ -10,10 +10,9 @@ use std::ops::Range;
 
 use arrow::array::{Array, AsArray, BooleanArray, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Date32Type, Decimal128Type, Float64Type, Int64Type, TimestampMicrosecondType};
+use holdfast_model::schema::Table;
 use memchr::memchr;
 use xxhash_rust::xxh3::xxh3_128;
-
-use crate::model::schema::Table;
 
 /// Of 2^64 keys two have the same hash, on average.
 pub type KeyHash = u128;
@@ -151,7 +150,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::model::schema::TableConfig;
+    use holdfast_model::schema::TableConfig;
 
     fn table() -> Table {
         let config: TableConfig = toml::from_str(

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, take_record_batch};
 use arrow::error::ArrowError;
+use holdfast_model::id::Key;
+use holdfast_model::schema::Table;
+use holdfast_tiers::archive::rows_file;
 
 use super::latest_file::LatestFile;
 use super::latest_rows::{LatestRun, is_logged, latest_schema, parts};
 use super::row_key::{KeyColumns, Keys};
-use crate::model::id::Key;
-use crate::model::schema::Table;
-use crate::slave::files::run::RunFile;
-use crate::tiers::archive::rows_file;
+use crate::files::run::RunFile;
 
 /// Rows of one file, about.
 const FILE_ROWS: usize = if cfg!(test) { 50 } else { 32_768 };

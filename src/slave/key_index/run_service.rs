@@ -7,16 +7,16 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::error::ArrowError;
+use holdfast_model::schema::Table;
+use holdfast_tiers::archive::file_service::{Compute, find_table};
+use holdfast_tiers::archive::{FileError, rows_file};
 
 use super::index_cache::MergedIndexes;
 use super::latest_file::LatestFile;
 use super::latest_rows::{LatestRun, LatestRunJob, latest_schema};
 use super::run_merge::{RunMerge, files};
-use crate::model::schema::Table;
-use crate::slave::files::access_service::FileAccess;
-use crate::slave::files::run::{Run, RunContent, RunJob};
-use crate::tiers::archive::file_service::{Compute, find_table};
-use crate::tiers::archive::{FileError, rows_file};
+use crate::files::access_service::FileAccess;
+use crate::files::run::{Run, RunContent, RunJob};
 
 pub async fn make(access: &FileAccess<'_, impl Compute>, job: LatestRunJob) -> Result<LatestRun, FileError> {
     let RunJob { name, table, content, deleted_keys } = job;

@@ -6,10 +6,9 @@ use std::ops::RangeInclusive;
 
 use arrow::array::RecordBatch;
 use arrow::util::display::array_value_to_string;
-
-use crate::model::arrival::Moment;
-use crate::model::receipt::RowOutcomes;
-use crate::model::schema::Table;
+use holdfast_model::arrival::Moment;
+use holdfast_model::receipt::RowOutcomes;
+use holdfast_model::schema::Table;
 
 /// So much of a value is shown.
 const SHOWN_CHARS: usize = 40;

@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
+use holdfast_model::arrival::{Turn, with_arrival};
+use holdfast_model::batch::{Batch, BatchHeader, BatchTime};
+use holdfast_model::footer::Footer;
+use holdfast_model::id::{Epoch, PartitionId, SourceId};
+use holdfast_model::position::{Position, Span};
+use holdfast_model::rows::{EMPTIED_COLUMNS, OLD_ROW, PARTIAL_ROW, WEIGHT, body_schema, without_old_rows};
+use holdfast_model::schema::TableConfig;
+use holdfast_model::units::Millis;
+use holdfast_model::window::Calendar;
+use holdfast_tiers::cold::PartitionFiles;
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::arrival::{Turn, with_arrival};
-use crate::model::batch::{Batch, BatchHeader, BatchTime};
-use crate::model::footer::Footer;
-use crate::model::id::{Epoch, PartitionId, SourceId};
-use crate::model::position::{Position, Span};
-use crate::model::rows::{EMPTIED_COLUMNS, OLD_ROW, PARTIAL_ROW, WEIGHT, body_schema, without_old_rows};
-use crate::model::schema::TableConfig;
-use crate::model::units::Millis;
-use crate::model::window::Calendar;
-use crate::slave::sample::{Store, now};
-use crate::tiers::cold::PartitionFiles;
+use crate::sample::{Store, now};
 
 const PARTITION: PartitionId = PartitionId(1);
 const BACKOFF: Backoff = Backoff { first: Millis(1), most: Millis(1) };
@@ -215,8 +215,8 @@ impl World {
 
     /// Another owner goes on from what this one has saved.
     fn restart(&mut self) {
-        let saved = crate::model::codec::encode(&self.key_index.snapshot(&self.catalog));
-        let saved = crate::model::codec::decode("upserts", &saved).expect("it was just written");
+        let saved = holdfast_model::codec::encode(&self.key_index.snapshot(&self.catalog));
+        let saved = holdfast_model::codec::decode("upserts", &saved).expect("it was just written");
         self.key_index = KeyIndex::restore(&self.catalog, saved).expect("it is whole").0;
         self.epoch += 1;
         self.names = FileNames::new(self.epoch);
@@ -480,7 +480,7 @@ fn a_store_that_is_only_busy_defers_no_row() {
     };
     let first = wanted(&world.key_index);
     let first = world.key_index.begin_lookup(first, LookupFor::Chunks);
-    let busy = crate::tiers::TierError::Busy { tier: "cold", reason: "no room".into() };
+    let busy = holdfast_tiers::TierError::Busy { tier: "cold", reason: "no room".into() };
     world.key_index.on_found(50, &table, (&first, &FoundRows::none(&first, busy.into())), BACKOFF);
     assert_eq!((wanted(&world.key_index).keys().count(), world.key_index.lookup_ms()), (256, Some(51)));
 }

@@ -9,18 +9,18 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{DataType, Int64Type, TimestampMicrosecondType};
+use holdfast_model::arrival::{self, Moment};
+use holdfast_model::batch::Batch;
+use holdfast_model::codec::CodecError;
+use holdfast_model::footer::Footer;
+use holdfast_model::rows::{
+    EMPTIED_COLUMNS, OLD_ROW, PARTIAL_ROW, belongs_to_next, body_schema, decode_table_rows, weights, without_old_rows,
+};
+use holdfast_model::schema::Table;
+use holdfast_tiers::archive::encoded_rows::EncodedRows;
 
 use super::latest_rows::{RowState, states_of, with_states};
 use super::row_key::{KeyColumns, KeyHash, Keys, hash};
-use crate::model::arrival::{self, Moment};
-use crate::model::batch::Batch;
-use crate::model::codec::CodecError;
-use crate::model::footer::Footer;
-use crate::model::rows::{
-    EMPTIED_COLUMNS, OLD_ROW, PARTIAL_ROW, belongs_to_next, body_schema, decode_table_rows, weights, without_old_rows,
-};
-use crate::model::schema::Table;
-use crate::tiers::archive::encoded_rows::EncodedRows;
 
 /// A batch with the keys of its rows.
 #[derive(Debug)]

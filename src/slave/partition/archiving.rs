@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use holdfast_model::block::Day;
+use holdfast_model::id::SourceId;
+use holdfast_model::metric::MetricTable;
+use holdfast_model::quality::Missing;
+use holdfast_rpc::counted_table::{CountedPlaces, CountedTable};
+use holdfast_tiers::TierError;
+use holdfast_tiers::archive::{ArchivedRows, FileError};
 
 use super::Partition;
 use super::file_tasks::FileTask;
-use crate::model::block::Day;
-use crate::model::id::SourceId;
-use crate::model::metric::MetricTable;
-use crate::model::quality::Missing;
-use crate::rpc::counted_table::{CountedPlaces, CountedTable};
-use crate::slave::archive::Limits;
-use crate::slave::state::AggregateState;
-use crate::tiers::TierError;
-use crate::tiers::archive::{ArchivedRows, FileError};
+use crate::archive::Limits;
+use crate::state::AggregateState;
 
 impl Partition {
     pub(super) fn archive_limits(&self) -> Limits {

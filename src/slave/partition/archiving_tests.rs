@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use holdfast_model::batch::Chunk;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{PartitionId, SourceId, Tip};
+use holdfast_tiers::SinkHead;
+use holdfast_tiers::archive::file_service;
+use holdfast_tiers::cold::PartitionFiles;
+use holdfast_tiers::kv::{ChunkRead, Head, Snapshot};
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::batch::Chunk;
-use crate::model::catalog::Catalog;
-use crate::model::id::{PartitionId, SourceId, Tip};
-use crate::slave::partition::events::{Effect, Input};
-use crate::slave::sample::{self, AtOnce, Change, Store, now};
-use crate::slave::settings::Settings;
-use crate::tiers::SinkHead;
-use crate::tiers::archive::file_service;
-use crate::tiers::cold::PartitionFiles;
-use crate::tiers::kv::{ChunkRead, Head, Snapshot};
+use crate::partition::events::{Effect, Input};
+use crate::sample::{self, AtOnce, Change, Store, now};
+use crate::settings::Settings;
 
 const PARTITION: PartitionId = PartitionId(3);
 
@@ -115,7 +115,7 @@ impl World {
     }
 
     /// Every block of every metric.
-    fn blocks(&mut self) -> BTreeMap<crate::model::block::BlockKey, Option<bytes::Bytes>> {
+    fn blocks(&mut self) -> BTreeMap<holdfast_model::block::BlockKey, Option<bytes::Bytes>> {
         self.owner.state.fold.settle();
         let names: Vec<_> = self.owner.state.fold.blocks().collect::<BTreeSet<_>>().into_iter().collect();
         let rows = self.owner.state.fold.encode(&names);
@@ -257,7 +257,7 @@ fn i9_a_change_may_lack_days_that_the_earlier_definition_does_not_keep() {
 
 #[test]
 fn rows_of_deleted_keys_leave_the_archive() {
-    use crate::model::id::Key;
+    use holdfast_model::id::Key;
     let [old, ..] = catalogs();
     let mut world = World::new(old);
     world.run();

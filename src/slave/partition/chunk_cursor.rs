@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::id::{Epoch, Tip};
-use crate::runtime::backoff::{Backoff, Retry};
+use holdfast_model::id::{Epoch, Tip};
+use holdfast_runtime::backoff::{Backoff, Retry};
 
 /// A chunk's place in the chain, relative to the last one counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -188,7 +188,7 @@ impl ChunkCursor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::units::Millis;
+    use holdfast_model::units::Millis;
 
     fn tip(number: u64) -> Tip {
         Tip::new(1, number)

@@ -3,7 +3,7 @@
 //! Invariant: chunks stay as long as is configured, counted from the end of a bypass for those made before it. kv itself drops them earlier
 //! if it is short of room.
 
-use crate::model::units::Millis;
+use holdfast_model::units::Millis;
 
 /// So many trims are sent for each snapshot interval: kv may become short of room while there is nothing new to save.
 const TRIMS_PER_SNAPSHOT: i64 = 4;

@@ -6,16 +6,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::block::{BlockKey, MetricTableId};
+use holdfast_model::window::WindowKind;
+use holdfast_tiers::archive::FileError;
+use holdfast_tiers::cold::BlockPlace;
+use holdfast_tiers::{SINKS, SinkName};
+
 use super::Partition;
 use super::file_tasks::FileTask;
-use crate::model::block::{BlockKey, MetricTableId};
-use crate::model::window::WindowKind;
-use crate::slave::closed_days::state_runs::{StateRun, WantedStates};
-use crate::slave::emission::SinkWriter;
-use crate::slave::fold::states::BlockStates;
-use crate::tiers::archive::FileError;
-use crate::tiers::cold::BlockPlace;
-use crate::tiers::{SINKS, SinkName};
+use crate::closed_days::state_runs::{StateRun, WantedStates};
+use crate::emission::SinkWriter;
+use crate::fold::states::BlockStates;
 
 /// A file is worth it for one row in so many bytes of `archive_memory`: each row needs a quarter of that in memory.
 const BYTES_PER_ROW: usize = 1_024;

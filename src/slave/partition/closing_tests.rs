@@ -4,25 +4,25 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use holdfast_model::batch::Chunk;
+use holdfast_model::block::Day;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{Epoch, Key, PartitionId, SourceId, Tip};
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
+use holdfast_tiers::cold::PartitionFiles;
+use holdfast_tiers::hot::memory::MemoryHot;
+use holdfast_tiers::kv::{ChunkRead, Head, Snapshot};
+use holdfast_tiers::{Sink, SinkQuery};
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::batch::Chunk;
-use crate::model::block::Day;
-use crate::model::catalog::Catalog;
-use crate::model::id::{Epoch, Key, PartitionId, SourceId, Tip};
-use crate::model::units::{ByteSize, Millis};
-use crate::slave::closed_days::state_runs::ReadStates;
-use crate::slave::closed_days::state_service;
-use crate::slave::partition::events::{Effect, Input};
-use crate::slave::partition::file_tasks::FileResult;
-use crate::slave::sample::{self, Change, RowName, RowValues, Store, now};
-use crate::slave::settings::Settings;
-use crate::tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
-use crate::tiers::cold::PartitionFiles;
-use crate::tiers::hot::memory::MemoryHot;
-use crate::tiers::kv::{ChunkRead, Head, Snapshot};
-use crate::tiers::{Sink, SinkQuery};
+use crate::closed_days::state_runs::ReadStates;
+use crate::closed_days::state_service;
+use crate::partition::events::{Effect, Input};
+use crate::partition::file_tasks::FileResult;
+use crate::sample::{self, Change, RowName, RowValues, Store, now};
+use crate::settings::Settings;
 
 const PARTITION: PartitionId = PartitionId(3);
 /// The sample's changes are of October 2025.
@@ -388,7 +388,9 @@ fn i13_expired_days_leave_sinks_and_the_archive_also_where_they_share_a_file_wit
         let task = FileTask::ReadFile { table: file.table.clone(), name: file.name.clone() };
         let read = world.store.run(PARTITION, &world.catalog, task);
         let Input::File(FileResult::FileRead { rows: Ok(rows), .. }) = read else { panic!("{read:?}") };
-        assert!(crate::tiers::archive::rows_file::days(&sample::table(&world.catalog), &rows, &calendar).first >= last);
+        assert!(
+            holdfast_tiers::archive::rows_file::days(&sample::table(&world.catalog), &rows, &calendar).first >= last
+        );
     }
 }
 
@@ -475,7 +477,7 @@ fn i10_rows_that_are_declared_lost_are_stated_up_to_their_last_day() {
     declare_lost(&mut world, &files);
     let last_ms = all.iter().filter_map(|change| change.at_us).max().expect("there are rows") / 1_000;
     let missing = world.owner.quality_statement().missing;
-    let is_right = |gap: &crate::model::quality::Missing| {
+    let is_right = |gap: &holdfast_model::quality::Missing| {
         gap.hours_ms.is_some_and(|(_, until_ms)| (last_ms..=last_ms + 86_400_000).contains(&until_ms))
     };
     assert!(!missing.is_empty() && missing.iter().all(is_right), "{missing:?}");

@@ -6,24 +6,24 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
+use holdfast_model::block::BlockKey;
+use holdfast_model::gap_note::{GapNote, GapReason};
+use holdfast_model::id::BatchKind;
+use holdfast_model::position::{Position, Span};
+use holdfast_model::quality::{Missing, Unavailable};
+use holdfast_tiers::archive::FileError;
+use holdfast_tiers::cold::{self, BlockPlace};
+use holdfast_tiers::{SINKS, SinkHead, SinkName, TierError};
 
 use super::events::Effect;
 use super::file_tasks::{FileTask, StatesFor};
 use super::phase::PartitionPhase;
 use super::{KvRead, Partition};
-use crate::model::block::BlockKey;
-use crate::model::gap_note::{GapNote, GapReason};
-use crate::model::id::BatchKind;
-use crate::model::position::{Position, Span};
-use crate::model::quality::{Missing, Unavailable};
-use crate::slave::closed_days::state_runs::ReadStates;
-use crate::slave::emission::{EmissionInput, OwnerState, QualityStatement, SinkWriter, WriteOutcome};
-use crate::slave::fold::Fold;
-use crate::slave::fold::states::BlockStates;
-use crate::slave::state::gap_ledger::Gap;
-use crate::tiers::archive::FileError;
-use crate::tiers::cold::{self, BlockPlace};
-use crate::tiers::{SINKS, SinkHead, SinkName, TierError};
+use crate::closed_days::state_runs::ReadStates;
+use crate::emission::{EmissionInput, OwnerState, QualityStatement, SinkWriter, WriteOutcome};
+use crate::fold::Fold;
+use crate::fold::states::BlockStates;
+use crate::state::gap_ledger::Gap;
 
 const HOUR_MS: i64 = 3_600_000;
 

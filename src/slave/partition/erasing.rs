@@ -6,17 +6,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::block::BlockKey;
+use holdfast_model::id::{Key, Tip};
+use holdfast_model::quality::Missing;
+use holdfast_tiers::SinkName;
+use holdfast_tiers::cold::BlockPlace;
+
 use super::Partition;
 use super::file_tasks::{FileTask, StatesFor};
-use crate::model::block::BlockKey;
-use crate::model::id::{Key, Tip};
-use crate::model::quality::Missing;
-use crate::slave::emission::SinkWriter;
-use crate::slave::fold::states::BlockStates;
-use crate::slave::state::AggregateState;
-use crate::slave::state::erasure::{Erasure, ErasureStage};
-use crate::tiers::SinkName;
-use crate::tiers::cold::BlockPlace;
+use crate::emission::SinkWriter;
+use crate::fold::states::BlockStates;
+use crate::state::AggregateState;
+use crate::state::erasure::{Erasure, ErasureStage};
 
 /// How often an erasure asks for a snapshot, at most.
 const HURRY_MS: i64 = 3_000;

@@ -5,16 +5,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::batch::Chunk;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::id::{Epoch, PartitionId, Tip};
+use holdfast_tiers::kv::{ChunkRead, Head, Snapshot};
+use holdfast_tiers::{SinkHead, SinkName, SinkWrite, TierError};
 use serde::{Deserialize, Serialize};
 
 use super::file_tasks::{FileResult, FileTask};
 use super::phase::PartitionPhase;
-use crate::model::batch::Chunk;
-use crate::model::block::MetricTableId;
-use crate::model::id::{Epoch, PartitionId, Tip};
-use crate::slave::emission::EmissionReport;
-use crate::tiers::kv::{ChunkRead, Head, Snapshot};
-use crate::tiers::{SinkHead, SinkName, SinkWrite, TierError};
+use crate::emission::EmissionReport;
 
 #[derive(Debug)]
 pub enum Input {

@@ -5,16 +5,16 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use holdfast_tiers::archive::{FileError, FileJob, FileOutcome, JobRows};
+use holdfast_tiers::{SinkName, TierError};
 
-use crate::slave::closed_days::state_file::StateFile;
-use crate::slave::closed_days::state_runs::{ReadStates, StateReader, StateRun, StateRunJob, WantedStates};
-use crate::slave::files::run::RunContent;
-use crate::slave::files::unreadable::FileHealth;
-use crate::slave::fold::states::BlockStates;
-use crate::slave::key_index::latest_file::LatestFile;
-use crate::slave::key_index::latest_rows::{FoundRows, LatestRun, LatestRunJob, WantedRows};
-use crate::tiers::archive::{FileError, FileJob, FileOutcome, JobRows};
-use crate::tiers::{SinkName, TierError};
+use crate::closed_days::state_file::StateFile;
+use crate::closed_days::state_runs::{ReadStates, StateReader, StateRun, StateRunJob, WantedStates};
+use crate::files::run::RunContent;
+use crate::files::unreadable::FileHealth;
+use crate::fold::states::BlockStates;
+use crate::key_index::latest_file::LatestFile;
+use crate::key_index::latest_rows::{FoundRows, LatestRun, LatestRunJob, WantedRows};
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum FileTask {

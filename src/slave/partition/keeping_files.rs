@@ -7,15 +7,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::block::Day;
+use holdfast_model::gap_note::GapReason;
+use holdfast_tiers::archive::FileError;
+
 use super::Partition;
 use super::events::Effect;
 use super::file_tasks::{FileResult, FileTask, NamedFile};
-use crate::model::block::Day;
-use crate::model::gap_note::GapReason;
-use crate::slave::file_names::made_by;
-use crate::slave::files::unreadable::FileHealth;
-use crate::slave::state::AggregateState;
-use crate::tiers::archive::FileError;
+use crate::file_names::made_by;
+use crate::files::unreadable::FileHealth;
+use crate::state::AggregateState;
 
 impl Partition {
     pub(super) fn on_file_result(&mut self, now_ms: i64, result: FileResult, effects: &mut Vec<Effect>) {

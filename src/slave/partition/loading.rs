@@ -2,18 +2,19 @@
 //!
 //! Invariant: one read of kv at a time.
 
+use holdfast_model::batch::Chunk;
+use holdfast_model::gap_note::GapNote;
+use holdfast_model::id::Tip;
+use holdfast_tiers::kv::{ChunkRead, Head, Snapshot};
+use holdfast_tiers::{SinkName, TierError};
+
 use super::chunk_cursor::ChunkOrder;
 use super::events::Effect;
 use super::pause::PauseReason;
 use super::phase::PartitionPhase;
 use super::stand_in::no_baseline;
 use super::{KvRead, Partition};
-use crate::model::batch::Chunk;
-use crate::model::gap_note::GapNote;
-use crate::model::id::Tip;
-use crate::slave::state::{OffsetCoverage, ReplayContext};
-use crate::tiers::kv::{ChunkRead, Head, Snapshot};
-use crate::tiers::{SinkName, TierError};
+use crate::state::{OffsetCoverage, ReplayContext};
 
 impl Partition {
     pub(super) fn on_snapshot(&mut self, now_ms: i64, result: Result<Option<Snapshot>, TierError>) {

@@ -3,10 +3,11 @@
 //! Invariant: published changes are declared missing only after a gate has caught up with mq and everything up to there is counted. Changes
 //! that arrive after all close their gap as if it had never been there (design I2, I4).
 
-use crate::model::applied::Applied;
-use crate::model::id::{BatchKind, SourceId};
-use crate::model::position::Span;
-use crate::slave::state::AggregateState;
+use holdfast_model::applied::Applied;
+use holdfast_model::id::{BatchKind, SourceId};
+use holdfast_model::position::Span;
+
+use crate::state::AggregateState;
 
 /// So much is missing that the state is withheld: its blocks would replace better ones.
 #[derive(Debug)]
@@ -53,7 +54,7 @@ pub(super) fn is_most(announced: &Applied, missing: &[(SourceId, Span)]) -> bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::position::Position;
+    use holdfast_model::position::Position;
 
     fn span(from: u128, to: u128) -> Span {
         Span::new(Position(from), Position(to))

@@ -34,19 +34,20 @@ pub mod watermarks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_model::applied::Applied;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{Epoch, Key, PartitionId};
+use holdfast_model::units::Millis;
+use holdfast_tiers::mq::Offset;
+use holdfast_tiers::{SINKS, SinkName};
+
 use super::closed_days::state_runs::StateReader;
 use super::emission::cpu_contention::CpuShare;
 use super::emission::{PendingWork, SinkWriter};
 use super::file_names::FileNames;
 use super::settings::Settings;
 use super::state::AggregateState;
-use crate::model::applied::Applied;
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::model::id::{Epoch, Key, PartitionId};
-use crate::model::units::Millis;
-use crate::tiers::mq::Offset;
-use crate::tiers::{SINKS, SinkName};
 use chunk_cursor::ChunkCursor;
 use chunk_retention::ChunkRetention;
 use closing::Closing;

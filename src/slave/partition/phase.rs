@@ -3,9 +3,8 @@
 //! Invariant: nothing is emitted before the state has caught up with kv's head as it was first read, and no chunk is counted after the
 //! partition stalled or ended.
 
+use holdfast_model::id::Tip;
 use serde::{Deserialize, Serialize};
-
-use crate::model::id::Tip;
 
 /// Phases follow one another in this order. `Stopping` may also follow `Counting` directly, and `Loading` may follow `CatchingUp` once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

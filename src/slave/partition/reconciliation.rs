@@ -4,18 +4,19 @@
 //! Invariant: until that is clear nothing is emitted, and kv's snapshot is not replaced. The snapshot is taken if it has what is missing
 //! here, and if kv's chain has had everything that is counted here. Else what is missing is declared (design I1, I4).
 
+use holdfast_model::applied::Applied;
+use holdfast_model::batch::Chunk;
+use holdfast_model::gap_note::{GapNote, GapReason};
+use holdfast_model::id::{SourceId, Tip};
+use holdfast_model::position::Span;
+use holdfast_tiers::TierError;
+use holdfast_tiers::kv::{Head, Snapshot};
+
 use super::loss::{Loss, is_most};
 use super::phase::PartitionPhase;
 use super::{KvRead, Partition, snapshot};
-use crate::model::applied::Applied;
-use crate::model::batch::Chunk;
-use crate::model::gap_note::{GapNote, GapReason};
-use crate::model::id::{SourceId, Tip};
-use crate::model::position::Span;
-use crate::slave::emission::SinkWriter;
-use crate::slave::state::deficit::{Deficit, KvChain, NextStep};
-use crate::tiers::TierError;
-use crate::tiers::kv::{Head, Snapshot};
+use crate::emission::SinkWriter;
+use crate::state::deficit::{Deficit, KvChain, NextStep};
 
 /// The ledger remembers so many times more lost spans than a record names: each request that kv alone had is one.
 const TIMES_NAMED: usize = 32;

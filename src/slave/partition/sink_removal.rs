@@ -2,8 +2,9 @@
 //!
 //! Invariant: one pass runs at a time, and a version counts as removed only after a whole pass.
 
-use crate::runtime::backoff::Backoff;
-use crate::slave::files::attempts::Attempts;
+use holdfast_runtime::backoff::Backoff;
+
+use crate::files::attempts::Attempts;
 
 /// Its versions are those of `Removals`.
 #[derive(Debug, Default)]

@@ -7,6 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::id::Tip;
+use holdfast_tiers::SINKS;
+use holdfast_tiers::kv::Snapshot;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -15,21 +21,15 @@ use super::snapshot_forms::{
     UnsentDefinitions,
 };
 use super::watermarks::Watermarks;
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::model::codec::{self, CodecError};
-use crate::model::id::Tip;
-use crate::slave::archive::Archive;
-use crate::slave::archive::backfill::Backfill;
-use crate::slave::closed_days::ClosedDays;
-use crate::slave::emission::events::SinkCheckpoint;
-use crate::slave::fold::Fold;
-use crate::slave::fold::removals::Removals;
-use crate::slave::fold::zone_ledger::EarlierRules;
-use crate::slave::key_index::KeyIndex;
-use crate::slave::state::AggregateState;
-use crate::tiers::SINKS;
-use crate::tiers::kv::Snapshot;
+use crate::archive::Archive;
+use crate::archive::backfill::Backfill;
+use crate::closed_days::ClosedDays;
+use crate::emission::events::SinkCheckpoint;
+use crate::fold::Fold;
+use crate::fold::removals::Removals;
+use crate::fold::zone_ledger::EarlierRules;
+use crate::key_index::KeyIndex;
+use crate::state::AggregateState;
 
 /// A fast one: a partition counts no rows while its snapshot is compressed.
 const ZSTD_LEVEL: i32 = 1;

@@ -6,28 +6,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::applied::Applied;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::id::SourceId;
+use holdfast_tiers::SINKS;
+use holdfast_tiers::archive::RowDays;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::snapshot::{ChunkPosition, SinkCheckpoints, SnapshotError};
 use super::watermarks::Watermarks;
-use crate::model::applied::Applied;
-use crate::model::block::MetricTableId;
-use crate::model::codec::{self, CodecError};
-use crate::model::id::SourceId;
-use crate::slave::archive::ArchiveSnapshot;
-use crate::slave::archive::backfill::Backfill;
-use crate::slave::closed_days::ClosedDaysSnapshot;
-use crate::slave::fold::FoldSnapshot;
-use crate::slave::fold::removals::RemovedDays;
-use crate::slave::fold::uncomputed::UncomputedRows;
-use crate::slave::fold::zone_ledger::ZoneLedgerSnapshot;
-use crate::slave::key_index::{DeferredSnapshot, DoubtsSnapshot, KeyIndexSnapshot};
-use crate::slave::state::erasure::Erasure;
-use crate::slave::state::gap_ledger::GapLedger;
-use crate::slave::state::receipts::Receipts;
-use crate::tiers::SINKS;
-use crate::tiers::archive::RowDays;
+use crate::archive::ArchiveSnapshot;
+use crate::archive::backfill::Backfill;
+use crate::closed_days::ClosedDaysSnapshot;
+use crate::fold::FoldSnapshot;
+use crate::fold::removals::RemovedDays;
+use crate::fold::uncomputed::UncomputedRows;
+use crate::fold::zone_ledger::ZoneLedgerSnapshot;
+use crate::key_index::{DeferredSnapshot, DoubtsSnapshot, KeyIndexSnapshot};
+use crate::state::erasure::Erasure;
+use crate::state::gap_ledger::GapLedger;
+use crate::state::receipts::Receipts;
 
 /// Grows with every change of the form; frames have a version of their own. The snapshot's number, then `Parts` in their order, compressed
 /// by zstd.

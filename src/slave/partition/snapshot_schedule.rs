@@ -5,9 +5,10 @@
 //!
 //! Invariant: one snapshot is written at a time, and none that has nothing new for kv or for the copy in cold storage.
 
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::{Backoff, Retry};
+
 use super::snapshot::ChunkPosition;
-use crate::model::units::Millis;
-use crate::runtime::backoff::{Backoff, Retry};
 
 /// A snapshot is due once new chunks have so many times the size of the last one.
 const GROWTH: u64 = 2;
@@ -235,7 +236,7 @@ impl SnapshotSchedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::id::Tip;
+    use holdfast_model::id::Tip;
 
     #[test]
     fn a_large_state_is_saved_once_much_has_changed_or_much_time_has_passed() {

@@ -1,24 +1,24 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use holdfast_model::arrival::with_arrival;
+use holdfast_model::batch::BatchTime;
+use holdfast_model::block::{BlockKey, MetricTableId};
+use holdfast_model::gap_note::{GapNote, GapReason};
+use holdfast_model::id::Key;
+use holdfast_model::id::SourceId;
+use holdfast_model::position::{Position, Span};
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
 
 use super::*;
-use crate::model::arrival::with_arrival;
-use crate::model::batch::BatchTime;
-use crate::model::block::{BlockKey, MetricTableId};
-use crate::model::gap_note::{GapNote, GapReason};
-use crate::model::id::Key;
-use crate::model::id::SourceId;
-use crate::model::position::{Position, Span};
-use crate::model::units::Millis;
-use crate::runtime::backoff::Backoff;
-use crate::slave::closed_days::state_file::StateFile;
-use crate::slave::file_names::FileNames;
-use crate::slave::files::run::Run;
-use crate::slave::fold::ChangedBlock;
-use crate::slave::key_index::UpsertBatch;
-use crate::slave::sample::{self, Change};
-use crate::slave::state::{OffsetCoverage, ReplayContext};
+use crate::closed_days::state_file::StateFile;
+use crate::file_names::FileNames;
+use crate::files::run::Run;
+use crate::fold::ChangedBlock;
+use crate::key_index::UpsertBatch;
+use crate::sample::{self, Change};
+use crate::state::{OffsetCoverage, ReplayContext};
 
 /// Snapshots as they were written in December 2026, in hexadecimal digits: a complete state, a withheld one, a complete one with a
 /// checkpoint of hot, one with cold's, too (put together from the one before), one with its rows, one with the latest rows of keys, and three with closed days: without

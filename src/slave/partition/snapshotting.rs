@@ -3,6 +3,12 @@
 //!
 //! Invariant: the snapshot of a state that is withheld permanently says so. kv trims no chunk that is in no snapshot.
 
+use holdfast_model::block::MetricTableId;
+use holdfast_model::id::{Epoch, SourceId, Tip};
+use holdfast_tiers::TierError;
+use holdfast_tiers::kv::Snapshot;
+use holdfast_tiers::mq::Offset;
+
 use super::Partition;
 use super::events::{Effect, SnapshotCopy};
 use super::loss::Loss;
@@ -10,12 +16,7 @@ use super::phase::PartitionPhase;
 use super::reconciliation::Reconciliation;
 use super::snapshot::{self, ChunkPosition, SinkCheckpoints};
 use super::snapshot_schedule::CountedUntil;
-use crate::model::block::MetricTableId;
-use crate::model::id::{Epoch, SourceId, Tip};
-use crate::slave::emission::SinkWriter;
-use crate::tiers::TierError;
-use crate::tiers::kv::Snapshot;
-use crate::tiers::mq::Offset;
+use crate::emission::SinkWriter;
 
 /// So long a backup waits for captured tables. A source that stands still must not keep other rows from it.
 const SOURCES_WAIT_MS: i64 = 10_000;

@@ -4,14 +4,15 @@
 //! Invariant: the head that gates get from the bypass buffer covers exactly what is counted here. So what a bypass buffer lacks comes again from
 //! mq and leaves no gap. A snapshot is saved soon after each switch, in the place that is now in use (design I3, I4).
 
+use holdfast_model::applied::Progress;
+use holdfast_model::batch::Chunk;
+use holdfast_model::id::{SourceId, Tip};
+use holdfast_model::position::Position;
+use holdfast_tiers::TierError;
+use holdfast_tiers::kv::Head;
+
 use super::events::Effect;
 use super::{KvRead, Partition};
-use crate::model::applied::Progress;
-use crate::model::batch::Chunk;
-use crate::model::id::{SourceId, Tip};
-use crate::model::position::Position;
-use crate::tiers::TierError;
-use crate::tiers::kv::Head;
 
 /// After a switch all partitions of a process are due to save at once. They take turns, spread over this time, but over no more than this
 /// part of the snapshot interval: until a snapshot is saved, only the owner has what it has counted.

@@ -5,16 +5,17 @@
 
 use std::sync::Arc;
 
+use holdfast_model::batch::Chunk;
+use holdfast_model::id::{Epoch, Tip};
+use holdfast_tiers::kv::Snapshot;
+
 use super::Partition;
 use super::chunk_cursor::ChunkOrder;
 use super::phase::{Baseline, PartitionPhase};
 use super::snapshot::SinkCheckpoints;
-use crate::model::batch::Chunk;
-use crate::model::id::{Epoch, Tip};
-use crate::slave::key_index::LookupFor;
-use crate::slave::key_index::latest_rows::{FoundRows, WantedRows};
-use crate::slave::key_index::row_key::hash;
-use crate::tiers::kv::Snapshot;
+use crate::key_index::LookupFor;
+use crate::key_index::latest_rows::{FoundRows, WantedRows};
+use crate::key_index::row_key::hash;
 
 #[derive(Debug)]
 pub struct WarmStandby {

@@ -6,15 +6,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::block::{BlockKey, StoredBlock};
+use holdfast_model::id::Tip;
+use holdfast_model::quality::{EMISSION_BITS, Missing, Record};
+use holdfast_model::receipt::Receipt;
+use holdfast_model::token::RowPlace;
+use holdfast_tiers::cold::{ChangesSinceCold, NewerBlocks};
+use holdfast_tiers::{STATE, SinkName, SinkQuery, SinkRead, TierError};
+
 use super::Partition;
 use super::phase::PartitionPhase;
-use crate::model::block::{BlockKey, StoredBlock};
-use crate::model::id::Tip;
-use crate::model::quality::{EMISSION_BITS, Missing, Record};
-use crate::model::receipt::Receipt;
-use crate::model::token::RowPlace;
-use crate::tiers::cold::{ChangesSinceCold, NewerBlocks};
-use crate::tiers::{STATE, SinkName, SinkQuery, SinkRead, TierError};
 
 /// The size of an answer is checked after so many blocks.
 const BLOCKS_AT_ONCE: usize = 64;

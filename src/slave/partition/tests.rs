@@ -1,16 +1,16 @@
 use bytes::Bytes;
+use holdfast_model::applied::Applied;
+use holdfast_model::batch::{Batch, BatchHeader, BatchTime, Chunk};
+use holdfast_model::block::BlockKey;
+use holdfast_model::id::{SourceId, Tip};
+use holdfast_model::position::{Position, Span};
+use holdfast_model::units::Millis;
+use holdfast_tiers::kv::{ChunkRead, Head, Snapshot};
+use holdfast_tiers::{SinkHead, SinkName, SinkQuery, TierError};
 
 use super::snapshot::{self, ChunkPosition, SinkCheckpoints};
 use super::*;
-use crate::model::applied::Applied;
-use crate::model::batch::{Batch, BatchHeader, BatchTime, Chunk};
-use crate::model::block::BlockKey;
-use crate::model::id::{SourceId, Tip};
-use crate::model::position::{Position, Span};
-use crate::model::units::Millis;
-use crate::slave::sample::{self, Change};
-use crate::tiers::kv::{ChunkRead, Head, Snapshot};
-use crate::tiers::{SinkHead, SinkName, SinkQuery, TierError};
+use crate::sample::{self, Change};
 
 fn partition(epoch: Epoch) -> Partition {
     Partition::new(PartitionId(3), epoch, sample::catalog(), Settings::for_tests())
@@ -303,7 +303,7 @@ fn i4_an_owner_begins_with_what_the_one_before_it_saved_while_it_caught_up() {
 fn i4_a_damaged_snapshot_is_not_asked_for_again_and_the_chunks_say_the_same() {
     let mut partition = partition(5);
     partition.step(0, Input::Tick);
-    let source = crate::model::codec::CodecError::malformed("snapshot", "torn");
+    let source = holdfast_model::codec::CodecError::malformed("snapshot", "torn");
     let damaged = TierError::Damaged { tier: "kv", place: "snapshot".into(), source };
     assert_eq!(partition.step(0, Input::SnapshotRead(Err(damaged))), [Effect::ReadHead]);
     assert_eq!(partition.step(0, head(1)), [Effect::ReadChunks { after: Tip::default() }]);
@@ -659,8 +659,8 @@ fn a_standby_of_another_snapshot_or_of_other_deleted_keys_is_not_used() {
 
 #[test]
 fn i1_an_owner_corrects_the_blocks_that_the_one_before_made_of_batches_in_another_order() {
-    use crate::model::rows::PARTIAL_ROW;
-    use crate::slave::emission::SinkCheckpoint;
+    use crate::emission::SinkCheckpoint;
+    use holdfast_model::rows::PARTIAL_ROW;
 
     let catalog = sample::catalog();
     let new = || Partition::new(PartitionId(3), 6, catalog.clone(), Settings::for_tests());
@@ -682,7 +682,7 @@ fn i1_an_owner_corrects_the_blocks_that_the_one_before_made_of_batches_in_anothe
         let version = |number: u64, at: usize| {
             let mut batch = sample::batch(&catalog, &SourceId::push("orders", 1), at as u64, &versions[at..=at]);
             batch.header.schema = sample::table(&catalog).upsert_fingerprint.expect("it has a key");
-            batch.body = crate::model::arrival::with_arrival(batch.body.to_vec(), Some(100 * at as i64 + 100));
+            batch.body = holdfast_model::arrival::with_arrival(batch.body.to_vec(), Some(100 * at as i64 + 100));
             Chunk { batches: vec![batch], ..chunk(number) }
         };
         let mut before = counting(0);

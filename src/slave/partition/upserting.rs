@@ -6,15 +6,16 @@
 
 use std::sync::Arc;
 
+use holdfast_model::batch::Chunk;
+use holdfast_tiers::TierError;
+use holdfast_tiers::kv::ChunkRead;
+
 use super::Partition;
 use super::events::Effect;
 use super::file_tasks::FileTask;
-use crate::model::batch::Chunk;
-use crate::slave::emission::SinkWriter;
-use crate::slave::key_index::latest_rows::{FoundRows, WantedRows};
-use crate::slave::key_index::{LookupFor, UpsertBatch};
-use crate::tiers::TierError;
-use crate::tiers::kv::ChunkRead;
+use crate::emission::SinkWriter;
+use crate::key_index::latest_rows::{FoundRows, WantedRows};
+use crate::key_index::{LookupFor, UpsertBatch};
 
 /// Keys that are looked up at once, approximately.
 const WANTED_KEYS: usize = 1 << 14;

@@ -5,10 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{BatchKind, SourceId};
 use serde::{Deserialize, Serialize};
-
-use crate::model::catalog::Catalog;
-use crate::model::id::{BatchKind, SourceId};
 
 /// Unix milliseconds for each feed; 0: none yet. All pushed rows are one feed, and each captured table is another.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,8 +76,8 @@ impl Watermarks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::schema::TableConfig;
-    use crate::model::window::Calendar;
+    use holdfast_model::schema::TableConfig;
+    use holdfast_model::window::Calendar;
 
     fn catalog(captured: &[&str]) -> Catalog {
         let table = |name: &&str| {

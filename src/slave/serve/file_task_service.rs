@@ -2,14 +2,15 @@
 //!
 //! Invariant: a task ends with a result, whatever the store does.
 
-use crate::slave::closed_days::state_service;
-use crate::slave::files::access_service::FileAccess;
-use crate::slave::files::unreadable::FileHealth;
-use crate::slave::key_index::{lookup_service, run_service};
-use crate::slave::partition::file_tasks::{FileResult, FileTask, NamedFile};
-use crate::tiers::archive::FileError;
-use crate::tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
-use crate::tiers::archive::file_service::{self, Compute, find_table};
+use holdfast_tiers::archive::FileError;
+use holdfast_tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
+use holdfast_tiers::archive::file_service::{self, Compute, find_table};
+
+use crate::closed_days::state_service;
+use crate::files::access_service::FileAccess;
+use crate::files::unreadable::FileHealth;
+use crate::key_index::{lookup_service, run_service};
+use crate::partition::file_tasks::{FileResult, FileTask, NamedFile};
 
 pub async fn run(access: &FileAccess<'_, impl Compute>, task: FileTask) -> FileResult {
     let FileAccess { store, partition, catalog, compute } = *access;

@@ -5,23 +5,23 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::PartitionId;
+use holdfast_model::task::Role;
+use holdfast_net::peers::DirectoryWatch;
+use holdfast_tiers::archive::FileError;
+use holdfast_tiers::archive::file_service::OffThread;
+use holdfast_tiers::cold::parquet_objects::unavailable;
+use holdfast_tiers::cold::{Cold, PartitionFiles};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 use tracing::{debug, info};
 
 use super::file_task_service;
 use super::merge_turns_service::MergeTurns;
-use crate::model::catalog::Catalog;
-use crate::model::id::PartitionId;
-use crate::model::task::Role;
-use crate::net::peers::DirectoryWatch;
-use crate::slave::files::access_service::FileAccess;
-use crate::slave::files::spool_service::Spool;
-use crate::slave::partition::file_tasks::{FileResult, FileTask, Urgency};
-use crate::tiers::archive::FileError;
-use crate::tiers::archive::file_service::OffThread;
-use crate::tiers::cold::parquet_objects::unavailable;
-use crate::tiers::cold::{Cold, PartitionFiles};
+use crate::files::access_service::FileAccess;
+use crate::files::spool_service::Spool;
+use crate::partition::file_tasks::{FileResult, FileTask, Urgency};
 
 /// A write waits several times for its turn on the partition's thread. If that is busy, one write for each thread would not keep up with the rows.
 const WRITES_PER_READ: u32 = 8;

@@ -7,9 +7,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::runtime::clock;
-use crate::runtime::locks::lock;
-use crate::slave::emission::cpu_contention::{CpuContention, CpuShare, ThreadCpuTime};
+use holdfast_runtime::clock;
+use holdfast_runtime::locks::lock;
+
+use crate::emission::cpu_contention::{CpuContention, CpuShare, ThreadCpuTime};
 
 /// Over shorter times the figures vary too much to predict anything.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(500);

@@ -6,10 +6,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_runtime::clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
-
-use crate::runtime::clock;
 
 /// The longest rest after a merge, as a multiple of its time.
 const REST: u32 = 9;

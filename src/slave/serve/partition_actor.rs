@@ -13,6 +13,25 @@ use actix::{
 };
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
+use holdfast_model::actor_epoch::ActorEpoch;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{Epoch, PartitionId, Tip};
+use holdfast_model::receipt::Receipt;
+use holdfast_net::control::Directory;
+use holdfast_net::peers::DirectoryWatch;
+use holdfast_rpc::counted_service::ReadCounted;
+use holdfast_rpc::counted_table::CountedTable;
+use holdfast_rpc::message::{
+    CaughtUp, CopyState, PushChunk, ReadArchive, ReadChangesSinceCold, ReadReceipts, ReadState,
+};
+use holdfast_runtime::clock::{self, Clock, timed};
+use holdfast_runtime::locks::lock;
+use holdfast_runtime::metrics::Metrics;
+use holdfast_tiers::archive::ArchivedRows;
+use holdfast_tiers::cold::{ChangesSinceCold, Cold};
+use holdfast_tiers::kv::Kv;
+use holdfast_tiers::stand_in::active_kv::ActiveKv;
+use holdfast_tiers::{Sink, SinkName, SinkRead, SinkWrite, TierError};
 use tokio::sync::{Semaphore, oneshot};
 use tracing::{debug, info, warn};
 
@@ -20,28 +39,11 @@ use super::file_worker_service::FileWorker;
 use super::linux_thread::SharedThread;
 use super::result_memory::ResultMemory;
 use super::snapshot_service::{self, SnapshotCopies};
-use crate::model::actor_epoch::ActorEpoch;
-use crate::model::catalog::Catalog;
-use crate::model::id::{Epoch, PartitionId, Tip};
-use crate::model::receipt::Receipt;
-use crate::net::control::Directory;
-use crate::net::peers::DirectoryWatch;
-use crate::rpc::counted_service::ReadCounted;
-use crate::rpc::counted_table::CountedTable;
-use crate::rpc::message::{CaughtUp, CopyState, PushChunk, ReadArchive, ReadChangesSinceCold, ReadReceipts, ReadState};
-use crate::runtime::clock::{self, Clock, timed};
-use crate::runtime::locks::lock;
-use crate::runtime::metrics::Metrics;
-use crate::slave::partition::Partition;
-use crate::slave::partition::events::{Effect, Input, PartitionReport};
-use crate::slave::partition::phase::PartitionPhase;
-use crate::slave::partition::standby::WarmStandby;
-use crate::slave::settings::Settings;
-use crate::tiers::archive::ArchivedRows;
-use crate::tiers::cold::{ChangesSinceCold, Cold};
-use crate::tiers::kv::Kv;
-use crate::tiers::stand_in::active_kv::ActiveKv;
-use crate::tiers::{Sink, SinkName, SinkRead, SinkWrite, TierError};
+use crate::partition::Partition;
+use crate::partition::events::{Effect, Input, PartitionReport};
+use crate::partition::phase::PartitionPhase;
+use crate::partition::standby::WarmStandby;
+use crate::settings::Settings;
 
 /// The memory of results is measured after so many rows, and with each report.
 const MEASURED_ROWS: u64 = 1 << 14;

@@ -1,22 +1,22 @@
 use std::time::Duration;
 
 use actix::Addr;
+use holdfast_model::actor_epoch::ActorEpoch;
+use holdfast_model::applied::Applied;
+use holdfast_model::batch::{BatchTime, Chunk};
+use holdfast_model::id::{SourceId, Tip};
+use holdfast_model::position::{Position, Span};
+use holdfast_runtime::byte_budget::ByteBudget;
+use holdfast_tiers::SinkQuery;
+use holdfast_tiers::cache::memory::MemoryCache;
+use holdfast_tiers::cold::parquet_store::ParquetStore;
+use holdfast_tiers::hot::memory::MemoryHot;
+use holdfast_tiers::kv::memory::MemoryKv;
+use holdfast_tiers::kv::{Append, Kv};
 
 use super::*;
-use crate::model::actor_epoch::ActorEpoch;
-use crate::model::applied::Applied;
-use crate::model::batch::{BatchTime, Chunk};
-use crate::model::id::{SourceId, Tip};
-use crate::model::position::{Position, Span};
-use crate::runtime::byte_budget::ByteBudget;
-use crate::slave::sample::{self, Change};
-use crate::slave::serve::partitions_service::{ComputeTask, LocalPartitions, SlaveParts};
-use crate::tiers::SinkQuery;
-use crate::tiers::cache::memory::MemoryCache;
-use crate::tiers::cold::parquet_store::ParquetStore;
-use crate::tiers::hot::memory::MemoryHot;
-use crate::tiers::kv::memory::MemoryKv;
-use crate::tiers::kv::{Append, Kv};
+use crate::sample::{self, Change};
+use crate::serve::partitions_service::{ComputeTask, LocalPartitions, SlaveParts};
 
 const PARTITION: PartitionId = PartitionId(0);
 

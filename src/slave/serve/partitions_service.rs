@@ -7,6 +7,14 @@ use std::sync::{Arc, Mutex};
 use actix::{Addr, MailboxError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_net::peers::DirectoryWatch;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::metrics::Metrics;
+use holdfast_runtime::present_catalog::PresentCatalog;
+use holdfast_runtime::supervisor_service::{LocalTasks, PartitionTask, Supervision, Supervisor};
+use holdfast_tiers::Sink;
+use holdfast_tiers::kv::Kv;
 use tokio::sync::Semaphore;
 
 use super::file_worker_service::{FilePlaces, FileWorker};
@@ -16,16 +24,8 @@ use super::partition_actor::{ObservePartition, PartitionActor, PartitionParts, S
 use super::result_memory::ResultMemory;
 use super::snapshot_service::SnapshotCopies;
 use super::standby_service::WarmStandbys;
-use crate::model::id::{Epoch, PartitionId};
-use crate::net::peers::DirectoryWatch;
-use crate::runtime::clock::Clock;
-use crate::runtime::metrics::Metrics;
-use crate::runtime::present_catalog::PresentCatalog;
-use crate::runtime::supervisor_service::{LocalTasks, PartitionTask, Supervision, Supervisor};
-use crate::slave::partition::events::PartitionReport;
-use crate::slave::settings::Settings;
-use crate::tiers::Sink;
-use crate::tiers::kv::Kv;
+use crate::partition::events::PartitionReport;
+use crate::settings::Settings;
 
 /// What all partitions of a process work with.
 #[derive(Clone)]

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::block::MetricTableId;
-use crate::model::id::{Epoch, PartitionId};
+use holdfast_model::block::MetricTableId;
+use holdfast_model::id::{Epoch, PartitionId};
 
 /// Bytes by metric, which its first table stands for.
 pub type MetricSizes = BTreeMap<MetricTableId, usize>;

@@ -9,18 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_tiers::cold::parquet_objects::archive_path;
+use holdfast_tiers::cold::{Cold, TIER};
+use holdfast_tiers::kv::Snapshot;
+use holdfast_tiers::{Sink, SinkHead, TierError};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::model::id::{Epoch, PartitionId};
-use crate::slave::file_names::SNAPSHOTS;
-use crate::slave::partition::events::SnapshotCopy;
-use crate::slave::partition::snapshot;
-use crate::tiers::cold::parquet_objects::archive_path;
-use crate::tiers::cold::{Cold, TIER};
-use crate::tiers::kv::Snapshot;
-use crate::tiers::{Sink, SinkHead, TierError};
+use crate::file_names::SNAPSHOTS;
+use crate::partition::events::SnapshotCopy;
+use crate::partition::snapshot;
 
 /// For other tools: which files of rows count. The folders also have those that were replaced a moment ago.
 const ROW_FILES: &str = "files.csv";
@@ -197,16 +197,16 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::model::codec;
-    use crate::model::id::Tip;
-    use crate::slave::partition::snapshot::{ChunkPosition, SinkCheckpoints};
-    use crate::slave::partition::watermarks::Watermarks;
-    use crate::slave::sample;
-    use crate::slave::state::AggregateState;
-    use crate::tiers::SinkWrite;
-    use crate::tiers::cold::PartitionFiles;
-    use crate::tiers::cold::parquet_store::ParquetStore;
-    use crate::tiers::hot::memory::MemoryHot;
+    use crate::partition::snapshot::{ChunkPosition, SinkCheckpoints};
+    use crate::partition::watermarks::Watermarks;
+    use crate::sample;
+    use crate::state::AggregateState;
+    use holdfast_model::codec;
+    use holdfast_model::id::Tip;
+    use holdfast_tiers::SinkWrite;
+    use holdfast_tiers::cold::PartitionFiles;
+    use holdfast_tiers::cold::parquet_store::ParquetStore;
+    use holdfast_tiers::hot::memory::MemoryHot;
 
     const P: PartitionId = PartitionId(0);
 

@@ -7,26 +7,26 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_model::task::Task;
+use holdfast_net::envelope::PlainMessage;
+use holdfast_net::link::Handler;
+use holdfast_net::peers::TaskRouter;
+use holdfast_net::rpc::{self, Rpc};
+use holdfast_net::service;
+use holdfast_runtime::clock;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::archive::file_service::{Compute, OffThread};
+use holdfast_tiers::kv::ChunkRead;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::partition_actor::{ObservePartition, new_partition};
 use super::partitions_service::{LocalPartitions, SlaveParts};
-use crate::model::id::{Epoch, PartitionId};
-use crate::model::task::Task;
-use crate::net::envelope::PlainMessage;
-use crate::net::link::Handler;
-use crate::net::peers::TaskRouter;
-use crate::net::rpc::{self, Rpc};
-use crate::net::service;
-use crate::runtime::clock;
-use crate::runtime::locks::lock;
-use crate::slave::files::access_service::FileAccess;
-use crate::slave::key_index::lookup_service;
-use crate::slave::partition::Partition;
-use crate::slave::partition::standby::WarmStandby;
-use crate::tiers::archive::file_service::{Compute, OffThread};
-use crate::tiers::kv::ChunkRead;
+use crate::files::access_service::FileAccess;
+use crate::key_index::lookup_service;
+use crate::partition::Partition;
+use crate::partition::standby::WarmStandby;
 
 const PAUSE: Duration = Duration::from_secs(1);
 /// So long standbys leave the processors to a new owner.

@@ -10,13 +10,14 @@
 
 use std::fmt;
 
+use holdfast_model::applied::{Applied, Progress};
+use holdfast_model::batch::Chunk;
+use holdfast_model::gap_note::GapNote;
+use holdfast_model::id::{SourceId, Tip};
+use holdfast_model::position::Span;
+use holdfast_tiers::kv::Head;
+
 use super::AggregateState;
-use crate::model::applied::{Applied, Progress};
-use crate::model::batch::Chunk;
-use crate::model::gap_note::GapNote;
-use crate::model::id::{SourceId, Tip};
-use crate::model::position::Span;
-use crate::tiers::kv::Head;
 
 /// `W` is the witness, with what only its deficits need.
 #[derive(Debug)]

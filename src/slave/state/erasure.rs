@@ -2,9 +2,8 @@
 //!
 //! Invariant: the stage is in no snapshot, so a new owner checks everything again.
 
+use holdfast_model::id::Tip;
 use serde::{Deserialize, Serialize};
-
-use crate::model::id::Tip;
 
 /// How often an erasure looks whether it can go on.
 const POLL_MS: i64 = 250;

@@ -6,12 +6,11 @@
 
 use std::sync::Arc;
 
+use holdfast_model::applied::{Applied, NewPart};
+use holdfast_model::gap_note::{GapNote, GapReason};
+use holdfast_model::id::SourceId;
+use holdfast_model::position::{Position, Span};
 use serde::{Deserialize, Serialize};
-
-use crate::model::applied::{Applied, NewPart};
-use crate::model::gap_note::{GapNote, GapReason};
-use crate::model::id::SourceId;
-use crate::model::position::{Position, Span};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<GapNote>", into = "Vec<GapNote>")]
@@ -191,8 +190,8 @@ impl GapLedger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::batch::BatchTime;
-    use crate::model::position::Position;
+    use holdfast_model::batch::BatchTime;
+    use holdfast_model::position::Position;
 
     fn source(name: &str) -> SourceId {
         SourceId::Stream { name: name.into(), incarnation: 1 }

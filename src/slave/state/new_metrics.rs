@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 
 use arrow::array::RecordBatch;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::schema::Table;
 
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::model::schema::Table;
-use crate::slave::state::AggregateState;
+use crate::state::AggregateState;
 
 impl AggregateState {
     /// These metric tables are new: they count what waits for the archive now, and its files later.

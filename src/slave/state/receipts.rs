@@ -8,16 +8,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
+use holdfast_model::arrival;
+use holdfast_model::batch::Batch;
+use holdfast_model::footer::Footer;
+use holdfast_model::id::SourceId;
+use holdfast_model::position::Position;
+use holdfast_model::receipt::{Receipt, RowOutcomes, RowsDigest};
+use holdfast_model::token::RowPlace;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3DefaultBuilder;
-
-use crate::model::arrival;
-use crate::model::batch::Batch;
-use crate::model::footer::Footer;
-use crate::model::id::SourceId;
-use crate::model::position::Position;
-use crate::model::receipt::{Receipt, RowOutcomes, RowsDigest};
-use crate::model::token::RowPlace;
 
 /// Batches whose outcomes are remembered, about 100 bytes each.
 const MOST_OUTCOMES: usize = if cfg!(test) { 4 } else { 2_048 };
@@ -86,8 +85,8 @@ impl Receipts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::codec;
-    use crate::slave::sample::{self, Change};
+    use crate::sample::{self, Change};
+    use holdfast_model::codec;
 
     #[test]
     fn i6_outcomes_of_the_latest_batches_are_known_and_digests_as_long_as_their_keys() {

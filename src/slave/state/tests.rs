@@ -1,13 +1,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_model::block::BlockKey;
+use holdfast_model::rows::decode_rows;
+use holdfast_model::rows::unreadable;
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::block::BlockKey;
-use crate::model::rows::decode_rows;
-use crate::model::rows::unreadable;
-use crate::slave::sample::{self, Change};
+use crate::sample::{self, Change};
 
 const NEW_CHUNK: ReplayContext = ReplayContext {
     at_ms: 10,
@@ -86,7 +86,7 @@ fn uncomputed(catalog: &Catalog, state: &AggregateState) -> Vec<u64> {
 
 /// The first aggregate of each metric table, which has one row.
 fn totals(catalog: &Catalog, state: &mut AggregateState) -> Vec<String> {
-    let total = |table: &Arc<crate::model::metric::MetricTable>| {
+    let total = |table: &Arc<holdfast_model::metric::MetricTable>| {
         let names: Vec<BlockKey> = state.fold.blocks().filter(|name| name.table == table.id).collect();
         let block: Bytes = state.fold.encode(&names).remove(0).expect("it has rows");
         let rows = decode_rows(&table.schema, &block).expect("it is sound");

@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::filter_record_batch;
+use holdfast_model::applied::NewPart;
+use holdfast_model::batch::{Batch, BatchHeader};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::receipt::RowOutcomes;
+use holdfast_model::rows::{weights, without_old_rows};
+use holdfast_model::schema::Table;
+use holdfast_tiers::archive::encoded_rows::EncodedRows;
+use holdfast_tiers::archive::rows_file;
 
-use crate::model::applied::NewPart;
-use crate::model::batch::{Batch, BatchHeader};
-use crate::model::catalog::Catalog;
-use crate::model::receipt::RowOutcomes;
-use crate::model::rows::{weights, without_old_rows};
-use crate::model::schema::Table;
-use crate::slave::key_index::latest_rows::WantedRows;
-use crate::slave::key_index::{CountedRows, UpsertBatch};
-use crate::slave::state::AggregateState;
-use crate::tiers::archive::encoded_rows::EncodedRows;
-use crate::tiers::archive::rows_file;
+use crate::key_index::latest_rows::WantedRows;
+use crate::key_index::{CountedRows, UpsertBatch};
+use crate::state::AggregateState;
 
 impl AggregateState {
     /// The keys of a batch whose rows replace others; `None`: they do not, or are counted, or cannot be read. Adds those to `wanted` that

@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use holdfast_model::block::{Day, MetricTableId};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::metric::MetricTable;
+
 use super::AggregateState;
-use crate::model::block::{Day, MetricTableId};
-use crate::model::catalog::Catalog;
-use crate::model::metric::MetricTable;
-use crate::slave::fold::zone_ledger::{EarlierRules, ZoneDoubt};
+use crate::fold::zone_ledger::{EarlierRules, ZoneDoubt};
 
 impl AggregateState {
     /// For a state that was just restored, and has begun the `new` tables. `today`: when it was saved. True if blocks have changed

@@ -1,15 +1,16 @@
 //! A partition is saved under the rules of 2025b, and restored under today's. Vancouver's clocks were not set back in November 2026.
 
+use holdfast_model::id::SourceId;
+use holdfast_model::quality::Missing;
+use holdfast_model::window::Calendar;
+use holdfast_model::zone_rules::ZoneRules;
+
 use super::*;
-use crate::model::id::SourceId;
-use crate::model::quality::Missing;
-use crate::model::window::Calendar;
-use crate::model::zone_rules::ZoneRules;
-use crate::slave::archive::Archive;
-use crate::slave::partition::snapshot::{self, ChunkPosition, SinkCheckpoints};
-use crate::slave::partition::watermarks::Watermarks;
-use crate::slave::sample::{self, Change};
-use crate::slave::state::{OffsetCoverage, ReplayContext};
+use crate::archive::Archive;
+use crate::partition::snapshot::{self, ChunkPosition, SinkCheckpoints};
+use crate::partition::watermarks::Watermarks;
+use crate::sample::{self, Change};
+use crate::state::{OffsetCoverage, ReplayContext};
 
 const VANCOUVER: &str = "America/Vancouver";
 /// 2026-12-25T07:30Z: the 24th by the earlier rules, and the 25th by today's.

@@ -3,9 +3,8 @@
 //!
 //! Invariant: a declaration expires. It must not turn a later outage into a loss.
 
+use holdfast_model::codec;
 use serde::{Deserialize, Serialize};
-
-use crate::model::codec;
 
 /// The list's name among the partition's files.
 pub const DECLARED_LOSSES: &str = "declared-lost";

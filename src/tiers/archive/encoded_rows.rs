@@ -6,13 +6,12 @@ use std::sync::{Arc, OnceLock};
 
 use arrow::array::{Int64Array, RecordBatch};
 use bytes::Bytes;
+use holdfast_model::batch::BatchHeader;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::rows::{Compression, WEIGHT, body_schema, decode_table_rows, encode_rows};
+use holdfast_model::schema::Table;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
-
-use crate::model::batch::BatchHeader;
-use crate::model::codec::{self, CodecError};
-use crate::model::rows::{Compression, WEIGHT, body_schema, decode_table_rows, encode_rows};
-use crate::model::schema::Table;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct EncodedRows {

@@ -10,10 +10,9 @@ use std::ops::RangeInclusive;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch};
 use arrow::compute::{max, min};
 use arrow::datatypes::{Date32Type, Int64Type, TimestampMicrosecondType};
+use holdfast_model::id::{Key, KeyValue};
+use holdfast_model::schema::Table;
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::model::id::{Key, KeyValue};
-use crate::model::schema::Table;
 
 /// The rows that a reader asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,6 +7,11 @@ use std::sync::{Arc, LazyLock};
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::PartitionId;
+use holdfast_model::schema::Table;
+use holdfast_runtime::linux_threads;
 use tokio::runtime::{Builder, Runtime};
 
 use super::opened_rows::{OpenedRows, failed};
@@ -14,13 +19,8 @@ use super::row_filter::RowFilter;
 use super::{
     FileContent, FileError, FileJob, FileKind, FileOutcome, JobRows, MadeFile, file_bounds, file_name, rows_file,
 };
-use crate::model::catalog::Catalog;
-use crate::model::codec::CodecError;
-use crate::model::id::PartitionId;
-use crate::model::schema::Table;
-use crate::runtime::linux_threads;
-use crate::tiers::cold::PartitionFiles;
-use crate::tiers::cold::parquet_file::{self, Effort};
+use crate::cold::PartitionFiles;
+use crate::cold::parquet_file::{self, Effort};
 
 /// Runs work that takes long: away from the caller's thread, or, in a simulation, at once.
 pub trait Compute {

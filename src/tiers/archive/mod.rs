@@ -14,13 +14,13 @@ pub mod rows_file;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::block::Day;
+use holdfast_model::id::Key;
+use holdfast_model::quality::Record;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::TierError;
-use crate::model::block::Day;
-use crate::model::id::Key;
-use crate::model::quality::Record;
 use encoded_rows::EncodedRows;
 
 /// What a file of rows is like. The end of its name tells.

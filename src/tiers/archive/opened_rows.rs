@@ -5,14 +5,14 @@
 use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch, prep_null_mask_filter};
 use bytes::Bytes;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::rows::body_schema;
+use holdfast_model::schema::Table;
 
 use super::encoded_rows::EncodedRows;
 use super::{FileKind, checksum_in};
-use crate::model::codec::{self, CodecError};
-use crate::model::rows::body_schema;
-use crate::model::schema::Table;
-use crate::tiers::cold::Columns;
-use crate::tiers::cold::parquet_file::ParquetFile;
+use crate::cold::Columns;
+use crate::cold::parquet_file::ParquetFile;
 
 /// The table's columns, and the weight.
 pub enum OpenedRows {

@@ -8,11 +8,10 @@ use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch};
 use arrow::compute::{and, filter_record_batch};
 use arrow::datatypes::{DataType, Int64Type, TimestampMicrosecondType};
 use arrow::error::ArrowError;
-
-use crate::model::block::Day;
-use crate::model::id::Key;
-use crate::model::schema::Table;
-use crate::model::window::Calendar;
+use holdfast_model::block::Day;
+use holdfast_model::id::Key;
+use holdfast_model::schema::Table;
+use holdfast_model::window::Calendar;
 
 #[derive(Debug, Clone)]
 pub struct RowFilter {

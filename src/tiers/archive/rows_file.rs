@@ -11,14 +11,14 @@ use arrow::compute::{
 };
 use arrow::datatypes::{DataType, Date32Type, Int64Type, Schema, TimestampMicrosecondType};
 use arrow::error::ArrowError;
+use holdfast_model::block::Day;
+use holdfast_model::id::{Key, KeyValue};
+use holdfast_model::rows::{WEIGHT, body_schema};
+use holdfast_model::schema::{Column, Table};
+use holdfast_model::window::Calendar;
 
 use super::RowDays;
 use super::file_bounds::times_of;
-use crate::model::block::Day;
-use crate::model::id::{Key, KeyValue};
-use crate::model::rows::{WEIGHT, body_schema};
-use crate::model::schema::{Column, Table};
-use crate::model::window::Calendar;
 
 /// `batches`: the table's columns, and the weight. Those that are handed over are freed before the sort.
 pub fn merge(

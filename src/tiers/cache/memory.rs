@@ -11,15 +11,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::ready;
+use holdfast_model::block::{BlockKey, Day, MetricTableId, StoredBlock};
+use holdfast_model::id::{Key, PartitionId, Tip};
+use holdfast_model::patch::{self, BlockPatch};
+use holdfast_runtime::locks::{read, write};
 use serde::Serialize;
 
 use super::eviction::{SecondChance, SlotId};
-use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
-use crate::model::id::{Key, PartitionId, Tip};
-use crate::model::patch::{self, BlockPatch};
-use crate::runtime::locks::{read, write};
-use crate::tiers::sink_state::SinkState;
-use crate::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture};
+use crate::sink_state::SinkState;
+use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture};
 
 const TIER: &str = "cache";
 /// Estimated memory of a block, a marker and a day beside their keys and rows: map entries, slots, allocations.

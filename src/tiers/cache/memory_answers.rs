@@ -7,11 +7,11 @@ use std::sync::RwLock;
 
 use futures::FutureExt;
 use futures::future::ready;
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::locks::{read, write};
 
 use super::{AnswerCache, AnswerChanges, AnswerId, EncodedAnswers};
-use crate::model::id::PartitionId;
-use crate::runtime::locks::{read, write};
-use crate::tiers::{TierError, TierFuture};
+use crate::{TierError, TierFuture};
 
 #[derive(Debug)]
 pub struct MemoryAnswers {

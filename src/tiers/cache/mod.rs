@@ -12,11 +12,11 @@ mod redis_read;
 pub mod sharded_cache;
 
 use bytes::Bytes;
+use holdfast_model::codec;
+use holdfast_model::id::PartitionId;
 use serde::{Deserialize, Serialize};
 
 use super::TierFuture;
-use crate::model::codec;
-use crate::model::id::PartitionId;
 
 /// Names precomputed answers in the cache tier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

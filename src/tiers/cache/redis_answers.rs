@@ -4,12 +4,12 @@
 
 use ::redis::cmd;
 use futures::FutureExt;
+use holdfast_model::id::PartitionId;
 
 use super::redis::RedisCache;
 use super::{AnswerCache, AnswerChanges, AnswerId, EncodedAnswers};
-use crate::model::id::PartitionId;
-use crate::tiers::TierFuture;
-use crate::tiers::redis::reply::{ReplyList, bytes};
+use crate::TierFuture;
+use crate::redis::reply::{ReplyList, bytes};
 
 const HASH: &str = "answers";
 

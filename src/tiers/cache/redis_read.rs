@@ -8,15 +8,15 @@ use std::sync::Arc;
 
 use ::redis::Value;
 use bytes::Bytes;
+use holdfast_model::block::{BlockKey, Day, MetricTableId, StoredBlock};
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::days::Days;
+use holdfast_model::id::{Key, Tip};
+use holdfast_model::patch::{self, BlockPatch};
+use holdfast_model::quality::Record;
 
-use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
-use crate::model::codec::{self, CodecError};
-use crate::model::days::Days;
-use crate::model::id::{Key, Tip};
-use crate::model::patch::{self, BlockPatch};
-use crate::model::quality::Record;
-use crate::tiers::redis::reply::{ReplyList, parse_tip};
-use crate::tiers::{SinkQuery, SinkRead};
+use crate::redis::reply::{ReplyList, parse_tip};
+use crate::{SinkQuery, SinkRead};
 
 /// The script stops after the day that exceeds this size, so that Redis can serve others before the next piece.
 const PIECE_BYTES: usize = 8 << 20;

@@ -7,9 +7,9 @@ use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hashbrown::{DefaultHashBuilder, Equivalent, HashTable};
+use holdfast_runtime::locks::{read, write};
 
-use crate::runtime::locks::{read, write};
-use crate::tiers::cache::eviction::{SecondChance, SlotId};
+use crate::cache::eviction::{SecondChance, SlotId};
 
 /// Parts with a lock of their own, so that threads rarely wait.
 const SHARDS: usize = 64;

@@ -9,12 +9,12 @@ use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::concat_batches;
 use arrow::datatypes::{DataType, Int64Type, SchemaRef, TimestampMicrosecondType};
 use arrow::error::ArrowError;
+use holdfast_model::block::Day;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::Key;
+use holdfast_model::window::{Calendar, WindowKind};
 
 use super::BlockPlace;
-use crate::model::block::Day;
-use crate::model::codec::CodecError;
-use crate::model::id::Key;
-use crate::model::window::{Calendar, WindowKind};
 
 /// A block's rows within a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Int64Array, StringArray, TimestampMicrosecondArray};
+use holdfast_model::window::DAY_US;
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::window::DAY_US;
 
 /// Blocks by day and key, each with its numbers.
 type Blocks = BTreeMap<(Day, i64), Vec<i64>>;
@@ -30,7 +30,7 @@ fn block_rows(blocks: &Blocks) -> SortedBlocks {
 fn values(rows: &SortedBlocks) -> Blocks {
     let column = rows.rows.column(2).as_primitive::<Int64Type>().values();
     let block = |run: &BlockRun| {
-        let crate::model::id::KeyValue::Int(key) = run.place.1.value() else { panic!("an int") };
+        let holdfast_model::id::KeyValue::Int(key) = run.place.1.value() else { panic!("an int") };
         ((run.place.0, key), column[run.rows.clone()].to_vec())
     };
     rows.runs.iter().map(block).collect()

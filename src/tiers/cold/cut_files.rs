@@ -17,11 +17,11 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use holdfast_model::codec;
 use serde::{Deserialize, Serialize};
 
 use super::file_store::{FileStore, ListedFile, part_of};
-use crate::model::codec;
-use crate::tiers::{TierError, TierFuture};
+use crate::{TierError, TierFuture};
 
 /// Little more than a lookup of a key needs.
 pub const PIECE_BYTES: usize = 256 << 10;

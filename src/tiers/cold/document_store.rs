@@ -4,12 +4,13 @@
 
 use std::sync::Arc;
 
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::PartitionId;
+
 use super::bulk_actions::BulkActions;
 use super::documents::{DocumentTable, DocumentVersion};
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::model::id::PartitionId;
-use crate::tiers::TierFuture;
+use crate::TierFuture;
 
 pub trait DocumentStore: Send + Sync {
     /// Differs for documents that are elsewhere.

@@ -17,13 +17,13 @@ use arrow::error::ArrowError;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use chrono::{DateTime, Datelike, NaiveDateTime, Timelike};
+use holdfast_model::id::PartitionId;
+use holdfast_model::metric::MetricTable;
+use holdfast_model::window::DAY_US;
 use serde_json::{Map, Value, json};
 
 use super::bulk_actions::BulkActions;
 use super::row_difference::{RowDifference, TypedColumn, row_name};
-use crate::model::id::PartitionId;
-use crate::model::metric::MetricTable;
-use crate::model::window::DAY_US;
 
 /// Changes are cut into requests of about this size: some thousand documents, which a server takes in a second or so.
 const REQUEST_BYTES: usize = 1 << 20;

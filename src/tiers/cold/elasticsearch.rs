@@ -18,6 +18,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use futures::FutureExt;
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::http_client::{HttpClient, HttpFailure, Trust};
+use holdfast_runtime::secret::Secret;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Method, Request, StatusCode, Uri};
 use serde::{Deserialize, Serialize};
@@ -29,11 +33,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::TIER;
 use super::file_store::{FileStore, ListedFile};
 use super::parquet_objects::unavailable;
-use crate::model::units::{ByteSize, Millis};
-use crate::runtime::clock::Clock;
-use crate::runtime::http_client::{HttpClient, HttpFailure, Trust};
-use crate::runtime::secret::Secret;
-use crate::tiers::{TierError, TierFuture};
+use crate::{TierError, TierFuture};
 
 /// A file has about a megabyte, and four thirds of it as text.
 const ANSWER_BYTES: usize = 256 << 20;

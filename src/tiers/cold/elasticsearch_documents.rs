@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::PartitionId;
 use hyper::Method;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
@@ -20,11 +23,8 @@ use super::documents::{DocumentTable, DocumentVersion};
 use super::elasticsearch::{Answer, Elasticsearch, ElasticsearchError, REPLICAS, TEMPLATE_PRIORITY};
 use super::elasticsearch_indices::{self, LOOK_INTERVAL_MS};
 use super::parquet_objects::unavailable;
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::model::id::PartitionId;
-use crate::tiers::metric_tables::MetricTables;
-use crate::tiers::{TierError, TierFuture};
+use crate::metric_tables::MetricTables;
+use crate::{TierError, TierFuture};
 
 /// Requests of this process at a time. More would wait in the server's queue, until it refuses them.
 const REQUESTS: usize = 4;

@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::elasticsearch::Elasticsearch;
 use super::parquet_objects::unavailable;
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// Between two looks. Late changes of a fenced owner, and a node that has not heard of a new metric, are far younger.
 pub const LOOK_INTERVAL_MS: i64 = 3_600_000;

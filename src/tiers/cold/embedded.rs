@@ -7,14 +7,14 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use holdfast_model::catalog::Catalog;
+use holdfast_runtime::durable;
 use tracing::warn;
 
 use super::embedded_files::{FolderFiles, MARKER};
 use super::parquet_objects::{FILE_ROWS, FileStoreOptions, unavailable};
 use super::parquet_store::ParquetStore;
-use crate::model::catalog::Catalog;
-use crate::runtime::durable;
-use crate::tiers::TierError;
+use crate::TierError;
 
 const FOLDER: &str = "cold";
 /// Beside the folder: it has had its marker. It may be on another disk.

@@ -16,13 +16,13 @@ use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use holdfast_runtime::durable::{self, unless_missing};
+use holdfast_runtime::locks::lock;
 use tokio::task::spawn_blocking;
 
 use super::file_store::{FileStore, ListedFile};
 use super::parquet_objects::unavailable;
-use crate::runtime::durable::{self, unless_missing};
-use crate::runtime::locks::lock;
-use crate::tiers::TierFuture;
+use crate::TierFuture;
 
 pub const MARKER: &str = ".holdfast";
 

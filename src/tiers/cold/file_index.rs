@@ -7,13 +7,13 @@
 use std::collections::{BTreeSet, HashSet};
 use std::ops::{Range, RangeInclusive};
 
+use holdfast_model::block::{Day, MetricTableId};
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::Tip;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::BlockPlace;
-use crate::model::block::{Day, MetricTableId};
-use crate::model::codec::CodecError;
-use crate::model::id::Tip;
 
 /// A file with rows of one metric table and partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,8 @@
 //! Where written blocks go among files.
 
+use holdfast_model::id::Key;
+
 use super::*;
-use crate::model::id::Key;
 
 fn place(day: Day, key: i64) -> BlockPlace {
     (day, Key::int(key))

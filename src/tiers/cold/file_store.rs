@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::FutureExt;
 
-use crate::tiers::TierFuture;
+use crate::TierFuture;
 
 /// Files by their path, such as `partition=7/gmv_day/2026-11-22.4-3-0.parquet`.
 pub trait FileStore: Send + Sync {

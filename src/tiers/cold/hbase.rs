@@ -13,6 +13,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use futures::FutureExt;
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_runtime::http_client::{HttpClient, Trust};
 use hyper::header::{ACCEPT, CONTENT_TYPE};
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use serde::{Deserialize, Serialize};
@@ -22,9 +24,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::file_store::{FileStore, ListedFile};
 use super::parquet_objects::unavailable;
-use crate::model::units::{ByteSize, Millis};
-use crate::runtime::http_client::{HttpClient, Trust};
-use crate::tiers::{TierError, TierFuture};
+use crate::{TierError, TierFuture};
 
 /// Longer than any cell.
 const ANSWER_BYTES: usize = 256 << 20;

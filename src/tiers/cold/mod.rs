@@ -40,13 +40,13 @@ use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::block::Day;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{Key, PartitionId, Tip};
+use holdfast_model::quality::Record;
 use serde::{Deserialize, Serialize};
 
 use super::{SinkHead, SinkQuery, SinkRead, SinkWrite, TierFuture};
-use crate::model::block::Day;
-use crate::model::catalog::Catalog;
-use crate::model::id::{Key, PartitionId, Tip};
-use crate::model::quality::Record;
 
 pub const TIER: &str = "cold";
 

@@ -21,6 +21,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::locks::lock;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -34,10 +37,7 @@ use super::parquet_objects::{Committed, NumberedRoot, ReadError, unavailable};
 use super::parquet_store::ParquetStore;
 use super::root::{DocumentState, DocumentsNote, Root};
 use super::row_difference::RowDifference;
-use crate::model::block::MetricTableId;
-use crate::model::id::PartitionId;
-use crate::runtime::locks::lock;
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// An emission waits so long for its documents, and half as long for each further step. Mostly they are there by then, and the files of before can go at once.
 pub const DOCUMENTS_WAIT: Duration = Duration::from_secs(2);

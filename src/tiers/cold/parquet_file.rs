@@ -10,6 +10,12 @@ use arrow::array::{ArrayRef, NullArray, RecordBatch, RecordBatchOptions, new_nul
 use arrow::compute::concat_batches;
 use arrow::datatypes::{DataType, Field, SchemaRef};
 use bytes::Bytes;
+use holdfast_model::block::Day;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::Key;
+use holdfast_model::rows::{body_schema, missing_columns};
+use holdfast_model::schema::Table;
+use holdfast_model::window::Calendar;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder, RowSelection,
 };
@@ -21,12 +27,6 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties};
 
 use super::block_rows::{find_runs, wanted_rows};
 use super::{BlockPlace, Columns, read_schema};
-use crate::model::block::Day;
-use crate::model::codec::CodecError;
-use crate::model::id::Key;
-use crate::model::rows::{body_schema, missing_columns};
-use crate::model::schema::Table;
-use crate::model::window::Calendar;
 
 /// Rows of a page, which is decoded as a whole: few, so that a single merchant's rows cost little.
 const PAGE_ROWS: usize = 2_048;

@@ -2,9 +2,9 @@
 
 use arrow::array::{Array, Decimal128Array, Float64Array, Int64Array, StringArray, TimestampMicrosecondArray};
 use arrow::datatypes::DataType;
+use holdfast_model::window::DAY_US;
 
 use super::*;
-use crate::model::window::DAY_US;
 
 /// Ten days of 300 keys, with two rows each.
 fn rows() -> RecordBatch {

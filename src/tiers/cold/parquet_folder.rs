@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::file_store::{FileStore, ListedFile};
 use super::parquet_objects::unavailable;
-use crate::tiers::{TierError, TierFuture};
+use crate::{TierError, TierFuture};
 
 pub struct ObjectFolder<S> {
     store: S,

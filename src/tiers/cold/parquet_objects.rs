@@ -14,6 +14,10 @@ use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
+use holdfast_model::block::Day;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::locks::{read, write};
 use tokio::sync::Mutex;
 use tracing::{debug, warn};
 
@@ -21,12 +25,8 @@ use super::TIER;
 use super::file_index::FileEntry;
 use super::file_store::{FileStore, ListedFile};
 use super::root::Root;
-use crate::model::block::Day;
-use crate::model::codec::{self, CodecError};
-use crate::model::id::PartitionId;
-use crate::runtime::locks::{read, write};
-use crate::tiers::TierError;
-use crate::tiers::cache::sharded_cache::ShardedCache;
+use crate::TierError;
+use crate::cache::sharded_cache::ShardedCache;
 
 /// Requests of one call at a time.
 pub const REQUESTS: usize = 8;

@@ -4,11 +4,12 @@
 
 use std::collections::HashSet;
 
+use holdfast_model::id::{PartitionId, Tip};
+
 use super::parquet_objects::root_number;
 use super::parquet_store::ParquetStore;
 use super::root::DocumentState;
-use crate::model::id::{PartitionId, Tip};
-use crate::tiers::TierError;
+use crate::TierError;
 
 impl ParquetStore {
     /// After `Ok` the partition has no earlier results than those that its root names.

@@ -11,6 +11,12 @@ use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::PartitionId;
+use holdfast_model::metric::MetricTable;
+use holdfast_model::window::Calendar;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tracing::warn;
@@ -26,14 +32,8 @@ use super::parquet_objects::{
 };
 use super::root::{DocumentState, DocumentsNote, Root};
 use super::{Cold, ColdQuery, ColdRead, PartitionFiles};
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::model::codec::CodecError;
-use crate::model::id::PartitionId;
-use crate::model::metric::MetricTable;
-use crate::model::window::Calendar;
-use crate::tiers::metric_tables::MetricTables;
-use crate::tiers::{SinkHead, SinkWrite, TierError, TierFuture, TierUsage};
+use crate::metric_tables::MetricTables;
+use crate::{SinkHead, SinkWrite, TierError, TierFuture, TierUsage};
 
 #[derive(Clone)]
 pub struct ParquetStore {

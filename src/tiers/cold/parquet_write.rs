@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use holdfast_model::block::{BlockKey, MetricTableId, StoredBlock};
+use holdfast_model::id::{PartitionId, Tip};
+use holdfast_model::joined_rows::decode_joined;
 
 use super::block_rows::SortedBlocks;
 use super::file_index::{self, FileEntry};
@@ -18,10 +21,7 @@ use super::parquet_objects::{
 use super::parquet_store::{ParquetStore, decoded};
 use super::root::{Commit, Root, Staged};
 use super::{BlockPlace, TIER};
-use crate::model::block::{BlockKey, MetricTableId, StoredBlock};
-use crate::model::id::{PartitionId, Tip};
-use crate::model::joined_rows::decode_joined;
-use crate::tiers::{SinkHead, SinkWrite, TierError, check_chain};
+use crate::{SinkHead, SinkWrite, TierError, check_chain};
 
 /// Files that no root names are removed once they are this much older than the newest.
 const GRACE_MS: i64 = 3_600_000;

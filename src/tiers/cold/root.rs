@@ -3,12 +3,12 @@
 //! Invariant: a root is whole and of one moment. Files that it does not name are not read. Readers see an emission once its record is
 //! there.
 
+use holdfast_model::id::Tip;
+use holdfast_model::quality::Record;
 use serde::{Deserialize, Serialize};
 
 use super::file_index::FileEntry;
-use crate::model::id::Tip;
-use crate::model::quality::Record;
-use crate::tiers::sink_state::SinkState;
+use crate::sink_state::SinkState;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Root {

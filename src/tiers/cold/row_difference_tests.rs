@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::datatypes::Int64Type;
+use holdfast_model::window::{Calendar, DAY_US};
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::window::{Calendar, DAY_US};
 
 /// Day, key and group.
 type RowName = (i64, i64, Option<i64>);

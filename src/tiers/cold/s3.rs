@@ -6,6 +6,9 @@ use std::net::Ipv4Addr;
 use std::path::{Path as FilePath, PathBuf};
 use std::sync::Arc;
 
+use holdfast_model::units::Millis;
+use holdfast_runtime::http_client::{HttpClient, HttpFailure, Trust};
+use holdfast_runtime::secret::Secret;
 use http_body_util::BodyExt;
 use hyper::{Request, Uri};
 use object_store::RetryConfig;
@@ -22,9 +25,6 @@ use super::file_store::FileStore;
 use super::parquet_folder::ObjectFolder;
 use super::s3_check::{self, ABSENCE};
 use super::s3_role::RoleSource;
-use crate::model::units::Millis;
-use crate::runtime::http_client::{HttpClient, HttpFailure, Trust};
-use crate::runtime::secret::Secret;
 
 /// Longer than any file.
 const ANSWER_BYTES: usize = 1 << 30;

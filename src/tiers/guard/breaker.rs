@@ -11,10 +11,9 @@
 
 use std::sync::Arc;
 
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
 use serde::{Deserialize, Serialize};
-
-use crate::model::units::Millis;
-use crate::runtime::backoff::Backoff;
 
 /// A probe is given up after this many times `silence`.
 const PROBE_LIMIT: i64 = 3;

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::id::PartitionId;
+use holdfast_model::mode::Tier;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::locks::lock;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::breaker::{Breaker, Fallback, GuardedCall, Settings};
-use crate::model::id::PartitionId;
-use crate::model::mode::Tier;
-use crate::runtime::clock::Clock;
-use crate::runtime::locks::lock;
-use crate::tiers::{TierError, TierFuture};
+use crate::{TierError, TierFuture};
 
 /// Waits are reported to the breaker in this many parts of the silence. However long this process was paused, that counts as
 /// one part: it is not the tier's silence.

@@ -2,13 +2,14 @@
 
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 
+use holdfast_model::block::MetricTableId;
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::clock::instant;
+
 use super::*;
-use crate::model::block::MetricTableId;
-use crate::model::units::Millis;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock::instant;
-use crate::tiers::guard::guarded_service;
-use crate::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite};
+use crate::guard::guarded_service;
+use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite};
 
 const WELL: u8 = 0;
 const DOWN: u8 = 1;

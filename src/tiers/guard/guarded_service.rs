@@ -9,17 +9,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::batch::Batch;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{PartitionId, Tip};
 
 use super::guard_service::{Probe, Prober, TierGuard};
-use crate::model::batch::Batch;
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::model::id::{PartitionId, Tip};
-use crate::tiers::cache::{AnswerCache, AnswerChanges, AnswerId, EncodedAnswers};
-use crate::tiers::cold::{Cold, ColdQuery, ColdRead, Columns, PartitionFiles};
-use crate::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot};
-use crate::tiers::mq::{Mq, MqRead, Offset};
-use crate::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierFuture};
+use crate::cache::{AnswerCache, AnswerChanges, AnswerId, EncodedAnswers};
+use crate::cold::{Cold, ColdQuery, ColdRead, Columns, PartitionFiles};
+use crate::kv::{Append, ChunkRead, Head, Kv, Snapshot};
+use crate::mq::{Mq, MqRead, Offset};
+use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierFuture};
 
 /// An adapter behind its guard.
 pub struct Guarded<T: ?Sized> {

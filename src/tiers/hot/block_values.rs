@@ -6,10 +6,9 @@
 //! Invariant: the block's own checksum covers both forms.
 
 use bytes::Bytes;
+use holdfast_model::block::{BlockKey, StoredBlock};
+use holdfast_model::codec::CodecError;
 use zstd::bulk::Compressor;
-
-use crate::model::block::{BlockKey, StoredBlock};
-use crate::model::codec::CodecError;
 
 /// No version of a block's format.
 const COMPRESSED: u8 = b'z';
@@ -41,8 +40,8 @@ pub fn decode(value: &Bytes) -> Result<StoredBlock, CodecError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::block::MetricTableId;
-    use crate::model::id::{Key, Tip};
+    use holdfast_model::block::MetricTableId;
+    use holdfast_model::id::{Key, Tip};
 
     #[test]
     fn only_large_writes_are_compressed_and_damage_never_gives_another_block() {

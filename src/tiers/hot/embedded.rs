@@ -21,6 +21,14 @@ use std::sync::RwLock;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use holdfast_model::applied::Progress;
+use holdfast_model::block::{BlockKey, Day, MetricTableId, StoredBlock};
+use holdfast_model::codec;
+use holdfast_model::days::Days;
+use holdfast_model::id::{Key, PartitionId, SourceId, Tip};
+use holdfast_model::patch::{self, BlockPatch};
+use holdfast_model::quality::Record;
+use holdfast_runtime::locks::{read, write};
 use serde::{Deserialize, Serialize};
 
 use super::block_values;
@@ -28,17 +36,9 @@ use super::embedded_keys::{
     block_key, day_key, partition_key, patch_key, read_block_key, read_day_key, read_patch_key, source_key,
 };
 use super::embedded_retention::HotRetention;
-use crate::model::applied::Progress;
-use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
-use crate::model::codec;
-use crate::model::days::Days;
-use crate::model::id::{Key, PartitionId, SourceId, Tip};
-use crate::model::patch::{self, BlockPatch};
-use crate::model::quality::Record;
-use crate::runtime::locks::{read, write};
-use crate::tiers::sink_state::SinkState;
-use crate::tiers::sled::store::{SledStore, StoreOptions, prefixed};
-use crate::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture, TierUsage};
+use crate::sink_state::SinkState;
+use crate::sled::store::{SledStore, StoreOptions, prefixed};
+use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture, TierUsage};
 
 const TIER: &str = "hot";
 /// The most that a crash may lose. The owner notices when it writes again or takes the sink over.
@@ -382,8 +382,8 @@ impl Sink for EmbeddedHot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::window::Calendar;
-    use crate::runtime::clock::Clock;
+    use holdfast_model::window::Calendar;
+    use holdfast_runtime::clock::Clock;
 
     #[test]
     fn days_that_a_large_store_gives_up_are_absent_and_never_empty() {

@@ -3,10 +3,9 @@
 //! Invariant: the byte order of blocks' keys is the order of `BlockKey`.
 
 use bytes::Bytes;
-
-use crate::model::block::{BlockKey, Day, MetricTableId};
-use crate::model::codec::{self, CodecError};
-use crate::model::id::{Key, PartitionId, SourceId, Tip};
+use holdfast_model::block::{BlockKey, Day, MetricTableId};
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::id::{Key, PartitionId, SourceId, Tip};
 
 pub fn partition_key(kind: u8, partition: PartitionId) -> Vec<u8> {
     let mut key = Vec::with_capacity(32);

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
-use crate::model::block::Day;
-use crate::model::window::Calendar;
-use crate::runtime::clock::Clock;
+use holdfast_model::block::Day;
+use holdfast_model::window::Calendar;
+use holdfast_runtime::clock::Clock;
 
 pub const SMALL_STORE_BYTES: u64 = 64 << 20;
 

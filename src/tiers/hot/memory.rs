@@ -10,16 +10,16 @@ use std::sync::{Arc, RwLock};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::ready;
+use holdfast_model::block::{BlockKey, StoredBlock};
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::days::Days;
+use holdfast_model::id::{Key, PartitionId};
+use holdfast_model::patch;
+use holdfast_model::quality::Record;
+use holdfast_runtime::locks::{read, write};
 
-use crate::model::block::{BlockKey, StoredBlock};
-use crate::model::codec::{self, CodecError};
-use crate::model::days::Days;
-use crate::model::id::{Key, PartitionId};
-use crate::model::patch;
-use crate::model::quality::Record;
-use crate::runtime::locks::{read, write};
-use crate::tiers::sink_state::SinkState;
-use crate::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture, TierUsage};
+use crate::sink_state::SinkState;
+use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture, TierUsage};
 
 const TIER: &str = "hot";
 /// Writes of a partition that can be undone.

@@ -16,6 +16,14 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::block::Day;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::{PartitionId, Tip};
+use holdfast_model::units::Millis;
+use holdfast_model::window::Calendar;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::locks::lock;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use tokio::runtime::{Builder, Handle};
@@ -32,17 +40,9 @@ use super::mysql_settings::Settings;
 use super::mysql_table::SqlTable;
 use super::mysql_write::{self as writing, KnownRows, StatementLimits};
 use super::mysql_written::WrittenRows;
-use crate::model::block::Day;
-use crate::model::catalog::Catalog;
-use crate::model::id::{PartitionId, Tip};
-use crate::model::units::Millis;
-use crate::model::window::Calendar;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock::Clock;
-use crate::runtime::locks::lock;
-use crate::tiers::metric_tables::MetricTables;
-use crate::tiers::mysql_pool::{Lease, MysqlError, MysqlTarget, Pool};
-use crate::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture, TierUsage};
+use crate::metric_tables::MetricTables;
+use crate::mysql_pool::{Lease, MysqlError, MysqlTarget, Pool};
+use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture, TierUsage};
 
 /// The interval for deleting days beyond the retention.
 const CLEAN_INTERVAL: Duration = Duration::from_secs(600);
@@ -510,8 +510,8 @@ fn wrong_reply() -> TierError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::block::{BlockKey, MetricTableId, StoredBlock};
-    use crate::model::id::{Key, Tip};
+    use holdfast_model::block::{BlockKey, MetricTableId, StoredBlock};
+    use holdfast_model::id::{Key, Tip};
 
     #[test]
     fn the_deadline_of_a_write_grows_with_its_size() {

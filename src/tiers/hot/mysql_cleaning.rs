@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use holdfast_model::block::{Day, MetricTableId};
+use holdfast_model::id::{Epoch, PartitionId, Tip};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use tokio::time::{sleep, timeout};
@@ -14,9 +16,7 @@ use tracing::warn;
 use super::mysql::{SWEEP_BACKOFF, ServingDatabase};
 use super::mysql_error::MysqlFailure;
 use super::mysql_table::{SqlTable, quoted};
-use crate::model::block::{Day, MetricTableId};
-use crate::model::id::{Epoch, PartitionId, Tip};
-use crate::tiers::mysql_pool::MysqlError;
+use crate::mysql_pool::MysqlError;
 
 /// Rows deleted by one statement.
 const ROWS_AT_ONCE: u64 = 5_000;

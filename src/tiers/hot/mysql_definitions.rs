@@ -4,14 +4,14 @@
 
 use std::sync::Arc;
 
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
 use tracing::error;
 
 use super::mysql::{MysqlHot, shutting_down, task_result};
 use super::mysql_migration::check_tables;
 use super::mysql_table::{SqlTable, tables};
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::tiers::mysql_pool::MysqlError;
+use crate::mysql_pool::MysqlError;
 
 /// The SQL tables of all definitions, by id.
 pub fn sql_tables(catalog: &Catalog) -> Result<Vec<(MetricTableId, Arc<SqlTable>)>, MysqlError> {

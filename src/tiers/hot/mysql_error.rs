@@ -3,10 +3,11 @@
 //! Invariant: temporary errors are `Unavailable`, or `Busy` if the server was not called. Other errors are only those
 //! of the chained write, and those that no retry can solve.
 
-use crate::model::block::MetricTableId;
-use crate::model::codec::CodecError;
-use crate::tiers::TierError;
-use crate::tiers::mysql_pool::MysqlError;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::codec::CodecError;
+
+use crate::TierError;
+use crate::mysql_pool::MysqlError;
 
 pub const TIER: &str = "hot";
 

@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::mysql_table::{KEY_BYTES, SqlTable, index_columns, quoted};
 use super::mysql_value::write_text;
-use crate::tiers::mysql_pool::MysqlError;
+use crate::mysql_pool::MysqlError;
 
 /// The version of the tables' format. A program with another version refuses them.
 const FORMAT: &str = "1";

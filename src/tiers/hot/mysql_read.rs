@@ -8,6 +8,13 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
+use holdfast_model::applied::Applied;
+use holdfast_model::block::{BlockKey, Day, StoredBlock};
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::days::Days;
+use holdfast_model::id::{Key, PartitionId, Tip};
+use holdfast_model::quality::Record;
+use holdfast_model::rows::{Compression, decode_rows, encode_rows};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};
 
@@ -15,15 +22,8 @@ use super::mysql_error::{MysqlFailure, damaged, unknown_table};
 use super::mysql_table::SqlTable;
 use super::mysql_value::{SqlCell, SqlType};
 use super::mysql_write::Tables;
-use crate::model::applied::Applied;
-use crate::model::block::{BlockKey, Day, StoredBlock};
-use crate::model::codec::{self, CodecError};
-use crate::model::days::Days;
-use crate::model::id::{Key, PartitionId, Tip};
-use crate::model::quality::Record;
-use crate::model::rows::{Compression, decode_rows, encode_rows};
-use crate::tiers::mysql_pool::MysqlError;
-use crate::tiers::{SinkHead, SinkQuery, SinkRead};
+use crate::mysql_pool::MysqlError;
+use crate::{SinkHead, SinkQuery, SinkRead};
 
 const SNAPSHOT: &str = "start transaction with consistent snapshot, read only";
 /// Numbers of keys in a statement. Unused parameters are null, so that each connection needs only a few prepared

@@ -5,9 +5,8 @@
 
 use std::path::PathBuf;
 
+use holdfast_model::units::{ByteSize, Millis};
 use serde::{Deserialize, Serialize};
-
-use crate::model::units::{ByteSize, Millis};
 
 /// Settings of the serving database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,20 +19,20 @@ use std::sync::Arc;
 use arrow::array::{AsArray, RecordBatch, UInt64Array};
 use arrow::compute::take_record_batch;
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
+use holdfast_model::block::{BlockKey, MetricTableId, StoredBlock};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::{Key, KeyValue, PartitionId, Tip};
+use holdfast_model::metric::{MetricTable, WINDOW_START};
+use holdfast_model::patch::{BlockPatch, NetChanges};
+use holdfast_model::rows::{Compression, decode_rows, encode_rows};
 use mysql_async::Value;
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use super::mysql_value::{SqlType, write_bytes, write_int, write_text, write_timestamp};
 use super::mysql_written::RowFingerprint;
-use crate::model::block::{BlockKey, MetricTableId, StoredBlock};
-use crate::model::catalog::Catalog;
-use crate::model::codec::CodecError;
-use crate::model::id::{Key, KeyValue, PartitionId, Tip};
-use crate::model::metric::{MetricTable, WINDOW_START};
-use crate::model::patch::{BlockPatch, NetChanges};
-use crate::model::rows::{Compression, decode_rows, encode_rows};
-use crate::tiers::mysql_pool::MysqlError;
+use crate::mysql_pool::MysqlError;
 
 /// The prefix of holdfast's own columns.
 pub const OWN_PREFIX: &str = "holdfast_";

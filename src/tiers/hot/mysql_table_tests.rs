@@ -3,11 +3,11 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Decimal128Array, Int64Array, StringArray, TimestampMicrosecondArray};
 use bytes::Bytes;
+use holdfast_model::metric::MetricConfig;
+use holdfast_model::schema::TableConfig;
+use holdfast_model::window::Calendar;
 
 use super::*;
-use crate::model::metric::MetricConfig;
-use crate::model::schema::TableConfig;
-use crate::model::window::Calendar;
 
 fn catalog(key: &str, select: &str) -> Catalog {
     let table: TableConfig = toml::from_str(

@@ -14,9 +14,8 @@ use arrow::datatypes::{
     DataType, Date32Type, Decimal128Type, Float64Type, Int64Type, TimeUnit, TimestampMicrosecondType,
 };
 use chrono::{DateTime, Datelike, NaiveDate, Timelike};
+use holdfast_model::codec::CodecError;
 use mysql_async::Value;
-
-use crate::model::codec::CodecError;
 
 /// The longest text that a column stores. A longer one is truncated there, and complete in `holdfast_exact`.
 pub const TEXT_CHARS: usize = 255;

@@ -7,6 +7,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::applied::Applied;
+use holdfast_model::block::{BlockKey, Day, MetricTableId, StoredBlock};
+use holdfast_model::codec;
+use holdfast_model::id::{Key, PartitionId, SourceId, Tip};
+use holdfast_model::patch::BlockPatch;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
@@ -14,14 +19,9 @@ use super::mysql_error::{MysqlFailure, TIER, damaged, unknown_table};
 use super::mysql_table::{BlockRows, SqlTable, key_bytes, quoted};
 use super::mysql_value::{write_bytes, write_int};
 use super::mysql_written::{Difference, RowFingerprint, RowsAfterWrite, WriteChain, WrittenRows};
-use crate::model::applied::Applied;
-use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
-use crate::model::codec;
-use crate::model::id::{Key, PartitionId, SourceId, Tip};
-use crate::model::patch::BlockPatch;
-use crate::tiers::mysql_pool::MysqlError;
-use crate::tiers::sink_state::SinkState;
-use crate::tiers::{SinkWrite, TierError};
+use crate::mysql_pool::MysqlError;
+use crate::sink_state::SinkState;
+use crate::{SinkWrite, TierError};
 
 /// Keys in one statement.
 const KEYS_AT_ONCE: usize = 500;
@@ -179,7 +179,7 @@ impl Writer<'_> {
     async fn announced<'a>(
         &mut self,
         sources: impl Iterator<Item = &'a SourceId>,
-    ) -> Result<crate::model::applied::AppliedDelta, MysqlFailure> {
+    ) -> Result<holdfast_model::applied::AppliedDelta, MysqlFailure> {
         self.add_source_condition("select progress from holdfast_announced where holdfast_partition=", sources);
         let text = std::mem::take(&mut self.text);
         let found: Vec<Vec<u8>> = self.conn.query(text.as_slice()).await?;

@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 
-use crate::model::block::{BlockKey, Day};
-use crate::model::id::{PartitionId, Tip};
-use crate::runtime::locks::lock;
-use crate::tiers::cache::eviction::{SecondChance, SlotId};
+use holdfast_model::block::{BlockKey, Day};
+use holdfast_model::id::{PartitionId, Tip};
+use holdfast_runtime::locks::lock;
+
+use crate::cache::eviction::{SecondChance, SlotId};
 
 /// The fingerprint of a written row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

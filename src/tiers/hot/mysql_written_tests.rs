@@ -1,10 +1,10 @@
 use std::collections::BTreeMap;
 
+use holdfast_model::block::MetricTableId;
+use holdfast_model::id::Key;
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::block::MetricTableId;
-use crate::model::id::Key;
 
 const P: PartitionId = PartitionId(3);
 

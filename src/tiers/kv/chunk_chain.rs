@@ -6,11 +6,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use holdfast_model::batch::Chunk;
+use holdfast_model::id::Tip;
 
 use super::{Append, ChunkRead, Head};
-use crate::model::batch::Chunk;
-use crate::model::id::Tip;
-use crate::tiers::{TierError, check_chain};
+use crate::{TierError, check_chain};
 
 const TIER: &str = "kv";
 

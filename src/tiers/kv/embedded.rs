@@ -19,15 +19,15 @@ use std::path::Path;
 use std::sync::{Mutex, RwLock};
 
 use futures::FutureExt;
+use holdfast_model::batch::Chunk;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::id::{PartitionId, Tip};
+use holdfast_runtime::locks::{lock, read, write};
 
 use super::embedded_head::{HeadChange, StoredHead, chunk_key, partition_key, read_snapshot, tip_of};
 use super::{Append, ChunkRead, Head, Kv, Snapshot};
-use crate::model::batch::Chunk;
-use crate::model::codec::{self, CodecError};
-use crate::model::id::{PartitionId, Tip};
-use crate::runtime::locks::{lock, read, write};
-use crate::tiers::sled::store::{SledStore, StoreOptions};
-use crate::tiers::{TierError, TierFuture, TierUsage, check_chain};
+use crate::sled::store::{SledStore, StoreOptions};
+use crate::{TierError, TierFuture, TierUsage, check_chain};
 
 const TIER: &str = "kv";
 /// The most that a crash may lose of what mq has; the chain detects it.

@@ -6,16 +6,16 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use holdfast_model::applied::{AppliedDelta, Progress};
+use holdfast_model::codec;
+use holdfast_model::id::{Epoch, PartitionId, SourceId, Tip};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::{Head, Snapshot};
-use crate::model::applied::{AppliedDelta, Progress};
-use crate::model::codec;
-use crate::model::id::{Epoch, PartitionId, SourceId, Tip};
-use crate::tiers::TierError;
-use crate::tiers::mq::Offset;
-use crate::tiers::sled::store::{SledStore, prefixed};
+use crate::TierError;
+use crate::mq::Offset;
+use crate::sled::store::{SledStore, prefixed};
 
 /// A checkpoint is made after so many links, which bounds the replay at the start, or after so many changed sources.
 const CHECKPOINT_LINKS: usize = 1024;

@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::ready;
+use holdfast_model::codec;
+use holdfast_model::id::{Epoch, PartitionId, Tip};
+use holdfast_runtime::locks::lock;
 
 use super::chunk_chain::ChunkChain;
 use super::{Append, ChunkRead, Head, Kv, Snapshot};
-use crate::model::codec;
-use crate::model::id::{Epoch, PartitionId, Tip};
-use crate::runtime::locks::lock;
-use crate::tiers::{TierError, TierFuture, TierUsage};
+use crate::{TierError, TierFuture, TierUsage};
 
 const TIER: &str = "kv";
 /// Appends of a partition that can be undone.

@@ -19,13 +19,13 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, pending};
 use futures::{FutureExt, StreamExt, TryFutureExt};
+use holdfast_model::applied::{Applied, AppliedDelta};
+use holdfast_model::batch::Chunk;
+use holdfast_model::id::{Epoch, PartitionId, SourceId, Tip};
 use serde::{Deserialize, Serialize};
 
 use super::mq::Offset;
-use crate::model::applied::{Applied, AppliedDelta};
-use crate::model::batch::Chunk;
-use crate::model::id::{Epoch, PartitionId, SourceId, Tip};
-use crate::tiers::TierFuture;
+use crate::TierFuture;
 
 /// The KV tier, as gates and slaves use it.
 pub trait Kv: Send + Sync {

@@ -18,17 +18,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ::redis::{Value, cmd};
 use bytes::Bytes;
 use futures::FutureExt;
+use holdfast_model::batch::Chunk;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::{PartitionId, Tip};
 
 use super::redis_snapshot;
 use super::{Append, ChunkRead, Head, Kv, Snapshot};
-use crate::model::batch::Chunk;
-use crate::model::codec::CodecError;
-use crate::model::id::{PartitionId, Tip};
-use crate::tiers::redis::reply::{
+use crate::redis::reply::{
     self as reply, ReplyList, add_progress, format_tip, parse_tip, progress_value, source_field,
 };
-use crate::tiers::redis::store::{LuaScript, RedisError, RedisStore, ScriptCall, Settings};
-use crate::tiers::{TierError, TierFuture, TierUsage, check_chain};
+use crate::redis::store::{LuaScript, RedisError, RedisStore, ScriptCall, Settings};
+use crate::{TierError, TierFuture, TierUsage, check_chain};
 
 const TIER: &str = "kv";
 /// Index entries fetched by one read.

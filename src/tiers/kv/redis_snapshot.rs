@@ -14,14 +14,14 @@ use std::time::Duration;
 use ::redis::{Value, cmd};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::{Epoch, PartitionId, Tip};
 use tokio::time::timeout;
 
 use super::Snapshot;
-use crate::model::codec::CodecError;
-use crate::model::id::{Epoch, PartitionId, Tip};
-use crate::tiers::TierError;
-use crate::tiers::redis::reply::{self as reply, ReplyList};
-use crate::tiers::redis::store::{LuaScript, RedisStore, ScriptCall};
+use crate::TierError;
+use crate::redis::reply::{self as reply, ReplyList};
+use crate::redis::store::{LuaScript, RedisStore, ScriptCall};
 
 const TIER: &str = "kv";
 /// Small enough not to delay other calls.

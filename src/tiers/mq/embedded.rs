@@ -15,16 +15,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use futures::FutureExt;
+use holdfast_model::batch::{Batch, BatchTime};
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::{PartitionId, SourceId};
+use holdfast_model::position::{Position, Span};
+use holdfast_runtime::locks::{lock, read, write};
 use tokio::sync::{oneshot, watch};
 
 use super::{Mq, MqRead, Offset};
-use crate::model::batch::{Batch, BatchTime};
-use crate::model::codec::CodecError;
-use crate::model::id::{PartitionId, SourceId};
-use crate::model::position::{Position, Span};
-use crate::runtime::locks::{lock, read, write};
-use crate::tiers::sled::store::{SledStore, StoreOptions, prefixed};
-use crate::tiers::{TierError, TierFuture, TierUsage};
+use crate::sled::store::{SledStore, StoreOptions, prefixed};
+use crate::{TierError, TierFuture, TierUsage};
 
 const TIER: &str = "mq";
 /// Publishers wait for a flush of their own; this interval only matters for removals.

@@ -18,6 +18,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use futures::FutureExt;
+use holdfast_model::batch::Batch;
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::locks::lock;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -32,10 +35,7 @@ use super::kafka_topic;
 use super::kafka_trimmer::Trimmer;
 use super::waits::{WaitId, Waits};
 use super::{Mq, MqRead, Offset};
-use crate::model::batch::Batch;
-use crate::model::id::PartitionId;
-use crate::runtime::locks::lock;
-use crate::tiers::{TierError, TierFuture, TierUsage};
+use crate::{TierError, TierFuture, TierUsage};
 
 /// The message queue in Kafka.
 pub struct KafkaMq {

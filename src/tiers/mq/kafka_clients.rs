@@ -9,6 +9,8 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Instant;
 
+use holdfast_runtime::byte_budget::ByteReservation;
+use holdfast_runtime::locks::{lock, read, write};
 use rdkafka::ClientContext;
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
@@ -24,9 +26,7 @@ use super::kafka_metadata::MetadataCommand;
 use super::kafka_reader::SharedReader;
 use super::kafka_settings::Settings;
 use super::kafka_unverified::{self, UnverifiedAppend};
-use crate::runtime::byte_budget::ByteReservation;
-use crate::runtime::locks::{lock, read, write};
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// A batch that has been handed to librdkafka: the caller that waits for its offset, and its share of the memory limit.
 pub struct PendingPublication {

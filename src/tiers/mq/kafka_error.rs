@@ -3,11 +3,11 @@
 //! Invariant: a problem that an operator must solve comes with its remedy. A temporary one is `Unavailable`, or `Busy`
 //! if the call never reached Kafka.
 
+use holdfast_runtime::secret::SecretError;
 use rdkafka::error::KafkaError;
 use thiserror::Error;
 
-use crate::runtime::secret::SecretError;
-use crate::tiers::TierError;
+use crate::TierError;
 
 pub(super) const TIER: &str = "mq";
 

@@ -11,6 +11,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::locks::lock;
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaResult;
@@ -27,10 +30,7 @@ use super::kafka_settings::Settings;
 use super::kafka_topic::{self, TopicMetadata};
 use super::kafka_unverified::{UnverifiedAppend, UnverifiedAppends, verify};
 use super::waits::Waits;
-use crate::model::id::PartitionId;
-use crate::runtime::clock::instant;
-use crate::runtime::locks::lock;
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// The interval of its periodic work.
 const IDLE_TICK: Duration = Duration::from_millis(500);

@@ -5,6 +5,10 @@
 
 use std::sync::Arc;
 
+use holdfast_model::batch::Batch;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::byte_budget::ByteBudget;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::BaseRecord;
 use tokio::sync::oneshot;
@@ -14,11 +18,7 @@ use super::Offset;
 use super::kafka_clients::{ActiveClients, PendingPublication};
 use super::kafka_error::{TIER, busy, error_text, unavailable};
 use super::kafka_settings::{RECORD_OVERHEAD, Settings};
-use crate::model::batch::Batch;
-use crate::model::codec::CodecError;
-use crate::model::id::PartitionId;
-use crate::runtime::byte_budget::ByteBudget;
-use crate::tiers::TierError;
+use crate::TierError;
 
 pub struct KafkaPublisher {
     current: Arc<ActiveClients>,

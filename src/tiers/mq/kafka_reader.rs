@@ -10,6 +10,10 @@ use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_model::batch::Batch;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::clock::instant;
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::base_consumer::PartitionQueue;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -24,11 +28,7 @@ use super::kafka_error::{TIER, error_text, unavailable};
 use super::kafka_metadata::{LogEnds, MetadataCommand};
 use super::kafka_settings::Settings;
 use super::{MqRead, Offset};
-use crate::model::batch::Batch;
-use crate::model::codec::CodecError;
-use crate::model::id::PartitionId;
-use crate::runtime::clock::instant;
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// The polling interval, in case a notification is missed.
 const POLL_EVERY: Duration = Duration::from_millis(20);

@@ -5,13 +5,13 @@
 
 use std::path::{Path, PathBuf};
 
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_runtime::secret::Secret;
 use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
 use serde::{Deserialize, Serialize};
 
 use super::kafka_error::KafkaMqError;
-use crate::model::units::{ByteSize, Millis};
-use crate::runtime::secret::Secret;
 
 /// The most that a record needs in addition to the batch.
 pub(super) const RECORD_OVERHEAD: usize = 512;

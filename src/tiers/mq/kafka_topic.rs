@@ -8,6 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::executor::block_on;
+use holdfast_model::units::{ByteSize, Millis};
+use holdfast_runtime::clock::instant;
 use rdkafka::ClientContext;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::client::{Client, DefaultClientContext};
@@ -17,8 +19,6 @@ use tracing::info;
 
 use super::kafka_error::{KafkaMqError, error_text};
 use super::kafka_settings::Settings;
-use crate::model::units::{ByteSize, Millis};
-use crate::runtime::clock::instant;
 
 const DAY_MS: i64 = 86_400_000;
 /// The pause between two checks whether a new topic is ready.

@@ -10,6 +10,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use futures::executor::block_on;
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::locks::lock;
 use rdkafka::TopicPartitionList;
 use rdkafka::error::RDKafkaErrorCode;
 use tokio::runtime::Handle;
@@ -21,10 +24,7 @@ use super::Offset;
 use super::kafka_error::{error_text, unavailable};
 use super::kafka_settings::Settings;
 use super::kafka_topic::{admin, options};
-use crate::model::id::PartitionId;
-use crate::runtime::clock::instant;
-use crate::runtime::locks::lock;
-use crate::tiers::TierError;
+use crate::TierError;
 
 type TrimReply = oneshot::Sender<Result<(), TierError>>;
 

@@ -12,6 +12,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_model::batch::Batch;
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::clock::instant;
 use rdkafka::message::{BorrowedMessage, Message, Timestamp};
 use tokio::time::sleep;
 use tracing::error;
@@ -21,10 +24,7 @@ use super::kafka_clients::{PendingPublication, Suspicion};
 use super::kafka_error::unavailable;
 use super::kafka_metadata::MetadataCommand;
 use super::kafka_reader::KafkaReader;
-use crate::model::batch::Batch;
-use crate::model::id::PartitionId;
-use crate::runtime::clock::instant;
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// The pause before the log is read again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

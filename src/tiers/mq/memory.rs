@@ -9,13 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::ready;
+use holdfast_model::batch::Batch;
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::locks::lock;
 use tokio::sync::watch;
 
 use super::{Mq, MqRead, Offset};
-use crate::model::batch::Batch;
-use crate::model::id::PartitionId;
-use crate::runtime::locks::lock;
-use crate::tiers::{TierError, TierFuture, TierUsage};
+use crate::{TierError, TierFuture, TierUsage};
 
 const TIER: &str = "mq";
 

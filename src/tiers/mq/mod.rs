@@ -20,10 +20,10 @@ pub(crate) mod waits;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::batch::Batch;
+use holdfast_model::id::PartitionId;
 
-use crate::model::batch::Batch;
-use crate::model::id::PartitionId;
-use crate::tiers::TierFuture;
+use crate::TierFuture;
 
 /// A batch's number in its partition's log.
 pub type Offset = u64;

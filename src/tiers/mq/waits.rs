@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_model::id::PartitionId;
+
 use super::Offset;
-use crate::model::id::PartitionId;
 
 /// Identifies a wait until it ends.
 pub type WaitId = u64;

@@ -8,12 +8,12 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::clock;
+use holdfast_runtime::locks::lock;
 use tokio::runtime::Handle;
 
 use super::dialer::{RedisConnection, RedisDialer, RedisError};
-use crate::runtime::backoff::Backoff;
-use crate::runtime::clock;
-use crate::runtime::locks::lock;
 
 pub struct ReconnectingConnection {
     dialer: Arc<RedisDialer>,

@@ -14,13 +14,13 @@ use ::redis::{
     AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisResult,
     TlsCertificates, Value, cmd,
 };
+use holdfast_runtime::secret::SecretError;
 use thiserror::Error;
 use tokio::time::timeout;
 
 use super::check::{ServerInfo, ServerNeed};
 use super::reply;
 use super::settings::Settings;
-use crate::runtime::secret::SecretError;
 
 /// Why Redis cannot be used.
 #[derive(Debug, Clone, Error)]

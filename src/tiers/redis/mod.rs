@@ -4,7 +4,7 @@
 
 mod check;
 pub(crate) mod connection;
-pub(crate) mod dialer;
+pub mod dialer;
 pub(crate) mod reply;
-pub(crate) mod settings;
+pub mod settings;
 pub mod store;

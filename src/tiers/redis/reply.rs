@@ -6,10 +6,9 @@ use std::vec::IntoIter;
 
 use ::redis::Value;
 use bytes::Bytes;
-
-use crate::model::applied::{Applied, Progress};
-use crate::model::codec::{self, CodecError};
-use crate::model::id::{SourceId, Tip};
+use holdfast_model::applied::{Applied, Progress};
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::id::{SourceId, Tip};
 
 /// The tip of a partition that was never written.
 pub const UNWRITTEN: &str = "00000000000000000000.00000000000000000000";

@@ -5,11 +5,10 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::secret::Secret;
 use serde::{Deserialize, Serialize, Serializer};
-
-use crate::model::units::Millis;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::secret::Secret;
 
 /// How a tier uses Redis.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,6 +15,8 @@ use std::time::Duration;
 
 use ::redis::{Cmd, ErrorKind, Script, ServerErrorKind, Value, cmd};
 use bytes::Bytes;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::PartitionId;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
@@ -24,9 +26,7 @@ use super::connection::ReconnectingConnection;
 pub use super::dialer::RedisError;
 use super::dialer::{RedisConnection, RedisDialer};
 pub use super::settings::{RedisUrl, Settings};
-use crate::model::codec::CodecError;
-use crate::model::id::PartitionId;
-use crate::tiers::{TierError, TierUsage};
+use crate::{TierError, TierUsage};
 
 /// Calls that transfer more bytes get the long deadline.
 const LONG_BYTES: usize = 4 << 20;

@@ -3,8 +3,7 @@
 //! Invariant: a body that was read has exactly the announced length; a stream that ends early is an error.
 
 use bytes::{Buf, Bytes, BytesMut};
-
-use crate::net::link::{NetError, StreamReader, StreamWriter};
+use holdfast_net::link::{NetError, StreamReader, StreamWriter};
 
 /// The length of most items. Several fit a stream's window, so that reader and writer work at the same time.
 const ITEM_BYTES: usize = 256 << 10;

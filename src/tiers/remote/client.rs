@@ -8,6 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_model::id::PartitionId;
+use holdfast_model::units::ByteSize;
+use holdfast_net::envelope::{Envelope, Message};
+use holdfast_net::link::{Link, LinkState, NetError, StreamReader, StreamWriter};
+use holdfast_net::service::{FindLink, STORE};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -16,12 +21,7 @@ use super::reply;
 use super::request::{TierCall, TierRequest};
 use super::settings::Settings;
 use super::stream_items::{self, Opening};
-use crate::model::id::PartitionId;
-use crate::model::units::ByteSize;
-use crate::net::envelope::{Envelope, Message};
-use crate::net::link::{Link, LinkState, NetError, StreamReader, StreamWriter};
-use crate::net::service::{FindLink, STORE};
-use crate::tiers::{SinkName, TierError};
+use crate::{SinkName, TierError};
 
 /// The store that hosts the tiers of this process; shared by their adapters.
 pub struct RemoteStore {

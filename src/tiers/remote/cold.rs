@@ -8,18 +8,18 @@ use std::sync::Arc;
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use futures::FutureExt;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::PartitionId;
+use holdfast_model::rows::decode_rows;
+use holdfast_net::envelope::Message;
 
 use super::client::RemoteStore;
 use super::reply::EncodedColdRead;
 use super::request::TierCall;
-use crate::model::block::MetricTableId;
-use crate::model::catalog::Catalog;
-use crate::model::id::PartitionId;
-use crate::model::rows::decode_rows;
-use crate::net::envelope::Message;
-use crate::tiers::cold::{Cold, ColdQuery, ColdRead, PartitionFiles, TIER, read_schema};
-use crate::tiers::metric_tables::MetricTables;
-use crate::tiers::{SinkHead, SinkName, SinkWrite, TierError, TierFuture};
+use crate::cold::{Cold, ColdQuery, ColdRead, PartitionFiles, TIER, read_schema};
+use crate::metric_tables::MetricTables;
+use crate::{SinkHead, SinkName, SinkWrite, TierError, TierFuture};
 
 pub struct RemoteCold {
     store: Arc<RemoteStore>,

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use holdfast_model::id::{PartitionId, Tip};
+use holdfast_net::envelope::Message;
 
 use super::client::RemoteStore;
 use super::request::TierCall;
-use crate::model::id::{PartitionId, Tip};
-use crate::net::envelope::Message;
-use crate::tiers::TierFuture;
-use crate::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot};
+use crate::TierFuture;
+use crate::kv::{Append, ChunkRead, Head, Kv, Snapshot};
 
 const TIER: &str = "kv";
 

@@ -25,4 +25,3 @@ pub mod server;
 pub mod settings;
 pub mod sink;
 pub mod stream_items;
-pub mod wire;

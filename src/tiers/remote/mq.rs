@@ -6,15 +6,15 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use holdfast_model::batch::Batch;
+use holdfast_model::id::PartitionId;
 
 use super::client::RemoteStore;
 use super::mq_publisher::RemotePublisher;
 use super::mq_watcher::RemoteWatcher;
 use super::request::TierCall;
-use crate::model::batch::Batch;
-use crate::model::id::PartitionId;
-use crate::tiers::TierFuture;
-use crate::tiers::mq::{Mq, MqRead, Offset};
+use crate::TierFuture;
+use crate::mq::{Mq, MqRead, Offset};
 
 pub(super) const TIER: &str = "mq";
 

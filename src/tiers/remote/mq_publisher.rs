@@ -7,6 +7,11 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
+use holdfast_model::batch::Batch;
+use holdfast_model::id::PartitionId;
+use holdfast_net::link::{NetError, StreamReader, StreamWriter};
+use holdfast_runtime::byte_budget::{ByteBudget, ByteReservation};
+use holdfast_runtime::locks::lock;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -14,13 +19,8 @@ use super::body_stream;
 use super::client::{RemoteStore, busy, unavailable};
 use super::mq::TIER;
 use super::stream_items::{self, Opening, PublicationItem, PublishResult};
-use crate::model::batch::Batch;
-use crate::model::id::PartitionId;
-use crate::net::link::{NetError, StreamReader, StreamWriter};
-use crate::runtime::byte_budget::{ByteBudget, ByteReservation};
-use crate::runtime::locks::lock;
-use crate::tiers::TierError;
-use crate::tiers::mq::Offset;
+use crate::TierError;
+use crate::mq::Offset;
 
 pub struct RemotePublisher {
     store: Arc<RemoteStore>,

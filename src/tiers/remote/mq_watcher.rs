@@ -4,17 +4,17 @@
 
 use std::sync::{Arc, Mutex};
 
+use holdfast_model::id::PartitionId;
+use holdfast_net::link::{StreamReader, StreamWriter};
+use holdfast_runtime::locks::lock;
 use tokio::sync::{Notify, oneshot};
 
 use super::client::{RemoteStore, unavailable};
 use super::mq::TIER;
 use super::stream_items::{self, Opening, RESULTS_PER_ITEM, WatchResult};
-use crate::model::id::PartitionId;
-use crate::net::link::{StreamReader, StreamWriter};
-use crate::runtime::locks::lock;
-use crate::tiers::TierError;
-use crate::tiers::mq::Offset;
-use crate::tiers::mq::waits::{WaitId, Waits};
+use crate::TierError;
+use crate::mq::Offset;
+use crate::mq::waits::{WaitId, Waits};
 
 type Waiter = oneshot::Sender<Result<(), TierError>>;
 

@@ -5,22 +5,23 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::batch::{Batch, Chunk};
+use holdfast_model::block::{BlockKey, StoredBlock};
+use holdfast_model::codec::CodecError;
+use holdfast_model::days::Days;
+use holdfast_model::id::Epoch;
+use holdfast_model::quality::Record;
+use holdfast_model::rows::{Compression, encode_rows};
+use holdfast_net::envelope::{self, Bodies, Envelope, Message, PlainMessage};
+use holdfast_net::row_messages::{self, BatchMeta, BlockMeta, ChunkMeta};
 use serde::{Deserialize, Serialize};
 
-use super::wire::{self, BatchMeta, BlockMeta, ChunkMeta};
-use crate::model::batch::{Batch, Chunk};
-use crate::model::block::{BlockKey, StoredBlock};
-use crate::model::codec::CodecError;
-use crate::model::days::Days;
-use crate::model::id::Epoch;
-use crate::model::quality::Record;
-use crate::model::rows::{Compression, encode_rows};
-use crate::net::envelope::{self, Bodies, Envelope, Message, PlainMessage};
-use crate::tiers::cache::AnswerId;
-use crate::tiers::cold::{ChangesSinceCold, ColdRead, NewerBlocks};
-use crate::tiers::kv::{ChunkRead, Head, Snapshot};
-use crate::tiers::mq::{MqRead, Offset};
-use crate::tiers::{SinkHead, SinkRead, TierError};
+use crate::archive::ArchivedRows;
+use crate::cache::AnswerId;
+use crate::cold::{ChangesSinceCold, ColdRead, NewerBlocks};
+use crate::kv::{ChunkRead, Head, Snapshot};
+use crate::mq::{MqRead, Offset};
+use crate::{SinkHead, SinkRead, TierError};
 
 /// `T` is the metadata of the method's result.
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,7 +75,7 @@ impl Message for MqRead {
 
 impl PlainMessage for Head {
     fn check(&self) -> Result<(), CodecError> {
-        wire::check_applied(&self.applied)
+        row_messages::check_applied(&self.applied)
     }
 }
 
@@ -95,46 +96,26 @@ impl Message for ChunkRead {
     }
 }
 
-impl Message for Option<Snapshot> {
+impl Message for Snapshot {
     /// The epoch, and the length of the state.
-    type Meta = Option<(Epoch, u64)>;
+    type Meta = (Epoch, u64);
 
     fn split(self, bodies: &mut Vec<Bytes>) -> Self::Meta {
-        let Snapshot { epoch, state } = self?;
-        let bytes = state.len() as u64;
-        bodies.push(state);
-        Some((epoch, bytes))
+        (self.epoch, self.state.split(bodies))
     }
 
-    fn join(meta: Self::Meta, bodies: &mut Bodies) -> Result<Self, CodecError> {
-        meta.map(|(epoch, bytes)| Ok(Snapshot { epoch, state: bodies.take(bytes)? })).transpose()
+    fn join((epoch, bytes): Self::Meta, bodies: &mut Bodies) -> Result<Self, CodecError> {
+        Ok(Self { epoch, state: bodies.take(bytes)? })
     }
 }
 
-/// A file.
-impl Message for Option<Bytes> {
-    type Meta = Option<u64>;
+impl PlainMessage for AnswerId {}
 
-    fn split(self, bodies: &mut Vec<Bytes>) -> Self::Meta {
-        let bytes = self?;
-        let length = bytes.len() as u64;
-        bodies.push(bytes);
-        Some(length)
-    }
-
-    fn join(meta: Self::Meta, bodies: &mut Bodies) -> Result<Self, CodecError> {
-        meta.map(|length| bodies.take(length)).transpose()
-    }
-}
-
-/// Names of files.
-impl PlainMessage for Vec<Arc<str>> {}
-
-impl PlainMessage for Vec<AnswerId> {}
+impl PlainMessage for ArchivedRows {}
 
 impl PlainMessage for SinkHead {
     fn check(&self) -> Result<(), CodecError> {
-        wire::check_applied(&self.announced)
+        row_messages::check_applied(&self.announced)
     }
 }
 
@@ -155,7 +136,7 @@ impl Message for SinkRead {
 
     fn join(meta: SinkReadMeta, bodies: &mut Bodies) -> Result<Self, CodecError> {
         let SinkReadMeta { record, blocks, absent } = meta;
-        record.iter().try_for_each(|record| wire::check_record(record))?;
+        record.iter().try_for_each(|record| row_messages::check_record(record))?;
         let is_alone = blocks.len() == 1;
         let join = |meta: BlockMeta| {
             let (key, mut block) = <(BlockKey, StoredBlock)>::join(meta, bodies)?;
@@ -177,7 +158,7 @@ impl Message for ChangesSinceCold {
     }
 
     fn join((state, newer): Self::Meta, bodies: &mut Bodies) -> Result<Self, CodecError> {
-        newer.places.iter().try_for_each(|(_, key)| wire::check_key(key))?;
+        newer.places.iter().try_for_each(|(_, key)| row_messages::check_key(key))?;
         Ok(Self { state: SinkRead::join(state, bodies)?, newer })
     }
 }
@@ -207,7 +188,7 @@ impl Message for EncodedColdRead {
     }
 
     fn join((record, lengths): Self::Meta, bodies: &mut Bodies) -> Result<Self, CodecError> {
-        record.iter().try_for_each(|record| wire::check_record(record))?;
+        record.iter().try_for_each(|record| row_messages::check_record(record))?;
         let rows = lengths.into_iter().map(|length| bodies.take(length)).collect::<Result<_, _>>()?;
         Ok(Self { record, rows })
     }

@@ -7,22 +7,22 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::applied::AppliedDelta;
+use holdfast_model::batch::Chunk;
+use holdfast_model::block::{BlockKey, MetricTableId, StoredBlock};
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::{Epoch, PartitionId, SourceId, Tip};
+use holdfast_model::patch::BlockPatch;
+use holdfast_model::quality::Record;
+use holdfast_net::envelope::{self, Bodies, Envelope, Message, PlainMessage};
+use holdfast_net::row_messages::{self, BlockMeta, ChunkMeta, ensure};
 use serde::{Deserialize, Serialize};
 
-use super::wire::{self, BlockMeta, ChunkMeta, ensure};
-use crate::model::applied::AppliedDelta;
-use crate::model::batch::Chunk;
-use crate::model::block::{BlockKey, MetricTableId, StoredBlock};
-use crate::model::codec::CodecError;
-use crate::model::id::{Epoch, PartitionId, SourceId, Tip};
-use crate::model::patch::BlockPatch;
-use crate::model::quality::Record;
-use crate::net::envelope::{self, Bodies, Envelope, Message, PlainMessage};
-use crate::tiers::cache::{AnswerChanges, AnswerId};
-use crate::tiers::cold::ColdQuery;
-use crate::tiers::kv::Append;
-use crate::tiers::mq::Offset;
-use crate::tiers::{SinkName, SinkQuery, SinkWrite};
+use crate::cache::{AnswerChanges, AnswerId};
+use crate::cold::ColdQuery;
+use crate::kv::Append;
+use crate::mq::Offset;
+use crate::{SinkName, SinkQuery, SinkWrite};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TierRequest {
@@ -123,7 +123,7 @@ impl Message for Append {
 
     fn join(meta: AppendMeta, bodies: &mut Bodies) -> Result<Self, CodecError> {
         let AppendMeta { chunk, offset, applied, forget } = meta;
-        wire::check_delta(&applied)?;
+        row_messages::check_delta(&applied)?;
         Ok(Self { chunk: Chunk::join(chunk, bodies)?, offset, applied, forget })
     }
 }
@@ -157,9 +157,9 @@ impl Message for SinkWrite {
         let SinkWriteMeta { expect, tip, announce, forget, blocks, remove, anew, record } = meta;
         ensure(tip > expect, "write", "it does not move the tip forward")?;
         ensure(record.is_some() || remove.is_empty(), "write", "blocks are removed only beside a record")?;
-        wire::check_delta(&announce)?;
-        record.iter().try_for_each(wire::check_record)?;
-        remove.iter().try_for_each(|block| wire::check_key(&block.key))?;
+        row_messages::check_delta(&announce)?;
+        record.iter().try_for_each(row_messages::check_record)?;
+        remove.iter().try_for_each(|block| row_messages::check_key(&block.key))?;
         let blocks = blocks.into_iter().map(|block| <(BlockKey, StoredBlock)>::join(block, bodies));
         let blocks = blocks.collect::<Result<_, _>>()?;
         Ok(Self { expect, tip, announce, forget, blocks, remove, anew, record, ..Self::default() })
@@ -168,14 +168,14 @@ impl Message for SinkWrite {
 
 impl PlainMessage for SinkQuery {
     fn check(&self) -> Result<(), CodecError> {
-        self.keys.iter().flatten().try_for_each(wire::check_key)
+        self.keys.iter().flatten().try_for_each(row_messages::check_key)
     }
 }
 
 impl PlainMessage for ColdQuery {
     fn check(&self) -> Result<(), CodecError> {
         self.blocks.check()?;
-        self.newer.iter().flat_map(|newer| &newer.places).try_for_each(|(_, key)| wire::check_key(key))
+        self.newer.iter().flat_map(|newer| &newer.places).try_for_each(|(_, key)| row_messages::check_key(key))
     }
 }
 

@@ -2,9 +2,8 @@
 //!
 //! Invariant: every wait and every queue has a limit here; the shipped file alone holds the defaults.
 
+use holdfast_model::units::{ByteSize, Millis};
 use serde::{Deserialize, Serialize};
-
-use crate::model::units::{ByteSize, Millis};
 
 /// How this process uses the tiers of another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

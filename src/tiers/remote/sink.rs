@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
+use holdfast_model::id::PartitionId;
+use holdfast_net::envelope::Message;
 
 use super::client::RemoteStore;
 use super::request::TierCall;
-use crate::model::id::PartitionId;
-use crate::net::envelope::Message;
-use crate::tiers::cache::{AnswerCache, AnswerChanges, AnswerId, EncodedAnswers};
-use crate::tiers::{Sink, SinkHead, SinkName, SinkQuery, SinkRead, SinkWrite, TierFuture};
+use crate::cache::{AnswerCache, AnswerChanges, AnswerId, EncodedAnswers};
+use crate::{Sink, SinkHead, SinkName, SinkQuery, SinkRead, SinkWrite, TierFuture};
 
 pub struct RemoteSink {
     store: Arc<RemoteStore>,

@@ -10,15 +10,15 @@
 //! session has begun.
 
 use bytes::Bytes;
+use holdfast_model::batch::Batch;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::id::PartitionId;
+use holdfast_net::envelope::{self, Bodies, Envelope, Message};
+use holdfast_net::row_messages::BatchMeta;
 use serde::{Deserialize, Serialize};
 
-use super::wire::BatchMeta;
-use crate::model::batch::Batch;
-use crate::model::codec::{self, CodecError};
-use crate::model::id::PartitionId;
-use crate::net::envelope::{self, Bodies, Envelope, Message};
-use crate::tiers::TierError;
-use crate::tiers::mq::Offset;
+use crate::TierError;
+use crate::mq::Offset;
 
 /// The first item of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

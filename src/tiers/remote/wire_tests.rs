@@ -1,17 +1,17 @@
+use holdfast_model::applied::Applied;
+use holdfast_model::batch::{Batch, BatchHeader, BatchTime};
+use holdfast_model::block::MetricTableId;
+use holdfast_model::codec;
+use holdfast_model::id::Key;
+use holdfast_model::position::{Position, Span};
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::applied::Applied;
-use crate::model::batch::{Batch, BatchHeader, BatchTime};
-use crate::model::block::MetricTableId;
-use crate::model::codec;
-use crate::model::id::Key;
-use crate::model::position::{Position, Span};
-use crate::tiers::kv::{ChunkRead, Head, Snapshot};
-use crate::tiers::mq::MqRead;
-use crate::tiers::remote::reply;
-use crate::tiers::remote::stream_items::{self, Opening, PublicationItem, PublishResult, Watch, WatchResult};
-use crate::tiers::{SinkHead, SinkRead, TierError};
+use crate::kv::{ChunkRead, Head, Snapshot};
+use crate::mq::MqRead;
+use crate::remote::reply;
+use crate::remote::stream_items::{self, Opening, PublicationItem, PublishResult, Watch, WatchResult};
+use crate::{SinkHead, SinkRead, TierError};
 
 fn span(from: u128, to: u128) -> Span {
     Span { from: Position(from), to: Position(to) }

@@ -12,9 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use bytes::Bytes;
-
-use crate::runtime::durable;
-use crate::runtime::locks::lock;
+use holdfast_runtime::durable;
+use holdfast_runtime::locks::lock;
 
 /// Files that stay open until the next flush. Only a handle that was open during a failed write is sure to hear of it.
 const MOST_UNSYNCED: usize = 128;

@@ -8,13 +8,14 @@
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use holdfast_runtime::locks::{lock, read, write};
+
 use super::layers::StoreLayers;
 use super::logged::LoggedFile;
 use super::memtable::{Change, Memtable};
 use super::open::WAL_DIR;
 use super::wal::{self, Wal};
-use crate::runtime::locks::{lock, read, write};
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// Under this name sled keeps the number of the first log file that a start must replay.
 pub const FIRST_WAL: &str = "wal";

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use futures::executor::block_on;
+use holdfast_model::codec;
 use tempfile::TempDir;
 
 use super::database::{SledDatabase, folder};
@@ -13,8 +14,7 @@ use super::disk::Disk;
 use super::logged::LOGGED;
 use super::simulated_disk::Dice;
 use super::store::{SledStore, StoreOptions, prefixed};
-use crate::model::codec;
-use crate::tiers::TierError;
+use crate::TierError;
 
 type Content = BTreeMap<Vec<u8>, Bytes>;
 

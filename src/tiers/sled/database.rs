@@ -25,13 +25,13 @@ use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 use std::{fs, io, thread};
 
+use holdfast_runtime::durable;
+use holdfast_runtime::locks::lock;
 use sled::{Db, IVec};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::disk::{Disk, damage};
-use crate::runtime::durable;
-use crate::runtime::locks::lock;
-use crate::tiers::TierError;
+use crate::TierError;
 
 const MAX_ATTEMPTS: u32 = 100;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

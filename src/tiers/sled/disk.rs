@@ -7,11 +7,11 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use holdfast_model::codec::CodecError;
 use thiserror::Error;
 use tokio::sync::watch;
 
-use crate::model::codec::CodecError;
-use crate::tiers::TierError;
+use crate::TierError;
 
 pub const MISSING: &str = "it is missing";
 /// Stores whose content comes back from the files of the cold tier.

@@ -8,10 +8,10 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use holdfast_runtime::locks::lock;
 use tracing::warn;
 
-use crate::runtime::locks::lock;
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// Called after the flush with its result. Runs on the flush thread, so it must be short.
 pub type FlushCallback = Box<dyn FnOnce(&Result<(), TierError>) + Send>;

@@ -9,6 +9,7 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex, RwLock};
 
 use bytes::Bytes;
+use holdfast_runtime::locks::read;
 use sled::IVec;
 
 use super::blobs::Blobs;
@@ -19,8 +20,7 @@ use super::pack::{self, Unpacked};
 use super::sweep::{FILE_MISSING, is_swept};
 use super::tree::{KeyRange, Tree, ValuePlace};
 use super::values::{Pointer, ValueLog};
-use crate::runtime::locks::read;
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// A scan looks up few keys first, since many want only one, and then more and more at once.
 const FIRST_STEP: usize = 4;

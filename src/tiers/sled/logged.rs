@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::model::codec;
+use holdfast_model::codec;
 
 pub const LOGGED: &str = "logged";
 

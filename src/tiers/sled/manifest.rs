@@ -7,12 +7,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use holdfast_model::codec;
+use holdfast_runtime::durable;
+use holdfast_runtime::locks::lock;
 use serde::{Deserialize, Serialize};
 
 use super::disk::damage;
-use crate::model::codec;
-use crate::runtime::durable;
-use crate::runtime::locks::lock;
 
 pub const MANIFEST: &str = "manifest";
 

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
+use holdfast_model::codec;
 use sled::IVec;
 
 use super::values::Pointer;
-use crate::model::codec;
 
 /// Memory for a change beside its key and value.
 const OVERHEAD: usize = 128;

@@ -30,8 +30,8 @@ mod pack;
 mod power_tests;
 mod purge;
 pub mod reopening_service;
-#[cfg(test)]
-pub(crate) mod simulated_disk;
+#[doc(hidden)]
+pub mod simulated_disk;
 pub mod store;
 mod sweep;
 mod tree;

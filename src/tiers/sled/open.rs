@@ -8,6 +8,8 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, RwLock};
 
+use holdfast_runtime::durable;
+
 use super::blobs::Blobs;
 use super::commit::FIRST_WAL;
 use super::database::{self, DB_FILE, SledDatabase};
@@ -21,8 +23,7 @@ use super::sweep;
 use super::tree::{self, Tree};
 use super::values::{Pointer, ValueLog};
 use super::wal::{self, Wal};
-use crate::runtime::durable;
-use crate::tiers::TierError;
+use crate::TierError;
 
 pub const VALUES_DIR: &str = "values";
 pub const WAL_DIR: &str = "wal";

@@ -11,7 +11,7 @@ use futures::executor::block_on;
 
 use super::simulated_disk::{Dice, DiskFault, SimulatedDisk, with_seeds};
 use super::store::{SledStore, StoreOptions, prefixed};
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// Writes that may wait for a flush at once. They fill several value files.
 const IN_FLIGHT: usize = 60;

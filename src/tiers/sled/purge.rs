@@ -8,6 +8,8 @@ use std::sync::{Arc, mpsc};
 use std::{fs, io, thread};
 
 use futures::executor::block_on;
+use holdfast_runtime::durable;
+use holdfast_runtime::locks::{lock, read, write};
 use sled::IVec;
 
 use super::database::{self, SledDatabase};
@@ -19,9 +21,7 @@ use super::store::SledStore;
 use super::sweep::keys_in;
 use super::tree::{Tree, ValuePlace};
 use super::values::{NextRecord, Pointer};
-use crate::runtime::durable;
-use crate::runtime::locks::{lock, read, write};
-use crate::tiers::TierError;
+use crate::TierError;
 
 impl SledStore {
     /// Blocks for as long as it takes to read the store, and to write what is left of it.

@@ -5,12 +5,16 @@
 //! the disk has room.
 
 use std::fs;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use holdfast_model::batch::Batch;
+use holdfast_model::id::{PartitionId, Tip};
+use holdfast_model::units::Millis;
+use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::durable;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
@@ -18,17 +22,12 @@ use tracing::{info, warn};
 
 use super::disk::Disk;
 use super::store::SledStore;
-use crate::model::batch::Batch;
-use crate::model::id::{PartitionId, Tip};
-use crate::model::units::Millis;
-use crate::runtime::backoff::Backoff;
-use crate::runtime::durable;
-use crate::tiers::hot::embedded::EmbeddedHot;
-use crate::tiers::kv::embedded::EmbeddedKv;
-use crate::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot};
-use crate::tiers::mq::embedded::EmbeddedMq;
-use crate::tiers::mq::{Mq, MqRead, Offset};
-use crate::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture};
+use crate::hot::embedded::EmbeddedHot;
+use crate::kv::embedded::EmbeddedKv;
+use crate::kv::{Append, ChunkRead, Head, Kv, Snapshot};
+use crate::mq::embedded::EmbeddedMq;
+use crate::mq::{Mq, MqRead, Offset};
+use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture};
 
 const PAUSES: Backoff = Backoff { first: Millis(250), most: Millis(2_000) };
 /// A store needs so much to be opened and to go on for a moment: two segments of sled.
@@ -274,7 +273,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
-    use crate::runtime::clock::instant;
+    use holdfast_runtime::clock::instant;
 
     /// Counts how many of its kind are open.
     struct Counted {

@@ -15,11 +15,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_runtime::durable::{self, SyncTarget};
+use holdfast_runtime::locks::lock;
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::runtime::durable::{self, SyncTarget};
-use crate::runtime::locks::lock;
 
 const SECTOR: usize = 512;
 /// Other threads write meanwhile.

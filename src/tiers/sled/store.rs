@@ -10,6 +10,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_model::codec::{self, CodecError};
+use holdfast_runtime::durable;
+use holdfast_runtime::locks::{lock, read, write};
 use sled::IVec;
 use tokio::sync::oneshot;
 use tracing::{error, warn};
@@ -23,10 +26,7 @@ use super::open::{self, BLOBS_DIR, WAL_DIR};
 use super::sweep::{SWEPT_KEY, SweepCursor, Swept};
 use super::tree::{KeyRange, ValuePlace};
 use super::values::FilePin;
-use crate::model::codec::{self, CodecError};
-use crate::runtime::durable;
-use crate::runtime::locks::{lock, read, write};
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// The layout that the store was created with.
 const LAYOUT_KEY: &[u8] = b"!layout";

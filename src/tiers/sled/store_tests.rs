@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use tempfile::TempDir;
 
 use super::*;
-use crate::tiers::sled::open::VALUES_DIR;
-use crate::tiers::sled::simulated_disk::{Dice, SimulatedDisk};
+use crate::sled::open::VALUES_DIR;
+use crate::sled::simulated_disk::{Dice, SimulatedDisk};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 

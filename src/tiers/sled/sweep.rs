@@ -5,14 +5,14 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_model::codec;
 use sled::IVec;
 
 use super::disk::damage;
 use super::layers::StoreLayers;
 use super::tree::{ALL_KEYS, ValuePlace};
 use super::values::{NextRecord, Pointer};
-use crate::model::codec;
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// Its value is the number of the last file that was found unused.
 pub const SWEPT_KEY: &[u8] = b"!swept";

@@ -18,6 +18,8 @@ use std::sync::RwLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use holdfast_model::codec;
+use holdfast_runtime::locks::{read, write};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sled::IVec;
@@ -27,9 +29,7 @@ use super::disk::Disk;
 use super::memtable::{Change, Memtable};
 use super::pack::{self, PackEntry};
 use super::values::{FilePin, Pointer, ValueLog};
-use crate::model::codec;
-use crate::runtime::locks::{read, write};
-use crate::tiers::TierError;
+use crate::TierError;
 
 /// The longest entry. A leaf of sled's tree holds up to about 20 entries, and must stay below a quarter of a segment.
 /// Measured with values of 2 to 100 KB: shorter entries cost time, longer ones memory, because the cache evicts late by

@@ -18,11 +18,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
+use holdfast_runtime::durable;
+use holdfast_runtime::locks::lock;
 use serde::{Deserialize, Serialize};
 
 use super::disk::damage;
-use crate::runtime::durable;
-use crate::runtime::locks::lock;
 
 /// A new file begins after so many bytes. Files are deleted as a whole. Tests fill many.
 const FILE_BYTES: u64 = if cfg!(test) { 64 << 10 } else { 16 << 20 };

@@ -11,12 +11,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use holdfast_runtime::durable;
 use sled::IVec;
 use zstd::stream::write::{Decoder, Encoder};
 
 use super::disk::{MISSING, damage};
 use super::memtable::Change;
-use crate::runtime::durable;
 
 const HEADER_BYTES: usize = 12;
 const SUFFIX: &str = ".wal";

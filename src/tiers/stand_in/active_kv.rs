@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use crate::tiers::TierError;
-use crate::tiers::kv::Kv;
+use crate::TierError;
+use crate::kv::Kv;
 
 pub struct ActiveKv {
     kv: Arc<dyn Kv>,
@@ -53,7 +53,7 @@ pub fn switched_error() -> TierError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tiers::kv::memory::MemoryKv;
+    use crate::kv::memory::MemoryKv;
 
     #[test]
     fn what_is_heard_from_the_place_before_is_no_answer() {

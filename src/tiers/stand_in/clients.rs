@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use holdfast_model::id::{Epoch, PartitionId, Tip};
+use holdfast_model::task::{NodeName, NodeStanding, Role, Task};
+use holdfast_net::control::Directory;
+use holdfast_net::directory_lookup;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use super::routes::{KvRoutes, is_bypassed};
-use crate::model::id::{Epoch, PartitionId, Tip};
-use crate::model::task::{NodeName, NodeStanding, Role, Task};
-use crate::net::control::Directory;
-use crate::net::directory_lookup;
-use crate::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot};
-use crate::tiers::{TierError, TierFuture};
+use crate::kv::{Append, ChunkRead, Head, Kv, Snapshot};
+use crate::{TierError, TierFuture};
 
 /// For a chunk to the standby. If it takes longer, the standby does without the chunk and gets the next snapshot.
 const STANDBY_TIMEOUT: Duration = Duration::from_millis(250);

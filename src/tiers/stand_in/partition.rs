@@ -3,10 +3,11 @@
 //! Invariant: gates continue from this copy only if the partition's owner has given its head, and then from what the owner
 //! has counted. Any other slave is a follower: it accepts chunks as they come, and those that it holds form one chain.
 
-use crate::model::id::{Epoch, Tip};
-use crate::tiers::TierError;
-use crate::tiers::kv::chunk_chain::ChunkChain;
-use crate::tiers::kv::{Append, Head, Snapshot};
+use holdfast_model::id::{Epoch, Tip};
+
+use crate::TierError;
+use crate::kv::chunk_chain::ChunkChain;
+use crate::kv::{Append, Head, Snapshot};
 
 const TIER: &str = "kv";
 
@@ -82,9 +83,9 @@ impl StandInPartition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::batch::{Batch, BatchHeader, BatchTime, Chunk};
-    use crate::model::id::SourceId;
-    use crate::model::position::{Position, Span};
+    use holdfast_model::batch::{Batch, BatchHeader, BatchTime, Chunk};
+    use holdfast_model::id::SourceId;
+    use holdfast_model::position::{Position, Span};
 
     fn tip(number: u64) -> Tip {
         Tip::new(3, number)

@@ -14,23 +14,23 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, unfold};
 use futures::{FutureExt, StreamExt};
+use holdfast_model::id::{Epoch, PartitionId, Tip};
+use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::task::NodeName;
+use holdfast_model::units::ByteSize;
+use holdfast_net::control::Directory;
+use holdfast_net::directory_lookup;
+use holdfast_net::peers::{DirectoryWatch, TaskRouter};
+use holdfast_net::service::STAND_IN;
 
 use super::active_kv::switched_error;
 use super::clients::{GateStandIn, SlaveStandIn};
 use super::store::StandInStore;
-use crate::model::id::{Epoch, PartitionId, Tip};
-use crate::model::mode::{Mode, Tier};
-use crate::model::task::NodeName;
-use crate::model::units::ByteSize;
-use crate::net::control::Directory;
-use crate::net::directory_lookup;
-use crate::net::peers::{DirectoryWatch, TaskRouter};
-use crate::net::service::STAND_IN;
-use crate::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot};
-use crate::tiers::remote::client::RemoteStore;
-use crate::tiers::remote::kv::RemoteKv;
-use crate::tiers::remote::settings::Settings;
-use crate::tiers::{TierError, TierFuture};
+use crate::kv::{Append, ChunkRead, Head, Kv, Snapshot};
+use crate::remote::client::RemoteStore;
+use crate::remote::kv::RemoteKv;
+use crate::remote::settings::Settings;
+use crate::{TierError, TierFuture};
 
 /// Do the slaves stand in for kv?
 pub fn is_bypassed(directory: &Directory) -> bool {

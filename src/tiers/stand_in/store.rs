@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::FutureExt;
 use futures::future::ready;
+use holdfast_model::id::{Epoch, PartitionId, Tip};
+use holdfast_runtime::locks::lock;
 
 use super::partition::StandInPartition;
-use crate::model::id::{Epoch, PartitionId, Tip};
-use crate::runtime::locks::lock;
-use crate::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot};
-use crate::tiers::{TierError, TierFuture};
+use crate::kv::{Append, ChunkRead, Head, Kv, Snapshot};
+use crate::{TierError, TierFuture};
 
 #[derive(Debug)]
 pub struct StandInStore {

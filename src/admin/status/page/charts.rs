@@ -5,8 +5,8 @@
 use maud::{Markup, html};
 
 use super::line_chart::{Chart, Line};
-use crate::admin::format::{count, duration};
-use crate::admin::status::view::{ClusterView, SampleView};
+use crate::format::{count, duration};
+use crate::status::view::{ClusterView, SampleView};
 
 pub fn charts(view: &ClusterView) -> Markup {
     let line = |name, class, of: fn(&SampleView) -> Option<f64>| Line {

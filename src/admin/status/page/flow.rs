@@ -2,15 +2,15 @@
 //!
 //! Invariant: a station has the level of its worst part, and says why in words.
 
+use holdfast_model::mode::Mode;
+use holdfast_model::report::TaskState;
 use maud::{Markup, html};
 
 use super::sign;
-use crate::admin::format::{bytes, count, duration};
-use crate::admin::status::health::{GATES_BEHIND, RESULTS_LATE};
-use crate::admin::status::partitions::{state_level, task_level};
-use crate::admin::status::view::{ClusterView, Level, TaskKind, TierView};
-use crate::model::mode::Mode;
-use crate::model::report::TaskState;
+use crate::format::{bytes, count, duration};
+use crate::status::health::{GATES_BEHIND, RESULTS_LATE};
+use crate::status::partitions::{state_level, task_level};
+use crate::status::view::{ClusterView, Level, TaskKind, TierView};
 
 /// A role or a tier.
 struct Station {

@@ -2,12 +2,12 @@
 //!
 //! Invariant: open incidents are always visible; past ones are folded away. Both tables have a limit.
 
+use holdfast_model::incident::IncidentKind;
 use maud::{Markup, html};
 
 use super::{state, time};
-use crate::admin::format::duration;
-use crate::admin::status::view::{ClusterView, IncidentView, Level, parse_rfc3339};
-use crate::model::incident::IncidentKind;
+use crate::format::duration;
+use crate::status::view::{ClusterView, IncidentView, Level, parse_rfc3339};
 
 const PAST_MOST: usize = 30;
 const OPEN_MOST: usize = 100;

@@ -102,7 +102,7 @@ impl Chart {
 }
 
 fn ago(span_ms: i64) -> String {
-    format!("{} ago", crate::admin::format::duration(span_ms as f64))
+    format!("{} ago", crate::format::duration(span_ms as f64))
 }
 
 /// The next round number whose half is round, too: the scale shows both.
@@ -153,7 +153,7 @@ mod tests {
 
     fn drawn(points: Vec<(i64, Option<f64>)>) -> String {
         let line = Line { name: "rows", class: "one", points };
-        Chart { title: "Rows", now_ms: 6, lines: vec![line], unit: crate::admin::format::count }.show().into_string()
+        Chart { title: "Rows", now_ms: 6, lines: vec![line], unit: crate::format::count }.show().into_string()
     }
 
     #[test]
@@ -190,8 +190,7 @@ mod tests {
     fn an_old_value_is_not_shown_as_the_current_one() {
         let line = |at| Line { name: "rows", class: "one", points: vec![(0, Some(3.0)), (at, Some(3.0))] };
         let shown = |at| {
-            let chart =
-                Chart { title: "Rows", now_ms: 9_000, lines: vec![line(at)], unit: crate::admin::format::count };
+            let chart = Chart { title: "Rows", now_ms: 9_000, lines: vec![line(at)], unit: crate::format::count };
             chart.show().into_string()
         };
         assert!(shown(8_000).contains("now 3") && shown(8_000).contains("8.0 s ago"));

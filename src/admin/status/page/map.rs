@@ -7,9 +7,9 @@ use maud::{Markup, html};
 
 use super::owner_colours::OwnerColours;
 use super::state;
-use crate::admin::format::{count, duration};
-use crate::admin::status::partitions::{PartitionRow, rows, worst};
-use crate::admin::status::view::{ClusterView, Level};
+use crate::format::{count, duration};
+use crate::status::partitions::{PartitionRow, rows, worst};
+use crate::status::view::{ClusterView, Level};
 
 /// With more partitions than this, a cell stands for several neighbours.
 const CELLS_MOST: usize = 1_024;

@@ -16,7 +16,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::user_view;
 use super::view::{ClusterView, Complaint, Level};
-use crate::admin::format::clock;
+use crate::format::clock;
 
 /// Files that the page loads.
 pub const STYLE: &str = include_str!("page.css");

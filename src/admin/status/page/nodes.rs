@@ -6,8 +6,8 @@ use maud::{Markup, html};
 
 use super::owner_colours::OwnerColours;
 use super::{state, time};
-use crate::admin::format::{bytes, count};
-use crate::admin::status::view::{ClusterView, Level, MasterView, NodeView};
+use crate::format::{bytes, count};
+use crate::status::view::{ClusterView, Level, MasterView, NodeView};
 
 /// With more nodes than this, the healthy ones are folded away.
 const SHOWN: usize = 40;

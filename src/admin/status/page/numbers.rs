@@ -5,7 +5,7 @@
 
 use maud::{Markup, html};
 
-use crate::admin::status::view::{ClusterView, NodeView};
+use crate::status::view::{ClusterView, NodeView};
 
 pub fn numbers(view: &ClusterView) -> Markup {
     let does_query = |node: &&NodeView| node.roles.iter().any(|role| role == "query");

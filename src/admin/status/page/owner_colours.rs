@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use maud::{Markup, html};
 
-use crate::admin::status::view::ClusterView;
+use crate::status::view::ClusterView;
 
 /// Colours in the style sheet.
 const COLOURS: usize = 10;

@@ -1,10 +1,11 @@
 //! The page for clusters of different states and sizes.
 
+use holdfast_model::report::{TaskReport, TaskState};
+use holdfast_model::task::{Assignment, Task};
+use holdfast_net::control::ClusterState;
+
 use super::*;
-use crate::admin::status::fixture_tests::{NOW_MS, about, broken, change_report, healthy};
-use crate::model::report::{TaskReport, TaskState};
-use crate::model::task::{Assignment, Task};
-use crate::net::control::ClusterState;
+use crate::status::fixture_tests::{NOW_MS, about, broken, change_report, healthy};
 
 fn html_of(state: &ClusterState, partitions: u16) -> String {
     page(&ClusterView::of(state, about(partitions, NOW_MS)), "1").into_string()

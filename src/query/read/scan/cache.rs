@@ -6,9 +6,9 @@ use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, RwLock};
 
-use crate::model::id::PartitionId;
-use crate::runtime::locks::{read, write};
-use crate::tiers::cache::eviction::{SecondChance, SlotId};
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::locks::{read, write};
+use holdfast_tiers::cache::eviction::{SecondChance, SlotId};
 
 /// Approximate size of an entry besides its values.
 const ENTRY_BYTES: usize = 384;

@@ -7,8 +7,7 @@ use std::cmp::Ordering;
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::{max, max_string, min, min_string};
 use arrow::datatypes::Int64Type;
-
-use crate::model::id::{Key, KeyValue};
+use holdfast_model::id::{Key, KeyValue};
 
 #[derive(Debug, Default)]
 pub(super) struct SortedKeys {

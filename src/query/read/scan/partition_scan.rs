@@ -12,17 +12,17 @@ use arrow::compute::concat_batches;
 use arrow::datatypes::{DataType, Int64Type, SchemaRef};
 use bytes::Bytes;
 use hashbrown::HashMap;
+use holdfast_model::block::Day;
+use holdfast_model::metric::MetricTable;
+use holdfast_model::schema::Table;
+use holdfast_model::window::Calendar;
+use holdfast_tiers::archive::file_bounds::{AskedBounds, times_of};
+use holdfast_tiers::archive::{ArchivedRows, FileError};
 
 use super::cache::RowsCacheLease;
 use super::keys::SortedKeys;
 use super::segment::{ArchiveSegment, SegmentError, SegmentSummary};
-use crate::model::block::Day;
-use crate::model::metric::MetricTable;
-use crate::model::schema::Table;
-use crate::model::window::Calendar;
-use crate::query::read::blocks::ReadKey;
-use crate::tiers::archive::file_bounds::{AskedBounds, times_of};
-use crate::tiers::archive::{ArchivedRows, FileError};
+use crate::read::blocks::ReadKey;
 
 /// Files of the first pass stay for the second, up to this size in all.
 const HELD_BYTES: usize = 16 << 20;

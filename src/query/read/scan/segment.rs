@@ -12,19 +12,19 @@ use arrow::datatypes::Int64Type;
 use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
 use bytes::Bytes;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::PartitionId;
+use holdfast_model::schema::Table;
+use holdfast_tiers::archive::ArchivedRows;
+use holdfast_tiers::archive::encoded_rows::EncodedRows;
+use holdfast_tiers::archive::file_bounds::times_of;
+use holdfast_tiers::archive::opened_rows::OpenedRows;
 use thiserror::Error;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128, xxh3_128_with_seed};
 
 use super::cache::{ArchiveId, RowsCacheLease, SegmentPart};
 use super::column::CachedColumn;
 use super::keys::{RowsByKey, SortedKeys};
-use crate::model::codec::CodecError;
-use crate::model::id::PartitionId;
-use crate::model::schema::Table;
-use crate::tiers::archive::ArchivedRows;
-use crate::tiers::archive::encoded_rows::EncodedRows;
-use crate::tiers::archive::file_bounds::times_of;
-use crate::tiers::archive::opened_rows::OpenedRows;
 
 /// A run of waiting batches ends with so many rows. New rows change only the last run.
 const RUN_ROWS: u32 = 4_096;

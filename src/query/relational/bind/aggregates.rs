@@ -6,17 +6,17 @@ use std::ops::RangeInclusive;
 
 use arrow::array::AsArray;
 use arrow::datatypes::{DataType, Decimal128Type};
+use holdfast_model::aggregate_call::{AggregateCall, Function, function_name, output_type};
+use holdfast_model::expr::type_name;
 use sqlparser::ast::{self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned};
 use sqlparser::tokenizer::Span;
 
 use super::windows::is_window;
 use super::{Binder, Planned};
-use crate::model::aggregate_call::{AggregateCall, Function, function_name, output_type};
-use crate::model::expr::type_name;
-use crate::query::relational::plan::{GroupCall, GroupFunction, PercentileRank, PlanNode};
-use crate::query::relational::scalar::Scalar;
-use crate::query::relational::trees::has_part;
-use crate::query::sql::column_meaning::caution;
+use crate::relational::plan::{GroupCall, GroupFunction, PercentileRank, PlanNode};
+use crate::relational::scalar::Scalar;
+use crate::relational::trees::has_part;
+use crate::sql::column_meaning::caution;
 
 pub const AGGREGATES: [&str; 8] = ["count", "sum", "avg", "min", "max", "median", "percentile_cont", "percentile_disc"];
 

@@ -7,10 +7,10 @@
 use sqlparser::tokenizer::Span;
 
 use super::{Binder, Planned};
-use crate::query::relational::columns::ColumnNumber;
-use crate::query::relational::plan::{PlanNode, PlanOperator, Subquery};
-use crate::query::relational::scalar::Predicate;
-use crate::query::relational::trees::written;
+use crate::relational::columns::ColumnNumber;
+use crate::relational::plan::{PlanNode, PlanOperator, Subquery};
+use crate::relational::scalar::Predicate;
+use crate::relational::trees::written;
 
 #[derive(Clone, Copy)]
 struct Correlation<'a> {

@@ -7,10 +7,10 @@ use sqlparser::tokenizer::Span;
 
 use super::names::{Aliases, VisibleName, VisibleNames};
 use super::{Binder, Planned};
-use crate::query::relational::columns::ColumnNumber;
-use crate::query::relational::plan::{PlanNode, PlanOperator, Relation};
-use crate::query::relational::trees::{binary, call};
-use crate::query::sql::pruning::conjuncts;
+use crate::relational::columns::ColumnNumber;
+use crate::relational::plan::{PlanNode, PlanOperator, Relation};
+use crate::relational::trees::{binary, call};
+use crate::sql::pruning::conjuncts;
 
 /// As in MySQL, about.
 const MAX_JOINED_TABLES: usize = 64;

@@ -2,6 +2,7 @@
 //!
 //! Invariant: above the grouping, expressions use only its keys and aggregates, and columns of outer queries.
 
+use holdfast_model::aggregate_call::function_name;
 use sqlparser::ast::{self, GroupByExpr, GroupByWithModifier, Spanned};
 use sqlparser::tokenizer::Span;
 
@@ -9,12 +10,11 @@ use super::aggregates::is_aggregate;
 use super::names::Aliases;
 use super::windows::is_window;
 use super::{Binder, Planned};
-use crate::model::aggregate_call::function_name;
-use crate::query::relational::columns::{ColumnNumber, ColumnSet};
-use crate::query::relational::plan::{GroupBy, PlanNode, PlanOperator};
-use crate::query::relational::trees::{has_part, is_same, written};
-use crate::query::sql::outputs::Outputs;
-use crate::query::sql::rewrite::{children, without_parentheses};
+use crate::relational::columns::{ColumnNumber, ColumnSet};
+use crate::relational::plan::{GroupBy, PlanNode, PlanOperator};
+use crate::relational::trees::{has_part, is_same, written};
+use crate::sql::outputs::Outputs;
+use crate::sql::rewrite::{children, without_parentheses};
 
 const MAX_SETS: usize = 256;
 

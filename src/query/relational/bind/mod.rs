@@ -19,6 +19,8 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::{DataType, Int64Type};
+use holdfast_model::expr::{EvaluationContext, TimeSpan, type_name};
+use holdfast_model::sql_error::SqlError;
 use sqlparser::ast::{self, Spanned};
 use sqlparser::tokenizer::Span;
 
@@ -27,11 +29,9 @@ use super::columns::{ColumnNumber, QueryColumns};
 use super::plan::{PlanNode, Relation};
 use super::scalar::{Predicate, Scalar, ScalarCompiler};
 use super::trees::is_null;
-use crate::model::expr::{EvaluationContext, TimeSpan, type_name};
-use crate::model::sql_error::SqlError;
-use crate::query::QueryError;
-use crate::query::sql::matching_days::{STEPS, ends_of};
-use crate::query::sql::rewrite::size;
+use crate::QueryError;
+use crate::sql::matching_days::{STEPS, ends_of};
+use crate::sql::rewrite::size;
 use names::VisibleNames;
 use subqueries::PendingSubquery;
 

@@ -2,15 +2,15 @@
 //!
 //! Invariant: a name means a column of the innermost `select` that has one of that name. If that has two, it is an error.
 
+use holdfast_model::suggestions::advice;
 use sqlparser::ast::{self, Ident, NamedWindowDefinition, Spanned};
 
 use super::aggregates::is_aggregate;
 use super::{Binder, Planned};
-use crate::model::suggestions::advice;
-use crate::query::relational::columns::ColumnNumber;
-use crate::query::relational::trees::{canonicalise, has_part, is_same};
-use crate::query::sql::outputs::Outputs;
-use crate::query::sql::rewrite::{check_depth, children};
+use crate::relational::columns::ColumnNumber;
+use crate::relational::trees::{canonicalise, has_part, is_same};
+use crate::sql::outputs::Outputs;
+use crate::sql::rewrite::{check_depth, children};
 
 #[derive(Debug, Clone)]
 pub struct VisibleName {

@@ -2,18 +2,18 @@
 //!
 //! Invariant: the columns of a set operation have the type that `coalesce` of them would have.
 
+use holdfast_model::aggregate_call::Function;
 use sqlparser::ast::{self, LimitClause, OrderByExpr, OrderByKind, SetExpr, SetOperator, SetQuantifier, Spanned};
 use sqlparser::tokenizer::Span;
 
 use super::names::{Aliases, VisibleNames};
 use super::{Binder, Planned};
-use crate::model::aggregate_call::Function;
-use crate::query::engine::order::Slice;
-use crate::query::relational::columns::ColumnNumber;
-use crate::query::relational::plan::{
+use crate::engine::order::Slice;
+use crate::relational::columns::ColumnNumber;
+use crate::relational::plan::{
     ALL_ROWS, GroupBy, PlanOperator, Relation, WindowBy, WindowCall, WindowFrame, WindowFunction,
 };
-use crate::query::relational::trees::written;
+use crate::relational::trees::written;
 
 impl Binder<'_> {
     pub(super) fn query(&mut self, mut query: ast::Query) -> Planned<Relation> {

@@ -9,13 +9,13 @@ use super::grouping::GroupKeySets;
 use super::names::{Aliases, VisibleNames};
 use super::windows::is_window;
 use super::{Binder, Planned};
-use crate::query::engine::order::SortOrder;
-use crate::query::relational::columns::ColumnNumber;
-use crate::query::relational::plan::{ALL_ROWS, PlanNode, PlanOperator, Relation};
-use crate::query::relational::trees::{columns_in, has_part, is_same};
-use crate::query::sql::outputs::{OrderTarget, OutputColumn, Outputs, name_of};
-use crate::query::sql::pruning::conjuncts;
-use crate::query::sql::rewrite::without_parentheses;
+use crate::engine::order::SortOrder;
+use crate::relational::columns::ColumnNumber;
+use crate::relational::plan::{ALL_ROWS, PlanNode, PlanOperator, Relation};
+use crate::relational::trees::{columns_in, has_part, is_same};
+use crate::sql::outputs::{OrderTarget, OutputColumn, Outputs, name_of};
+use crate::sql::pruning::conjuncts;
+use crate::sql::rewrite::without_parentheses;
 
 type Order = Vec<(OrderTarget, SortOrder)>;
 

@@ -6,17 +6,17 @@
 //! Invariant: `in`, `any` and `all` follow SQL's logic of three values.
 
 use arrow::datatypes::DataType;
+use holdfast_model::aggregate_call::Function;
 use sqlparser::ast::{self, BinaryOperator, Spanned, UnaryOperator};
 use sqlparser::tokenizer::Span;
 
 use super::names::Aliases;
 use super::query::start_of;
 use super::{Binder, Planned};
-use crate::model::aggregate_call::Function;
-use crate::query::relational::columns::{ColumnNumber, ColumnSet};
-use crate::query::relational::plan::{GroupBy, PlanNode, PlanOperator, Relation, Subquery, SubqueryResult};
-use crate::query::relational::trees::{binary, columns_in, written};
-use crate::query::sql::rewrite::{children, without_parentheses};
+use crate::relational::columns::{ColumnNumber, ColumnSet};
+use crate::relational::plan::{GroupBy, PlanNode, PlanOperator, Relation, Subquery, SubqueryResult};
+use crate::relational::trees::{binary, columns_in, written};
+use crate::sql::rewrite::{children, without_parentheses};
 
 #[derive(Clone)]
 pub struct PendingSubquery {

@@ -5,24 +5,24 @@
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
+use holdfast_model::id::{Key, KeyValue};
+use holdfast_model::metric::MetricTable;
+use holdfast_model::sql_error::SqlError;
+use holdfast_model::suggestions::{advice, similar};
+use holdfast_model::view::View;
+use holdfast_rpc::caller::KeySet;
 use sqlparser::ast::{self, Ident, ObjectName, Spanned, Value};
 
 use super::{Binder, Planned, TextScope};
-use crate::model::id::{Key, KeyValue};
-use crate::model::metric::MetricTable;
-use crate::model::sql_error::SqlError;
-use crate::model::suggestions::{advice, similar};
-use crate::model::view::View;
-use crate::query::QueryError;
-use crate::query::relational::columns::QueryColumn;
-use crate::query::relational::plan::{PlanOperator, Relation, TableScan};
-use crate::query::relational::syntax::parse;
-use crate::query::relational::trees::written;
-use crate::query::relational::{PlanningInput, VIEW_LIMITS, owner_place};
-use crate::query::sql::normalised_sql::NormalisedSql;
-use crate::query::sql::visible_tables::{self, VisibleTable};
-use crate::query::sql::{information_schema, tables};
-use crate::rpc::caller::KeySet;
+use crate::QueryError;
+use crate::relational::columns::QueryColumn;
+use crate::relational::plan::{PlanOperator, Relation, TableScan};
+use crate::relational::syntax::parse;
+use crate::relational::trees::written;
+use crate::relational::{PlanningInput, VIEW_LIMITS, owner_place};
+use crate::sql::normalised_sql::NormalisedSql;
+use crate::sql::visible_tables::{self, VisibleTable};
+use crate::sql::{information_schema, tables};
 
 const MAX_NESTED_VIEWS: usize = 16;
 

@@ -4,6 +4,7 @@
 
 use arrow::array::AsArray;
 use arrow::datatypes::DataType;
+use holdfast_model::aggregate_call::function_name;
 use sqlparser::ast::{
     self, BinaryOperator, NamedWindowExpr, Spanned, WindowFrameBound, WindowFrameUnits, WindowSpec, WindowType,
 };
@@ -11,13 +12,12 @@ use sqlparser::tokenizer::Span;
 
 use super::aggregates::AGGREGATES;
 use super::{Binder, Planned};
-use crate::model::aggregate_call::function_name;
-use crate::query::relational::columns::ColumnNumber;
-use crate::query::relational::plan::{
+use crate::relational::columns::ColumnNumber;
+use crate::relational::plan::{
     FrameBound, GroupFunction, PlanNode, PlanOperator, SortKey, WindowBy, WindowCall, WindowFrame, WindowFunction,
 };
-use crate::query::relational::trees::{binary, has_part, nested, written};
-use crate::query::sql::rewrite::{children, size};
+use crate::relational::trees::{binary, has_part, nested, written};
+use crate::sql::rewrite::{children, size};
 
 const OTHERS: &str =
     "row_number, rank, dense_rank, percent_rank, cume_dist, ntile, lag, lead, first_value, last_value, nth_value";

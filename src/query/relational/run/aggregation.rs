@@ -12,14 +12,14 @@ use super::percentile::GroupedValues;
 use super::pipeline::RowPipeline;
 use super::workspace::{CollectedRows, Workspace};
 use super::{Opened, Runner};
-use crate::query::QueryError;
-use crate::query::engine::accumulate::Accumulator;
-use crate::query::engine::block::is_small;
-use crate::query::engine::groups::{Distinct, GroupKeys, QueryGroups};
-use crate::query::engine::selection::{GroupedRows, Selection, count_by_group};
-use crate::query::relational::budget::HeldMemory;
-use crate::query::relational::columns::ColumnNumber;
-use crate::query::relational::plan::{GroupBy, GroupCall, GroupFunction, PlanNode};
+use crate::QueryError;
+use crate::engine::accumulate::Accumulator;
+use crate::engine::block::is_small;
+use crate::engine::groups::{Distinct, GroupKeys, QueryGroups};
+use crate::engine::selection::{GroupedRows, Selection, count_by_group};
+use crate::relational::budget::HeldMemory;
+use crate::relational::columns::ColumnNumber;
+use crate::relational::plan::{GroupBy, GroupCall, GroupFunction, PlanNode};
 
 /// The groups of one set of keys, and their aggregates.
 pub struct Aggregation<'a> {

@@ -8,9 +8,9 @@ use arrow::array::{Array, ArrayRef, AsArray, UInt32Array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::take;
 
-use crate::query::QueryError;
-use crate::query::relational::budget::WorkBudget;
-use crate::query::relational::columns::{ColumnNumber, ColumnSet};
+use crate::QueryError;
+use crate::relational::budget::WorkBudget;
+use crate::relational::columns::{ColumnNumber, ColumnSet};
 
 /// Few enough for the processor's cache, and for a stop to be noticed at once.
 pub const BATCH_ROWS: usize = 8_192;

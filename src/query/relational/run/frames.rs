@@ -10,10 +10,10 @@ use sqlparser::ast::WindowFrameUnits;
 use super::batch::LazyBatch;
 use super::sort::SortedGroups;
 use super::workspace::joined;
-use crate::query::QueryError;
-use crate::query::engine::order::{RowComparator, SortOrder};
-use crate::query::relational::budget::WorkBudget;
-use crate::query::relational::plan::{FrameBound, WindowFrame};
+use crate::QueryError;
+use crate::engine::order::{RowComparator, SortOrder};
+use crate::relational::budget::WorkBudget;
+use crate::relational::plan::{FrameBound, WindowFrame};
 
 pub struct WindowLayout<'a> {
     pub sorted: SortedGroups,

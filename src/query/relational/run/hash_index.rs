@@ -12,9 +12,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::batch::{BATCH_ROWS, gather};
 use super::pipeline::Pushed;
-use crate::query::QueryError;
-use crate::query::engine::codes::{self, LongTexts};
-use crate::query::relational::budget::{HeldMemory, WorkBudget};
+use crate::QueryError;
+use crate::engine::codes::{self, LongTexts};
+use crate::relational::budget::{HeldMemory, WorkBudget};
 
 const END: u32 = u32::MAX;
 

@@ -12,10 +12,10 @@ use super::key_filter::JoinKeyFilter;
 use super::pipeline::RowPipeline;
 use super::workspace::{CollectedRows, Workspace};
 use super::{Opened, Runner, lookups};
-use crate::query::QueryError;
-use crate::query::relational::columns::ColumnSet;
-use crate::query::relational::plan::{PlanNode, PlanOperator};
-use crate::query::relational::scalar::Predicate;
+use crate::QueryError;
+use crate::relational::columns::ColumnSet;
+use crate::relational::plan::{PlanNode, PlanOperator};
+use crate::relational::scalar::Predicate;
 
 /// One input, or several that are joined already.
 struct Part<'a> {

@@ -14,11 +14,11 @@ use super::key_filter::{JoinKeyFilter, JoinKeys};
 use super::pipeline::{Downstream, Pushed, RowPipeline};
 use super::workspace::{CollectedRows, Workspace, cheapest_first};
 use super::{Opened, Runner};
-use crate::query::QueryError;
-use crate::query::relational::budget::HeldMemory;
-use crate::query::relational::columns::ColumnSet;
-use crate::query::relational::plan::PlanNode;
-use crate::query::relational::scalar::{Predicate, Scalar};
+use crate::QueryError;
+use crate::relational::budget::HeldMemory;
+use crate::relational::columns::ColumnSet;
+use crate::relational::plan::PlanNode;
+use crate::relational::scalar::{Predicate, Scalar};
 
 /// Up to so many rows are collected before the other side of their join is read, so that their keys can choose what is read.
 pub const FEW_ROWS: usize = 250_000;

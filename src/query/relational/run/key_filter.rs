@@ -8,9 +8,9 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{max, min};
 use arrow::datatypes::Int64Type;
+use holdfast_model::id::Key;
 
-use crate::model::id::Key;
-use crate::query::relational::columns::ColumnNumber;
+use crate::relational::columns::ColumnNumber;
 
 /// 1 MiB: keys that are further apart share bits.
 const MAX_BITS: u64 = 1 << 23;

@@ -22,16 +22,16 @@ mod workspace;
 use std::collections::BTreeMap;
 
 use arrow::array::RecordBatch;
+use holdfast_model::expr::{EvaluationContext, EvaluationError};
+use holdfast_model::id::Key;
 
 use super::RelationalPlan;
 use super::budget::WorkBudget;
 use super::columns::{ColumnNumber, ColumnSet};
 use super::plan::{PlanNode, PlanOperator, TableScan};
 use super::scalar::Scalar;
-use crate::model::expr::{EvaluationContext, EvaluationError};
-use crate::model::id::Key;
-use crate::query::QueryError;
-use crate::query::engine::{MAX_ANSWER_BYTES, MAX_NOTES};
+use crate::QueryError;
+use crate::engine::{MAX_ANSWER_BYTES, MAX_NOTES};
 use batch::{LazyBatch, bytes_of};
 use key_filter::JoinKeyFilter;
 use pipeline::RowPipeline;

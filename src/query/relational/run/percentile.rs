@@ -10,10 +10,10 @@ use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type, i256};
 
 use super::batch::{bytes_of, gather};
 use super::workspace::joined;
-use crate::query::QueryError;
-use crate::query::engine::order::{RowComparator, SortOrder};
-use crate::query::relational::budget::WorkBudget;
-use crate::query::relational::plan::PercentileRank;
+use crate::QueryError;
+use crate::engine::order::{RowComparator, SortOrder};
+use crate::relational::budget::WorkBudget;
+use crate::relational::plan::PercentileRank;
 
 const WHOLE: i128 = PercentileRank::WHOLE;
 

@@ -7,9 +7,9 @@ use std::thread;
 
 use super::batch::{BATCH_ROWS, LazyBatch};
 use super::key_filter::JoinKeyFilter;
-use crate::query::QueryError;
-use crate::query::relational::budget::{HeldMemory, WorkBudget};
-use crate::query::sql::plan_cache::PLANNER_STACK_BYTES;
+use crate::QueryError;
+use crate::relational::budget::{HeldMemory, WorkBudget};
+use crate::sql::plan_cache::PLANNER_STACK_BYTES;
 
 /// Fewer rows are not worth a thread.
 const THREAD_ROWS: usize = 2 * BATCH_ROWS;

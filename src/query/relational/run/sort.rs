@@ -8,11 +8,11 @@ use super::aggregation::Aggregation;
 use super::batch::{BATCH_ROWS, LazyBatch};
 use super::pipeline::RowPipeline;
 use super::workspace::{CollectedRows, Workspace};
-use crate::query::QueryError;
-use crate::query::engine::order::{RowComparator, Slice, SortOrder, sorted_rows};
-use crate::query::relational::budget::WorkBudget;
-use crate::query::relational::columns::{ColumnNumber, ColumnSet};
-use crate::query::relational::plan::SortKey;
+use crate::QueryError;
+use crate::engine::order::{RowComparator, Slice, SortOrder, sorted_rows};
+use crate::relational::budget::WorkBudget;
+use crate::relational::columns::{ColumnNumber, ColumnSet};
+use crate::relational::plan::SortKey;
 
 /// So many rows are sorted without a look at the signal to stop.
 const RUN_ROWS: usize = 1 << 15;

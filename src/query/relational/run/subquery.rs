@@ -14,9 +14,9 @@ use super::hash_index::HashIndex;
 use super::pipeline::{Interruption, RowPipeline};
 use super::workspace::Workspace;
 use super::{Opened, Runner};
-use crate::query::QueryError;
-use crate::query::relational::columns::{ColumnNumber, ColumnSet};
-use crate::query::relational::plan::{PlanNode, Subquery, SubqueryResult};
+use crate::QueryError;
+use crate::relational::columns::{ColumnNumber, ColumnSet};
+use crate::relational::plan::{PlanNode, Subquery, SubqueryResult};
 
 /// Both sides, with their numbers.
 struct Numbered<'a> {

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array, UInt32Array};
 use arrow::compute::{not, nullif};
 use arrow::datatypes::{DataType, Decimal128Type, Int64Type, i256};
+use holdfast_model::aggregate_call::Function;
 
 use super::aggregation::{Aggregation, note};
 use super::batch::{LazyBatch, bytes_of, gather};
 use super::frames::{WindowLayout, WindowPlace};
 use super::sort::Sorter;
 use super::workspace::{CollectedRows, Workspace, joined};
-use crate::model::aggregate_call::Function;
-use crate::query::QueryError;
-use crate::query::engine::accumulate::{Accumulator, overflow};
-use crate::query::engine::order::{RowComparator, SortOrder};
-use crate::query::engine::sums::Sums;
-use crate::query::relational::plan::{ALL_ROWS, GroupCall, GroupFunction, WindowBy, WindowCall, WindowFunction};
+use crate::QueryError;
+use crate::engine::accumulate::{Accumulator, overflow};
+use crate::engine::order::{RowComparator, SortOrder};
+use crate::engine::sums::Sums;
+use crate::relational::plan::{ALL_ROWS, GroupCall, GroupFunction, WindowBy, WindowCall, WindowFunction};
 
 /// For each row, while one function is computed: positions, bounds and running sums.
 const RANKING_BYTES: usize = 24;

@@ -6,14 +6,14 @@ use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, RecordBatchOption
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::concat;
 use arrow::datatypes::DataType;
+use holdfast_model::expr::{EvaluationContext, EvaluationError};
 
 use super::batch::{BATCH_ROWS, LazyBatch, bytes_of};
 use super::pipeline::{Interruption, RowPipeline};
-use crate::model::expr::{EvaluationContext, EvaluationError};
-use crate::query::QueryError;
-use crate::query::relational::budget::{HeldMemory, WorkBudget};
-use crate::query::relational::columns::{ColumnSet, QueryColumns};
-use crate::query::relational::scalar::{Predicate, Scalar};
+use crate::QueryError;
+use crate::relational::budget::{HeldMemory, WorkBudget};
+use crate::relational::columns::{ColumnSet, QueryColumns};
+use crate::relational::scalar::{Predicate, Scalar};
 
 /// What a column of a batch takes beside its values.
 const ARRAY_BYTES: usize = 256;

@@ -10,18 +10,18 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use holdfast_model::batch::Batch;
+use holdfast_model::id::PartitionId;
+use holdfast_net::envelope::Message;
+use holdfast_net::link::{StreamReader, StreamWriter};
+use holdfast_runtime::locks::lock;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::server_service::LocalTiers;
-use crate::model::batch::Batch;
-use crate::model::id::PartitionId;
-use crate::net::envelope::Message;
-use crate::net::link::{StreamReader, StreamWriter};
-use crate::runtime::locks::lock;
-use crate::tiers::remote::body_stream;
-use crate::tiers::remote::request::check_partition;
-use crate::tiers::remote::stream_items::{self, PublicationItem, PublishResult, RESULTS_PER_ITEM};
+use crate::remote::body_stream;
+use crate::remote::request::check_partition;
+use crate::remote::stream_items::{self, PublicationItem, PublishResult, RESULTS_PER_ITEM};
 
 /// A publishing client: the boot id of its process, and its number there.
 pub type WriterId = (u128, u64);

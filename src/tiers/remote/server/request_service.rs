@@ -5,16 +5,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::PartitionId;
+use holdfast_net::envelope::{Bodies, Envelope, Message, PlainMessage};
 use tokio::sync::Mutex;
 
 use super::server_service::LocalTiers;
-use crate::model::codec::CodecError;
-use crate::model::id::PartitionId;
-use crate::net::envelope::{Bodies, Envelope, Message, PlainMessage};
-use crate::tiers::kv::{Append, Snapshot};
-use crate::tiers::remote::reply::{self, EncodedColdRead};
-use crate::tiers::remote::request::{TierCall, TierRequest};
-use crate::tiers::{Sink, SinkName, SinkWrite, TierError};
+use crate::kv::{Append, Snapshot};
+use crate::remote::reply::{self, EncodedColdRead};
+use crate::remote::request::{TierCall, TierRequest};
+use crate::{Sink, SinkName, SinkWrite, TierError};
 
 /// Which client of which process put a snapshot, and the number that it gave the write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

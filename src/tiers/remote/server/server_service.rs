@@ -9,6 +9,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::codec::CodecError;
+use holdfast_model::units::ByteSize;
+use holdfast_net::link::{CallRefusal, CallRefusalKind, Handler, NetError, Peer, StreamReader, StreamWriter};
+use holdfast_runtime::byte_budget::ByteBudget;
 use thiserror::Error;
 use tokio::time::timeout;
 use tracing::debug;
@@ -18,17 +22,13 @@ use super::request_service::RequestHandler;
 use super::settings::Settings;
 use super::watches_service;
 use super::workers_service::Workers;
-use crate::model::codec::CodecError;
-use crate::model::units::ByteSize;
-use crate::net::link::{CallRefusal, CallRefusalKind, Handler, NetError, Peer, StreamReader, StreamWriter};
-use crate::runtime::byte_budget::ByteBudget;
-use crate::tiers::Sink;
-use crate::tiers::cache::AnswerCache;
-use crate::tiers::cold::Cold;
-use crate::tiers::kv::Kv;
-use crate::tiers::mq::Mq;
-use crate::tiers::remote::stream_items::{self, Opening};
-use crate::tiers::remote::{body_stream, reply};
+use crate::Sink;
+use crate::cache::AnswerCache;
+use crate::cold::Cold;
+use crate::kv::Kv;
+use crate::mq::Mq;
+use crate::remote::stream_items::{self, Opening};
+use crate::remote::{body_stream, reply};
 
 /// The tiers of this process.
 #[derive(Clone)]

@@ -2,9 +2,8 @@
 //!
 //! Invariant: whatever peers can make this process hold has a limit here; the shipped file alone holds the defaults.
 
+use holdfast_model::units::{ByteSize, Millis};
 use serde::{Deserialize, Serialize};
-
-use crate::model::units::{ByteSize, Millis};
 
 /// How a store serves its tiers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

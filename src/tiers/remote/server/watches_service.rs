@@ -7,12 +7,12 @@ use std::collections::HashMap;
 use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use holdfast_model::id::PartitionId;
+use holdfast_net::link::{StreamReader, StreamWriter};
 
 use super::server_service::LocalTiers;
-use crate::model::id::PartitionId;
-use crate::net::link::{StreamReader, StreamWriter};
-use crate::tiers::remote::request::check_partition;
-use crate::tiers::remote::stream_items::{self, RESULTS_PER_ITEM, Watch, WatchResult};
+use crate::remote::request::check_partition;
+use crate::remote::stream_items::{self, RESULTS_PER_ITEM, Watch, WatchResult};
 
 /// Serves one stream until the peer ends it or the connection ends.
 pub async fn serve(tiers: &LocalTiers, (mut writer, mut reader): (StreamWriter, StreamReader)) {

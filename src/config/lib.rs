@@ -17,30 +17,29 @@ pub mod zone_files;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use holdfast_capture::mysql::settings::{SourceSettings, captured_tables};
+use holdfast_model::alert::AlertConfig;
+use holdfast_model::catalog::{Catalog, CatalogError};
+use holdfast_model::definition_set::{DefinitionSet, SourceSelection};
+use holdfast_model::metric::{MetricConfig, MetricError};
+use holdfast_model::schema::TableConfig;
+use holdfast_model::units::Millis;
+use holdfast_model::view::View;
+use holdfast_model::window::Calendar;
+use holdfast_net::wire::handshake::{MAX_NAME_BYTES, is_valid_name};
+use holdfast_runtime::backoff::Backoff;
+pub use holdfast_runtime::secret::{Secret, SecretError};
+use holdfast_tiers::guard::breaker;
+use holdfast_tiers::remote::server;
 use serde::{Deserialize, Serialize};
 
 pub use self::http::{HttpSettings, HttpTlsFiles, JwtSettings, TokenSettings};
 pub use self::mysql::MysqlPortSettings;
 pub use self::tiers::{CacheTier, HotTier, KvTier, MqTier, TierKind, TierSettings};
-pub use crate::runtime::secret::{Secret, SecretError};
 pub use address::HostPort;
 pub use error::{ConfigError, ValueOrigin};
 pub use layers::{ConfigFile, Layers, Override};
 
-use crate::capture::mysql::settings::{SourceSettings, captured_tables};
-use crate::model::alert::AlertConfig;
-use crate::model::catalog::{Catalog, CatalogError};
-use crate::model::definition_set::{DefinitionSet, SourceSelection};
-use crate::model::metric::{MetricConfig, MetricError};
-use crate::model::schema::TableConfig;
-use crate::model::units::Millis;
-use crate::model::view::View;
-use crate::model::window::Calendar;
-use crate::net::wire::handshake::{MAX_NAME_BYTES, is_valid_name};
-use crate::runtime::backoff::Backoff;
-use crate::tiers::guard::breaker;
-use crate::tiers::remote::server;
-use crate::{capture, gate, master, net, query, slave};
 use error::{Path as KeyPath, PathStep, path};
 use layers::ValuePosition;
 
@@ -53,18 +52,18 @@ pub const DEFAULTS: &str = include_str!("../../cluster.toml");
 pub struct Config {
     pub cluster: ClusterSettings,
     pub node: NodeSettings,
-    pub net: net::settings::Settings,
+    pub net: holdfast_net::settings::Settings,
     pub tiers: TierSettings,
     pub http: HttpSettings,
     pub mysql: MysqlPortSettings,
-    pub gate: gate::settings::Settings,
-    pub slave: slave::settings::Settings,
-    pub query: query::settings::Settings,
-    pub master: master::settings::Settings,
+    pub gate: holdfast_gate::settings::Settings,
+    pub slave: holdfast_slave::settings::Settings,
+    pub query: holdfast_query::settings::Settings,
+    pub master: holdfast_master::settings::Settings,
     pub store: server::settings::Settings,
     pub breaker: breaker::Settings,
-    pub alerts: master::alerts::webhook_service::AlertSettings,
-    pub capture: capture::settings::Settings,
+    pub alerts: holdfast_master::alerts::webhook_service::AlertSettings,
+    pub capture: holdfast_capture::settings::Settings,
     /// Databases whose changes are captured.
     #[serde(rename = "source", default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<SourceSettings>,
@@ -278,7 +277,7 @@ fn check(config: &Config) -> Result<Catalog, Mistake> {
     Ok(catalog)
 }
 
-/// The source name of rows sent over HTTP ([`crate::model::id::SourceId::push`]).
+/// The source name of rows sent over HTTP ([`holdfast_model::id::SourceId::push`]).
 const PUSHED: &str = "push";
 
 /// Adds a source's tables to the catalog. An error is the wrong key and the reason.

@@ -2,6 +2,8 @@
 //!
 //! Invariant: nothing here knows a role, a tier or the network.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests wait for real threads and read real clocks"))]
+
 pub mod backoff;
 pub mod byte_budget;
 pub mod clock;
@@ -19,6 +21,3 @@ pub mod secret;
 pub mod supervised_actor;
 pub mod supervisor_service;
 pub mod watchdog_service;
-
-/// Version and commit, such as `0.2.0+1a2b3c4`.
-pub const BUILD: &str = env!("BUILD_VERSION");

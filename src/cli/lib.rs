@@ -50,13 +50,13 @@ mod verify;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use failure::CommandFailure;
 
 /// Turns row changes into per-merchant metrics within a second. Every answer states its quality.
 #[derive(Debug, Parser)]
-#[command(name = "holdfast", version = crate::runtime::BUILD, max_term_width = 100, after_help = EXIT_CODES)]
+#[command(name = "holdfast", version, max_term_width = 100, after_help = EXIT_CODES)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -98,14 +98,15 @@ enum Command {
     Completions(completions::Completions),
 }
 
-/// Runs the command in this process's arguments.
-pub fn run() -> ExitCode {
-    crate::model::zone::ZoneDatabase::take_from(crate::config::zone_files::newest);
-    let arguments = Arguments::parse();
+/// Runs the command in this process's arguments. `build`: the program's version and commit.
+pub fn run(build: &'static str) -> ExitCode {
+    holdfast_model::zone::ZoneDatabase::take_from(holdfast_config::zone_files::newest);
+    let matches = Arguments::command().version(build).get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let outcome = match arguments.command {
         Command::Init(init) => client::block_on(init.run()),
-        Command::Up(up) => up.run(),
-        Command::Node(node) => node.run(),
+        Command::Up(up) => up.run(build),
+        Command::Node(node) => node.run(build),
         Command::Ingest(ingest) => client::block_on(ingest.run()),
         Command::Query(query) => client::block_on(query.run()),
         Command::Queries(queries) => client::block_on(queries.run()),

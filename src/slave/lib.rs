@@ -4,6 +4,8 @@
 //!
 //! Invariant: the pure core, `partition`, makes all decisions; the actors in `serve` carry out its effects.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests wait for real threads and read real clocks"))]
+
 pub mod archive;
 pub mod closed_days;
 pub mod emission;

@@ -17,17 +17,20 @@
 //!
 //! Invariant: a role depends on messages, never on the role that receives them.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests wait for real threads and read real clocks"))]
+
 pub mod control;
 pub mod directory_lookup;
 pub mod envelope;
 pub mod error;
-#[cfg(test)]
-pub(crate) mod fixture_tests;
+#[doc(hidden)]
+pub mod fixture_tests;
 #[cfg(test)]
 mod hostile_tests;
 pub mod link;
 pub mod memory;
 pub mod peers;
+pub mod row_messages;
 pub mod rpc;
 pub mod service;
 pub mod settings;

@@ -3,6 +3,8 @@
 //!
 //! Invariant: a write that returned `Ok` builds on the tip that it named; a refused write changed nothing (I5).
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests wait for real threads and read real clocks"))]
+
 pub mod archive;
 pub mod cache;
 pub mod cold;
@@ -24,20 +26,20 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::applied::{Applied, AppliedDelta};
+use holdfast_model::block::{BlockKey, Day, MetricTableId, StoredBlock};
+use holdfast_model::catalog::Catalog;
+use holdfast_model::days::Days;
+use holdfast_model::id::{Key, PartitionId, SourceId, Tip};
+use holdfast_model::patch::BlockPatch;
+use holdfast_model::quality::Record;
+use holdfast_model::receipt::Receipt;
+use holdfast_model::token::RowPlace;
 use serde::{Deserialize, Serialize};
 
 use self::archive::ArchivedRows;
 use self::cold::ChangesSinceCold;
 pub use self::error::{STATE, TierError, is_error_of};
-use crate::model::applied::{Applied, AppliedDelta};
-use crate::model::block::{BlockKey, Day, MetricTableId, StoredBlock};
-use crate::model::catalog::Catalog;
-use crate::model::days::Days;
-use crate::model::id::{Key, PartitionId, SourceId, Tip};
-use crate::model::patch::BlockPatch;
-use crate::model::quality::Record;
-use crate::model::receipt::Receipt;
-use crate::model::token::RowPlace;
 
 /// The result of a call to a tier.
 pub type TierFuture<'a, T> = BoxFuture<'a, Result<T, TierError>>;

@@ -3,16 +3,17 @@
 //! Invariant: no value that passes can break a tier or a role: spans go forward, ranges are in order, keys are valid.
 
 use bytes::Bytes;
+use holdfast_model::applied::{Applied, Progress};
+use holdfast_model::batch::{Batch, BatchHeader, Chunk};
+use holdfast_model::block::{BlockKey, StoredBlock};
+use holdfast_model::codec::CodecError;
+use holdfast_model::id::{Key, SourceId, Tip};
+use holdfast_model::position::{Position, Span};
+use holdfast_model::quality::Record;
+use holdfast_model::receipt::Receipt;
 use serde::{Deserialize, Serialize};
 
-use crate::model::applied::{Applied, Progress};
-use crate::model::batch::{Batch, BatchHeader, Chunk};
-use crate::model::block::{BlockKey, StoredBlock};
-use crate::model::codec::CodecError;
-use crate::model::id::{Key, SourceId, Tip};
-use crate::model::position::{Position, Span};
-use crate::model::quality::Record;
-use crate::net::envelope::{Bodies, Message, PlainMessage};
+use crate::envelope::{Bodies, Message, PlainMessage};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BatchMeta {
@@ -96,6 +97,8 @@ impl Message for (BlockKey, StoredBlock) {
 }
 
 impl PlainMessage for Tip {}
+
+impl PlainMessage for Receipt {}
 
 pub fn ensure(holds: bool, what: &'static str, otherwise: &str) -> Result<(), CodecError> {
     if holds { Ok(()) } else { Err(CodecError::malformed(what, otherwise)) }

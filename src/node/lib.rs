@@ -39,19 +39,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::dev::ServerHandle;
+use holdfast_admin::readiness::Readiness;
+use holdfast_config::Loaded;
+use holdfast_master::master_service::{MasterReport, RunningMaster};
+use holdfast_member::member_service::Member;
+use holdfast_model::task::{BootId, NodeStanding};
+use holdfast_net::directory_lookup;
+use holdfast_net::link::Listening;
+use holdfast_net::peers::DirectoryWatch;
+use holdfast_net::tcp::TcpNet;
 use tokio::task::JoinHandle;
 use tracing::warn;
 
 use self::tiers::Tiers;
-use crate::admin::readiness::Readiness;
-use crate::config::Loaded;
-use crate::master::master_service::{MasterReport, RunningMaster};
-use crate::member::member_service::Member;
-use crate::model::task::{BootId, NodeStanding};
-use crate::net::directory_lookup;
-use crate::net::link::Listening;
-use crate::net::peers::DirectoryWatch;
-use crate::net::tcp::TcpNet;
 use credentials::NodeCredentials;
 pub use data_dir::{COLD_FOLDER, DataDir, DataDirError, LOCK_FILE, STATE_FILE};
 pub use error::NodeError;

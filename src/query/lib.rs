@@ -12,6 +12,8 @@
 //! blocks read, and that lists no gap in what was asked (design I1). Blocks of one sink are never paired with a record
 //! of another.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests wait for real threads and read real clocks"))]
+
 pub mod admission;
 mod agreements_service;
 pub mod alerts;
@@ -55,12 +57,12 @@ pub mod read;
 pub mod sql;
 
 use arrow::error::ArrowError;
+use holdfast_model::codec::CodecError;
+use holdfast_model::expr::EvaluationError;
+use holdfast_model::id::PartitionId;
+use holdfast_model::sql_error::SqlError;
 use thiserror::Error;
 
-use crate::model::codec::CodecError;
-use crate::model::expr::EvaluationError;
-use crate::model::id::PartitionId;
-use crate::model::sql_error::SqlError;
 use admission::QueryRefusal;
 
 /// Why a query has no answer.

@@ -215,3 +215,37 @@ fn arithmetic_out_of_range_is_an_error_or_null_but_never_wrong() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert!(running.is_alive());
 }
+
+#[test]
+fn i6_a_short_query_that_multiplies_long_texts_is_refused_before_it_takes_the_memory() {
+    let sandbox = Sandbox::new("[cluster]\npartitions = 1\n[query]\nwork_memory = '256MiB'\ndeadline = '60s'");
+    let running = sandbox.start();
+    let list = |part: &str, count, between: &str| {
+        (0..count).map(|n: usize| part.replace('#', &n.to_string())).collect::<Vec<_>>().join(between)
+    };
+    let rows = format!("order_id,merchant_id,paid_at\n{}\n", list("#,1,2026-11-22T10:00:00Z", 1_500, "\n"));
+    running.client.ingest("orders", CSV, None, rows).receipt();
+    assert_eq!(running.client.settled_number("select count(*) from orders"), 1_500);
+    // Each query would take about 1.5 GB.
+    let long = format!("(select concat({}) as x from (select repeat('a', 1000000) as y) a)", list("y", 30, ","));
+    for sql in [
+        format!("select length(concat_ws('', {})) from {long} b", list("x", 50, ",")),
+        format!("select length(concat({})) from {long} b", list("x", 50, ",")),
+        format!("select length(greatest({})) from {long} b", list("x || '#'", 50, ",")),
+        format!("select x in ({}) from {long} b", list("x || '#'", 50, ",")),
+        format!("select count(*) from (select distinct {} from {long} b) c", list("x || '#' as c#", 50, ",")),
+        "select max(length(case when order_id >= 0 then repeat('a', 1000000) end)) from orders".into(),
+        "select max(length(coalesce(status, repeat('a', 1000000)))) from orders".into(),
+        format!("select max(length(greatest(status, {}))) from orders", list("repeat('a', 20000 + #)", 50, ",")),
+        format!(
+            "select count(*) from orders group by {}",
+            list("lpad(cast(order_id + # as text), 20000, 'a')", 50, ",")
+        ),
+    ] {
+        let reply = running.client.query(&sql);
+        let detail = reply.body["detail"].as_str().unwrap_or_default();
+        assert!(detail.contains("texts grow") || detail.contains("work_memory"), "{sql}: {}", reply.body);
+        assert!(running.peak_bytes() < 900 << 20, "{sql}: {} MiB", running.peak_bytes() >> 20);
+    }
+    assert_eq!(running.client.query(&format!("select length(x || x) from {long} b")).answer().rows, [[60_000_000]]);
+}

@@ -9,6 +9,7 @@ use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType, Schema};
 use sqlparser::ast::{self, CastKind, CeilFloorKind, DateTimeField, Spanned, Value};
 
+use super::evaluate::text_bytes;
 use super::literal::literal_array;
 use super::node::{CompareOperator, ExprNode, Rounding, TypedExpr};
 use super::types::{self, TIMESTAMP, is_number, type_name};
@@ -16,6 +17,9 @@ use super::{EvaluationContext, Expr, NameScope};
 use crate::sql_error::SqlError;
 use crate::suggestions::advice;
 use crate::window::Calendar;
+
+/// A longer text is computed when it is needed. Plans are kept, and a short query could fill one with gigabytes.
+const MAX_FOLDED_BYTES: usize = 4 << 10;
 
 /// The deepest expression. A chain of `and` or of `or` counts as one level.
 const MAX_DEPTH: usize = 100;
@@ -147,8 +151,11 @@ impl Compiler<'_> {
         // No constant node uses the calendar.
         let calendar = Calendar::utc();
         let context = EvaluationContext::new(&[], 0, &calendar).until(&|| false);
-        let value = Expr { root: Arc::new(typed) }.evaluate_constant(&context);
-        let value = value.or_else(|error| self.fail(place, error.to_string()))?;
+        let constant = Expr { root: Arc::new(typed) };
+        let value = constant.evaluate_constant(&context).or_else(|error| self.fail(place, error.to_string()))?;
+        if text_bytes(&value) > MAX_FOLDED_BYTES {
+            return Ok(TypedExpr { is_constant: false, ..Arc::unwrap_or_clone(constant.root) });
+        }
         Ok(TypedExpr::literal(value))
     }
 

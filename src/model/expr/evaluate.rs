@@ -1,8 +1,10 @@
 //! Evaluates compiled expressions column by column.
 //!
 //! Invariant: an operand that can fail is evaluated only for the rows that need it. If `case`, `and`, `or` or
-//! `coalesce` have already decided a row, an error of a later operand does not matter.
+//! `coalesce` have already decided a row, an error of a later operand does not matter. The texts that an evaluation
+//! holds at one time are limited, however many operands it has.
 
+use std::cell::Cell;
 use std::collections::HashSet;
 use std::hash::Hash;
 use std::sync::Arc;
@@ -40,8 +42,21 @@ pub(super) enum Value {
 /// Limit for the texts of one computed column. Arrow allows 2 GiB, but many queries run at the same time. Lower in
 /// tests.
 pub(super) const MAX_TEXT_BYTES: usize = if cfg!(test) { 1 << 20 } else { 64 << 20 };
+/// Limit for the computed operands that wait for their operations, all together.
+const MAX_HELD_BYTES: usize = 2 * MAX_TEXT_BYTES;
 /// Longer lists are searched with a hash set.
 const MAX_COMPARED: usize = 8;
+
+/// Comes before a text or a column of this size is made.
+pub(super) fn check_text_bytes(bytes: usize) -> Result<(), EvaluationError> {
+    if bytes > MAX_TEXT_BYTES { Err(EvaluationError::TooLarge(MAX_TEXT_BYTES)) } else { Ok(()) }
+}
+
+/// The bytes of a column's texts; 0 for other types.
+pub fn text_bytes(column: &ArrayRef) -> usize {
+    let offsets = column.as_string_opt::<i32>().map(|texts| texts.value_offsets());
+    offsets.map_or(0, |offsets| (offsets[offsets.len() - 1] - offsets[0]) as usize)
+}
 
 impl Datum for Value {
     fn get(&self) -> (&dyn Array, bool) {
@@ -58,6 +73,11 @@ impl Value {
 
     pub(super) fn is_scalar(&self) -> bool {
         matches!(self, Self::Scalar(_))
+    }
+
+    /// The bytes of text that are copied to give each of `rows` rows a value of its own.
+    pub(super) fn repeated_bytes(&self, rows: usize) -> usize {
+        if self.is_scalar() { text_bytes(self.array()).saturating_mul(rows) } else { 0 }
     }
 
     fn from_operands(all: &[&Self], array: ArrayRef) -> Self {
@@ -85,11 +105,7 @@ impl Value {
             Self::Scalar(one) if rows == 1 => return Ok(one),
             Self::Scalar(one) => one,
         };
-        if let Some(text) = one.as_string_opt::<i32>()
-            && text.value_length(0) as usize * rows > MAX_TEXT_BYTES
-        {
-            return Err(EvaluationError::TooLarge(MAX_TEXT_BYTES));
-        }
+        check_text_bytes(text_bytes(&one).saturating_mul(rows))?;
         Ok(take(&one, &UInt32Array::from_value(0, rows), None)?)
     }
 
@@ -102,6 +118,8 @@ impl Value {
 struct Input<'a> {
     rows: &'a RecordBatch,
     context: &'a EvaluationContext<'a>,
+    /// Bytes of computed texts that wait for their operations.
+    held: &'a Cell<usize>,
 }
 
 pub(super) fn evaluate(
@@ -109,7 +127,7 @@ pub(super) fn evaluate(
     rows: &RecordBatch,
     context: &EvaluationContext<'_>,
 ) -> Result<Value, EvaluationError> {
-    Input { rows, context }.value(typed)
+    Input { rows, context, held: &Cell::new(0) }.value(typed)
 }
 
 pub(super) fn evaluate_filter(
@@ -138,7 +156,15 @@ impl Input<'_> {
     }
 
     fn value(&self, typed: &TypedExpr) -> Result<Value, EvaluationError> {
+        let before = self.held.get();
         let value = self.computed(typed)?;
+        if !matches!(typed.node, ExprNode::Column(_) | ExprNode::Literal(_) | ExprNode::Param(_)) {
+            // It takes the place of its own operands.
+            self.held.set(before + text_bytes(value.array()));
+            if self.held.get() > MAX_HELD_BYTES {
+                return Err(EvaluationError::TooLarge(MAX_HELD_BYTES));
+            }
+        }
         self.context.check().map(|()| value)
     }
 
@@ -263,6 +289,18 @@ impl Input<'_> {
         Ok(Value::Column(take(&values, &places.collect::<UInt32Array>(), None)?))
     }
 
+    /// The values of `new` where `mask` is true, and those of `old` elsewhere.
+    fn replace_where(&self, mask: &BooleanArray, new: &TypedExpr, old: &Value) -> Result<Value, EvaluationError> {
+        let (before, replaced) = (self.held.get(), mask.true_count());
+        // `old` may be the result of earlier branches, which nothing has counted.
+        self.held.set(before + text_bytes(old.array()));
+        let new = self.value_where(new, mask)?;
+        self.held.set(before);
+        check_text_bytes(new.repeated_bytes(replaced) + old.repeated_bytes(mask.len() - replaced))?;
+        let both = zip(mask, &new, old)?;
+        check_text_bytes(text_bytes(&both)).map(|()| Value::Column(both))
+    }
+
     /// `and` (if `neutral` is true) or `or` (if it is false), in SQL's three-valued logic.
     fn and_or(&self, all: &[TypedExpr], neutral: bool) -> Result<Value, EvaluationError> {
         let mut result: Option<BooleanArray> = None;
@@ -339,7 +377,7 @@ impl Input<'_> {
         };
         for (hit, result) in hits {
             if hit.true_count() > 0 {
-                value = Value::Column(zip(&hit, &self.value_where(result, &hit)?, &value)?);
+                value = self.replace_where(&hit, result, &value)?;
             }
         }
         Ok(Value::Column(value.into_array(self.count())?))
@@ -359,7 +397,7 @@ impl Input<'_> {
                 continue;
             }
             let open = boolean::is_null(value.array())?;
-            value = Value::Column(zip(&open, &self.value_where(next, &open)?, &value)?);
+            value = self.replace_where(&open, next, &value)?;
         }
         Ok(value)
     }

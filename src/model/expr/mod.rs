@@ -48,6 +48,7 @@ use super::sql_error::SqlError;
 use super::window::{Calendar, UnknownZone};
 use node::TypedExpr;
 
+pub use evaluate::text_bytes;
 pub use literal::{literal_array, local_time};
 pub use node::CompareOperator;
 pub use parser::{expect_end, parse_whole, parser};

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use arrow::array::types::{Date32Type, Float64Type, Int64Type, TimestampMicrosecondType};
-use arrow::array::{Array, ArrayRef, AsArray, PrimitiveArray, StringArray};
+use arrow::array::{Array, ArrayRef, AsArray, PrimitiveArray, StringBuilder};
 use arrow::datatypes::{ArrowPrimitiveType, DataType};
 use sqlparser::ast;
 
 use super::compile::Compiler;
-use super::evaluate::{MAX_TEXT_BYTES, Value};
+use super::evaluate::{Value, check_text_bytes};
 use super::node::{ExprNode, TypedExpr};
 use super::types::TIMESTAMP;
 use super::{EvaluationError, scalar_numbers, scalar_texts, scalar_times};
@@ -98,15 +98,17 @@ fn primitives<'a, T: ArrowPrimitiveType>(
     Ok(Arc::new(rows.map(|row| row.apply(function)).collect::<Result<PrimitiveArray<T>, _>>()?))
 }
 
+/// Collects texts, and fails as soon as they take too much memory.
 pub(super) fn limited_texts(
     texts: impl Iterator<Item = Result<Option<String>, EvaluationError>>,
 ) -> Result<ArrayRef, EvaluationError> {
-    let mut size = 0;
-    let limited = texts.map(|text| {
-        size += text.iter().flatten().map(String::len).sum::<usize>();
-        if size > MAX_TEXT_BYTES { Err(EvaluationError::TooLarge(MAX_TEXT_BYTES)) } else { text }
-    });
-    Ok(Arc::new(StringArray::from(limited.collect::<Result<Vec<_>, _>>()?)))
+    let mut column = StringBuilder::with_capacity(texts.size_hint().0, 0);
+    for text in texts {
+        let text = text?;
+        check_text_bytes(column.values_slice().len() + text.as_ref().map_or(0, String::len))?;
+        column.append_option(text);
+    }
+    Ok(Arc::new(column.finish()))
 }
 
 impl ScalarKernel {
@@ -121,6 +123,7 @@ impl ScalarKernel {
             Self::ToDate(function) => primitives::<Date32Type>(rows, function),
             Self::ToText(function) => limited_texts(rows.map(|row| row.apply(function))),
             Self::Columns(function) => {
+                check_text_bytes(values.iter().map(|value| value.repeated_bytes(count)).sum())?;
                 function(&values.iter().map(|value| value.clone().into_array(count)).collect::<Result<Vec<_>, _>>()?)
             }
         }?;

@@ -5,6 +5,7 @@
 use arrow::array::{Array, ArrayRef, AsArray};
 
 use super::EvaluationError;
+use super::evaluate::check_text_bytes;
 use super::scalar::ArgumentType::{Int, Text};
 use super::scalar::ScalarKernel::{ToInt, ToText};
 use super::scalar::{RowArguments, ScalarFunction, limited_texts};
@@ -116,6 +117,7 @@ pub(super) fn concat_ws(all: &[ArrayRef]) -> Result<ArrayRef, EvaluationError> {
         check_size(all.len(), separator.len())?;
         let texts =
             all[1..].iter().filter(|column| column.is_valid(row)).map(|column| column.as_string::<i32>().value(row));
+        check_text_bytes(texts.clone().map(str::len).sum())?;
         some(texts.collect::<Vec<_>>().join(separator))
     }))
 }

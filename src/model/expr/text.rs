@@ -5,11 +5,12 @@
 use std::sync::Arc;
 
 use arrow::array::types::Int64Type;
-use arrow::array::{Array, ArrayRef, AsArray, Int64Array, StringBuilder, TimestampMicrosecondArray};
+use arrow::array::{Array, ArrayRef, AsArray, Int64Array, TimestampMicrosecondArray};
 
 use super::EvaluationError;
-use super::evaluate::{MAX_TEXT_BYTES, Value};
+use super::evaluate::{Value, check_text_bytes};
 use super::node::TextFunction;
+use super::scalar::limited_texts;
 use super::time_format::TimeFormat;
 use crate::window::Calendar;
 
@@ -32,12 +33,14 @@ pub(super) fn apply(function: TextFunction, values: &[Value], rows: usize) -> Re
         let lengths = (0..rows).map(|row| text_at(&values[0], row).map(|text| text.chars().count() as i64));
         return Ok(Arc::new(lengths.collect::<Int64Array>()));
     }
-    limited((0..rows).map(|row| match function {
-        TextFunction::Lower => text_at(&values[0], row).map(str::to_lowercase),
-        TextFunction::Upper => text_at(&values[0], row).map(str::to_uppercase),
-        TextFunction::Trim => text_at(&values[0], row).map(|text| text.trim_matches(' ').to_string()),
-        TextFunction::Substring => substring(values, row),
-        TextFunction::Concat | TextFunction::Length => values.iter().map(|value| text_at(value, row)).collect(),
+    limited_texts((0..rows).map(|row| {
+        Ok(match function {
+            TextFunction::Lower => text_at(&values[0], row).map(str::to_lowercase),
+            TextFunction::Upper => text_at(&values[0], row).map(str::to_uppercase),
+            TextFunction::Trim => text_at(&values[0], row).map(|text| text.trim_matches(' ').to_string()),
+            TextFunction::Substring => substring(values, row),
+            TextFunction::Concat | TextFunction::Length => concat(values, row)?,
+        })
     }))
 }
 
@@ -46,21 +49,13 @@ pub(super) fn format_times(
     times: &TimestampMicrosecondArray,
     calendar: &Calendar,
 ) -> Result<ArrayRef, EvaluationError> {
-    limited(times.iter().map(|time| time.map(|time| format.show(calendar.local_of(time)))))
+    limited_texts(times.iter().map(|time| Ok(time.map(|time| format.show(calendar.local_of(time))))))
 }
 
-/// Collects texts, and fails as soon as they take too much memory.
-fn limited(texts: impl Iterator<Item = Option<String>>) -> Result<ArrayRef, EvaluationError> {
-    let mut result = StringBuilder::new();
-    let mut size = 0;
-    for made in texts {
-        size += made.as_ref().map_or(0, String::len);
-        if size > MAX_TEXT_BYTES {
-            return Err(EvaluationError::TooLarge(MAX_TEXT_BYTES));
-        }
-        result.append_option(made);
-    }
-    Ok(Arc::new(result.finish()))
+fn concat(values: &[Value], row: usize) -> Result<Option<String>, EvaluationError> {
+    let parts = values.iter().map(|value| text_at(value, row));
+    check_text_bytes(parts.clone().flatten().map(str::len).sum())?;
+    Ok(parts.collect())
 }
 
 /// Characters count from 1. As in the SQL standard, a start before 1 shortens the result.

@@ -17,7 +17,7 @@ pub mod sums;
 use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{concat, filter_record_batch, take};
 use arrow::datatypes::SchemaRef;
-use holdfast_model::expr::{EvaluationContext, EvaluationError, Expr};
+use holdfast_model::expr::{EvaluationContext, EvaluationError, Expr, text_bytes};
 
 use super::QueryError;
 use super::sql::plan::{BoundPlan, Grouping, OrderValue, QueryPlan};
@@ -242,12 +242,6 @@ fn bytes(column: &ArrayRef) -> usize {
     16 * column.len() + text_bytes(column)
 }
 
-fn text_bytes(column: &ArrayRef) -> usize {
-    let text = column.as_string_opt::<i32>().map(|text| text.value_offsets());
-    let ends = text.and_then(|offsets| offsets.first().zip(offsets.last()));
-    ends.map_or(0, |(first, last)| (last - first) as usize)
-}
-
 fn value(expr: &Expr, rows: &RecordBatch, context: &EvaluationContext<'_>) -> Result<ArrayRef, QueryError> {
     match expr.as_column() {
         Some(column) => Ok(rows.column(column).clone()),
@@ -334,11 +328,14 @@ impl Grouped {
             return self.add_columns(plan, passing);
         }
         let (grouping, rows) = (grouping_of(plan), passing.rows(plan)?);
-        let key = |key| value(key, &rows, context).map(|array| GroupKeys { array, dictionary: None });
-        let keys: Vec<_> = grouping.keys.iter().map(key).collect::<Result<_, _>>()?;
         let is_computed = |expr: &Expr| expr.as_column().is_none();
-        for (_, key) in grouping.keys.iter().zip(&keys).filter(|(expr, _)| is_computed(expr)) {
-            count_bytes(&mut self.bytes, text_bytes(&key.array), MAX_GROUPED_BYTES)?;
+        let mut keys = Vec::with_capacity(grouping.keys.len());
+        for key in &grouping.keys {
+            let array = value(key, &rows, context)?;
+            if is_computed(key) {
+                count_bytes(&mut self.bytes, text_bytes(&array), MAX_GROUPED_BYTES)?;
+            }
+            keys.push(GroupKeys { array, dictionary: None });
         }
         let selected = Selection::All(rows.num_rows());
         self.groups.assign(&keys, &selected, &mut self.group_ids);

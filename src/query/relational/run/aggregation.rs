@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, Int64Array, new_null_array};
 use arrow::datatypes::DataType;
+use holdfast_model::expr::text_bytes;
 
 use super::batch::{BATCH_ROWS, LazyBatch, bytes_of};
 use super::percentile::GroupedValues;
@@ -50,9 +51,11 @@ impl<'a> Aggregation<'a> {
 
     /// The group of each row, without counting it.
     fn assign(&mut self, batch: &mut LazyBatch) -> Result<Vec<u32>, QueryError> {
-        let keys = batch.columns(self.keys, self.work.budget)?.into_iter();
+        let keys = batch.columns(self.keys, self.work.budget)?;
+        // New groups copy their keys, and one long text may be many of them.
+        self.work.budget.allows(keys.iter().map(text_bytes).sum())?;
         let (keys, mut ids): (Vec<_>, _) =
-            (keys.map(|array| GroupKeys { array, dictionary: None }).collect(), Vec::new());
+            (keys.into_iter().map(|array| GroupKeys { array, dictionary: None }).collect(), Vec::new());
         self.groups.assign(&keys, &Selection::All(batch.len()), &mut ids);
         self.held.grow_to(self.groups.bytes() + self.calls.iter().map(RunningCall::bytes).sum::<usize>())?;
         Ok(ids)

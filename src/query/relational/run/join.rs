@@ -59,7 +59,12 @@ impl<'a> HashJoin<'a> {
 
     /// Passes on the pairs that meet all conditions. `matched` gets their positions in `batch` and among the indexed rows.
     pub fn probe(&self, batch: &mut LazyBatch, mut matched: impl FnMut(usize, usize), next: Downstream<'_>) -> Pushed {
-        let keys: Vec<ArrayRef> = self.keys.iter().map(|key| self.work.values(key, batch)).collect::<Result<_, _>>()?;
+        let (mut keys, mut held) = (Vec::<ArrayRef>::new(), self.work.budget.nothing());
+        for key in &self.keys {
+            let values = self.work.values(key, batch)?;
+            held.add(key.as_column().map_or_else(|| bytes_of(&values), |_| 0))?;
+            keys.push(values);
+        }
         self.index.probe(&keys, batch.len(), &mut |MatchedRows { probed, indexed }| {
             let (probed, indexed) = (UInt32Array::from(probed), UInt32Array::from(indexed));
             let mut pairs = batch.take(probed.clone()).beside(self.indexed.rows.take(indexed.clone()));

@@ -334,3 +334,19 @@ fn without_order_by_reading_stops_when_there_are_enough_rows() {
     assert_eq!(execution.push(&block, &context), Ok(BlocksNeeded::Enough));
     assert_eq!(ints(&execution.finish(&context).expect("rows"), 0), [Some(2), Some(1), Some(2)]);
 }
+
+#[test]
+fn a_name_behind_its_table_is_the_column_and_never_an_alias() {
+    let rows = [row(0, 1, "a", 1, 1), row(1, 1, "b", 2, 1)];
+    let first = |sql: &str| run(sql, &rows, 10).map(|found| ints(&found, 0)[0]).map_err(|error| error.to_string());
+    assert_eq!(first("select -orders as orders from gmv_hour g order by g.orders"), Ok(Some(-1)));
+    assert_eq!(first("select -orders as orders from gmv_hour order by (gmv_hour.orders)"), Ok(Some(-1)));
+    assert_eq!(first("select -g.orders as orders from gmv_hour g order by orders"), Ok(Some(-2)));
+    for (sql, error) in [
+        ("select orders as n from gmv_hour g order by g.n", "no column 'n'"),
+        ("select orders as n from gmv_hour g group by g.n", "must be in group by"),
+        ("select sum(orders) as orders from gmv_hour g having g.orders > 1", "must be in group by"),
+    ] {
+        assert!(first(sql).expect_err(sql).contains(error), "{sql}");
+    }
+}

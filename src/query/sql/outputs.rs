@@ -1,12 +1,15 @@
 //! The columns of an answer, and how `group by` and `order by` refer to them.
 //!
 //! Invariant: a number refers to a column by its position, and a name to a column by its `as` alias. There are no other
-//! references. `having` knows only aliases.
+//! references. `having` knows only aliases. A name behind a table's name is never an alias.
+
+use std::collections::HashSet;
 
 use arrow::datatypes::Schema;
 use holdfast_model::aggregate_call::{AggregateCall, function_name};
 use holdfast_model::sql_error::SqlError;
 use sqlparser::ast::{Expr, Ident, Value, ValueWithSpan};
+use sqlparser::tokenizer::Span;
 
 use super::parse::SelectItem;
 use super::rewrite::{replace, size, without_parentheses};
@@ -14,6 +17,9 @@ use super::rewrite::{replace, size, without_parentheses};
 /// What the aliases in `having` may stand for together, in parts of expressions. A text may name a long expression a
 /// thousand times.
 const MAX_REPLACED_PARTS: usize = 10_000;
+
+/// The places in the text of the names that had a table's name before them.
+pub type QualifiedNames = HashSet<Span>;
 
 /// A column of the answer.
 pub struct OutputColumn {
@@ -49,11 +55,12 @@ impl OrderTarget {
 pub struct Outputs<'a> {
     pub text: &'a str,
     pub columns: Vec<OutputColumn>,
+    pub qualified: QualifiedNames,
 }
 
 impl<'a> Outputs<'a> {
     /// `*` stands for all columns of `schema`.
-    pub fn of(text: &'a str, items: Vec<SelectItem>, schema: &Schema) -> Self {
+    pub fn of(text: &'a str, items: Vec<SelectItem>, schema: &Schema, qualified: QualifiedNames) -> Self {
         let mut all = Vec::with_capacity(items.len());
         for item in items {
             match item {
@@ -69,11 +76,14 @@ impl<'a> Outputs<'a> {
                 }
             }
         }
-        Self { text, columns: all }
+        Self { text, columns: all, qualified }
     }
 
     /// The index of the column with this alias.
     pub fn with_alias(&self, name: &Ident) -> Option<usize> {
+        if self.qualified.contains(&name.span) {
+            return None;
+        }
         self.columns.iter().position(|output| output.has_alias && output.name.eq_ignore_ascii_case(&name.value))
     }
 

@@ -14,7 +14,7 @@ use sqlparser::ast::{self, Ident, Spanned};
 use sqlparser::tokenizer::Span;
 
 use super::column_meaning::caution;
-use super::outputs::{OrderTarget, Outputs};
+use super::outputs::{OrderTarget, Outputs, QualifiedNames};
 use super::parse::{OrderItem, SelectClauses, SelectItem};
 use super::plan::{Grouping, OrderKey, OrderValue, PlannedAggregate, QueryPlan};
 use super::pruning::{ConditionFinder, Pruning, PruningCoverage, conjuncts};
@@ -33,14 +33,21 @@ pub fn plan(
 ) -> Result<QueryPlan, QueryError> {
     let table = tables::find(&query.table, catalog, text)?;
     let planner = Planner { text, params: &params, table };
-    let (query, conditions) = planner.resolve(query, nesting)?;
-    Ok(planner.plan(query, conditions)?)
+    Ok(planner.plan(planner.resolve(query, nesting)?)?)
 }
 
 struct Planner<'a> {
     text: &'a str,
     params: &'a [DataType],
     table: &'a Arc<MetricTable>,
+}
+
+/// A query whose columns are named as in its table.
+struct Resolved {
+    query: SelectClauses,
+    /// Of `where`.
+    conditions: Vec<ast::Expr>,
+    qualified: QualifiedNames,
 }
 
 /// `group by`, and the aggregates found so far, as syntax trees.
@@ -59,10 +66,10 @@ struct Conditions {
 }
 
 impl Planner<'_> {
-    fn plan(&self, query: SelectClauses, conditions: Vec<ast::Expr>) -> Result<QueryPlan, SqlError> {
+    fn plan(&self, Resolved { query, conditions, qualified }: Resolved) -> Result<QueryPlan, SqlError> {
         let Conditions { pruning, day_filter, filter } = self.conditions(conditions)?;
         let visible = self.table.schema.project(&self.table.visible_columns()).expect("they are the schema's own");
-        let mut outputs = Outputs::of(self.text, query.items, &visible);
+        let mut outputs = Outputs::of(self.text, query.items, &visible, qualified);
         let mut keys = self.group_keys(query.group_by, &outputs)?;
         let mut order = Vec::with_capacity(query.order_by.len());
         for item in query.order_by {
@@ -145,7 +152,8 @@ impl Planner<'_> {
 
     /// Writes column names as the table does, without a table's name before them, and splits `where` into its
     /// conditions.
-    fn resolve(&self, mut query: SelectClauses, nesting: usize) -> Result<(SelectClauses, Vec<ast::Expr>), SqlError> {
+    fn resolve(&self, mut query: SelectClauses, nesting: usize) -> Result<Resolved, SqlError> {
+        let mut qualified = QualifiedNames::new();
         let mut conditions: Vec<_> = query.selection.take().into_iter().flat_map(conjuncts).collect();
         let table_name = query.table_alias.as_ref().map_or(&*self.table.name, |alias| &alias.value).to_owned();
         let items = query.items.iter_mut().filter_map(|item| match item {
@@ -161,7 +169,10 @@ impl Planner<'_> {
                 let name = match part {
                     ast::Expr::Identifier(name) => name,
                     ast::Expr::CompoundIdentifier(names) => match names.as_slice() {
-                        [table, name] if table.value.eq_ignore_ascii_case(&table_name) => name,
+                        [table, name] if table.value.eq_ignore_ascii_case(&table_name) => {
+                            qualified.insert(name.span);
+                            name
+                        }
                         _ => {
                             let message = format!("the only table here is '{table_name}'");
                             return Err(SqlError::at(self.text, part.span(), message));
@@ -172,7 +183,7 @@ impl Planner<'_> {
                 Ok(Some(ast::Expr::Identifier(self.column_name(name))))
             })?;
         }
-        Ok((query, conditions))
+        Ok(Resolved { query, conditions, qualified })
     }
 
     fn column_name(&self, name: &Ident) -> Ident {

@@ -142,7 +142,7 @@ impl<'a> Binder<'a> {
                 other => return self.fail(other.span(), "this is not supported in select"),
             }
         }
-        Ok(Outputs { text: self.scope.text, columns })
+        Ok(Outputs { text: self.scope.text, columns, qualified: Default::default() })
     }
 
     /// A column is named as its table writes it.

@@ -24,6 +24,7 @@ use super::idle_connections_service::OpenConnections;
 use super::queries::QueryRole;
 use holdfast_admin::access::auth_http::RequestVerdict;
 use holdfast_admin::access::login_http;
+use holdfast_admin::access::other_sites::OwnAddress;
 use holdfast_admin::assets_http;
 use holdfast_admin::control::backup_http::{self, BackupSource};
 use holdfast_admin::control::control_http;
@@ -43,7 +44,7 @@ use holdfast_query::{catalog_http, query_http};
 use holdfast_rpc::sources_service::ClusterSources;
 use holdfast_runtime::misdirected_http::Misdirected;
 use holdfast_runtime::problem::Problem;
-use holdfast_runtime::watchdog_service;
+use holdfast_runtime::{linux_process, watchdog_service};
 
 /// The public API.
 #[derive(OpenApi)]
@@ -160,17 +161,18 @@ pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> st
     let document = web::Data::new(Documentation::openapi());
     let (certificate, explore) =
         (parts.credentials.certificate.clone(), web::Data::new(ExploreState { is_demo: settings.is_demo }));
+    let own = OwnAddress { machine: linux_process::host_name(), port: socket.local_addr()?.port() };
     let app = move || {
         // This runs once on each worker's thread.
         actix_web::rt::spawn(watchdog_service::watch_thread("an HTTP worker".to_owned()));
-        let authorizer = parts.credentials.authorizer.clone();
+        let (authorizer, own) = (parts.credentials.authorizer.clone(), own.clone());
         let app = App::new()
             .app_data(web::Data::from(authorizer.clone()))
             .app_data(explore.clone())
             .app_data(document.clone())
             .wrap_fn(move |request, routes| {
                 let is_last = OpenConnections::asked(&request);
-                let RequestVerdict { answer, shared_with } = authorizer.judge(&request);
+                let RequestVerdict { answer, shared_with } = authorizer.judge(&request, &own);
                 let passed = match answer {
                     None => Ok(routes.call(request)),
                     Some(answer) => Err(request.into_response(answer)),

@@ -36,6 +36,7 @@ mod manual;
 mod merchants;
 mod model;
 mod mysql;
+mod other_sites;
 mod other_tools;
 mod outcomes;
 mod query_log;

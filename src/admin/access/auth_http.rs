@@ -18,6 +18,7 @@ use tracing::warn;
 
 use super::clients::{ProxyNetwork, SiteOrigin, client_address};
 use super::login_http;
+use super::other_sites::{OwnAddress, SentHeaders};
 use super::scopes::{Grant, TokenScope};
 use super::signed_tokens::TokenFault;
 use super::tokens::{Access, Unauthenticated};
@@ -79,7 +80,7 @@ impl RequestAuthorizer {
         *write(&self.policy) = Arc::new(policy);
     }
 
-    pub fn judge(&self, request: &ServiceRequest) -> RequestVerdict {
+    pub fn judge(&self, request: &ServiceRequest, own: &OwnAddress) -> RequestVerdict {
         let (policy, headers) = (read(&self.policy), request.headers());
         let origin =
             headers.get(header::ORIGIN).filter(|it| policy.origins.iter().any(|own| own.allows(it.as_bytes())));
@@ -87,7 +88,10 @@ impl RequestAuthorizer {
             request.method() == Method::OPTIONS && headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
         let answer = match is_preflight {
             true => Some(preflight(origin.is_some())),
-            false => self.check(&policy, request).err().map(|problem| refusal(request, &problem)),
+            false => check_site(&policy, request, own)
+                .err()
+                .map(|problem| problem.error_response())
+                .or_else(|| self.check(&policy, request).err().map(|problem| refusal(request, &problem))),
         };
         RequestVerdict { answer, shared_with: SharedWith(origin.cloned()) }
     }
@@ -155,6 +159,36 @@ impl RequestAuthorizer {
     }
 }
 
+/// With tokens, a page of another site has none to send.
+fn check_site(policy: &HttpPolicy, request: &ServiceRequest, own: &OwnAddress) -> Result<(), Problem> {
+    if !policy.access.is_open() {
+        return Ok(());
+    }
+    let headers = SentHeaders(&|name| header_text(request.headers(), name));
+    if request.method() == Method::POST && headers.is_forged_post(&policy.origins) {
+        return Err(origin_forbidden(NOT_LISTED));
+    }
+    let is_trusted = || request.peer_addr().is_some_and(|peer| policy.proxies.iter().any(|it| it.contains(peer.ip())));
+    match headers.0("host") {
+        Some(host) if own.may_be_rebound(host, &policy.origins) && !headers.is_of_proxy(is_trusted()) => {
+            Err(origin_forbidden(format!(
+                "a node without tokens does not answer to the name {host}; use localhost, or add \"http://{host}\" to [http] cors_origins"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A header that is no text is there all the same.
+pub(super) fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name).map(|value| value.to_str().unwrap_or_default())
+}
+
+pub(super) fn origin_forbidden(detail: impl Into<String>) -> Problem {
+    Problem::new(StatusCode::FORBIDDEN, "origin-forbidden", "The origin is not allowed", detail)
+}
+
+const NOT_LISTED: &str = "pages of this origin may not send requests; add it to [http] cors_origins";
 const NO_TOKEN: &str = "send `Authorization: Bearer TOKEN` with a token of this cluster";
 
 fn unauthenticated(detail: String) -> Problem {
@@ -188,9 +222,7 @@ fn refusal(request: &ServiceRequest, problem: &Problem) -> HttpResponse {
 
 fn preflight(is_allowed: bool) -> HttpResponse {
     if !is_allowed {
-        let detail = "pages of this origin may not send requests; add it to [http] cors_origins";
-        return Problem::new(StatusCode::FORBIDDEN, "origin-forbidden", "The origin is not allowed", detail)
-            .error_response();
+        return origin_forbidden(NOT_LISTED).error_response();
     }
     let mut response = HttpResponse::NoContent();
     for header in PREFLIGHT {

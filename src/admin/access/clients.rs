@@ -61,6 +61,12 @@ impl TryFrom<String> for ProxyNetwork {
     }
 }
 
+impl ProxyNetwork {
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.0.contains(&address.to_canonical())
+    }
+}
+
 impl From<ProxyNetwork> for String {
     fn from(network: ProxyNetwork) -> Self {
         network.0.to_string()
@@ -70,7 +76,7 @@ impl From<ProxyNetwork> for String {
 /// The last address before the trusted proxies. Those before it are whatever the client has claimed.
 pub fn client_address(peer: IpAddr, forwarded_for: &str, trusted: &[ProxyNetwork]) -> IpAddr {
     let (mut client, mut earlier) = (peer.to_canonical(), forwarded_for.rsplit(',').map(str::trim));
-    while trusted.iter().any(|network| network.0.contains(&client)) {
+    while trusted.iter().any(|network| network.contains(client)) {
         let address = |text: &str| text.parse().or_else(|_| text.parse::<SocketAddr>().map(|it| it.ip())).ok();
         let Some(before) = earlier.next().and_then(address) else { break };
         client = before.to_canonical();

@@ -12,7 +12,8 @@ use holdfast_runtime::problem::Problem;
 use maud::{DOCTYPE, html};
 use serde::Deserialize;
 
-use super::auth_http::RequestAuthorizer;
+use super::auth_http::{RequestAuthorizer, header_text, origin_forbidden};
+use super::other_sites::SentHeaders;
 use crate::assets_http::{self, asset};
 
 const COOKIE: &str = "holdfast_login";
@@ -44,19 +45,10 @@ pub fn token_in_cookie(headers: &HeaderMap) -> Option<String> {
 
 /// Refuses a forged request. `SameSite` alone would let other ports and subdomains through.
 pub fn check_own_page(headers: &HeaderMap) -> Result<(), Problem> {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let is_own = match text("sec-fetch-site") {
-        Some(site) => site == "same-origin",
-        // Browsers send that header only over TLS and to loopback. No page can set the others.
-        None => text("origin")
-            .and_then(|origin| origin.split_once("://"))
-            .is_some_and(|(_, host)| [text("host"), text("x-forwarded-host")].contains(&Some(host))),
-    };
+    let is_own = SentHeaders(&|name| header_text(headers, name)).is_of_own_page();
     let detail =
         "a login counts only for holdfast's own pages; other sites and programs send `Authorization: Bearer TOKEN`";
-    is_own
-        .then_some(())
-        .ok_or_else(|| Problem::new(StatusCode::FORBIDDEN, "origin-forbidden", "The origin is not allowed", detail))
+    if is_own { Ok(()) } else { Err(origin_forbidden(detail)) }
 }
 
 async fn log_in(

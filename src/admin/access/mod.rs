@@ -5,6 +5,7 @@
 pub mod auth_http;
 pub mod clients;
 pub mod login_http;
+pub mod other_sites;
 pub mod scopes;
 pub mod signed_tokens;
 pub mod tokens;

@@ -25,7 +25,7 @@ use holdfast::model::units::{ByteSize, Millis};
 use holdfast::node::external::{AdapterDeps, Externals};
 use holdfast::query::admission::ClientId;
 use holdfast::query::quality::ServedBy;
-use holdfast::query::query_service::{QueryDeps, QueryRequest, QueryService};
+use holdfast::query::serve::query_service::{QueryDeps, QueryRequest, QueryService};
 use holdfast::query::settings::Settings;
 use holdfast::runtime::clock::{self, Clock};
 use holdfast::runtime::metrics::Metrics;

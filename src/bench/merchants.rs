@@ -16,7 +16,7 @@ use holdfast::model::quality::Record;
 use holdfast::model::rows::{Compression, encode_rows};
 use holdfast::model::units::Millis;
 use holdfast::query::admission::ClientId;
-use holdfast::query::query_service::{QueryDeps, QueryRequest, QueryService};
+use holdfast::query::serve::query_service::{QueryDeps, QueryRequest, QueryService};
 use holdfast::query::settings::Settings;
 use holdfast::runtime::clock::{self, Clock};
 use holdfast::runtime::metrics::Metrics;

@@ -8,7 +8,7 @@ use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
 use arrow::error::ArrowError;
 use clap::Args;
 use holdfast_query::answer::{CsvTexts, csv};
-use holdfast_query::query_log_http::{LoggedQueryDocument, QueriesDocument};
+use holdfast_query::serve::query_log_http::{LoggedQueryDocument, QueriesDocument};
 
 use super::Outcome;
 use super::client::{Client, ServerAddress};

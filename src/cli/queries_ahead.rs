@@ -4,7 +4,7 @@
 
 use clap::{Args, Subcommand};
 use holdfast_query::precomputed::analysis_message::Survival;
-use holdfast_query::query_log_http::{AheadDocument, PinOrder};
+use holdfast_query::serve::query_log_http::{AheadDocument, PinOrder};
 use reqwest::{Response, StatusCode};
 
 use super::Outcome;

@@ -21,7 +21,7 @@ use holdfast_query::alerts::exchange::AlertExchange;
 use holdfast_query::precomputed::analysis_message::{AnalysisReply, AnalysisRequest, AskAnalysis};
 use holdfast_query::precomputed::analysis_service::Analysis;
 use holdfast_query::precomputed::precomputation_service::{DeletedKeys, Precomputation, PrecomputationDeps};
-use holdfast_query::query_service::QueryService;
+use holdfast_query::serve::query_service::QueryService;
 use tokio::task::JoinHandle;
 
 use super::definitions::NodeDefinitions;

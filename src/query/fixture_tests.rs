@@ -25,9 +25,9 @@ use holdfast_tiers::{OwnerReads, Sink, SinkWrite};
 use serde::Deserialize;
 
 use super::admission::ClientId;
-use super::query_service::{QueryDeps, QueryRequest, QueryService};
 use super::read::differences::Differences;
 use super::settings::Settings;
+use crate::serve::query_service::{QueryDeps, QueryRequest, QueryService};
 
 pub const PARTITIONS: u16 = 4;
 pub const HOUR_US: i64 = 3_600_000_000;

@@ -15,40 +15,23 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests wait for real threads and read real clocks"))]
 
 pub mod admission;
-mod agreements_service;
 pub mod alerts;
 pub mod answer;
 pub mod asked_days;
 pub mod caller_view;
-mod client_turns_service;
 pub mod coverage;
-mod deleted_keys_service;
 pub mod engine;
 pub mod formula;
 pub mod mysql;
-mod offload_service;
-mod plan_reads_service;
 pub mod precomputed;
-mod present_definitions_service;
 pub mod quality;
 pub mod query_log;
-mod query_thread_service;
 pub mod relational;
-mod relational_service;
 pub mod retention;
-mod row_stream_service;
+pub mod serve;
 pub mod settings;
 pub mod text;
 pub mod unavailable_parts;
-
-pub mod bound_query_service;
-pub mod query_service;
-pub mod shared_scan_service;
-
-pub mod answer_body_http;
-pub mod catalog_http;
-pub mod query_http;
-pub mod query_log_http;
 
 #[cfg(test)]
 #[path = "fixture_tests.rs"]

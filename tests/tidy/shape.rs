@@ -24,7 +24,7 @@ const IMPORTED_ONLY_BY: [(&str, &[&str]); 5] = [
     ("slave/emission", &["slave/partition", "slave/serve"]),
     ("capture/capture_service", &[]),
     ("capture/source", &["capture/capture_service"]),
-    ("query/precomputed", &["query/query_http", "query/query_log_http", "query/mysql"]),
+    ("query/precomputed", &["query/serve/query_http", "query/serve/query_log_http", "query/mysql"]),
 ];
 
 fn leading_name(text: &str) -> &str {

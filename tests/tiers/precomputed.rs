@@ -8,7 +8,7 @@ use holdfast::query::QueryError;
 use holdfast::query::admission::ClientId;
 use holdfast::query::precomputed::analysis_message::{AnalysisReply, AnalysisRequest};
 use holdfast::query::quality::{QualityRequirement, ServedBy};
-use holdfast::query::query_service::QueryRequest;
+use holdfast::query::serve::query_service::QueryRequest;
 use holdfast::query::settings::Settings;
 use holdfast::rpc::caller::Caller;
 use holdfast::tiers::cache::AnswerCache;

@@ -18,7 +18,7 @@ use holdfast::query::admission::ClientId;
 use holdfast::query::precomputed::analysis_message::{AnalysisReply, AnalysisRequest, PrecomputedList};
 use holdfast::query::precomputed::analysis_service::Analysis;
 use holdfast::query::precomputed::precomputation_service::{DeletedKeys, Precomputation, PrecomputationDeps};
-use holdfast::query::query_service::{QueryDeps, QueryRequest, QueryResult, QueryService};
+use holdfast::query::serve::query_service::{QueryDeps, QueryRequest, QueryResult, QueryService};
 use holdfast::query::settings::Settings;
 use holdfast::rpc::caller::{Caller, KeySet, KeySetting};
 use holdfast::runtime::clock::Clock;

@@ -27,8 +27,8 @@ use super::evaluation_service::evaluate;
 use super::exchange::AlertExchange;
 use super::replica::{AlertGroup, AlertReplica, DueChecks, Evaluated, WebhookRequest};
 use super::rule::AlertRule;
-use crate::offload_service::in_background;
-use crate::query_service::QueryService;
+use crate::serve::offload_service::in_background;
+use crate::serve::query_service::QueryService;
 
 /// From one exchange to the next, and the timeout of each.
 const ROUND: Duration = Duration::from_millis(200);

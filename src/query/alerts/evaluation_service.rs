@@ -24,13 +24,13 @@ use super::replica::{DueChecks, Evaluated};
 use super::rule::AlertRule;
 use super::schedule::Check;
 use crate::QueryError;
-use crate::bound_query_service::BoundQuery;
 use crate::caller_view::CallerView;
-use crate::offload_service::in_background;
 use crate::quality::PartitionEvidence;
-use crate::query_service::QueryService;
 use crate::read::blocks::BlockOrigin;
-use crate::shared_scan_service::ScanPlan;
+use crate::serve::bound_query_service::BoundQuery;
+use crate::serve::offload_service::in_background;
+use crate::serve::query_service::QueryService;
+use crate::serve::shared_scan_service::ScanPlan;
 
 /// Records are renewed each second. If the cache's is older than this, hot and the owner are asked, too.
 const STALE_MS: i64 = 1_500;

@@ -29,7 +29,7 @@ use super::variables::ConnectionFacts;
 use crate::QueryError;
 use crate::admission::ClientId;
 use crate::caller_view::check_token_keys;
-use crate::query_service::{QueryRequest, QueryResult};
+use crate::serve::query_service::{QueryRequest, QueryResult};
 
 /// The longest packet before a client has logged in. It may be a signed token with many keys.
 const LOGIN_BYTES: usize = 64 << 10;

@@ -19,7 +19,7 @@ use super::session::TranslationCache;
 use super::settings::MysqlLimits;
 use super::show::{ints, listing, texts};
 use crate::precomputed::precomputation_service::Precomputation;
-use crate::query_service::QueryService;
+use crate::serve::query_service::QueryService;
 
 /// Of a statement in `show processlist`.
 const SHOWN_CHARACTERS: usize = 200;

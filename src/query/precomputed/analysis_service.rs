@@ -27,8 +27,8 @@ use super::list_files_service::ListFiles;
 use super::precomputation_service::DeletedKeys;
 use super::{pack, unpack};
 use crate::QueryError;
-use crate::offload_service::in_background;
-use crate::query_service::QueryService;
+use crate::serve::offload_service::in_background;
+use crate::serve::query_service::QueryService;
 
 /// Longest time between two looks for work: a new day is noticed this soon.
 const REST: Duration = Duration::from_secs(15);

@@ -16,10 +16,10 @@ use super::frequent_queries::{Computed, DuePattern};
 use super::habit::DAY_MS;
 use super::kept_answer::{AnswerSubject, KeptAnswer, deleted_among};
 use crate::QueryError;
-use crate::bound_query_service::BoundQuery;
-use crate::offload_service::in_background;
-use crate::query_service::{QueryResult, QueryService};
-use crate::shared_scan_service::{ScanPlan, SharedScan};
+use crate::serve::bound_query_service::BoundQuery;
+use crate::serve::offload_service::in_background;
+use crate::serve::query_service::{QueryResult, QueryService};
+use crate::serve::shared_scan_service::{ScanPlan, SharedScan};
 use crate::sql::plan_cache::PlanCache;
 
 /// Of one pattern's answers, so that they fit into a message between nodes.

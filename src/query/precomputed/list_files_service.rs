@@ -14,7 +14,7 @@ use tracing::warn;
 
 use super::frequent_queries::FrequentQueries;
 use super::unpack;
-use crate::offload_service::in_background;
+use crate::serve::offload_service::in_background;
 
 /// Every cluster has this partition.
 const HOME: PartitionId = PartitionId(0);

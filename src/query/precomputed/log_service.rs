@@ -13,7 +13,7 @@ use tracing::warn;
 use super::analysis_message::{AnalysisReply, AnalysisRequest, AskAnalysis, NumberedSegment};
 use super::cold_log::LogSegment;
 use super::pack;
-use crate::offload_service::in_background;
+use crate::serve::offload_service::in_background;
 
 const MOST_SEGMENTS: usize = 10_000;
 const MOST_BYTES: u64 = 64 << 20;

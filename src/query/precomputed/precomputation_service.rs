@@ -23,9 +23,10 @@ use super::cold_log::{LogSegment, QueryPattern, QueryUses};
 use super::kept_answer::{AnswerSubject, KeptAnswer, deleted_among, identify};
 use super::log_service::LogFiles;
 use crate::QueryError;
-use crate::bound_query_service::BoundQuery;
 use crate::quality::ServedBy;
-use crate::query_service::{QueryRequest, QueryResult, QueryService, QueryTiming};
+use crate::serve::bound_query_service::BoundQuery;
+use crate::serve::finish_service::DraftAnswer;
+use crate::serve::query_service::{QueryRequest, QueryResult, QueryService};
 
 /// The partition keys that operators have deleted so far.
 pub type DeletedKeys = Arc<dyn Fn() -> Arc<BTreeSet<Key>> + Send + Sync>;
@@ -116,14 +117,15 @@ impl Precomputation {
             kept.quality.check(request.requirement).is_ok()
                 && (kept.quality.exact || !found.as_ref().is_ok_and(|found| found.quality.as_of_ms.is_some()))
         };
-        let (kept, Identified { id, pattern, subject, .. }) = (kept.filter(is_better), identified);
+        let (kept, Identified { id, pattern, subject, query }) = (kept.filter(is_better), identified);
         if is_of_cold || kept.is_some() {
             let (served, failed) = (kept.is_some().into(), (kept.is_none() && found.is_err()).into());
             let uses = QueryUses { asked: 1, served, failed, last_ms: now_ms };
             lock(&self.segment).add(id, pattern, (today, subject.dates.clone()), uses);
         }
         if let Some(KeptAnswer { rows, quality, .. }) = kept {
-            return Ok(QueryResult { rows, quality, timing: QueryTiming::default(), turn: None });
+            let draft = DraftAnswer::new(rows, quality, query.tables());
+            return Ok(draft.for_caller(caller, &self.service.catalog(), &self.service.agreements));
         }
         if let (Ok(found), false) = (&found, lacks_parts) {
             let name = (id, subject.dates.clone());

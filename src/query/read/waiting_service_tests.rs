@@ -22,7 +22,7 @@ use crate::fixture::{
     DAY_START_US, DEFINITIONS, HOUR_US, NOW_MS, PARTITIONS, Row, World, blocks, record, request, row,
 };
 use crate::quality::ServedBy;
-use crate::query_service::{QueryRequest, QueryResult};
+use crate::serve::query_service::{QueryRequest, QueryResult};
 
 const MERCHANT: i64 = 42;
 const SQL: &str = "select orders from gmv_hour where merchant_id = 42";

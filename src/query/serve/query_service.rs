@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
-use arrow::array::RecordBatch;
 use futures::stream::{self, StreamExt};
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
@@ -19,6 +18,7 @@ use holdfast_model::token::IngestToken;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::byte_budget::ByteBudget;
 use holdfast_runtime::clock::{Clock, instant};
+use holdfast_runtime::locks::{read, write};
 use holdfast_runtime::metrics::{Metrics, ServedByLabel};
 use holdfast_runtime::present_catalog::PresentCatalog;
 use holdfast_tiers::cold::{Cold, Columns};
@@ -28,28 +28,29 @@ use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
-use super::QueryError;
-use super::admission::{AdmissionLimits, ClientId};
 use super::agreements_service::Agreements;
 use super::bound_query_service::{BoundQuery, read_keys};
-use super::caller_view::{CallerView, note_on_clocks};
-use super::client_turns_service::{ClientTurn, ClientTurns};
-use super::quality::{PartitionEvidence, Quality, QualityRequirement, ServedBy};
-use super::query_log::{AnsweredQuery, QueryLog};
-use super::read::blocks::{LocalBlocks, ReadKey};
-use super::read::compare_service::Comparer;
-use super::read::differences::Differences;
-use super::read::permit::{LazyPermit, QuerySlots};
-use super::read::reader_service::BlockReader;
-use super::read::reading::{PartitionRead, ReadRequirement};
-use super::read::scan::cache::RowsCache;
-use super::read::single_flight::SingleFlight;
-use super::read::waiting_service::{pause_unless_late, rows_that_wait};
-use super::settings::Settings;
-use super::sql::catalog_listing;
-use super::sql::parameters::{self, QueryText};
-use super::sql::plan_cache::PlanCache;
-use super::text;
+use super::client_turns_service::ClientTurns;
+pub use super::finish_service::QueryResult;
+use super::finish_service::{DraftAnswer, QueryUsage};
+use crate::QueryError;
+use crate::admission::{AdmissionLimits, ClientId};
+use crate::caller_view::{CallerView, note_on_clocks};
+use crate::quality::{Quality, QualityRequirement, ServedBy};
+use crate::query_log::QueryLog;
+use crate::read::blocks::{LocalBlocks, ReadKey};
+use crate::read::compare_service::Comparer;
+use crate::read::differences::Differences;
+use crate::read::permit::{LazyPermit, QuerySlots};
+use crate::read::reader_service::BlockReader;
+use crate::read::reading::{PartitionRead, ReadRequirement};
+use crate::read::scan::cache::RowsCache;
+use crate::read::single_flight::SingleFlight;
+use crate::settings::Settings;
+use crate::sql::catalog_listing;
+use crate::sql::parameters::{self, QueryText};
+use crate::sql::plan_cache::{PlanCache, PreparedQuery};
+use crate::text;
 
 /// Everything that the query service needs.
 pub struct QueryDeps {
@@ -89,16 +90,6 @@ impl<'a> QueryRequest<'a> {
     }
 }
 
-/// The rows, and their quality.
-#[derive(Debug)]
-pub struct QueryResult {
-    pub rows: RecordBatch,
-    pub quality: Quality,
-    pub timing: QueryTiming,
-    /// To write a large answer is part of its cost, so an expensive query keeps its client's turn until this is dropped.
-    pub turn: Option<Arc<ClientTurn>>,
-}
-
 /// Time spent in each phase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct QueryTiming {
@@ -115,25 +106,25 @@ impl QueryTiming {
 
 /// The query role of one process.
 pub struct QueryService {
-    pub(super) present: PresentCatalog,
-    pub(super) plans: RwLock<Arc<PlanCache>>,
-    pub(super) reader: Arc<BlockReader>,
+    pub(crate) present: PresentCatalog,
+    pub(crate) plans: RwLock<Arc<PlanCache>>,
+    pub(crate) reader: Arc<BlockReader>,
     comparer: Arc<Comparer>,
-    pub(super) partitions: u16,
-    pub(super) slots: QuerySlots,
+    pub(crate) partitions: u16,
+    pub(crate) slots: QuerySlots,
     /// For queries that read from hot.
-    pub(super) hot_slots: QuerySlots,
+    pub(crate) hot_slots: QuerySlots,
     /// Queries over many keys and days take much memory and time: the others wait.
-    pub(super) broad: Semaphore,
+    pub(crate) broad: Semaphore,
     /// The same for queries beyond one table.
-    pub(super) working: Arc<Semaphore>,
-    pub(super) turns: ClientTurns,
+    pub(crate) working: Arc<Semaphore>,
+    pub(crate) turns: ClientTurns,
     unread: ByteBudget,
     log: QueryLog,
-    pub(super) agreements: Agreements,
+    pub(crate) agreements: Arc<Agreements>,
     modes: Arc<dyn Fn() -> Modes + Send + Sync>,
-    pub(super) table_since: Arc<dyn Fn(MetricTableId) -> Epoch + Send + Sync>,
-    pub(super) newest_epoch: Arc<dyn Fn() -> Epoch + Send + Sync>,
+    pub(crate) table_since: Arc<dyn Fn(MetricTableId) -> Epoch + Send + Sync>,
+    pub(crate) newest_epoch: Arc<dyn Fn() -> Epoch + Send + Sync>,
     metrics: Metrics,
     /// Indexed by `ServedBy`; looked up once.
     latencies: [Histogram; ServedBy::ALL.len()],
@@ -141,7 +132,7 @@ pub struct QueryService {
 
 /// When a query started.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Started {
+pub(crate) struct Started {
     pub at: Instant,
     pub now_ms: i64,
 }
@@ -149,7 +140,7 @@ pub(super) struct Started {
 /// This part of a query's deadline is left for the answer itself.
 const COMPUTING_PART: u32 = 10;
 /// The most partitions that a query reads in parallel.
-pub(super) const MAX_PARALLEL_READS: usize = 16;
+pub(crate) const MAX_PARALLEL_READS: usize = 16;
 
 impl QueryService {
     pub fn new(deps: QueryDeps) -> Self {
@@ -191,7 +182,7 @@ impl QueryService {
             turns,
             unread,
             log,
-            agreements: Agreements::default(),
+            agreements: Arc::default(),
             partitions: deps.partitions,
             modes: deps.modes,
             table_since: deps.table_since,
@@ -203,6 +194,21 @@ impl QueryService {
         }
     }
 
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.present.now()
+    }
+
+    /// The plans for the definitions in force.
+    pub(crate) fn plans(&self) -> Arc<PlanCache> {
+        let (catalog, plans) = (self.catalog(), read(&self.plans).clone());
+        if Arc::ptr_eq(plans.catalog(), &catalog) {
+            return plans;
+        }
+        let plans = Arc::new(PlanCache::new(catalog, self.settings()));
+        *write(&self.plans) = plans.clone();
+        plans
+    }
+
     pub fn settings(&self) -> &Settings {
         &self.reader.settings
     }
@@ -212,11 +218,11 @@ impl QueryService {
         &self.unread
     }
 
-    pub(super) fn now_ms(&self) -> i64 {
+    pub(crate) fn now_ms(&self) -> i64 {
         self.reader.clock.now_ms()
     }
 
-    pub(super) fn modes(&self) -> Modes {
+    pub(crate) fn modes(&self) -> Modes {
         (self.modes)()
     }
 
@@ -235,7 +241,7 @@ impl QueryService {
     }
 
     /// Counts what a client gets, for `/metrics`.
-    pub(super) fn counted(&self, outcome: Result<QueryResult, QueryError>) -> Result<QueryResult, QueryError> {
+    pub(crate) fn counted(&self, outcome: Result<QueryResult, QueryError>) -> Result<QueryResult, QueryError> {
         let metrics = &self.metrics;
         match &outcome {
             Ok(QueryResult { quality, timing, .. }) => {
@@ -256,7 +262,7 @@ impl QueryService {
     }
 
     /// Applies the admission limits and the deadline.
-    pub(super) async fn answer_uncounted(
+    pub(crate) async fn answer_uncounted(
         &self,
         request: QueryRequest<'_>,
         caller: &Arc<Caller>,
@@ -264,30 +270,31 @@ impl QueryService {
         let started = Started { at: instant(), now_ms: self.now_ms() };
         let _permit = self.slots.acquire(request.client, started.now_ms)?;
         let limit = self.settings().deadline;
-        match timeout(limit.duration(), self.answer_by_present_definitions(request, caller, started)).await {
+        match timeout(limit.duration(), self.run_to_end(request, caller, started)).await {
             Ok(answer) => answer.map_err(|error| self.plans().explain(request.text, error)),
             Err(_) => Err(QueryError::Deadline(limit.0)),
         }
     }
 
-    /// Also gives the highest epoch of an owner whose results are in the answer.
-    pub(super) async fn execute(
+    /// One attempt. `skip_cache`: an earlier one has found damaged results.
+    pub(crate) async fn execute(
         &self,
+        plans: &Arc<PlanCache>,
         request: QueryRequest<'_>,
         caller: &Arc<Caller>,
         started: Started,
-    ) -> Result<(QueryResult, Epoch), QueryError> {
-        let plans = self.plans();
+        skip_cache: bool,
+    ) -> Result<DraftAnswer, QueryError> {
         let catalog = plans.catalog();
         if let Some(rows) = catalog_listing::answer(request.text.sql, catalog, caller) {
             parameters::bind(request.text, &mut [])?;
             let quality = Quality::current((self.modes)(), started.now_ms);
-            return Ok((QueryResult { rows: rows?, quality, timing: QueryTiming::default(), turn: None }, 0));
+            return Ok(DraftAnswer::new(rows?, quality, Vec::new()));
         }
-        let prepared = match self.prepare(&plans, request, caller).await {
+        let prepared = match self.prepare(plans, request, caller).await {
             Err(refusal) if refusal.is_in_text() => {
                 // Boxed, since every query's future would have room for it otherwise.
-                return Box::pin(self.execute_relational((request, refusal), (catalog, caller), started)).await;
+                return Box::pin(self.execute_relational(request, refusal, catalog, caller, started, skip_cache)).await;
             }
             prepared => prepared?,
         };
@@ -301,77 +308,50 @@ impl QueryService {
             return Err(QueryError::RowsForbidden);
         }
         let mut read_requirement = self.read_requirement(&query, request, query.prepared.plan.columns());
+        read_requirement.skip_cache = skip_cache;
         let mut turn = if query.is_expensive(self.settings()) { self.turn(request, caller).await } else { None };
         let at_once = if turn.as_ref().is_some_and(|turn| turn.is_of_flood()) { 1 } else { MAX_PARALLEL_READS };
         let _broad = if read_requirement.is_broad { self.broad.acquire().await.ok() } else { None };
-        loop {
-            let (reads, streamed) = if is_of_rows {
-                let streamed = Box::pin(self.stream_rows((&query, catalog), (request.after, until), turn.clone()));
-                (Vec::new(), Some(streamed.await?))
-            } else {
-                (self.read_results(&query, read_requirement, (request, until), at_once).await?, None)
-            };
-            let read = instant();
-            let evidence = || reads.iter().map(|it| &it.evidence).chain(streamed.iter().flat_map(|it| &it.evidence));
-            let mut quality = self.quality_for(caller, &query, evidence(), catalog);
-            if let Some(error) = request.after.and_then(|token| rows_that_wait(token, &quality)) {
-                pause_unless_late(until, error).await?;
-                continue;
-            }
-            quality.check(request.requirement)?;
-            if let Some(key) = self.comparer.choose(&reads) {
-                self.comparer.start(key);
-            }
-            let stored_bytes: usize = reads.iter().map(PartitionRead::stored_bytes).sum();
-            let read_bytes = (stored_bytes + streamed.as_ref().map_or(0, |it| it.read_bytes)) as u64;
-            let records = evidence().filter_map(|evidence| evidence.record.as_ref());
-            let owner = records.map(|record| record.version.epoch).max().unwrap_or(0);
-            let is_long = self.is_long(&reads);
-            if is_long && turn.is_none() {
-                turn = self.turn(request, caller).await;
-            }
-            let rows = match streamed {
-                Some(streamed) => Ok(streamed.rows),
-                None if is_long || turn.is_some() => self.offload(&query, reads, turn.clone()).await,
-                None => query.rows(&reads, catalog, &self.reader),
-            };
-            if matches!(rows, Err(QueryError::Damaged(_))) && !read_requirement.skip_cache {
-                read_requirement.skip_cache = true;
-                continue;
-            }
-            let timing = QueryTiming { plan: planned - started.at, read: read - planned, run: read.elapsed() };
-            let rows = rows?;
-            quality.notes.extend(rows.notes);
-            quality.notes.extend(note_on_clocks(&query.prepared.plan, caller, catalog.calendar()));
-            let (form, text, took) = (&query.prepared.form, &query.prepared.text, timing.total());
-            let answered = AnsweredQuery { caller, form, text, days, took, read_bytes, is_exact: quality.exact };
-            self.log.record(started.now_ms, answered);
-            return Ok((QueryResult { rows: rows.rows, quality, timing, turn }, owner));
+        let (reads, streamed) = if is_of_rows {
+            let streamed = Box::pin(self.stream_rows((&query, catalog), (request.after, until), turn.clone()));
+            (Vec::new(), Some(streamed.await?))
+        } else {
+            (self.read_results(&query, read_requirement, (request, until), at_once).await?, None)
+        };
+        let read = instant();
+        let evidence = || reads.iter().map(|it| &it.evidence).chain(streamed.iter().flat_map(|it| &it.evidence));
+        let mut quality = query.quality(evidence(), catalog, self.modes(), self.now_ms());
+        if let Some(key) = self.comparer.choose(&reads) {
+            self.comparer.start(key);
         }
-    }
-
-    fn quality_for<'a>(
-        &self,
-        caller: &Caller,
-        query: &BoundQuery,
-        evidence: impl Iterator<Item = &'a PartitionEvidence>,
-        catalog: &Catalog,
-    ) -> Quality {
-        let mut quality = query.quality(evidence, catalog, self.modes(), self.now_ms());
-        quality.verified_ms = self.agreements.of(catalog, &query.prepared.plan.table.metric.table);
-        if caller.only.is_some() {
-            quality.hide_counts();
+        let stored_bytes: usize = reads.iter().map(PartitionRead::stored_bytes).sum();
+        let read_bytes = stored_bytes + streamed.as_ref().map_or(0, |it| it.read_bytes);
+        let records = evidence().filter_map(|evidence| evidence.record.as_ref());
+        let owner = records.map(|record| record.version.epoch).max().unwrap_or(0);
+        let is_long = self.is_long(&reads);
+        if is_long && turn.is_none() {
+            turn = self.turn(request, caller).await;
         }
-        quality
+        let rows = match streamed {
+            Some(streamed) => Ok(streamed.rows),
+            None if is_long || turn.is_some() => self.offload(&query, reads, turn.clone()).await,
+            None => query.rows(&reads, catalog, &self.reader),
+        }?;
+        let timing = QueryTiming { plan: planned - started.at, read: read - planned, run: read.elapsed() };
+        let PreparedQuery { plan, form, text, .. } = &*query.prepared;
+        quality.notes.extend(rows.notes);
+        quality.notes.extend(note_on_clocks(plan, caller, catalog.calendar()));
+        let usage = Some(QueryUsage { form: form.clone(), text: text.clone(), days, read_bytes });
+        Ok(DraftAnswer { rows: rows.rows, quality, tables: query.tables(), timing, turn, owner, usage })
     }
 
     /// Waits for tiers and owners leave some time for the answer itself.
-    pub(super) fn end_of_waits(&self, started: Started) -> Instant {
+    pub(crate) fn end_of_waits(&self, started: Started) -> Instant {
         let deadline = self.settings().deadline.duration();
         started.at + deadline - deadline / COMPUTING_PART
     }
 
-    pub(super) fn read_requirement(
+    pub(crate) fn read_requirement(
         &self,
         query: &BoundQuery,
         request: QueryRequest<'_>,
@@ -391,7 +371,7 @@ impl QueryService {
     }
 
     /// For a metric table.
-    pub(super) async fn read_results(
+    pub(crate) async fn read_results(
         &self,
         query: &BoundQuery,
         mut requirement: ReadRequirement,

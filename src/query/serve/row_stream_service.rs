@@ -15,21 +15,21 @@ use holdfast_model::token::IngestToken;
 use holdfast_runtime::clock::instant;
 use tokio::sync::mpsc;
 
-use super::QueryError;
 use super::bound_query_service::{BoundQuery, NotedRows, read_keys};
 use super::client_turns_service::ClientTurn;
-use super::engine::row_blocks::RowBlocks;
-use super::engine::{BlocksNeeded, Execution, SuspendedExecution};
 use super::offload_service::off_thread;
-use super::quality::PartitionEvidence;
 use super::query_service::QueryService;
-use super::read::reader_service::BlockReader;
-use super::read::scan_service::{AskedRows, RowsMoment, ScanUse};
+use crate::QueryError;
+use crate::engine::row_blocks::RowBlocks;
+use crate::engine::{BlocksNeeded, Execution, SuspendedExecution};
+use crate::quality::PartitionEvidence;
+use crate::read::reader_service::BlockReader;
+use crate::read::scan_service::{AskedRows, RowsMoment, ScanUse};
 
 /// Partitions that are scanned at once. Each holds whole files in memory.
 const PARALLEL_SCANS: usize = 3;
 
-pub(super) struct StreamedRows {
+pub(crate) struct StreamedRows {
     pub evidence: Vec<PartitionEvidence>,
     pub read_bytes: usize,
     pub rows: NotedRows,
@@ -48,7 +48,7 @@ struct RowStream {
 }
 
 impl QueryService {
-    pub(super) async fn stream_rows(
+    pub(crate) async fn stream_rows(
         &self,
         (query, catalog): (&BoundQuery, &Arc<Catalog>),
         (after, until): (Option<&IngestToken>, Instant),

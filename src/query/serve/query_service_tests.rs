@@ -7,8 +7,9 @@ use arrow::datatypes::{Decimal128Type, Int64Type};
 use futures::FutureExt;
 use futures::future::{join_all, pending};
 use holdfast_model::block::StoredBlock;
-use holdfast_model::id::{PartitionId, Tip};
-use holdfast_model::quality::{Record, Unavailable};
+use holdfast_model::id::{PartitionId, SourceId, Tip, partition_of_int};
+use holdfast_model::position::{Position, Span};
+use holdfast_model::quality::{Missing, Record, Unavailable};
 use holdfast_tiers::cold::parquet_store::ParquetStore;
 use holdfast_tiers::{SinkHead, SinkQuery, SinkRead, SinkWrite, TierFuture};
 use proptest::prelude::*;
@@ -16,6 +17,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::fixture::{NOW_MS, PARTITIONS, Row, World, record, request, row};
 use crate::read::blocks::runs;
+use crate::serve::shared_scan_service::ScanPlan;
 
 const ALL: &str = "select channel, sum(gmv) as s, sum(orders) from gmv_hour group by channel order by channel";
 
@@ -456,4 +458,37 @@ async fn a_tenants_expensive_query_waits_for_its_own_answer_and_for_nobody_elses
     assert!(world.service.turns.take(ClientId(1)).now_or_never().is_none());
     drop(unwritten);
     assert_eq!(second.await.rows.num_rows(), 1);
+}
+
+#[actix_web::test]
+async fn every_executor_hides_counts_from_tenants_and_gives_the_time_of_verification() {
+    let world = World::started().await;
+    let mut captured = Catalog::clone(&world.catalog);
+    captured.capture("orders".into(), "db/shop.orders".into());
+    let service = QueryService { present: Arc::new(captured).into(), ..world.another_service() };
+    service.agreed("orders", NOW_MS - 9);
+    let (source, span) = (SourceId::push("orders", 1), Span::new(Position(0), Position(7)));
+    let gap = Missing { source, table: "orders".into(), span, hours_ms: None, changes: Some(7), reason: "shed".into() };
+    let (home, with_gap) = (partition_of_int(1, PARTITIONS), Record { missing: vec![gap], ..record(2, NOW_MS) });
+    world.emit(&*world.cache, home, 1, &[], Some(with_gap.clone())).await;
+    world.emit(&*world.hot, home, 1, &[], Some(with_gap)).await;
+    let (sql, catalog) = ("select gmv from gmv_hour where merchant_id = 1", service.catalog());
+    for (keys, told) in [(None, 7), (Some(&[1][..]), 0)] {
+        let caller = Arc::new(Caller::for_tests(1, keys));
+        let query = BoundQuery::at(service.plans().prepare(sql).unwrap(), &catalog, &caller, NOW_MS).unwrap();
+        let mut plan = ScanPlan::new(catalog.clone(), world.table(), PARTITIONS, None);
+        plan.add(&query);
+        let shared = service.scan(plan).await.unwrap().decode().unwrap().answer(&query, &caller);
+        let relational = service.answer_for(request(&format!("{sql} union {sql}")), &caller).await.map(|it| it.quality);
+        let single = service.answer_for(request(sql), &caller).await.unwrap();
+        for quality in [&single.quality, &relational.unwrap(), &shared.unwrap().quality] {
+            assert_eq!((quality.exact, quality.missing_changes, quality.verified_ms), (false, told, Some(NOW_MS - 9)));
+        }
+        for (as_of_ms, verified_ms) in [(NOW_MS - 9, Some(NOW_MS - 9)), (NOW_MS - 10, None)] {
+            let kept =
+                Quality { served_by: vec![ServedBy::Precomputed], ..Quality::current(Modes::default(), as_of_ms) };
+            let draft = DraftAnswer::new(single.rows.clone(), kept, query.tables());
+            assert_eq!(draft.for_caller(&caller, &catalog, &service.agreements).quality.verified_ms, verified_ms);
+        }
+    }
 }

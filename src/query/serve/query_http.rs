@@ -19,18 +19,18 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::QueryError;
-use super::admission::ClientId;
-use super::answer::{AnswerForm, arrow_stream, csv, json, quality_header};
 use super::answer_body_http;
-use super::caller_view::check_token_keys;
 use super::catalog_http::{self, ColumnDocument};
-use super::precomputed::precomputation_service::Precomputation;
-use super::quality::{Quality, QualityRequirement};
 use super::query_log_http;
 use super::query_service::{QueryRequest, QueryResult, QueryService, QueryTiming};
-use super::sql::parameters::QueryText;
-use super::text::{write_int, write_three_digits};
+use crate::QueryError;
+use crate::admission::ClientId;
+use crate::answer::{AnswerForm, arrow_stream, csv, json, quality_header};
+use crate::caller_view::check_token_keys;
+use crate::precomputed::precomputation_service::Precomputation;
+use crate::quality::{Quality, QualityRequirement};
+use crate::sql::parameters::QueryText;
+use crate::text::{write_int, write_three_digits};
 
 /// Carries the quality if the answer is not JSON.
 const QUALITY_HEADER: HeaderName = HeaderName::from_static("holdfast-quality");

@@ -18,20 +18,19 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 use tokio::time::sleep_until;
 
-use super::QueryError;
 use super::bound_query_service::{BoundQuery, read_keys};
 use super::client_turns_service::ClientTurn;
-use super::query_log::AnsweredQuery;
-use super::query_service::{MAX_PARALLEL_READS, QueryRequest, QueryResult, QueryService, QueryTiming, Started};
+use super::finish_service::{DraftAnswer, QueryUsage};
+use super::query_service::{MAX_PARALLEL_READS, QueryRequest, QueryService, QueryTiming, Started};
 use super::query_thread_service::{ComputedAnswer, QueryThread, ThreadRequest, plan_text};
-use super::read::reading::{PartitionRead, ReadBlocks};
-use super::read::scan_service::{AskedRows, RowsMoment, ScanUse};
-use super::read::waiting_service::{pause_unless_late, rows_that_wait};
-use super::relational::PlanningInput;
-use super::relational::budget::WorkBudget;
-use super::sql::catalog_listing;
-use super::sql::parameters::QueryText;
-use super::sql::plan_cache::PLANNER_STACK_BYTES;
+use crate::QueryError;
+use crate::read::reading::{PartitionRead, ReadBlocks};
+use crate::read::scan_service::{AskedRows, RowsMoment, ScanUse};
+use crate::relational::PlanningInput;
+use crate::relational::budget::WorkBudget;
+use crate::sql::catalog_listing;
+use crate::sql::parameters::QueryText;
+use crate::sql::plan_cache::PLANNER_STACK_BYTES;
 
 /// To find a query too large takes a call to every owner. A client that retries at once must not keep them all busy.
 const EARLIEST_REFUSAL: Duration = Duration::from_millis(100);
@@ -62,42 +61,36 @@ impl Drop for Attempt<'_> {
 
 impl QueryService {
     /// As `execute`, for a text that the planner of single tables has refused.
-    pub(super) async fn execute_relational(
+    pub(crate) async fn execute_relational(
         &self,
-        (request, refusal): (QueryRequest<'_>, QueryError),
-        (catalog, caller): (&Arc<Catalog>, &Arc<Caller>),
+        request: QueryRequest<'_>,
+        refusal: QueryError,
+        catalog: &Arc<Catalog>,
+        caller: &Arc<Caller>,
         started: Started,
-    ) -> Result<(QueryResult, Epoch), QueryError> {
-        let (until, mut skip_cache) = (self.end_of_waits(started), false);
-        loop {
-            let mut attempt = Attempt {
-                service: self,
-                catalog,
-                request,
-                caller,
-                until,
-                skip_cache,
-                budget: Arc::new(WorkBudget::new(self.settings().work_memory.bytes())),
-                moments: HashMap::new(),
-                turn: None,
-                read_bytes: 0,
-                read_time: Duration::ZERO,
-                owner: 0,
-            };
-            match attempt.run(refusal.clone(), started).await {
-                Err(QueryError::Damaged(_)) if !skip_cache => skip_cache = true,
-                Err(error @ (QueryError::WorkMemory(_) | QueryError::ScanLimit(_))) => {
-                    drop(attempt);
-                    sleep_until(until.min(started.at + EARLIEST_REFUSAL).into()).await;
-                    return Err(error);
-                }
-                Err(error) => return Err(error),
-                Ok(answer) => match request.after.and_then(|token| rows_that_wait(token, &answer.quality)) {
-                    Some(error) => pause_unless_late(until, error).await?,
-                    None => return Ok((attempt.result(answer, started)?, attempt.owner)),
-                },
-            }
+        skip_cache: bool,
+    ) -> Result<DraftAnswer, QueryError> {
+        let until = self.end_of_waits(started);
+        let mut attempt = Attempt {
+            service: self,
+            catalog,
+            request,
+            caller,
+            until,
+            skip_cache,
+            budget: Arc::new(WorkBudget::new(self.settings().work_memory.bytes())),
+            moments: HashMap::new(),
+            turn: None,
+            read_bytes: 0,
+            read_time: Duration::ZERO,
+            owner: 0,
+        };
+        let draft = attempt.run(refusal, started).await.map(|answer| attempt.draft(answer, started));
+        drop(attempt);
+        if matches!(draft, Err(QueryError::WorkMemory(_) | QueryError::ScanLimit(_))) {
+            sleep_until(until.min(started.at + EARLIEST_REFUSAL).into()).await;
         }
+        draft
     }
 
     /// The columns that a query's answer would have.
@@ -204,28 +197,12 @@ impl Attempt<'_> {
         Ok(reads)
     }
 
-    fn result(&mut self, answer: ComputedAnswer, started: Started) -> Result<QueryResult, QueryError> {
-        let (ComputedAnswer { rows, mut quality, tables, form, text, days, planned }, service) = (answer, self.service);
-        let captured = tables.iter().filter(|table| self.catalog.stream(&table.name).is_some());
-        // `None` is the least: one table that was never verified is enough.
-        quality.verified_ms = captured.map(|table| service.agreements.of(self.catalog, table)).min().flatten();
-        quality.age_ms = quality.as_of_ms.map(|as_of_ms| service.now_ms().saturating_sub(as_of_ms).max(0));
-        if self.caller.only.is_some() {
-            quality.hide_counts();
-        }
-        quality.check(self.request.requirement)?;
+    fn draft(&mut self, answer: ComputedAnswer, started: Started) -> DraftAnswer {
+        let ComputedAnswer { rows, mut quality, tables, form, text, days, planned } = answer;
+        quality.age_ms = quality.as_of_ms.map(|as_of_ms| self.service.now_ms().saturating_sub(as_of_ms).max(0));
         let (read, run) = (self.read_time, planned.elapsed().saturating_sub(self.read_time));
         let timing = QueryTiming { plan: planned - started.at, read, run };
-        if let Some(days) = days {
-            // A view may have read the rows of others, and how many there are is not the caller's to know.
-            let is_secret = self.caller.only.is_some() && tables.iter().any(|table| !table.has_owner());
-            let (took, read_bytes) = (timing.total(), if is_secret { 0 } else { self.read_bytes as u64 });
-            let (caller, is_exact) = (self.caller, quality.exact);
-            service.log().record(
-                started.now_ms,
-                AnsweredQuery { caller, form: &form, text: &text, days, took, read_bytes, is_exact },
-            );
-        }
-        Ok(QueryResult { rows, quality, timing, turn: self.turn.take() })
+        let usage = days.map(|days| QueryUsage { form, text, days, read_bytes: self.read_bytes });
+        DraftAnswer { rows, quality, tables, timing, turn: self.turn.take(), owner: self.owner, usage }
     }
 }

@@ -16,16 +16,18 @@ use holdfast_runtime::clock::instant;
 use holdfast_tiers::cold::Columns;
 use tokio::time::timeout;
 
-use super::QueryError;
-use super::admission::ClientId;
+use super::agreements_service::Agreements;
 use super::bound_query_service::{BoundQuery, GROUPED_RUN_BYTES, read_keys};
-use super::caller_view::note_on_clocks;
-use super::quality::PartitionEvidence;
-use super::query_service::{MAX_PARALLEL_READS, QueryResult, QueryService, QueryTiming};
-use super::read::blocks::{BlockOrigin, ReadKey, runs};
-use super::read::reader_service::BlockReader;
-use super::read::reading::{PartitionRead, ReadBlocks, ReadRequirement};
-use super::read::shared_rows::SharedRows;
+use super::finish_service::DraftAnswer;
+use super::query_service::{MAX_PARALLEL_READS, QueryResult, QueryService};
+use crate::QueryError;
+use crate::admission::ClientId;
+use crate::caller_view::note_on_clocks;
+use crate::quality::PartitionEvidence;
+use crate::read::blocks::{BlockOrigin, ReadKey, runs};
+use crate::read::reader_service::BlockReader;
+use crate::read::reading::{PartitionRead, ReadBlocks, ReadRequirement};
+use crate::read::shared_rows::SharedRows;
 
 const CLOCK_SLACK_MS: i64 = 2;
 
@@ -53,6 +55,7 @@ pub struct ScanReads {
     reads: Vec<PartitionRead>,
     reader: Arc<BlockReader>,
     modes: Modes,
+    agreements: Arc<Agreements>,
 }
 
 /// The same, decoded.
@@ -61,6 +64,7 @@ pub struct SharedScan {
     parts: BTreeMap<PartitionId, (PartitionEvidence, SharedRows)>,
     reader: Arc<BlockReader>,
     modes: Modes,
+    agreements: Arc<Agreements>,
 }
 
 impl ScanPlan {
@@ -103,7 +107,13 @@ impl QueryService {
         {
             return Err(QueryError::QualityNotMet("this node may not know the present definitions yet".into()));
         }
-        Ok(ScanReads { plan, reads, reader: self.reader.clone(), modes: self.modes() })
+        Ok(ScanReads {
+            plan,
+            reads,
+            reader: self.reader.clone(),
+            modes: self.modes(),
+            agreements: self.agreements.clone(),
+        })
     }
 
     async fn read_planned(&self, plan: &ScanPlan) -> Result<Vec<PartitionRead>, QueryError> {
@@ -152,7 +162,7 @@ impl ScanReads {
     }
 
     pub fn decode(self) -> Result<SharedScan, QueryError> {
-        let Self { plan, reads, reader, modes } = self;
+        let Self { plan, reads, reader, modes, agreements } = self;
         let decoded = |origin, blocks: &[_]| -> Result<Vec<RecordBatch>, QueryError> {
             let decode = |run| Ok(reader.blocks.decode(origin, run, &plan.table.schema)?.block.rows.clone());
             runs(blocks, GROUPED_RUN_BYTES).map(decode).collect()
@@ -166,7 +176,7 @@ impl ScanReads {
             };
             parts.insert(key.partition, (evidence, SharedRows::new(batches)));
         }
-        Ok(SharedScan { plan, parts, reader, modes })
+        Ok(SharedScan { plan, parts, reader, modes, agreements })
     }
 }
 
@@ -183,12 +193,9 @@ impl SharedScan {
         let reads = self.plan.reads_of(&query).into_iter().map(own_part).collect::<Result<Vec<_>, QueryError>>()?;
         let evidence = reads.iter().map(|read| &read.evidence);
         let mut quality = query.quality(evidence, catalog, self.modes, reader.clock.now_ms());
-        if caller.only.is_some() {
-            quality.hide_counts();
-        }
         let rows = query.rows(&reads, catalog, reader)?;
         quality.notes.extend(rows.notes);
         quality.notes.extend(note_on_clocks(&query.prepared.plan, caller, catalog.calendar()));
-        Ok(QueryResult { rows: rows.rows, quality, timing: QueryTiming::default(), turn: None })
+        Ok(DraftAnswer::new(rows.rows, quality, query.tables()).for_caller(caller, catalog, &self.agreements))
     }
 }

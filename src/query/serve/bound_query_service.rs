@@ -11,24 +11,25 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::expr::EvaluationContext;
 use holdfast_model::id::PartitionId;
 use holdfast_model::mode::Modes;
+use holdfast_model::schema::Table;
 use holdfast_model::window::Calendar;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
 
-use super::QueryError;
-use super::caller_view::CallerView;
-use super::coverage::Coverage;
-use super::engine::block::Block;
-use super::engine::{BlocksNeeded, Execution};
-use super::quality::{PartitionEvidence, Quality, QueryScope};
-use super::read::blocks::{BlockOrigin, ReadKey, runs};
-use super::read::reader_service::BlockReader;
-use super::read::reading::{PartitionRead, ReadBlocks};
-use super::retention::RetentionCut;
-use super::settings::Settings;
-use super::sql::plan::{BoundPlan, QueryPlan};
-use super::sql::plan_cache::PreparedQuery;
-use super::sql::pruning::Scan;
+use crate::QueryError;
+use crate::caller_view::CallerView;
+use crate::coverage::Coverage;
+use crate::engine::block::Block;
+use crate::engine::{BlocksNeeded, Execution};
+use crate::quality::{PartitionEvidence, Quality, QueryScope};
+use crate::read::blocks::{BlockOrigin, ReadKey, runs};
+use crate::read::reader_service::BlockReader;
+use crate::read::reading::{PartitionRead, ReadBlocks};
+use crate::retention::RetentionCut;
+use crate::settings::Settings;
+use crate::sql::plan::{BoundPlan, QueryPlan};
+use crate::sql::plan_cache::PreparedQuery;
+use crate::sql::pruning::Scan;
 
 /// Stored bytes of small blocks that are processed at once.
 pub const GROUPED_RUN_BYTES: usize = 4 << 20;
@@ -73,6 +74,11 @@ pub struct BoundQuery {
 }
 
 impl BoundQuery {
+    /// The one table that it reads, or whose metric it reads.
+    pub fn tables(&self) -> Vec<Arc<Table>> {
+        vec![self.prepared.plan.table.metric.table.clone()]
+    }
+
     /// As if it was asked at `now_ms`. Whoever runs it sets the deadline.
     pub fn at(
         prepared: Arc<PreparedQuery>,
@@ -242,7 +248,7 @@ impl BoundQuery {
         Ok(BlocksNeeded::More)
     }
 
-    pub(super) fn check_deadline(&self, reader: &BlockReader) -> Result<(), QueryError> {
+    pub(crate) fn check_deadline(&self, reader: &BlockReader) -> Result<(), QueryError> {
         if instant() > self.deadline {
             return Err(QueryError::Deadline(reader.settings.deadline.0));
         }

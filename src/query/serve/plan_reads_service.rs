@@ -12,20 +12,20 @@ use holdfast_model::id::Key;
 use holdfast_model::window::Calendar;
 use holdfast_rpc::caller::Caller;
 
-use super::asked_days::AskedDays;
 use super::bound_query_service::{BoundQuery, GROUPED_RUN_BYTES, read_keys};
-use super::caller_view::note_on_clocks;
-use super::engine::BlocksNeeded;
-use super::quality::{PartitionEvidence, Quality};
 use super::query_thread_service::{QueryThread, ThreadRequest};
-use super::relational::RelationalPlan;
-use super::relational::budget::HeldMemory;
-use super::relational::plan::TableScan;
-use super::relational::run::TableReader;
-use super::sql::plan_cache::PreparedQuery;
-use super::sql::pruning::Scan;
-use super::sql::query_form::QueryForm;
-use super::{QueryError, text};
+use crate::asked_days::AskedDays;
+use crate::caller_view::note_on_clocks;
+use crate::engine::BlocksNeeded;
+use crate::quality::{PartitionEvidence, Quality};
+use crate::relational::RelationalPlan;
+use crate::relational::budget::HeldMemory;
+use crate::relational::plan::TableScan;
+use crate::relational::run::TableReader;
+use crate::sql::plan_cache::PreparedQuery;
+use crate::sql::pruning::Scan;
+use crate::sql::query_form::QueryForm;
+use crate::{QueryError, text};
 
 pub struct PlanReads<'a> {
     thread: &'a QueryThread,

@@ -8,13 +8,13 @@ use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::admission::ClientId;
-use super::precomputed::analysis_message::{AnalysisReply, AnalysisRequest, ListedQuery, PrecomputedList, Survival};
-use super::precomputed::precomputation_service::Precomputation;
 use super::query_http::caller_of;
-use super::query_log::LoggedQuery;
 use super::query_service::QueryService;
-use super::text::rfc3339_ms;
+use crate::admission::ClientId;
+use crate::precomputed::analysis_message::{AnalysisReply, AnalysisRequest, ListedQuery, PrecomputedList, Survival};
+use crate::precomputed::precomputation_service::Precomputation;
+use crate::query_log::LoggedQuery;
+use crate::text::rfc3339_ms;
 
 #[derive(Debug, Deserialize)]
 struct Parameters {

@@ -16,8 +16,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::query_service::QueryService;
-use super::relational::view_schema;
-use super::sql::column_meaning::combined;
+use crate::relational::view_schema;
+use crate::sql::column_meaning::combined;
 
 /// A column with its type: int, decimal(p,s), double, text, bool, timestamp or date.
 #[derive(Debug, Serialize, ToSchema)]

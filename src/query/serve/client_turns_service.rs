@@ -11,7 +11,7 @@ use holdfast_runtime::locks::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
-use super::admission::ClientId;
+use crate::admission::ClientId;
 
 /// A client with more expensive queries than this is flooding. A page asks fewer at once.
 const FLOOD_QUERIES: usize = 16;

@@ -16,8 +16,10 @@ use super::query_service::QueryService;
 pub struct Agreements(Mutex<BTreeMap<Arc<str>, i64>>);
 
 impl Agreements {
-    pub fn of(&self, catalog: &Catalog, table: &Table) -> Option<i64> {
-        catalog.stream(&table.name).and_then(|_| lock(&self.0).get(&table.name).copied())
+    /// The oldest time of those tables that are captured. `None` is the least: one that was never verified is enough.
+    pub fn of_all(&self, catalog: &Catalog, tables: &[Arc<Table>]) -> Option<i64> {
+        let captured = tables.iter().filter(|table| catalog.stream(&table.name).is_some());
+        captured.map(|table| lock(&self.0).get(&table.name).copied()).min().flatten()
     }
 }
 

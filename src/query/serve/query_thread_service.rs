@@ -15,21 +15,21 @@ use holdfast_runtime::clock::instant;
 use holdfast_runtime::linux_threads;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-use super::QueryError;
-use super::asked_days::AskedDays;
 use super::bound_query_service::BoundQuery;
 use super::client_turns_service::ClientTurn;
 use super::plan_reads_service::PlanReads;
-use super::quality::Quality;
-use super::read::reader_service::BlockReader;
-use super::read::reading::PartitionRead;
-use super::relational::budget::{WorkBudget, stopped};
-use super::relational::run::{RunLimits, run};
-use super::relational::{PlanningInput, RelationalPlan, explain, syntax};
-use super::sql::normalised_sql::NormalisedSql;
-use super::sql::parameters::QueryText;
-use super::sql::plan_cache::PLANNER_STACK_BYTES;
-use super::sql::query_form::QueryForm;
+use crate::QueryError;
+use crate::asked_days::AskedDays;
+use crate::quality::Quality;
+use crate::read::reader_service::BlockReader;
+use crate::read::reading::PartitionRead;
+use crate::relational::budget::{WorkBudget, stopped};
+use crate::relational::run::{RunLimits, run};
+use crate::relational::{PlanningInput, RelationalPlan, explain, syntax};
+use crate::sql::normalised_sql::NormalisedSql;
+use crate::sql::parameters::QueryText;
+use crate::sql::plan_cache::PLANNER_STACK_BYTES;
+use crate::sql::query_form::QueryForm;
 
 /// The threads that one query computes on. Each has groups of its own, so more would cost memory and merging.
 static THREADS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from).min(8));

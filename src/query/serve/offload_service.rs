@@ -7,13 +7,13 @@ use std::sync::Arc;
 use holdfast_rpc::caller::Caller;
 use tokio::task::spawn_blocking;
 
-use super::QueryError;
 use super::bound_query_service::{BoundQuery, NotedRows};
 use super::client_turns_service::ClientTurn;
 use super::query_service::{QueryRequest, QueryService};
-use super::read::reading::PartitionRead;
-use super::sql::parameters::QueryText;
-use super::sql::plan_cache::{PlanCache, PreparedQuery};
+use crate::QueryError;
+use crate::read::reading::PartitionRead;
+use crate::sql::parameters::QueryText;
+use crate::sql::plan_cache::{PlanCache, PreparedQuery};
 
 /// To run a query over so many stored bytes takes several times as long as a point query, and so does planning a text of so many.
 const LONG_READ_BYTES: usize = 16 << 10;
@@ -22,13 +22,13 @@ const LONG_TEXT_BYTES: usize = 4 << 10;
 const SHARED_MS: i64 = 100;
 
 impl QueryService {
-    pub(super) fn is_long(&self, reads: &[PartitionRead]) -> bool {
+    pub(crate) fn is_long(&self, reads: &[PartitionRead]) -> bool {
         reads.iter().map(PartitionRead::block_count).sum::<usize>() >= self.settings().offload_blocks
             || reads.iter().map(PartitionRead::stored_bytes).sum::<usize>() >= LONG_READ_BYTES
     }
 
     /// Without tokens every client is the operator, and nobody has to be kept from anybody.
-    pub(super) async fn turn(&self, request: QueryRequest<'_>, caller: &Caller) -> Option<Arc<ClientTurn>> {
+    pub(crate) async fn turn(&self, request: QueryRequest<'_>, caller: &Caller) -> Option<Arc<ClientTurn>> {
         caller.tenant?;
         let mut turn = self.turns.take(request.client).await;
         if self.slots.was_shared_since(self.now_ms() - SHARED_MS) {
@@ -37,7 +37,7 @@ impl QueryService {
         Some(Arc::new(turn))
     }
 
-    pub(super) async fn prepare(
+    pub(crate) async fn prepare(
         &self,
         plans: &Arc<PlanCache>,
         request: QueryRequest<'_>,
@@ -51,7 +51,7 @@ impl QueryService {
         off_thread(turn, move || plans.prepare(QueryText { sql: &sql, params: params.as_deref() })).await
     }
 
-    pub(super) async fn offload(
+    pub(crate) async fn offload(
         &self,
         query: &BoundQuery,
         reads: Vec<PartitionRead>,
@@ -66,14 +66,14 @@ impl QueryService {
 }
 
 /// For work that belongs to no client.
-pub(super) async fn in_background<T: Send + 'static>(
+pub(crate) async fn in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, QueryError> {
     off_thread(None, || Ok(work())).await
 }
 
 /// Keeps the turn until the work ends, even if its query is cancelled before.
-pub(super) async fn off_thread<T: Send + 'static>(
+pub(crate) async fn off_thread<T: Send + 'static>(
     turn: Option<Arc<ClientTurn>>,
     work: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
 ) -> Result<T, QueryError> {

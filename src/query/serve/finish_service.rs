@@ -1,0 +1,136 @@
+//! The one way out of a query, whichever executor has computed it: retries, what the caller may know, requirements, and the log.
+//!
+//! Invariant: every answer is made by `DraftAnswer::for_caller`. None is called exact if it has results of an owner that this node has
+//! not heard of. That owner may have dropped the metric that was asked for, which would look like no rows.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::id::Epoch;
+use holdfast_model::schema::Table;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::instant;
+use tokio::time::sleep;
+
+use super::agreements_service::Agreements;
+use super::client_turns_service::ClientTurn;
+use super::query_service::{QueryRequest, QueryService, QueryTiming, Started};
+use crate::QueryError;
+use crate::asked_days::AskedDays;
+use crate::quality::{Quality, ServedBy};
+use crate::query_log::AnsweredQuery;
+use crate::read::waiting_service::{pause_unless_late, rows_that_wait};
+use crate::sql::query_form::QueryForm;
+
+/// A directory arrives within milliseconds, unless this node has lost the masters.
+const DIRECTORY_PATIENCE: Duration = Duration::from_secs(1);
+const DIRECTORY_POLL: Duration = Duration::from_millis(5);
+
+/// The rows, and their quality as the caller may know it.
+#[derive(Debug)]
+pub struct QueryResult {
+    pub rows: RecordBatch,
+    pub quality: Quality,
+    pub timing: QueryTiming,
+    /// To write a large answer is part of its cost, so an expensive query keeps its client's turn until this is dropped.
+    pub turn: Option<Arc<ClientTurn>>,
+    _finished: Finished,
+}
+
+/// Keeps other files from making a result.
+#[derive(Debug)]
+struct Finished;
+
+/// What an executor has computed.
+pub struct DraftAnswer {
+    pub rows: RecordBatch,
+    pub quality: Quality,
+    /// Those that were read, or whose metrics were.
+    pub tables: Vec<Arc<Table>>,
+    pub timing: QueryTiming,
+    pub turn: Option<Arc<ClientTurn>>,
+    /// The highest epoch of an owner whose results are in it.
+    pub owner: Epoch,
+    /// `None`: it is not logged.
+    pub usage: Option<QueryUsage>,
+}
+
+/// What the log keeps of a query.
+pub struct QueryUsage {
+    pub form: QueryForm,
+    pub text: Arc<str>,
+    pub days: AskedDays,
+    pub read_bytes: usize,
+}
+
+impl DraftAnswer {
+    /// One that has made no reads of its own.
+    pub fn new(rows: RecordBatch, quality: Quality, tables: Vec<Arc<Table>>) -> Self {
+        Self { rows, quality, tables, timing: QueryTiming::default(), turn: None, owner: 0, usage: None }
+    }
+
+    pub fn for_caller(self, caller: &Caller, catalog: &Catalog, agreements: &Agreements) -> QueryResult {
+        let Self { rows, mut quality, tables, timing, turn, .. } = self;
+        // A verification may have corrected rows since a precomputed answer was made.
+        let is_of_now = quality.served_by != [ServedBy::Precomputed];
+        let verified_ms =
+            agreements.of_all(catalog, &tables).filter(|at_ms| is_of_now || Some(*at_ms) <= quality.as_of_ms);
+        quality.verified_ms = verified_ms.or(quality.verified_ms);
+        if caller.only.is_some() {
+            quality.hide_counts();
+        }
+        QueryResult { rows, quality, timing, turn, _finished: Finished }
+    }
+}
+
+impl QueryService {
+    /// Runs a query until it has an answer by the definitions in force. The deadline ends that.
+    pub(crate) async fn run_to_end(
+        &self,
+        request: QueryRequest<'_>,
+        caller: &Arc<Caller>,
+        started: Started,
+    ) -> Result<QueryResult, QueryError> {
+        let (patience, mut skip_cache) = (started.at + DIRECTORY_PATIENCE, false);
+        loop {
+            let plans = self.plans();
+            let draft = self.execute(&plans, request, caller, started, skip_cache).await;
+            let owner = draft.as_ref().map_or(0, |draft| draft.owner);
+            let is_unknown = || owner > (self.newest_epoch)();
+            while is_unknown() && instant() < patience {
+                sleep(DIRECTORY_POLL).await;
+            }
+            if !Arc::ptr_eq(plans.catalog(), &self.catalog()) {
+                continue;
+            }
+            if matches!(draft, Err(QueryError::Damaged(_))) && !skip_cache {
+                skip_cache = true;
+                continue;
+            }
+            let mut draft = draft?;
+            if let Some(error) = request.after.and_then(|token| rows_that_wait(token, &draft.quality)) {
+                drop(draft);
+                pause_unless_late(self.end_of_waits(started), error).await?;
+                continue;
+            }
+            if is_unknown() {
+                let reason = "it has not heard from the masters since a partition got another owner";
+                draft.quality.add_unavailable("this node", reason);
+            }
+            // A view may have read the rows of others, and how many there are is not the caller's to know.
+            let is_size_secret = caller.only.is_some() && draft.tables.iter().any(|table| !table.has_owner());
+            let usage = draft.usage.take();
+            let result = draft.for_caller(caller, plans.catalog(), &self.agreements);
+            result.quality.check(request.requirement)?;
+            if let Some(QueryUsage { form, text, days, read_bytes }) = usage {
+                let read_bytes = if is_size_secret { 0 } else { read_bytes as u64 };
+                let (form, text, took, is_exact) = (&form, &text, result.timing.total(), result.quality.exact);
+                self.log()
+                    .record(started.now_ms, AnsweredQuery { caller, form, text, days, took, read_bytes, is_exact });
+            }
+            return Ok(result);
+        }
+    }
+}

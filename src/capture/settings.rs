@@ -1,4 +1,4 @@
-//! The `[capture]` section of `cluster.toml`: how sources are read.
+//! The `[capture]` section of the configuration: how sources are read.
 //!
 //! Invariant: every queue, wait and batch of a capture has a limit here. Defaults exist in the shipped file only.
 

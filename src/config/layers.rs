@@ -10,8 +10,21 @@ use std::path::{Path as FilePath, PathBuf};
 use toml::de::{DeTable, DeValue};
 use toml::{Table, Value};
 
-use super::DEFAULTS;
+use super::budget::MemoryBudget;
 use super::error::{ConfigError, Path, PathStep, ValueOrigin, path};
+
+/// The lowest layer, and every key's documentation, by the names in errors. No key is in both.
+const SHIPPED: [(&str, &str); 2] = [
+    ("cluster.toml (built in)", include_str!("../../cluster.toml")),
+    ("tuning.toml (built in)", include_str!("tuning.toml")),
+];
+
+/// As they are written, whatever memory there is.
+pub fn defaults() -> Table {
+    let [mut common, tuning] = SHIPPED.map(|(_, text)| text.parse().expect("the shipped configuration is TOML"));
+    overlay(&mut common, tuning);
+    common
+}
 
 /// A configuration file.
 #[derive(Debug, Clone)]
@@ -37,6 +50,8 @@ pub struct Layers {
     source: Option<ConfigFile>,
     /// Applied in this order.
     overrides: Vec<Override>,
+    /// The memory of the machine or its cgroup, if that is known.
+    machine_bytes: Option<u64>,
 }
 
 /// A value from an environment variable or a flag.
@@ -77,7 +92,11 @@ impl Layers {
             })
             .collect();
         overrides.sort_by(|a, b| a.name.cmp(&b.name));
-        Self { source, overrides }
+        Self { source, overrides, machine_bytes: None }
+    }
+
+    pub fn on_machine(self, machine_bytes: Option<u64>) -> Self {
+        Self { machine_bytes, ..self }
     }
 
     /// Adds values that override all earlier ones.
@@ -94,7 +113,16 @@ impl Layers {
 
     /// All layers as one table.
     pub fn merge(&self) -> Result<Table, ConfigError> {
-        let mut merged = parse("cluster.toml (built in)", DEFAULTS)?;
+        let mut defaults = defaults();
+        let given = self.merge_over(defaults.clone())?;
+        let Some(budget) = MemoryBudget::of(&given, self.machine_bytes) else { return Ok(given) };
+        budget.apply(&mut defaults, &given);
+        let mut merged = self.merge_over(defaults)?;
+        merged["node"]["memory"] = budget.size().to_string().into();
+        Ok(merged)
+    }
+
+    fn merge_over(&self, mut merged: Table) -> Result<Table, ConfigError> {
         if let Some(source) = &self.source {
             let layer = parse(&source.name(), &source.text)?;
             // Shipped metrics and views use the shipped tables, which the user's tables replace.
@@ -124,14 +152,14 @@ impl Layers {
             Some((ValueOrigin::in_file(name, text, span), found.depth))
         };
         let file = self.source.as_ref().and_then(|source| place(&source.name(), &source.text));
-        let shipped = place("cluster.toml (built in)", DEFAULTS);
+        let shipped = SHIPPED.iter().filter_map(|(name, text)| place(name, text)).max_by_key(|(_, depth)| *depth);
         // The file set the value if it contains as much of the path as the defaults do. A key missing in both is
         // reported in the file.
         let origin = match (file, shipped) {
             (Some((file, depth)), Some((_, shipped))) if depth >= shipped => file,
             (Some((file, _)), None) => file,
             (_, Some((shipped, _))) => shipped,
-            (None, None) => ValueOrigin::in_file("cluster.toml (built in)", DEFAULTS, 0..0),
+            (None, None) => ValueOrigin::in_file(SHIPPED[0].0, SHIPPED[0].1, 0..0),
         };
         ConfigError::Invalid { origin, message }
     }

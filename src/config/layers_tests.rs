@@ -172,3 +172,51 @@ fn a_secret_is_never_shown() {
     let shown = toml::to_string(&loaded.config).expect("a config is TOML") + &format!("{:?}", loaded.config);
     assert!(!shown.contains("verysecret"), "{shown}");
 }
+
+/// The values of all sections, by their dotted keys.
+fn flat(table: Table) -> std::collections::BTreeMap<String, Value> {
+    let entries = |(key, value)| match value {
+        Value::Table(inner) => flat(inner).into_iter().map(|(rest, value)| (format!("{key}.{rest}"), value)).collect(),
+        value => vec![(key, value)],
+    };
+    table.into_iter().flat_map(entries).collect()
+}
+
+#[test]
+fn few_keys_are_shown_first_and_none_has_two_defaults() {
+    let [common, tuning] = SHIPPED.map(|(_, text)| flat(text.parse().expect("TOML")));
+    assert!(common.len() <= 40, "{}", common.len());
+    assert_eq!(common.keys().find(|key| tuning.contains_key(*key)), None);
+}
+
+#[test]
+fn the_defaults_that_shrink_with_the_budget_are_the_marked_ones() {
+    let changed = |budget: &str| {
+        let merged = Layers::new(source(&format!("node.memory = '{budget}'")), []).merge().expect("valid");
+        let (mut merged, shipped) = (flat(merged), flat(defaults()));
+        merged
+            .retain(|key, value| shipped[key] != *value && !["node.memory", "slave.results_memory"].contains(&&**key));
+        Vec::from_iter(merged.into_keys())
+    };
+    let marked: Vec<_> = SHIPPED[1].1.lines().filter(|line| line.starts_with('[') || line.contains(" # † ")).collect();
+    assert_eq!(changed("512MiB"), Vec::from_iter(flat(marked.join("\n").parse().expect("TOML")).into_keys()));
+    assert_eq!(changed("16GiB"), [""; 0]);
+}
+
+#[test]
+fn limits_follow_the_budget_or_the_machine_unless_they_are_set() {
+    let mib = |text: &str| {
+        let config = Loaded::new(Layers::new(source(text), []).on_machine(Some(1_000 << 20))).expect(text).config;
+        [config.node.memory, config.results_memory(), config.query.scan_limit].map(|size| size.0 >> 20)
+    };
+    assert_eq!(mib(""), [900, 500, 112]);
+    assert_eq!(mib("node.memory = '0B'\nslave.results_memory = '0B'"), [900, 500, 112]);
+    assert_eq!(mib("node.memory = '1800MiB'"), [1_800, 1_000, 225]);
+    assert_eq!(mib("query.scan_limit = '256MiB'\nslave.results_memory = '7MiB'"), [900, 7, 256]);
+    load("[tiers.mq]\nkind = 'kafka'\nbrokers = ['a:1']", &[("HOLDFAST_NODE__MEMORY", "512MiB")])
+        .expect("a batch fits");
+    for wrong in ["'1MiB'", "'much'", "5"] {
+        let found = error(&format!("[node]\nmemory = {wrong}"));
+        assert!(found.starts_with("shop/cluster.toml:2:10: node.memory: "), "{found}");
+    }
+}

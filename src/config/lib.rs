@@ -1,11 +1,12 @@
 //! The configuration: merges its layers, checks that the values fit together, and builds the catalog of tables and
 //! metrics.
 //!
-//! Invariant: every default is in `cluster.toml` and nowhere else. `Loaded` holds only a configuration that was
-//! checked.
+//! Invariant: every default is in `cluster.toml` or `tuning.toml`, and only `budget` changes one. `Loaded` holds only a
+//! configuration that was checked.
 
 pub mod address;
 mod alerts;
+mod budget;
 mod error;
 mod http;
 mod layers;
@@ -23,11 +24,12 @@ use holdfast_model::catalog::{Catalog, CatalogError};
 use holdfast_model::definition_set::{DefinitionSet, SourceSelection};
 use holdfast_model::metric::{MetricConfig, MetricError};
 use holdfast_model::schema::TableConfig;
-use holdfast_model::units::Millis;
+use holdfast_model::units::{ByteSize, Millis};
 use holdfast_model::view::View;
 use holdfast_model::window::Calendar;
 use holdfast_net::wire::handshake::{MAX_NAME_BYTES, is_valid_name};
 use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::linux_memory;
 pub use holdfast_runtime::secret::{Secret, SecretError};
 use holdfast_tiers::guard::breaker;
 use holdfast_tiers::remote::server;
@@ -42,9 +44,6 @@ pub use layers::{ConfigFile, Layers, Override};
 
 use error::{Path as KeyPath, PathStep, path};
 use layers::ValuePosition;
-
-/// The shipped configuration: the lowest layer, and every key's documentation.
-pub const DEFAULTS: &str = include_str!("../../cluster.toml");
 
 /// The whole configuration. Each section is a type of the folder that uses it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -98,6 +97,14 @@ impl Config {
         }
     }
 
+    /// `[slave] results_memory`, also where a file sets it to 0. 0: no limit.
+    pub fn results_memory(&self) -> ByteSize {
+        match self.slave.results_memory {
+            ByteSize(0) => budget::results_share(self.node.memory),
+            set => set,
+        }
+    }
+
     /// Do the rows of this table come from a database?
     pub fn captures(&self, table: &str) -> bool {
         let is_named = |source: &SourceSettings| match &source.into {
@@ -141,6 +148,8 @@ pub struct NodeSettings {
     /// Where other nodes reach this one.
     #[serde(deserialize_with = "address::deserialize_listening")]
     pub listen: SocketAddr,
+    /// What the limits on memory follow from. 0: none is set, and the machine's memory is unknown.
+    pub memory: ByteSize,
     /// Share of the work, relative to other nodes.
     pub weight: u32,
     /// For partitions to write their state at shutdown.
@@ -164,7 +173,7 @@ impl Loaded {
     /// Merges the defaults, `file`, this process's `HOLDFAST_SECTION__KEY` variables and `overrides`; later layers win.
     pub fn from_process(file: Option<&Path>, overrides: Vec<Override>) -> Result<Self, ConfigError> {
         let source = file.map(ConfigFile::read).transpose()?;
-        Self::new(Layers::new(source, std::env::vars_os()).with(overrides))
+        Self::new(Layers::new(source, std::env::vars_os()).with(overrides).on_machine(linux_memory::usable_bytes()))
     }
 
     pub fn new(layers: Layers) -> Result<Self, ConfigError> {
@@ -220,6 +229,9 @@ fn check(config: &Config) -> Result<Catalog, Mistake> {
     }
     if !matches!(cluster.masters.len(), 1 | 3 | 5) {
         return complain(["cluster", "masters"], "1, 3 or 5 masters are possible".into());
+    }
+    if (1..budget::LEAST_BUDGET.0).contains(&config.node.memory.0) {
+        return complain(["node", "memory"], format!("at least \"{}\" is needed", budget::LEAST_BUDGET));
     }
     if config.http.max_connections == 0 {
         return complain(["http", "max_connections"], "at least one connection is needed".into());

@@ -8,7 +8,7 @@ use holdfast_query::mysql::settings::MysqlLimits;
 use serde::{Deserialize, Serialize};
 
 use super::error::path;
-use super::{DEFAULTS, HttpSettings, Mistake, Override, address};
+use super::{HttpSettings, Mistake, Override, address, layers};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -22,8 +22,7 @@ pub struct MysqlPortSettings {
 impl MysqlPortSettings {
     /// Nobody has asked for the default address, so a node must start even if it is taken.
     pub fn may_move(&self) -> bool {
-        let defaults: toml::Table = DEFAULTS.parse().expect("the shipped configuration is TOML");
-        defaults["mysql"]["listen"].as_str() == Some(&self.listen.to_string())
+        layers::defaults()["mysql"]["listen"].as_str() == Some(&self.listen.to_string())
     }
 
     /// What `--mysql` means.

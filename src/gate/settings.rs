@@ -1,4 +1,4 @@
-//! The `[gate]` section of `cluster.toml`.
+//! The `[gate]` section of the configuration.
 //!
 //! Invariant: every queue, wait and request of a gate has a limit here; defaults stand in the shipped file only.
 
@@ -11,7 +11,7 @@ use super::partition::committer::CommitterLimits;
 use super::partition::load_shedder::ShedderLimits;
 use super::partition::sequencer::SequencerLimits;
 
-/// How gates behave. What each value is for stands beside its default in `cluster.toml`.
+/// How gates behave. What each value is for stands beside its default in `tuning.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {

@@ -1,11 +1,11 @@
-//! The `[master]` section of `cluster.toml`.
+//! The `[master]` section of the configuration.
 //!
 //! Invariant: every timeout and every queue of a master has its limit here. Defaults are in the shipped file only.
 
 use holdfast_model::units::{ByteSize, Millis};
 use serde::{Deserialize, Serialize};
 
-/// `cluster.toml` explains each value beside its default.
+/// `tuning.toml` explains each value beside its default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The position of a change in its source. Zero is before the first change.
 ///
-/// A push source counts 1, 2, 3 …; a binlog packs file (31 bits), offset (64 bits) and row in the event (32 bits), so
+/// A push source counts 1, 2, 3 …; a binlog packs file (29 bits), offset (48 bits) and row in the event (48 bits), so
 /// that a position always fits the positive half of an `i128` and can be an Arrow decimal column.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position(pub u128);

@@ -1,6 +1,6 @@
-//! The `[net]` section of `cluster.toml`.
+//! The `[net]` section of the configuration.
 //!
-//! Invariant: every queue, wait and body on a connection has a limit here; defaults are in the embedded `cluster.toml`
+//! Invariant: every queue, wait and body on a connection has a limit here; defaults are in the shipped configuration
 //! only.
 
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use holdfast_model::units::{ByteSize, Millis};
 use holdfast_runtime::backoff::Backoff;
 use serde::{Deserialize, Serialize};
 
-/// Connections between nodes. `cluster.toml` explains each value beside its default.
+/// Connections between nodes. `tuning.toml` explains each value beside its default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {

@@ -127,7 +127,11 @@ impl Roles {
                 files,
                 partitions: config.cluster.partitions,
                 catalog: definitions.present.clone(),
-                settings: holdfast_slave::settings::Settings { threads, ..config.slave.clone() },
+                settings: holdfast_slave::settings::Settings {
+                    threads,
+                    results_memory: config.results_memory(),
+                    ..config.slave.clone()
+                },
                 clock: clock.clone(),
                 metrics: metrics.clone(),
                 directories: router.directories.clone(),

@@ -1,6 +1,6 @@
 //! The `[query]` section of the configuration: the limits that keep queries bounded.
 //!
-//! Invariant: no key has a default here. Defaults exist only in the shipped `cluster.toml`.
+//! Invariant: no key has a default here. Defaults exist only in the shipped configuration.
 
 use holdfast_model::units::{ByteSize, Millis};
 use serde::{Deserialize, Serialize};

@@ -9,6 +9,7 @@ pub mod byte_budget;
 pub mod clock;
 pub mod durable;
 pub mod http_client;
+pub mod linux_memory;
 pub mod linux_process;
 pub mod linux_threads;
 pub mod locks;

@@ -1,6 +1,6 @@
-//! The `[slave]` section of `cluster.toml`.
+//! The `[slave]` section of the configuration.
 //!
-//! Invariant: every key is mandatory here; the defaults are in the embedded `cluster.toml` alone.
+//! Invariant: every key is mandatory here; the defaults are in the shipped configuration alone.
 
 use holdfast_model::units::{ByteSize, Millis};
 use holdfast_runtime::backoff::Backoff;
@@ -55,7 +55,7 @@ pub struct Settings {
     pub key_cache_bytes: ByteSize,
     /// Memory for the Bloom filters of the key index, for each table of a partition.
     pub key_filter_memory: ByteSize,
-    /// Memory for the results of all partitions in this process. 0: half of what the process may use.
+    /// Memory for the results of all partitions in this process. 0: no limit; the node puts its share of the budget there.
     pub results_memory: ByteSize,
     /// Memory for the partitions whose standby this process is. 0: none is kept warm.
     pub standby_memory: ByteSize,

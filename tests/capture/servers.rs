@@ -1,5 +1,5 @@
 //! The same stories on each database that `scripts/services` installs, with the settings that it has out of the box and a
-//! user with exactly the rights that docs/sources.md names.
+//! user with exactly the rights that docs/databases.md names.
 //!
 //! Invariant: each runs alone, since together they need some gigabytes.
 

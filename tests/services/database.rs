@@ -23,7 +23,7 @@ const READY: Duration = Duration::from_secs(60);
 const ABORTS: u32 = 3;
 const SIGABRT: i32 = 6;
 
-/// The password of the user `holdfast`, who has exactly the privileges that docs/sources.md names.
+/// The password of the user `holdfast`, who has exactly the privileges that docs/databases.md names.
 pub const PASSWORD: &str = "holdfast";
 
 /// Which server. All have the options that they have out of the box.

@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use holdfast::config::{Config, DEFAULTS};
+use holdfast::config::{Config, Layers, Loaded};
 use holdfast::model::units::{ByteSize, Millis};
 use holdfast::runtime::backoff::Backoff;
 use holdfast::tiers::guard::breaker;
@@ -59,7 +59,8 @@ pub const FEW_KEYS: usize = 24;
 /// One in this many seeds has masters, since they cost time. The others use `assigner`.
 pub const SEEDS_PER_CONTROL: u64 = 2;
 
-static SHIPPED: LazyLock<Config> = LazyLock::new(|| toml::from_str(DEFAULTS).expect("the shipped configuration"));
+static SHIPPED: LazyLock<Config> =
+    LazyLock::new(|| Loaded::new(Layers::new(None, [])).expect("the shipped configuration").config);
 
 impl Plan {
     /// The default times, some of them shorter, so that everything happens within seconds.

@@ -32,7 +32,7 @@ fn quoted(code: &str, is_continued: bool) -> String {
 #[test]
 fn the_manual_uses_standard_terms() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut files = vec![root.join("README.md"), root.join("cluster.toml")];
+    let mut files = vec![root.join("README.md"), root.join("cluster.toml"), root.join("src/config/tuning.toml")];
     collect_all(&root.join("docs"), &mut files);
     let mut complaints = Vec::new();
     for file in files {

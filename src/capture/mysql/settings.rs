@@ -1,4 +1,4 @@
-//! A `[[source]]` section of `cluster.toml`: a database whose changes are captured.
+//! A `[[source]]` section of the configuration: a database whose changes are captured.
 //!
 //! Invariant: a password is never shown, and is not part of the url.
 

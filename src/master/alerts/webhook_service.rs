@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio_rustls::rustls::ClientConfig;
 use tracing::warn;
 
-/// The `[alerts]` section. `cluster.toml` explains each value beside its default.
+/// The `[alerts]` section. `tuning.toml` explains each value beside its default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AlertSettings {

@@ -14,7 +14,7 @@ pub mod row_blocks;
 pub mod selection;
 pub mod sums;
 
-use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{concat, filter_record_batch, take};
 use arrow::datatypes::SchemaRef;
 use holdfast_model::expr::{EvaluationContext, EvaluationError, Expr, text_bytes};

@@ -1,6 +1,6 @@
 //! The limits of the `[mysql]` section. Pure.
 //!
-//! Invariant: no key has a default here. Defaults exist only in the shipped `cluster.toml`.
+//! Invariant: no key has a default here. Defaults exist only in the shipped configuration.
 
 use holdfast_model::units::{ByteSize, Millis};
 use serde::{Deserialize, Serialize};

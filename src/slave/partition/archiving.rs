@@ -215,7 +215,7 @@ impl Partition {
         let stopped = self.catalog.counted_tables().find(|table| self.state.fold.is_stopped(table.id)).map(|table| {
             format!(
                 "metric '{}' is stopped: results need more memory than [slave] results_memory, and it needs the most. Give it fewer \
-                 groups or drop it, or raise the limit and restart the slave",
+                 groups or drop it, or raise that limit or [node] memory, and restart the slave",
                 table.metric.name
             )
         });

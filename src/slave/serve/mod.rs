@@ -4,7 +4,6 @@
 
 pub mod file_task_service;
 pub mod file_worker_service;
-mod linux_memory;
 pub mod linux_thread;
 mod merge_turns_service;
 pub mod partition_actor;

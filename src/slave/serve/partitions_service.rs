@@ -18,7 +18,6 @@ use holdfast_tiers::kv::Kv;
 use tokio::sync::Semaphore;
 
 use super::file_worker_service::{FilePlaces, FileWorker};
-use super::linux_memory;
 use super::linux_thread::SharedThread;
 use super::partition_actor::{ObservePartition, PartitionActor, PartitionParts, StopPartition};
 use super::result_memory::ResultMemory;
@@ -64,7 +63,7 @@ impl ComputeTask {
         let permits = (kv_read_memory.0 / kv_read_bytes.0.max(1)).clamp(1, Semaphore::MAX_PERMITS as u64);
         let supervision = Supervision { threads, restart: *retry, metrics: parts.metrics.clone() };
         let results_memory = match parts.settings.results_memory.bytes() {
-            0 => linux_memory::usable_bytes().and_then(|bytes| usize::try_from(bytes / 2).ok()).unwrap_or(usize::MAX),
+            0 => usize::MAX,
             bytes => bytes,
         };
         let task = Self {

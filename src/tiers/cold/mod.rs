@@ -2,7 +2,7 @@
 //! and days, because its files hold all keys of a day side by side.
 //!
 //! Partitions' owners write to it as to hot and the cache, but every few minutes. A query joins what cold has with what the owner has
-//! counted since, so its answer is as fresh as any other.
+//! counted since, so its answer is as fresh as any other, unless the owner cannot supply that.
 //!
 //! Invariant: a read gives what the record vouches for, and nothing of an emission that is not complete.
 

@@ -1,6 +1,6 @@
 //! The keys of `[tiers.hot]` with `kind = "mysql"`, except for the password, which is passed separately.
 //!
-//! Invariant: every wait, every queue and every size has a limit here; defaults are in the embedded `cluster.toml`
+//! Invariant: every wait, every queue and every size has a limit here; defaults are in the shipped configuration
 //! only.
 
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The settings for a Redis server or cluster: `[tiers.kv.redis]` and `[tiers.cache.redis]` of `cluster.toml`.
+//! The settings for a Redis server or cluster: `[tiers.kv.redis]` and `[tiers.cache.redis]` of the configuration.
 //!
 //! Invariant: every wait and every queue has a limit here; a password in a url is never displayed.
 

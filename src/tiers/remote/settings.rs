@@ -1,4 +1,4 @@
-//! The `[tiers.remote]` section of `cluster.toml`.
+//! The `[tiers.remote]` section of the configuration.
 //!
 //! Invariant: every wait and every queue has a limit here; the shipped file alone holds the defaults.
 

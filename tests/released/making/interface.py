@@ -4,15 +4,12 @@ import json
 import shutil
 import time
 import tomllib
-from pathlib import Path
 
 from compat.commands import parse_one_help
 from compat.configuration import flat
 from compat.offered import fields, probe, read_metrics, run_probe, send_order, show_metrics
 from compat.process import Node, run
 from making.made import HERE, write_lists
-
-SHIPPED = Path(__file__).resolve().parents[3] / "cluster.toml"
 
 
 def helps(binary, command=""):
@@ -56,7 +53,9 @@ def make_interface(binary, release, scratch):
     interface, folder = release / "interface", scratch / "interface"
     folder.mkdir()
     shutil.copytree(HERE / "asked", interface)
-    shutil.copy(SHIPPED, interface / "cluster.toml")
+    # All keys, with the defaults of a large machine.
+    shown = run(binary, "config", "show", HOLDFAST_NODE__MEMORY="16GiB").stdout
+    (interface / "cluster.toml").write_text(shown)
     (interface / "help.txt").write_text("\n".join(helps(binary)))
     (interface / "config-keys.txt").write_text("\n".join(config_keys(interface)) + "\n")
     shutil.copy(interface / "probe.toml", folder / "config.toml")

@@ -1,4 +1,4 @@
-//! The `[store]` section of `cluster.toml`.
+//! The `[store]` section of the configuration.
 //!
 //! Invariant: whatever peers can make this process hold has a limit here; the shipped file alone holds the defaults.
 

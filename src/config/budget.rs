@@ -8,8 +8,9 @@
 use holdfast_model::units::ByteSize;
 use toml::{Table, Value};
 
-/// The program and its idle partitions need a good part of this.
-pub const LEAST_BUDGET: ByteSize = ByteSize(256 << 20);
+/// What a load takes whatever the budget is: the program, its threads, the stores' own buffers, and a few requests.
+const FIXED_BYTES: u64 = 320 << 20;
+pub const LEAST_BUDGET: ByteSize = ByteSize(384 << 20);
 /// Of the machine. The kernel needs the rest, for its sockets and files.
 const DEFAULT_PERCENT: u64 = 90;
 /// Limits are whole multiples of this, so that they are easy to read.
@@ -20,9 +21,9 @@ const SHARES: &[(&str, u64)] = &[
     // Caches.
     ("tiers.mq.page_cache", 128),
     ("tiers.kv.page_cache", 128),
-    ("tiers.hot.page_cache", 32),
+    ("tiers.hot.page_cache", 64),
     ("tiers.hot.mysql.row_memory", 32),
-    ("tiers.cache.memory_limit", 16),
+    ("tiers.cache.memory_limit", 32),
     ("tiers.cold.memory", 64),
     ("query.rows_memory", 16),
     ("query.block_memory", 64),
@@ -42,7 +43,11 @@ const SHARES: &[(&str, u64)] = &[
     ("tiers.mq.kafka.publish_memory", 16),
     ("store.long_memory", 8),
     // For each partition.
-    ("slave.archive_memory", 2048),
+    ("slave.archive_memory", 4096),
+    ("slave.kv_read_bytes", 4096),
+    ("slave.emit_bytes", 2048),
+    ("gate.read_bytes", 4096),
+    ("gate.chunk_bytes", 4096),
     ("slave.key_filter_memory", 256),
     ("gate.direct_memory", 2048),
     // These refuse a request that needs more, so they shrink last.
@@ -97,9 +102,9 @@ impl MemoryBudget {
     }
 }
 
-/// Results have no largest value. With the default budget they get half of the machine.
+/// Results have no largest value. By default they get half of a large machine.
 pub fn results_share(budget: ByteSize) -> ByteSize {
-    ByteSize(whole_mib(budget.0 / DEFAULT_PERCENT * 50))
+    ByteSize(whole_mib(budget.0.saturating_sub(FIXED_BYTES) / 16 * 9))
 }
 
 fn whole_mib(bytes: u64) -> u64 {

@@ -209,9 +209,9 @@ fn limits_follow_the_budget_or_the_machine_unless_they_are_set() {
         let config = Loaded::new(Layers::new(source(text), []).on_machine(Some(1_000 << 20))).expect(text).config;
         [config.node.memory, config.results_memory(), config.query.scan_limit].map(|size| size.0 >> 20)
     };
-    assert_eq!(mib(""), [900, 500, 112]);
-    assert_eq!(mib("node.memory = '0B'\nslave.results_memory = '0B'"), [900, 500, 112]);
-    assert_eq!(mib("node.memory = '1800MiB'"), [1_800, 1_000, 225]);
+    assert_eq!(mib(""), [900, 326, 112]);
+    assert_eq!(mib("node.memory = '0B'\nslave.results_memory = '0B'"), [900, 326, 112]);
+    assert_eq!(mib("node.memory = '1800MiB'"), [1_800, 832, 225]);
     assert_eq!(mib("query.scan_limit = '256MiB'\nslave.results_memory = '7MiB'"), [900, 7, 256]);
     load("[tiers.mq]\nkind = 'kafka'\nbrokers = ['a:1']", &[("HOLDFAST_NODE__MEMORY", "512MiB")])
         .expect("a batch fits");

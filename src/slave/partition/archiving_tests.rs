@@ -133,6 +133,20 @@ fn catalogs() -> [Arc<Catalog>; 3] {
     ]
 }
 
+#[test]
+fn i6_a_read_of_many_chunks_is_counted_only_as_far_as_there_is_room_for_its_rows() {
+    let (mut ahead, mut behind) = (World::new(sample::catalog()), World::new(sample::catalog()));
+    let changes: Vec<Change> = (0..2_000).map(Change::arbitrary).collect();
+    changes.chunks(1_000).for_each(|changes| ahead.push(changes));
+    (behind.chunks, behind.store.is_away) = (ahead.chunks, true);
+    behind.owner.settings.archive_memory.0 = 1_000;
+    behind.run();
+    assert_eq!(behind.owner.rows_applied(), 1_000);
+    behind.store.is_away = false;
+    (0..60).for_each(|_| behind.pass(50));
+    assert_eq!(behind.owner.rows_applied(), 2_000);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 

@@ -162,7 +162,8 @@ impl Partition {
                     if !self.on_read_chunk(now_ms, chunk) {
                         return self.wait_for_rows(now_ms, chunks[at..].to_vec(), true);
                     }
-                    if self.cursor.last() == chunk.id && self.must_close_days(now_ms) {
+                    // Rows take several times the memory of their chunks. The rest is read again when there is room.
+                    if self.cursor.last() == chunk.id && (!self.has_room_for_rows() || self.must_close_days(now_ms)) {
                         break;
                     }
                 }

@@ -1,28 +1,18 @@
-//! The HTTP server of a node: the routes of all roles behind one access check, and their documentation.
+//! What a node serves over HTTP: the routes of all roles behind one access check, and their documentation.
 //!
-//! Invariant: connections, timeouts and requests are bounded. No page loads anything from another host.
+//! Invariant: no page loads anything from another host.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use actix_http::HttpService;
-use actix_server::ServerBuilder;
-use actix_service::{IntoServiceFactory, ServiceFactoryExt, map_config};
-use actix_tls::accept::rustls_0_23::TlsStream;
-use actix_web::dev::{AppConfig, Server, Service, ServiceResponse};
-use actix_web::http::{ConnectionType, StatusCode, header};
+use actix_web::dev::{Server, ServiceRequest};
 use actix_web::middleware::DefaultHeaders;
-use actix_web::{App, HttpRequest, HttpResponse, ResponseError, web};
-#[cfg(target_os = "linux")]
-use socket2::SockRef;
-use tokio::net::{TcpSocket, TcpStream};
+use actix_web::{HttpResponse, web};
+use tokio::net::TcpSocket;
 use utoipa::OpenApi;
 use utoipa_swagger_ui::{Config as SwaggerConfig, SwaggerUi};
 
 use super::credentials::NodeCredentials;
-use super::idle_connections_service::OpenConnections;
 use super::queries::QueryRole;
-use holdfast_admin::access::auth_http::RequestVerdict;
 use holdfast_admin::access::login_http;
 use holdfast_admin::access::other_sites::OwnAddress;
 use holdfast_admin::assets_http;
@@ -42,9 +32,9 @@ use holdfast_query::alerts::alerts_http;
 use holdfast_query::serve::query_log_http;
 use holdfast_query::serve::{catalog_http, query_http};
 use holdfast_rpc::sources_service::ClusterSources;
+use holdfast_runtime::linux_process;
 use holdfast_runtime::misdirected_http::Misdirected;
-use holdfast_runtime::problem::Problem;
-use holdfast_runtime::{linux_process, watchdog_service};
+use holdfast_runtime::server_http::{self, HttpSite, RequestVerdict, ServerLimits};
 
 /// The public API.
 #[derive(OpenApi)]
@@ -153,94 +143,41 @@ const QUERY_PATHS: [&str; 7] = [
 const INGEST_PATHS: [&str; 3] =
     ["/api/v1/ingest/{table}", "/api/v1/ingest/{table}/columns", "/api/v1/ingest/{table}/outcome"];
 
-/// Connections that may wait for a worker.
-const BACKLOG: u32 = 1_024;
+struct NodeSite {
+    parts: HttpParts,
+    own: OwnAddress,
+    explore: web::Data<ExploreState>,
+    document: web::Data<utoipa::openapi::OpenApi>,
+}
+
+impl HttpSite for NodeSite {
+    fn routes(&self, config: &mut web::ServiceConfig) {
+        let authorizer = web::Data::from(self.parts.credentials.authorizer.clone());
+        all_routes(
+            &self.parts,
+            config.app_data(authorizer).app_data(self.explore.clone()).app_data(self.document.clone()),
+        );
+    }
+
+    fn judge(&self, request: &ServiceRequest) -> RequestVerdict {
+        self.parts.credentials.authorizer.judge(request, &self.own)
+    }
+}
 
 /// Serves at the socket's address until the server's handle stops it.
 pub fn serve(socket: TcpSocket, settings: &HttpSettings, parts: HttpParts) -> std::io::Result<Server> {
-    let document = web::Data::new(Documentation::openapi());
-    let (certificate, explore) =
-        (parts.credentials.certificate.clone(), web::Data::new(ExploreState { is_demo: settings.is_demo }));
-    let own = OwnAddress { machine: linux_process::host_name(), port: socket.local_addr()?.port() };
-    let app = move || {
-        // This runs once on each worker's thread.
-        actix_web::rt::spawn(watchdog_service::watch_thread("an HTTP worker".to_owned()));
-        let (authorizer, own) = (parts.credentials.authorizer.clone(), own.clone());
-        let app = App::new()
-            .app_data(web::Data::from(authorizer.clone()))
-            .app_data(explore.clone())
-            .app_data(document.clone())
-            .wrap_fn(move |request, routes| {
-                let is_last = OpenConnections::asked(&request);
-                let RequestVerdict { answer, shared_with } = authorizer.judge(&request, &own);
-                let passed = match answer {
-                    None => Ok(routes.call(request)),
-                    Some(answer) => Err(request.into_response(answer)),
-                };
-                async move {
-                    let mut response = match passed {
-                        Ok(handler) => with_problem(handler.await?),
-                        Err(answer) => answer,
-                    };
-                    shared_with.add_to(response.headers_mut());
-                    if is_last {
-                        response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
-                    }
-                    Ok(response)
-                }
-            })
-            .configure(|config| all_routes(&parts, config))
-            .default_service(web::to(not_found));
-        map_config(app.into_factory().map_err(|error| error.error_response()), |()| AppConfig::default())
-    };
-    // Connections inherit it. While a client does not read, the server has no turn in which it could notice.
-    #[cfg(target_os = "linux")]
-    SockRef::from(&socket).set_tcp_user_timeout(Some(settings.unread_timeout.duration()))?;
+    let HttpSettings { max_connections, keep_alive, request_timeout, unread_timeout, shutdown_timeout, .. } = *settings;
     let workers = if settings.workers == 0 { super::cores() } else { settings.workers };
-    let open = OpenConnections::new(settings.max_connections.saturating_mul(workers));
-    let server = server_builder(settings, workers);
-    let (listener, stopping) = (socket.listen(BACKLOG)?.into_std()?, server.graceful_shutdown_signal());
-    let (keep_alive, request_timeout) = (settings.keep_alive.duration(), settings.request_timeout.duration());
-    // The builder's type depends on that of its connections.
-    macro_rules! http1 {
-        ($connected:expr) => {{
-            let stopping = stopping.clone();
-            HttpService::build()
-                .graceful_shutdown_signal(move || {
-                    let stopping = stopping.clone();
-                    async move { stopping.notified().await }
-                })
-                .keep_alive(keep_alive)
-                .client_request_timeout(request_timeout)
-                .client_disconnect_timeout(Duration::from_secs(1))
-                .on_connect_ext($connected)
-                .h1(app())
-        }};
-    }
-    let server = match certificate.map(|certificate| certificate.server_config()) {
-        None => server.listen("http", listener, move || {
-            let open = open.clone();
-            http1!(move |stream: &TcpStream, data| open.opened(stream, data)).tcp()
-        })?,
-        Some(tls) => server.listen("https", listener, move || {
-            let open = open.clone();
-            http1!(move |stream: &TlsStream<TcpStream>, data| {
-                // An answer may be several records, and the last must not wait for an acknowledgement.
-                let _ = stream.get_ref().0.set_nodelay(true);
-                open.opened(stream.get_ref().0, data);
-            })
-            .rustls_0_23(tls.clone())
-        })?,
+    let limits =
+        ServerLimits { workers, max_connections, keep_alive, request_timeout, unread_timeout, shutdown_timeout };
+    let tls = parts.credentials.certificate.clone().map(|certificate| certificate.server_config());
+    let site = NodeSite {
+        parts,
+        own: OwnAddress { machine: linux_process::host_name(), port: socket.local_addr()?.port() },
+        explore: web::Data::new(ExploreState { is_demo: settings.is_demo }),
+        document: web::Data::new(Documentation::openapi()),
     };
-    Ok(server.run())
-}
-
-fn server_builder(settings: &HttpSettings, workers: usize) -> ServerBuilder {
-    Server::build()
-        .workers(workers)
-        .max_concurrent_connections(settings.max_connections)
-        .shutdown_timeout(settings.shutdown_timeout.duration().as_secs())
-        .disable_signals()
+    server_http::serve(socket, &limits, tls, Arc::new(site))
 }
 
 fn all_routes(parts: &HttpParts, config: &mut web::ServiceConfig) {
@@ -288,24 +225,4 @@ fn docs() -> impl actix_web::dev::HttpServiceFactory {
 
 async fn openapi(document: web::Data<utoipa::openapi::OpenApi>) -> HttpResponse {
     HttpResponse::Ok().json(document.as_ref())
-}
-
-async fn not_found(request: HttpRequest) -> Result<HttpResponse, Problem> {
-    let detail = format!("there is no {} {}; see /docs/", request.method(), request.path());
-    Err(Problem::new(StatusCode::NOT_FOUND, "not-found", "There is nothing here", detail))
-}
-
-/// The router refuses a wrong method with an empty body. Every error of this API has a problem document.
-fn with_problem(response: ServiceResponse) -> ServiceResponse {
-    if response.status() != StatusCode::METHOD_NOT_ALLOWED {
-        return response;
-    }
-    let (request, refusal) = response.into_parts();
-    let detail = format!("{} does not support {}", request.path(), request.method());
-    let problem = Problem::new(refusal.status(), "method-not-allowed", "Method not allowed", detail);
-    let mut response = problem.error_response();
-    if let Some(allowed) = refusal.headers().get(header::ALLOW) {
-        response.headers_mut().insert(header::ALLOW, allowed.clone());
-    }
-    ServiceResponse::new(request, response)
 }

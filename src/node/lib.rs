@@ -17,7 +17,6 @@ pub mod external;
 mod http;
 mod https;
 mod identity;
-mod idle_connections_service;
 mod mysql;
 mod observe;
 mod queries;

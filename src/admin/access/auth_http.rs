@@ -13,6 +13,7 @@ use holdfast_rpc::caller::ClientAddress;
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::locks::{read, write};
 use holdfast_runtime::problem::Problem;
+use holdfast_runtime::server_http::{RequestVerdict, SharedWith};
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -40,32 +41,11 @@ pub struct RequestAuthorizer {
     pub key_is_missed: Notify,
 }
 
-/// What becomes of a request.
-pub struct RequestVerdict {
-    /// Given in place of the handler's.
-    pub answer: Option<HttpResponse>,
-    pub shared_with: SharedWith,
-}
-
-/// The other site whose page may read the answer, if there is one (CORS).
-pub struct SharedWith(Option<HeaderValue>);
-
 const PREFLIGHT: [(HeaderName, &str); 3] = [
     (header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST, PUT, DELETE"),
     (header::ACCESS_CONTROL_ALLOW_HEADERS, "Authorization, Content-Type, Content-Encoding, Idempotency-Key"),
     (header::ACCESS_CONTROL_MAX_AGE, "7200"),
 ];
-
-impl SharedWith {
-    /// Never with credentials: other sites bring tokens, and cannot use the cookie.
-    pub fn add_to(self, headers: &mut HeaderMap) {
-        let Some(origin) = self.0 else { return };
-        headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-        let exposed = HeaderValue::from_static("Holdfast-Quality, Retry-After, Server-Timing");
-        headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
-        headers.append(header::VARY, HeaderValue::from_static("Origin"));
-    }
-}
 
 impl RequestAuthorizer {
     pub fn new(policy: HttpPolicy, readiness: Readiness, clock: Clock) -> Self {

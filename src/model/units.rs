@@ -38,7 +38,7 @@ impl ByteSize {
 
 fn parse(text: &str, units: &[(&str, u64)]) -> Result<u64, String> {
     let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let known = || units.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
     let number: u64 =

@@ -4,14 +4,15 @@
 
 use std::io::Write as _;
 
-use arrow::array::RecordBatch;
+use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::Schema;
 use arrow::error::ArrowError;
 use arrow::ipc::writer::StreamWriter;
-use holdfast_model::expr::type_name;
+use holdfast_model::expr::{EvaluationError, text_bytes, type_name};
 use holdfast_model::mode::Modes;
 use serde::Serialize;
 
+use super::engine::MAX_ANSWER_BYTES;
 use super::formula::is_formula;
 use super::quality::Quality;
 use super::text::{
@@ -61,6 +62,18 @@ impl AnswerForm {
 
 /// Limit for the quality in a header: proxies refuse large headers.
 const HEADER_LIMIT: usize = 4_096;
+
+/// JSON writes a control character as six bytes, so its texts may be far above the limit that the rows are within.
+pub fn check_json_size(rows: &RecordBatch) -> Result<(), EvaluationError> {
+    const ESCAPE_BYTES: usize = 6;
+    if rows.columns().iter().map(text_bytes).sum::<usize>() * ESCAPE_BYTES <= MAX_ANSWER_BYTES {
+        return Ok(());
+    }
+    let texts = rows.columns().iter().filter_map(|column| column.as_string_opt::<i32>()).flatten().flatten();
+    let written = |byte: u8| if byte < b' ' && !byte.is_ascii_whitespace() { ESCAPE_BYTES } else { 1 };
+    let fits = texts.flat_map(str::bytes).map(written).sum::<usize>() <= MAX_ANSWER_BYTES;
+    if fits { Ok(()) } else { Err(EvaluationError::TooLarge(MAX_ANSWER_BYTES)) }
+}
 
 /// `{"columns": …, "rows": …, "quality": …, "took_us": …}`.
 pub fn json(rows: &RecordBatch, quality: &Quality, took_us: u128) -> Vec<u8> {

@@ -226,7 +226,7 @@ fn i6_a_short_query_that_multiplies_long_texts_is_refused_before_it_takes_the_me
     let rows = format!("order_id,merchant_id,paid_at\n{}\n", list("#,1,2026-11-22T10:00:00Z", 1_500, "\n"));
     running.client.ingest("orders", CSV, None, rows).receipt();
     assert_eq!(running.client.settled_number("select count(*) from orders"), 1_500);
-    // Each query would take about 1.5 GB.
+    // Most of these would take 1.5 GB.
     let long = format!("(select concat({}) as x from (select repeat('a', 1000000) as y) a)", list("y", 30, ","));
     for sql in [
         format!("select length(concat_ws('', {})) from {long} b", list("x", 50, ",")),
@@ -235,6 +235,7 @@ fn i6_a_short_query_that_multiplies_long_texts_is_refused_before_it_takes_the_me
         format!("select x in ({}) from {long} b", list("x || '#'", 50, ",")),
         format!("select count(*) from (select distinct {} from {long} b) c", list("x || '#' as c#", 50, ",")),
         "select max(length(case when order_id >= 0 then repeat('a', 1000000) end)) from orders".into(),
+        "select repeat(chr(1), 40000) from orders".into(),
         "select max(length(coalesce(status, repeat('a', 1000000)))) from orders".into(),
         format!("select max(length(greatest(status, {}))) from orders", list("repeat('a', 20000 + #)", 50, ",")),
         format!(

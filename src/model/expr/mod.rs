@@ -105,7 +105,7 @@ pub enum EvaluationError {
     TimeOutOfRange,
     #[error(transparent)]
     Zone(#[from] UnknownZone),
-    #[error("texts grow to more than {0} bytes")]
+    #[error("texts grow to more than {0} bytes: make them shorter, or fewer")]
     TooLarge(usize),
     #[error("a pattern of like is too long for a text this long: shorten it, or use % only at its ends")]
     PatternTooLong,

@@ -497,7 +497,7 @@ fn further_functions_keep_types_and_limits() {
         ("left('äbc', -1) || right('äbc', -1)", "text: äbbc | äbbc"),
         ("ts - interval (i) month", "timestamp: 2026-04-22T12:00:00Z | null"),
         ("i = mysql_literal('7', 7)", "bool: true | false"),
-        ("repeat('x', 9999999999)", "column 1: texts grow to more than 1048576 bytes"),
+        ("repeat('x', 9999999999)", "column 1: texts grow to more than 1048576 bytes: make them shorter, or fewer"),
     ]);
 }
 

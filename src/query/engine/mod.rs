@@ -18,6 +18,7 @@ use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{concat, filter_record_batch, take};
 use arrow::datatypes::SchemaRef;
 use holdfast_model::expr::{EvaluationContext, EvaluationError, Expr, text_bytes};
+use holdfast_model::units::ByteSize;
 
 use super::QueryError;
 use super::sql::plan::{BoundPlan, Grouping, OrderValue, QueryPlan};
@@ -34,7 +35,7 @@ const MIN_KEPT_ROWS: usize = 4_096;
 /// Memory limit of an answer in progress. It may exceed the blocks read: a query can repeat a constant text in each
 /// row, or name a column a thousand times.
 pub const MAX_ANSWER_BYTES: usize = if cfg!(test) { 1 << 20 } else { 128 << 20 };
-/// Limit for texts that are computed for grouping or aggregation. Groups keep only some of them.
+/// Memory limit of groups and their aggregates, unless `Execution::within` sets another.
 const MAX_GROUPED_BYTES: usize = 4 * MAX_ANSWER_BYTES;
 
 /// The most notes on an answer.
@@ -74,6 +75,7 @@ pub struct Execution<'a> {
     slice: Slice,
     whole_days: bool,
     rows_limit: usize,
+    grouped_limit: usize,
     reduction: Reduction,
 }
 
@@ -97,8 +99,6 @@ struct KeptRows {
 struct Grouped {
     groups: QueryGroups,
     accumulators: Vec<Accumulator>,
-    /// Total size of the texts that were computed from rows. Groups keep at most that much.
-    bytes: usize,
     /// Reused: the group id of each selected row.
     group_ids: Vec<u32>,
     /// Keys and arguments are plain columns. Then rows can stay in the block: skipping some is cheaper than copying the
@@ -119,7 +119,19 @@ impl<'a> Execution<'a> {
     pub fn resume(plan: &'a QueryPlan, bound: &BoundPlan, rows_limit: usize, earlier: SuspendedExecution) -> Self {
         // A scan of any day gives the rows without a time, too.
         let whole_days = bound.scan.whole_days && !plan.table.is_of_rows();
-        Self { plan, slice: bound.slice, whole_days, rows_limit, reduction: earlier.0 }
+        Self {
+            plan,
+            slice: bound.slice,
+            whole_days,
+            rows_limit,
+            grouped_limit: MAX_GROUPED_BYTES,
+            reduction: earlier.0,
+        }
+    }
+
+    /// Sets the memory limit of groups and their aggregates.
+    pub fn within(self, work_memory: ByteSize) -> Self {
+        Self { grouped_limit: work_memory.bytes(), ..self }
     }
 
     pub fn suspend(self) -> SuspendedExecution {
@@ -147,7 +159,9 @@ impl<'a> Execution<'a> {
         let passing = PassingRows::of(self.plan, self.whole_days, block, context)?;
         let Some(passing) = passing else { return Ok(BlocksNeeded::More) };
         match &mut self.reduction {
-            Reduction::Groups(grouped) => grouped.push(self.plan, &passing, context).map(|()| BlocksNeeded::More),
+            Reduction::Groups(grouped) => {
+                grouped.push(self.plan, &passing, context, self.grouped_limit).map(|()| BlocksNeeded::More)
+            }
             Reduction::Rows(kept) => {
                 let rows = passing.rows(self.plan)?;
                 kept.count += rows.num_rows();
@@ -237,6 +251,11 @@ fn count_bytes(taken: &mut usize, more: usize, most: usize) -> Result<(), Evalua
     if *taken > most { Err(EvaluationError::TooLarge(most)) } else { Ok(()) }
 }
 
+/// After each key and each aggregate, since every one of them may copy all texts of a block.
+fn count_grouped(taken: &mut usize, more: usize, limit: usize) -> Result<(), QueryError> {
+    count_bytes(taken, more, limit).map_err(|_| QueryError::WorkMemory(limit))
+}
+
 /// The size of a column when copied. Values other than texts have at most 16 bytes.
 fn bytes(column: &ArrayRef) -> usize {
     16 * column.len() + text_bytes(column)
@@ -313,7 +332,6 @@ impl Grouped {
             columns_only,
             groups: QueryGroups::new(grouping.keys.iter().map(|key| key.data_type().clone())),
             accumulators: accumulators.collect(),
-            bytes: 0,
             group_ids: Vec::new(),
         }
     }
@@ -323,22 +341,23 @@ impl Grouped {
         plan: &QueryPlan,
         passing: &PassingRows<'_>,
         context: &EvaluationContext<'_>,
+        limit: usize,
     ) -> Result<(), QueryError> {
         if self.columns_only {
-            return self.add_columns(plan, passing);
+            return self.add_columns(plan, passing, limit);
         }
         let (grouping, rows) = (grouping_of(plan), passing.rows(plan)?);
-        let is_computed = |expr: &Expr| expr.as_column().is_none();
+        let mut key_bytes = 0;
         let mut keys = Vec::with_capacity(grouping.keys.len());
         for key in &grouping.keys {
             let array = value(key, &rows, context)?;
-            if is_computed(key) {
-                count_bytes(&mut self.bytes, text_bytes(&array), MAX_GROUPED_BYTES)?;
-            }
+            count_grouped(&mut key_bytes, text_bytes(&array), limit)?;
             keys.push(GroupKeys { array, dictionary: None });
         }
         let selected = Selection::All(rows.num_rows());
         self.groups.assign(&keys, &selected, &mut self.group_ids);
+        let mut kept = 0;
+        count_grouped(&mut kept, self.groups.bytes(), limit)?;
         let counts = count_by_group(&self.group_ids, self.groups.len());
         let grouped_rows = GroupedRows { selected: &selected, group_ids: &self.group_ids, group_sizes: &counts };
         for (call, accumulator) in grouping.aggregates.iter().zip(&mut self.accumulators) {
@@ -348,28 +367,29 @@ impl Grouped {
                 (value, _) => value,
             };
             let argument = call.argument.as_ref().map(argument).transpose()?;
-            if let Some(computed) = argument.as_ref().filter(|_| call.argument.as_ref().is_some_and(is_computed)) {
-                count_bytes(&mut self.bytes, text_bytes(computed), MAX_GROUPED_BYTES)?;
-            }
             let small = || argument.as_ref().is_some_and(|argument| block::is_small(argument));
             accumulator.update(grouped_rows, argument.as_deref(), small, filter.as_ref())?;
+            count_grouped(&mut kept, accumulator.bytes(), limit)?;
         }
         Ok(())
     }
 
     /// Aggregates without copying rows, and with the facts known of the columns.
-    fn add_columns(&mut self, plan: &QueryPlan, passing: &PassingRows<'_>) -> Result<(), QueryError> {
+    fn add_columns(&mut self, plan: &QueryPlan, passing: &PassingRows<'_>, limit: usize) -> Result<(), QueryError> {
         let (grouping, PassingRows { block, selected }) = (grouping_of(plan), passing);
         let column = |expr: &Expr| block.column(plan.read_columns[expr.as_column().expect("columns only")]);
         let key = |key: &Expr| GroupKeys { array: column(key).array.clone(), dictionary: column(key).dictionary() };
         let keys: Vec<_> = grouping.keys.iter().map(key).collect();
         self.groups.assign(&keys, selected, &mut self.group_ids);
+        let mut kept = 0;
+        count_grouped(&mut kept, self.groups.bytes(), limit)?;
         let counts = count_by_group(&self.group_ids, self.groups.len());
         let grouped_rows = GroupedRows { selected, group_ids: &self.group_ids, group_sizes: &counts };
         for (call, accumulator) in grouping.aggregates.iter().zip(&mut self.accumulators) {
             let argument = call.argument.as_ref().map(column);
             let small = || argument.is_some_and(|argument| argument.is_small());
             accumulator.update(grouped_rows, argument.map(|argument| argument.array.as_ref()), small, None)?;
+            count_grouped(&mut kept, accumulator.bytes(), limit)?;
         }
         Ok(())
     }

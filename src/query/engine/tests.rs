@@ -350,3 +350,15 @@ fn a_name_behind_its_table_is_the_column_and_never_an_alias() {
         assert!(first(sql).expect_err(sql).contains(error), "{sql}");
     }
 }
+
+#[test]
+fn i6_aggregates_that_each_keep_the_stored_texts_end_at_the_limit() {
+    let rows: Vec<Row> = (0..1_000).map(|n| row(0, 1, &format!("{n:01000}"), n, 1)).collect();
+    let distinct = |count| {
+        let calls: Vec<_> =
+            (0..count).map(|n| format!("count(distinct channel) filter (where orders >= {n})")).collect();
+        run(&format!("select {} from gmv_hour", calls.join(", ")), &rows, 1_000).map(|found| ints(&found, 0))
+    };
+    assert_eq!(distinct(1), Ok(vec![Some(1_000)]));
+    assert_eq!(distinct(9), Err(QueryError::WorkMemory(MAX_GROUPED_BYTES)));
+}

@@ -187,7 +187,8 @@ impl BoundQuery {
         reader: &BlockReader,
         context: &EvaluationContext<'_>,
     ) -> Result<NotedRows, QueryError> {
-        let mut execution = Execution::new(&self.prepared.plan, &self.bound, reader.settings.rows_limit);
+        let mut execution = Execution::new(&self.prepared.plan, &self.bound, reader.settings.rows_limit)
+            .within(reader.settings.work_memory);
         // Without groups the first rows may be enough.
         let run_bytes = if self.prepared.plan.grouping.is_some() { GROUPED_RUN_BYTES } else { ROWS_RUN_BYTES };
         for read in reads {

@@ -25,7 +25,7 @@ use super::query_log_http;
 use super::query_service::{QueryRequest, QueryResult, QueryService, QueryTiming};
 use crate::QueryError;
 use crate::admission::ClientId;
-use crate::answer::{AnswerForm, arrow_stream, csv, json, quality_header};
+use crate::answer::{AnswerForm, arrow_stream, check_json_size, csv, json, quality_header};
 use crate::caller_view::check_token_keys;
 use crate::precomputed::precomputation_service::Precomputation;
 use crate::quality::{Quality, QualityRequirement};
@@ -209,7 +209,10 @@ type Headers = (HeaderValue, Option<HeaderValue>);
 fn respond(form: AnswerForm, answer: &QueryResult) -> Result<(Vec<u8>, Headers), Problem> {
     let timing = header_value(server_timing(answer.timing))?;
     Ok(match form {
-        AnswerForm::Json => (json(&answer.rows, &answer.quality, answer.timing.total().as_micros()), (timing, None)),
+        AnswerForm::Json => {
+            check_json_size(&answer.rows).map_err(|error| problem(error.into()))?;
+            (json(&answer.rows, &answer.quality, answer.timing.total().as_micros()), (timing, None))
+        }
         AnswerForm::Csv(texts) => {
             (csv(&answer.rows, texts), (timing, Some(header_value(quality_header(&answer.quality).into())?)))
         }

@@ -151,7 +151,8 @@ impl RowStream {
     ) -> Result<T, QueryError> {
         let Self { query, reader, .. } = self;
         let is_stopped = || self.waiter.strong_count() == 0 || instant() > query.deadline;
-        let execution = Execution::resume(&query.prepared.plan, &query.bound, reader.settings.rows_limit, kept);
+        let execution = Execution::resume(&query.prepared.plan, &query.bound, reader.settings.rows_limit, kept)
+            .within(reader.settings.work_memory);
         let done = work(execution, &query.context(&self.catalog).until(&is_stopped));
         done.or_else(|error| query.check_deadline(reader).and(Err(error)))
     }

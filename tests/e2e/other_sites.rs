@@ -24,6 +24,7 @@ fn other_sites_are_refused_and_programs_and_proxies_are_not() {
         "host: other.example:PORT",
         "host: localhost.other.example.:PORT",
         "host: other.example:PORT, x-forwarded-for: 192.0.2.1, accept-language: en",
+        "host: other.example:PORT, x-forwarded-for: 192.0.2.1, user-agent: Mozilla/5.0",
     ];
     let forged = [
         "origin: https://other.example, sec-fetch-site: cross-site, content-type: text/plain",
@@ -36,7 +37,7 @@ fn other_sites_are_refused_and_programs_and_proxies_are_not() {
             assert_eq!(status(Method::POST, path, headers), 403, "{path}: {headers}");
         }
     }
-    assert_eq!(rebound.map(|headers| status(Method::GET, "/api/v1/cluster", headers)), [403; 3]);
+    assert_eq!(rebound.map(|headers| status(Method::GET, "/api/v1/cluster", headers)), [403; 4]);
     for headers in [
         "",
         "host: localhost:PORT",

@@ -50,7 +50,9 @@ impl SentHeaders<'_> {
 
     /// Has a proxy passed it on? A page can add a proxy's headers for its own site, but cannot remove the browser's.
     pub fn is_of_proxy(self, is_peer_trusted: bool) -> bool {
-        self.has_any(&PROXY_HEADERS) && (is_peer_trusted || !self.has_any(&["origin", "accept-language"]))
+        let is_browser = self.has_any(&["origin", "accept-language"])
+            || self.0("user-agent").is_some_and(|it| it.starts_with("Mozilla/"));
+        self.has_any(&PROXY_HEADERS) && (is_peer_trusted || !is_browser)
     }
 }
 

@@ -4,6 +4,7 @@
 //! even at a line break in quotes. Every CSV body begins with the header row.
 
 use bytes::{Bytes, BytesMut};
+use holdfast_gate::parse::csv_lines::count_filled_lines;
 use holdfast_gate::parse::row_reader::BodyFormat;
 use memchr::{memchr, memchr2, memchr3, memrchr};
 use thiserror::Error;
@@ -161,14 +162,11 @@ impl Cutter {
         let Some(last) = memrchr(b'\n', &rest[..rest.len().min(STEP_BYTES).min(self.limits.row_bytes)]) else {
             return false;
         };
-        let (step, is_break) = (&rest[..=last], |byte: u8| (byte == b'\n') | (byte == b'\r'));
-        // Without branches, so that the compiler uses vector instructions.
-        let rows = usize::from(step.iter().map(|byte| u16::from(*byte == b'\n')).sum::<u16>());
-        let pairs = step.iter().zip(&step[1..]);
-        let blank = pairs.fold(0, |found, (byte, next)| found | u8::from((*byte == b'\n') & is_break(*next)));
+        let step = &rest[..=last];
+        let Some(rows) = count_filled_lines(step) else { return false };
         let has_quote = self.format == RowFormat::Csv && memchr(b'"', step).is_some();
         let fits = self.rows + rows < self.limits.rows && self.whole + step.len() < self.limits.bytes;
-        if blank != 0 || is_break(step[0]) || has_quote || !fits {
+        if has_quote || !fits {
             return false;
         }
         self.rows += rows;

@@ -32,6 +32,7 @@ use holdfast_slave::partition::events::PartitionReport;
 use holdfast_slave::serve::file_worker_service::FilePlaces;
 use holdfast_slave::serve::partitions_service::{ComputeTask, LocalPartitions, SlaveParts};
 use holdfast_slave::serve::standby_service;
+use holdfast_slave::settings::Settings as SlaveSettings;
 use holdfast_tiers::stand_in::routes::KvRoutes;
 use holdfast_tiers::stand_in::store::StandInStore;
 use tokio::sync::watch;
@@ -127,11 +128,7 @@ impl Roles {
                 files,
                 partitions: config.cluster.partitions,
                 catalog: definitions.present.clone(),
-                settings: holdfast_slave::settings::Settings {
-                    threads,
-                    results_memory: config.results_memory(),
-                    ..config.slave.clone()
-                },
+                settings: SlaveSettings { threads, results_memory: config.results_memory(), ..config.slave.clone() },
                 clock: clock.clone(),
                 metrics: metrics.clone(),
                 directories: router.directories.clone(),

@@ -33,6 +33,16 @@ pub struct FieldFinder {
     ends: Vec<u32>,
 }
 
+/// The line feeds in less than 64 KiB. `None`: a line may be blank. Without branches, so that the compiler uses vector instructions.
+pub fn count_filled_lines(text: &[u8]) -> Option<usize> {
+    let is_break = |byte: u8| (byte == b'\n') | (byte == b'\r');
+    let (first, rest) = text.split_first()?;
+    let lines = text.iter().map(|byte| u16::from(*byte == b'\n')).sum::<u16>();
+    let blank =
+        text.iter().zip(rest).fold(0, |found, (byte, next)| found | u8::from((*byte == b'\n') & is_break(*next)));
+    (blank == 0 && !is_break(*first)).then_some(lines.into())
+}
+
 /// A bit for each comma, line feed and quote. Without branches, so that the compiler uses vector instructions.
 #[inline]
 fn delimiters(block: &[u8; BLOCK]) -> u64 {
@@ -89,7 +99,7 @@ impl Search<'_> {
     }
 
     /// Handles the comma, line feed or quote at `at`. `false`: the run of plain lines ends here.
-    #[inline]
+    #[inline(always)]
     fn delimiter(&mut self, at: usize) -> bool {
         match (self.bytes[at], self.fields_left) {
             (b',', 2..) => {

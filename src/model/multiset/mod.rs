@@ -289,7 +289,7 @@ impl<T: SetValue> Multiset<T> {
 }
 
 /// The number of smaller values. It looks only at what an insertion there moves anyway; a binary search waits for one cache miss after the other.
-#[inline]
+#[inline(always)]
 fn place_in(sorted: &[i32], value: i32) -> usize {
     let mut end = sorted.len();
     while end > LINE && sorted[end - LINE] >= value {

@@ -42,17 +42,18 @@ impl GroupColumn {
         found.clear();
         // Assign an id only when a selected row has the value: others must not make a group.
         let mut known = [NO_ID; 1 << u8::BITS];
-        let mut id = |row: usize| {
-            let at = usize::from(dictionary.ids[row]);
-            if known[at] == NO_ID {
-                known[at] = self.id_at(&keys.array, dictionary.first_rows[at] as usize);
-            }
-            known[at]
-        };
-        match selected {
-            Selection::All(rows) => found.extend((0..*rows).map(id)),
-            Selection::Rows(rows) => found.extend(rows.iter().map(|row| id(*row as usize))),
-        }
+        found.resize(selected.len(), 0);
+        let found = &mut found[..];
+        selected.for_each(
+            #[inline(always)]
+            |place, row| {
+                let at = usize::from(dictionary.ids[row]);
+                if known[at] == NO_ID {
+                    known[at] = self.id_at(&keys.array, dictionary.first_rows[at] as usize);
+                }
+                found[place] = known[at];
+            },
+        );
     }
 
     #[cold]

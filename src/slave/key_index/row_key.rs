@@ -126,7 +126,7 @@ impl Keys {
         Some((least.1, most.1))
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, row: usize) -> &[u8] {
         &self.bytes[row.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[row]]
     }

@@ -86,6 +86,8 @@ impl SinkWriter {
             return;
         }
         self.lease = SinkLease::Owned { tip: head.tip };
+        // The next write may be minutes away.
+        self.trouble = None;
         let beside = state.applied.beside(&head.announced);
         let forgotten =
             beside.filter(|(source, theirs, ours)| ours.is_none() && state.may_have_forgotten(source, theirs));

@@ -461,3 +461,12 @@ fn a_refused_patch_is_followed_by_its_block_at_once() {
     let write = owner.begin(50);
     assert_eq!((write.expect, write.blocks.len(), refused.patches.len()), (refused.expect, 1, 1));
 }
+
+#[test]
+fn an_error_is_over_once_the_sink_is_taken_over() {
+    let mut owner = Owner::new(1, 0, 0..0);
+    owner.read_head(0, Err(TierError::Unavailable { tier: "cold", reason: "a drill".into() }));
+    assert!(owner.emission.report().trouble.is_some());
+    owner.read_head(1_000, head(Tip::default(), Applied::default()));
+    assert_eq!(owner.emission.report().trouble, None);
+}

@@ -51,6 +51,8 @@ impl PlainMessage for () {}
 
 impl PlainMessage for i64 {}
 
+impl PlainMessage for u64 {}
+
 impl PlainMessage for Arc<str> {}
 
 impl<T: PlainMessage> PlainMessage for Vec<T> {

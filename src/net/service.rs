@@ -41,6 +41,8 @@ pub const COPY_STATE: u16 = 20;
 
 /// A standby asks a partition's owner when it saved its last snapshot.
 pub const LAST_SNAPSHOT: u16 = 21;
+/// A gate asks a partition's owner how far it may trim mq.
+pub const LIMIT_TRIM: u16 = 22;
 
 /// Nodes ask a partition's owner how many deleted keys it has erased.
 pub const ERASED_BY_OWNER: u16 = 30;

@@ -90,6 +90,16 @@ fn local_states(local: &LocalPartitions, config: &Config) -> LocalStates {
     )
 }
 
+fn local_owners(local: &LocalPartitions, config: &Config) -> LocalOwners {
+    let (pushes, idles, trims) = (local.clone(), local.clone(), local.clone());
+    LocalOwners {
+        push: Arc::new(move |partition| pushes.find(partition).map(Addr::recipient)),
+        idle: Arc::new(move |partition| idles.find(partition).map(Addr::recipient)),
+        trims: Arc::new(move |partition| trims.find(partition).map(Addr::recipient)),
+        budget: ByteBudget::new(config.gate.push_memory.bytes()),
+    }
+}
+
 impl Roles {
     pub fn start(
         config: &Config,
@@ -102,16 +112,12 @@ impl Roles {
         let threads = if config.slave.threads == 0 { super::cores() as u16 } else { config.slave.threads };
         let settings = Arc::new(config.gate.clone());
         let local = LocalPartitions::default();
-        let (pushes, idles, copies) = (local.clone(), local.clone(), local.clone());
+        let copies = local.clone();
         let copies = Arc::new(move |partition| copies.find(partition).map(Addr::recipient));
         let counted = local.clone();
         let counted = Arc::new(move |partition| counted.find(partition).map(Addr::recipient));
         let states = local_states(&local, config);
-        let owners = LocalOwners {
-            push: Arc::new(move |partition| pushes.find(partition).map(Addr::recipient)),
-            idle: Arc::new(move |partition| idles.find(partition).map(Addr::recipient)),
-            budget: ByteBudget::new(settings.push_memory.bytes()),
-        };
+        let owners = local_owners(&local, config);
         let kv_routes = KvRoutes {
             kv: tiers.kv.clone(),
             store: Arc::new(StandInStore::new(config.cluster.partitions, config.slave.hour_store.bytes())),

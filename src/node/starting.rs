@@ -255,6 +255,7 @@ impl StartingNode {
         }
         if identity.has(Role::Slave) {
             handlers.insert(service::PUSH, Arc::new(PushService { local: roles.owners.clone() }));
+            handlers.insert(service::LIMIT_TRIM, roles.owners.clone().trim_handler());
             handlers.insert(service::OWNER_READS, state_service::handler(roles.states.clone()));
             handlers.insert(service::CHANGES_SINCE_COLD, state_service::changes_handler(roles.states.clone()));
             handlers.insert(service::ARCHIVE, state_service::archive_handler(roles.states.clone()));

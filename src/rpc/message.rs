@@ -13,6 +13,7 @@ use holdfast_model::token::RowPlace;
 use holdfast_runtime::byte_budget::ByteReservation;
 use holdfast_tiers::archive::ArchivedRows;
 use holdfast_tiers::cold::ChangesSinceCold;
+use holdfast_tiers::mq::Offset;
 use holdfast_tiers::{SinkQuery, SinkRead, TierError};
 use serde::{Deserialize, Serialize};
 
@@ -82,6 +83,14 @@ pub struct CopyState {
     pub after_ms: i64,
 }
 
+/// A gate asks a partition's owner how far it may trim mq. The answer is `wanted`, or less if cold storage lacks those batches.
+#[derive(Debug, Clone, Copy, Message, Serialize, Deserialize)]
+#[rtype(result = "Offset")]
+pub struct LimitTrim {
+    pub partition: PartitionId,
+    pub wanted: Offset,
+}
+
 /// A capture gives a gate a batch that mq refuses.
 #[derive(Debug, Clone, PartialEq, Eq, Message)]
 #[rtype(result = "DirectAppendOutcome")]
@@ -99,6 +108,9 @@ pub trait PartitionOwners: Send + Sync {
     fn push(&self, partition: PartitionId, chunk: Chunk) -> bool;
 
     fn caught_up(&self, message: CaughtUp);
+
+    /// Zero if the owner does not answer.
+    fn limit_trim(&self, request: LimitTrim) -> BoxFuture<'_, Offset>;
 }
 
 /// No partition has an owner.
@@ -108,6 +120,10 @@ impl PartitionOwners for () {
     }
 
     fn caught_up(&self, _: CaughtUp) {}
+
+    fn limit_trim(&self, _: LimitTrim) -> BoxFuture<'_, Offset> {
+        Box::pin(std::future::ready(0))
+    }
 }
 
 /// The gates of all partitions, on any node, for captures whose batches mq refuses.

@@ -1,9 +1,10 @@
-//! Brings what gates push to the owners of partitions, on any node.
+//! Brings what gates push to the owners of partitions, on any node, and asks them how far mq may be trimmed.
 //!
 //! Invariant: a push never waits, neither for a slow owner nor for another owner: what does not fit is dropped, and the
 //! owner reads it from kv. Memory is bounded by the budget on the owner's node and by the link's queue on the way there.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::Recipient;
 use actix::prelude::SendError;
@@ -13,17 +14,19 @@ use holdfast_model::batch::Chunk;
 use holdfast_model::codec::CodecError;
 use holdfast_model::id::PartitionId;
 use holdfast_model::task::Task;
-use holdfast_net::envelope::{self, Bodies, Message};
+use holdfast_net::envelope::{self, Bodies, Message, PlainMessage};
 use holdfast_net::error::{CallRefusal, NetError};
 use holdfast_net::link::{Handler, Peer};
 use holdfast_net::peers::{TaskRoute, TaskRouter};
 use holdfast_net::row_messages::ChunkMeta;
+use holdfast_net::rpc::{self, Rpc};
 use holdfast_net::service;
 use holdfast_runtime::byte_budget::ByteBudget;
+use holdfast_tiers::mq::Offset;
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
-use super::message::{CaughtUp, PartitionOwners, PushChunk};
+use super::message::{CaughtUp, LimitTrim, PartitionOwners, PushChunk};
 
 /// Finds the actor of a partition; `None`: it is on another node, or is being restarted.
 pub type LocalPartition<M> = Arc<dyn Fn(PartitionId) -> Option<Recipient<M>> + Send + Sync>;
@@ -64,11 +67,38 @@ impl Message for Push {
 pub struct LocalOwners {
     pub push: LocalPartition<PushChunk>,
     pub idle: LocalPartition<CaughtUp>,
+    pub trims: LocalPartition<LimitTrim>,
     /// Shared by all gates that push to them.
     pub budget: ByteBudget,
 }
 
+/// An owner may be busy with a large snapshot.
+const TRIM_DEADLINE: Duration = Duration::from_secs(10);
+
+struct LimitTrimRpc;
+
+impl Rpc for LimitTrimRpc {
+    const SERVICE: u16 = service::LIMIT_TRIM;
+    type Request = LimitTrim;
+    type Reply = Offset;
+}
+
+impl PlainMessage for LimitTrim {}
+
 impl LocalOwners {
+    /// For gates of other nodes.
+    pub fn trim_handler(self) -> Arc<dyn Handler> {
+        rpc::serve::<LimitTrimRpc>(move |request| self.ask_limit(request))
+    }
+
+    fn ask_limit(&self, request: LimitTrim) -> BoxFuture<'static, Offset> {
+        let owner = (self.trims)(request.partition);
+        Box::pin(async move {
+            let Some(owner) = owner else { return 0 };
+            owner.send(request).await.unwrap_or(0)
+        })
+    }
+
     /// `false`: the owner is busy, and the push was dropped.
     fn deliver(&self, push: Push) -> bool {
         match push {
@@ -93,6 +123,10 @@ impl PartitionOwners for LocalOwners {
 
     fn caught_up(&self, message: CaughtUp) {
         self.deliver(Push::CaughtUp(message));
+    }
+
+    fn limit_trim(&self, request: LimitTrim) -> BoxFuture<'_, Offset> {
+        self.ask_limit(request)
     }
 }
 
@@ -125,6 +159,13 @@ impl PartitionOwners for ClusterOwners {
 
     fn caught_up(&self, message: CaughtUp) {
         self.deliver(message.partition, Push::CaughtUp(message));
+    }
+
+    fn limit_trim(&self, request: LimitTrim) -> BoxFuture<'_, Offset> {
+        let (task, local) = (Task::Compute(request.partition), self.local.ask_limit(request));
+        Box::pin(async move {
+            self.router.call_owner::<LimitTrimRpc>(&task, || request, local, TRIM_DEADLINE).await.unwrap_or(0)
+        })
     }
 }
 

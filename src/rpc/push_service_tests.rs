@@ -70,6 +70,7 @@ fn local(partition: PartitionId, owner: &Addr<Owner>, budget: usize) -> LocalOwn
     let (pushes, idles) = (owner.clone().recipient(), owner.clone().recipient());
     LocalOwners {
         push: Arc::new(move |asked| (asked == partition).then(|| pushes.clone())),
+        trims: Arc::new(|_| None),
         idle: Arc::new(move |asked| (asked == partition).then(|| idles.clone())),
         budget: ByteBudget::new(budget),
     }

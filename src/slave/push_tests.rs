@@ -43,6 +43,7 @@ fn owners(local: &LocalPartitions) -> LocalOwners {
     let (pushes, idles) = (local.clone(), local.clone());
     LocalOwners {
         push: Arc::new(move |partition| pushes.find(partition).map(Addr::recipient)),
+        trims: Arc::new(|_| None),
         idle: Arc::new(move |partition| idles.find(partition).map(Addr::recipient)),
         budget: ByteBudget::new(1 << 20),
     }

@@ -117,8 +117,24 @@ impl World {
                 }
             }
             partition::Effect::RetryAfter { after_ms } => self.after(after_ms as i64, Event::Retry { to: id }),
-            partition::Effect::Trim { before } => self.send(call(Operation::TrimMq { before })),
+            partition::Effect::Trim { before } => {
+                let before = self.limit_trim(id, before);
+                self.send(call(Operation::TrimMq { before }));
+            }
             partition::Effect::Note(note) => self.log(|| format!("gate {id} of {partition}: {note:?}")),
+        }
+    }
+
+    fn limit_trim(&mut self, gate: ActorId, wanted: u64) -> u64 {
+        if self.bug == Some(Bug::TrimmedBeyondCopy) {
+            return wanted;
+        }
+        let (node, partition) = (self.actors[&gate].node, self.actors[&gate].partition);
+        let owner =
+            self.believed_owner(node, Task { kind: Kind::Slave, partition }).filter(|to| self.gets_to(node, *to));
+        match owner.and_then(|owner| self.actors.get_mut(&owner)).map(|actor| &mut actor.role) {
+            Some(Role::Slave { core, .. }) => core.limit_trim(wanted),
+            _ => 0,
         }
     }
 

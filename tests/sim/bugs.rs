@@ -119,6 +119,9 @@ pub enum Bug {
     DamageIsPassedOver,
     /// The quality record does not say that a metric is stopped for its memory.
     StoppedMetricUnstated,
+    /// mq is trimmed although the copy in cold storage lacks its batches. Only a story notices it.
+    TrimmedBeyondCopy,
+
     // While kv is bypassed.
     /// A stand-in store that has dropped its oldest chunks looks complete.
     GapInStandIn,

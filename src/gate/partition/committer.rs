@@ -139,6 +139,12 @@ impl ChunkCommitter {
         self.baseline.is_complete() && !self.direct.lacks_acknowledged(&self.head.applied)
     }
 
+    /// Has mq trimmed offsets, and no chunk shows that? A gap shows only below an offset that a chunk stands for.
+    pub fn hides_gap(&self) -> bool {
+        let stated = self.head.applied.get(&SourceId::mq()).map_or(0, |offsets| offsets.top().0);
+        stated < u128::from(self.committed_offset)
+    }
+
     /// Captures that wait for kv.
     pub fn waiting_captures(&self) -> usize {
         self.direct.waiting_captures()
@@ -405,7 +411,8 @@ impl ChunkCommitter {
         // kv has everything, so its last error is over.
         self.kv_error = None;
         let is_end = read.batches.is_empty() && read.end == self.head.offset;
-        let caught_up = (is_end && self.is_complete()).then_some(Effect::CaughtUp { tip: self.head.tip, at_ms });
+        let has_all = is_end && self.is_complete() && !self.hides_gap();
+        let caught_up = has_all.then_some(Effect::CaughtUp { tip: self.head.tip, at_ms });
         self.enter(CommitterState::CaughtUp, caught_up.into_iter().collect())
     }
 

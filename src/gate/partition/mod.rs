@@ -194,6 +194,7 @@ impl PartitionGate {
         self.step_committer(now_ms, committer::Input::Heartbeat, effects);
         self.fill_failed_spans(now_ms, effects);
         self.fill_predecessors_gaps(now_ms, effects);
+        self.reveal_gap(now_ms, effects);
         self.publish_marks(now_ms, effects);
         self.watch_outbox(now_ms, effects);
         // The sample is of the time when kv showed its head, not of now: kv may be down, and come back without its last writes.

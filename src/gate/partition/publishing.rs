@@ -216,7 +216,14 @@ impl PartitionGate {
         effects.extend(empty.into_iter().map(|publication| publish_empty(now_ms, publication)));
     }
 
-    /// The same for gaps that earlier gates could not fill any more.
+    /// An idle partition gets no batch that would show which offsets mq has trimmed. So it gets an empty one.
+    pub(super) fn reveal_gap(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {
+        if self.committer.hides_gap() && self.lag_batches() == 0 && self.sequencer.in_flight() == 0 && !self.stopping {
+            effects.push(publish_empty(now_ms, self.sequencer.probe()));
+        }
+    }
+
+    /// Fills the gaps that earlier gates could not fill any more.
     pub(super) fn fill_predecessors_gaps(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {
         let applied = self.committer.applied();
         // Rows that mq forgot before kv had them, or that only kv had, may have been acknowledged: such gaps stay, and answers state them.

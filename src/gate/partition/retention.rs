@@ -1,4 +1,4 @@
-//! Up to which offset mq may be trimmed.
+//! Up to which offset kv does not need mq any more. The partition's owner lowers that to what cold storage has.
 //!
 //! Invariant: only offsets that kv's head has had for the whole retention time are trimmed, so that a kv that lost its last
 //! writes can be filled again. The memory needed does not depend on the retention time.

@@ -119,7 +119,8 @@ fn i2_what_mq_acknowledged_and_lost_goes_to_kv_whether_mq_ends_before_the_gates_
         let mut gate = gate(Settings::for_tests());
         gate.step(0, Input::Start);
         // There was no gate before: direct appends are acknowledged and counted at once.
-        let head = Head { offset: 5, ..Head::default() };
+        let mut head = Head { offset: 5, ..Head::default() };
+        head.applied.add(&SourceId::mq(), Span::new(Position(0), Position(5)), 0);
         gate.step(0, Input::Committer(committer::Input::Head(Ok(head))));
         gate.step(0, mq_ends_at(5));
         let published = gate.step(0, Input::Ingest(1, offer(Some("a"), 2)));
@@ -537,4 +538,18 @@ fn i2_mq_forgets_nothing_while_kv_is_bypassed() {
     gate.step(1_001, Input::Committer(committer::Input::Head(head(2))));
     gate.step(1_001, drained());
     assert!(!gate.step(1_050, Input::Heartbeat).iter().any(|effect| matches!(effect, Effect::Trim { .. })));
+}
+
+#[test]
+fn i2_an_idle_gate_behind_trimmed_offsets_publishes_a_batch_and_vouches_for_nothing() {
+    let (mut gate, trimmed) = (gate(Settings::for_tests()), || Ok(MqRead { batches: vec![], low: 5, end: 5 }));
+    gate.step(0, Input::Start);
+    let head = Head { offset: 5, ..Head::default() };
+    gate.step(0, Input::Committer(committer::Input::Head(Ok(head))));
+    gate.step(0, Input::Committer(committer::Input::Mq(trimmed())));
+    assert_eq!(*gate.committer.state(), CommitterState::CaughtUp);
+    assert_eq!(gate.step(1, Input::Committer(committer::Input::Probed { at_ms: 1, read: trimmed() })), []);
+    let publishes = |effects: Vec<Effect>| effects.iter().any(|effect| matches!(effect, Effect::Publish(..)));
+    assert!(publishes(gate.step(2, Input::Heartbeat)));
+    assert!(!publishes(gate.step(3, Input::Heartbeat)), "one is enough");
 }

@@ -15,7 +15,7 @@ use futures::{FutureExt, StreamExt};
 use holdfast_model::batch::{Batch, Chunk};
 use holdfast_model::id::{BatchKind, Epoch, PartitionId, Tip};
 use holdfast_rpc::direct_append::DirectAppendOutcome;
-use holdfast_rpc::message::{CaughtUp, DirectAppend, PartitionOwners};
+use holdfast_rpc::message::{CaughtUp, DirectAppend, LimitTrim, PartitionOwners};
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::{Metrics, PartitionLabel, SourceLabel};
 use holdfast_tiers::TierError;
@@ -292,10 +292,13 @@ impl GateActor {
         self.parts.owners.caught_up(CaughtUp { partition: self.parts.partition, tip, at_ms });
     }
 
-    fn trim(&self, ctx: &mut Context<Self>, before: Offset) {
-        let (partition, mq) = (self.parts.partition, self.parts.mq.clone());
+    fn trim(&self, ctx: &mut Context<Self>, wanted: Offset) {
+        let (partition, mq, owners) = (self.parts.partition, self.parts.mq.clone(), self.parts.owners.clone());
         let trim = async move {
-            if let Err(error) = mq.trim(partition, before).await {
+            let before = owners.limit_trim(LimitTrim { partition, wanted }).await;
+            if before > 0
+                && let Err(error) = mq.trim(partition, before).await
+            {
                 warn!(%partition, before, %error, "cannot trim mq");
             }
         };
@@ -317,7 +320,10 @@ impl GateActor {
                 error!(partition, epoch, %found, "fenced by a newer gate; this one stops")
             }
             OperatorNote::MqTrimmed { from, to } => {
-                error!(partition, from, to, "mq has lost batches that kv does not have")
+                warn!(
+                    partition,
+                    from, to, "mq has trimmed batches that kv lacks; answers say so unless a snapshot has them"
+                )
             }
             OperatorNote::MqWentBack { offset, end } => {
                 warn!(partition, offset, end, "mq has lost writes that kv has; reading the batches that it has now")

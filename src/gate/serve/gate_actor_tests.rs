@@ -54,6 +54,15 @@ impl Handler<CaughtUp> for Owner {
     }
 }
 
+/// Cold storage has four batches.
+impl Handler<LimitTrim> for Owner {
+    type Result = Offset;
+
+    fn handle(&mut self, request: LimitTrim, _: &mut Context<Self>) -> Offset {
+        request.wanted.min(4)
+    }
+}
+
 struct Stage {
     mq: Arc<MemoryMq>,
     kv: Arc<MemoryKv>,
@@ -66,6 +75,7 @@ impl Stage {
         let (mq, kv) = (Arc::new(MemoryMq::new(1)), Arc::new(MemoryKv::new(1)));
         let heard = Arc::<Mutex<Heard>>::default();
         let owner = Owner { heard: heard.clone() }.start();
+        let trims = owner.clone().recipient();
         let (push, idle) = (owner.clone().recipient(), owner.recipient());
         let parts = GateParts {
             partition: HERE,
@@ -74,6 +84,7 @@ impl Stage {
             kv: kv.clone(),
             owners: Arc::new(LocalOwners {
                 push: Arc::new(move |_| Some(push.clone())),
+                trims: Arc::new(move |_| Some(trims.clone())),
                 idle: Arc::new(move |_| Some(idle.clone())),
                 budget: ByteBudget::new(1 << 20),
             }),
@@ -281,7 +292,7 @@ async fn i6_what_kv_has_had_for_long_enough_is_trimmed_from_mq() {
     for _ in 0..5 {
         send(&gate, offer(None, 1)).await.expect("mq is up");
     }
-    until(async || stage.mq.read(HERE, 0, 1).await.is_ok_and(|read| read.low == 5)).await;
+    until(async || stage.mq.read(HERE, 0, 1).await.is_ok_and(|read| read.low == 4)).await;
     send(&gate, offer(None, 1)).await.expect("mq is up");
     stage.until_kv_has(6).await;
 }

@@ -7,19 +7,22 @@
 
 use holdfast_model::units::Millis;
 use holdfast_runtime::backoff::{Backoff, Retry};
+use holdfast_tiers::mq::Offset;
 
 use super::snapshot::ChunkPosition;
 
 /// A snapshot is due once new chunks have so many times the size of the last one.
 const GROWTH: u64 = 2;
 
-/// How far a state has come, Unix milliseconds.
+/// How far a state has come. Times are Unix milliseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CountedUntil {
     /// It has all rows that gates had acknowledged by then.
     pub pushed_ms: i64,
     /// The same, and all changes of captured tables.
     pub as_of_ms: i64,
+    /// It has mq's batches before this one.
+    pub mq_offset: Offset,
 }
 
 #[derive(Debug)]
@@ -294,7 +297,7 @@ mod tests {
     #[test]
     fn a_backup_gets_one_snapshot_and_its_copy_at_once() {
         let mut snapshots = SnapshotSchedule::new(Backoff { first: Millis(1), most: Millis(1) }, Millis(1_000));
-        let (position, counted) = (ChunkPosition::default(), CountedUntil { pushed_ms: 9, as_of_ms: 8 });
+        let (position, counted) = (ChunkPosition::default(), CountedUntil { pushed_ms: 9, as_of_ms: 8, mq_offset: 7 });
         snapshots.schedule_first(0, 0, 30, 0);
         assert!(!snapshots.is_due(10, position, false));
         snapshots.hurry();

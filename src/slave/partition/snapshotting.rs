@@ -44,8 +44,26 @@ impl Partition {
         Err("cold storage has not taken its state and files".into())
     }
 
+    /// Up to where mq may be trimmed: kv can be lost, and then the copy and mq must have everything (design I14). If the copy is
+    /// behind, the next step begins another.
+    pub fn limit_trim(&mut self, wanted: Offset) -> Offset {
+        // No copy would ever come.
+        if !self.has_cold || self.has_permanent_loss() {
+            return wanted;
+        }
+        let copied = self.snapshots.in_copy().map_or(0, |copy| copy.mq_offset);
+        if copied < wanted.min(self.mq_offset) {
+            self.snapshots.hurry();
+        }
+        wanted.min(copied)
+    }
+
     fn counted_until(&self) -> CountedUntil {
-        CountedUntil { pushed_ms: self.watermarks.pushed_until_ms(), as_of_ms: self.watermarks.as_of_ms() }
+        CountedUntil {
+            pushed_ms: self.watermarks.pushed_until_ms(),
+            as_of_ms: self.watermarks.as_of_ms(),
+            mq_offset: self.mq_offset,
+        }
     }
 
     pub(super) fn save(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {

@@ -22,7 +22,7 @@ use holdfast_net::peers::DirectoryWatch;
 use holdfast_rpc::counted_service::ReadCounted;
 use holdfast_rpc::counted_table::CountedTable;
 use holdfast_rpc::message::{
-    CaughtUp, CopyState, PushChunk, ReadArchive, ReadChangesSinceCold, ReadReceipts, ReadState,
+    CaughtUp, CopyState, LimitTrim, PushChunk, ReadArchive, ReadChangesSinceCold, ReadReceipts, ReadState,
 };
 use holdfast_runtime::clock::{self, Clock, timed};
 use holdfast_runtime::locks::lock;
@@ -30,6 +30,7 @@ use holdfast_runtime::metrics::Metrics;
 use holdfast_tiers::archive::ArchivedRows;
 use holdfast_tiers::cold::{ChangesSinceCold, Cold};
 use holdfast_tiers::kv::Kv;
+use holdfast_tiers::mq::Offset;
 use holdfast_tiers::stand_in::active_kv::ActiveKv;
 use holdfast_tiers::{Sink, SinkName, SinkRead, SinkWrite, TierError};
 use tokio::sync::{Semaphore, oneshot};
@@ -458,6 +459,16 @@ impl Handler<CopyState> for PartitionActor {
         let copied = self.core.copy_for_backup(self.parts.clock.now_ms(), copy.after_ms);
         self.step(Input::Tick, context);
         copied
+    }
+}
+
+impl Handler<LimitTrim> for PartitionActor {
+    type Result = Offset;
+
+    fn handle(&mut self, request: LimitTrim, context: &mut Context<Self>) -> Offset {
+        let limit = self.core.limit_trim(request.wanted);
+        self.step(Input::Tick, context);
+        limit
     }
 }
 

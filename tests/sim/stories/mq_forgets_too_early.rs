@@ -10,6 +10,7 @@ use holdfast::tiers::SINKS;
 use holdfast::tiers::SinkQuery;
 
 use super::*;
+use crate::bugs::Bug;
 use crate::shop;
 
 #[test]
@@ -88,4 +89,47 @@ fn i1_changes_that_the_owner_has_counted_are_not_missing() {
         },
         |plan| plan.trim_early(),
     );
+}
+
+/// Rows come while no copy can be made, and none for longer than mq keeps them. Then kv, hot and the cache are lost.
+fn idle_partition_loses_kv(world: &mut World) {
+    world.advance(4_000);
+    world.tiers.set_up(Tier::Cold, false);
+    world.advance(3_000);
+    super::without_changes(&mut world.plan);
+    world.advance(20_000);
+    world.lose_state();
+    world.tiers.hot.clear(HERE);
+    world.tiers.cache.clear(HERE);
+    world.lost(Tier::Hot);
+    world.lost(Tier::Cache);
+    world.tiers.set_up(Tier::Cold, true);
+    world.assign_both_again();
+    world.advance(9_000);
+}
+
+fn only_pushed_rows(plan: &mut Plan) {
+    plan.trim_early();
+    (plan.push_every_ms, plan.capture_every_ms) = (100, NEVER_MS);
+}
+
+#[test]
+fn i14_mq_keeps_what_cold_lacks() {
+    run_story(idle_partition_loses_kv, only_pushed_rows);
+}
+
+/// Kafka's own retention does the same as this bug.
+#[test]
+fn i2_what_mq_trims_beyond_the_copy_is_stated_as_missing() {
+    let story = |world: &mut World| {
+        world.bug = Some(Bug::TrimmedBeyondCopy);
+        idle_partition_loses_kv(world);
+    };
+    run_story_until(story, only_pushed_rows, |world| {
+        // Cold may keep its earlier record, which is old and right.
+        let [hot, cache, _] = records(world);
+        for record in [hot, cache] {
+            assert!(record.missing.iter().any(|gap| gap.source.is_mq()), "{record:?}");
+        }
+    });
 }

@@ -12,6 +12,10 @@ use super::task::Task;
 
 /// Answers of a higher age are old: heartbeats renew them every second.
 pub const OLD_MS: i64 = 15_000;
+/// Clocks that differ by up to so much agree.
+pub const CLOCKS_AGREE_MS: i64 = 2_000;
+/// A clock that is off by more is never used, and a time that is further ahead is not believed (design I15).
+pub const CLOCK_OFF_MAX_MS: i64 = 60_000;
 
 /// The state of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

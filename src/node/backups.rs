@@ -138,7 +138,11 @@ impl BackupSource for NodeBackups {
             let (cluster, decisions) = (&self.config.cluster, without_readable_sources(*decisions, &self.config));
             let (name, partitions, timezone) = (cluster.name.clone(), cluster.partitions, cluster.timezone.clone());
             let record = ClusterRecord { id: 0, name, partitions, timezone, state: StoreState::Released, decisions };
-            Ok((record, self.clock.now_ms()))
+            // By a clock that is behind, old copies would do.
+            match self.member.ask(&MasterRequest::State { history_after_ms: i64::MAX }, MASTER_TIMEOUT).await {
+                MasterReply::State(state) => Ok((record, state.at_ms.max(self.clock.now_ms()))),
+                _ => Err(BackupError::Unavailable("no active master has answered".into())),
+            }
         }
         .boxed()
     }

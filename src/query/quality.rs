@@ -10,6 +10,7 @@ use holdfast_model::days::Days;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::mode::Modes;
 use holdfast_model::quality::{Missing, Record};
+use holdfast_model::report::CLOCK_OFF_MAX_MS;
 use serde::{Deserialize, Serialize};
 
 use super::QueryError;
@@ -231,6 +232,15 @@ impl Quality {
                 continue;
             };
             (oldest, newest) = (oldest.min(record.as_of_ms), newest.max(record.as_of_ms));
+            if record.as_of_ms.saturating_sub(now_ms) > CLOCK_OFF_MAX_MS {
+                known = false;
+                unavailable.add(
+                    one.partition,
+                    "the age of results",
+                    "they are from the future: a clock is wrong",
+                    ALL_DAYS,
+                );
+            }
             quality.add_record(one.partition, record, scope);
             record
                 .unavailable

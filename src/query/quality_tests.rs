@@ -151,3 +151,10 @@ proptest! {
         prop_assert_eq!(quality(&parts).exact, flaws.iter().all(Option::is_none));
     }
 }
+
+#[test]
+fn i15_results_from_the_future_have_no_age() {
+    let found = quality(&[evidence(Some(record(9_500))), evidence(Some(record(HOUR_MS)))]);
+    assert_eq!((found.exact, found.age_ms), (false, None));
+    assert!(found.check(QualityRequirement { max_age_ms: Some(5_000), ..QualityRequirement::default() }).is_err());
+}

@@ -17,6 +17,11 @@ impl ArrivalClock {
         self.last = self.last.max(at_ms.saturating_add(1).saturating_mul(NS_OF_MS));
     }
 
+    /// What a later gate must have `seen`, Unix milliseconds.
+    pub fn last_ms(&self) -> i64 {
+        self.last / NS_OF_MS
+    }
+
     /// The arrival of the first of these rows. The others follow it.
     pub fn next(&mut self, now_ms: i64, rows: u32) -> Arrival {
         let first = self.last.saturating_add(1).max(now_ms.saturating_mul(NS_OF_MS));

@@ -67,6 +67,8 @@ pub struct ChunkCommitter {
     /// Since when kv has a chunk of this gate. Earlier gates notice it when they next read the head.
     fenced_predecessor_ms: Option<i64>,
     keys: IdempotencyKeys,
+    /// The latest arrival that the gate has given, Unix milliseconds. After a gate whose clock was ahead, that is in the future.
+    arrivals_ms: i64,
 }
 
 impl ChunkCommitter {
@@ -94,6 +96,7 @@ impl ChunkCommitter {
             head_requested_ms: i64::MIN,
             head_read_ms: None,
             fenced_predecessor_ms: None,
+            arrivals_ms: i64::MIN,
             keys: IdempotencyKeys::new(limits.keys_remembered, limits.keys_remembered_for_ms),
         }
     }
@@ -160,6 +163,11 @@ impl ChunkCommitter {
         // Finding out which keys may be pruned takes a walk over all requests, so `Applied` is asked first.
         self.head.applied.admit(&header.source, header.span) == NewPart::None
             || is_counted(&self.head.applied, header, self.keys.pruned_until_ms(now_ms, &self.head.applied))
+    }
+
+    /// kv's head gets this time with the next offsets, so that later gates go on above it.
+    pub fn note_arrivals(&mut self, last_ms: i64) {
+        self.arrivals_ms = last_ms;
     }
 
     /// This request is appended directly, but mq may have it, too.
@@ -461,7 +469,7 @@ impl ChunkCommitter {
             let watermark = if self.is_complete() { self.pending_watermark.take_if(is_reached) } else { None };
             let time = watermark.map_or(BatchTime::Unknown, |(at_ms, _)| BatchTime::watermark(at_ms));
             let offsets = mq_offsets(self.chunk_start, self.head.offset, time);
-            self.head.applied.add(&offsets.header.source, offsets.header.span, now_ms);
+            self.head.applied.add(&offsets.header.source, offsets.header.span, now_ms.max(self.arrivals_ms));
             sources.insert(offsets.header.source.clone());
             batches.insert(from_mq, offsets);
         }

@@ -53,6 +53,8 @@ pub struct PartitionGate {
     settings: Arc<Settings>,
     sequencer: Sequencer,
     arrivals: ArrivalClock,
+    /// Upserts wait here for the first read of kv's head, which has the arrivals that they must exceed.
+    early: Option<Vec<(CallerId, IngestRequest)>>,
     digests: RequestDigests,
     committer: ChunkCommitter,
     outbox: Outbox,
@@ -82,6 +84,7 @@ impl PartitionGate {
             epoch,
             sequencer: Sequencer::new(epoch, settings.sequencer_limits()),
             arrivals: ArrivalClock::default(),
+            early: Some(Vec::new()),
             digests: RequestDigests::new(settings.keys_remembered),
             committer: ChunkCommitter::new(epoch, settings.committer_limits()),
             outbox: Outbox::new(epoch, settings.direct_memory.bytes(), settings.keys_remembered / 2),
@@ -105,6 +108,7 @@ impl PartitionGate {
 
     pub fn step(&mut self, now_ms: i64, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
+        let is_head = matches!(input, Input::Committer(committer::Input::Head(_)));
         match input {
             Input::Start => self.step_committer(now_ms, committer::Input::Start, &mut effects),
             Input::Heartbeat => self.heartbeat(now_ms, &mut effects),
@@ -139,6 +143,9 @@ impl PartitionGate {
                 self.step_committer(now_ms, committer::Input::Replaced, &mut effects);
                 self.fail_in_flight(&mut effects);
             }
+        }
+        for (id, request) in self.early.take_if(|_| is_head || self.stopping).unwrap_or_default() {
+            self.ingest(now_ms, id, request, &mut effects);
         }
         if self.stopping {
             self.stop_reading(now_ms, &mut effects);

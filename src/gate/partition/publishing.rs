@@ -33,6 +33,12 @@ pub(super) struct PendingCaller {
 
 impl PartitionGate {
     pub(super) fn ingest(&mut self, now_ms: i64, id: CallerId, request: IngestRequest, effects: &mut Vec<Effect>) {
+        if let Some(early) = self.early.as_mut().filter(|_| request.replaces) {
+            return match early.len() < self.settings.in_flight {
+                true => early.push((id, request)),
+                false => effects.push(Effect::Answer(id, Err(IngestError::Busy))),
+            };
+        }
         match self.accept(now_ms, id, request, effects) {
             Ok(None) => {}
             Ok(Some(ack)) => {
@@ -81,6 +87,7 @@ impl PartitionGate {
                 self.add_pending(publication_id, PendingCaller { id, rows, joined: false, last });
                 if request.replaces {
                     request.body = arrival::stamped(request.body, self.arrivals.next(now_ms, rows));
+                    self.committer.note_arrivals(self.arrivals.last_ms());
                 }
                 let batch = batch(now_ms, publication, Some(request));
                 if self.outbox.is_mq_down() {

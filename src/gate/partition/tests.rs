@@ -553,3 +553,24 @@ fn i2_an_idle_gate_behind_trimmed_offsets_publishes_a_batch_and_vouches_for_noth
     assert!(publishes(gate.step(2, Input::Heartbeat)));
     assert!(!publishes(gate.step(3, Input::Heartbeat)), "one is enough");
 }
+
+#[test]
+fn i15_upserts_come_later_with_each_gate_after_one_whose_clock_was_ahead() {
+    use holdfast_model::arrival;
+
+    let (mut head, mut last) = (Head::default(), 300_000 * 1_000_000);
+    head.applied.add(&SourceId::push("orders", 1), Span::new(Position(0), Position(1)), 300_000);
+    for key in ["a", "b", "c"] {
+        let mut gate = gate(Settings::for_tests());
+        gate.step(0, Input::Start);
+        let upsert = IngestRequest { replaces: true, body: arrival::with_arrival(vec![], None), ..offer(Some(key), 1) };
+        assert_eq!(gate.step(0, Input::Ingest(1, upsert)), []);
+        let mut effects = gate.step(0, Input::Committer(committer::Input::Head(Ok(head.clone()))));
+        let Some(Effect::Publish(_, batch)) = effects.pop() else { panic!("{effects:?}") };
+        let (_, arrival) = arrival::split(&batch.body).expect("it is an upsert");
+        assert!(arrival > last, "{key}");
+        let read = MqRead { batches: vec![(0, batch)], low: 0, end: 1 };
+        gate.step(1, Input::Committer(committer::Input::Mq(Ok(read))));
+        (head.applied, last) = (gate.committer.applied().clone(), arrival);
+    }
+}

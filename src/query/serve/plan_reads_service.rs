@@ -172,7 +172,12 @@ impl TableReader for PlanReads<'_> {
         let is_own = |it: &&PartitionEvidence| {
             own.as_ref().is_none_or(|own| own.iter().any(|key| key.partition == it.partition))
         };
-        let quality = query.quality(read.evidence.iter().filter(is_own), &thread.catalog, thread.modes, thread.now_ms);
+        let quality = query.quality(
+            read.evidence.iter().filter(is_own),
+            &thread.catalog,
+            thread.modes,
+            thread.reader.clock.now_ms(),
+        );
         match &mut self.quality {
             Some(all) => all.merge(quality),
             None => self.quality = Some(quality),

@@ -330,6 +330,7 @@ impl Partition {
         // The state may be another one now.
         self.notice_deletions(now_ms);
         self.look_up_keys(now_ms, &mut effects);
+        self.watermarks.forget_future(now_ms);
         if self.state.closed.holds_counting() {
             // Its timeout may have passed.
             self.state.closed.hold_emission(now_ms);

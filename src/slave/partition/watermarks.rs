@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use holdfast_model::catalog::Catalog;
 use holdfast_model::id::{BatchKind, SourceId};
+use holdfast_model::report::CLOCK_OFF_MAX_MS;
 use serde::{Deserialize, Serialize};
 
 /// Unix milliseconds for each feed; 0: none yet. All pushed rows are one feed, and each captured table is another.
@@ -56,6 +57,12 @@ impl Watermarks {
         }
     }
 
+    /// Watermarks only grow, so one from a wrong clock would vouch for rows that have not come yet (design I15).
+    pub fn forget_future(&mut self, now_ms: i64) {
+        let all = self.pushed_ms.iter_mut().chain(self.captured_ms.values_mut());
+        all.filter(|at_ms| at_ms.saturating_sub(now_ms) > CLOCK_OFF_MAX_MS).for_each(|at_ms| *at_ms = 0);
+    }
+
     /// As `as_of_ms`, for pushed rows alone.
     pub fn pushed_until_ms(&self) -> i64 {
         self.pushed_ms.map_or(i64::MAX, |before_ms| before_ms - 1)
@@ -93,6 +100,16 @@ mod tests {
 
     fn stream(name: &str, incarnation: u64) -> SourceId {
         SourceId::Stream { name: name.into(), incarnation }
+    }
+
+    #[test]
+    fn i15_a_watermark_from_the_future_makes_way_for_the_next_right_one() {
+        let mut watermarks = Watermarks::new(&catalog(&[]));
+        for (at_ms, as_of_ms) in [(3_600_000, 0), (1_500, 1_499)] {
+            watermarks.pushed(at_ms);
+            watermarks.forget_future(1_000);
+            assert_eq!(watermarks.as_of_ms(), as_of_ms);
+        }
     }
 
     #[test]

@@ -165,7 +165,7 @@ impl Handler for NodeDoor {
                 FromMaster::Release { task, epoch } => {
                     self.0.say(&FromNode::Released { node: self.0.name.clone(), boot: 5, task, epoch });
                 }
-                FromMaster::Leadership { .. } | FromMaster::Order { .. } => {}
+                FromMaster::Leadership { .. } | FromMaster::Order { .. } | FromMaster::Fitness { .. } => {}
             }
         })
     }

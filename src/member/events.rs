@@ -56,6 +56,11 @@ pub enum Effect {
     Order(TaskRun, SourceOrder),
     /// Keep connections to these masters and to no others.
     Dial(BTreeSet<String>),
+    /// The active master's `FromMaster::Fitness`.
+    Fitness {
+        confirmed_ms: Option<i64>,
+        trouble: Option<String>,
+    },
     /// This node has no task left, and the masters know that it leaves.
     SafeToExit,
     /// The masters have accepted another process under this node's name.

@@ -15,7 +15,7 @@ use holdfast_model::codec;
 use holdfast_model::report::{NodeReport, TierReport};
 use holdfast_model::task::{NodeName, NodeProfile, SourceOrder};
 use holdfast_model::units::Millis;
-use holdfast_net::control::{Directory, FromMaster, MasterReply, MasterRequest};
+use holdfast_net::control::{ClockReading, Directory, FromMaster, FromNode, MasterReply, MasterRequest};
 use holdfast_net::error::{CallRefusal, NetError};
 use holdfast_net::link::{Handler, Link, LinkState, Net, Peer};
 use holdfast_net::service;
@@ -94,6 +94,7 @@ struct ClusterUpdates {
     active: Option<String>,
     is_safe_to_exit: bool,
     is_displaced: bool,
+    trouble: Option<String>,
 }
 
 /// By address.
@@ -190,6 +191,12 @@ impl Member {
     /// Is a master connected that says it is active?
     pub fn has_active_master(&self) -> bool {
         self.updates.borrow().active.is_some()
+    }
+
+    /// Why clients should use other nodes, as the active master says.
+    pub fn trouble(&self) -> Option<String> {
+        let updates = self.updates.borrow();
+        updates.trouble.clone().filter(|_| updates.active.is_some())
     }
 
     /// Why no master can be reached, if none can.
@@ -306,12 +313,10 @@ impl AgentLoop {
 
     fn carry_out(&self, effect: Effect) {
         match effect {
-            Effect::Send { to, message } => {
-                let Some(link) = lock(&self.links).get(&to).cloned() else { return };
-                // A lost message is repeated with the next heartbeat or on the next connection.
-                if let Err(error) = link.send(service::CONTROL, codec::encode(&message).into()) {
-                    debug!(%error, "cannot send a message to a master");
-                }
+            Effect::Send { to, message } => self.send(&to, message),
+            Effect::Fitness { confirmed_ms, trouble } => {
+                confirmed_ms.into_iter().for_each(|at_ms| self.parts.clock.confirm(at_ms));
+                self.updates.send_modify(|updates| updates.trouble = trouble);
             }
             Effect::MakeReport => {
                 // Without an answer to `MakeReport` the node would never report again, so a panic counts as a failure.
@@ -353,6 +358,20 @@ impl AgentLoop {
                 let node = &self.parts.profile.name;
                 error!(%node, boot, "another process runs under this node's name; this one shuts down. Give each node a unique name");
                 self.updates.send_modify(|updates| updates.is_displaced = true);
+            }
+        }
+    }
+
+    fn send(&self, to: &str, message: FromNode) {
+        let Some(link) = lock(&self.links).get(to).cloned() else { return };
+        let MemberParts { profile, clock, .. } = &self.parts;
+        let needs_clock = matches!(message, FromNode::Hello { .. } | FromNode::Heartbeat { report: Some(_), .. });
+        let reading = ClockReading { machine_ms: clock.machine_ms(), process_ms: clock.now_ms() };
+        let clock = needs_clock.then(|| FromNode::Clock { node: profile.name.clone(), boot: profile.boot, reading });
+        for message in clock.into_iter().chain([message]) {
+            // A lost message is repeated with the next heartbeat or on the next connection.
+            if let Err(error) = link.send(service::CONTROL, codec::encode(&message).into()) {
+                debug!(%error, "cannot send a message to a master");
             }
         }
     }

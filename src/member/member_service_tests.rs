@@ -204,7 +204,11 @@ async fn a_node_joins_works_reports_and_hands_over() {
     assert_eq!(master.count(released), 0, "not before it is done");
     stage.done.may_end.notify_one();
     until("it says so", || master.count(released) == 1).await;
-    assert_eq!(stage.masters[1].count(|said| !matches!(said, FromNode::Hello { .. })), 0, "standbys are left alone");
+    assert_eq!(
+        stage.masters[1].count(|said| !matches!(said, FromNode::Hello { .. } | FromNode::Clock { .. })),
+        0,
+        "standbys are left alone"
+    );
 }
 
 #[tokio::test]

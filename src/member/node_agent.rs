@@ -198,6 +198,11 @@ impl NodeAgent {
                     self.release(task, epoch, effects);
                 }
             }
+            FromMaster::Fitness { confirmed_ms, trouble } => {
+                if self.masters.active().is_some_and(|(_, link)| link.peer == from) {
+                    effects.push(Effect::Fitness { confirmed_ms, trouble });
+                }
+            }
             // Valid from any master, since it names the assignment that it is for.
             FromMaster::Order { task, epoch, order } => {
                 effects.extend(self.tasks.running(&task, epoch).map(|run| Effect::Order(run, order)));

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub const OLD_ANSWERS: &str = "old answers";
 /// The subject of the incident about embedded tiers that no node has.
 pub const NO_STORE: &str = "no store";
+/// The subject of the incident about nodes whose clock is off, or that are cut off from a tier.
+pub const UNFIT_NODES: &str = "unfit nodes";
 /// The subject of the incident that nodes keep for themselves while no master can.
 pub const NO_MASTER: &str = "no active master";
 

@@ -3,6 +3,7 @@
 //! ```text
 //!  node   ── Hello, Heartbeat, Tiers, Released, Leaving ──▶ active master    messages to service CONTROL, in order
 //!  node   ◀── Leadership, Directory, Release, Order ─────── active master    messages to service NODE, in order
+//!  node   ── Clock ──▶ active master ── Fitness ──▶ node                    among those messages
 //!  anyone ── MasterRequest ──▶ master ── MasterReply ──▶ caller             calls to service CONTROL
 //! ```
 //!
@@ -43,6 +44,16 @@ pub enum FromNode {
     /// The node is shutting down: its tasks are to be handed over, a few at a time and without delay. It may exit once
     /// a directory assigns it none.
     Leaving { node: NodeName, boot: BootId },
+    /// Goes ahead of each `Hello` and each report. The answer is `Fitness`.
+    Clock { node: NodeName, boot: BootId, reading: ClockReading },
+}
+
+/// Unix milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockReading {
+    pub machine_ms: i64,
+    /// What the process works with. It differs after the machine's clock has jumped.
+    pub process_ms: i64,
 }
 
 /// From a master to a node.
@@ -68,6 +79,13 @@ pub enum FromMaster {
         task: Task,
         epoch: Epoch,
         order: SourceOrder,
+    },
+    /// Only in answer to `Clock`: earlier releases cannot read it.
+    Fitness {
+        /// The machine's clock as it was read, if that is right.
+        confirmed_ms: Option<i64>,
+        /// Why clients should use other nodes.
+        trouble: Option<String>,
     },
 }
 

@@ -145,7 +145,11 @@ impl RunningNode {
                  --listen or --advertise that is in the list, or add it: holdfast master add {me}"
             ));
         }
-        self.keeper.as_ref().and_then(RunningKeeper::waits_for).or_else(|| self.member.not_connected())
+        self.keeper
+            .as_ref()
+            .and_then(RunningKeeper::waits_for)
+            .or_else(|| self.member.not_connected())
+            .or_else(|| self.member.trouble())
     }
 
     /// Do the masters know this process, and does every task of its roles have an owner?

@@ -411,7 +411,9 @@ impl StartingNode {
             Box::pin(async move { cluster.view().await }) as futures::future::BoxFuture<'static, _>
         });
         let hub = Hub::new(view.clone(), readiness.clone(), config.http.event_streams);
+        let judged = member.clone();
         let admin = AdminState {
+            trouble: Arc::new(move || judged.trouble()),
             readiness: readiness.clone(),
             metrics: metrics.clone(),
             view,

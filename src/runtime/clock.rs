@@ -2,14 +2,15 @@
 //!
 //! Invariant: all other code takes `now` as an argument or holds a `Clock`, so that tests and the simulator control
 //! time. A process's time never goes back, even if the machine's clock does: what was due in a minute is then due
-//! within two.
+//! within two. A node's time follows a jump of the machine's clock only once the masters have confirmed it (design I15).
 
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use holdfast_model::report::CLOCKS_AGREE_MS;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::locks::lock;
@@ -32,10 +33,7 @@ impl Clock {
     pub fn now_ms(&self) -> i64 {
         match self {
             Self::System => {
-                let wall_ms = match SystemTime::now().duration_since(UNIX_EPOCH) {
-                    Ok(since) => since.as_millis() as i64,
-                    Err(before) => -(before.duration().as_millis() as i64),
-                };
+                let wall_ms = without_jump(self.machine_ms());
                 let last_ms = LAST_MS.fetch_max(wall_ms, Ordering::AcqRel);
                 if wall_ms >= last_ms {
                     return wall_ms;
@@ -47,6 +45,24 @@ impl Clock {
         }
     }
 
+    /// The machine's clock as it is, Unix milliseconds. Only for comparing it with others.
+    #[expect(clippy::disallowed_methods, reason = "the one place that reads it")]
+    pub fn machine_ms(&self) -> i64 {
+        match (self, SystemTime::now().duration_since(UNIX_EPOCH)) {
+            (Self::Manual(now), _) => now.load(Ordering::Acquire),
+            (Self::System, Ok(since)) => since.as_millis() as i64,
+            (Self::System, Err(before)) => -(before.duration().as_millis() as i64),
+        }
+    }
+
+    /// The masters have found this recent value of `machine_ms` right.
+    pub fn confirm(&self, confirmed_ms: i64) {
+        let machine_ms = self.machine_ms();
+        if matches!(self, Self::System) && (machine_ms - confirmed_ms).abs() <= CLOCKS_AGREE_MS {
+            ORIGIN_MS.store(machine_ms - elapsed_ms(), Ordering::Release);
+        }
+    }
+
     /// Moves a manual clock forward.
     pub fn advance(&self, by_ms: i64) {
         match self {
@@ -54,6 +70,23 @@ impl Clock {
             Self::Manual(now) => now.fetch_add(by_ms, Ordering::AcqRel),
         };
     }
+}
+
+/// When `elapsed_ms` was zero, by the last confirmed clock.
+static ORIGIN_MS: AtomicI64 = AtomicI64::new(UNCONFIRMED);
+const UNCONFIRMED: i64 = i64::MIN;
+
+fn elapsed_ms() -> i64 {
+    static START: LazyLock<Instant> = LazyLock::new(instant);
+    START.elapsed().as_millis() as i64
+}
+
+fn without_jump(machine_ms: i64) -> i64 {
+    let expected_ms = match ORIGIN_MS.load(Ordering::Acquire) {
+        UNCONFIRMED => return machine_ms,
+        origin_ms => origin_ms + elapsed_ms(),
+    };
+    if (machine_ms - expected_ms).abs() <= CLOCKS_AGREE_MS { machine_ms } else { expected_ms }
 }
 
 /// The latest time that `now_ms` has returned.

@@ -55,7 +55,14 @@ impl Server {
         readiness.set_running();
         let hub = Hub::new(view.clone(), readiness.clone(), 4);
         let (metrics, masters) = (Metrics::default(), Arc::new(AcceptAll));
-        let state = Data::new(AdminState { readiness: readiness.clone(), metrics, view, hub, masters });
+        let state = Data::new(AdminState {
+            trouble: Arc::new(|| None),
+            readiness: readiness.clone(),
+            metrics,
+            view,
+            hub,
+            masters,
+        });
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let url = format!("http://{}/", listener.local_addr().expect("bound"));
         let (handles, started) = mpsc::channel();

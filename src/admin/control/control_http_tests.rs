@@ -41,7 +41,14 @@ async fn send(
     let masters = Arc::new(Scripted { reply, received: Mutex::default() });
     let readiness = Readiness::default();
     let hub = Hub::new(view.clone(), readiness.clone(), 1);
-    let state = AdminState { readiness, metrics: Metrics::default(), view, hub, masters: masters.clone() };
+    let state = AdminState {
+        trouble: Arc::new(|| None),
+        readiness,
+        metrics: Metrics::default(),
+        view,
+        hub,
+        masters: masters.clone(),
+    };
     let app = test::init_service(App::new().app_data(web::Data::new(state)).configure(routes)).await;
     let response = test::call_service(&app, request.to_request()).await;
     let status = response.status().as_u16();

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_model::incident::{IncidentKind, NO_MASTER, NO_STORE, OLD_ANSWERS};
+use holdfast_model::incident::{IncidentKind, NO_MASTER, NO_STORE, OLD_ANSWERS, UNFIT_NODES};
 use holdfast_model::mode::Mode;
 use holdfast_model::report::TaskState;
 use holdfast_tiers::is_error_of;
@@ -368,7 +368,7 @@ impl Found<'_> {
             let level = if is_noticed { Level::Bad } else { Level::Warn };
             let what = format!("{}: {}", incident.subject, incident.text);
             self.add(
-                Subject::Symptom,
+                if incident.subject == UNFIT_NODES { Subject::Node } else { Subject::Symptom },
                 level,
                 what,
                 Some(incident.opened.clone()),

@@ -1,7 +1,7 @@
 //! Routes of the probes, the metrics, the cluster's state, live events and the status page.
 //!
 //! Invariant: `/livez` is 200 if no part of the process hangs, `/readyz` if every partition is served and the node is not
-//! stopping. Neither waits for another process.
+//! stopping or unfit. Neither waits for another process.
 
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock, Mutex};
@@ -26,6 +26,8 @@ use crate::readiness::Readiness;
 #[derive(Clone)]
 pub struct AdminState {
     pub readiness: Readiness,
+    /// Why clients should use other nodes, as the masters last said.
+    pub trouble: Arc<dyn Fn() -> Option<String> + Send + Sync>,
     pub metrics: Metrics,
     pub view: ViewSource,
     pub hub: Hub,
@@ -71,14 +73,12 @@ pub async fn livez() -> Result<&'static str, Problem> {
 /// Every partition is served.
 #[utoipa::path(get, path = "/readyz", tag = "node", responses(
     (status = 200, description = "Every partition is served", body = String),
-    (status = 503, description = "Starting, stopping or hung", body = ProblemDocument),
+    (status = 503, description = "Starting, stopping, hung, cut off from a tier, or with a wrong clock", body = ProblemDocument),
 ))]
 pub async fn readyz(state: web::Data<AdminState>) -> Result<&'static str, Problem> {
     livez().await?;
-    if state.readiness.is_ready() {
-        return Ok("ok\n");
-    }
-    let detail = format!("the node is {}", state.readiness.phase().name());
+    let phase = || (!state.readiness.is_ready()).then(|| format!("the node is {}", state.readiness.phase().name()));
+    let Some(detail) = (state.trouble)().or_else(phase) else { return Ok("ok\n") };
     Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "not-ready", "The node is not ready", detail))
 }
 

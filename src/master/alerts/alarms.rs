@@ -149,7 +149,7 @@ impl Alarms {
 }
 
 /// Lists the first items, and counts the others.
-fn listed<T: ToString>(all: &[T]) -> String {
+pub fn listed<T: ToString>(all: &[T]) -> String {
     let mut text = all.iter().take(LISTED_MAX).map(T::to_string).collect::<Vec<_>>().join(", ");
     if all.len() > LISTED_MAX {
         text.push_str(&format!(" and {} more", all.len() - LISTED_MAX));

@@ -27,6 +27,7 @@ use super::answers::refused;
 use super::drained::Drained;
 use super::events::{AdminCallerId, Effect, GroupView, Input, SessionId};
 use super::failure_detector::FailureDetector;
+use super::fitness::Fitness;
 use super::handover::Handovers;
 use super::node_sessions::NodeSessions;
 use super::overview;
@@ -84,6 +85,7 @@ pub struct Controller {
     pub(super) proposals: Proposals,
     pub(super) handovers: Handovers,
     pub(super) weights: Weights,
+    pub(super) fitness: Fitness,
     pub(super) balanced_ms: i64,
     /// Nodes that the detector found lost, with the reason, until a command says so.
     pub(super) pending_lost: BTreeMap<NodeName, (BootId, &'static str)>,
@@ -125,6 +127,7 @@ impl Controller {
             proposals: Proposals::new(group.term, limits),
             handovers: Handovers::new(settings.handover.as_i64(), settings.handovers),
             weights: Weights::default(),
+            fitness: Fitness::new(now_ms),
             balanced_ms: now_ms,
             pending_lost: BTreeMap::new(),
             early_nodes: BTreeMap::new(),
@@ -296,6 +299,14 @@ impl Controller {
                 self.sessions.has_directory(now_ms, session, directory);
                 self.heartbeat(now_ms, group, (node, boot), report, effects);
             }
+            FromNode::Clock { node, boot, reading } => {
+                self.connected(session, &node, boot);
+                self.fitness.read_clock(now_ms, (node.clone(), boot), reading);
+                // At once, since its `Hello` may follow.
+                self.is_plan_due |= self.fitness.update(now_ms, group.catalog, &self.sessions);
+                let message = self.fitness.verdict(now_ms, group.catalog, &node, reading);
+                effects.push(Effect::Send { to: vec![session], message });
+            }
             FromNode::Tiers { node, boot, tiers } => {
                 self.sessions.tiers(&node, boot, tiers);
                 self.judge_tiers(now_ms, group, effects);
@@ -401,7 +412,14 @@ impl Controller {
         if self.awaits_tiers() {
             return;
         }
+        self.is_plan_due |= self.fitness.update(now_ms, group.catalog, &self.sessions);
+        // After its tasks have moved: the next master needs seconds to find the same.
+        let has_moved = !self.is_plan_due && self.proposals.may_move(now_ms);
+        if has_moved && self.fitness.should_step_aside(now_ms, group.catalog, &self.config.me) {
+            effects.push(Effect::StepAside);
+        }
         let mut conditions = alarms::conditions(now_ms, group, &self.sessions, &self.required_tasks);
+        conditions.push(self.fitness.condition());
         conditions.extend(self.config.manual.iter().map(|tier| self.health.alarm(*tier, group)));
         conditions.push(self.alarms.slaves(group, self.config.slave_factor));
         conditions.push(self.alarms.not_started(now_ms, group, &self.sessions));

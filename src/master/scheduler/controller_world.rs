@@ -9,8 +9,9 @@ use std::sync::Arc;
 use holdfast_model::definition_set::NewDefinitions;
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::Tier;
+use holdfast_model::report::{NodeReport, TierReport};
 use holdfast_model::task::{BootId, NodeName, NodeProfile, NodeStanding, Role, Task};
-use holdfast_net::control::{Directory, FromMaster, FromNode, MasterReply, MasterRequest};
+use holdfast_net::control::{ClockReading, Directory, FromMaster, FromNode, MasterReply, MasterRequest};
 
 use super::controller::{Controller, ControllerConfig};
 use super::events::{Effect, GroupView, Input, SessionId};
@@ -50,6 +51,11 @@ pub struct Process {
     /// Does it release tasks when the master asks?
     pub is_obedient: bool,
     pub leaves: bool,
+    /// How far its clocks are ahead. `None`: it reports neither them nor kv.
+    pub ahead: Option<ClockReading>,
+    pub lacks_kv: bool,
+    /// Whether its clock was confirmed, and its trouble.
+    pub verdict: (bool, Option<String>),
 }
 
 pub struct World {
@@ -160,6 +166,10 @@ impl World {
     // Nodes.
 
     pub fn start(&mut self, number: u8) {
+        self.start_with(number, None);
+    }
+
+    pub fn start_with(&mut self, number: u8, ahead: Option<ClockReading>) {
         let boot = self.number();
         let roles = [Role::Capture, Role::Gate, Role::Slave].into();
         let listen = Some(format!("n{number}:1"));
@@ -173,6 +183,9 @@ impl World {
             released: BTreeSet::new(),
             is_obedient: true,
             leaves: false,
+            ahead,
+            lacks_kv: false,
+            verdict: (false, None),
         };
         self.nodes.insert(number, process);
         self.connect(number);
@@ -184,8 +197,22 @@ impl World {
         node.session = Some(session);
         if node.paused_until <= self.now_ms {
             let message = FromNode::Hello { profile: node.profile.clone() };
+            self.report(number, session);
             self.step(Input::Heard { session, message });
         }
+    }
+
+    fn report(&mut self, number: u8, session: SessionId) {
+        let process = &self.nodes[&number];
+        let (Some(ahead), boot) = (process.ahead, process.profile.boot) else { return };
+        let reading =
+            ClockReading { machine_ms: self.now_ms + ahead.machine_ms, process_ms: self.now_ms + ahead.process_ms };
+        let (tier, kind, trouble) = (Tier::Kv, "redis".to_owned(), process.lacks_kv.then(|| "timeout".to_owned()));
+        let kv = TierReport { tier, kind, holds: false, used_bytes: None, limit_bytes: None, calls: 0.0, trouble };
+        let report = Some(Box::new(NodeReport { tiers: vec![kv], ..NodeReport::default() }));
+        let directory = process.directory.as_ref().map_or(0, |it| it.version);
+        self.hear(session, FromNode::Clock { node: name(number), boot, reading });
+        self.hear(session, FromNode::Heartbeat { node: name(number), boot, directory, report });
     }
 
     /// Kills the node's process.
@@ -235,6 +262,7 @@ impl World {
         for message in hello.into_iter().chain([beat]) {
             self.step(Input::Heard { session, message });
         }
+        self.report(number, session);
         let node = &self.nodes[&number];
         // It repeats the release as long as the directory assigns the task to it: the master that had asked may be
         // deposed.
@@ -348,6 +376,7 @@ impl World {
                 self.step(Input::Heard { session, message });
             }
             FromMaster::Release { .. } | FromMaster::Leadership { .. } | FromMaster::Order { .. } => {}
+            FromMaster::Fitness { confirmed_ms, trouble } => node.verdict = (confirmed_ms.is_some(), trouble.clone()),
         }
     }
 

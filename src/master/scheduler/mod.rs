@@ -4,12 +4,14 @@
 
 pub mod admin_requests;
 mod answers;
+mod clocks;
 pub mod controller;
 #[cfg(test)]
 mod controller_world;
 pub mod drained;
 pub mod events;
 pub mod failure_detector;
+mod fitness;
 pub mod handover;
 mod liveness;
 pub mod node_sessions;
@@ -19,4 +21,5 @@ pub mod plan;
 pub mod proposals;
 pub mod rebalancing;
 pub mod sessions_service;
+mod tier_access;
 pub mod weights;

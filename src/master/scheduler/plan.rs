@@ -21,6 +21,22 @@ pub struct Situation<'a> {
     pub joining: Option<&'a NodeProfile>,
     /// Loads within this share of the average are left alone.
     pub slack_percent: u32,
+    pub unfit: &'a [Unfit],
+}
+
+/// A node that should not work in a role.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unfit {
+    pub node: NodeName,
+    pub role: Role,
+    /// It is better than no node.
+    pub is_last_resort: bool,
+}
+
+impl Unfit {
+    pub fn is(&self, node: &NodeName, role: Role) -> bool {
+        self.node == *node && self.role == role
+    }
 }
 
 /// The tasks that a cluster always has.
@@ -67,6 +83,9 @@ fn candidates<'a>(catalog: &'a ClusterCatalog, role: Role, situation: Situation<
     };
     profiles.extend(situation.joining.filter(|joining| !is_draining(joining)));
     profiles.retain(|profile| profile.roles.contains(&role));
+    let faults = |profile: &'a NodeProfile| situation.unfit.iter().filter(move |it| it.is(&profile.name, role));
+    let is_any_fit = profiles.iter().any(|profile| faults(profile).next().is_none());
+    profiles.retain(|profile| faults(profile).all(|fault| fault.is_last_resort && !is_any_fit));
     profiles.sort_by(|a, b| a.name.cmp(&b.name));
     profiles
 }

@@ -201,7 +201,7 @@ impl Controller {
         ahead.apply(Command { at_ms: 0, change: CatalogChange::Assign(pending.clone()) });
         let lost: Vec<NodeName> = self.pending_lost.keys().cloned().collect();
         let slack_percent = self.config.settings.balance_slack_percent;
-        let situation = Situation { lost: &lost, joining, slack_percent };
+        let situation = Situation { lost: &lost, joining, slack_percent, unfit: self.fitness.unfit() };
         let planned = plan(&ahead, &self.required_tasks, |task| self.weights.of(task), situation);
 
         // The catalog refused the new owner, so these handovers cannot be completed as planned.
@@ -219,7 +219,10 @@ impl Controller {
             let owner = now.and_then(|now| now.owner.as_ref()).filter(|owner| {
                 let known = group.catalog.node(owner).map(|it| it.profile.boot);
                 let is_replaced = joining.is_some_and(|it| it.name == **owner && Some(it.boot) != known);
-                !is_replaced && !lost.contains(owner)
+                // It could not save its state, or would stamp it wrongly.
+                let is_unfit = self.fitness.unfit().iter().any(|it| it.is(owner, step.task.role()));
+                let is_taken = is_unfit && step.owner.as_ref() != Some(owner);
+                !is_replaced && !is_taken && !lost.contains(owner)
             });
             match owner {
                 Some(owner) if self.handovers.contains(&step.task) => {
@@ -290,8 +293,12 @@ impl Controller {
         let weights = self.weights.measured();
         let slack_percent = SLACK_FACTOR * self.config.settings.balance_slack_percent;
         let weight = |task: &Task| weights.get(task).copied().unwrap_or_else(|| self.weights.of(task));
-        let moves =
-            plan(group.catalog, &self.required_tasks, weight, Situation { slack_percent, ..Situation::default() });
+        let moves = plan(
+            group.catalog,
+            &self.required_tasks,
+            weight,
+            Situation { slack_percent, unfit: self.fitness.unfit(), ..Situation::default() },
+        );
         let owner = |task: &Task| group.catalog.task(task).and_then(|now| now.owner.clone());
         if moves.iter().any(|step| owner(&step.task) != step.owner) {
             self.weights.set(weights);

@@ -138,6 +138,7 @@ impl World {
             Effect::Order(..) => {}
             // The set of masters does not change.
             Effect::Dial(_) => {}
+            Effect::Fitness { .. } => unreachable!("these nodes send no readings of their clocks"),
             Effect::SafeToExit => self.safe_to_exit(node),
             Effect::Displaced { boot } => {
                 self.log(|| format!("n{node} is displaced by boot {boot}"));

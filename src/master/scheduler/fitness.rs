@@ -1,0 +1,118 @@
+//! Decides which nodes should not work in which roles: their clock is off, or they are cut off from a tier. Pure.
+//!
+//! Invariant: tasks and clients are sent away from a node only if a fit one can take them. The exception is a clock that is far off
+//! (design I15, I16).
+
+use std::collections::BTreeMap;
+
+use holdfast_model::incident::{IncidentKind, UNFIT_NODES};
+use holdfast_model::report::CLOCK_OFF_MAX_MS;
+use holdfast_model::task::{BootId, NodeName, NodeStanding, Role};
+use holdfast_net::control::{ClockReading, FromMaster};
+
+use super::clocks::{self, NodeClocks};
+use super::node_sessions::{FRESH_MS, NodeSessions};
+use super::plan::Unfit;
+use super::tier_access::TierAccess;
+use crate::alerts::alarms::{Condition, listed};
+use crate::catalog::ClusterCatalog;
+
+/// Between two attempts of an unfit master to hand over.
+const STEP_ASIDE_MS: i64 = 10_000;
+
+#[derive(Debug, Default)]
+pub struct Fitness {
+    /// Since when this master is active.
+    since_ms: i64,
+    next_step_aside_ms: i64,
+    clocks: NodeClocks,
+    tiers: TierAccess,
+    unfit: Vec<Unfit>,
+    /// `unfit` is other than at the last call for a plan.
+    has_changed: bool,
+    reasons: BTreeMap<NodeName, String>,
+}
+
+impl Fitness {
+    pub fn new(now_ms: i64) -> Self {
+        Self { since_ms: now_ms, ..Self::default() }
+    }
+
+    pub fn unfit(&self) -> &[Unfit] {
+        &self.unfit
+    }
+
+    pub fn read_clock(&mut self, now_ms: i64, process: (NodeName, BootId), reading: ClockReading) {
+        self.clocks.read(now_ms, process, reading);
+    }
+
+    /// Returns whether tasks may have to move.
+    pub fn update(&mut self, now_ms: i64, catalog: &ClusterCatalog, sessions: &NodeSessions) -> bool {
+        self.clocks.compare(catalog, |node, boot| sessions.session(node, boot).is_some());
+        self.tiers.update(now_ms, catalog, sessions);
+        let before = std::mem::take(&mut self.unfit);
+        self.reasons.clear();
+        for (node, tier) in self.tiers.cut_off() {
+            let roles = Role::ALL.into_iter().filter(|role| role.uses(*tier));
+            self.unfit.extend(roles.map(|role| Unfit { node: node.clone(), role, is_last_resort: true }));
+            let reason = format!("{node} cannot reach {}, and others can: check its network", tier.name());
+            self.reasons.entry(node.clone()).or_insert(reason);
+        }
+        for (node, error) in self.clocks.wrong() {
+            let is_last_resort = error.process_ms.saturating_abs() <= CLOCK_OFF_MAX_MS;
+            self.unfit.extend(Role::ALL.map(|role| Unfit { node: node.clone(), role, is_last_resort }));
+            self.reasons.insert(node.clone(), clocks::describe(node, error));
+        }
+        self.has_changed |= self.unfit != before;
+        self.has_heard_all(now_ms, catalog) && std::mem::take(&mut self.has_changed)
+    }
+
+    /// The answer to a node's reading of its clock.
+    pub fn verdict(&self, now_ms: i64, catalog: &ClusterCatalog, node: &NodeName, reading: ClockReading) -> FromMaster {
+        let is_right = self.has_heard_all(now_ms, catalog) && self.clocks.agrees(now_ms, reading);
+        let roles = catalog.node(node).into_iter().flat_map(|it| &it.profile.roles);
+        let has_substitutes = roles
+            .filter(|role| matches!(role, Role::Gate | Role::Query))
+            .all(|role| self.are_fit(catalog, *role).any(|is_fit| is_fit));
+        let trouble = self.reasons.get(node).filter(|_| has_substitutes).cloned();
+        FromMaster::Fitness { confirmed_ms: is_right.then_some(reading.machine_ms), trouble }
+    }
+
+    /// Is this master the only unfit one of several? Otherwise the next might be no better.
+    pub fn should_step_aside(&mut self, now_ms: i64, catalog: &ClusterCatalog, me: &NodeName) -> bool {
+        let masters = || self.are_fit(catalog, Role::Master);
+        let is_due = self.reasons.contains_key(me)
+            && now_ms >= self.next_step_aside_ms
+            && masters().count() > 1
+            && masters().filter(|is_fit| !is_fit).count() == 1;
+        if is_due {
+            self.next_step_aside_ms = now_ms + STEP_ASIDE_MS;
+        }
+        is_due
+    }
+
+    pub fn condition(&self) -> Condition {
+        let reasons: Vec<&String> = self.reasons.values().collect();
+        let text = (!reasons.is_empty()).then(|| format!("{}. Tasks go to other nodes meanwhile", listed(&reasons)));
+        let (kind, subject) = (IncidentKind::Other, UNFIT_NODES.to_owned());
+        Condition { kind, subject, text, opens_after_ms: 1_500, closes_after_ms: FRESH_MS }
+    }
+
+    /// The first clock that a new active master hears of would be a majority.
+    fn has_heard_all(&self, now_ms: i64, catalog: &ClusterCatalog) -> bool {
+        let mut living = catalog.nodes().filter(|node| node.state != NodeStanding::Lost);
+        now_ms - self.since_ms >= FRESH_MS
+            || living.all(|node| self.clocks.knows(&node.profile.name, node.profile.boot))
+    }
+
+    /// For each living node with this role.
+    fn are_fit(&self, catalog: &ClusterCatalog, role: Role) -> impl Iterator<Item = bool> {
+        let nodes =
+            catalog.nodes().filter(move |it| it.state == NodeStanding::Alive && it.profile.roles.contains(&role));
+        nodes.map(|node| !self.reasons.contains_key(&node.profile.name))
+    }
+}
+
+#[cfg(test)]
+#[path = "fitness_tests.rs"]
+mod tests;

@@ -1,0 +1,99 @@
+//! Wrong clocks and cut links, in the controller's virtual time.
+
+use super::*;
+use crate::scheduler::controller_world::{PARTITIONS, Process, World};
+
+const ALL: usize = 2 * PARTITIONS as usize;
+const HOUR_MS: i64 = 3_600_000;
+
+fn ahead(machine_ms: i64, process_ms: i64) -> Option<ClockReading> {
+    Some(ClockReading { machine_ms, process_ms })
+}
+
+/// Nodes whose clocks are so far ahead of the active master's.
+fn cluster(offsets_ms: &[i64]) -> World {
+    let mut world = World::new(1);
+    (0..).zip(offsets_ms).for_each(|(number, ms)| world.start_with(number, ahead(*ms, *ms)));
+    world.pass(10_000);
+    world
+}
+
+fn node(world: &mut World, number: u8) -> &mut Process {
+    world.nodes.get_mut(&number).expect("it runs")
+}
+
+fn incident(world: &World) -> &str {
+    world.catalog.incidents().find(IncidentKind::Other, UNFIT_NODES).map_or("", |incident| &incident.text)
+}
+
+#[test]
+fn i15_a_node_that_starts_with_a_wrong_clock_is_named_and_never_gets_a_task() {
+    for (ms, words) in [(5_000, "n2 is 5 s ahead"), (-300_000, "n2 is 300 s behind")] {
+        let mut world = cluster(&[0, 900]);
+        let moves = world.moves;
+        world.start_with(2, ahead(ms + 450, ms + 450));
+        world.pass(20_000);
+        assert_eq!((world.owned(2), world.moves), (0, moves));
+        assert!(incident(&world).contains(words), "{}", incident(&world));
+    }
+}
+
+#[test]
+fn i15_the_majority_is_right_even_against_the_active_master() {
+    let world = cluster(&[0, HOUR_MS, HOUR_MS]);
+    assert_eq!([0, 1, 2].map(|number| world.owned(number)), [0, ALL / 2, ALL / 2]);
+}
+
+#[test]
+fn i15_a_jump_is_confirmed_only_if_most_clocks_make_it() {
+    let mut world = cluster(&[0, 0, 0]);
+    node(&mut world, 0).ahead = ahead(HOUR_MS, 0);
+    // The new master hears of this clock first.
+    world.elect();
+    assert!(!node(&mut world, 0).verdict.0);
+    world.pass(5_000);
+    assert!(matches!(node(&mut world, 0).verdict, (false, Some(_))) && world.owned(0) == 0);
+    node(&mut world, 1).ahead = ahead(HOUR_MS, 0);
+    world.pass(1_000);
+    assert!(node(&mut world, 0).verdict.0);
+}
+
+#[test]
+fn i16_a_node_that_alone_lacks_kv_loses_its_tasks_until_it_has_kv_again() {
+    let mut world = cluster(&[0, 0, 0]);
+    (node(&mut world, 1).lacks_kv, node(&mut world, 1).is_obedient) = (true, false);
+    world.pass(3_000);
+    assert_eq!(world.owned(1), 0);
+    world.pass(20_000);
+    assert!(world.owned(1) == 0 && incident(&world).contains("n1 cannot reach kv"));
+    assert!(node(&mut world, 1).verdict.1.is_some());
+    node(&mut world, 1).lacks_kv = false;
+    world.pass(10_000);
+    assert_eq!((world.owned(1), incident(&world)), (ALL / 3, ""));
+}
+
+#[test]
+fn i16_an_outage_of_the_tier_itself_moves_nothing() {
+    let mut world = cluster(&[0, 0, 0]);
+    let moves = world.moves;
+    for (lacks_kv, apart_ms) in [(true, 700), (false, 2_200)] {
+        for number in 0..3 {
+            node(&mut world, number).lacks_kv = lacks_kv;
+            world.pass(apart_ms);
+        }
+        world.pass(10_000);
+    }
+    assert_eq!(world.moves, moves);
+}
+
+#[test]
+fn i16_an_unfit_node_is_better_than_none_unless_its_clock_is_far_off() {
+    for (ms, owned) in [(10_000, ALL), (HOUR_MS, 0)] {
+        let mut world = cluster(&[0]);
+        world.start_with(1, ahead(0, ms));
+        world.pass(1_000);
+        world.stop(0);
+        world.pass(3_000);
+        assert_eq!((world.owned(1), node(&mut world, 1).verdict.1.clone()), (owned, None));
+    }
+}

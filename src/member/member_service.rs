@@ -66,6 +66,8 @@ pub struct MemberParts {
     pub net: Arc<dyn Net>,
     pub tasks: Arc<dyn Tasks>,
     pub reporter: Reporter,
+    /// Until it is true, the masters get only requests, and nothing makes the node a member.
+    pub may_join: watch::Receiver<bool>,
     pub clock: Clock,
 }
 
@@ -294,6 +296,7 @@ impl AgentLoop {
                 // Heartbeats go first, so that a full queue does not delay them.
                 biased;
                 _ = ticks.tick() => Input::Tick,
+                Ok(()) = self.parts.may_join.changed() => Input::Tick,
                 input = queue.recv() => match input {
                     Some(input) => input,
                     None => return,
@@ -313,6 +316,7 @@ impl AgentLoop {
 
     fn carry_out(&self, effect: Effect) {
         match effect {
+            Effect::Send { .. } if !*self.parts.may_join.borrow() => {}
             Effect::Send { to, message } => self.send(&to, message),
             Effect::Fitness { confirmed_ms, trouble } => {
                 confirmed_ms.into_iter().for_each(|at_ms| self.parts.clock.confirm(at_ms));

@@ -149,6 +149,7 @@ async fn stage_with(reporter: Reporter) -> Stage {
         (Arc::new(Mailbox::default()), Arc::new(Services::default()), Arc::new(Done::default()));
     services.set([(service::NODE, mailbox.clone() as Arc<dyn Handler>)].into());
     let parts = MemberParts {
+        may_join: watch::channel(true).1,
         profile: profile(),
         masters: vec!["m1:1".into(), "m2:1".into()],
         settings: SETTINGS,
@@ -318,6 +319,7 @@ async fn a_node_may_be_its_own_master() {
     let net: Arc<dyn Net> = Arc::new(net.expect("no certificates"));
     let listening = net.listen("127.0.0.1:0").await.expect("a free port");
     let parts = MemberParts {
+        may_join: watch::channel(true).1,
         profile: profile(),
         masters: vec![listening.address.clone()],
         settings: SETTINGS,

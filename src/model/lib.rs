@@ -42,6 +42,7 @@ pub mod rows;
 pub mod schema;
 pub mod split_rows;
 pub mod sql_error;
+pub mod store_claim;
 pub mod suggestions;
 mod table_config;
 pub mod table_history;

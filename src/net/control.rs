@@ -25,6 +25,7 @@ use holdfast_model::id::{Epoch, Key};
 use holdfast_model::incident::Incident;
 use holdfast_model::mode::{Hold, Mode, Tier, TierStanding};
 use holdfast_model::report::{NodeReport, TierReport};
+use holdfast_model::store_claim::StoreClaim;
 use holdfast_model::task::{Assignment, BootId, NodeName, NodeProfile, NodeStanding, SourceOrder, Task};
 use serde::{Deserialize, Serialize};
 
@@ -180,6 +181,7 @@ pub enum MasterRequest {
     Decisions,
     /// The catalog was compared with the tiers, so tasks may be assigned. With what they show, if the catalog has lost some of it.
     Recover(Option<Box<MasterDecisions>>),
+    ClaimStore(StoreClaim),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -205,6 +207,10 @@ pub enum MasterReply {
     Decisions {
         decisions: Box<MasterDecisions>,
         awaits_tiers: bool,
+    },
+    /// The answer to a `ClaimStore` that will never be granted.
+    OtherStore {
+        node: NodeName,
     },
 }
 

@@ -26,8 +26,14 @@ pub fn not_lost(directory: &Directory, role: Role) -> impl Iterator<Item = &Node
     directory.nodes.iter().filter(may_answer).map(|(profile, _)| profile)
 }
 
-/// The addresses of all nodes that are not lost.
+/// Also one that is lost: no other can replace it, and perhaps only the active master cannot reach it.
+pub fn store(directory: &Directory) -> Option<&NodeProfile> {
+    let stores = directory.nodes.iter().filter(|(profile, _)| profile.roles.contains(&Role::Store));
+    stores.min_by_key(|(_, state)| *state == NodeStanding::Lost).map(|(profile, _)| profile)
+}
+
+/// The addresses of the store, and of all nodes that are not lost.
 pub fn addresses(directory: &Directory) -> BTreeSet<String> {
     let nodes = directory.nodes.iter().filter(|(_, state)| *state != NodeStanding::Lost);
-    nodes.filter_map(|(profile, _)| profile.listen.clone()).collect()
+    nodes.map(|(profile, _)| profile).chain(store(directory)).filter_map(|profile| profile.listen.clone()).collect()
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use holdfast_model::task::{NodeName, Role, Task};
+use holdfast_model::task::{NodeName, Task};
 use holdfast_runtime::locks::lock;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -63,14 +63,11 @@ impl Peers {
         }
     }
 
-    /// Finds the node that serves its embedded tiers: the first one by name that is not lost.
+    /// Finds the node that serves its embedded tiers.
     pub fn find_store(self: &Arc<Self>, directories: DirectoryWatch) -> FindLink {
         let peers = self.clone();
         Arc::new(move || {
-            let address = {
-                let directory = directories.borrow();
-                directory_lookup::not_lost(&directory, Role::Store).find_map(|node| node.listen.clone())?
-            };
+            let address = directory_lookup::store(&directories.borrow())?.listen.clone()?;
             peers.link_to(&address)
         })
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_model::id::PartitionId;
-use holdfast_model::task::{Assignment, NodeProfile, NodeStanding};
+use holdfast_model::task::{Assignment, NodeProfile, NodeStanding, Role};
 
 use super::super::fixture_tests::{identity, until_up};
 use super::super::memory::MemoryNet;
@@ -95,4 +95,12 @@ async fn a_task_is_where_the_newest_directory_says() {
         assert!(matches!(find(), TaskRoute::Unassigned));
     }
     assert!(matches!(router.route(&Task::Gate(PartitionId(9))), TaskRoute::Unassigned));
+}
+
+#[tokio::test]
+async fn i16_a_store_that_the_active_master_has_lost_is_still_used() {
+    let (peers, directory) = (peers(8), directory(1, vec![node("b", &[Role::Store], NodeStanding::Lost)], None));
+    let link = peers.link_to("b:1").expect("room");
+    peers.retain(&directory_lookup::addresses(&directory));
+    assert!(is_same(&link, &peers.find_store(watch::channel(directory).1)().expect("there is no other")));
 }

@@ -14,6 +14,7 @@ use holdfast_config::Config;
 use holdfast_model::definition_set::{ChangeRefusal, DefinitionSet, StoredMeaning, changes};
 use holdfast_model::id::Epoch;
 use holdfast_model::left_out::keep_left_out;
+use holdfast_model::store_claim::StoreOrigin;
 use holdfast_model::zone::ZoneDatabase;
 use holdfast_runtime::durable;
 use holdfast_runtime::locks::lock;
@@ -26,7 +27,7 @@ use super::record_store;
 
 /// Stored in the state file; a build with a lower number refuses the folder. To be raised when the format or the
 /// meaning of stored data changes.
-const FORMAT: u32 = 8;
+const FORMAT: u32 = 9;
 /// Its stores had no write-ahead log. They open as they are.
 const FIRST_RELEASED_FORMAT: u32 = 4;
 pub const STATE_FILE: &str = "node.json";
@@ -87,6 +88,9 @@ struct State {
     /// The id of the cluster's record, as this node's master has last written it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cluster_id: Option<u64>,
+    /// Its id as a store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    store: Option<(u64, StoreOrigin)>,
 }
 
 /// A folder that belongs to this process until this is dropped.
@@ -145,6 +149,7 @@ impl DataDir {
             file: None,
             definitions: None,
             cluster_id: None,
+            store: None,
         });
         let refused = |refusal| DataDirError::Changed { folder: folder.to_owned(), refusal };
         let changes = changes(&state.made_with, &made_with, |table| config.captures(table)).map_err(refused)?;
@@ -194,6 +199,22 @@ impl DataDir {
     pub fn belongs_to(&self, cluster_id: u64) -> io::Result<()> {
         let mut state = lock(&self.state);
         if state.cluster_id.replace(cluster_id) == Some(cluster_id) { Ok(()) } else { write(&self.folder, &state) }
+    }
+
+    /// Its id as a store: `new_id`, unless it has one. To be called before the tiers make their folders.
+    pub fn store_id(&self, new_id: u64, has_mq: bool) -> Result<(u64, StoreOrigin), DataDirError> {
+        let known = lock(&self.state).store;
+        // A restore makes the folder of cold, too, and must not pass for a store that had mq.
+        let has_served =
+            [if has_mq { "mq" } else { COLD_FOLDER }, "kv"].iter().any(|tier| self.folder.join(tier).is_dir());
+        let store = known.unwrap_or((new_id, if has_served { StoreOrigin::Unidentified } else { StoreOrigin::New }));
+        self.set_store(store).map(|()| store)
+    }
+
+    pub fn set_store(&self, store: (u64, StoreOrigin)) -> Result<(), DataDirError> {
+        let mut state = lock(&self.state);
+        let written = if state.store.replace(store) == Some(store) { Ok(()) } else { write(&self.folder, &state) };
+        written.map_err(|source| DataDirError::Io { folder: self.folder.clone(), source })
     }
 
     /// Makes the names of the folders in it durable. A loss of power could take one away with all that was synced in it.

@@ -26,6 +26,7 @@ mod roles;
 mod sources;
 mod starting;
 mod stopping;
+mod store_admission;
 mod task_reports;
 mod tier_guards;
 mod tiers;
@@ -59,6 +60,7 @@ use observe::Observer;
 use queries::QueryRole;
 use recovery::RunningKeeper;
 use roles::Roles;
+use store_admission::StoreAdmission;
 
 /// A running node.
 pub struct RunningNode {
@@ -75,6 +77,7 @@ pub struct RunningNode {
     member: Arc<Member>,
     master: Option<RunningMaster>,
     keeper: Option<RunningKeeper>,
+    admission: Arc<StoreAdmission>,
     roles: Roles,
     queries: Option<QueryRole>,
     tiers: Tiers,
@@ -178,9 +181,12 @@ impl RunningNode {
         }
     }
 
-    /// Resolves with the reason if this process's master must not use the tiers, and the process should exit.
+    /// Resolves with the reason if this process must not use or serve the tiers, and should exit.
     pub async fn refused(&self) -> String {
-        let Some(keeper) = &self.keeper else { return std::future::pending().await };
-        keeper.refused().await
+        let Some(keeper) = &self.keeper else { return self.admission.refused().await };
+        tokio::select! {
+            reason = keeper.refused() => reason,
+            reason = self.admission.refused() => reason,
+        }
     }
 }

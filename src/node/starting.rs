@@ -51,6 +51,7 @@ use super::observe::{Observed, Observer};
 use super::queries::QueryRole;
 use super::recovery::{RecordKeeper, RunningKeeper};
 use super::roles::{Roles, WantedRoles};
+use super::store_admission::StoreAdmission;
 use super::tiers::{Store, Tiers};
 use super::{
     DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure, erasure_status, http, mysql, sources, wiring,
@@ -80,6 +81,7 @@ struct StartingNode {
     services: Arc<Services>,
     credentials: Arc<NodeCredentials>,
     data: Arc<DataDir>,
+    admission: Arc<StoreAdmission>,
 }
 
 /// What is built on the roles and the tiers, and serves both other nodes and HTTP.
@@ -135,6 +137,7 @@ impl RunningNode {
             member,
             master,
             keeper,
+            admission: node.admission,
             roles,
             queries,
             tiers: node.tiers,
@@ -178,6 +181,7 @@ impl StartingNode {
         let (peers, directories) = (Peers::new(net.clone(), config.net.connections), mailbox.directory());
         let router = TaskRouter { me: identity.name.clone(), directories: directories.clone(), peers };
         let deps = AdapterDeps { config: &config, catalog: &catalog, secrets: &secrets, clock: &clock };
+        let admission = StoreAdmission::new(&identity, &config, &data)?;
         let store = find_store(&identity, &config, &data, &router);
         let tiers = Tiers::open(store, deps, &identity.roles).await?;
         let captures = match identity.has(Role::Capture) {
@@ -215,6 +219,7 @@ impl StartingNode {
             services,
             credentials,
             data,
+            admission,
         };
         Ok((node, socket, reserved))
     }
@@ -251,7 +256,7 @@ impl StartingNode {
         if identity.has(Role::Store) {
             let server =
                 TierServer::start(tiers.local(), config.store.clone(), config.net.body).map_err(NodeError::Thread)?;
-            handlers.insert(service::STORE, server);
+            handlers.insert(service::STORE, self.admission.guard(server));
         }
         if identity.has(Role::Slave) {
             handlers.insert(service::PUSH, Arc::new(PushService { local: roles.owners.clone() }));
@@ -334,6 +339,7 @@ impl StartingNode {
                 },
                 net: net.clone(),
                 tasks: Arc::new(roles.clone()),
+                may_join: self.admission.may_serve(),
                 reporter,
                 clock: clock.clone(),
             },
@@ -354,6 +360,7 @@ impl StartingNode {
     fn spawn_watchers(&self, member: &Arc<Member>, observer: &Arc<Observer>, is_master: bool) -> Vec<JoinHandle<()>> {
         let Self { clock, metrics, roles, definitions, tiers, router, directories, credentials, .. } = self;
         let mut tasks = vec![
+            actix_web::rt::spawn(self.admission.clone().ask(member.clone(), self.data.clone())),
             actix_web::rt::spawn(observer.clone().sample()),
             actix_web::rt::spawn(credentials.clone().follow_published_keys()),
             actix_web::rt::spawn(router.peers.clone().follow_directories(directories.clone())),

@@ -266,9 +266,11 @@ fn caller(request: &HttpRequest) -> String {
 /// The masters' reply as an HTTP response.
 pub(super) fn done(reply: MasterReply) -> Result<HttpResponse, Problem> {
     match reply {
-        MasterReply::Done | MasterReply::State(_) | MasterReply::Checkpoint { .. } | MasterReply::Decisions { .. } => {
-            Ok(HttpResponse::Ok().json(Done { done: true }))
-        }
+        MasterReply::Done
+        | MasterReply::State(_)
+        | MasterReply::Checkpoint { .. }
+        | MasterReply::Decisions { .. }
+        | MasterReply::OtherStore { .. } => Ok(HttpResponse::Ok().json(Done { done: true })),
         MasterReply::Refused { reason } => {
             Err(Problem::new(StatusCode::CONFLICT, "refused", "The masters refused this", reason))
         }

@@ -14,6 +14,7 @@ use holdfast_model::definition_set::{ConfiguredTables, NewDefinitions};
 use holdfast_model::id::{Epoch, Key};
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Mode, Policy, Tier};
+use holdfast_model::store_claim::StoreClaim;
 pub use holdfast_model::task::NodeProfile;
 use holdfast_model::task::{Assignment, BootId, NodeName, NodeStanding, Task};
 use serde::{Deserialize, Serialize};
@@ -116,6 +117,7 @@ pub enum CatalogChange {
     Redefine(NewDefinitions),
     /// The tiers show decisions that the catalog has lost.
     Recover(Box<MasterDecisions>),
+    ClaimStore(StoreClaim),
 }
 
 /// Gives a task another owner or standby.

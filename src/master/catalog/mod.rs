@@ -20,6 +20,7 @@ use holdfast_model::codec::{self, CodecError};
 use holdfast_model::id::{Epoch, Key};
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Tier, TierStanding};
+use holdfast_model::store_claim::StoreClaim;
 use holdfast_model::task::{Assignment, BootId, NodeName, NodeStanding, Role, Task};
 use serde::{Deserialize, Serialize};
 
@@ -75,14 +76,31 @@ pub struct ClusterCatalog {
     /// `None`: only releases without it have written so far. Stored as the field before.
     #[serde(skip)]
     definition_text: Option<DefinitionText>,
+    /// Stored as the field before, if there is one.
+    #[serde(skip)]
+    store: Option<StoreClaim>,
 }
 
 impl ClusterCatalog {
     pub fn encode(&self) -> Bytes {
-        codec::encode(&(self, &self.deleted_keys, &self.tables_since, &self.pushed_rows, &self.definition_text)).into()
+        let fields = (self, &self.deleted_keys, &self.tables_since, &self.pushed_rows, &self.definition_text);
+        // Masters are upgraded before the store, and read each other's catalogs meanwhile.
+        self.store.as_ref().map_or_else(|| codec::encode(&fields), |store| codec::encode(&(fields, store))).into()
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        if let Ok((catalog, deleted_keys, tables_since, pushed_rows, definition_text, store)) =
+            codec::decode("catalog", bytes)
+        {
+            return Ok(Self {
+                deleted_keys,
+                tables_since,
+                pushed_rows,
+                definition_text,
+                store: Some(store),
+                ..catalog
+            });
+        }
         if let Ok((catalog, deleted_keys, tables_since, pushed_rows, definition_text)) = codec::decode("catalog", bytes)
         {
             return Ok(Self { deleted_keys, tables_since, pushed_rows, definition_text, ..catalog });
@@ -115,6 +133,14 @@ impl ClusterCatalog {
     pub fn slaves(&self) -> impl Iterator<Item = &NodeRecord> {
         let is_alive = |node: &&NodeRecord| matches!(node.state, NodeStanding::Alive | NodeStanding::Suspect);
         self.nodes.values().filter(is_alive).filter(|node| node.profile.roles.contains(&Role::Slave))
+    }
+
+    /// The node of the cluster's store, if that keeps this claim from being granted.
+    pub fn other_store(&self, claim: &StoreClaim) -> Option<&NodeName> {
+        let listed =
+            self.nodes.iter().find(|(_, node)| node.profile.roles.contains(&Role::Store)).map(|(name, _)| name);
+        let granted = self.store.as_ref();
+        granted.map(|store| &store.node).or(listed).filter(|_| !claim.is_valid(granted, listed))
     }
 
     /// The highest epoch so far; 0: nothing was ever assigned.
@@ -211,6 +237,8 @@ impl ClusterCatalog {
             CatalogChange::DefineAll(tables) => self.define_all(tables, &mut effects),
             CatalogChange::Redefine(new) => self.redefine(new, &mut effects),
             CatalogChange::Recover(found) => self.recover(*found, &mut effects),
+            CatalogChange::ClaimStore(claim) if self.other_store(&claim).is_none() => self.store = Some(claim),
+            CatalogChange::ClaimStore(_) => nothing("the cluster has another store", &mut effects),
         }
         effects
     }
@@ -238,6 +266,9 @@ impl ClusterCatalog {
             _ => self.now_ms,
         };
         let roles = profile.roles.clone();
+        if !roles.contains(&Role::Store) {
+            self.release_store(&name);
+        }
         self.nodes.insert(name.clone(), NodeRecord { profile, state, since_ms });
         effects.push(Effect::NodeIs { node: name.clone(), state });
         self.incidents.settle(self.now_ms, IncidentKind::NodeLost, &name.0, effects);
@@ -313,8 +344,14 @@ impl ClusterCatalog {
             Some(_) => {}
         }
         self.nodes.remove(name);
+        self.release_store(name);
         effects.push(Effect::Forgotten { node: name.clone() });
         self.incidents.settle(self.now_ms, IncidentKind::NodeLost, &name.0, effects);
+    }
+
+    /// The node is no store any more. Its claim stays if no other folder could replace it.
+    fn release_store(&mut self, name: &NodeName) {
+        self.store.take_if(|store| store.is_replaceable && store.node == *name);
     }
 
     // Tasks.

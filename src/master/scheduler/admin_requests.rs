@@ -80,6 +80,7 @@ pub fn action_for(now_ms: i64, group: &GroupView<'_>, request: MasterRequest) ->
         MasterRequest::SaveCheckpoint { source, epoch, state } => save_checkpoint(group, source, epoch, state),
         MasterRequest::AddMaster { address } => add_master(group, address),
         MasterRequest::RemoveMaster { address } => remove_master(group, &address),
+        MasterRequest::ClaimStore(claim) => Ok(AdminAction::Propose(CatalogChange::ClaimStore(claim))),
         MasterRequest::DeleteKeys(keys) => Ok(AdminAction::Propose(CatalogChange::DeleteKeys(keys))),
         // Owners know one definition before the present one.
         MasterRequest::Define(_) if outdated(group).next().is_some() => match group.catalog.tier(Tier::Kv).mode {

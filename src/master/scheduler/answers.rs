@@ -40,6 +40,11 @@ impl Controller {
                 Err(reason) => effects.push(refused(caller, reason)),
             };
         }
+        if let MasterRequest::ClaimStore(claim) = &request
+            && let Some(node) = group.catalog.other_store(claim).cloned()
+        {
+            return effects.push(Effect::Answer { caller, reply: MasterReply::OtherStore { node } });
+        }
         match (&request, &mut self.start) {
             (MasterRequest::Decisions, start) => {
                 let (decisions, awaits_tiers) = (Box::new(group.catalog.decisions()), *start != Start::Done);

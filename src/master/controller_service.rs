@@ -164,6 +164,7 @@ impl GroupLoop {
             voters: self.consensus.as_ref().map_or(0, |it| it.masters().voters.len()),
             index: self.index,
             is_over: self.is_over,
+            is_blank: self.is_blank(),
         };
         let metrics = &self.parts.metrics;
         metrics.raft_term.set(report.term as i64);

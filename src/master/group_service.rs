@@ -90,6 +90,10 @@ pub enum MasterEvent {
         outcome: Result<MasterId, String>,
     },
     StepAside,
+    /// If this master has never had a log, it gives up its id: another disk may have used it.
+    LeaveIfBlank {
+        reply: oneshot::Sender<bool>,
+    },
 }
 
 /// What a master's loop works with.
@@ -136,6 +140,8 @@ pub struct GroupLoop {
     pub(super) unwritten: Vec<(u64, JournalRecord)>,
     /// This process has assigned tasks, or has followed another master.
     pub(super) was_at_work: bool,
+    /// It has given up its id, and begins again without any state.
+    has_left: bool,
     pub(super) is_over: bool,
 }
 
@@ -158,18 +164,28 @@ impl GroupLoop {
             inputs: VecDeque::new(),
             unwritten: Vec::new(),
             was_at_work: false,
+            has_left: false,
             is_over: false,
         }
     }
 
     pub async fn run(mut self, mut events: mpsc::Receiver<MasterEvent>, mut stop: oneshot::Receiver<()>) {
+        self.take_part(&mut events, &mut stop).await;
+        while self.has_left && !self.is_over {
+            self = Self::new(self.parts);
+            self.take_part(&mut events, &mut stop).await;
+        }
+    }
+
+    /// Under one id. All its writes are done when this ends.
+    async fn take_part(&mut self, events: &mut mpsc::Receiver<MasterEvent>, stop: &mut oneshot::Receiver<()>) {
         let JournalWriter { records, mut written, task } = journal_service::start(self.parts.journal.clone());
         let mut tick = interval(self.parts.config.settings.tick.duration());
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         if let Some(stored) = self.parts.stored.take() {
             self.begin(&stored);
         }
-        while !self.is_over {
+        while !self.is_over && !self.has_left {
             self.settle();
             for write in self.unwritten.drain(..) {
                 if records.send(write).await.is_err() {
@@ -178,7 +194,10 @@ impl GroupLoop {
             }
             self.publish_report();
             tokio::select! {
-                _ = &mut stop => break,
+                _ = &mut *stop => {
+                    self.has_left = false;
+                    break;
+                }
                 Ok(()) = written.changed() => {
                     let now = written.borrow_and_update().clone();
                     self.is_over |= now.failure.is_some();
@@ -262,7 +281,18 @@ impl GroupLoop {
                 self.step_controller(events::Input::Invited { token, address, outcome });
             }
             MasterEvent::StepAside => self.step(Input::StepAside),
+            MasterEvent::LeaveIfBlank { reply } => {
+                if self.is_blank() && self.consensus.is_some() {
+                    self.leave_group();
+                }
+                // The caller may have given up; ignore the error.
+                let _ = reply.send(self.is_blank());
+            }
         }
+    }
+
+    pub(super) fn is_blank(&self) -> bool {
+        self.consensus.as_ref().is_none_or(|it| it.is_untouched() || it.applied() == 0)
     }
 
     /// Needed only by a master that was just added: it does not have the group's addresses yet.
@@ -294,8 +324,7 @@ impl GroupLoop {
             }
             if consensus.is_untouched() {
                 self.leave_group();
-                let reason = "it had started as one of the first masters, since its configuration names it as one, and has stopped \
-                              now; start it again, then add it";
+                let reason = "it had started as one of the first masters, and is ready to be added now; try again";
                 return Err(reason.to_owned());
             }
             return Err("it is or was a master already; give it an empty --data folder".to_owned());
@@ -321,7 +350,7 @@ impl GroupLoop {
     fn settle(&mut self) {
         while let Some(input) = self.inputs.pop_front() {
             let now_ms = self.parts.clock.now_ms();
-            let Some(consensus) = &mut self.consensus else { return };
+            let Some(consensus) = self.consensus.as_mut().filter(|_| !self.has_left) else { continue };
             let effects = consensus.step(now_ms, input);
             self.run_effects(effects);
         }
@@ -399,17 +428,17 @@ impl GroupLoop {
     fn lost_state(&mut self) {
         error!(
             master = self.me,
-            "this master's disk has lost votes or entries that other masters rely on; it stops. Remove it from the group \
-             (holdfast master remove), start it again, and add it (holdfast master add): it then gets a new id"
+            "this master's disk has lost votes or entries that other masters rely on; it rejoins under a new id"
         );
         self.leave_group();
     }
 
-    /// From its next start on this master waits to be added.
+    /// From now on this master waits to be added.
     fn leave_group(&mut self) {
         if let Err(error) = durable::replace(&self.parts.lost_state_file, self.me.to_string().as_bytes()) {
             error!(%error, file = %self.parts.lost_state_file.display(), "cannot note that this master has left its group; empty its folder by hand");
+            self.is_over = true;
         }
-        self.is_over = true;
+        self.has_left = true;
     }
 }

@@ -26,4 +26,5 @@ pub mod alerts;
 #[cfg(test)]
 mod group_world;
 pub mod raft;
+pub mod rejoin;
 pub mod scheduler;

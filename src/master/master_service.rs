@@ -103,6 +103,8 @@ pub struct MasterReport {
     pub index: u64,
     /// This master has stopped, or is about to.
     pub is_over: bool,
+    /// It has nothing of a group's log.
+    pub is_blank: bool,
 }
 
 /// A call from the active master to a node that is to become one, on service RAFT. The answer is the id that the node
@@ -141,6 +143,12 @@ impl MasterHandle {
 
     pub fn report(&self) -> watch::Receiver<MasterReport> {
         self.report.clone()
+    }
+
+    /// A master that has never had a log waits for an invitation from now on. `false`: this one has a log.
+    pub async fn leave_if_blank(&self) -> bool {
+        let (reply, answer) = oneshot::channel();
+        self.endpoints.events.send(MasterEvent::LeaveIfBlank { reply }).await.is_ok() && answer.await.unwrap_or(false)
     }
 
     /// Lets another master become active, if there is one.

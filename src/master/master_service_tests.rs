@@ -342,10 +342,8 @@ async fn a_master_whose_disk_was_lost_is_removed_started_again_and_added() {
 
     test.start(lost).await;
     let refused = test.ask(active, add()).await;
-    assert!(matches!(&refused, MasterReply::Refused { reason } if reason.contains("start it again")), "{refused:?}");
-    eventually("it has stopped", || test.view(lost).is_over).await;
-    test.kill(lost).await;
-    test.start(lost).await;
+    assert!(matches!(&refused, MasterReply::Refused { reason } if reason.contains("try again")), "{refused:?}");
+    eventually("it has given up its id", || test.view(lost).id.is_none()).await;
     assert_eq!(test.ask(active, add()).await, MasterReply::Done);
     assert!(test.view(lost).id.is_some_and(|id| id > 1_000));
 }

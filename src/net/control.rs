@@ -182,6 +182,11 @@ pub enum MasterRequest {
     /// The catalog was compared with the tiers, so tasks may be assigned. With what they show, if the catalog has lost some of it.
     Recover(Option<Box<MasterDecisions>>),
     ClaimStore(StoreClaim),
+    /// From a master that has its log, and another address than the group knows.
+    MoveMaster {
+        id: u64,
+        address: String,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

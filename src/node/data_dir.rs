@@ -91,6 +91,16 @@ struct State {
     /// Its id as a store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     store: Option<(u64, StoreOrigin)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    masters: Option<LaterMasters>,
+}
+
+/// Masters that the configuration does not name.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct LaterMasters {
+    /// Another list may mean another cluster.
+    configured: Vec<String>,
+    later: Vec<String>,
 }
 
 /// A folder that belongs to this process until this is dropped.
@@ -150,6 +160,7 @@ impl DataDir {
             definitions: None,
             cluster_id: None,
             store: None,
+            masters: None,
         });
         let refused = |refusal| DataDirError::Changed { folder: folder.to_owned(), refusal };
         let changes = changes(&state.made_with, &made_with, |table| config.captures(table)).map_err(refused)?;
@@ -199,6 +210,23 @@ impl DataDir {
     pub fn belongs_to(&self, cluster_id: u64) -> io::Result<()> {
         let mut state = lock(&self.state);
         if state.cluster_id.replace(cluster_id) == Some(cluster_id) { Ok(()) } else { write(&self.folder, &state) }
+    }
+
+    /// The configured masters, and those that have joined them.
+    pub fn masters(&self, configured: &[String]) -> Vec<String> {
+        let known = lock(&self.state).masters.clone().filter(|known| known.configured == configured);
+        configured.iter().cloned().chain(known.into_iter().flat_map(|known| known.later)).collect()
+    }
+
+    pub fn set_masters(&self, configured: Vec<String>, mut later: Vec<String>) -> io::Result<()> {
+        later.retain(|master| !configured.contains(master));
+        let masters = (!later.is_empty()).then_some(LaterMasters { configured, later });
+        let mut state = lock(&self.state);
+        if std::mem::replace(&mut state.masters, masters) == state.masters {
+            Ok(())
+        } else {
+            write(&self.folder, &state)
+        }
     }
 
     /// Its id as a store: `new_id`, unless it has one. To be called before the tiers make their folders.

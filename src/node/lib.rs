@@ -22,6 +22,7 @@ mod observe;
 mod queries;
 pub mod record_store;
 mod recovery;
+mod rejoining;
 mod roles;
 mod sources;
 mod starting;
@@ -142,7 +143,7 @@ impl RunningNode {
     pub fn waits_for(&self) -> Option<String> {
         let (me, masters) = (self.identity.advertised(self.listen), self.identity.masters.join(", "));
         let is_left_out = |master: &RunningMaster| master.report().borrow().id.is_none();
-        if self.master.as_ref().is_some_and(is_left_out) {
+        if self.master.as_ref().is_some_and(is_left_out) && !self.identity.masters.contains(&me) {
             return Some(format!(
                 "this master listens at {me} and is not one of the masters of the cluster ({masters}). Start it with the \
                  --listen or --advertise that is in the list, or add it: holdfast master add {me}"
@@ -169,7 +170,7 @@ impl RunningNode {
         self.member.displaced().await;
     }
 
-    /// Resolves if this process's master has stopped, because its disk failed or lost state, and the process should
+    /// Resolves if this process's master has stopped, because its disk failed, and the process should
     /// exit: it has no other role, or there is no other master for its other roles.
     pub async fn master_failed(&self) {
         let Some(master) = &self.master else { return std::future::pending().await };

@@ -16,6 +16,7 @@ use holdfast_config::{Config, Loaded};
 use holdfast_gate::serve::gates_service;
 use holdfast_gate::serve::ingest_service;
 use holdfast_master::master_service::{MasterParts, RunningMaster};
+use holdfast_master::rejoin::Rejoin;
 use holdfast_member::member_service::{Mailbox, Member, MemberParts, Reporter, Settings as MemberSettings};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::task::{BootId, Role};
@@ -50,6 +51,7 @@ use super::identity::ReservedAddress;
 use super::observe::{Observed, Observer};
 use super::queries::QueryRole;
 use super::recovery::{RecordKeeper, RunningKeeper};
+use super::rejoining::{keep_in_group, remember_masters};
 use super::roles::{Roles, WantedRoles};
 use super::store_admission::StoreAdmission;
 use super::tiers::{Store, Tiers};
@@ -100,7 +102,7 @@ impl RunningNode {
         let services = node.serve_nodes(node.role_handlers(master.as_ref())?);
         let listening = node.net.listen(&reserved.release().to_string()).await?;
         let member = node.join(&services.observer);
-        let mut tasks = node.spawn_watchers(&member, &services.observer, master.is_some());
+        let mut tasks = node.spawn_watchers(&member, &services.observer, master.as_ref());
         let keeper = master.as_ref().map(|master| node.keep_record(master));
         let cluster = node.cluster_knowledge(&member, &services.observer);
         tasks.push(actix_web::rt::spawn(cluster.clone().watch_masters(master.is_some())));
@@ -332,7 +334,7 @@ impl StartingNode {
             mailbox,
             MemberParts {
                 profile: identity.profile(config, self.boot, self.listen, self.http),
-                masters: masters.clone(),
+                masters: self.data.masters(masters),
                 settings: MemberSettings {
                     heartbeat: config.master.node_heartbeat,
                     reclaim: Millis(config.master.handover.0 * 2),
@@ -357,7 +359,12 @@ impl StartingNode {
         member
     }
 
-    fn spawn_watchers(&self, member: &Arc<Member>, observer: &Arc<Observer>, is_master: bool) -> Vec<JoinHandle<()>> {
+    fn spawn_watchers(
+        &self,
+        member: &Arc<Member>,
+        observer: &Arc<Observer>,
+        master: Option<&RunningMaster>,
+    ) -> Vec<JoinHandle<()>> {
         let Self { clock, metrics, roles, definitions, tiers, router, directories, credentials, .. } = self;
         let mut tasks = vec![
             actix_web::rt::spawn(self.admission.clone().ask(member.clone(), self.data.clone())),
@@ -368,8 +375,11 @@ impl StartingNode {
             actix_web::rt::spawn(tiers.guards.clone().follow(directories.clone(), clock.clone(), metrics.clone())),
             actix_web::rt::spawn(report_tiers(tiers.clone(), member.clone())),
             actix_web::rt::spawn(roles.kv_routes.clone().clear_after_bypass()),
+            actix_web::rt::spawn(remember_masters(directories.clone(), self.masters.clone(), self.data.clone())),
         ];
-        if is_master {
+        if let Some(master) = master {
+            let rejoin = Rejoin::new(self.identity.advertised(self.listen), self.masters.clone());
+            tasks.push(actix_web::rt::spawn(keep_in_group(master.handle(), member.clone(), rejoin)));
             tasks.push(actix_web::rt::spawn(definitions.clone().change_over(OperatorRequests(member.clone()))));
         }
         tasks

@@ -92,8 +92,7 @@ impl Found<'_> {
     }
 
     fn masters(&mut self) {
-        let voters = self.view.masters.iter().filter(|master| master.votes);
-        let (here, away): (Vec<_>, Vec<_>) = voters.partition(|master| master.reachable || master.active);
+        let (here, away): (Vec<_>, Vec<_>) = self.view.masters.iter().partition(|it| it.reachable || it.active);
         let addresses: Vec<String> = away.iter().map(|master| master.address.clone()).collect();
         let names = list(&addresses, NAMES_MOST);
         if self.view.active_master.is_none() {
@@ -113,14 +112,21 @@ impl Found<'_> {
             );
         }
         if !away.is_empty() {
-            let spare = here.len().saturating_sub((here.len() + away.len()) / 2 + 1);
+            let voters = self.view.masters.iter().filter(|it| it.votes).count();
+            let spare = here.iter().filter(|it| it.votes).count().saturating_sub(voters / 2 + 1);
             let left = match spare {
                 0 => "no other may fail, or tasks can no longer be reassigned".to_owned(),
                 spare => format!("{spare} more may fail"),
             };
             let what = format!("{} of {} masters not reachable", away.len(), here.len() + away.len());
             let since = self.opened(IncidentKind::Other, "masters");
-            self.add(Subject::Apart, Level::Warn, what, since, format!("Start {names} again. Until then {left}."));
+            self.add(
+                Subject::Apart,
+                Level::Warn,
+                what,
+                since,
+                format!("Start {names} again; if it runs, check its disk and its log. Until then {left}."),
+            );
         }
     }
 

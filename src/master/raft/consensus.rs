@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raft::eraftpb::{ConfState, Entry, EntryType, Message};
+use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType};
 use raft::{Config, RawNode, SnapshotStatus, StateRole};
 
 use super::elections::{ElectionTiming, Elections};
@@ -218,7 +218,9 @@ impl Consensus {
         };
         match vet(&self.node, &message) {
             Ok(()) => {
-                if self.masters.contains(message.from) {
+                // A master that nothing reaches asks for votes, too.
+                let is_unasked = message.get_msg_type() == MessageType::MsgRequestPreVote;
+                if self.masters.contains(message.from) && !is_unasked {
                     self.heard_ms.insert(message.from, now_ms);
                     self.reachable.insert(message.from);
                 }

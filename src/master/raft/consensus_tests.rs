@@ -74,7 +74,11 @@ fn change_masters(world: &mut World) {
     let Some(active) = world.active() else { return };
     let masters = world.masters[&active].core.as_ref().expect("active").masters().clone();
     let total = masters.voters.len() + masters.learners.len();
-    if total < 5 && world.random.chance(60) {
+    if masters.voters.len() > 2 && world.random.chance(25) {
+        let id = masters.voters[world.random.below(masters.voters.len() as u64) as usize];
+        world.change(active, MembershipChange::Add { id, address: format!("master-{id}-at-{}", world.now_ms) });
+        world.hit("master moved");
+    } else if total < 5 && world.random.chance(60) {
         let id = world.masters.keys().last().map_or(1, |last| last + 1);
         if id <= 9 {
             world.add(Stored::joining(id));
@@ -364,4 +368,15 @@ fn a_pause_of_all_masters_elects_nobody() {
         world.pass(25_000);
         assert_eq!(world.checks.activations.len(), before, "seed {seed}");
     }
+}
+
+#[test]
+fn i17_a_master_that_is_heard_but_not_reached_does_not_count_as_reachable() {
+    let mut world = World::new(1, 3, Bug::None);
+    world.pass(3_000);
+    let active = world.active().expect("one is active");
+    let deaf = active % 3 + 1;
+    world.cut.extend((1..=3).map(|from| (from, deaf)));
+    world.pass(5_000);
+    assert!(!world.masters[&active].core.as_ref().expect("it runs").reachable().contains(&deaf));
 }

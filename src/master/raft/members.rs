@@ -18,7 +18,7 @@ pub const MASTERS_MAX: usize = 7;
 /// A change that an operator asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipChange {
-    /// As a learner first; it votes once it has caught up.
+    /// As a learner first; it votes once it has caught up. A member moves to another address in the same way.
     Add { id: MasterId, address: String },
     /// Not for the active master: it has to step aside first.
     Remove { id: MasterId },
@@ -95,8 +95,11 @@ impl RaftMembers {
     ) -> Result<Option<MembershipStep>, &'static str> {
         match change {
             MembershipChange::Add { id, .. } if *id == 0 => Err("a master's id cannot be zero"),
-            MembershipChange::Add { id, .. } if self.contains(*id) => Ok(None),
-            MembershipChange::Add { .. } if self.voters.len() + self.learners.len() >= MASTERS_MAX => {
+            MembershipChange::Add { id, address } if self.addresses.get(id) == Some(address) => Ok(None),
+            MembershipChange::Add { id, .. } if *id == active => Err("the active master cannot move"),
+            MembershipChange::Add { id, .. }
+                if !self.contains(*id) && self.voters.len() + self.learners.len() >= MASTERS_MAX =>
+            {
                 Err("the group has as many masters as it can have; remove one first")
             }
             MembershipChange::Add { id, address } => {
@@ -113,7 +116,9 @@ impl RaftMembers {
     /// Is `change` complete?
     pub fn fulfils(&self, change: &MembershipChange) -> bool {
         match change {
-            MembershipChange::Add { id, .. } => self.voters.contains(id),
+            MembershipChange::Add { id, address } => {
+                self.voters.contains(id) && self.addresses.get(id) == Some(address)
+            }
             MembershipChange::Remove { id } => !self.contains(*id),
         }
     }
@@ -144,13 +149,20 @@ mod tests {
 
     #[test]
     fn a_change_begins_only_where_it_makes_sense() {
-        let masters = RaftMembers { voters: vec![1, 2, 3], learners: vec![4], addresses: BTreeMap::new() };
+        let masters = RaftMembers {
+            voters: vec![1, 2, 3],
+            learners: vec![4],
+            addresses: (1..=4).map(|id| (id, "x:1".into())).collect(),
+        };
         let add = |id| MembershipChange::Add { id, address: "x:1".into() };
         let remove = |id| MembershipChange::Remove { id };
         assert!(masters.first_step(&add(0), 1).is_err());
         assert_eq!(masters.first_step(&add(2), 1), Ok(None));
         assert_eq!(masters.first_step(&add(4), 1), Ok(None), "it is learning");
         assert!(matches!(masters.first_step(&add(5), 1), Ok(Some(MembershipStep::AddLearner { id: 5, .. }))));
+        let moved = MembershipChange::Add { id: 2, address: "y:1".into() };
+        assert!(matches!(masters.first_step(&moved, 1), Ok(Some(MembershipStep::AddLearner { id: 2, .. }))));
+        assert!(!masters.fulfils(&moved) && masters.first_step(&moved, 2).is_err());
         assert!(masters.first_step(&remove(1), 1).is_err());
         assert_eq!(masters.first_step(&remove(9), 1), Ok(None));
         assert_eq!(masters.first_step(&remove(2), 1), Ok(Some(MembershipStep::Remove { id: 2 })));

@@ -81,6 +81,10 @@ pub fn action_for(now_ms: i64, group: &GroupView<'_>, request: MasterRequest) ->
         MasterRequest::AddMaster { address } => add_master(group, address),
         MasterRequest::RemoveMaster { address } => remove_master(group, &address),
         MasterRequest::ClaimStore(claim) => Ok(AdminAction::Propose(CatalogChange::ClaimStore(claim))),
+        MasterRequest::MoveMaster { id, address } if group.masters.contains(id) && !group.is_reachable(id) => {
+            Ok(AdminAction::ChangeMasters(MembershipChange::Add { id, address }))
+        }
+        MasterRequest::MoveMaster { .. } => refuse("that master was removed, or answers at its former address"),
         MasterRequest::DeleteKeys(keys) => Ok(AdminAction::Propose(CatalogChange::DeleteKeys(keys))),
         // Owners know one definition before the present one.
         MasterRequest::Define(_) if outdated(group).next().is_some() => match group.catalog.tier(Tier::Kv).mode {

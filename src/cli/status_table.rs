@@ -56,6 +56,7 @@ fn headline(view: &ClusterView, width: usize) -> String {
         }
         name = "also";
     }
+    line("failover", &view.redundancy.words(view));
     for note in &view.notes {
         line("note", &format!("{}. {}", said(note), note.advice));
     }

@@ -17,6 +17,7 @@ mod health_of_tiers;
 pub mod hub_service;
 pub mod page;
 pub mod partitions;
+pub mod redundancy;
 mod root_cause;
 pub mod status_http;
 pub mod user_view;

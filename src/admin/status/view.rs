@@ -13,6 +13,7 @@ use holdfast_model::task::Role;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::redundancy::RedundancyView;
 use super::user_view::{AnswersView, IntakeView};
 
 /// The state of the cluster.
@@ -43,6 +44,9 @@ pub struct ClusterView {
     /// Are rows taken, and where are they kept?
     #[serde(default)]
     pub intake: IntakeView,
+    /// May any one machine be lost?
+    #[serde(default)]
+    pub redundancy: RedundancyView,
     /// Current problems: the worst cause first, each followed by its effects. Empty in a healthy cluster.
     #[serde(default)]
     pub complaints: Vec<Complaint>,

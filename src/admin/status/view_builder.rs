@@ -14,6 +14,7 @@ use holdfast_model::task::{self, Assignment, NodeName, Role, Task};
 use holdfast_net::control::{ClusterState, MasterStatus, NodeStatus, Sample};
 
 use super::health::{self, Findings, SETTLING_MS};
+use super::redundancy::RedundancyView;
 use super::user_view::{AnswersView, IntakeView};
 use super::view::{
     ClusterView, Complaint, FreshnessView, IncidentView, Level, MasterView, Memory, NodeState, NodeView, Rates,
@@ -71,6 +72,7 @@ impl ClusterView {
             term: state.term,
             answers: AnswersView::default(),
             intake: IntakeView::default(),
+            redundancy: RedundancyView::default(),
             complaints: Vec::new(),
             notes: Vec::new(),
             nodes: nodes(state, &current, &about),
@@ -88,6 +90,7 @@ impl ClusterView {
             history: state.history.iter().map(sample_view).collect(),
         };
         (view.answers, view.intake) = (AnswersView::of(&view), IntakeView::of(&view));
+        view.redundancy = RedundancyView::of(&view);
         let Findings { complaints, notes } = health::findings(&view);
         (view.complaints, view.notes) = (complaints, notes);
         view.notes.extend(building(&current));

@@ -133,6 +133,10 @@ fn headline(view: &ClusterView) -> Markup {
                 ul.facts {
                     (fact("Answers:", view.answers.level(view), view.answers.words(view)))
                     (fact("Rows:", view.intake.level(view), view.intake.words(view)))
+                    li {
+                        span.sign aria-hidden="true" { (if view.redundancy.survives == Some(true) { "✓" } else { "ℹ" }) }
+                        span { b { "Failover:" } " " (view.redundancy.words(view)) }
+                    }
                 }
                 @if let Some(cause) = view.complaints.first() {
                     p.cause { strong { (cause.what) } (since(cause, view)) ". " (cause.advice) }

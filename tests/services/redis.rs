@@ -46,6 +46,17 @@ impl Redis {
         Self::start_in(folder, options)
     }
 
+    /// A sentinel that watches a primary as `main`, and decides alone.
+    pub fn sentinel_of(primary: &Self) -> Self {
+        let folder = TempDir::new().expect("a folder for the server");
+        let watch = format!(
+            "sentinel monitor main 127.0.0.1 {} 1\nsentinel down-after-milliseconds main 1000\nsentinel failover-timeout main 2000\n",
+            primary.port
+        );
+        fs::write(folder.path().join("sentinel.conf"), watch).expect("a file can be made");
+        Self::start_in(folder, &["--sentinel"])
+    }
+
     /// In a folder with the test's files, such as certificates.
     pub fn start_in(folder: TempDir, options: &[&str]) -> Self {
         let options = options.iter().flat_map(|option| option.split(' ')).map(str::to_owned).collect();
@@ -180,6 +191,7 @@ impl Redis {
             // Without this, a write above the file size limit would kill the process.
             .arg("--ignore-signal=XFSZ")
             .arg(program("redis-server").expect("redis is installed"))
+            .args(Some(self.folder.path().join("sentinel.conf")).filter(|file| file.exists()))
             .args(if self.authority().is_some() { &ports[..] } else { &ports[..2] })
             .args(["--bind", "127.0.0.1", "--appendonly", "yes", "--save", "", "--daemonize", "no"])
             .args(["--maxmemory-policy", "noeviction", "--databases", "1"])

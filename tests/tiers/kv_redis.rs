@@ -361,3 +361,31 @@ fn partitions_do_not_touch_each_other() {
     wait(kv.trim(P1, writer.head.tip, i64::MAX)).unwrap();
     assert_eq!(wait(kv.head(P0)).unwrap(), writer.head);
 }
+
+#[test]
+fn kv_follows_the_primary_that_a_sentinel_promotes() {
+    let Some(mut primary) = Redis::start_if_installed() else { return };
+    primary.cli(&["config", "set", "repl-diskless-sync-delay", "0"]);
+    let replica = Redis::start_with(&[&format!("--replicaof 127.0.0.1 {}", primary.port())]);
+    eventually("the replica follows", TIME_LIMIT, || replica.info("master_link_status") == "up");
+    let (sentinel, hung) = (Redis::sentinel_of(&primary), Redis::start());
+    hung.stop();
+    for (name, reason) in [(None, "is a sentinel"), (Some("other".to_owned()), "knows a primary 'other'")] {
+        let wrong = Settings { sentinel: name, ..patient(&[sentinel.url()]) };
+        let error = wait(RedisKv::connect(&wrong, PARTITIONS, Path::new("."))).err().expect("it is refused");
+        assert!(error.to_string().contains(reason), "{error}");
+    }
+    let kv = connect(&Settings { sentinel: Some("main".into()), ..settings(&[hung.url(), sentinel.url()]) });
+    let mut writer = Writer::new();
+    writer.append(&kv, 1, 5);
+    eventually("the replica has it all, and is known", TIME_LIMIT, || {
+        primary.info("master_repl_offset") == replica.info("slave_repl_offset")
+            && !sentinel.cli(&["sentinel", "replicas", "main"]).is_empty()
+    });
+    primary.kill();
+    eventually("all connections have the new primary", TIME_LIMIT, || {
+        [P0, P1].iter().all(|it| wait(kv.head(*it)).is_ok())
+    });
+    writer.append(&kv, 1, 2);
+    assert_eq!(wait(kv.head(P0)).unwrap(), writer.head);
+}

@@ -26,6 +26,7 @@ pub const DEADLINE: Duration = Duration::from_millis(1_500);
 pub fn settings(urls: &[String]) -> Settings {
     Settings {
         urls: urls.iter().map(RedisUrl::new).collect(),
+        sentinel: None,
         user: None,
         password: None,
         authority: None,

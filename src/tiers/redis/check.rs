@@ -26,6 +26,8 @@ pub struct ServerInfo {
     pub version: String,
     pub is_primary: bool,
     pub in_cluster: bool,
+    #[serde(skip)]
+    pub is_sentinel: bool,
     pub used_bytes: u64,
     /// Zero means no limit.
     pub limit_bytes: u64,
@@ -48,6 +50,7 @@ impl ServerInfo {
             version: value("redis_version").to_owned(),
             is_primary: value("role") == "master",
             in_cluster: value("cluster_enabled") == "1",
+            is_sentinel: info.contains("sentinel_masters:"),
             used_bytes: number("used_memory"),
             limit_bytes: number("maxmemory"),
             policy: value("maxmemory_policy").to_owned(),
@@ -67,6 +70,11 @@ impl ServerInfo {
         if version < MIN_VERSION {
             let (major, minor) = MIN_VERSION;
             return Some(format!("{self} is too old; at least {major}.{minor} is needed"));
+        }
+        if self.is_sentinel {
+            return Some(format!(
+                "{self} is a sentinel: set `sentinel` in the tier's section `redis` to the primary's name"
+            ));
         }
         match (need.cluster, self.in_cluster) {
             (false, true) => {

@@ -14,12 +14,14 @@ use ::redis::{
     AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisResult,
     TlsCertificates, Value, cmd,
 };
+use futures::future::select_ok;
 use holdfast_runtime::secret::SecretError;
 use thiserror::Error;
 use tokio::time::timeout;
 
 use super::check::{ServerInfo, ServerNeed};
 use super::reply;
+use super::sentinel;
 use super::settings::Settings;
 
 /// Why Redis cannot be used.
@@ -79,6 +81,12 @@ impl RedisConnection {
 enum RedisClient {
     Server(Client),
     Cluster(ClusterClient),
+    /// `access`: for the primary, without its address.
+    Sentinels {
+        name: String,
+        sentinels: Vec<Client>,
+        access: ConnectionInfo,
+    },
 }
 
 /// Knows the servers' addresses and credentials.
@@ -124,8 +132,16 @@ impl RedisDialer {
                 "it is only used with TLS, but the urls do not begin with rediss://".into(),
             ));
         }
-        let need = ServerNeed { forbids_eviction, cluster: nodes.len() > 1 };
-        let client = if need.cluster { cluster(settings, nodes, authority) } else { server(first.clone(), authority) };
+        let need = ServerNeed { forbids_eviction, cluster: nodes.len() > 1 && settings.sentinel.is_none() };
+        let client = match settings.sentinel.clone() {
+            Some(name) => sentinels(settings, authority).map(|sentinels| RedisClient::Sentinels {
+                name,
+                sentinels,
+                access: first.clone(),
+            }),
+            None if need.cluster => cluster(settings, nodes, authority),
+            None => server(first.clone(), authority).map(RedisClient::Server),
+        };
         let client = client.map_err(|error| invalid("urls", error.to_string()))?;
         Ok(Self { tier, client, settings: settings.clone(), requirements: need, address })
     }
@@ -151,22 +167,46 @@ impl RedisDialer {
     }
 
     async fn dial_now(&self) -> Result<RedisConnection, RedisError> {
-        let connect_timeout = self.settings.connect_timeout.duration();
-        let mut connection = match &self.client {
-            RedisClient::Server(client) => {
-                let config = AsyncConnectionConfig::new();
-                // Each call has a deadline of its own.
-                let config = config.set_connection_timeout(Some(connect_timeout)).set_response_timeout(None);
-                client.get_multiplexed_async_connection_with_config(&config).await.map(RedisConnection::Server)
+        match &self.client {
+            RedisClient::Server(client) => self.dial_server(client).await,
+            RedisClient::Cluster(client) => client
+                .get_async_connection()
+                .await
+                .map(RedisConnection::Cluster)
+                .map_err(|error| self.connect_error(&error)),
+            RedisClient::Sentinels { name, sentinels, access } => {
+                // All at once: one of them may have vanished with the primary.
+                let attempts = sentinels.iter().map(|sentinel| Box::pin(self.dial_primary(sentinel, name, access)));
+                select_ok(attempts).await.map(|(connection, _)| connection)
             }
-            RedisClient::Cluster(client) => client.get_async_connection().await.map(RedisConnection::Cluster),
         }
-        .map_err(|error| self.connect_error(&error))?;
-        if !self.requirements.cluster {
-            let servers = connection.servers().await.map_err(|error| self.unreachable(error))?;
-            self.check(&servers)?;
-        }
-        Ok(connection)
+    }
+
+    /// Each call has a deadline of its own.
+    fn timeouts(&self) -> AsyncConnectionConfig {
+        let connect_timeout = self.settings.connect_timeout.duration();
+        AsyncConnectionConfig::new().set_connection_timeout(Some(connect_timeout)).set_response_timeout(None)
+    }
+
+    async fn dial_server(&self, client: &Client) -> Result<RedisConnection, RedisError> {
+        let connected = client.get_multiplexed_async_connection_with_config(&self.timeouts()).await;
+        let mut connection = RedisConnection::Server(connected.map_err(|error| self.connect_error(&error))?);
+        let servers = connection.servers().await.map_err(|error| self.unreachable(error))?;
+        self.check(&servers).map(|()| connection)
+    }
+
+    async fn dial_primary(
+        &self,
+        sentinel: &Client,
+        name: &str,
+        access: &ConnectionInfo,
+    ) -> Result<RedisConnection, RedisError> {
+        let found =
+            sentinel::primary(sentinel, name, &self.timeouts()).await.map_err(|error| self.unreachable(error))?;
+        let unknown =
+            || self.unreachable(format!("no sentinel knows a primary '{name}'; SENTINEL MASTERS lists their names"));
+        let client = Client::open(access.clone().set_addr(found.ok_or_else(unknown)?));
+        self.dial_server(&client.map_err(|error| self.unreachable(error))?).await
     }
 
     fn connect_error(&self, error: &::redis::RedisError) -> RedisError {
@@ -174,7 +214,7 @@ impl RedisDialer {
             message if message.contains("cluster support disabled") => RedisError::Unsuitable {
                 tier: self.tier,
                 reason: format!(
-                    "{} are not a cluster, but several urls mean a Redis Cluster: give one url ({message})",
+                    "{} are not a cluster, but several urls mean a Redis Cluster: give one url, or set `sentinel` ({message})",
                     self.address
                 ),
             },
@@ -183,6 +223,9 @@ impl RedisDialer {
     }
 
     pub fn check(&self, servers: &[ServerInfo]) -> Result<(), RedisError> {
+        if self.settings.sentinel.is_some() && servers.iter().any(|server| !server.is_primary) {
+            return Err(self.unreachable("a failover is under way"));
+        }
         match servers.iter().find_map(|server| server.problem(self.requirements)) {
             Some(reason) => {
                 Err(RedisError::Unsuitable { tier: self.tier, reason: format!("{} ({})", reason, self.address) })
@@ -206,12 +249,20 @@ fn connection_info(settings: &Settings, url: &str, folder: &Path) -> Result<Conn
     Ok(info.set_redis_settings(access).set_tcp_settings(TcpSettings::default().set_nodelay(true)))
 }
 
-fn server(node: ConnectionInfo, authority: Option<TlsCertificates>) -> RedisResult<RedisClient> {
-    let client = match authority {
+fn server(node: ConnectionInfo, authority: Option<TlsCertificates>) -> RedisResult<Client> {
+    match authority {
         None => Client::open(node),
         Some(authority) => Client::build_with_tls(node, authority),
+    }
+}
+
+/// Only with the credentials in their urls. They have no databases.
+fn sentinels(settings: &Settings, authority: Option<TlsCertificates>) -> RedisResult<Vec<Client>> {
+    let sentinel = |info: ConnectionInfo| {
+        let access = info.redis_settings().clone().set_db(0);
+        server(info.set_redis_settings(access), authority.clone())
     };
-    client.map(RedisClient::Server)
+    settings.urls.iter().map(|url| sentinel(url.reveal().into_connection_info()?)).collect()
 }
 
 fn cluster(

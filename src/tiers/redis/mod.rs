@@ -6,5 +6,6 @@ mod check;
 pub(crate) mod connection;
 pub mod dialer;
 pub(crate) mod reply;
+mod sentinel;
 pub mod settings;
 pub mod store;

@@ -18,6 +18,8 @@ pub struct Settings {
     /// `redis://HOST:PORT`, or `rediss://HOST:PORT` for TLS. Filled from the tier's own `urls`.
     #[serde(skip)]
     pub urls: Vec<RedisUrl>,
+    /// With it, the urls are those of sentinels, which know the primary under this name.
+    pub sentinel: Option<String>,
     /// The ACL user. If absent: the user in the urls, or `default`.
     pub user: Option<String>,
     /// That user's password; may be in the urls instead.

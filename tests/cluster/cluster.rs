@@ -110,7 +110,11 @@ impl Cluster {
     }
 
     pub fn write(&self, file: &str, text: &str) {
-        std::fs::write(self.folder.path().join(file), text).expect("writing into the folder");
+        std::fs::write(self.path(file), text).expect("writing into the folder");
+    }
+
+    pub fn path(&self, file: &str) -> PathBuf {
+        self.folder.path().join(file)
     }
 
     /// Adds one of the first masters.

@@ -11,6 +11,7 @@ mod cluster;
 mod definitions;
 mod flow;
 mod gates;
+mod machines;
 mod masters;
 mod membership;
 mod operators;

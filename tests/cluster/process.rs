@@ -13,6 +13,8 @@ pub struct Process {
     pub http: u16,
     /// The binary of the next start; `None`: the one that was built.
     pub release: Option<PathBuf>,
+    /// More environment variables for the next start.
+    pub environment: Vec<(&'static str, String)>,
     arguments: Vec<String>,
     folder: PathBuf,
     child: Option<Child>,
@@ -23,7 +25,15 @@ impl Process {
     pub fn new(name: &str, arguments: &[&str], http: u16, folder: &Path) -> Self {
         let mut arguments: Vec<String> = arguments.iter().map(|it| (*it).to_owned()).collect();
         arguments.extend(["--http".to_owned(), format!("127.0.0.1:{http}")]);
-        Self { name: name.to_owned(), http, release: None, arguments, folder: folder.to_owned(), child: None }
+        Self {
+            name: name.to_owned(),
+            http,
+            release: None,
+            environment: Vec::new(),
+            arguments,
+            folder: folder.to_owned(),
+            child: None,
+        }
     }
 
     pub fn start(&mut self) {
@@ -31,6 +41,7 @@ impl Process {
         let log = File::options().create(true).append(true).open(self.log_path()).expect("the log opens");
         let child = Command::new(self.release.as_deref().unwrap_or(Path::new(env!("CARGO_BIN_EXE_holdfast"))))
             .args(&self.arguments)
+            .envs(self.environment.clone())
             .current_dir(&self.folder)
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a second handle"))

@@ -254,7 +254,9 @@ fn i6_a_request_with_too_much_is_refused_as_too_large() {
 
 /// A field of any text that means the same in every position.
 fn any_text() -> impl Strategy<Value = Option<String>> {
-    prop::option::of(prop_oneof!["[a-c ,\"\r\n\\\\ä]{0,6}", any::<String>()])
+    let plain =
+        any::<String>().prop_filter("CSV unwraps a formula", |text| !(text.starts_with("=\"") && text.ends_with('"')));
+    prop::option::of(prop_oneof!["[a-c ,\"\r\n\\\\ä]{0,6}", plain])
 }
 
 type Row = (i64, i64, Option<String>, Option<i64>, Option<i64>, Option<f64>, Option<bool>);

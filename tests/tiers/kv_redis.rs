@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast::model::id::{PartitionId, Tip};
+use holdfast::model::units::Millis;
 use holdfast::tiers::TierError;
 use holdfast::tiers::kv::redis::RedisKv;
 use holdfast::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot};
@@ -364,7 +365,7 @@ fn partitions_do_not_touch_each_other() {
 
 #[test]
 fn kv_follows_the_primary_that_a_sentinel_promotes() {
-    let Some(mut primary) = Redis::start_if_installed() else { return };
+    let Some(primary) = Redis::start_if_installed() else { return };
     primary.cli(&["config", "set", "repl-diskless-sync-delay", "0"]);
     let replica = Redis::start_with(&[&format!("--replicaof 127.0.0.1 {}", primary.port())]);
     eventually("the replica follows", TIME_LIMIT, || replica.info("master_link_status") == "up");
@@ -375,16 +376,22 @@ fn kv_follows_the_primary_that_a_sentinel_promotes() {
         let error = wait(RedisKv::connect(&wrong, PARTITIONS, Path::new("."))).err().expect("it is refused");
         assert!(error.to_string().contains(reason), "{error}");
     }
-    let kv = connect(&Settings { sentinel: Some("main".into()), ..settings(&[hung.url(), sentinel.url()]) });
+    let kv = connect(&Settings {
+        sentinel: Some("main".into()),
+        deadline: Millis(60_000),
+        ..settings(&[hung.url(), sentinel.url()])
+    });
     let mut writer = Writer::new();
     writer.append(&kv, 1, 5);
     eventually("the replica has it all, and is known", TIME_LIMIT, || {
         primary.info("master_repl_offset") == replica.info("slave_repl_offset")
             && !sentinel.cli(&["sentinel", "replicas", "main"]).is_empty()
     });
-    primary.kill();
+    // It closes no connection, and callers give up before the deadline, as behind a circuit breaker.
+    primary.stop();
+    let head = async |partition| tokio::time::timeout(Duration::from_millis(500), kv.head(partition)).await;
     eventually("all connections have the new primary", TIME_LIMIT, || {
-        [P0, P1].iter().all(|it| wait(kv.head(*it)).is_ok())
+        [P0, P1].iter().all(|it| matches!(wait(head(*it)), Ok(Ok(_))))
     });
     writer.append(&kv, 1, 2);
     assert_eq!(wait(kv.head(P0)).unwrap(), writer.head);

@@ -4,7 +4,7 @@
 //! Invariant: one attempt to connect at a time, with back-off after failures; no caller waits longer than one attempt.
 
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -14,6 +14,9 @@ use holdfast_runtime::locks::lock;
 use tokio::runtime::Handle;
 
 use super::dialer::{RedisConnection, RedisDialer, RedisError};
+
+/// Less than a circuit breaker waits.
+const SUSPICIOUS_WAIT: Duration = Duration::from_millis(200);
 
 pub struct ReconnectingConnection {
     dialer: Arc<RedisDialer>,
@@ -121,6 +124,34 @@ impl ReconnectingConnection {
         let is_fresh = state.keep_until.is_some_and(|until| clock::instant() < until);
         if is_current && !is_fresh && state.may_dial() {
             drop(self.start_attempt(&mut state));
+        }
+    }
+}
+
+/// A call that awaits its reply. Callers give up long before the deadline, so dropping it reports a silent connection, too.
+pub struct PendingReply<'a> {
+    connection: &'a Arc<ReconnectingConnection>,
+    number: u64,
+    since: Option<Instant>,
+}
+
+impl<'a> PendingReply<'a> {
+    pub fn new(connection: &'a Arc<ReconnectingConnection>, number: u64) -> Self {
+        Self { connection, number, since: Some(clock::instant()) }
+    }
+
+    pub async fn wait<T>(mut self, reply: impl Future<Output = T>) -> T {
+        let reply = reply.await;
+        self.since = None;
+        reply
+    }
+}
+
+impl Drop for PendingReply<'_> {
+    fn drop(&mut self) {
+        let longest = SUSPICIOUS_WAIT.min(self.connection.dialer.deadline() / 2);
+        if self.since.is_some_and(|since| since.elapsed() >= longest) {
+            self.connection.report_failure(self.number);
         }
     }
 }

@@ -4,6 +4,7 @@
 //! while it is dialed, so they are checked when the tier is opened.
 
 use std::path::Path;
+use std::time::Duration;
 
 use ::redis::aio::MultiplexedConnection;
 use ::redis::cluster::ClusterClient;
@@ -148,6 +149,10 @@ impl RedisDialer {
 
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    pub fn deadline(&self) -> Duration {
+        self.settings.deadline.duration()
     }
 
     pub fn requirements(&self) -> ServerNeed {

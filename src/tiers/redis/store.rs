@@ -22,7 +22,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 pub use super::check::ServerInfo;
-use super::connection::ReconnectingConnection;
+use super::connection::{PendingReply, ReconnectingConnection};
 pub use super::dialer::RedisError;
 use super::dialer::{RedisConnection, RedisDialer};
 pub use super::settings::{RedisUrl, Settings};
@@ -124,7 +124,7 @@ impl RedisStore {
         let deadline = self.settings.deadline.duration();
         let call = async {
             let (number, mut connection) = self.connections[0].connection().await?;
-            connection.servers().await.map_err(|error| {
+            PendingReply::new(&self.connections[0], number).wait(connection.servers()).await.map_err(|error| {
                 // The next caller connects again.
                 self.connections[0].discard(number);
                 self.dialer.unreachable(error)
@@ -212,14 +212,14 @@ impl RedisStore {
         command: &Cmd,
         deadline: Duration,
     ) -> Result<Value, Failure> {
-        let (mut is_admitted, mut used) = (false, None);
+        let mut is_admitted = false;
         let call = async {
             let _permit = self.call_permits.acquire().await.map_err(|error| Failure::Other(error.to_string()))?;
             is_admitted = true;
             let connected = reconnecting.connection().await;
             let (number, mut connection) = connected.map_err(|error| Failure::Other(error.to_string()))?;
-            used = Some(number);
-            connection.query(command).await.map_err(|error| match error.kind() {
+            let reply = PendingReply::new(reconnecting, number).wait(connection.query(command)).await;
+            reply.map_err(|error| match error.kind() {
                 ErrorKind::Server(ServerErrorKind::NoScript) => Failure::NoScript,
                 _ if error.code() == Some("OOM") => Failure::OutOfMemory,
                 kind => {
@@ -238,9 +238,6 @@ impl RedisStore {
         };
         let done = timeout(deadline, call).await;
         done.unwrap_or_else(|_| {
-            if let Some(number) = used {
-                reconnecting.report_failure(number);
-            }
             Err(if is_admitted { Failure::Other(timeout_reason(deadline)) } else { Failure::NotSent })
         })
     }

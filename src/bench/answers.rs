@@ -108,7 +108,7 @@ impl Stage {
             Externals::open(&AdapterDeps { config: &config, catalog: &catalog, secrets: &secrets, clock: &clock })?;
         services.check().await?;
         let (folder, partitions) = (tempfile::tempdir()?, config.cluster.partitions);
-        let hot: Arc<dyn Sink> = match services.hot {
+        let hot: Arc<dyn Sink> = match services.hot() {
             Some(hot) => hot,
             None => Arc::new(EmbeddedHot::open(folder.path(), partitions, config.tiers.hot.page_cache.bytes())?),
         };

@@ -100,9 +100,10 @@ impl Tiers {
         services.check().await?;
         let embedded = Self::embedded()?;
         Ok(Self {
+            hot: services.hot().unwrap_or(embedded.hot),
             mq: services.mq.map_or(embedded.mq, |mq| mq),
             kv: services.kv.map_or(embedded.kv, |kv| kv),
-            hot: services.hot.map_or(embedded.hot, |hot| hot),
+
             ..embedded
         })
     }

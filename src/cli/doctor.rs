@@ -65,18 +65,26 @@ async fn tiers(loaded: &Loaded) -> Result<Vec<Finding>, CommandFailure> {
         CommandFailure::new(exit, error.to_string())
     };
     let services = Externals::open(&deps).map_err(wrong)?;
-    let found = join_all(services.all.iter().map(|service| async move { (service.tier, service.check().await) })).await;
-    let finding = |(name, kind): (&str, TierKind)| {
-        let service = services.all.iter().find(|service| service.tier.name() == name);
-        let address = service.map_or("the node with the role store".to_owned(), |service| service.address.clone());
-        let (state, advice) = match found.iter().find(|(tier, _)| tier.name() == name) {
-            Some((_, Err(error))) => (Err(error.to_string()), vec![]),
-            Some((_, Ok(advice))) => (Ok("ok".to_owned()), advice.clone()),
-            None => (Ok("needs no service".to_owned()), vec![]),
+    let found = join_all(services.all.iter().map(|service| async move { (service, service.check().await) })).await;
+    let mut findings = Vec::new();
+    for (tier, kind) in config.tiers.kinds() {
+        let finding = |address: &str, state, advice| Finding {
+            name: format!("tier {tier}"),
+            kind: kind.name().to_owned(),
+            address: address.to_owned(),
+            state,
+            advice,
         };
-        Finding { name: format!("tier {name}"), kind: kind.name().to_owned(), address, state, advice }
-    };
-    let mut findings: Vec<Finding> = config.tiers.kinds().into_iter().map(finding).collect();
+        if kind == TierKind::Embedded {
+            findings.push(finding("the node with the role store", Ok("needs no service".to_owned()), vec![]));
+        }
+        for (service, checked) in found.iter().filter(|(service, _)| service.tier.name() == tier) {
+            findings.push(match checked {
+                Ok(advice) => finding(&service.address, Ok("ok".to_owned()), advice.clone()),
+                Err(error) => finding(&service.address, Err(error.to_string()), vec![]),
+            });
+        }
+    }
     if let Some((documents, address)) = &services.documents {
         let (state, advice) = match documents.examine().await {
             Ok(advice) => (Ok("ok".to_owned()), advice),

@@ -28,9 +28,9 @@ pub struct NodeArgs {
     #[arg(long)]
     name: Option<String>,
     /// What it does: master (assigns the tasks), gate (takes rows), capture (reads databases' logs), slave (computes
-    /// metrics), query (answers), store (serves the embedded tiers to the other nodes).
+    /// metrics), query (answers), store (serves the embedded tiers to the other nodes); or all.
     #[arg(long, required = true, value_delimiter = ',', value_parser = role, value_name = "ROLE,…")]
-    role: Vec<Role>,
+    role: Vec<Roles>,
     /// Where the masters listen [default: the configuration's cluster.masters].
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,…")]
     join: Vec<HostPort>,
@@ -54,10 +54,14 @@ pub struct NodeArgs {
     file: File,
 }
 
-fn role(text: &str) -> Result<Role, String> {
+/// What one word of `--role` stands for.
+type Roles = Vec<Role>;
+
+fn role(text: &str) -> Result<Roles, String> {
     let known = Role::ALL.into_iter().find(|role| role.name() == text);
     match known {
-        Some(role) => Ok(role),
+        Some(role) => Ok(vec![role]),
+        None if text == "all" => Ok(Role::ALL.into()),
         None => {
             let names: Vec<_> = Role::ALL.into_iter().map(Role::name).collect();
             Err(format!("unknown role; roles are {}", names.join(", ")))
@@ -81,7 +85,7 @@ impl NodeArgs {
     }
 
     fn load(&self) -> Result<Loaded, CommandFailure> {
-        let stateful = self.role.iter().find(|role| matches!(role, Role::Master | Role::Store));
+        let stateful = self.role.iter().flatten().find(|role| matches!(role, Role::Master | Role::Store));
         if let Some(role) = stateful.filter(|_| self.name.is_none() && self.data.is_none()) {
             let reason = format!(
                 "a {} must find its data again after a restart: give it --name NAME or --data DIR, the same at each start",
@@ -89,14 +93,14 @@ impl NodeArgs {
             );
             return Err(CommandFailure::new(Exit::InvalidConfig, reason));
         }
-        if self.mysql.is_some() && !self.role.contains(&Role::Query) {
+        if self.mysql.is_some() && !self.role.concat().contains(&Role::Query) {
             return Err(CommandFailure::new(Exit::InvalidConfig, "--mysql needs the role query"));
         }
         let plain = self.file.load_with(Vec::new())?;
         let http = self.http.unwrap_or_else(|| SocketAddr::new(plain.config.http.listen.ip(), 0));
         let http = Override::new("--http", ["http", "listen"], http.to_string());
         let loaded = self.file.load_with(MysqlPortSettings::overrides(self.mysql).chain([http]).collect())?;
-        if self.role.contains(&Role::Master) && self.join.is_empty() {
+        if self.role.concat().contains(&Role::Master) && self.join.is_empty() {
             let listen = self.listen.unwrap_or(loaded.config.node.listen);
             self.check_masters(&loaded.config.cluster.masters, listen)
                 .map_err(|reason| CommandFailure::new(Exit::InvalidConfig, reason))?;
@@ -124,8 +128,9 @@ impl NodeArgs {
     }
 
     fn identity(&self, loaded: &Loaded, build: &'static str) -> NodeIdentity {
-        let roles: BTreeSet<Role> = self.role.iter().copied().collect();
-        let unnamed = || NodeName::of_process(self.role[0], std::process::id(), linux_process::host_name().as_deref());
+        let roles: BTreeSet<Role> = self.role.iter().flatten().copied().collect();
+        let unnamed =
+            || NodeName::of_process(self.role[0][0], std::process::id(), linux_process::host_name().as_deref());
         let name = self.name.as_deref().map_or_else(unnamed, NodeName::new);
         let free = SocketAddr::new(loaded.config.node.listen.ip(), 0);
         // Other nodes find a master by the configured address; all others announce theirs.

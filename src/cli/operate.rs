@@ -249,10 +249,12 @@ async fn view(client: &Client) -> Result<ClusterView, CommandFailure> {
     status::read(&text)
 }
 
-/// Says what stopping a drained node means. Embedded tiers are no task, so they do not move.
+/// Says what stopping a drained node means. Embedded tiers move only if mq is in a bucket.
 fn drained(view: &ClusterView, name: &str) -> String {
     let store = Role::Store.name();
-    match view.nodes.iter().any(|node| node.name == name && node.roles.iter().any(|role| role == store)) {
+    match !view.is_store_a_task()
+        && view.nodes.iter().any(|node| node.name == name && node.roles.iter().any(|role| role == store))
+    {
         true => format!(
             "{name} has no more tasks, but it serves the embedded tiers: while it is stopped, the cluster accepts no rows\n"
         ),

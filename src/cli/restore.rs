@@ -8,14 +8,19 @@ use std::sync::Arc;
 use clap::Args;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_config::Loaded;
+use holdfast_model::catalog::Catalog;
 use holdfast_model::cluster_record::{ClusterRecord, MasterDecisions, StoreState};
+use holdfast_model::definition_set::DefinitionSet;
 use holdfast_model::id::{PartitionId, Tip};
 use holdfast_node::external::{AdapterDeps, Externals};
 use holdfast_node::{COLD_FOLDER, LOCK_FILE, record_store};
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::durable;
+use holdfast_slave::files::key_share::KeyShare;
 use holdfast_slave::partition::events::SnapshotCopy;
+use holdfast_slave::partition::snapshot;
 use holdfast_slave::serve::snapshot_service;
+use holdfast_slave::serve::split_service;
 use holdfast_tiers::cold::{self, Cold};
 use holdfast_tiers::kv::{Kv, Snapshot};
 use holdfast_tiers::mq::{Mq, Offset};
@@ -27,6 +32,8 @@ use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output};
 
 /// Restore a backup into a new data folder, or into empty cold storage ([tiers.cold]). Then start holdfast on it.
+///
+/// [cluster] partitions may be a multiple of the backup's.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
     /// Where the backups are: a folder, or s3://bucket/folder.
@@ -59,6 +66,46 @@ fn check_settings(record: &ClusterRecord, loaded: &Loaded) -> Outcome {
     reason.map_or(Ok(()), |reason| Err(CommandFailure::new(Exit::InvalidConfig, reason)))
 }
 
+/// From one number of partitions to a multiple of it.
+struct Split {
+    from: u16,
+    to: u16,
+    /// The backup's. The configuration may lack what was defined while the cluster ran.
+    catalog: Catalog,
+}
+
+impl Split {
+    /// `None`: the number stays.
+    fn of(record: &ClusterRecord, loaded: &Loaded) -> Result<Option<Self>, CommandFailure> {
+        let (from, to) = (record.partitions, loaded.config.cluster.partitions);
+        let refuse = |reason: String| Err(CommandFailure::new(Exit::InvalidConfig, reason));
+        if from == to {
+            return Ok(None);
+        }
+        if !to.is_multiple_of(from) {
+            return refuse(format!(
+                "the backup needs [cluster] partitions = {from} or a multiple of that, and the configuration has {to}"
+            ));
+        }
+        if let Some(source) = loaded.config.sources.iter().find(|source| !source.snapshot) {
+            return refuse(format!(
+                "source '{}' has snapshot = false, and its checkpoint is for {from} partitions; keep that number",
+                source.name
+            ));
+        }
+        let catalog = match &record.decisions.definitions {
+            Some(known) => {
+                loaded
+                    .with_definitions(serde_json::from_str::<DefinitionSet>(&known.text).map_err(failed)?)
+                    .map_err(failed)?
+                    .catalog
+            }
+            None => loaded.catalog.clone(),
+        };
+        Ok(Some(Self { from, to, catalog }))
+    }
+}
+
 impl RestoreArgs {
     pub async fn run(self) -> Outcome {
         let loaded = self.file.load()?;
@@ -74,11 +121,14 @@ impl RestoreArgs {
         };
         let store = BackupStore::open(source, &self.file, false)?;
         let (name, manifest, record) = self.choose(&store).await?;
+        let split = Split::of(&record, &loaded)?;
+        let record = ClusterRecord { partitions: config.cluster.partitions, ..record };
         check_settings(&record, &loaded)?;
         self.check_empty(&loaded, &services).await?;
         let cold = self.open_cold(&loaded, &services)?;
         prepare(&*cold, &loaded, &record).await?;
-        let restored = stream::iter(manifest.numbered()).map(|(id, saved)| restore(&store, (&*cold, id), saved));
+        let restored =
+            stream::iter(manifest.numbered()).map(|(id, saved)| restore(&store, (&*cold, id), saved, split.as_ref()));
         restored.buffer_unordered(TRANSFERS).try_collect::<()>().await?;
         record_store::write(&*cold, &ClusterRecord { state: StoreState::Released, ..record }).await.map_err(failed)?;
         let next = match services.cold {
@@ -118,9 +168,15 @@ impl RestoreArgs {
             return Err(failed(format!("{} is not empty; give another --data folder", self.data.display())));
         }
         services.check().await.map_err(failed)?;
+        if let Some(log) = &services.log
+            && log.epoch().await.map_err(failed)?.is_some()
+        {
+            let url = loaded.config.tiers.for_log().url;
+            return Err(failed(format!("{url} has a cluster's log; name another folder for the restored cluster")));
+        }
         for partition in partitions(loaded) {
             let used = async {
-                Ok::<_, TierError>(match (&services.mq, &services.kv, &services.hot, &services.cache) {
+                Ok::<_, TierError>(match (&services.mq, &services.kv, &services.hot(), &services.cache) {
                     (Some(mq), ..) if mq.read(partition, Offset::MAX, 0).await?.end > 0 => Some("[tiers.mq] topic"),
                     (_, Some(kv), ..) if kv.tip(partition).await? != Tip::default() => Some("[tiers.kv.redis] prefix"),
                     (.., Some(hot), _) if hot.head(partition).await?.record.is_some() => {
@@ -170,7 +226,12 @@ async fn prepare(cold: &dyn Cold, loaded: &Loaded, record: &ClusterRecord) -> Ou
     record_store::write(cold, &ClusterRecord { state: StoreState::Restoring, ..record.clone() }).await.map_err(failed)
 }
 
-async fn restore(store: &BackupStore, (cold, id): (&dyn Cold, PartitionId), saved: &SavedPartition) -> Outcome {
+async fn restore(
+    store: &BackupStore,
+    (cold, id): (&dyn Cold, PartitionId),
+    saved: &SavedPartition,
+    split: Option<&Split>,
+) -> Outcome {
     let damaged = |failure: CommandFailure| {
         failed(format!(
             "{}; `holdfast backup check` says which backups are whole, and --backup chooses one",
@@ -182,11 +243,19 @@ async fn restore(store: &BackupStore, (cold, id): (&dyn Cold, PartitionId), save
         cold.put_file(id, file.name.clone(), bytes).await.map_err(failed)?;
     }
     let snapshot = Snapshot { epoch: saved.epoch, state: store.file(&saved.snapshot.path(id)).await.map_err(damaged)? };
-    let row_files =
-        saved.files.iter().map(|file| file.name.clone()).filter(|name| name.ends_with(".parquet")).collect();
-    snapshot_service::copy((cold, id), SnapshotCopy { made_ms: saved.as_of_ms, snapshot, row_files })
-        .await
-        .map_err(failed)
+    let Some(Split { from, to, catalog }) = split else { return put_copy((cold, id), snapshot).await };
+    for partition in (id.0..*to).step_by(usize::from(*from)).map(PartitionId) {
+        let made = split_service::split(cold, catalog, (id, &snapshot), KeyShare { partition, partitions: *to }).await;
+        put_copy((cold, partition), made.map_err(|error| failed(format!("cannot split partition {id}: {error}")))?)
+            .await?;
+    }
+    cold.remove_files(id, saved.files.iter().map(|file| file.name.clone()).collect()).await.map_err(failed)
+}
+
+async fn put_copy(place: (&dyn Cold, PartitionId), snapshot: Snapshot) -> Outcome {
+    let mut row_files = snapshot::files_named(&snapshot).map_err(failed)?;
+    row_files.retain(|name| name.ends_with(".parquet"));
+    snapshot_service::copy(place, SnapshotCopy { made_ms: 0, snapshot, row_files, seed: None }).await.map_err(failed)
 }
 
 /// Says in the store that its masters are gone.

@@ -3,7 +3,10 @@
 //! Invariant: the first signal stops the node cleanly, the second one at once. A process that hangs ends on the first.
 //! SIGHUP never ends it.
 
+use std::env;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use holdfast_config::Loaded;
@@ -62,12 +65,14 @@ async fn serve(
         () = reload_on(&mut hangup, &node, load, &first) => {}
         reason = node.refused() => return Err(CommandFailure::new(Exit::InvalidConfig, reason)),
         () = node.master_failed() => return Err(master_failed()),
+        () = node.ahead_of_clock() => return Err(restart(node).await),
         code = either(&mut terminate, &mut interrupt) => return end(node, code).await,
     }
     tokio::select! {
         code = either(&mut terminate, &mut interrupt) => end(node, code).await,
         reason = node.refused() => Err(CommandFailure::new(Exit::InvalidConfig, reason)),
         () = reload_on(&mut hangup, &node, load, &first) => unreachable!("it never resolves"),
+        () = node.ahead_of_clock() => Err(restart(node).await),
         () = node.displaced() => {
             let reason = format!("another process joined the cluster as '{name}'; every node needs a name of its own");
             Err(CommandFailure::failed(reason))
@@ -130,6 +135,14 @@ async fn say_why_not_ready(node: &RunningNode) {
         }
         said = reason.or(said);
     }
+}
+
+/// Under the same process id, so that it needs no supervisor. Returns only if that fails.
+async fn restart(node: RunningNode) -> CommandFailure {
+    warn!("this node started with a wrong clock, which is right now; restarting");
+    node.stop().await;
+    let (Ok(error) | Err(error)) = env::current_exe().map(|it| Command::new(it).args(env::args_os().skip(1)).exec());
+    CommandFailure::failed(format!("cannot restart after the clock was corrected: {error}. Start the process again"))
 }
 
 fn master_failed() -> CommandFailure {

@@ -77,6 +77,9 @@ fn a_tiers_kind_must_fit_and_needs_the_services_address() {
             "[capture]\nbatch_bytes = \"90MiB\"\n[tiers.mq]\nkind = \"kafka\"\nbrokers = [\"a:1\"]\n",
             "2:15: capture.batch_bytes: at most \"80MiB\"",
         ),
+        ("[tiers.mq]\nkind = 's3'\n", "2:8: tiers.mq.kind: history would be lost with a machine"),
+        ("[tiers.mq]\nurl = 's3://a/b'\n", "2:7: tiers.mq.url: is for kind = \"s3\""),
+        ("[tiers.hot]\nkind = 'mysql'\nurls = ['mysql://u@a/d', 'mysql://u@a/d']\n", "names a database twice"),
         ("[slave]\nremember_requests_most = 9\n", "2:26: slave.remember_requests_most: at least 20000"),
     ] {
         let found = error(text);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use holdfast_master::alerts::scale_out_service::ScaleOutSettings;
 use holdfast_model::mode::Tier;
-use holdfast_model::units::ByteSize;
+use holdfast_model::units::{ByteSize, Millis};
 use holdfast_tiers::cold::{elasticsearch, hbase, s3};
 use holdfast_tiers::hot::mysql_settings;
 use holdfast_tiers::redis::settings::{self, RedisUrl};
@@ -42,6 +42,10 @@ pub struct MqTier {
     pub topic: String,
     pub replication: u16,
     pub kafka: mq::kafka::Settings,
+    /// S3's. Empty: a folder in cold's.
+    pub url: String,
+    /// Between two objects of a log in S3.
+    pub write_interval: Millis,
 }
 
 /// The chunks and snapshots.
@@ -66,6 +70,8 @@ pub struct HotTier {
     pub page_cache: ByteSize,
     /// MySQL's or MariaDB's, without the password.
     pub url: String,
+    /// In place of `url`: several servers, each with its share of the partitions.
+    pub urls: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
     /// Days before today whose results are kept; 0: all.
@@ -178,8 +184,10 @@ impl KvTier {
 }
 
 impl HotTier {
-    pub fn for_mysql(&self) -> mysql_settings::Settings {
-        mysql_settings::Settings { url: self.url.clone(), keep_days: self.keep_days, ..self.mysql.clone() }
+    /// For each server.
+    pub fn for_mysql(&self) -> impl Iterator<Item = mysql_settings::Settings> {
+        let urls = self.urls.iter().chain([&self.url]).filter(|url| !url.is_empty());
+        urls.map(|url| mysql_settings::Settings { url: url.clone(), keep_days: self.keep_days, ..self.mysql.clone() })
     }
 }
 
@@ -222,6 +230,21 @@ impl TierSettings {
         [("mq", mq.kind), ("kv", kv.kind), ("hot", hot.kind), ("cache", cache.kind), ("cold", cold.kind)]
     }
 
+    /// Then the embedded tiers move with it, and start empty each time.
+    pub fn is_store_a_task(&self) -> bool {
+        self.mq.kind == TierKind::S3
+    }
+
+    /// For mq in a bucket. It has cold's endpoint and keys.
+    pub fn for_log(&self) -> s3::Settings {
+        let url = if self.mq.url.is_empty() {
+            format!("{}/mq", self.cold.url.trim_end_matches('/'))
+        } else {
+            self.mq.url.clone()
+        };
+        s3::Settings { url, ..self.cold.s3.clone() }
+    }
+
     /// Tiers with `policy = "manual"`.
     pub fn manual(&self) -> BTreeSet<Tier> {
         let Self { mq, kv, hot, cache, cold, .. } = self;
@@ -236,6 +259,12 @@ impl TierSettings {
         let mut agreed: Vec<_> = self.kinds().map(|(tier, kind)| (key(tier, "kind"), kind.name().to_owned())).into();
         if self.mq.kind == TierKind::Kafka {
             agreed.push((key("mq", "topic"), self.mq.topic.clone()));
+        }
+        if self.mq.kind == TierKind::S3 {
+            agreed.push((key("mq", "url"), self.for_log().url));
+        }
+        if self.hot.urls.len() > 1 {
+            agreed.push((key("hot", "urls"), self.hot.urls.join(", ")));
         }
         for (tier, kind, settings) in
             [("kv", self.kv.kind, &self.kv.redis), ("cache", self.cache.kind, &self.cache.redis)]
@@ -253,7 +282,14 @@ impl TierSettings {
         let tiers = [
             ("mq", mq.kind, &[TierKind::Kafka][..], "brokers", mq.brokers.is_empty(), "[\"host:9092\"]"),
             ("kv", kv.kind, &[TierKind::Redis], "urls", kv.urls.is_empty(), "[\"redis://host:6379\"]"),
-            ("hot", hot.kind, &[TierKind::Mysql], "url", hot.url.is_empty(), "\"mysql://user@host:3306/database\""),
+            (
+                "hot",
+                hot.kind,
+                &[TierKind::Mysql],
+                if hot.urls.is_empty() { "url" } else { "urls" },
+                hot.for_mysql().next().is_none(),
+                "\"mysql://user@host:3306/database\"",
+            ),
             ("cache", cache.kind, &[TierKind::Redis], "urls", cache.urls.is_empty(), "[\"redis://host:6379\"]"),
             (
                 "cold",
@@ -268,9 +304,15 @@ impl TierSettings {
             let name = services.iter().map(|service| service.name()).collect::<Vec<_>>().join(" or ");
             let complaint = match kind {
                 TierKind::Embedded if is_empty => continue,
+                TierKind::S3 if tier == "mq" => continue,
                 TierKind::Embedded => (tier, key, format!("is for kind = \"{name}\", but the kind is \"embedded\"")),
                 _ if !services.contains(&kind) => {
-                    (tier, "kind", format!("'{}' is not for {tier}, which can be embedded or {name}", kind.name()))
+                    let more = if tier == "mq" { " or s3" } else { "" };
+                    (
+                        tier,
+                        "kind",
+                        format!("'{}' is not for {tier}, which can be embedded or {name}{more}", kind.name()),
+                    )
                 }
                 // Reported at `kind`, which the user has set; `{key}` itself is only in the defaults.
                 _ if is_empty => (tier, "kind", format!("kind = \"{}\" also needs {key} = {example}", kind.name())),
@@ -295,6 +337,35 @@ impl TierSettings {
         if kv.kind == TierKind::Redis && cache.kind == TierKind::Redis && kv.redis.prefix == cache.redis.prefix {
             return Some(("cache", "redis", "has the same prefix as [tiers.kv.redis]; each needs its own".to_owned()));
         }
-        None
+        self.conflict()
+    }
+
+    /// Of keys that are each right by themselves.
+    fn conflict(&self) -> Option<TierComplaint> {
+        let Self { mq, kv, hot, cold, .. } = self;
+        let (is_s3, has_url) = (mq.kind == TierKind::S3, !mq.url.is_empty());
+        let conflicts = [
+            (has_url && !is_s3, "mq", "url", "is for kind = \"s3\""),
+            (has_url && !s3::is_url(&mq.url), "mq", "url", "an address like s3://bucket/folder is needed"),
+            (is_s3 && !mq.brokers.is_empty(), "mq", "brokers", "is for kind = \"kafka\", but the kind is \"s3\""),
+            (
+                is_s3 && cold.kind == TierKind::Embedded,
+                "mq",
+                "kind",
+                "history would be lost with a machine; set [tiers.cold] kind = \"s3\", too",
+            ),
+            (
+                is_s3 && !has_url && cold.kind != TierKind::S3,
+                "mq",
+                "kind",
+                "also needs url = \"s3://bucket/folder\", since cold has no bucket",
+            ),
+            (is_s3 && kv.kind != TierKind::Embedded, "kv", "kind", "must be \"embedded\" while mq is in a bucket"),
+            (!(1..=1_000).contains(&mq.write_interval.0), "mq", "write_interval", "between \"1ms\" and \"1s\""),
+            (!hot.url.is_empty() && !hot.urls.is_empty(), "hot", "urls", "takes the place of url; remove one of them"),
+            (BTreeSet::from_iter(&hot.urls).len() < hot.urls.len(), "hot", "urls", "names a database twice"),
+            (hot.urls.contains(&String::new()), "hot", "urls", "has an empty entry"),
+        ];
+        conflicts.into_iter().find_map(|(applies, tier, key, reason)| applies.then(|| (tier, key, reason.to_owned())))
     }
 }

@@ -73,6 +73,9 @@ pub struct Settings {
     /// The most memory that one request's rows take once read.
     pub request_memory: ByteSize,
     pub row_bytes: ByteSize,
+    /// mq is in a bucket and loses nothing, but kv is lost with a machine. Filled in from `[tiers.mq]`.
+    #[serde(skip)]
+    pub is_kv_volatile: bool,
 }
 
 impl Settings {
@@ -90,7 +93,7 @@ impl Settings {
             chunk_bytes: self.chunk_bytes.bytes(),
             skipped_offsets: self.skipped_offsets,
             // Requests that were forgotten would count again.
-            read_again: self.read_again.min(self.keys_remembered as u64 / 2),
+            read_again: if self.is_kv_volatile { 0 } else { self.read_again.min(self.keys_remembered as u64 / 2) },
             keys_remembered: self.keys_remembered,
             keys_remembered_for_ms: self.keys_remembered_for.as_i64(),
             retry: Backoff { first: self.retry_first, most: self.retry_most },
@@ -147,6 +150,7 @@ impl Settings {
             request_rows: 10_000,
             request_memory: ByteSize(4 << 20),
             row_bytes: ByteSize(4 << 10),
+            is_kv_volatile: false,
         }
     }
 }

@@ -292,7 +292,7 @@ impl GroupLoop {
     }
 
     pub(super) fn is_blank(&self) -> bool {
-        self.consensus.as_ref().is_none_or(|it| it.is_untouched() || it.applied() == 0)
+        self.consensus.as_ref().is_none_or(|it| !it.has_applied_any())
     }
 
     /// Needed only by a master that was just added: it does not have the group's addresses yet.

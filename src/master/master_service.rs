@@ -78,6 +78,7 @@ pub struct MasterParts {
     pub partitions: u16,
     /// Names of the captured sources.
     pub sources: Vec<Arc<str>>,
+    pub is_store_a_task: bool,
     /// Tiers whose mode only operators change.
     pub manual: BTreeSet<Tier>,
     pub definitions: NewDefinitions,
@@ -186,6 +187,7 @@ impl RunningMaster {
             definitions,
             is_file_edited,
             slave_factor,
+            is_store_a_task: parts.is_store_a_task,
         };
         let sessions = endpoints.sessions.clone();
         let journal: Arc<dyn Journal> = Arc::new(journal);

@@ -74,6 +74,7 @@ impl Test {
         let retry = Backoff { first: Millis(5), most: Millis(10) };
         let alerts = AlertSettings { webhook: String::new(), timeout: Millis(100), attempts: 1, retry, waiting: 1 };
         let parts = MasterParts {
+            is_store_a_task: false,
             settings: Settings::for_tests(),
             alerts,
             scale_out: ScaleOutSettings { command: vec![], factor: 1, timeout: Millis(100) },

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use holdfast_model::codec;
-use holdfast_model::report::{NodeReport, TierReport};
+use holdfast_model::report::{CLOCK_OFF_MAX_MS, CLOCKS_AGREE_MS, NodeReport, TierReport};
 use holdfast_model::task::{NodeName, NodeProfile, SourceOrder};
 use holdfast_model::units::Millis;
 use holdfast_net::control::{ClockReading, Directory, FromMaster, FromNode, MasterReply, MasterRequest};
@@ -97,6 +97,7 @@ struct ClusterUpdates {
     is_safe_to_exit: bool,
     is_displaced: bool,
     trouble: Option<String>,
+    is_ahead_of_clock: bool,
 }
 
 /// By address.
@@ -174,8 +175,17 @@ impl Member {
 
     /// Resolves if another process has taken this node's name; this one runs no task any more.
     pub async fn displaced(&self) {
+        self.until(|now| now.is_displaced).await;
+    }
+
+    /// Resolves if this process began far ahead of its machine's clock, which is right now, and other nodes do its work.
+    pub async fn ahead_of_clock(&self) {
+        self.until(|now| now.is_ahead_of_clock).await;
+    }
+
+    async fn until(&self, is_so: fn(&ClusterUpdates) -> bool) {
         let mut updates = self.updates.clone();
-        if updates.wait_for(|now| now.is_displaced).await.is_err() {
+        if updates.wait_for(is_so).await.is_err() {
             std::future::pending().await
         }
     }
@@ -319,8 +329,13 @@ impl AgentLoop {
             Effect::Send { .. } if !*self.parts.may_join.borrow() => {}
             Effect::Send { to, message } => self.send(&to, message),
             Effect::Fitness { confirmed_ms, trouble } => {
-                confirmed_ms.into_iter().for_each(|at_ms| self.parts.clock.confirm(at_ms));
-                self.updates.send_modify(|updates| updates.trouble = trouble);
+                let clock = &self.parts.clock;
+                confirmed_ms.into_iter().for_each(|at_ms| clock.confirm(at_ms));
+                // In this order, a pause between the two does not look like being ahead.
+                let (now_ms, machine_ms) = (clock.now_ms(), clock.machine_ms());
+                let is_right = confirmed_ms.is_some_and(|at_ms| (machine_ms - at_ms).abs() <= CLOCKS_AGREE_MS);
+                let is_ahead = is_right && trouble.is_some() && now_ms - machine_ms > CLOCK_OFF_MAX_MS;
+                self.updates.send_modify(|updates| (updates.trouble, updates.is_ahead_of_clock) = (trouble, is_ahead));
             }
             Effect::MakeReport => {
                 // Without an answer to `MakeReport` the node would never report again, so a panic counts as a failure.

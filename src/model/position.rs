@@ -17,6 +17,8 @@ impl Position {
     pub const ZERO: Self = Self(0);
     /// Higher than every position that a source gives: the highest number of 38 decimal digits.
     pub const LAST: Self = Self(10u128.pow(38) - 1);
+    /// The end of a request whose number of rows is not known: it was counted before its partition was split.
+    pub const ANY_ROWS: Self = Self(u32::MAX as u128);
 
     pub fn plus(self, count: u64) -> Self {
         Self(self.0 + u128::from(count))

@@ -79,6 +79,8 @@ pub struct TaskReport {
 pub const EMBEDDED: &str = "embedded";
 /// The `kind` of a further report on cold, behind those of the tiers: its documents cannot be written. The tier itself works.
 pub const DOCUMENTS: &str = "documents";
+/// The `kind` of a further report on cold: whether the node could be the store of a log in a bucket.
+pub const LOG_BUCKET: &str = "log bucket";
 
 /// A tier, as a node sees it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

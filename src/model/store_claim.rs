@@ -10,7 +10,7 @@ use crate::task::NodeName;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreClaim {
     pub node: NodeName,
-    /// Random, and kept in the folder.
+    /// Random, and kept in the folder, or beside a log in a bucket.
     pub id: u64,
     pub origin: StoreOrigin,
     /// With mq elsewhere, a new store is filled again, or answers say what it lacks.
@@ -26,6 +26,8 @@ pub enum StoreOrigin {
     /// It has, but without this id: under an earlier release, or before its id was lost.
     Unidentified,
     Accepted,
+    /// Some cluster uses it. It is accepted only if these masters have done so before.
+    InUse,
 }
 
 impl StoreClaim {
@@ -33,6 +35,7 @@ impl StoreClaim {
     pub fn is_valid(&self, granted: Option<&Self>, listed: Option<&NodeName>) -> bool {
         match (granted, listed) {
             (Some(granted), _) if granted.id == self.id => true,
+            _ if self.origin == StoreOrigin::InUse => false,
             (Some(granted), _) => {
                 granted.node == self.node && (self.is_replaceable || self.origin == StoreOrigin::Unidentified)
             }
@@ -70,6 +73,13 @@ mod tests {
         assert!(follows(claim("renamed", 1, Accepted, false)) && follows(claim("a", 2, Unidentified, false)));
         assert!(!follows(claim("a", 2, New, false)) && !follows(claim("a", 2, Accepted, false)));
         assert!(!follows(claim("b", 2, Unidentified, false)));
+    }
+
+    #[test]
+    fn i14_a_log_that_is_in_use_is_only_for_the_masters_that_have_it() {
+        let (found, granted) = (claim("", 1, StoreOrigin::InUse, false), |id| claim("", id, Accepted, false));
+        assert!(found.is_valid(Some(&granted(1)), None));
+        assert!(!found.is_valid(Some(&granted(2)), None) && !found.is_valid(None, None));
     }
 
     #[test]

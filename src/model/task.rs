@@ -123,6 +123,8 @@ pub enum Task {
     Archive(Day),
     /// Only `ANALYSIS` exists. Released nodes expect the number.
     AnalyseQueries(i32),
+    /// Writes the log and serves the embedded tiers. It exists only if mq is in a bucket.
+    Store,
 }
 
 impl Task {
@@ -136,6 +138,7 @@ impl Task {
             Self::Compute(_) | Self::Archive(_) => Role::Slave,
             Self::Capture(_) => Role::Capture,
             Self::AnalyseQueries(_) => Role::Query,
+            Self::Store => Role::Store,
         }
     }
 
@@ -153,6 +156,7 @@ impl fmt::Display for Task {
             Self::Capture(source) => write!(f, "capture {source}"),
             Self::Archive(day) => write!(f, "archive {day}"),
             Self::AnalyseQueries(_) => f.write_str("analyse queries"),
+            Self::Store => f.write_str("store"),
         }
     }
 }

@@ -26,8 +26,13 @@ pub fn not_lost(directory: &Directory, role: Role) -> impl Iterator<Item = &Node
     directory.nodes.iter().filter(may_answer).map(|(profile, _)| profile)
 }
 
+/// The owner of that task, if there is one. Otherwise the node with that role.
+///
 /// Also one that is lost: no other can replace it, and perhaps only the active master cannot reach it.
 pub fn store(directory: &Directory) -> Option<&NodeProfile> {
+    if let Some(task) = assignment(directory, &Task::Store) {
+        return node(directory, task.owner.as_ref()?).map(|(profile, _)| profile);
+    }
     let stores = directory.nodes.iter().filter(|(profile, _)| profile.roles.contains(&Role::Store));
     stores.min_by_key(|(_, state)| *state == NodeStanding::Lost).map(|(profile, _)| profile)
 }

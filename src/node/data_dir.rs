@@ -287,7 +287,10 @@ fn made_with(config: &Config, definitions: &DefinitionSet) -> StoredMeaning {
     // Offsets are valid in one mq only, and another kv or hot would be empty. Slaves fill another cache or cold by themselves.
     let is_fixed = |tier: &str| !["cache", "cold"].contains(&tier);
     for (tier, kind) in config.tiers.kinds().into_iter().filter(|(tier, _)| is_fixed(tier)) {
-        made_with.insert(format!("kind of tier {tier}"), kind.name().to_owned());
+        // With another count, partitions would leave their rows behind on their former servers.
+        let servers = if tier == "hot" { config.tiers.hot.urls.len() } else { 1 };
+        let kind = if servers > 1 { format!("{} on {servers} servers", kind.name()) } else { kind.name().to_owned() };
+        made_with.insert(format!("kind of tier {tier}"), kind);
     }
     made_with
 }

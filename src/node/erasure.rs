@@ -166,7 +166,7 @@ impl NodeErasure {
                 Ok(ErasedCount(None)) => Err("it is starting, or busy".to_owned()),
                 Err(error) => Err(error.to_string()),
             };
-        let mq = tiers.embedded_offsets(partition).await.map(|offsets| match is_mq_in_use {
+        let mq = tiers.stored_offsets(partition).await.map(|offsets| match is_mq_in_use {
             true => offsets.map_err(|error| error.to_string()),
             false => Err("it is not in use now".to_owned()),
         });

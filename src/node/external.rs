@@ -14,6 +14,7 @@ use holdfast_model::mode::Tier;
 use holdfast_model::report::{DOCUMENTS, TierReport};
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::locks::lock;
+use holdfast_tiers::Sink;
 use holdfast_tiers::TierError;
 use holdfast_tiers::cache::redis::RedisCache;
 use holdfast_tiers::cold::cut_files::CutFiles;
@@ -25,8 +26,10 @@ use holdfast_tiers::cold::parquet_documents::DOCUMENTS_WAIT;
 use holdfast_tiers::cold::parquet_store::ParquetStore;
 use holdfast_tiers::cold::s3::{S3Bucket, S3Error};
 use holdfast_tiers::hot::mysql::MysqlHot;
+use holdfast_tiers::hot::sharded::{self, Shard};
 use holdfast_tiers::kv::redis::RedisKv;
 use holdfast_tiers::mq::kafka::{KafkaMq, KafkaMqError, Settings as KafkaSettings};
+use holdfast_tiers::mq::s3::LogBucket;
 use holdfast_tiers::mysql_pool::MysqlError;
 use holdfast_tiers::redis::dialer::RedisError;
 use holdfast_tiers::redis::store::RedisStore;
@@ -110,8 +113,10 @@ pub struct AdapterDeps<'a> {
 #[derive(Clone, Default)]
 pub struct Externals {
     pub mq: Option<Arc<KafkaMq>>,
+    /// mq in a bucket. Roles use it through the store.
+    pub log: Option<LogBucket>,
     pub kv: Option<Arc<RedisKv>>,
-    pub hot: Option<Arc<MysqlHot>>,
+    pub hot_shards: Vec<Shard>,
     pub cache: Option<Arc<RedisCache>>,
     pub cold: Option<Arc<ParquetStore>>,
     /// Cold's rows as documents, and their server's address. No tier needs them, so they keep no node from starting.
@@ -174,19 +179,25 @@ impl Externals {
             let adapter = Adapter::Kafka { settings: Box::new(settings), folder: secrets.to_path_buf() };
             services.all.push(service(Tier::Mq, TierKind::Kafka, address, adapter));
         }
+        if tiers.mq.kind == TierKind::S3 {
+            let settings = tiers.for_log();
+            let bucket = S3Bucket::new(&settings, secrets)?;
+            services.log = Some(LogBucket::new(bucket.files(), partitions));
+            services.all.push(service(Tier::Mq, TierKind::S3, settings.url, Adapter::S3(bucket)));
+        }
         if tiers.kv.kind == TierKind::Redis {
             let kv = Arc::new(RedisKv::new(&tiers.kv.for_redis(), secrets)?);
             services.kv = Some(kv.clone());
             services.all.push(service(Tier::Kv, TierKind::Redis, urls(&tiers.kv.urls), Adapter::RedisKv(kv)));
         }
-        if tiers.hot.kind == TierKind::Mysql {
+        for mut settings in tiers.hot.for_mysql() {
             let password = tiers.hot.password.as_ref().map(|password| password.reveal(secrets)).transpose()?;
-            let mut settings = tiers.hot.for_mysql();
+            let url = settings.url.clone();
             settings.tls_roots = settings.tls_roots.map(|file| secrets.join(file));
             let hot = MysqlHot::open(settings, password.as_deref(), partitions, catalog, (*clock).clone())?;
             let hot = Arc::new(hot);
-            services.hot = Some(hot.clone());
-            services.all.push(service(Tier::Hot, TierKind::Mysql, tiers.hot.url.clone(), Adapter::Mysql(hot)));
+            services.hot_shards.push((url.clone(), hot.clone()));
+            services.all.push(service(Tier::Hot, TierKind::Mysql, url, Adapter::Mysql(hot)));
         }
         if tiers.cache.kind == TierKind::Redis {
             let settings = tiers.cache.for_redis();
@@ -198,6 +209,10 @@ impl Externals {
         }
         services.open_cold(deps)?;
         Ok(services)
+    }
+
+    pub fn hot(&self) -> Option<Arc<dyn Sink>> {
+        sharded::join(self.hot_shards.clone())
     }
 
     fn open_cold(&mut self, deps: &AdapterDeps<'_>) -> Result<(), ExternalError> {
@@ -245,6 +260,16 @@ impl Externals {
     /// Fails if the setup of a service is wrong. A service that cannot be reached is no error: it may come back.
     pub async fn check(&self) -> Result<(), ExternalError> {
         try_join_all(self.all.iter().map(|service| service.check_at_start())).await.map(drop)
+    }
+
+    /// Of all servers of a tier. `None`: it is embedded.
+    pub fn report(&self, tier: Tier) -> Option<TierReport> {
+        let reports = self.all.iter().filter(|service| service.tier == tier).map(|service| service.report());
+        reports.reduce(|all, one| TierReport {
+            used_bytes: all.used_bytes.zip(one.used_bytes).map(|(all, one)| all + one),
+            trouble: one.trouble.and(all.trouble),
+            ..all
+        })
     }
 
     /// `None`: documents are written, or there are none.

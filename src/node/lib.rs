@@ -9,6 +9,7 @@ mod cluster;
 mod credentials;
 mod data_dir;
 mod definitions;
+mod embedded_tiers;
 mod erasure;
 mod erasure_ledger;
 mod erasure_status;
@@ -28,6 +29,7 @@ mod sources;
 mod starting;
 mod stopping;
 mod store_admission;
+mod store_task;
 mod task_reports;
 mod tier_guards;
 mod tiers;
@@ -168,6 +170,11 @@ impl RunningNode {
     /// Resolves if another process has taken this node's name; this one runs no task any more.
     pub async fn displaced(&self) {
         self.member.displaced().await;
+    }
+
+    /// Resolves if this process should be restarted: its clock was corrected, and a process's time never goes back.
+    pub async fn ahead_of_clock(&self) {
+        self.member.ahead_of_clock().await;
     }
 
     /// Resolves if this process's master has stopped, because its disk failed, and the process should

@@ -78,7 +78,8 @@ impl Observer {
 
     async fn ask(&self) -> Reports {
         let (gates, partitions) = self.observed.roles.observe().await;
-        Reports { gates, partitions, captures: self.observed.roles.captures() }
+        let store = self.observed.tiers.store.as_ref().map(|store| store.state());
+        Reports { gates, partitions, captures: self.observed.roles.captures(), store }
     }
 
     /// The tasks that the newest directory assigns to this node, with the epochs of the assignments.
@@ -177,7 +178,7 @@ impl Observer {
             queries: metrics.queries(),
             precomputed: metrics.precomputed_answers.get(),
             without_cold: metrics.query_cold_unavailable.get(),
-            calls: self.observed.tiers.guards.all().each_ref().map(|guard| guard.calls()),
+            calls: Tier::ALL.map(|tier| self.observed.tiers.guards.of(tier).map(|guard| guard.calls()).sum()),
             cpu_seconds: linux_process::cpu_seconds().unwrap_or(0.0),
             freshness_buckets: metrics.freshness_buckets(),
             ..before
@@ -214,6 +215,7 @@ impl Observer {
                 Task::Capture(_) => "capture",
                 Task::Archive(_) => "archive",
                 Task::AnalyseQueries(_) => "analyse",
+                Task::Store => "store",
             };
             *counts.entry((kind, report.state.name())).or_insert(0) += 1;
         }

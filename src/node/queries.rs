@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use holdfast_config::Config;
+use holdfast_member::member_service::Member;
 use holdfast_model::alert::AlertConfig;
 use holdfast_model::id::Key;
 use holdfast_model::task::{BootId, NodeName, Role, Task};
@@ -141,11 +142,11 @@ impl QueryRole {
         [(service::ANALYSIS, rpc::serve::<AnalysisRpc>(analyse)), (service::ALERTS, rpc::serve::<AlertsRpc>(exchange))]
     }
 
-    pub fn spawn(&self, roles: &Roles) -> [JoinHandle<()>; 3] {
+    pub fn spawn(&self, roles: &Roles, member: Arc<Member>) -> [JoinHandle<()>; 3] {
         [
             actix_web::rt::spawn(self.precomputation.clone().run()),
             actix_web::rt::spawn(self.analysis.clone().run(roles.analysis.subscribe())),
-            actix_web::rt::spawn(self.alerts.clone().run()),
+            actix_web::rt::spawn(self.alerts.clone().run(Box::new(move || member.trouble().is_some()))),
         ]
     }
 

@@ -11,10 +11,13 @@ use holdfast_model::block::MetricTableId;
 use holdfast_model::cluster_record::ClusterRecord;
 use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_model::mode::Tier;
+use holdfast_slave::partition::snapshot;
 use holdfast_slave::serve::snapshot_service;
 use holdfast_tiers::cold::parquet_objects::archive_path;
 use holdfast_tiers::cold::{Cold, ColdQuery, Columns, TIER};
+use holdfast_tiers::kv::seeded;
 use holdfast_tiers::mq::Offset;
+use holdfast_tiers::mq::s3::LogBucket;
 use holdfast_tiers::remote::server::server_service::LocalTiers;
 use holdfast_tiers::{SinkQuery, TierError};
 
@@ -50,6 +53,21 @@ pub async fn write(cold: &dyn Cold, record: &ClusterRecord) -> Result<(), TierEr
         cold.put_file(HOME, Arc::from(name), bytes.clone()).await?;
     }
     Ok(())
+}
+
+/// Makes the log of new masters, unless there is one. After a restore, its offsets go on behind those of the snapshot copies.
+pub async fn begin_log(log: &LogBucket, tiers: &LocalTiers) -> Result<(), TierError> {
+    if log.epoch().await?.is_some() {
+        return Ok(());
+    }
+    let first_offset = |partition| async move {
+        let copy = snapshot_service::newer((&*tiers.cold, partition), None).await?;
+        // The owner of a damaged copy reports it.
+        let Some(applied) = copy.and_then(|copy| snapshot::applied(&copy).ok()) else { return Ok(0) };
+        seeded::put_seed(&*tiers.cold, partition, &applied).await.map(|()| seeded::next_offset(&applied))
+    };
+    let offsets = stream::iter(0..tiers.partitions).map(|partition| first_offset(PartitionId(partition)));
+    log.create(&offsets.buffered(REQUESTS).try_collect::<Vec<_>>().await?).await
 }
 
 /// The highest of the masters' epochs that a tier shows; 0: it is empty. mq shows only that there was one. `table`: any that is defined.

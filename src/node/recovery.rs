@@ -10,15 +10,19 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use holdfast_config::{Config, TierKind};
 use holdfast_master::master_service::MasterHandle;
+use holdfast_model::actor_epoch::ActorEpoch;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::cluster_record::{ClusterRecord, MasterDecisions, StoreState};
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::store_claim::{StoreClaim, StoreOrigin};
+use holdfast_model::task::NodeName;
 use holdfast_net::control::{MasterReply, MasterRequest};
 use holdfast_net::peers::DirectoryWatch;
 use holdfast_runtime::clock::instant;
 use holdfast_runtime::present_catalog::PresentCatalog;
 use holdfast_tiers::TierError;
+use holdfast_tiers::mq::s3::LogBucket;
 use holdfast_tiers::remote::server::server_service::LocalTiers;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -27,6 +31,7 @@ use tracing::{debug, warn};
 
 use super::data_dir::DataDir;
 use super::definitions::NodeDefinitions;
+use super::tiers::Tiers;
 use super::{record_store, wiring};
 
 /// Masters that have a catalog go on without a tier that has not answered by then (design I7).
@@ -46,6 +51,12 @@ const FOREIGN: &str = "the services hold another cluster's state, which these ma
     --from-cold`. For a new cluster, name another [tiers.kv.redis] prefix, [tiers.cache.redis] prefix, [tiers.mq] topic, database of \
     [tiers.hot] and place of [tiers.cold]";
 
+const FOREIGN_LOG: &str = "the bucket's folder belongs to another cluster. Give each cluster its own url in [tiers.cold] and \
+    [tiers.mq]. To take it over, stop all its nodes, run `holdfast restore --from-cold`, and use new --data folders";
+
+const EMPTIED: &str = "the tiers are empty, but these masters have used them: all would be counted from zero. Check the addresses in \
+    [tiers]. If their data is lost, restore a backup; that and a new cluster need new --data folders";
+
 /// What the node has to know of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 enum RecoveryState {
@@ -62,6 +73,8 @@ pub struct RecordKeeper {
     config: Config,
     /// Without circuit breakers: a node that is only a master would never close one again.
     tiers: LocalTiers,
+    /// If mq is in a bucket. Then no store runs before the masters assign one.
+    log: Option<LogBucket>,
     catalog: PresentCatalog,
     data: Arc<DataDir>,
     directories: DirectoryWatch,
@@ -109,6 +122,8 @@ struct Progress {
     waiting_since: Option<Instant>,
     lacks_cold: bool,
     has_recovered: bool,
+    /// For a new log. It stays the same in all attempts.
+    log_id: Option<u64>,
     written: Option<(Instant, MasterDecisions)>,
 }
 
@@ -132,6 +147,10 @@ impl Survey {
         found
     }
 
+    fn is_empty(&self) -> bool {
+        self.record.is_none() && self.unanswered.is_empty() && self.epochs.iter().all(|(_, epoch)| *epoch == 0)
+    }
+
     /// Is what the masters lack their own cluster's? `id`: of the record that this node has last written.
     fn is_ours(&self, own: &MasterDecisions, id: Option<u64>, services: &BTreeSet<Tier>) -> bool {
         match &self.record {
@@ -150,13 +169,13 @@ impl RecordKeeper {
     pub fn start(
         master: MasterHandle,
         config: &Config,
-        (tiers, definitions): (LocalTiers, &NodeDefinitions),
+        (tiers, definitions): (&Tiers, &NodeDefinitions),
         data: Arc<DataDir>,
         directories: DirectoryWatch,
     ) -> RunningKeeper {
         let ((state, states), (stop, stopped)) = (watch::channel(RecoveryState::Fine), watch::channel(false));
         let (config, catalog) = (config.clone(), definitions.present.clone());
-        let keeper = Self { master, config, tiers, catalog, data, directories, state };
+        let keeper = Self { master, config, tiers: tiers.local(), log: tiers.log(), catalog, data, directories, state };
         RunningKeeper { state: states, stop, task: actix_web::rt::spawn(keeper.run(stopped)) }
     }
 
@@ -231,7 +250,10 @@ impl RecordKeeper {
                     Err(TierError::Damaged { .. }) if !is_new => None,
                     record => record?,
                 };
-                Ok((record, record_store::highest_epoch(&self.tiers, tier, table).await?))
+                match self.log.as_ref().filter(|_| tier == Tier::Mq) {
+                    Some(log) => Ok((record, ActorEpoch::from_number(log.epoch().await?.unwrap_or(0)).assignment)),
+                    None => Ok((record, record_store::highest_epoch(&self.tiers, tier, table).await?)),
+                }
             };
             let limit = match tier {
                 _ if needed.contains(&tier) => NEEDED_TIMEOUT,
@@ -244,8 +266,8 @@ impl RecordKeeper {
         };
         let tiers = [
             (Tier::Mq, is_new),
-            (Tier::Kv, true),
-            (Tier::Hot, true),
+            (Tier::Kv, self.log.is_none()),
+            (Tier::Hot, self.log.is_none() || self.services().contains(&Tier::Hot)),
             (Tier::Cold, wiring::is_cold_configured(&self.config)),
         ];
         let mut survey = Survey::default();
@@ -274,6 +296,11 @@ impl RecordKeeper {
         if let Some(reason) = survey.record.as_ref().and_then(|it| it.refusal(cluster.partitions, &cluster.timezone)) {
             return Err(format!("cannot start on the cold storage of [tiers.cold]: {reason}"));
         }
+        // An embedded mq has the store's id. The second survey includes mq, from which all else may be made again (design I14).
+        let has_used_services = !is_new && self.data.cluster_id().is_some() && self.services().contains(&Tier::Mq);
+        if has_used_services && survey.is_empty() && self.survey(true, &needed).await.is_empty() {
+            return Err(EMPTIED.to_owned());
+        }
         let found = survey.found(&own);
         let has_lost = own.lack(&found);
         let is_awaited = |tier: &Tier| {
@@ -283,7 +310,16 @@ impl RecordKeeper {
             return Ok(if awaits_tiers { self.wait(progress, error).await } else { RETRY });
         }
         if has_lost && !survey.is_ours(&own, self.data.cluster_id(), &self.services()) {
-            return Err(FOREIGN.to_owned());
+            return Err(if self.log.is_some() { FOREIGN_LOG } else { FOREIGN }.to_owned());
+        }
+        if let Some(log) = self.log.as_ref().filter(|_| awaits_tiers) {
+            let is_released = survey.record.as_ref().is_some_and(|it| it.state == StoreState::Released);
+            match self.claim_log(log, progress, is_new, has_lost || is_released).await {
+                Ok(MasterReply::Done) => {}
+                Ok(MasterReply::OtherStore { .. }) => return Err(FOREIGN_LOG.to_owned()),
+                Ok(_) => return Ok(QUICK_RETRY),
+                Err(error) => return Ok(self.wait(progress, &error).await),
+            }
         }
         if has_lost || awaits_tiers {
             let lost = has_lost.then(|| Box::new(without_readable_sources(found.clone(), &self.config)));
@@ -304,6 +340,25 @@ impl RecordKeeper {
         progress.has_recovered |= has_lost;
         progress.lacks_cold = survey.unanswered.iter().any(|(tier, _)| *tier == Tier::Cold);
         Ok(if progress.lacks_cold { RETRY } else { Duration::ZERO })
+    }
+
+    /// The masters remember a log's id as they do that of a store's folder (design I14).
+    async fn claim_log(
+        &self,
+        log: &LogBucket,
+        progress: &mut Progress,
+        is_new: bool,
+        takes_over: bool,
+    ) -> Result<MasterReply, TierError> {
+        progress.log_id = progress.log_id.or(getrandom::u64().ok());
+        let id = log.id(progress.log_id.filter(|_| is_new)).await?;
+        let origin = if takes_over || progress.log_id == Some(id) { StoreOrigin::Accepted } else { StoreOrigin::InUse };
+        let claim = StoreClaim { node: NodeName::new(Tier::Mq.name()), id, origin, is_replaceable: false };
+        let reply = self.master.ask(MasterRequest::ClaimStore(claim)).await;
+        if is_new && reply == MasterReply::Done {
+            record_store::begin_log(log, &self.tiers).await?;
+        }
+        Ok(reply)
     }
 
     /// Says why no task is assigned, and gives the pause before the next attempt.

@@ -1,6 +1,6 @@
 //! Brings a node back into a cluster that has changed: remembers where the masters are, and has its own master rejoin them.
 //!
-//! Invariant: a master that follows an active one asks for nothing.
+//! Invariant: a master that has a log and follows an active one asks for nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,8 @@ pub async fn keep_in_group(master: MasterHandle, member: Arc<Member>, mut rejoin
     loop {
         sleep(CHECK_INTERVAL).await;
         let report = master.report().borrow().clone();
-        let is_left_out = report.active.is_none() && !report.is_over && member.has_active_master();
+        // A blank one hears an active master that was added later, and does not know where to answer.
+        let is_left_out = (report.active.is_none() || report.is_blank) && !report.is_over && member.has_active_master();
         checks = if is_left_out { checks.saturating_add(1) } else { 0 };
         if checks < CHECKS_LEFT_OUT {
             continue;

@@ -33,6 +33,7 @@ use holdfast_slave::serve::file_worker_service::FilePlaces;
 use holdfast_slave::serve::partitions_service::{ComputeTask, LocalPartitions, SlaveParts};
 use holdfast_slave::serve::standby_service;
 use holdfast_slave::settings::Settings as SlaveSettings;
+use holdfast_tiers::kv::seeded::SeededKv;
 use holdfast_tiers::stand_in::routes::KvRoutes;
 use holdfast_tiers::stand_in::store::StandInStore;
 use tokio::sync::watch;
@@ -41,6 +42,7 @@ use tracing::{error, warn};
 use super::NodeError;
 use super::captures::Captures;
 use super::definitions::NodeDefinitions;
+use super::store_task::StoreTask;
 use super::tiers::Tiers;
 use super::wiring::is_cold_configured;
 
@@ -60,6 +62,7 @@ pub struct Roles {
     pub analysis: watch::Sender<Option<Epoch>>,
     gates: Option<Arc<Supervisor<GateTask>>>,
     partitions: Option<Arc<Supervisor<ComputeTask>>>,
+    store: Option<Arc<StoreTask>>,
     captures: Option<Captures>,
 }
 
@@ -100,6 +103,31 @@ fn local_owners(local: &LocalPartitions, config: &Config) -> LocalOwners {
     }
 }
 
+fn gate_parts(
+    config: &Config,
+    tiers: &Tiers,
+    (routes, owners): (&KvRoutes, &LocalOwners),
+    threads: u16,
+    (clock, metrics): (&Clock, &Metrics),
+) -> GatesParts {
+    let (mut settings, mut routes) = (config.gate.clone(), routes.clone());
+    if config.tiers.is_store_a_task() {
+        settings.is_kv_volatile = true;
+        // Without cold's breaker, which may stay open for a while after the log is back.
+        routes.kv = Arc::new(SeededKv { kv: tiers.kv.clone(), cold: tiers.local().cold });
+    }
+    GatesParts {
+        mq: tiers.mq.clone(),
+        kv: routes.for_gates(),
+        owners: Arc::new(ClusterOwners { local: owners.clone(), router: routes.router }),
+        settings: Arc::new(settings),
+        threads,
+        restart: config.node.restart,
+        clock: clock.clone(),
+        metrics: metrics.clone(),
+    }
+}
+
 impl Roles {
     pub fn start(
         config: &Config,
@@ -110,7 +138,7 @@ impl Roles {
         (clock, metrics): (&Clock, &Metrics),
     ) -> Result<Self, NodeError> {
         let threads = if config.slave.threads == 0 { super::cores() as u16 } else { config.slave.threads };
-        let settings = Arc::new(config.gate.clone());
+
         let local = LocalPartitions::default();
         let copies = local.clone();
         let copies = Arc::new(move |partition| copies.find(partition).map(Addr::recipient));
@@ -134,7 +162,12 @@ impl Roles {
                 files,
                 partitions: config.cluster.partitions,
                 catalog: definitions.present.clone(),
-                settings: SlaveSettings { threads, results_memory: config.results_memory(), ..config.slave.clone() },
+                settings: SlaveSettings {
+                    threads,
+                    results_memory: config.results_memory(),
+                    is_kv_volatile: config.tiers.is_store_a_task(),
+                    ..config.slave.clone()
+                },
                 clock: clock.clone(),
                 metrics: metrics.clone(),
                 directories: router.directories.clone(),
@@ -145,23 +178,13 @@ impl Roles {
             slave
         });
         let local_gates = LocalGates::default();
-        let gates = wanted.gate.then(|| {
-            let parts = GatesParts {
-                mq: tiers.mq.clone(),
-                kv: kv_routes.for_gates(),
-                owners: Arc::new(ClusterOwners { local: owners.clone(), router }),
-                settings,
-                threads,
-                restart: config.node.restart,
-                clock: clock.clone(),
-                metrics: metrics.clone(),
-            };
-            GateTask::supervise(parts, local_gates.clone())
-        });
+        let gate_parts = || gate_parts(config, tiers, (&kv_routes, &owners), threads, (clock, metrics));
+        let gates = wanted.gate.then(|| GateTask::supervise(gate_parts(), local_gates.clone()));
         Ok(Self {
             gates,
             partitions,
             captures: wanted.captures,
+            store: tiers.store.clone(),
             local_gates,
             local_partitions: local,
             owners,
@@ -221,6 +244,7 @@ impl Tasks for Roles {
             (Task::Compute(partition), _, Some(partitions), _) => partitions.assign(*partition, epoch),
             (Task::Capture(_), .., Some(captures)) if captures.run(run.clone()) => {}
             (Task::AnalyseQueries(_), ..) => drop(self.analysis.send_replace(Some(epoch.number()))),
+            (Task::Store, ..) => self.store.iter().for_each(|store| store.assign(epoch.number())),
             // Masters assign tasks only to nodes that have the role.
             _ => error!(task = %run.task, "cannot run an assigned task: this node lacks its role or its source"),
         }
@@ -242,6 +266,10 @@ impl Tasks for Roles {
             (Task::AnalyseQueries(_), ..) => {
                 // Query nodes send the next owner what this one has not saved.
                 self.analysis.send_if_modified(|now| now.take_if(|now| *now == epoch.number()).is_some());
+                std::future::ready(()).boxed()
+            }
+            (Task::Store, ..) => {
+                self.store.iter().for_each(|store| store.release(epoch.number()));
                 std::future::ready(()).boxed()
             }
             _ => std::future::ready(()).boxed(),

@@ -54,7 +54,7 @@ use super::recovery::{RecordKeeper, RunningKeeper};
 use super::rejoining::{keep_in_group, remember_masters};
 use super::roles::{Roles, WantedRoles};
 use super::store_admission::StoreAdmission;
-use super::tiers::{Store, Tiers};
+use super::tiers::Tiers;
 use super::{
     DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure, erasure_status, http, mysql, sources, wiring,
 };
@@ -109,7 +109,7 @@ impl RunningNode {
         let parts = node.http_parts(&member, cluster, &services);
         let NodeServices { observer, erasure, queries } = services;
         let StartingNode { config, identity, http, listen, roles, sources, credentials, .. } = node;
-        tasks.extend(queries.iter().flat_map(|queries| queries.spawn(&roles)));
+        tasks.extend(queries.iter().flat_map(|queries| queries.spawn(&roles, member.clone())));
         tasks.extend(
             queries.iter().map(|role| actix_web::rt::spawn(sources::tell_queries(sources.clone(), role.clone()))),
         );
@@ -184,8 +184,12 @@ impl StartingNode {
         let router = TaskRouter { me: identity.name.clone(), directories: directories.clone(), peers };
         let deps = AdapterDeps { config: &config, catalog: &catalog, secrets: &secrets, clock: &clock };
         let admission = StoreAdmission::new(&identity, &config, &data)?;
-        let store = find_store(&identity, &config, &data, &router);
-        let tiers = Tiers::open(store, deps, &identity.roles).await?;
+        let store = RemoteStore::new(
+            router.peers.find_store(directories.clone()),
+            config.tiers.remote.clone(),
+            config.net.body,
+        );
+        let tiers = Tiers::open(&store, data.path(), deps, &identity.roles).await?;
         let captures = match identity.has(Role::Capture) {
             true => Some(wiring::captures(&config, &catalog, (&secrets, data.path()), &tiers, (&clock, &metrics))?),
             false => None,
@@ -243,6 +247,7 @@ impl StartingNode {
             definitions: wiring::first_definitions(config, catalog, data),
             is_file_edited: data.is_file_edited,
             compares_with_tiers: true,
+            is_store_a_task: config.tiers.is_store_a_task(),
             net: net.clone(),
             clock: clock.clone(),
             metrics: metrics.clone(),
@@ -255,7 +260,9 @@ impl StartingNode {
         let mut handlers: BTreeMap<u16, Arc<dyn Handler>> = BTreeMap::new();
         handlers.insert(service::NODE, mailbox.clone());
         handlers.extend(master.into_iter().flat_map(RunningMaster::handlers));
-        if identity.has(Role::Store) {
+        if let Some(store) = &tiers.store {
+            handlers.insert(service::STORE, store.clone());
+        } else if identity.has(Role::Store) {
             let server =
                 TierServer::start(tiers.local(), config.store.clone(), config.net.body).map_err(NodeError::Thread)?;
             handlers.insert(service::STORE, self.admission.guard(server));
@@ -387,7 +394,7 @@ impl StartingNode {
 
     fn keep_record(&self, master: &RunningMaster) -> RunningKeeper {
         let Self { config, definitions, tiers, directories, data, .. } = self;
-        RecordKeeper::start(master.handle(), config, (tiers.local(), definitions), data.clone(), directories.clone())
+        RecordKeeper::start(master.handle(), config, (tiers, definitions), data.clone(), directories.clone())
     }
 
     fn cluster_knowledge(&self, member: &Arc<Member>, observer: &Arc<Observer>) -> Arc<ClusterKnowledge> {
@@ -458,14 +465,4 @@ impl StartingNode {
 async fn report_tiers(tiers: Tiers, member: Arc<Member>) {
     let guards = tiers.guards.clone();
     guards.watch(async || member.tiers_are(tiers.reports()).await).await;
-}
-
-fn find_store<'a>(identity: &NodeIdentity, config: &Config, data: &'a DataDir, router: &TaskRouter) -> Store<'a> {
-    match identity.has(Role::Store) {
-        true => Store::Here(data.path()),
-        false => {
-            let link = router.peers.find_store(router.directories.clone());
-            Store::At(RemoteStore::new(link, config.tiers.remote.clone(), config.net.body))
-        }
-    }
 }

@@ -26,7 +26,7 @@ impl RunningNode {
     pub async fn stop(self) {
         self.readiness.set_stopping();
         self.leave().await;
-        let timeout = match self.tiers.can_write().await {
+        let timeout = match self.tiers.embedded().can_write().await {
             true => self.stop_timeout,
             false => {
                 warn!("the disk is full or has failed: stopping without waiting for results and states to be written");
@@ -64,7 +64,8 @@ impl RunningNode {
         if let Some(master) = self.master {
             master.stop().await;
         }
-        if let Err(error) = self.tiers.flush().await {
+        self.tiers.store.iter().for_each(|store| store.stop());
+        if let Err(error) = self.tiers.embedded().flush().await {
             warn!(%error, "cannot flush a tier");
         }
         info!("node stopped");

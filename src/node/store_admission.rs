@@ -35,7 +35,10 @@ pub struct StoreAdmission {
 impl StoreAdmission {
     pub fn new(identity: &NodeIdentity, config: &Config, data: &DataDir) -> Result<Arc<Self>, NodeError> {
         let (tiers, mut claim) = (&config.tiers, None);
-        if identity.has(Role::Store) && [tiers.mq.kind, tiers.kv.kind, tiers.cold.kind].contains(&TierKind::Embedded) {
+        if identity.has(Role::Store)
+            && !tiers.is_store_a_task()
+            && [tiers.mq.kind, tiers.kv.kind, tiers.cold.kind].contains(&TierKind::Embedded)
+        {
             let is_replaceable = tiers.mq.kind != TierKind::Embedded;
             let (id, origin) = data.store_id(getrandom::u64().map_err(NodeError::Random)?, !is_replaceable)?;
             // The master of `holdfast up` is in the same folder, so it cannot mean another.

@@ -22,6 +22,8 @@ pub struct Reports {
     pub gates: TaskReports<GateReport>,
     pub partitions: TaskReports<PartitionReport>,
     pub captures: BTreeMap<Arc<str>, (Epoch, CaptureReport)>,
+    /// With the detail.
+    pub store: Option<(TaskState, String)>,
 }
 
 /// Which tiers this node does without: they fail, or an operator has taken them out of use.
@@ -61,6 +63,10 @@ impl Reports {
                     TaskReport { epoch, state: TaskState::Running, detail: String::new(), ..base }
                 }
                 Task::Archive(_) => base,
+                Task::Store => match self.store.clone() {
+                    Some((state, detail)) => TaskReport { epoch, state, detail, ..base },
+                    None => base,
+                },
             }
         };
         tasks.into_iter().map(report).collect()
@@ -298,7 +304,7 @@ mod tests {
             let mut partitions = TaskReports::default();
             partitions.running.extend(report);
             partitions.busy.extend(is_busy.then_some(PARTITION));
-            let reports = Reports { gates: TaskReports::default(), partitions, captures: BTreeMap::new() };
+            let reports = Reports { gates: TaskReports::default(), partitions, captures: BTreeMap::new(), store: None };
             let said = known.renew(now_ms, reports.of_tasks(vec![(task.clone(), 7)], AwayTiers::default()));
             (said[0].epoch, said[0].state, said[0].since_ms, said[0].as_of_ms)
         };

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_all;
+use holdfast_config::Config;
 use holdfast_model::mode::Tier;
 use holdfast_model::task::Role;
 use holdfast_model::units::Millis;
@@ -20,20 +21,26 @@ use holdfast_tiers::guard::guard_service::TierGuard;
 use holdfast_tiers::guard::guarded_service::ProbeScope;
 use tokio::time::sleep;
 
-/// In the order of `Tier::ALL`.
+/// One for each tier, and for each server of hot. A tier has failed once all of its servers have.
 #[derive(Clone)]
-pub struct TierGuards([Arc<TierGuard>; Tier::ALL.len()]);
+pub struct TierGuards(Arc<[Arc<TierGuard>]>);
 
 /// Nobody waits for cold as for the others, and some stores bill each request: all times are this many times as long.
 const PATIENCE_WITH_COLD: u64 = 10;
 
-fn settings_for(tier: Tier, settings: breaker::Settings) -> breaker::Settings {
+fn settings_for(tier: Tier, config: &Config) -> breaker::Settings {
+    let settings = config.breaker;
     if tier != Tier::Cold {
-        return settings;
+        // A store that moves is back within seconds, so the pauses do not grow.
+        let most = if config.tiers.is_store_a_task() { settings.probe.first } else { settings.probe.most };
+        return breaker::Settings { probe: Backoff { most, ..settings.probe }, ..settings };
     }
     let longer = |time: Millis| Millis(time.0.saturating_mul(PATIENCE_WITH_COLD));
     let breaker::Settings { failures, within, idle, silence, probe, successes } = settings;
-    let probe = Backoff { first: longer(probe.first), most: longer(probe.most) };
+    let probe = Backoff {
+        first: longer(probe.first),
+        most: longer(if config.tiers.is_store_a_task() { probe.first } else { probe.most }),
+    };
     breaker::Settings {
         failures,
         within: longer(within),
@@ -52,29 +59,35 @@ pub fn probe_scope(roles: &BTreeSet<Role>, tier: Tier, partitions: u16) -> Probe
 }
 
 impl TierGuards {
-    pub fn new(settings: breaker::Settings, clock: &Clock) -> Self {
-        Self(Tier::ALL.map(|tier| TierGuard::new(tier, settings_for(tier, settings), clock.clone())))
+    pub fn new(config: &Config, clock: &Clock) -> Self {
+        let tiers = Tier::ALL.into_iter().chain(config.tiers.hot.urls.iter().skip(1).map(|_| Tier::Hot));
+        Self(tiers.map(|tier| TierGuard::new(tier, settings_for(tier, config), clock.clone())).collect())
     }
 
-    pub fn all(&self) -> &[Arc<TierGuard>; Tier::ALL.len()] {
-        &self.0
+    /// Of a tier with one server.
+    pub fn first(&self, tier: Tier) -> &Arc<TierGuard> {
+        &self.0[tier as usize]
+    }
+
+    pub fn of(&self, tier: Tier) -> impl Iterator<Item = &Arc<TierGuard>> {
+        self.0.iter().filter(move |guard| guard.tier() == tier)
     }
 
     /// What is wrong with a tier, as this node sees it.
     pub fn trouble(&self, tier: Tier) -> Option<String> {
-        let guard = self.0.iter().find(|guard| guard.tier() == tier)?;
-        guard.condition().borrow().trouble.as_ref().map(ToString::to_string)
+        self.of(tier)
+            .map(|guard| guard.condition().borrow().trouble.as_ref().map(ToString::to_string))
+            .reduce(Option::and)?
     }
 
     /// Does this node do without the tier now?
     pub fn is_refused(&self, tier: Tier) -> bool {
-        let guard = self.0.iter().find(|guard| guard.tier() == tier);
-        guard.is_some_and(|guard| guard.condition().borrow().refusal.is_some())
+        self.of(tier).all(|guard| guard.condition().borrow().refusal.is_some())
     }
 
     /// Calls `changed` whenever a tier fails or is back, for as long as the node runs.
     pub async fn watch(self, changed: impl AsyncFn()) {
-        let mut stands = self.0.each_ref().map(|guard| guard.condition());
+        let mut stands: Vec<_> = self.0.iter().map(|guard| guard.condition()).collect();
         loop {
             let any = select_all(stands.iter_mut().map(|stand| Box::pin(stand.changed())));
             // Fails only if a guard was dropped, and `self` holds them all.
@@ -94,7 +107,7 @@ impl TierGuards {
                 metrics.tier_mode.get_or_create(&TierLabel { tier: tier.name() }).set(mode.number());
             }
             let holds = || directory.holds.iter().filter(|hold| hold.until_ms.is_none_or(|until_ms| until_ms > now_ms));
-            for guard in &self.0 {
+            for guard in self.0.iter() {
                 guard.hold(holds().find(|hold| hold.tier == guard.tier()).map(|hold| hold.reason.as_str()));
             }
             let end_ms = holds().filter_map(|hold| hold.until_ms).min();
@@ -132,13 +145,16 @@ mod tests {
 
     #[actix_rt::test]
     async fn an_operators_drill_is_obeyed_and_ends_though_no_master_says_so() {
-        let (guards, metrics) = (TierGuards::new(SETTINGS, &Clock::System), Metrics::default());
+        let (guards, metrics) = (
+            TierGuards(Tier::ALL.map(|tier| TierGuard::new(tier, SETTINGS, Clock::System)).into()),
+            Metrics::default(),
+        );
         let until_ms = Some(Clock::System.now_ms() + 300);
         let holds = vec![Hold { tier: Tier::Hot, reason: "drill by an operator".to_owned(), until_ms }];
         let modes = vec![(Tier::Hot, Mode::Degraded)];
         let (_masters, directories) = watch::channel(Arc::new(Directory { modes, holds, ..Directory::default() }));
         let obeying = tokio::spawn(guards.clone().follow(directories, Clock::System, metrics.clone()));
-        let hot = guards.all().iter().find(|guard| guard.tier() == Tier::Hot).expect("it has a guard");
+        let hot = guards.first(Tier::Hot);
         let mut stand = hot.condition();
         let held = tokio::time::timeout(SOON, stand.wait_for(|stand| stand.refusal.is_some())).await;
         assert!(

@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::try_join_all;
 use holdfast_model::block::MetricTableId;
@@ -17,16 +16,12 @@ use holdfast_model::report::TierReport;
 use holdfast_model::task::Role;
 use holdfast_runtime::watchdog_service;
 use holdfast_tiers::cache::AnswerCache;
-use holdfast_tiers::cache::memory::MemoryCache;
-use holdfast_tiers::cache::memory_answers::MemoryAnswers;
+use holdfast_tiers::cold::Cold;
 use holdfast_tiers::cold::parquet_store::ParquetStore;
-use holdfast_tiers::cold::{self, Cold};
 use holdfast_tiers::guard::guarded_service;
-use holdfast_tiers::hot::embedded::EmbeddedHot;
-use holdfast_tiers::hot::embedded_retention::{HotRetention, SMALL_STORE_BYTES};
+use holdfast_tiers::hot::sharded;
 use holdfast_tiers::kv::Kv;
-use holdfast_tiers::kv::embedded::EmbeddedKv;
-use holdfast_tiers::mq::embedded::EmbeddedMq;
+use holdfast_tiers::mq::s3::LogBucket;
 use holdfast_tiers::mq::{Mq, Offset};
 use holdfast_tiers::remote::client::RemoteStore;
 use holdfast_tiers::remote::cold::RemoteCold;
@@ -34,17 +29,13 @@ use holdfast_tiers::remote::kv::RemoteKv;
 use holdfast_tiers::remote::mq::RemoteMq;
 use holdfast_tiers::remote::server::server_service::LocalTiers;
 use holdfast_tiers::remote::sink::RemoteSink;
-use holdfast_tiers::sled::reopening_service::Reopening;
 use holdfast_tiers::{Sink, TierError};
-use tokio::task::spawn_blocking;
-use tokio::time::sleep;
-use tracing::warn;
 
 use super::NodeError;
+use super::embedded_tiers::EmbeddedTiers;
 use super::external::{AdapterDeps, Externals};
+use super::store_task::StoreTask;
 use super::tier_guards::{TierGuards, probe_scope};
-
-const COMPACTION_POLL: Duration = Duration::from_secs(5);
 
 /// Each tier behind its circuit breaker.
 #[derive(Clone)]
@@ -59,97 +50,47 @@ pub struct Tiers {
     pub guards: TierGuards,
     /// For other nodes, without circuit breakers: each node has its own.
     local: LocalTiers,
+    /// Those that stay in this process.
     embedded: EmbeddedTiers,
+    /// If the masters may make this node the store. Its own roles then reach it as other nodes do.
+    pub store: Option<Arc<StoreTask>>,
     services: Externals,
 }
 
-/// The tiers that are embedded in this process.
-#[derive(Clone, Default)]
-struct EmbeddedTiers {
-    mq: Option<Arc<Reopening<EmbeddedMq>>>,
-    kv: Option<Arc<Reopening<EmbeddedKv>>>,
-    hot: Option<Arc<Reopening<EmbeddedHot>>>,
-    cache: Option<Arc<MemoryCache>>,
-    cold: Option<Arc<ParquetStore>>,
-}
-
-/// Where embedded tiers are.
-pub enum Store<'a> {
-    /// In this folder.
-    Here(&'a Path),
-    /// On another node.
-    At(Arc<RemoteStore>),
-}
-
 impl Tiers {
-    /// For a node with these roles. Fails if a service can be reached and cannot be used as it is.
-    pub async fn open(store: Store<'_>, deps: AdapterDeps<'_>, roles: &BTreeSet<Role>) -> Result<Self, NodeError> {
+    /// For a node with these roles and this data folder. Fails if a service can be reached and cannot be used as it is.
+    pub async fn open(
+        remote: &Arc<RemoteStore>,
+        folder: &Path,
+        deps: AdapterDeps<'_>,
+        roles: &BTreeSet<Role>,
+    ) -> Result<Self, NodeError> {
         let services = Externals::open(&deps)?;
         services.check().await?;
-        let (partitions, tiers) = (deps.config.cluster.partitions, &deps.config.tiers);
-        let mut embedded = EmbeddedTiers::default();
-        let mq: Arc<dyn Mq> = match (&services.mq, &store) {
-            (Some(kafka), _) => kafka.clone(),
-            (None, Store::At(store)) => Arc::new(RemoteMq::start(store)),
-            (None, Store::Here(folder)) => {
-                let cache_bytes = tiers.mq.page_cache.bytes();
-                let open = move |dir: &Path| EmbeddedMq::open(dir, partitions, cache_bytes);
-                embedded.mq.insert(Reopening::open("mq", folder.join("mq"), open)?).clone()
-            }
+        let mut local = elsewhere(&services, remote, &deps);
+        let (embedded, store) = match &services.log {
+            _ if !roles.contains(&Role::Store) => Default::default(),
+            Some(log) => (EmbeddedTiers::default(), Some(StoreTask::start(log.clone(), local.clone(), folder, &deps))),
+            None => (EmbeddedTiers::open(folder, &deps, &mut local)?, None),
         };
-        let kv: Arc<dyn Kv> = match (&services.kv, &store) {
-            (Some(redis), _) => redis.clone(),
-            (None, Store::At(store)) => Arc::new(RemoteKv::new(store)),
-            (None, Store::Here(folder)) => {
-                let cache_bytes = tiers.kv.page_cache.bytes();
-                let open = move |dir: &Path| EmbeddedKv::open(dir, partitions, cache_bytes);
-                embedded.kv.insert(Reopening::open("kv", folder.join("kv"), open)?).clone()
-            }
-        };
-        let hot: Arc<dyn Sink> = match (&services.hot, &store) {
-            (Some(mysql), _) => mysql.clone(),
-            (None, Store::At(store)) => Arc::new(RemoteSink::hot(store)),
-            (None, Store::Here(folder)) => embedded.hot.insert(open_hot(folder, &deps)?).clone(),
-        };
-        let cache: Arc<dyn Sink> = match (&services.cache, &store) {
-            (Some(redis), _) => redis.clone(),
-            (None, Store::At(store)) => Arc::new(RemoteSink::cache(store)),
-            (None, Store::Here(_)) => {
-                let cache = MemoryCache::new(partitions, tiers.cache.memory_limit.bytes());
-                embedded.cache.insert(Arc::new(cache)).clone()
-            }
-        };
-        let answers: Arc<dyn AnswerCache> = match (&services.cache, &store) {
-            (Some(redis), _) => redis.clone(),
-            (None, Store::At(store)) => Arc::new(RemoteSink::cache(store)),
-            // Twice: while answers are replaced, old and new ones may be there together.
-            (None, Store::Here(_)) => {
-                Arc::new(MemoryAnswers::new(deps.config.query.ahead_memory.bytes().saturating_mul(2)))
-            }
-        };
-        let cold: Arc<dyn Cold> = match (&services.cold, &store) {
-            (Some(service), _) => service.clone(),
-            (None, Store::At(store)) => Arc::new(RemoteCold::new(store, deps.catalog)),
-            (None, Store::Here(folder)) => {
-                let files = (tiers.cold.memory.bytes(), super::cores());
-                let cold = cold::embedded::open_in(folder, partitions, deps.catalog, files)?;
-                embedded.cold.insert(Arc::new(cold)).clone()
-            }
-        };
-        let guards = TierGuards::new(deps.config.breaker, deps.clock);
-        let [of_mq, of_kv, of_hot, of_cache, of_cold] = guards.all();
-        let probes = |tier| probe_scope(roles, tier, partitions);
+        let guards = TierGuards::new(deps.config, deps.clock);
+        let probes = |tier| probe_scope(roles, tier, local.partitions);
         let table = deps.catalog.metric_tables().first().map_or(MetricTableId(0), |table| table.id);
+        let guard_hot = |hot, guard| guarded_service::sink(hot, guard, probes(Tier::Hot), table);
+        let shards = services.hot_shards.iter().zip(guards.of(Tier::Hot));
+        let hot =
+            sharded::join(shards.map(|((address, hot), guard)| (address.clone(), guard_hot(hot, guard))).collect());
         Ok(Self {
-            mq: guarded_service::mq(&mq, of_mq, probes(Tier::Mq)),
-            kv: guarded_service::kv(&kv, of_kv, probes(Tier::Kv)),
-            hot: guarded_service::sink(&hot, of_hot, probes(Tier::Hot), table),
-            cache: guarded_service::sink(&cache, of_cache, probes(Tier::Cache), table),
-            answers: guarded_service::answers(&answers, of_cache),
-            cold: guarded_service::cold(&cold, of_cold, probes(Tier::Cold), table),
-            local: LocalTiers { mq, kv, hot, cache, answers, cold, partitions },
+            mq: guarded_service::mq(&local.mq, guards.first(Tier::Mq), probes(Tier::Mq)),
+            kv: guarded_service::kv(&local.kv, guards.first(Tier::Kv), probes(Tier::Kv)),
+            hot: hot.unwrap_or_else(|| guard_hot(&local.hot, guards.first(Tier::Hot))),
+            cache: guarded_service::sink(&local.cache, guards.first(Tier::Cache), probes(Tier::Cache), table),
+            answers: guarded_service::answers(&local.answers, guards.first(Tier::Cache)),
+            cold: guarded_service::cold(&local.cold, guards.first(Tier::Cold), probes(Tier::Cold)),
+            local,
             guards,
             embedded,
+            store,
             services,
         })
     }
@@ -159,10 +100,18 @@ impl Tiers {
         self.local.clone()
     }
 
-    /// Is any tier embedded in this process?
+    pub fn log(&self) -> Option<LogBucket> {
+        self.services.log.clone()
+    }
+
+    /// Those that this process has now.
+    pub fn embedded(&self) -> EmbeddedTiers {
+        self.store.as_ref().map_or_else(|| self.embedded.clone(), |store| store.embedded())
+    }
+
+    /// Does any tier stop with this process?
     pub fn holds_any(&self) -> bool {
-        let EmbeddedTiers { mq, kv, hot, cache, cold } = &self.embedded;
-        mq.is_some() || kv.is_some() || hot.is_some() || cache.is_some() || cold.is_some()
+        self.embedded.has_any()
     }
 
     pub fn holds_cold(&self) -> bool {
@@ -175,62 +124,35 @@ impl Tiers {
     }
 
     pub fn reports(&self) -> Vec<TierReport> {
-        let EmbeddedTiers { mq, kv, hot, cache, cold } = &self.embedded;
-        let disk = |tier, used: Option<u64>| embedded_report(tier, used.is_some(), used, None);
-        let cached = cache.as_ref().map(|cache| cache.usage());
-        let embedded = vec![
-            disk(Tier::Mq, mq.as_ref().map(|mq| mq.now().map_or(0, |mq| mq.usage().disk_bytes))),
-            disk(Tier::Kv, kv.as_ref().map(|kv| kv.now().map_or(0, |kv| kv.usage().disk_bytes))),
-            disk(Tier::Hot, hot.as_ref().map(|hot| hot.now().map_or(0, |hot| hot.usage().disk_bytes))),
-            embedded_report(Tier::Cache, cached.is_some(), cached.map(|it| it.bytes), cached.map(|it| it.limit_bytes)),
-            disk(Tier::Cold, cold.as_ref().map(|cold| cold.usage().disk_bytes)),
-        ];
         let service = |report: TierReport| {
-            let service = self.services.all.iter().find(|service| service.tier == report.tier);
-            let report = service.map_or(report, |service| service.report());
-            let trouble = self.guards.trouble(report.tier).or(report.trouble);
-            TierReport { trouble, ..report }
+            let report = self.services.report(report.tier).unwrap_or(report);
+            TierReport { trouble: self.guards.trouble(report.tier).or(report.trouble), ..report }
         };
-        embedded.into_iter().map(service).chain(self.services.documents_report()).collect()
+        let further = self.services.documents_report().into_iter().chain(self.store.iter().map(|store| store.report()));
+        self.embedded().reports().into_iter().map(service).chain(further).collect()
     }
 
     /// Keeps the reports of the services up to date, and shows the watchdog that the embedded stores work, for as long as the node
     /// runs. A store that fails does not hang.
     pub async fn watch(self) {
         let stores = async {
-            if self.holds_any() {
-                watchdog_service::watch("the flush of the embedded stores".to_owned(), || self.flush()).await;
+            if self.holds_any() || self.store.is_some() {
+                watchdog_service::watch("the flush of the embedded stores".to_owned(), || async {
+                    self.embedded().flush().await
+                })
+                .await;
             }
         };
-        futures::join!(self.services.clone().watch(), stores, self.compact_hot());
+        futures::join!(self.services.clone().watch(), stores, self.embedded.compact_hot());
     }
 
-    /// Once: later days only take the room of those that expire.
-    async fn compact_hot(&self) {
-        let Some(hot) = &self.embedded.hot else { return };
-        while !hot.now().is_ok_and(|hot| hot.has_dropped_history()) {
-            sleep(COMPACTION_POLL).await;
+    /// The first offset that mq has of a partition, and its end. `None`: this node is no store of mq, and will not be.
+    pub async fn stored_offsets(&self, partition: PartitionId) -> Option<Result<(Offset, Offset), TierError>> {
+        if self.embedded.mq.is_none() && self.store.is_none() {
+            return None;
         }
-        if let Err(error) = hot.purge().await {
-            warn!(%error, "cannot compact hot; its files stay larger than they need to be");
-        }
-    }
-
-    /// Do the disks of the embedded tiers work, and have room?
-    pub async fn can_write(&self) -> bool {
-        let EmbeddedTiers { mq, kv, hot, .. } = self.embedded.clone();
-        let can_write = move || {
-            mq.is_none_or(|mq| mq.can_write())
-                && kv.is_none_or(|kv| kv.can_write())
-                && hot.is_none_or(|hot| hot.can_write())
-        };
-        spawn_blocking(can_write).await.unwrap_or(false)
-    }
-
-    /// The first offset that mq has of a partition, and its end; `None`: mq is not embedded in this process.
-    pub async fn embedded_offsets(&self, partition: PartitionId) -> Option<Result<(Offset, Offset), TierError>> {
         // From an offset beyond any end, so that nothing is read but the offsets.
-        Some(self.embedded.mq.as_ref()?.read(partition, Offset::MAX, 0).await.map(|read| (read.low, read.end)))
+        Some(self.local.mq.read(partition, Offset::MAX, 0).await.map(|read| (read.low, read.end)))
     }
 
     /// The cold tier, if this node looks after its files: the store does if it is embedded, slaves do if it is a service.
@@ -243,45 +165,25 @@ impl Tiers {
         if let Some(cold) = self.own_cold(is_slave) {
             try_join_all(partitions.iter().map(|partition| cold.purge(*partition))).await?;
         }
-        let EmbeddedTiers { mq, kv, hot, .. } = &self.embedded;
-        if let Some(mq) = mq {
-            mq.purge().await?;
-        }
-        if let Some(kv) = kv {
-            kv.purge().await?;
-        }
-        match hot {
-            Some(hot) => hot.purge().await,
-            None => Ok(()),
-        }
-    }
-
-    /// Makes the embedded tiers durable.
-    pub async fn flush(&self) -> Result<(), TierError> {
-        let EmbeddedTiers { mq, kv, hot, .. } = &self.embedded;
-        if let Some(mq) = mq {
-            mq.now()?.flush().await?;
-        }
-        if let Some(kv) = kv {
-            kv.now()?.flush().await?;
-        }
-        match hot {
-            Some(hot) => hot.now()?.flush().await,
-            None => Ok(()),
-        }
+        self.store.iter().try_for_each(|store| store.check_removed())?;
+        self.embedded().purge().await
     }
 }
 
-fn open_hot(folder: &Path, deps: &AdapterDeps<'_>) -> Result<Arc<Reopening<EmbeddedHot>>, TierError> {
-    let (partitions, tiers) = (deps.config.cluster.partitions, &deps.config.tiers);
-    let cache_bytes = tiers.hot.page_cache.bytes();
-    let (calendar, clock) = (deps.catalog.calendar().clone(), deps.clock.clone());
-    let retention = HotRetention::new(tiers.hot.keep_days, SMALL_STORE_BYTES, calendar, clock);
-    let open =
-        move |dir: &Path| EmbeddedHot::open(dir, partitions, cache_bytes).map(|hot| hot.keeping(retention.clone()));
-    Reopening::open("hot", folder.join("hot"), open)
-}
-
-fn embedded_report(tier: Tier, holds: bool, used_bytes: Option<u64>, limit_bytes: Option<u64>) -> TierReport {
-    TierReport { tier, kind: "embedded".to_owned(), holds, used_bytes, limit_bytes, calls: 0.0, trouble: None }
+/// Each tier's service, or else the store.
+fn elsewhere(services: &Externals, store: &Arc<RemoteStore>, deps: &AdapterDeps<'_>) -> LocalTiers {
+    let Externals { mq, log, kv, cache, cold, .. } = services.clone();
+    LocalTiers {
+        mq: match (mq, log) {
+            (Some(kafka), _) => kafka,
+            (None, Some(_)) => Arc::new(RemoteMq::start(store).confirming(deps.clock.clone())),
+            (None, None) => Arc::new(RemoteMq::start(store)),
+        },
+        kv: if let Some(redis) = kv { redis } else { Arc::new(RemoteKv::new(store)) },
+        hot: services.hot().unwrap_or_else(|| Arc::new(RemoteSink::hot(store))),
+        cache: if let Some(redis) = cache.clone() { redis } else { Arc::new(RemoteSink::cache(store)) },
+        answers: if let Some(redis) = cache { redis } else { Arc::new(RemoteSink::cache(store)) },
+        cold: if let Some(service) = cold { service } else { Arc::new(RemoteCold::new(store, deps.catalog)) },
+        partitions: deps.config.cluster.partitions,
+    }
 }

@@ -77,6 +77,9 @@ pub struct Settings {
     pub missing_most: usize,
     /// Back-off after a tier failed.
     pub retry: Backoff,
+    /// kv and the embedded sinks start empty after each move of the store. Filled in from `[tiers.mq]`.
+    #[serde(skip)]
+    pub is_kv_volatile: bool,
 }
 
 impl Settings {
@@ -95,6 +98,7 @@ impl Settings {
     /// Small limits, so that tests reach them.
     pub fn for_tests() -> Self {
         Self {
+            is_kv_volatile: false,
             threads: 1,
             mailbox: 64,
             emit_interval: Millis(10),

@@ -86,6 +86,7 @@ fn i15_a_node_whose_clock_jumps_keeps_its_time_and_loses_its_tasks_until_the_clo
         ("FAKETIME_TIMESTAMP_FILE", cluster.path("clock").display().to_string()),
         ("FAKETIME_CACHE_DURATION", "1".into()),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+        ("FAKETIME_FORCE_MONOTONIC_FIX", "0".into()),
     ];
     cluster.node("gate-1").start();
     cluster.wait_balanced();
@@ -103,4 +104,15 @@ fn i15_a_node_whose_clock_jumps_keeps_its_time_and_loses_its_tasks_until_the_clo
         cluster.wait_balanced();
         cluster.assert_truth(&QUERIES);
     }
+    // One that starts ahead cannot go back, so it restarts itself.
+    cluster.node("gate-1").kill();
+    set_clock(&cluster, "+1h");
+    cluster.node("gate-1").start();
+    cluster.wait("the status names the clock", |cluster| {
+        let said = cluster.view("gate-0")?["complaints"].to_string();
+        if said.contains("gate-1 is 3600 s ahead") { Ok(()) } else { Err(said) }
+    });
+    set_clock(&cluster, "+0");
+    cluster.wait_balanced();
+    cluster.assert_truth(&QUERIES);
 }

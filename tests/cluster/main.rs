@@ -19,7 +19,10 @@ mod precomputed;
 mod process;
 mod proxy;
 mod scripts;
+#[path = "../services/mod.rs"]
+mod services;
 mod slaves;
+mod three_nodes;
 mod truth;
 mod upgrade;
 mod worst_days;

@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, free_port};
+use crate::services::scripted::Scripted;
 
 const HOLDFAST: &str = env!("CARGO_BIN_EXE_holdfast");
 
@@ -80,4 +81,15 @@ fn the_cost_of_a_lost_master_can_be_measured() {
     let (said, wrong) = (String::from_utf8_lossy(&measured.stdout), String::from_utf8_lossy(&measured.stderr));
     // The command fails, too, if recovery takes longer than its goal, which can happen beside other tests.
     assert!(said.contains("the next one commits"), "{said}{wrong}");
+}
+
+#[test]
+fn three_nodes_and_a_bucket_can_be_started_for_a_trial() {
+    if !Scripted::is_installed("s3") {
+        return;
+    }
+    let _alone = Cluster::empty();
+    let scripts = Scripts { folder: tempfile::tempdir().expect("a temporary folder"), port: free_port() };
+    assert!(scripts.says("local-cluster", &["three", "--background"]).contains("3 processes"));
+    assert!(scripts.says("local-cluster", &["stop"]).contains("Stopped 3 processes"));
 }

@@ -165,7 +165,8 @@ fn a_backup_under_load_restores_to_the_totals_of_its_moment() {
     fails(&sandbox, RESTORE, "is not empty");
     lose_data(&sandbox, running);
 
-    fails(&sandbox, "restore safe --data data", "partitions = 2");
+    fs::write(sandbox.path("odd.toml"), "cluster.partitions = 3").expect("it is ours");
+    fails(&sandbox, "restore safe --data data --config odd.toml", "partitions = 2 or a multiple");
     succeeds(&sandbox, RESTORE);
     let running = sandbox.start();
     let restored = steps(&running);
@@ -346,5 +347,92 @@ fn a_captured_table_loses_nothing_by_a_restore_whether_or_not_it_may_be_read_aga
         database.sql("insert into captured.orders values (4, 0, 1000, now())");
         succeeds(&sandbox, RESTORE);
         assert_eq!(total(&sandbox.start()), 1_202, "snapshot = {snapshot}");
+
+        fs::remove_dir_all(sandbox.path("data")).expect("it is ours");
+        let config = fs::read_to_string(sandbox.path("holdfast.toml")).expect("it is ours");
+        sandbox.configure(&config.replace("partitions = 2", "partitions = 6"));
+        if snapshot {
+            succeeds(&sandbox, RESTORE);
+            assert_eq!(total(&sandbox.start()), 1_202);
+        } else {
+            fails(&sandbox, RESTORE, "snapshot = false");
+        }
     }
+}
+
+#[test]
+fn a_data_folder_moves_into_a_bucket_by_a_backup() {
+    let Some(bucket) = Scripted::start_if_installed("s3") else { return };
+    let sandbox = Sandbox::new(CONFIG);
+    let running = with_history(&sandbox, 60);
+    define_and_delete(&sandbox);
+    succeeds(&sandbox, "backup safe");
+    lose_data(&sandbox, running);
+    sandbox.configure(&format!("{CONFIG}{}", bucket.as_mq_and_cold("shop")));
+    succeeds(&sandbox, RESTORE);
+    for before in [60, 61] {
+        let running = sandbox.start();
+        assert_defined_and_deleted(&running, before);
+        running.kill();
+    }
+    fails(&sandbox, RESTORE, "has a cluster's log");
+    sandbox.configure(&format!("{CONFIG}{}", bucket.as_mq_and_cold("mistyped")));
+    fails(&sandbox, &format!("{UP} --data data"), "the tiers are empty");
+    let other = format!("{CONFIG}{}", bucket.as_mq_and_cold("other"));
+    sandbox.configure(&other);
+    fs::rename(sandbox.path("data"), sandbox.path("first")).expect("it is ours");
+    sandbox.start().kill();
+    fails(&sandbox, &format!("{UP} --data first"), "belongs to another cluster");
+}
+
+const APPEND_ONLY: &str = r#"
+[[table]]
+name = "visits"
+key = []
+partition_by = "shop"
+time = "seen_at"
+columns = { shop = "text", buyer = "int", seen_at = "timestamp" }
+
+[[metric]]
+name = "traffic"
+table = "visits"
+select = ["count(*) as n", "count(distinct buyer) as buyers", "max(buyer) as highest"]
+windows = ["day"]
+"#;
+
+#[test]
+fn a_restore_from_16_to_64_partitions_has_equal_rows_and_metrics_and_counts_a_retry_once() {
+    let config = |partitions| format!("{CONFIG}{APPEND_ONLY}").replace("partitions = 2", partitions);
+    let sandbox = Sandbox::new(&config("partitions = 16"));
+    let running = with_history(&sandbox, 60);
+    let rows: String =
+        (0..600).map(|it| format!("shop-{},{it},2020-01-0{}T00:00:00Z\n", it % 199, it % 2 + 1)).collect();
+    let visit = |running: &Running, key| {
+        running.client.ingest("visits", CSV, Some(key), format!("shop,buyer,seen_at\n{rows}")).receipt()
+    };
+    let everything = |running: &Running| {
+        [
+            "orders",
+            "sales_day",
+            "visits",
+            "traffic_day",
+            "visits where shop = 'shop-7'",
+            "traffic_day where shop = 'shop-8'",
+        ]
+        .map(|from| running.client.settled(&format!("select * from {from} order by 1, 2, 3"), now_ms()).rows)
+    };
+    visit(&running, "first");
+    let before = everything(&running);
+    succeeds(&sandbox, "backup safe");
+    lose_data(&sandbox, running);
+
+    sandbox.configure(&config("partitions = 64"));
+    succeeds(&sandbox, RESTORE);
+    let running = sandbox.start();
+    visit(&running, "first");
+    assert!(everything(&running) == before);
+    send(&running.client, 0..62);
+    assert_eq!(steps(&running), [62; 4]);
+    visit(&running, "second");
+    assert_eq!(running.client.settled_number("select sum(n) - sum(buyers) from traffic_day"), 600);
 }

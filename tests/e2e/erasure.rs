@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::client::{CSV, now_ms};
 use crate::sandbox::Sandbox;
+use crate::services::scripted::Scripted;
 
 const CONFIG: &str = r#"
 [cluster]
@@ -161,4 +162,28 @@ fn once_the_status_says_done_no_file_of_an_idle_cluster_has_the_merchant() {
     sandbox.configure(&keeping);
     let _running = sandbox.start();
     assert_eq!(status().0, Some(0), "it stays done");
+}
+
+#[test]
+fn a_deletion_is_done_only_once_the_log_in_the_bucket_is_trimmed() {
+    let Some(bucket) = Scripted::start_if_installed("s3") else { return };
+    let config = format!("{CONFIG}{}", bucket.as_mq_and_cold("shop"));
+    let sandbox = Sandbox::new(&config.replace(r#"mq_keep = "2s""#, r#"mq_keep = "1h""#));
+    let running = sandbox.start();
+    let rows = format!("order_id,merchant_id,buyer,paid_at\n1,42,{ERASED},2020-02-02\n2,7,{KEPT},2020-02-02\n");
+    running.client.ingest("orders", CSV, None, rows).receipt();
+    assert!(sandbox.run(&["delete-key", "42", "--yes"]).status.success());
+    let status_has = |words: &str| {
+        let done = sandbox.run(&["delete-key", "42", "--status", "--json"]);
+        let said = serde_json::from_slice::<Value>(&done.stdout).unwrap_or_default().to_string();
+        if said.contains(words) { Ok(()) } else { Err(said) }
+    };
+    wait_for("the status names mq", || status_has("mq_keep"));
+    running.kill();
+    sandbox.configure(&config);
+    let running = sandbox.start();
+    wait_for("the status says done", || status_has(r#""done":true"#));
+    assert_eq!(files_with(&sandbox.path("data"), ERASED), Vec::<PathBuf>::new());
+    running.kill();
+    assert_eq!(sandbox.start().client.settled_number("select sum(orders) from sales_day"), 1);
 }

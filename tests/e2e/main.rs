@@ -24,6 +24,7 @@ mod flights;
 mod flood;
 mod fuzz;
 mod history;
+mod hot_servers;
 mod hung;
 mod init;
 mod killed;

@@ -93,6 +93,7 @@ fn the_page_says_first_what_users_get_and_then_the_one_cause() {
         "Rows are refused",
         "Answers:",
         "Rows:",
+        "Failover:",
         "Node store-1 is lost",
         "mq is degraded",
         "kv is degraded",

@@ -24,7 +24,7 @@ fn script(folder: &Path, verb: &str, name: &str) -> Output {
 }
 
 impl Scripted {
-    pub fn start_if_installed(name: &'static str) -> Option<Self> {
+    pub fn is_installed(name: &str) -> bool {
         let is_it = |path: &PathBuf| {
             let file = path.file_name().unwrap_or_default().to_string_lossy();
             file.starts_with(&format!("{name}-")) && path.join("complete").exists()
@@ -32,7 +32,11 @@ impl Scripted {
         let installed =
             fs::read_dir(cache()).into_iter().flatten().flatten().map(|entry| entry.path()).any(|it| is_it(&it));
         let found = if installed { Ok(()) } else { Err(format!("install it with scripts/services install {name}")) };
-        if !is_there(name, found) {
+        is_there(name, found)
+    }
+
+    pub fn start_if_installed(name: &'static str) -> Option<Self> {
+        if !Self::is_installed(name) {
             return None;
         }
         let folder = tempfile::tempdir().expect("a folder");
@@ -43,6 +47,15 @@ impl Scripted {
         let url = text.split_whitespace().find(|word| word.starts_with("http://")).map(str::to_owned);
         let errors = String::from_utf8_lossy(&started.stderr).into_owned();
         Some(Self { name, folder, url: url.unwrap_or_else(|| panic!("{name} does not start: {text}{errors}")) })
+    }
+
+    /// For S3: the configuration of mq and cold in this folder of its bucket.
+    pub fn as_mq_and_cold(&self, folder: &str) -> String {
+        format!(
+            "[tiers.mq]\nkind = 's3'\n[tiers.cold]\nkind = 's3'\nurl = 's3://holdfast/{folder}'\n\
+             s3 = {{ endpoint = '{}', access_key = 'holdfast', secret_key = 'holdfast-secret' }}\n",
+            self.url
+        )
     }
 
     /// The process's id, for signals.

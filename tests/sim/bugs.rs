@@ -138,6 +138,10 @@ pub enum Bug {
     DirectoryAhead,
     /// A slave releases its task before everything is published and saved.
     ReleasedUnsaved,
+    /// Masters take every node's clock for right. Only stories notice this and the next.
+    ClockTrusted,
+    /// A node does not report the tiers that it cannot reach.
+    CutOffUnreported,
     // The circuit breakers.
     /// A tier that failed once is never probed again.
     NeverProbedAgain,

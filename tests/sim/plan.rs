@@ -25,6 +25,8 @@ pub struct Plan {
     pub kv_bytes: usize,
     /// Greatest error of a node's clock, in both directions.
     pub clock_off_ms: i64,
+    /// Nodes tell the masters their clocks, and which tiers they reach.
+    pub reports_fitness: bool,
     /// How long faults happen.
     pub trouble_ms: i64,
     /// Possible faults, and the mean time between two.
@@ -100,6 +102,7 @@ impl Plan {
             cache_bytes: 1 << 20,
             kv_bytes: 0,
             clock_off_ms: 0,
+            reports_fitness: false,
             trouble_ms: 15_000,
             faults: Vec::new(),
             fault_every_ms: 1_000,

@@ -264,7 +264,7 @@ impl Tiers {
         }
         let sound = snapshot_service::sound(&in_kv);
         let newer = self.of_cold(snapshot_service::newer((&self.cold, partition), sound));
-        now(snapshot_service::newest(newer, in_kv, (&self.hot, partition)))
+        now(snapshot_service::newest(newer, in_kv, (Some(&self.hot), partition)))
     }
 
     /// What the copy of a partition's snapshot has counted, and up to which chunk.

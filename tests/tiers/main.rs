@@ -24,6 +24,7 @@ mod kv_redis;
 mod metric_rows;
 mod mq;
 mod mq_kafka;
+mod mq_s3;
 mod patches;
 mod precomputed;
 mod precomputed_week;

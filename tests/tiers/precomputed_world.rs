@@ -130,7 +130,7 @@ impl World {
             partitions: self.partitions,
             cache: sink.clone(),
             hot: sink,
-            cold: guarded_service::cold(&self.store, &self.guard, None, self.catalog.metric_tables()[0].id),
+            cold: guarded_service::cold(&self.store, &self.guard, None),
             owners: Arc::new(()),
             clock: self.clock.clone(),
             metrics: Default::default(),

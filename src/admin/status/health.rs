@@ -142,6 +142,7 @@ impl Found<'_> {
             (TaskKind::Capture, "capture", "other tasks"),
             (TaskKind::Archive, "slave", "other tasks"),
             (TaskKind::Analyse, "query", "other tasks"),
+            (TaskKind::Store, "store", "stores"),
         ] {
             let unowned = of(kind);
             if !unowned.is_empty() {
@@ -160,7 +161,7 @@ impl Found<'_> {
         let of = |is_it: &dyn Fn(&NodeView) -> bool| -> Vec<&NodeView> {
             self.view.nodes.iter().filter(|node| is_it(node)).collect()
         };
-        let lends = |node: &NodeView| node.roles.iter().any(|role| role == "store");
+        let lends = |node: &NodeView| !self.view.is_store_a_task() && node.roles.iter().any(|role| role == "store");
         let is_lost = |node: &NodeView| node.state == NodeState::Lost;
         let (stores, lost) =
             (of(&|node| is_lost(node) && lends(node)), of(&|node| is_lost(node) && !lends(node) && !node.stopped));

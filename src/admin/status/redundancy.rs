@@ -67,8 +67,8 @@ impl RedundancyView {
         let needed: Vec<_> = hosts(view).into_iter().map(machine).filter(|it| !it.needed_for.is_empty()).collect();
         let has_unfit = view.incidents.iter().any(|it| it.closed.is_none() && it.subject == UNFIT_NODES);
         // A store or an owner that is missing already is on no machine.
-        let lacks_any =
-            view.tiers.iter().any(|it| it.kind == EMBEDDED) || view.tasks.iter().any(|it| it.owner.is_none());
+        let lacks_any = !view.is_store_a_task() && view.tiers.iter().any(|it| it.kind == EMBEDDED)
+            || view.tasks.iter().any(|it| it.owner.is_none());
         let survives = if needed.is_empty() && !lacks_any { (!has_unfit).then_some(true) } else { Some(false) };
         Self { survives, needed }
     }

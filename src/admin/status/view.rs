@@ -295,6 +295,7 @@ pub enum TaskKind {
     Capture,
     Archive,
     Analyse,
+    Store,
 }
 
 impl TaskKind {
@@ -305,6 +306,7 @@ impl TaskKind {
             Self::Compute | Self::Archive => Role::Slave,
             Self::Capture => Role::Capture,
             Self::Analyse => Role::Query,
+            Self::Store => Role::Store,
         }
     }
 }
@@ -349,7 +351,15 @@ impl TaskKind {
             Self::Capture => "capture",
             Self::Archive => "archive",
             Self::Analyse => "analyse",
+            Self::Store => "store",
         }
+    }
+}
+
+impl ClusterView {
+    /// Otherwise the embedded tiers are bound to one node.
+    pub fn is_store_a_task(&self) -> bool {
+        self.tasks.iter().any(|task| task.kind == TaskKind::Store)
     }
 }
 

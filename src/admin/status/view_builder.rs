@@ -202,7 +202,8 @@ fn nodes(state: &ClusterState, current: &CurrentReports<'_>, about: &ViewContext
             standby_tasks,
             stopped: node.state == task::NodeStanding::Lost
                 && !is_missed(name)
-                && !node.profile.roles.contains(&Role::Store),
+                && (!node.profile.roles.contains(&Role::Store)
+                    || state.tasks.iter().any(|(task, _)| *task == Task::Store)),
             reports: report.is_some(),
             heard: node.heard_ms.map(to_rfc3339),
             version: last.map(|report| report.version.clone()).unwrap_or_default(),
@@ -306,6 +307,7 @@ fn task_view(state: &ClusterState, current: &CurrentReports<'_>, task: &Task, wh
         Task::Capture(source) => (TaskKind::Capture, None, Some(source.to_string())),
         Task::Archive(day) => (TaskKind::Archive, None, Some(day.to_string())),
         Task::AnalyseQueries(_) => (TaskKind::Analyse, None, Some("queries".to_owned())),
+        Task::Store => (TaskKind::Store, None, Some("tiers".to_owned())),
     };
     let last = current.last.get(&(task, who.epoch));
     let silent = |detail: &str| TaskView {

@@ -310,7 +310,8 @@ impl ChunkCommitter {
             self.keys.take_over(now_ms, &self.head.applied);
         }
         // mq may have lost its tail unnoticed, and filled the offsets with other batches.
-        self.truncation.begin(self.head.offset, VERIFIED_AT_TAKEOVER, 0);
+        let verified = if self.limits.read_again == 0 { 0 } else { VERIFIED_AT_TAKEOVER };
+        self.truncation.begin(self.head.offset, verified, 0);
         let note = Effect::Note(OperatorNote::TookOver { tip: self.head.tip, offset: self.head.offset });
         let mut effects = self.read_mq();
         effects.insert(0, note);
@@ -483,6 +484,10 @@ impl ChunkCommitter {
         let id = Tip::new(self.epoch, self.last_number);
         let chunk = Chunk { id, previous: self.head.tip, at_ms: now_ms, batches };
         let forget = self.prune_keys(now_ms);
+        if chunk.previous == Tip::default() {
+            // The head may be a seed, which kv itself lacks.
+            sources.extend(self.head.applied.iter().map(|(source, _)| source.clone()));
+        }
         let applied = self.head.applied.delta(&sources);
         let append = Append { chunk: chunk.clone(), offset: self.head.offset, applied, forget };
         self.enter(CommitterState::Appending(chunk), vec![Effect::Append(append)])

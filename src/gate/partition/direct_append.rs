@@ -21,7 +21,7 @@ impl PartitionGate {
     /// Does kv take clients' rows while mq refuses them? Clients have no log from which lost rows could be read again, so
     /// slaves' memory alone is not safe enough for them.
     pub(super) fn takes_direct(&self) -> bool {
-        !self.is_bypassed && *self.committer.state() != CommitterState::BackingOff
+        !self.settings.is_kv_volatile && !self.is_bypassed && *self.committer.state() != CommitterState::BackingOff
     }
 
     // --- rows that this gate has sequenced ---

@@ -94,7 +94,10 @@ impl PartitionGate {
                     self.outbox.skip_mq(publication_id, batch);
                     self.append_direct(now_ms, effects);
                 } else {
-                    self.outbox.handed_to_mq(publication_id, batch.clone());
+                    // Rows that the outbox lacks never go directly to kv.
+                    if !self.settings.is_kv_volatile {
+                        self.outbox.handed_to_mq(publication_id, batch.clone());
+                    }
                     effects.push(Effect::Publish(publication_id, batch));
                 }
                 Ok(None)

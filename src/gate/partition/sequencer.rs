@@ -157,7 +157,7 @@ impl Sequencer {
             (Some(known), _) if known.rows != rows => Sequenced::KeyReused,
             (Some(known), _) if known.acknowledged => Sequenced::Duplicate,
             (Some(known), _) => Sequenced::Wait(known.id),
-            (None, Some(progress)) if progress.top() == span.to => Sequenced::Duplicate,
+            (None, Some(progress)) if [span.to, Position::ANY_ROWS].contains(&progress.top()) => Sequenced::Duplicate,
             (None, Some(_)) => Sequenced::KeyReused,
             (None, None) => {
                 let publication = self.begin(source.clone(), span, table.name.clone(), schema);

@@ -144,6 +144,7 @@ impl GateActor {
                 }
             }
             Effect::Probe { at_ms, from } => {
+                let at_ms = at_ms.min(mq.confirmed_ms());
                 let probe = async move { committer::Input::Probed { at_ms, read: mq.read(partition, from, 1).await } };
                 self.feed(ctx, probe);
             }

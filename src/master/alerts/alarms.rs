@@ -172,12 +172,13 @@ pub fn conditions(
 }
 
 fn unowned(group: &GroupView<'_>, required: &BTreeSet<Task>) -> Vec<Condition> {
-    const KINDS: [(&str, &str); 3] =
-        [("gates", "gate"), ("computations", "slave"), ("other tasks", "capture or query")];
+    const KINDS: [(&str, &str); 4] =
+        [("gates", "gate"), ("computations", "slave"), ("other tasks", "capture or query"), ("stores", "store")];
     let kind = |task: &Task| match task {
         Task::Gate(_) => 0,
         Task::Compute(_) => 1,
         Task::Capture(_) | Task::Archive(_) | Task::AnalyseQueries(_) => 2,
+        Task::Store => 3,
     };
     let mut counts = [0; KINDS.len()];
     let has_owner = |task: &Task| group.catalog.task(task).is_some_and(|now| now.owner.is_some());

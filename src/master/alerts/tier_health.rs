@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Mode, Policy, Tier};
+use holdfast_model::task::Task;
 
 use super::alarms::Condition;
 use crate::catalog::command::CatalogChange;
@@ -67,7 +68,9 @@ impl TierHealth {
             };
             let is_as_before = |last: &Check| last.trouble.is_some() == trouble.is_some() && last.since_ms <= now_ms;
             let since_ms = check.take().filter(is_as_before).map_or(now_ms, |last| last.since_ms);
-            let is_down = trouble.is_some() && !manual.contains(&tier);
+            // A store that moves is back before a bypass would work, and mq is away with it.
+            let is_replaced = tier == Tier::Kv && group.catalog.task(&Task::Store).is_some();
+            let is_down = trouble.is_some() && !manual.contains(&tier) && !is_replaced;
             let reason = trouble.clone().unwrap_or_else(|| "the nodes that use it can reach it".to_owned());
             *check = Some(Check { trouble, since_ms });
             let mode = if is_down { Mode::Degraded } else { Mode::Normal };

@@ -136,11 +136,11 @@ impl ClusterCatalog {
     }
 
     /// The node of the cluster's store, if that keeps this claim from being granted.
-    pub fn other_store(&self, claim: &StoreClaim) -> Option<&NodeName> {
+    pub fn other_store<'a>(&'a self, claim: &'a StoreClaim) -> Option<&'a NodeName> {
         let listed =
             self.nodes.iter().find(|(_, node)| node.profile.roles.contains(&Role::Store)).map(|(name, _)| name);
         let granted = self.store.as_ref();
-        granted.map(|store| &store.node).or(listed).filter(|_| !claim.is_valid(granted, listed))
+        granted.map(|store| &store.node).or(listed).or(Some(&claim.node)).filter(|_| !claim.is_valid(granted, listed))
     }
 
     /// The highest epoch so far; 0: nothing was ever assigned.

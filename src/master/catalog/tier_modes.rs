@@ -4,6 +4,7 @@
 
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Mode, Policy, Tier, TierStanding};
+use holdfast_model::task::Task;
 
 use super::command::Effect;
 use super::incidents::bounded;
@@ -60,8 +61,12 @@ impl ClusterCatalog {
             _ if policy.until_ms().is_some() => "It ends by itself".to_owned(),
             _ => format!("`holdfast tier {name} auto` ends the hold"),
         };
+        let meanwhile = match tier {
+            Tier::Mq if self.task(&Task::Store).is_some() => "Pushed rows are refused, and answers grow old.",
+            _ => tier.without(),
+        };
         let incidents = [
-            (IncidentKind::TierDegraded, mode != Mode::Normal, format!("{reason}. {} {back}", tier.without())),
+            (IncidentKind::TierDegraded, mode != Mode::Normal, format!("{reason}. {meanwhile} {back}")),
             // A tier that is held degraded has the first incident already.
             (IncidentKind::TierHeld, policy != Policy::Auto && mode == Mode::Normal, format!("{reason}. {back}")),
         ];

@@ -154,6 +154,11 @@ impl Consensus {
         self.applied == BOOTSTRAP_INDEX && self.heard_ms.is_empty() && self.known_active().is_none()
     }
 
+    /// Beyond what the first masters start with.
+    pub fn has_applied_any(&self) -> bool {
+        self.applied > BOOTSTRAP_INDEX
+    }
+
     /// Log index of the last applied entry.
     pub fn applied(&self) -> u64 {
         self.applied

@@ -80,7 +80,7 @@ fn is_off(error_ms: i64) -> bool {
 pub fn describe(node: &NodeName, error: ClockReading) -> String {
     let (error_ms, way_out) = match is_off(error.machine_ms) {
         true => (error.machine_ms, "set its machine's clock"),
-        false => (error.process_ms, "its machine's clock is right again, so restart the node"),
+        false => (error.process_ms, "its machine's clock is right again, and the node will follow it"),
     };
     let (seconds, side) = ((error_ms.unsigned_abs() + 500) / 1_000, if error_ms > 0 { "ahead" } else { "behind" });
     format!("the clock of {node} is {seconds} s {side}: {way_out}")

@@ -57,6 +57,7 @@ pub struct ControllerConfig {
     pub partitions: u16,
     /// Names of the captured sources.
     pub sources: Vec<Arc<str>>,
+    pub is_store_a_task: bool,
     /// Tiers whose mode only operators change.
     pub manual: BTreeSet<Tier>,
     /// Of this master's configuration file, or those that were in force last if it was not edited since.
@@ -142,7 +143,10 @@ impl Controller {
             is_directory_due: false,
             directory: Arc::new(overview::directory(group)),
             rejected: None,
-            required_tasks: standing_tasks(config.partitions, &config.sources),
+            required_tasks: standing_tasks(config.partitions, &config.sources)
+                .into_iter()
+                .chain(config.is_store_a_task.then_some(Task::Store))
+                .collect(),
             config,
         };
         // A new active master moves tasks only if some have no owner, never for a better balance alone.

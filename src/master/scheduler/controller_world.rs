@@ -144,6 +144,7 @@ impl World {
         self.term += 1;
         self.index += 1;
         let config = ControllerConfig {
+            is_store_a_task: false,
             settings: self.settings.clone(),
             me: NodeName::new("m"),
             partitions: PARTITIONS,

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_model::incident::{IncidentKind, UNFIT_NODES};
+use holdfast_model::mode::Tier;
 use holdfast_model::report::CLOCK_OFF_MAX_MS;
 use holdfast_model::task::{BootId, NodeName, NodeStanding, Role};
 use holdfast_net::control::{ClockReading, FromMaster};
@@ -53,9 +54,16 @@ impl Fitness {
         let before = std::mem::take(&mut self.unfit);
         self.reasons.clear();
         for (node, tier) in self.tiers.cut_off() {
-            let roles = Role::ALL.into_iter().filter(|role| role.uses(*tier));
+            // Gates read their seeds from the bucket.
+            let is_bucket = *tier == Tier::Cold;
+            let roles = Role::ALL
+                .into_iter()
+                .filter(|role| role.uses(*tier) || is_bucket && matches!(role, Role::Store | Role::Gate));
             self.unfit.extend(roles.map(|role| Unfit { node: node.clone(), role, is_last_resort: true }));
-            let reason = format!("{node} cannot reach {}, and others can: check its network", tier.name());
+            let reason = match is_bucket {
+                true => format!("{node} cannot use the bucket, and others can: check its network, keys and disk"),
+                false => format!("{node} cannot reach {}, and others can: check its network", tier.name()),
+            };
             self.reasons.entry(node.clone()).or_insert(reason);
         }
         for (node, error) in self.clocks.wrong() {

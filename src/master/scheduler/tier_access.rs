@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::report::LOG_BUCKET;
 use holdfast_model::task::NodeName;
 
 use super::node_sessions::NodeSessions;
@@ -14,7 +15,8 @@ use crate::catalog::ClusterCatalog;
 const FAILING_MS: i64 = 2_000;
 /// By then the others would have reconnected, too.
 const STEADY_MS: i64 = 5_000;
-/// Not cold: a slave's spool stands in for it, and the next owner could not read those files.
+/// Not cold: a slave's spool stands in for it, and the next owner could not read those files. Below, cold stands for the
+/// bucket of the log.
 const TIERS: [Tier; 4] = [Tier::Mq, Tier::Kv, Tier::Hot, Tier::Cache];
 
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +34,9 @@ impl TierAccess {
         let before = std::mem::take(&mut self.0);
         for (node, report, _) in sessions.reports(now_ms, catalog) {
             let uses = |tier| catalog.node(node).is_some_and(|it| it.profile.roles.iter().any(|role| role.uses(tier)));
-            for said in report.tiers.iter().filter(|it| TIERS.contains(&it.tier) && uses(it.tier)) {
+            for said in
+                report.tiers.iter().filter(|it| TIERS.contains(&it.tier) && uses(it.tier) || it.kind == LOG_BUCKET)
+            {
                 let (key, fails) = ((node.clone(), said.tier), said.trouble.is_some());
                 let last = before.get(&key);
                 let since_ms = last.filter(|last| last.fails == fails).map_or(now_ms, |last| last.since_ms);

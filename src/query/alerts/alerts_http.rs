@@ -124,7 +124,9 @@ impl Alerts {
         let by_alert = entries.chunk_by(|one, other| one.rule.fingerprint == other.rule.fingerprint);
         let wanted = by_alert.filter(|entries| name.is_none_or(|name| name == entries[0].rule.config.name));
         let of_one = |entries: &[&BoardEntry]| {
-            let webhook = entries[0].rule.config.webhook.as_deref();
+            // Another node may have sent what this one could not.
+            let has_notices = entries.iter().any(|entry| !entry.record.outbox.is_empty());
+            let webhook = entries[0].rule.config.webhook.as_deref().filter(|_| has_notices);
             let webhook_error = webhook.and_then(|webhook| replica.webhook_error(webhook)).map(str::to_owned);
             AlertDocument {
                 webhook_error,

@@ -105,11 +105,11 @@ impl Alerts {
     }
 
     /// For as long as the node runs.
-    pub async fn run(self: Arc<Self>) {
-        futures::join!(self.exchange_and_send(), self.evaluate_while_leading());
+    pub async fn run(self: Arc<Self>, is_unfit: Box<dyn Fn() -> bool>) {
+        futures::join!(self.exchange_and_send(&*is_unfit), self.evaluate_while_leading());
     }
 
-    async fn exchange_and_send(self: &Arc<Self>) {
+    async fn exchange_and_send(self: &Arc<Self>, is_unfit: &dyn Fn() -> bool) {
         let mut requests = JoinSet::new();
         loop {
             let began = instant();
@@ -118,6 +118,7 @@ impl Alerts {
                 sleep(IDLE).await;
                 continue;
             }
+            lock(&self.replica).set_unfit(is_unfit());
             let version = self.exchange().await;
             while requests.try_join_next().is_some() {}
             for delivery in self.deliveries(version, MOST_REQUESTS - requests.len()) {

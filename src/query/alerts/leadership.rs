@@ -1,4 +1,4 @@
-//! Which query node evaluates alerts: the first by name of those that answer each other. Pure.
+//! Which query node evaluates alerts: the first by name of those that answer each other and do not stand aside. Pure.
 //!
 //! Invariant: several nodes may believe so for a moment, but only one has been *alone* since some time: all others have told it that they
 //! do not evaluate. Whatever it cannot prove to be later than that, it marks as a possible repeat.
@@ -14,10 +14,12 @@ const SILENT_FAILURES: u32 = 3;
 const SILENT_MS: i64 = 600;
 /// Nodes' clocks may differ by so much.
 const SKEW_MS: i64 = 500;
+/// A node that could not reach a webhook leaves alerts to the others for so long. Each handover may repeat notices.
+const ASIDE_MS: i64 = 300_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stance {
-    /// It lacks the definitions, or the others' records.
+    /// It lacks the definitions, or the others' records, or it stands aside.
     Starting,
     Ready,
     Evaluating,
@@ -38,6 +40,8 @@ pub struct Leadership {
     /// The last round: when it ended, and whether this node had everything from all that are not silent.
     round: (i64, bool),
     alone_since_ms: Option<i64>,
+    aside_since_ms: Option<i64>,
+    is_unfit: bool,
 }
 
 impl Peer {
@@ -48,7 +52,25 @@ impl Peer {
 
 impl Leadership {
     pub fn new(me: NodeName) -> Self {
-        Self { me, peers: BTreeMap::new(), stance: Stance::Starting, round: (0, false), alone_since_ms: None }
+        Self {
+            me,
+            peers: BTreeMap::new(),
+            stance: Stance::Starting,
+            round: (0, false),
+            alone_since_ms: None,
+            aside_since_ms: None,
+            is_unfit: false,
+        }
+    }
+
+    /// The masters say so only while another query node is fit (design I16).
+    pub fn set_unfit(&mut self, is_unfit: bool) {
+        self.is_unfit = is_unfit;
+    }
+
+    /// Lets another node try, if there is one.
+    pub fn step_aside(&mut self, now_ms: i64) {
+        self.aside_since_ms = Some(now_ms);
     }
 
     pub fn stance(&self) -> Stance {
@@ -76,10 +98,13 @@ impl Leadership {
         let is_asked = |node: &NodeName| asked.iter().any(|(asked, _)| asked == node);
         self.peers.retain(|node, peer| is_asked(node) || (now_ms - peer.heard_ms).abs() < SILENT_MS);
         let is_settled = asked.iter().all(|(node, reply)| *reply == Some(true) || self.is_silent(node, now_ms));
-        let leads = |(node, peer): (&NodeName, &Peer)| {
-            *node < self.me && peer.stance != Stance::Starting && !peer.is_silent(now_ms)
-        };
-        if is_settled || self.stance != Stance::Starting {
+        let is_willing = |peer: &Peer| peer.stance != Stance::Starting && !peer.is_silent(now_ms);
+        let leads = |(node, peer): (&NodeName, &Peer)| *node < self.me && is_willing(peer);
+        self.aside_since_ms
+            .take_if(|since_ms| (now_ms - *since_ms).abs() >= ASIDE_MS || !self.peers.values().any(is_willing));
+        if self.is_unfit || self.aside_since_ms.is_some() {
+            self.stance = Stance::Starting;
+        } else if is_settled || self.stance != Stance::Starting {
             self.stance = if self.peers.iter().any(leads) { Stance::Ready } else { Stance::Evaluating };
         }
         // After a pause of this node, another may have evaluated and ended since.

@@ -24,6 +24,8 @@ use super::schedule::Check;
 use super::webhook_turns::WebhookTurns;
 
 const REQUEST_NOTICES: usize = 500;
+/// After so many failed attempts, the fault may be in this node's network.
+const OWN_ATTEMPTS: u32 = 3;
 
 pub struct AlertReplica {
     me: NodeName,
@@ -133,6 +135,10 @@ impl AlertReplica {
     }
 
     // --- other nodes ---
+
+    pub fn set_unfit(&mut self, is_unfit: bool) {
+        self.leadership.set_unfit(is_unfit);
+    }
 
     fn message(&self, since: u64, receiver: Option<BoardId>) -> AlertExchange {
         let (changes, through) = self.board.changes_since(since, receiver);
@@ -255,6 +261,9 @@ impl AlertReplica {
             self.board.change(*id, |entry| entry.record.sent(notices, error.is_none()));
         }
         self.turns.ended(&delivery.webhook, now_ms, error);
+        if self.turns.failures(&delivery.webhook) >= OWN_ATTEMPTS {
+            self.leadership.step_aside(now_ms);
+        }
     }
 
     /// Of the last attempt.

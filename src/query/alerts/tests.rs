@@ -62,6 +62,8 @@ struct Shop {
     /// What the webhook has got.
     notices: Vec<Value>,
     is_webhook_failing: bool,
+    /// The node whose requests do not reach it.
+    cut_off: &'static str,
 }
 
 fn alert(query: &str, interval_ms: i64) -> AlertConfig {
@@ -81,6 +83,7 @@ impl Shop {
             boots: 0,
             notices: Vec::new(),
             is_webhook_failing: false,
+            cut_off: "",
         };
         *lock(&shop.network.alerts) = [alert].into();
         shop.publish(&[], NOW_MS, &[]).await;
@@ -121,12 +124,25 @@ impl Shop {
                 node.evaluate(group, due).await;
             }
             for delivery in node.deliveries(node.exchange().await, 9) {
+                if &*node.deps.me.0 == self.cut_off {
+                    node.delivered(&delivery, Some("no route".into()));
+                    continue;
+                }
                 let body: Value = serde_json::from_slice(&delivery.body).expect("JSON");
                 self.notices.extend(body["notices"].as_array().expect("a list").clone());
                 node.delivered(&delivery, self.is_webhook_failing.then(|| "no answer".into()));
             }
         }
         self.world.clock.advance(200);
+    }
+
+    /// As `pass`, while these results stay fresh.
+    async fn pass_with(&mut self, rows: &[Row], for_ms: i64) -> Vec<String> {
+        for _ in 0..for_ms / 200 {
+            self.publish(rows, self.world.clock.now_ms(), &[]).await;
+            self.round().await;
+        }
+        self.pass(0).await
     }
 
     /// The different notices of this time: state, key, and the hour of the check.
@@ -196,10 +212,20 @@ async fn an_open_span_that_is_decided_late_does_not_grow() {
 #[actix_web::test]
 async fn a_changed_alert_clears_what_no_longer_fires_and_does_not_repeat_the_rest() {
     let mut shop = Shop::new(alert(BIG_DAY, 1_000)).await;
-    shop.publish(&[row(9, 1, "web", 5, 1), row(9, 2, "web", 9, 1)], NOW_MS + HOUR_MS, &[]).await;
-    assert_eq!(shop.pass(2_000).await, ["firing 1 10", "firing 2 10"]);
+    let rows = [row(9, 1, "web", 5, 1), row(9, 2, "web", 9, 1)];
+    assert_eq!(shop.pass_with(&rows, 2_000).await, ["firing 1 10", "firing 2 10"]);
     *lock(&shop.network.alerts) = [alert(&format!("{} limit 5", BIG_DAY.replace('5', "7")), 2_000)].into();
-    assert_eq!(shop.pass(3_000).await, ["clear 1 10"]);
+    assert_eq!(shop.pass_with(&rows, 3_000).await, ["clear 1 10"]);
+}
+
+#[actix_web::test]
+async fn i16_another_node_sends_the_notices_of_one_that_cannot_reach_the_webhook() {
+    let mut shop = Shop::new(alert(BIG_DAY, 1_000)).await;
+    shop.cut_off = "a";
+    assert_eq!(shop.pass_with(&[row(9, 1, "web", 5, 1)], 3_000).await, ["firing 1 10"]);
+    shop.cut_off = "b";
+    lock(&lock(&shop.network.nodes)["b"].replica).set_unfit(true);
+    assert_eq!(shop.pass_with(&[row(9, 1, "web", 1, 1)], 3_000).await, ["clear 1 10"]);
 }
 
 #[actix_web::test]
@@ -238,8 +264,7 @@ async fn what_two_nodes_have_told_without_knowing_of_each_other_is_put_right_whe
     let mut only = async |names: &[&'static str], away: &mut BTreeMap<_, _>, rows: &[Row]| {
         away.append(&mut lock(&shop.network.nodes));
         lock(&shop.network.nodes).extend(names.iter().filter_map(|name| away.remove_entry(name)));
-        shop.publish(rows, NOW_MS + HOUR_MS, &[]).await;
-        shop.pass(3_000).await
+        shop.pass_with(rows, 3_000).await
     };
     let away = &mut BTreeMap::new();
     assert_eq!(only(&NAMES, away, &[row(9, 2, "web", 5, 1)]).await, ["firing 2 10"]);

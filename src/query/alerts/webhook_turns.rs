@@ -40,6 +40,11 @@ impl WebhookTurns {
         }
     }
 
+    /// Attempts in a row.
+    pub fn failures(&self, webhook: &str) -> u32 {
+        self.busy.get(webhook).map_or(0, |turn| turn.failures)
+    }
+
     /// Of the last attempt.
     pub fn error(&self, webhook: &str) -> Option<&str> {
         self.busy.get(webhook)?.error.as_deref()

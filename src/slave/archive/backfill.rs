@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_model::block::{Day, MetricTableId};
+use holdfast_tiers::archive::MadeFile;
 use serde::{Deserialize, Serialize};
 
 use super::ArchivedFile;
@@ -101,6 +102,14 @@ impl Backfill {
             self.0.iter_mut().filter_map(|(table, missing)| missing.files.remove(file).map(|_| *table)).collect();
         self.0.retain(|_, missing| !missing.is_whole());
         lacked
+    }
+
+    pub fn replace_file(&mut self, name: &str, new: Option<&MadeFile>) {
+        for missing in self.0.values_mut() {
+            let new = missing.files.remove(name).and(new);
+            missing.files.extend(new.map(|new| (new.name.clone(), new.content.rows)));
+        }
+        self.0.retain(|_, missing| !missing.is_whole());
     }
 
     /// Rows of the archive before this day cannot be had.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use holdfast_model::block::Day;
 use holdfast_model::catalog::Catalog;
+use holdfast_model::codec::CodecError;
 use holdfast_model::id::Key;
 use holdfast_model::schema::Table;
 use holdfast_model::units::Millis;
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::file_names::FileNames;
 use crate::files::attempts::Attempts;
+use crate::files::key_share::KeyShare;
 use crate::files::replaced::{ReplacedFile, ReplacedFiles};
 use waiting_rows::WaitingRows;
 
@@ -344,6 +346,28 @@ impl Archive {
         let archived = |MadeFile { name, content, days }| ArchivedFile { name, table, content, deleted_keys, days };
         self.files.extend(file.map(archived));
         merged
+    }
+
+    // --- splits ---
+
+    /// Of the waiting rows.
+    pub fn keep_share(&mut self, catalog: &Catalog, share: KeyShare) -> Result<(), CodecError> {
+        for table in catalog.tables() {
+            for rows in self.waiting.remove(&table.name).iter().flat_map(WaitingRows::batches) {
+                self.add(table, EncodedRows::encode(table, &share.rows(table, &rows.decode(table)?)));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn replace_file(&mut self, name: &str, new: Option<MadeFile>) {
+        let old = self.files.extract_if(.., |file| *file.name == *name).last();
+        self.files.extend(old.zip(new).map(|(old, MadeFile { name, content, days })| ArchivedFile {
+            name,
+            content,
+            days,
+            ..old
+        }));
     }
 
     // --- reads for new metrics ---

@@ -30,6 +30,7 @@ use super::files::run_tree::RunTree;
 use super::fold::ChangedBlock;
 use super::fold::removals::Removals;
 use super::fold::states::BlockStates;
+use crate::files::key_share::KeyShare;
 use state_file::{StateFile, StatePage};
 use state_merge::StateMerge;
 use state_runs::{StateReader, StateRun, StateRunJob, WantedStates};
@@ -369,6 +370,18 @@ impl ClosedDays {
         self.lost.retain(|_, lost| !tables.contains(&lost.table));
         let trees = tables.iter().filter_map(|table| self.tables.remove(table));
         trees.flat_map(|tree| file_names(tree.runs()).cloned().collect::<Vec<_>>()).collect()
+    }
+
+    // --- splits ---
+
+    /// Of what is in memory. All files are made anew.
+    pub fn keep_share(&mut self, share: KeyShare) {
+        [&mut self.late, &mut self.emptied].into_iter().for_each(|names| names.retain(|name| share.has(&name.key)));
+        self.lost.clear();
+    }
+
+    pub fn runs_mut(&mut self, table: MetricTableId) -> Option<&mut Vec<StateRun>> {
+        self.tables.get_mut(&table).map(RunTree::runs_mut)
     }
 
     // --- all blocks ---

@@ -4,6 +4,7 @@
 
 pub mod access_service;
 pub mod attempts;
+pub mod key_share;
 pub mod replaced;
 pub mod run;
 pub mod run_tree;

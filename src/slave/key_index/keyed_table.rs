@@ -26,6 +26,7 @@ use super::row_key::KeyHash;
 use super::tally::{ChangeResult, Tally};
 use super::upsert_batch::{CountedRows, UpsertBatch, rank, version};
 use crate::file_names::FileNames;
+use crate::files::key_share::KeyShare;
 use crate::files::run_tree::RunTree;
 
 /// While no file can be written, recent rows may need this many times their memory. Then counting waits. Otherwise it waits at half of that.
@@ -99,6 +100,13 @@ impl KeyedTable {
         self.recent = RecentRows::of(table, &kept.expect("it has the table's columns"));
         self.deferred.erase(table, keys);
         self.doubts.retain(|key, _| !keys.contains(key));
+    }
+
+    pub fn keep_share(&mut self, table: &Table, share: KeyShare) {
+        self.recent = RecentRows::of(table, &share.rows(table, &self.recent.sorted(table)));
+        let deferred: Vec<_> = self.deferred.batches().map(|rows| share.rows(table, rows)).collect();
+        self.deferred = DeferredRows::restore(table, &deferred, BTreeSet::new());
+        self.doubts.retain(|key, _| share.has(key));
     }
 
     // --- rows ---

@@ -42,6 +42,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::file_names::FileNames;
 use crate::files::attempts::Attempts;
+use crate::files::key_share::KeyShare;
 use crate::files::run::{Run, file_names, file_seals};
 use deferred_rows::DeferredRows;
 use keyed_table::KeyedTable;
@@ -351,6 +352,20 @@ impl KeyIndex {
     /// It is not known of which deleted keys runs have something.
     pub fn doubt_erasure(&mut self) {
         self.tables.values_mut().for_each(|table| table.tree.doubt_erasure());
+    }
+
+    // --- splits ---
+
+    /// Of what is in memory.
+    pub fn keep_share(&mut self, catalog: &Catalog, share: KeyShare) {
+        for table in catalog.tables() {
+            self.tables.get_mut(&table.name).into_iter().for_each(|keyed| keyed.keep_share(table, share));
+        }
+    }
+
+    /// By table.
+    pub fn runs_mut(&mut self) -> impl Iterator<Item = (&Arc<str>, &mut Vec<LatestRun>)> {
+        self.tables.iter_mut().map(|(name, table)| (name, table.tree.runs_mut()))
     }
 
     // --- snapshots ---

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::applied::Applied;
 use holdfast_model::batch::Chunk;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::id::{Epoch, PartitionId, Tip};
@@ -58,6 +59,8 @@ pub struct SnapshotCopy {
     pub snapshot: Snapshot,
     /// The files of rows that it names.
     pub row_files: Vec<Arc<str>>,
+    /// What it has counted, if an empty kv is to start from that.
+    pub seed: Option<Applied>,
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -210,6 +210,10 @@ impl Partition {
             return true;
         }
         let Some(upserts) = self.prepare_upserts(chunk) else { return false };
+        if self.settings.is_kv_volatile && chunk.previous == Tip::default() {
+            // Its gate began with a seed, perhaps of a later copy than this owner began with.
+            self.unverify(now_ms);
+        }
         self.extend_head(chunk);
         self.unsaved_ms.get_or_insert(chunk.at_ms);
         let is_replay = self.cursor.is_replay(chunk.id);

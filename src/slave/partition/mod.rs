@@ -171,7 +171,8 @@ impl Partition {
             uncollected: false,
             blocks_version: 0,
             state_reads: 0,
-            snapshots: SnapshotSchedule::new(settings.retry, settings.snapshot_pause_most),
+            snapshots: SnapshotSchedule::new(settings.retry, settings.snapshot_pause_most)
+                .with_prompt_copies(settings.is_kv_volatile),
             retention: ChunkRetention::new(settings.kv_keep),
             unsaved_ms: None,
             has_cold: true,

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_model::applied::Applied;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::codec::{self, CodecError};
@@ -143,6 +144,11 @@ pub fn files_named(snapshot: &Snapshot) -> Result<Vec<Arc<str>>, SnapshotError> 
 pub fn file_seals(snapshot: &Snapshot) -> Result<BTreeMap<Arc<str>, Vec<u32>>, SnapshotError> {
     let Parts { key_index, closed, .. } = Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?;
     Ok(key_index.seals().chain(closed.seals()).collect())
+}
+
+/// What a snapshot has counted.
+pub fn applied(snapshot: &Snapshot) -> Result<Applied, SnapshotError> {
+    Ok(Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?.body.applied)
 }
 
 /// The arguments of `encode`.

@@ -37,6 +37,8 @@ pub struct SnapshotSchedule {
     is_prompt: bool,
     in_flight: Option<ChunkPosition>,
     is_copying: bool,
+    /// A copy waits neither for more chunks nor for an owner's first interval.
+    is_copy_prompt: bool,
     /// When the next copy is due, Unix milliseconds. `None`: the first snapshot is still to come.
     next_copy_ms: Option<i64>,
     /// When the last snapshots were made: the last one of all, that in kv, and that in cold storage, Unix milliseconds.
@@ -71,6 +73,7 @@ impl SnapshotSchedule {
             is_prompt: false,
             in_flight: None,
             is_copying: false,
+            is_copy_prompt: false,
             next_copy_ms: None,
             made_ms: i64::MIN,
             saved_ms: None,
@@ -85,6 +88,11 @@ impl SnapshotSchedule {
             is_final_begun: false,
             has_more: false,
         }
+    }
+
+    /// Where kv is often lost, the age of the copy decides how long a recovery takes.
+    pub fn with_prompt_copies(self, is_copy_prompt: bool) -> Self {
+        Self { is_copy_prompt, next_copy_ms: is_copy_prompt.then_some(i64::MIN), ..self }
     }
 
     /// The owner started from a snapshot at `position`.
@@ -156,6 +164,9 @@ impl SnapshotSchedule {
 
     pub fn copied(&mut self, made_ms: Option<i64>) {
         (self.is_copying, self.copied_ms) = (false, self.copied_ms.max(made_ms));
+        if made_ms.is_none() && self.is_copy_prompt {
+            self.next_copy_ms = Some(i64::MIN);
+        }
         if made_ms == Some(self.copying.0) {
             self.copied = Some(self.copying.1);
         }
@@ -200,8 +211,8 @@ impl SnapshotSchedule {
     }
 
     pub fn failed(&mut self, now_ms: i64) {
-        self.in_flight = None;
-        self.has_more = true;
+        // It was due, so its retry does not wait for more chunks.
+        (self.in_flight, self.has_more, self.saved_bytes) = (None, true, 0);
         if !std::mem::take(&mut self.is_void) {
             self.retry.failed(now_ms);
         }
@@ -216,12 +227,18 @@ impl SnapshotSchedule {
     pub fn wake_ms(&self, position: ChunkPosition) -> Option<i64> {
         let for_kv = self.has_news(position).then(|| self.due_ms());
         let for_backup = self.is_urgent.then(|| self.retry.not_before_ms());
-        for_kv.into_iter().chain(self.copy_due_ms()).chain(for_backup).min().filter(|_| self.in_flight.is_none())
+        for_kv
+            .into_iter()
+            .chain(self.copy_due_ms(position))
+            .chain(for_backup)
+            .min()
+            .filter(|_| self.in_flight.is_none())
     }
 
     /// The last snapshot needs its copy also if no more chunks come: mq forgets.
-    fn copy_due_ms(&self) -> Option<i64> {
-        let is_behind = !self.is_copying && self.copied_ms < self.saved_ms;
+    fn copy_due_ms(&self, position: ChunkPosition) -> Option<i64> {
+        let is_behind =
+            !self.is_copying && (self.copied_ms < self.saved_ms || self.is_copy_prompt && self.has_news(position));
         Some(self.next_copy_ms.filter(|_| is_behind)?.max(self.next_ms?).max(self.retry.not_before_ms()))
     }
 
@@ -323,5 +340,14 @@ mod tests {
         snapshots.copied(Some(200));
         snapshots.failed(220);
         assert_eq!(snapshots.kept_ms(), Some(100));
+    }
+
+    #[test]
+    fn a_failed_snapshot_is_retried_without_waiting_for_more_chunks() {
+        let mut schedule = SnapshotSchedule::new(Backoff { first: Millis(100), most: Millis(100) }, Millis(60_000));
+        schedule.schedule_first(0, 0, 1_000, 0);
+        schedule.started(1_000, ChunkPosition::default(), 500, false);
+        schedule.failed(1_000);
+        assert_eq!(schedule.wake_ms(ChunkPosition::default()), Some(1_100));
     }
 }

@@ -4,9 +4,10 @@
 //! Invariant: the snapshot of a state that is withheld permanently says so. kv trims no chunk that is in no snapshot.
 
 use holdfast_model::block::MetricTableId;
-use holdfast_model::id::{Epoch, SourceId, Tip};
+use holdfast_model::id::{Epoch, Tip};
 use holdfast_tiers::TierError;
 use holdfast_tiers::kv::Snapshot;
+use holdfast_tiers::kv::seeded;
 use holdfast_tiers::mq::Offset;
 
 use super::Partition;
@@ -97,7 +98,13 @@ impl Partition {
         if !self.has_permanent_loss() && self.snapshots.begin_copy(now_ms, self.settings.cold_interval, is_stopping) {
             self.snapshots.copy_has(self.counted_until());
             let row_files = self.state.archive.files().iter().map(|file| file.name.clone()).collect();
-            effects.push(Effect::CopySnapshot(SnapshotCopy { made_ms: now_ms, snapshot: snapshot.clone(), row_files }));
+            let seed = self.settings.is_kv_volatile.then(|| self.state.applied.clone());
+            effects.push(Effect::CopySnapshot(SnapshotCopy {
+                made_ms: now_ms,
+                snapshot: snapshot.clone(),
+                row_files,
+                seed,
+            }));
         }
         effects.push(Effect::PutSnapshot(snapshot));
     }
@@ -150,7 +157,7 @@ impl Partition {
                     stand_in.kv_last = position.last;
                 }
                 self.phase.snapshot_restored();
-                self.mq_offset = state.applied.get(&SourceId::mq()).map_or(0, |offsets| offsets.top().0 as Offset);
+                self.mq_offset = seeded::next_offset(&state.applied);
                 self.watermarks.resume(&watermarks);
                 self.state = state;
                 // No earlier record speaks of this state.

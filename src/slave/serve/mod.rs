@@ -10,4 +10,5 @@ pub mod partition_actor;
 pub mod partitions_service;
 pub mod result_memory;
 pub mod snapshot_service;
+pub mod split_service;
 pub mod standby_service;

@@ -167,6 +167,12 @@ impl PartitionActor {
                 });
             }
             Effect::Write(name, write) => self.write_sink(name, write, context),
+            // This machine may be lost with its spool. The next owner then counts those rows again.
+            Effect::PutSnapshot(_) if self.parts.settings.is_kv_volatile && self.parts.files.are_waiting(partition) => {
+                let waits =
+                    TierError::Busy { tier: "cold", reason: "the next snapshot waits for spooled files".into() };
+                self.call(context, async { Input::SnapshotPut(Err(waits)) });
+            }
             Effect::PutSnapshot(snapshot) => {
                 let put = async move |kv: Arc<dyn Kv>| kv.put_snapshot(partition, snapshot).await;
                 self.call_kv(context, put, Input::SnapshotPut);
@@ -218,13 +224,14 @@ impl PartitionActor {
     fn read_snapshot(&mut self, context: &mut Context<Self>) {
         let partition = self.parts.partition;
         let PartitionParts { cold, hot, .. } = self.parts.clone();
+        let hot = (!self.parts.settings.is_kv_volatile).then_some(hot);
         let read = async move |kv: Arc<dyn Kv>| {
             let in_kv = kv.snapshot(partition).await;
             if in_kv.as_ref().is_err_and(TierError::is_retryable) {
                 return in_kv;
             }
             let newer = snapshot_service::newer((&*cold, partition), snapshot_service::sound(&in_kv)).await;
-            snapshot_service::newest(newer, in_kv, (&*hot, partition)).await
+            snapshot_service::newest(newer, in_kv, (hot.as_deref(), partition)).await
         };
         self.call_kv(context, read, Input::SnapshotRead);
     }

@@ -13,6 +13,7 @@ use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_tiers::cold::parquet_objects::archive_path;
 use holdfast_tiers::cold::{Cold, TIER};
 use holdfast_tiers::kv::Snapshot;
+use holdfast_tiers::kv::seeded;
 use holdfast_tiers::{Sink, SinkHead, TierError};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -66,7 +67,7 @@ pub async fn highest_epoch((cold, partition): (&dyn Cold, PartitionId)) -> Resul
 
 /// Puts a copy in place of earlier ones.
 pub async fn copy((cold, partition): (&dyn Cold, PartitionId), copy: SnapshotCopy) -> Result<(), TierError> {
-    let SnapshotCopy { snapshot, row_files, .. } = copy;
+    let SnapshotCopy { snapshot, row_files, seed, .. } = copy;
     let version = version(&snapshot);
     let parts = snapshot.state.len().div_ceil(PART_BYTES).max(1);
     for part in 0..parts {
@@ -78,6 +79,9 @@ pub async fn copy((cold, partition): (&dyn Cold, PartitionId), copy: SnapshotCop
         let lines = row_files.iter().map(|name| Ok(archive_path(partition, name)? + "\n"));
         let list = lines.collect::<Result<String, TierError>>()?;
         cold.put_file(partition, ROW_FILES.into(), format!("file\n{list}").into()).await?;
+        if let Some(seed) = &seed {
+            seeded::put_seed(cold, partition, seed).await?;
+        }
     }
     let earlier = all.into_iter().filter(|(other, _)| *other < version);
     let earlier: Vec<_> = earlier.flat_map(|(_, names)| names).collect();
@@ -171,18 +175,20 @@ pub fn sound(in_kv: &Result<Option<Snapshot>, TierError>) -> Option<&Snapshot> {
 }
 
 /// The snapshot to start from. A store that is unavailable keeps no owner from starting with what kv has. If that is nothing, the partition is new,
-/// or it waits for the store: `hot` shows whether it ever had results.
+/// or it waits for the store: `hot` shows whether it ever had results, unless it may have been lost with kv (`None`).
 pub async fn newest(
     newer: Result<Option<Snapshot>, TierError>,
     in_kv: Result<Option<Snapshot>, TierError>,
-    (hot, partition): (&dyn Sink, PartitionId),
+    (hot, partition): (Option<&dyn Sink>, PartitionId),
 ) -> Result<Option<Snapshot>, TierError> {
     let found = match newer {
         Ok(Some(newer)) => Ok(Some(newer)),
         Ok(None) => in_kv,
         Err(_) if sound(&in_kv).is_some() => in_kv,
-        Err(_) if hot.head(partition).await? == SinkHead::default() => in_kv,
-        Err(error) => Err(error),
+        Err(error) => match hot {
+            Some(hot) if hot.head(partition).await? == SinkHead::default() => in_kv,
+            _ => Err(error),
+        },
     };
     // To count again without it could permanently lose what it has.
     if sound(&found).is_some_and(|found| snapshot::is_of_later_release(&found.state)) {
@@ -227,7 +233,12 @@ mod tests {
     }
 
     fn to_copy(snapshot: Snapshot) -> SnapshotCopy {
-        SnapshotCopy { made_ms: 0, row_files: vec![format!("orders/{}-1.parquet", snapshot.epoch).into()], snapshot }
+        SnapshotCopy {
+            made_ms: 0,
+            seed: None,
+            row_files: vec![format!("orders/{}-1.parquet", snapshot.epoch).into()],
+            snapshot,
+        }
     }
 
     fn cold() -> ParquetStore {
@@ -274,7 +285,8 @@ mod tests {
         state[1] += 1;
         codec::seal(&mut state);
         let later = Snapshot { epoch: 2, state: state.into() };
-        let error = now(newest(Ok(None), Ok(Some(later)), (&MemoryHot::new(1), P))).expect_err("it cannot be read");
+        let error =
+            now(newest(Ok(None), Ok(Some(later)), (Some(&MemoryHot::new(1)), P))).expect_err("it cannot be read");
         assert!(error.is_retryable() && error.to_string().contains("upgrade this slave"), "{error}");
     }
 
@@ -282,7 +294,7 @@ mod tests {
     fn without_any_snapshot_only_a_partition_without_results_begins_while_the_store_is_away() {
         let hot = MemoryHot::new(1);
         let away = || Err(TierError::Unavailable { tier: TIER, reason: "it is away".into() });
-        let begin = |in_kv| now(newest(away(), Ok(in_kv), (&hot, P)));
+        let begin = |in_kv| now(newest(away(), Ok(in_kv), (Some(&hot), P)));
         assert_eq!(begin(None), Ok(None));
         assert_eq!(begin(Some(saved(2, 1))), Ok(Some(saved(2, 1))));
         let write = SinkWrite { tip: Tip::new(1, 1), ..SinkWrite::default() };

@@ -30,6 +30,11 @@ pub trait FileStore: Send + Sync {
 
     /// All files of a folder and the folders in it, in any order.
     fn list<'a>(&'a self, folder: &'a str) -> TierFuture<'a, Vec<ListedFile>>;
+
+    /// The path that sorts first of those.
+    fn first<'a>(&'a self, folder: &'a str) -> TierFuture<'a, Option<String>> {
+        async move { Ok(self.list(folder).await?.into_iter().map(|file| file.path).min()) }.boxed()
+    }
 }
 
 /// As far as there are such bytes.

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{FutureExt, TryFutureExt, TryStreamExt};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{Error as StoreError, ObjectStore, ObjectStoreExt, PutMode};
 use tokio::time::timeout;
@@ -14,6 +14,9 @@ use tokio::time::timeout;
 use super::file_store::{FileStore, ListedFile};
 use super::parquet_objects::unavailable;
 use crate::{TierError, TierFuture};
+
+/// Most stores list in order. So many names show whether this one does, and fit into one page.
+const SORTED_SAMPLE: usize = 900;
 
 pub struct ObjectFolder<S> {
     store: S,
@@ -105,6 +108,22 @@ impl<S: ObjectStore> FileStore for ObjectFolder<S> {
                 Err(error) if !self.is_absence(&error) => Err(unavailable(error)),
                 _ => Ok(()),
             }
+        }
+        .boxed()
+    }
+
+    fn first<'a>(&'a self, folder: &'a str) -> TierFuture<'a, Option<String>> {
+        async move {
+            let folder = Path::from(folder);
+            // Consoles make an empty object that stands for the folder.
+            let files = self.store.list(Some(&folder)).try_filter(|file| std::future::ready(file.location != folder));
+            let mut paths = files.map_ok(|file| file.location.to_string()).fuse();
+            let mut seen: Vec<_> =
+                self.request(paths.by_ref().take(SORTED_SAMPLE).try_collect()).await?.map_err(unavailable)?;
+            if !seen.is_sorted() {
+                seen.extend(self.request(paths.try_collect::<Vec<_>>()).await?.map_err(unavailable)?);
+            }
+            Ok(seen.into_iter().min())
         }
         .boxed()
     }

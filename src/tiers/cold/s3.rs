@@ -78,6 +78,10 @@ fn wrong(key: &'static str, reason: impl Into<String>) -> S3Error {
     S3Error::Setting { key, reason: reason.into() }
 }
 
+pub fn is_url(url: &str) -> bool {
+    parts(url).is_ok()
+}
+
 /// The bucket and the folder in it.
 fn parts(url: &str) -> Result<(String, String), S3Error> {
     let bad = || wrong("url", "an address like s3://bucket/folder is needed");

@@ -16,7 +16,7 @@ use holdfast_model::id::{PartitionId, Tip};
 
 use super::guard_service::{Probe, Prober, TierGuard};
 use crate::cache::{AnswerCache, AnswerChanges, AnswerId, EncodedAnswers};
-use crate::cold::{Cold, ColdQuery, ColdRead, Columns, PartitionFiles};
+use crate::cold::{Cold, ColdQuery, ColdRead, PartitionFiles};
 use crate::kv::{Append, ChunkRead, Head, Kv, Snapshot};
 use crate::mq::{Mq, MqRead, Offset};
 use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierFuture};
@@ -74,12 +74,12 @@ pub fn answers(adapter: &Arc<dyn AnswerCache>, guard: &Arc<TierGuard>) -> Arc<dy
     Arc::new(Guarded { adapter: adapter.clone(), guard: guard.clone(), _prober: None })
 }
 
-pub fn cold(adapter: &Arc<dyn Cold>, guard: &Arc<TierGuard>, scope: ProbeScope, table: MetricTableId) -> Arc<dyn Cold> {
+pub fn cold(adapter: &Arc<dyn Cold>, guard: &Arc<TierGuard>, scope: ProbeScope) -> Arc<dyn Cold> {
     let cold = adapter.clone();
+    // Asks for a file that is not there. A read of results needs a listing, which costs a bucket twelve times as much.
     let probe: Probe = Arc::new(move |partition| {
-        let nothing = ColdQuery { blocks: SinkQuery::record_only(table), columns: Columns::ALL, newer: None };
         let cold = cold.clone();
-        async move { cold.read(partition, nothing).await.map(drop) }.boxed()
+        async move { cold.file(partition, "probe".into()).await.map(drop) }.boxed()
     });
     Arc::new(Guarded::new(adapter, guard, scope, probe))
 }
@@ -110,6 +110,10 @@ impl Mq for Guarded<dyn Mq> {
 
     fn trim(&self, partition: PartitionId, before: Offset) -> TierFuture<'_, ()> {
         self.guard.call(|| self.adapter.trim(partition, before))
+    }
+
+    fn confirmed_ms(&self) -> i64 {
+        self.adapter.confirmed_ms()
     }
 
     fn wait_for_recovery(&self, seen: u64) -> BoxFuture<'static, u64> {

@@ -19,3 +19,4 @@ mod mysql_table;
 mod mysql_value;
 mod mysql_write;
 mod mysql_written;
+pub mod sharded;

@@ -12,6 +12,7 @@ mod embedded_head;
 pub mod memory;
 pub mod redis;
 mod redis_snapshot;
+pub mod seeded;
 
 use std::sync::Arc;
 

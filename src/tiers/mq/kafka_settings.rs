@@ -32,7 +32,7 @@ pub struct Settings {
     #[serde(skip)]
     pub topic: String,
     /// The replication factor of a topic that holdfast creates; at most the number of brokers. From three on, two
-    /// replicas must have a batch before it is acknowledged.
+    /// replicas must have a batch before it is acknowledged. 0: one on each broker, up to three.
     #[serde(skip)]
     pub replication: u16,
     /// The retention of a topic that holdfast creates; at least "24h".
@@ -121,7 +121,6 @@ impl Settings {
                 "topic",
                 "1 to 249 letters, digits, dots, underscores and hyphens",
             ),
-            (self.replication == 0, "replication", "at least one copy is needed"),
             (
                 self.retention < MIN_RETENTION,
                 "retention",
@@ -161,6 +160,9 @@ impl Settings {
             .set("socket.timeout.ms", socket_timeout.0.to_string())
             .set("socket.connection.setup.timeout.ms", socket_timeout.0.to_string())
             .set("socket.keepalive.enable", "true")
+            // A broker that has vanished sends no error, which would make the client look for the new leaders.
+            .set("topic.metadata.refresh.interval.ms", "2000")
+            .set("metadata.max.age.ms", "900000")
             .set("reconnect.backoff.ms", "50")
             .set("reconnect.backoff.max.ms", "1000")
             .set_log_level(RDKafkaLogLevel::Warning);

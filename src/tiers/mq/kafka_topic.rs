@@ -70,7 +70,7 @@ pub fn ensure(settings: &Settings, partitions: u16, folder: &Path) -> Result<Vec
         TopicMetadata::Exists { partitions: found, replicas: copies, .. } => {
             check_partitions(settings, partitions, found)?;
             let mut advice = check_configuration(&admin, settings)?;
-            let (topic, wanted) = (&settings.topic, settings.replication);
+            let (topic, wanted) = (&settings.topic, replication(&admin, settings)?);
             if copies < usize::from(wanted) {
                 advice.push(format!(
                     "the topic '{topic}' has a lower replication factor ({copies}) than [tiers.mq] replication ({wanted}); raise \
@@ -104,13 +104,22 @@ fn refused(settings: &Settings, complaint: impl ToString, change: impl ToString)
     KafkaMqError::Topic { topic: settings.topic.clone(), complaint: complaint.to_string(), change: change.to_string() }
 }
 
+fn replication(admin: &AdminClient<DefaultClientContext>, settings: &Settings) -> Result<u16, KafkaMqError> {
+    if settings.replication > 0 {
+        return Ok(settings.replication);
+    }
+    let metadata = admin.inner().fetch_metadata(Some(&settings.topic), settings.deadline.duration());
+    Ok(metadata.map_err(|error| unreachable(settings, &error))?.brokers().len().clamp(1, 3) as u16)
+}
+
 fn create(admin: &AdminClient<DefaultClientContext>, settings: &Settings, partitions: u16) -> Result<(), KafkaMqError> {
     let retention = settings.retention.0.to_string();
     let bytes = settings.batch_bytes.0.to_string();
+    let replication = replication(admin, settings)?;
     // With fewer replicas, the loss of one broker would stop all writes.
-    let in_sync = if settings.replication >= 3 { "2" } else { "1" };
+    let in_sync = if replication >= 3 { "2" } else { "1" };
     let attempt = |limits: &[(&'static str, &str)]| {
-        let copies = TopicReplication::Fixed(i32::from(settings.replication));
+        let copies = TopicReplication::Fixed(i32::from(replication));
         let topic = NewTopic::new(&settings.topic, i32::from(partitions), copies)
             .set("cleanup.policy", "delete")
             .set("message.timestamp.type", "CreateTime")

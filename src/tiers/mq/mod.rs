@@ -16,6 +16,7 @@ mod kafka_topic;
 mod kafka_trimmer;
 mod kafka_unverified;
 pub mod memory;
+pub mod s3;
 pub(crate) mod waits;
 
 use futures::FutureExt;
@@ -42,6 +43,17 @@ pub trait Mq: Send + Sync {
 
     /// Removes the batches before `before`.
     fn trim(&self, partition: PartitionId, before: Offset) -> TierFuture<'_, ()>;
+
+    /// Makes sure that no other store has taken the log over. That was so this many milliseconds after the call.
+    fn confirm(&self) -> TierFuture<'_, u64> {
+        std::future::ready(Ok(0)).boxed()
+    }
+
+    /// A read that begins now has all batches that were acknowledged before this time, Unix milliseconds. Another store may have
+    /// later ones.
+    fn confirmed_ms(&self) -> i64 {
+        i64::MAX
+    }
 
     /// Resolves once the tier has recovered more than `seen` times, with the new count: failed calls may be retried at
     /// once. Never resolves if nothing monitors the tier.

@@ -14,7 +14,7 @@ use holdfast_net::envelope::{Envelope, Message};
 use holdfast_net::link::{Link, LinkState, NetError, StreamReader, StreamWriter};
 use holdfast_net::service::{FindLink, STORE};
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::body_stream;
 use super::reply;
@@ -22,6 +22,8 @@ use super::request::{TierCall, TierRequest};
 use super::settings::Settings;
 use super::stream_items::{self, Opening};
 use crate::{SinkName, TierError};
+
+const MOVE_POLL: Duration = Duration::from_millis(100);
 
 /// The store that hosts the tiers of this process; shared by their adapters.
 pub struct RemoteStore {
@@ -101,6 +103,17 @@ impl RemoteStore {
         // If the attempt fails, the call fails, too.
         LinkState::after_first_attempt(&*link, self.settings.deadline.duration()).await;
         Ok(link)
+    }
+
+    /// Resolves once another node is the store than at this call. The former one may not know, and keep its streams open.
+    pub fn moved(&self) -> impl Future<Output = String> + use<> {
+        let (link_to, before) = (self.link_to.clone(), (self.link_to)());
+        async move {
+            while link_to().zip(before.as_ref()).is_none_or(|(now, before)| Arc::ptr_eq(&now, before)) {
+                sleep(MOVE_POLL).await;
+            }
+            "the store has moved".to_owned()
+        }
     }
 
     pub async fn open(&self, tier: &'static str, opening: Opening) -> Result<(StreamWriter, StreamReader), TierError> {

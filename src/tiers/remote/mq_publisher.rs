@@ -96,8 +96,9 @@ async fn run(store: Arc<RemoteStore>, mut queue: mpsc::UnboundedReceiver<Publica
     let mut session = 0;
     while let Some(first) = queue.recv().await {
         session += 1;
+        let moved = store.moved();
         match store.open(TIER, Opening::Publish { instance: store.instance(), session }).await {
-            Ok(stream) => Session::default().run(stream, first, &mut queue).await,
+            Ok(stream) => Session::default().run(stream, first, &mut queue, moved).await,
             Err(error) => first.caller.answer(Err(error)),
         }
     }
@@ -115,8 +116,10 @@ impl Session {
         (writer, reader): (StreamWriter, StreamReader),
         first: Publication,
         queue: &mut mpsc::UnboundedReceiver<Publication>,
+        moved: impl Future<Output = String>,
     ) {
         let ended = tokio::select! {
+            reason = moved => Err(reason),
             ended = self.send_all(writer, first, queue) => ended,
             ended = self.receive_results(reader) => ended,
         };

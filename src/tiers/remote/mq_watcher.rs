@@ -80,10 +80,12 @@ async fn run(store: Arc<RemoteStore>, shared: Arc<Shared>) {
         if lock(&shared.state).is_stopped {
             return;
         }
+        let moved = store.moved();
         let error = match store.open(TIER, Opening::Watch).await {
             Err(error) => error,
             Ok((writer, reader)) => {
                 let reason = tokio::select! {
+                    reason = moved => reason,
                     ended = shared.send_watches(writer) => match ended {
                         Ok(()) => return,
                         Err(reason) => reason,

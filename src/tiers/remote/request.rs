@@ -79,6 +79,8 @@ pub enum TierCall {
     ChangeAnswers(AnswerChanges),
     /// A write with patches. A store that does not know this call refuses it, and then gets whole blocks.
     SinkPatch(SinkName, SinkWriteMeta, Vec<(BlockKey, BlockPatch)>),
+    /// Only to a store whose mq is in a bucket.
+    MqConfirm,
 }
 
 impl TierCall {

@@ -266,6 +266,7 @@ impl World {
         let now_ms = self.clock_ms(node);
         let settings = self.control().settings.clone();
         let config = ControllerConfig {
+            is_store_a_task: false,
             settings,
             me: name(node),
             partitions: PARTITIONS,

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use holdfast::gate::partition;
 use holdfast::member::node_agent::{AgentTiming, Effect, Input, NodeAgent};
 use holdfast::member::task_run::{ReleaseReason, TaskRun};
+use holdfast::model::mode::Tier;
+use holdfast::model::report::{NodeReport, TierReport};
 use holdfast::model::task::{self, BootId, NodeProfile, Role as NodeRole};
-use holdfast::net::control::{Directory, FromMaster, FromNode};
+use holdfast::net::control::{ClockReading, Directory, FromMaster, FromNode};
 use holdfast::slave::partition::Partition;
 use holdfast::slave::partition::events;
 
@@ -17,7 +19,7 @@ use super::wires::{ConnectionChange, Message};
 use super::{Event, MASTERS, address, name};
 use crate::assigner::{Kind, Task};
 use crate::bugs::Bug;
-use crate::calls::ActorId;
+use crate::calls::{ActorId, TIERS};
 use crate::shop;
 use crate::world::{NodeId, Role, World};
 
@@ -35,6 +37,8 @@ pub struct Member {
     /// The process stops once its tasks have moved.
     pub leaves: bool,
     pub is_displaced: bool,
+    /// What `/readyz` would say.
+    pub trouble: Option<String>,
 }
 
 pub fn of_model(task: &task::Task) -> Option<Task> {
@@ -72,6 +76,7 @@ impl World {
             ending: BTreeMap::new(),
             leaves: false,
             is_displaced: false,
+            trouble: None,
         };
         self.control().members.insert(node, member);
         let first_ms = self.random.between(1, beat_ms);
@@ -125,11 +130,16 @@ impl World {
                 }
                 let Some((connection, wire)) = self.control().members[&node].links.get(&to).copied() else { return };
                 if self.control().wires.all[wire].connection == Some(connection) {
-                    self.put(wire, true, Message::ToMaster(message));
+                    for message in self.clock_before(node, &message).into_iter().chain([message]) {
+                        self.put(wire, true, Message::ToMaster(message));
+                    }
                 }
             }
             // Reports of load would move nothing here, since both partitions weigh about the same.
-            Effect::MakeReport => self.step_member(node, Input::Reported(None)),
+            Effect::MakeReport => {
+                let report = self.plan.reports_fitness.then(|| Box::new(self.report_of(node)));
+                self.step_member(node, Input::Reported(report));
+            }
             Effect::DirectoryIs(directory) => self.watch_directory(node, &directory),
             Effect::Release(task_run, how) => self.release(node, &task_run, how),
             Effect::Superseded(task_run) => self.supersede(node, &task_run),
@@ -138,13 +148,38 @@ impl World {
             Effect::Order(..) => {}
             // The set of masters does not change.
             Effect::Dial(_) => {}
-            Effect::Fitness { .. } => unreachable!("these nodes send no readings of their clocks"),
+            Effect::Fitness { trouble, .. } => {
+                self.control().members.get_mut(&node).expect("it lives").trouble = trouble
+            }
             Effect::SafeToExit => self.safe_to_exit(node),
             Effect::Displaced { boot } => {
                 self.log(|| format!("n{node} is displaced by boot {boot}"));
                 self.control().members.get_mut(&node).expect("it lives").is_displaced = true;
             }
         }
+    }
+
+    fn clock_before(&self, node: NodeId, message: &FromNode) -> Option<FromNode> {
+        let is_due = matches!(message, FromNode::Hello { .. } | FromNode::Heartbeat { report: Some(_), .. });
+        let now_ms = if self.bug == Some(Bug::ClockTrusted) { self.now_ms } else { self.clock_ms(node) };
+        let (boot, reading) = (self.life_of(node)?, ClockReading { machine_ms: now_ms, process_ms: now_ms });
+        (is_due && self.plan.reports_fitness).then(|| FromNode::Clock { node: name(node), boot, reading })
+    }
+
+    fn report_of(&mut self, node: NodeId) -> NodeReport {
+        let report = |(tier, simulated)| {
+            let trouble = self.refusal(node, simulated).filter(|_| self.bug != Some(Bug::CutOffUnreported));
+            TierReport {
+                tier,
+                kind: "memory".into(),
+                holds: false,
+                used_bytes: None,
+                limit_bytes: None,
+                calls: 0.0,
+                trouble,
+            }
+        };
+        NodeReport { tiers: Tier::ALL.into_iter().zip(TIERS).map(report).collect(), ..NodeReport::default() }
     }
 
     // --- tasks ---

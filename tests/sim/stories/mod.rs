@@ -21,6 +21,7 @@ mod push_lost;
 mod store_is_away;
 mod torn_snapshot;
 mod two_owners_emit;
+mod unfit_nodes;
 mod zombie_owner;
 
 use holdfast::model::id::PartitionId;

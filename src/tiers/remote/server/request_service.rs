@@ -71,6 +71,7 @@ impl RequestHandler {
         Ok(match call {
             TierCall::MqRead { from, max_bytes } => reply::encode(mq.read(partition, from, to_usize(max_bytes)).await),
             TierCall::MqTrim { before } => reply::encode(mq.trim(partition, before).await),
+            TierCall::MqConfirm => reply::encode(mq.confirm().await),
             TierCall::KvHead => reply::encode(kv.head(partition).await),
             TierCall::KvTip => reply::encode(kv.tip(partition).await),
             TierCall::KvAppend(meta) => {
@@ -138,6 +139,8 @@ impl RequestHandler {
             return Err(TierError::Busy { tier: "kv", reason: "a later snapshot has overtaken it".into() });
         }
         *last = Some(write);
+        // Its owner removes files once kv has a snapshot without them. The kv of a replaced store would not fence that owner.
+        self.tiers.mq.confirm().await.map_err(|error| TierError::Busy { tier: "kv", reason: error.to_string() })?;
         self.tiers.kv.put_snapshot(partition, snapshot).await
     }
 

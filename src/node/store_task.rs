@@ -1,0 +1,252 @@
+//! The store as a task: while the masters assign it here, this node writes the log in the bucket, and serves kv, hot and the cache.
+//!
+//! Invariant: each run begins with a fence and an empty folder, and its tiers stop together. Nothing in the folder is needed later.
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use actix_rt::Arbiter;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use holdfast_config::Loaded;
+use holdfast_model::id::Epoch;
+use holdfast_model::mode::Tier;
+use holdfast_model::report::{LOG_BUCKET, TaskState, TierReport};
+use holdfast_net::link::{CallRefusal, CallRefusalKind, Handler, Peer, StreamReader, StreamWriter};
+use holdfast_runtime::clock::Clock;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::TierError;
+use holdfast_tiers::mq::s3::{LogBucket, LogOptions, S3Mq};
+use holdfast_tiers::remote::server::server_service::{LocalTiers, TierServer};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::embedded_tiers::EmbeddedTiers;
+use super::external::AdapterDeps;
+
+const FOLDER: &str = "store";
+/// A node whose bucket takes longer than this should not be the store.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(500);
+/// Callers learn of a new store before it is open, and wait so long for it.
+const OPENING_WAIT: Duration = Duration::from_secs(1);
+/// Old objects are looked for so many times within `[gate] mq_keep`.
+const TRIMS: u32 = 64;
+
+pub struct StoreTask {
+    log: LogBucket,
+    /// The tiers that are not embedded.
+    others: LocalTiers,
+    loaded: Loaded,
+    clock: Clock,
+    folder: PathBuf,
+    assigned: watch::Sender<Option<Epoch>>,
+    open: watch::Sender<Option<Arc<OpenStore>>>,
+    /// Why the last run under this assignment has ended.
+    failure: Mutex<Option<TierError>>,
+    probe_failure: Mutex<Option<TierError>>,
+    /// It encodes and copies every batch.
+    thread: Arbiter,
+}
+
+struct OpenStore {
+    mq: Arc<S3Mq>,
+    embedded: EmbeddedTiers,
+    server: Arc<TierServer>,
+}
+
+fn unavailable(reason: impl ToString) -> TierError {
+    TierError::Unavailable { tier: Tier::Mq.name(), reason: reason.to_string() }
+}
+
+impl StoreTask {
+    pub fn start(log: LogBucket, others: LocalTiers, data: &Path, deps: &AdapterDeps<'_>) -> Arc<Self> {
+        let task = Arc::new(Self {
+            log,
+            others,
+            loaded: Loaded { config: deps.config.clone(), catalog: deps.catalog.clone(), folder: deps.secrets.into() },
+            clock: deps.clock.clone(),
+            folder: data.join(FOLDER),
+            assigned: watch::Sender::default(),
+            open: watch::Sender::default(),
+            failure: Mutex::default(),
+            probe_failure: Mutex::default(),
+            thread: Arbiter::new(),
+        });
+        let running = task.clone();
+        task.thread
+            .spawn_fn(move || drop(actix_rt::spawn(async move { futures::join!(running.follow(), running.probe()) })));
+        task
+    }
+
+    pub fn assign(&self, epoch: Epoch) {
+        self.assigned.send_replace(Some(epoch));
+    }
+
+    /// There is nothing to hand over: the bucket has all that was acknowledged.
+    pub fn release(&self, epoch: Epoch) {
+        self.assigned.send_if_modified(|now| now.take_if(|now| *now == epoch).is_some());
+    }
+
+    pub fn stop(&self) {
+        self.thread.stop();
+        self.open.send_replace(None);
+    }
+
+    pub fn embedded(&self) -> EmbeddedTiers {
+        self.open.borrow().as_ref().map(|open| open.embedded.clone()).unwrap_or_default()
+    }
+
+    /// An error while objects of the log are trimmed, and still there.
+    pub fn check_removed(&self) -> Result<(), TierError> {
+        match &*self.open.borrow() {
+            Some(open) if open.mq.removed() < open.mq.oldest() => {
+                Err(unavailable("old objects are still being removed"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// With the detail.
+    pub fn state(&self) -> (TaskState, String) {
+        match self.trouble() {
+            Some(error @ TierError::Fenced { .. }) => (TaskState::Fenced, error.to_string()),
+            Some(error) => (TaskState::Failing, error.to_string()),
+            None if self.open.borrow().is_some() => (TaskState::Running, String::new()),
+            None => (TaskState::Catching, "takes the log over".to_owned()),
+        }
+    }
+
+    /// Tells the masters whether this node can be the store (design I16).
+    pub fn report(&self) -> TierReport {
+        let trouble = self.trouble().or_else(|| lock(&self.probe_failure).clone()).map(|error| error.to_string());
+        TierReport {
+            tier: Tier::Cold,
+            kind: LOG_BUCKET.to_owned(),
+            holds: false,
+            used_bytes: None,
+            limit_bytes: None,
+            calls: 0.0,
+            trouble,
+        }
+    }
+
+    fn trouble(&self) -> Option<TierError> {
+        match &*self.open.borrow() {
+            Some(open) => open.mq.check().err().or_else(|| open.embedded.disk_failure()),
+            None => lock(&self.failure).clone(),
+        }
+    }
+
+    async fn probe(&self) {
+        loop {
+            // An open store makes requests all the time.
+            let probed =
+                if self.open.borrow().is_some() { Ok(Ok(())) } else { timeout(BUCKET_TIMEOUT, self.log.probe()).await };
+            *lock(&self.probe_failure) =
+                probed.unwrap_or_else(|_| Err(unavailable("the bucket does not answer"))).err();
+            sleep(PROBE_PAUSE).await;
+        }
+    }
+
+    async fn follow(&self) {
+        let (mut assigned, mut last_epoch) = (self.assigned.subscribe(), None);
+        for run in 0_u64.. {
+            self.close().await;
+            let epoch = *assigned.borrow_and_update();
+            if std::mem::replace(&mut last_epoch, epoch) != epoch {
+                *lock(&self.failure) = None;
+            }
+            let served = async {
+                let Some(epoch) = epoch else { return std::future::pending().await };
+                // Threads of the last run may still write to its folder.
+                let Err(error) = self.serve(epoch, &self.folder.join(format!("{epoch}-{run}"))).await;
+                self.open.send_replace(None);
+                if lock(&self.failure).replace(error.clone()).is_none() {
+                    warn!(epoch, %error, "this node cannot be the store now");
+                }
+                sleep(RETRY).await;
+            };
+            tokio::select! {
+                () = served => {}
+                _ = assigned.changed() => {}
+            }
+        }
+    }
+
+    async fn serve(&self, epoch: Epoch, folder: &Path) -> Result<Infallible, TierError> {
+        let Loaded { config, catalog, folder: secrets } = &self.loaded;
+        let options = LogOptions {
+            interval: config.tiers.mq.write_interval.duration(),
+            timeout: BUCKET_TIMEOUT,
+            trim_interval: (config.gate.mq_keep.duration() / TRIMS).max(RETRY),
+            memory_bytes: config.tiers.remote.publish_memory.bytes(),
+        };
+        // First, so that a node with a failed disk writes no fences.
+        std::fs::create_dir_all(folder).map_err(|error| unavailable(format!("{}: {error}", folder.display())))?;
+        let mut tiers = self.others.clone();
+        let embedded =
+            EmbeddedTiers::open(folder, &AdapterDeps { config, catalog, secrets, clock: &self.clock }, &mut tiers)?;
+        let mq = Arc::new(S3Mq::take_over(self.log.clone(), epoch, folder.join("mq"), options).await?);
+        tiers.mq = mq.clone();
+        let server = TierServer::start(tiers, config.store.clone(), config.net.body).map_err(unavailable)?;
+        self.open.send_replace(Some(Arc::new(OpenStore { mq: mq.clone(), embedded, server })));
+        *lock(&self.failure) = None;
+        info!(epoch, "this node is the store");
+        Err(mq.run().await)
+    }
+
+    async fn close(&self) {
+        let (open, folder) = (self.open.send_replace(None), self.folder.clone());
+        let remove = move || {
+            drop(open);
+            if folder.exists() { std::fs::remove_dir_all(folder) } else { Ok(()) }
+        };
+        if let Ok(Err(error)) = spawn_blocking(remove).await {
+            warn!(folder = %self.folder.display(), %error, "cannot remove the files of an earlier run as the store");
+        }
+    }
+
+    /// Ends with the store: a call must not keep a closed one alive.
+    async fn with_server<F: Future>(&self, call: impl FnOnce(Arc<TierServer>) -> F) -> Option<F::Output> {
+        let mut open = self.open.subscribe();
+        let server = timeout(OPENING_WAIT, open.wait_for(Option::is_some)).await.ok()?.ok()?.as_ref()?.server.clone();
+        tokio::select! {
+            result = call(server) => Some(result),
+            _ = open.changed() => None,
+        }
+    }
+}
+
+impl Handler for StoreTask {
+    fn call<'a>(&'a self, peer: &'a Peer, service: u16, body: Bytes) -> BoxFuture<'a, Result<Bytes, CallRefusal>> {
+        Box::pin(async move {
+            let reply = self.with_server(|server| async move { server.call(peer, service, body).await }).await;
+            let reason =
+                || self.trouble().map_or_else(|| "this node is not the store now".to_owned(), |it| it.to_string());
+            reply.unwrap_or_else(|| Err(CallRefusal::new(CallRefusalKind::Failed, reason())))
+        })
+    }
+
+    /// A store gets no messages.
+    fn receive<'a>(&'a self, _: &'a Peer, _: u16, _: Bytes) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
+    fn stream<'a>(
+        &'a self,
+        peer: &'a Peer,
+        service: u16,
+        writer: StreamWriter,
+        reader: StreamReader,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.with_server(|server| async move { server.stream(peer, service, writer, reader).await }).await;
+        })
+    }
+}

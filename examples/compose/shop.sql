@@ -1,4 +1,4 @@
--- Runs at MariaDB's first start, after the image has made the user and the database `holdfast`.
+-- Runs at MariaDB's first start, after the image has made the user `holdfast`.
 create database if not exists shop;
 create table shop.orders (
     order_id bigint primary key,

@@ -9,14 +9,10 @@ images:
     newName: holdfast
     newTag: 0.2.1
 
-resources: [master.yaml, store.yaml, slave.yaml, gate.yaml, capture.yaml, query.yaml]
-
-patches:
-  - path: pod.yaml
-    target: { kind: StatefulSet|Deployment }
+resources: [nodes.yaml, services.yaml]
 
 configMapGenerator:
   - name: holdfast
     files: [holdfast.toml]
-    # With a hash in the name, each edit would restart all roles at once.
+    # So that running pods see an edit, and can reload their tokens.
     options: { disableNameSuffixHash: true }

@@ -4,10 +4,12 @@ import json
 import os
 import re
 import secrets
-import tomllib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
+
+from harness import free_address
+from machines import bucket
 
 from . import trial
 from .trial import REPOSITORY, Environment, expect, passed, run
@@ -48,44 +50,39 @@ def check_image(binary: Path, root: Path) -> None:
     passed("Containerfile: its files, command, configuration and health check")
 
 
-@contextmanager
-def services(folder: Path) -> Iterator[dict[str, str]]:
-    """Yields the loopback address for each address in the compose network."""
-    script, names = REPOSITORY / "scripts/services", ("mariadb", "redis", "kafka")
-    env = os.environ | {"HOLDFAST_SERVICES": str(folder)}
-    try:
-        lines = run(script, "start", *names, env=env).splitlines()
-        tiers = tomllib.loads("\n".join(line for line in lines if line.startswith(" ")))["tiers"]
-        hosts = {"mq": "kafka:9092", "kv": "redis-kv:6379", "cache": "redis-cache:6379", "hot": "mariadb:3306"}
-        yield {host: re.findall(r"127\.0\.0\.1:\d+", str(tiers[tier]))[0] for tier, host in hosts.items()}
-    finally:
-        run(script, "stop", *names, env=env)
+def localise(text: str, addresses: dict[str, str]) -> str:
+    """An address of the compose network that nobody has is an error."""
+    return re.sub(r"[\w.-]+:\d+", lambda address: addresses[address[0]], text)
 
 
 @contextmanager
 def composed(binary: Path, compose: Path, root: Path) -> Iterator[Environment]:
-    """Yields the environment for commands, while the compose file's holdfast runs."""
-    # The password is the one that scripts/services sets.
-    given = {"HOLDFAST_TOKEN": secrets.token_hex(32), "MARIADB_PASSWORD": "holdfast", "MARIADB_ROOT_PASSWORD": "unused"}
+    """Yields the environment for commands to the node that captures, while the compose file's nodes run."""
+    given = {name: secrets.token_hex(32) for name in ("HOLDFAST_TOKEN", "CLUSTER_SECRET", "MARIADB_ROOT_PASSWORD")}
+    # As scripts/services sets them.
+    given |= {"MARIADB_PASSWORD": "holdfast", "S3_SECRET": "holdfast-secret"}
     model = json.loads(run(compose, "config", "--format=json", env=os.environ | given, cwd=EXAMPLES / "compose"))
-    service = model["services"]["holdfast"]
-    expect(Path(service["build"]["context"], service["build"]["dockerfile"]).is_file(), "no Containerfile to build")
-    with services(root / "services") as addresses:
-        volume = service["volumes"][0]
-        config = Path(volume["source"]).read_text()
-        for host, address in addresses.items():
-            expect(host in config and host.split(":")[0] in service["depends_on"], f"holdfast does not use {host}")
-            config = config.replace(host, address)
-        mount(root, volume["target"], config)
-        client = ["mariadb", "--no-defaults", "-uroot", "-h127.0.0.1", "-P", addresses["mariadb:3306"].split(":")[1]]
+    nodes = {name: service for name, service in model["services"].items() if "build" in service}
+    with bucket.services(root / "services") as (s3, mariadb), ExitStack() as running:
+        client = ["mariadb", "--no-defaults", "-uroot", "-h127.0.0.1", f"-P{mariadb}"]
         # The user as MariaDB's image makes it, so that the example's own grants must be enough.
-        user = "drop user holdfast@'127.0.0.1'; grant all on holdfast.* to holdfast@'%' identified by 'holdfast';\n"
+        user = "drop user holdfast@'127.0.0.1'; create user holdfast@'%' identified by 'holdfast';\n"
         run(*client, stdin=user + Path(model["services"]["mariadb"]["volumes"][0]["source"]).read_text())
-        env = image_environment(root) | service["environment"] | trial.loopback()
-        with trial.server([binary, *service["command"]], env, root):
+        addresses = {f"{name}:{port}": free_address() for name in nodes for port in (7070, 7071, 3307)}
+        addresses |= {"s3:8333": f"127.0.0.1:{s3}", "mariadb:3306": f"127.0.0.1:{mariadb}"}
+        clients = {name: given | {"HOLDFAST_SERVER": f"http://{addresses[f'{name}:7070']}"} for name in nodes}
+        for name, node in nodes.items():
+            expect(Path(node["build"]["context"], node["build"]["dockerfile"]).is_file(), "no Containerfile to build")
+            texts = [Path(node["volumes"][0]["source"]).read_text(), *node["command"]]
+            config, *arguments = (localise(it.replace("0.0.0.0", name), addresses) for it in texts)
+            mount(root / name, node["volumes"][0]["target"], config)
+            env = image_environment(root / name) | node["environment"]
+            running.enter_context(trial.server([binary, *arguments], env, root / name))
+        for env in clients.values():
             trial.await_ready(env)
             trial.await_turnover(binary, env)
-            run(*client, stdin="update shop.orders set amount = 20")
-            trial.await_turnover(binary, env, "20.00")
-            passed("compose: valid; its holdfast captures a table through Kafka, Redis and MariaDB")
-            yield env
+        run(*client, stdin="update shop.orders set amount = 20")
+        trial.await_turnover(binary, env, "20.00")
+        passed(f"compose: valid; its {len(nodes)} nodes capture a table through a bucket")
+        view = json.loads(trial.get(f"{env['HOLDFAST_SERVER']}/api/v1/cluster", env["HOLDFAST_TOKEN"]))
+        yield next(clients[task["owner"]] for task in view["tasks"] if task["kind"] == "capture")

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from harness import free_address
+from machines import bucket
 
 from . import tools, trial
 from .containers import EXAMPLES, image_environment, mount
@@ -17,6 +18,7 @@ Resource = dict[str, Any]
 VERSIONS = ("1.28", "1.37")
 # The keys of the secret in docs/install.md.
 SECRETS = {name: secrets.token_hex(32) for name in ("cluster", "admin", "ingest", "query", "prometheus")}
+SECRETS["s3-secret"] = "holdfast-secret"
 
 
 class Pod:
@@ -69,10 +71,10 @@ def validate(kubectl: Path, folder: Path) -> list[Resource]:
 
 
 def check_references(workload: Resource, resources: list[Resource]) -> None:
-    """What schemas cannot see. A role's resources share one name."""
+    """What schemas cannot see."""
     name, template = workload["metadata"]["name"], workload["spec"]["template"]
     (container,) = template["spec"]["containers"]
-    for spec in (it["spec"] for it in resources if it["metadata"]["name"] == name):
+    for spec in (it["spec"] for it in resources if "spec" in it):
         selector = spec["selector"].get("matchLabels", spec["selector"])
         expect(selector == template["metadata"]["labels"], f"{name}: a selector does not match the pods")
         targets = {it["targetPort"] for it in spec.get("ports", [])}
@@ -92,9 +94,10 @@ def check(binary: Path, kubectl: Path, folder: Path) -> None:
     config_maps = {it["metadata"]["name"]: it["data"] for it in resources if it["kind"] == "ConfigMap"}
     pods = [Pod(it, index, folder) for it in workloads for index in range(it["spec"]["replicas"])]
     with ExitStack() as running:
+        s3_port, _ = running.enter_context(bucket.services(folder / "services"))
         for pod in pods:
             pod.mount_files(config_maps, pods)
-            env = image_environment(pod.root)
+            env = image_environment(pod.root) | {"HOLDFAST_TIERS__COLD__S3__ENDPOINT": f"http://127.0.0.1:{s3_port}"}
             run(binary, "config", "check", env=env)
             arguments = [pod.localise(it, pods) for it in pod.container["args"]]
             running.enter_context(trial.server([binary, *arguments], env, pod.root))
@@ -103,8 +106,7 @@ def check(binary: Path, kubectl: Path, folder: Path) -> None:
                 probe = pod.container[kind]["httpGet"]
                 trial.await_ready(pod.client("admin", probe["port"]), probe["path"])
             trial.get(pod.client("prometheus")["HOLDFAST_SERVER"] + "/metrics", SECRETS["prometheus"])
-        named = {pod.name: pod for pod in pods}
         trial.eventually("a healthy cluster", lambda: run(binary, "status", env=pods[0].client("admin")))
-        trial.send_order(binary, named["holdfast-gate-0"].client("ingest"))
-        trial.await_turnover(binary, named["holdfast-query-1"].client("query"))
+        trial.send_order(binary, pods[0].client("ingest"))
+        trial.await_turnover(binary, pods[1].client("query"))
     passed(f"Kubernetes: the commands of {len(pods)} pods form a healthy cluster that counts a row")

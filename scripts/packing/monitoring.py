@@ -51,7 +51,8 @@ def has_data(address: str, query: str, legend: str) -> bool:
 
 
 def check_scraping(prometheus: Path, node: Environment, folder: Path) -> None:
-    config = (PROMETHEUS / "prometheus.yaml").read_text().replace("127.0.0.1:7070", node["HOLDFAST_HTTP__LISTEN"])
+    target = node["HOLDFAST_SERVER"].removeprefix("http://")
+    config = (PROMETHEUS / "prometheus.yaml").read_text().replace("127.0.0.1:7070", target)
     mount(folder, "prometheus.yaml", config.replace("15s", "1s"))
     mount(folder, RULES.name, RULES.read_text())
     mount(folder, "holdfast.token", node["HOLDFAST_TOKEN"])

@@ -1,11 +1,28 @@
-# What the pods of all roles share. kustomization.yaml merges it into each; the kind and name here are ignored.
+# The number of nodes is that of [cluster] masters; do not scale it.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: all
+  name: holdfast
 spec:
+  replicas: 3
+  serviceName: holdfast-nodes
+  # No node is ready before a majority runs.
+  podManagementPolicy: Parallel
+  # Nodes are upgraded together: an old slave cannot read what a new one has saved.
+  updateStrategy: { type: OnDelete }
+  selector:
+    matchLabels: { app: holdfast }
   template:
+    metadata:
+      labels: { app: holdfast }
     spec:
+      # holdfast takes each pod for a machine.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app: holdfast }
       # A stop takes up to 45 s with the default timeouts.
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
@@ -21,14 +38,28 @@ spec:
       containers:
         - name: holdfast
           image: holdfast
+          args:
+            - node
+            - --role=all
+            - --name=$(POD_NAME)
+            - --listen=0.0.0.0:7071
+            - --advertise=$(POD_NAME).holdfast-nodes:7071
+            - --http=0.0.0.0:7070
+            - --mysql=0.0.0.0:3307
+          resources:
+            requests: { cpu: "2", memory: 8Gi }
+            limits: { memory: 8Gi }
+          lifecycle:
+            # The service sends requests for a moment after the pod is told to stop.
+            preStop:
+              exec: { command: [sleep, "5"] }
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            - name: POD_IP
-              valueFrom: { fieldRef: { fieldPath: status.podIP } }
           ports:
             - { name: http, containerPort: 7070 }
             - { name: cluster, containerPort: 7071 }
+            - { name: mysql, containerPort: 3307 }
           # HTTP is served only once the data folder is open, which can take minutes after a crash.
           startupProbe:
             httpGet: { path: /livez, port: http }
@@ -57,3 +88,19 @@ spec:
           secret: { secretName: holdfast, defaultMode: 288 } # 0440
         - name: temporary
           emptyDir: {}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 50Gi }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: holdfast
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: holdfast }

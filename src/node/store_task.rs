@@ -205,7 +205,9 @@ impl StoreTask {
         let (open, folder) = (self.open.send_replace(None), self.folder.clone());
         let remove = move || {
             drop(open);
-            if folder.exists() { std::fs::remove_dir_all(folder) } else { Ok(()) }
+            // Threads of that run may add a file meanwhile.
+            let attempt = || if folder.exists() { std::fs::remove_dir_all(&folder) } else { Ok(()) };
+            attempt().or_else(|_| attempt()).or_else(|_| attempt())
         };
         if let Ok(Err(error)) = spawn_blocking(remove).await {
             warn!(folder = %self.folder.display(), %error, "cannot remove the files of an earlier run as the store");

@@ -29,7 +29,7 @@ use super::{Mq, MqRead, Offset};
 use crate::{TierError, TierFuture};
 
 const TIER: &str = "mq";
-/// Earlier objects are fetched in rounds of so many, if memory allows. The first round is small, as their size is unknown.
+/// Earlier objects are fetched in rounds of so many, if memory and time allow. The first round is small, as their size is unknown.
 const FETCHES_AT_ONCE: std::ops::RangeInclusive<usize> = 4..=64;
 /// The disk keeps so many objects: a quarter of an hour of a busy log.
 const TAIL_OBJECTS: u64 = 4096;
@@ -47,6 +47,16 @@ pub struct LogOptions {
     pub trim_interval: Duration,
     /// For batches that wait, and again for objects that are being fetched.
     pub memory_bytes: usize,
+}
+
+impl LogOptions {
+    /// Writes queue behind the fetches in a weak bucket. If they timed out, the store would move, and the next would fetch it all again.
+    fn next_fetches(&self, last: usize, took: Duration, largest_bytes: usize) -> usize {
+        let in_time = last as f64 * (self.timeout / 3).div_duration_f64(took);
+        (in_time as usize)
+            .min(self.memory_bytes / largest_bytes)
+            .clamp(*FETCHES_AT_ONCE.start(), *FETCHES_AT_ONCE.end())
+    }
 }
 
 /// Its calls make no request themselves: they wait for [`Self::run`].
@@ -125,8 +135,7 @@ impl S3Mq {
 
     /// Fetches earlier objects while readers need them, and drops old ones otherwise.
     async fn keep_tail(&self) -> Result<Infallible, TierError> {
-        let (least, most) = FETCHES_AT_ONCE.into_inner();
-        let mut count = least;
+        let mut count = *FETCHES_AT_ONCE.start();
         loop {
             if timeout(self.options.trim_interval, self.needs_earlier.notified()).await.is_err() {
                 let newest = self.tail.newest();
@@ -135,7 +144,7 @@ impl S3Mq {
             }
             let mut objects =
                 stream::iter(self.tail.earlier().rev().take(count)).map(|it| self.bucket.get(it)).buffered(count);
-            let (mut largest, mut outcome) = (1, Ok(()));
+            let (began, mut largest, mut outcome) = (instant(), 1, Ok(()));
             while outcome.is_ok()
                 && let Some(found) = objects.next().await
             {
@@ -145,7 +154,7 @@ impl S3Mq {
                 }
                 outcome = found.map(drop);
             }
-            count = (self.options.memory_bytes / largest).clamp(least, most);
+            count = self.options.next_fetches(count, began.elapsed(), largest);
             self.fetched.send_modify(|fetched| *fetched = outcome);
         }
     }
@@ -196,5 +205,22 @@ impl Mq for S3Mq {
             Ok(self.writer.confirm().await?.saturating_duration_since(called).as_millis() as u64)
         }
         .boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_of_fetches_leaves_a_weak_bucket_time_for_writes() {
+        let timeout = Duration::from_secs(2);
+        let options = LogOptions { interval: timeout, timeout, trim_interval: timeout, memory_bytes: 1_000 };
+        let settled = |latency_ms: u64, each_ms: u64, bytes| {
+            let took = |count: usize| Duration::from_millis(latency_ms + each_ms * count as u64);
+            (0..20).fold(4, |count, _| options.next_fetches(count, took(count), bytes))
+        };
+        assert_eq!([settled(0, 0, 1), settled(30, 1, 1), settled(500, 0, 1)], [64; 3]);
+        assert_eq!([settled(0, 50, 1), settled(0, 5_000, 1), settled(30, 1, 100)], [13, 4, 10]);
     }
 }

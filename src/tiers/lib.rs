@@ -15,6 +15,7 @@ pub mod kv;
 pub mod metric_tables;
 pub mod mq;
 pub mod mysql_pool;
+pub mod mysql_session;
 pub mod redis;
 pub mod remote;
 pub mod sink_state;

@@ -18,6 +18,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_rustls::rustls::{self, CertificateError};
 
+use super::mysql_session::{self, SessionVariable};
+
 /// Limit for closing a connection in an orderly way; after it the connection is dropped.
 const CLOSE_LIMIT: Duration = Duration::from_millis(500);
 
@@ -134,8 +136,7 @@ pub struct MysqlTarget<'a> {
 }
 
 impl MysqlTarget<'_> {
-    /// `session`: statements that are run on every new connection.
-    pub fn options(&self, session: Vec<String>) -> Result<OptsBuilder, MysqlError> {
+    pub fn options(&self) -> Result<OptsBuilder, MysqlError> {
         let change = "write it like mysql://user@host:3306/database";
         if self.url.contains('?') {
             return Err(MysqlError::unsuitable("url: it has parameters", change));
@@ -158,13 +159,13 @@ impl MysqlTarget<'_> {
             // The server announces a local socket, which may belong to another machine.
             .prefer_socket(false)
             .tcp_keepalive(Some(Duration::from_secs(30)))
-            .init(session)
             .ssl_opts(tls))
     }
 }
 
 pub struct Pool {
     opts: Opts,
+    session: Vec<SessionVariable>,
     permits: Arc<Semaphore>,
     idle: Mutex<Vec<IdleConnection>>,
     /// Connections made before are not reused.
@@ -206,9 +207,10 @@ impl Drop for WaitingCaller<'_> {
 
 impl Pool {
     /// Does not connect yet.
-    pub fn new(opts: impl Into<Opts>, connections: usize, waiting_most: usize) -> Self {
+    pub fn new(opts: impl Into<Opts>, session: Vec<SessionVariable>, connections: usize, waiting_most: usize) -> Self {
         Self {
             opts: opts.into(),
+            session,
             permits: Arc::new(Semaphore::new(connections.max(1))),
             idle: Mutex::default(),
             not_before: Mutex::new(instant()),
@@ -230,7 +232,7 @@ impl Pool {
             }
         }
         lease.made = instant();
-        lease.conn = Some(Conn::new(self.opts.clone()).await?);
+        mysql_session::prepare(lease.conn.insert(Conn::new(self.opts.clone()).await?), &self.session).await?;
         Ok(lease)
     }
 
@@ -288,7 +290,7 @@ mod tests {
 
     fn options(url: &str) -> Result<OptsBuilder, String> {
         let target = MysqlTarget { url, password: Some("secret"), tls: None };
-        target.options(vec![]).map_err(|error| error.to_string())
+        target.options().map_err(|error| error.to_string())
     }
 
     #[test]

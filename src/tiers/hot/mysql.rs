@@ -31,17 +31,17 @@ use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::mysql_cleaning as cleaning;
 use super::mysql_definitions::sql_tables;
 use super::mysql_error::{MysqlFailure, Remedy, TIER};
 use super::mysql_migration::{CheckedServer, create_database, prepare};
-use super::mysql_read as reading;
 use super::mysql_settings::Settings;
 use super::mysql_table::SqlTable;
 use super::mysql_write::{self as writing, KnownRows, StatementLimits};
 use super::mysql_written::WrittenRows;
+use super::{mysql_cleaning as cleaning, mysql_read as reading};
 use crate::metric_tables::MetricTables;
 use crate::mysql_pool::{Lease, MysqlError, MysqlTarget, Pool};
+use crate::mysql_session::{self, SessionVariable};
 use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture, TierUsage};
 
 /// The interval for deleting days beyond the retention.
@@ -127,16 +127,16 @@ impl MysqlHot {
         let tables = MetricTables::new(sql_tables(catalog)?);
         let tls = settings.tls.then_some(settings.tls_roots.as_deref());
         let target = MysqlTarget { url: &settings.url, password, tls };
-        let readers = target.options(session_statements(&settings, "repeatable read"))?;
-        let options = target.options(session_statements(&settings, "read committed"))?;
+        let options = target.options()?;
+        let pool = |isolation, size| Pool::new(options.clone(), session(&settings, isolation), size, settings.waiting);
         let database = Arc::new(ServingDatabase {
             partitions,
             tables,
             calendar: catalog.calendar().clone(),
             clock,
-            writers: Pool::new(options.clone(), settings.write_connections, settings.waiting),
-            record_readers: Pool::new(readers.clone(), 1, settings.waiting),
-            readers: Pool::new(readers, settings.read_connections, settings.waiting),
+            writers: pool("READ-COMMITTED", settings.write_connections),
+            record_readers: pool("REPEATABLE-READ", 1),
+            readers: pool("REPEATABLE-READ", settings.read_connections),
             options,
             prepared: Arc::default(),
             written: WrittenRows::new(settings.row_memory.bytes()),
@@ -256,18 +256,14 @@ fn run(stopped: oneshot::Receiver<()>) -> Result<Handle, MysqlError> {
     Ok(handle)
 }
 
-/// The first statements of every connection, so that nothing depends on the server's or the user's settings.
-fn session_statements(settings: &Settings, isolation: &str) -> Vec<String> {
-    let seconds = |millis: u64| millis.div_ceil(1_000).max(1);
-    vec![
-        format!("set session transaction isolation level {isolation}"),
-        format!(
-            "set time_zone = '+00:00', sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', autocommit = 1, \
-             innodb_lock_wait_timeout = {}, wait_timeout = {}",
-            seconds(settings.deadline.0),
-            seconds(settings.idle.0),
-        ),
-    ]
+fn session(settings: &Settings, isolation: &str) -> Vec<SessionVariable> {
+    let seconds = |millis: u64| millis.div_ceil(1_000).max(1).to_string();
+    let own = [
+        ("sql_mode", "STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION".to_owned()),
+        ("innodb_lock_wait_timeout", seconds(settings.deadline.0)),
+        ("wait_timeout", seconds(settings.idle.0)),
+    ];
+    own.into_iter().chain(mysql_session::isolation(isolation)).collect()
 }
 
 /// Deletes obsolete rows in the background. Retries until that succeeds or another owner takes over: there may be no

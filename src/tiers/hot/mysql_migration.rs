@@ -22,6 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::mysql_table::{KEY_BYTES, SqlTable, index_columns, quoted};
 use super::mysql_value::write_text;
 use crate::mysql_pool::MysqlError;
+use crate::mysql_session;
 
 /// The version of the tables' format. A program with another version refuses them.
 const FORMAT: &str = "1";
@@ -48,6 +49,7 @@ pub async fn create_database(options: &OptsBuilder) -> Result<(), MysqlError> {
     let name = opts.db_name().unwrap_or_default().to_owned();
     with_limit(STEP_LIMIT, async {
         let mut conn = Conn::new(options.clone().db_name(None::<String>)).await?;
+        mysql_session::prepare(&mut conn, &[]).await?;
         let statement = format!("create database if not exists {} character set utf8mb4", quoted(&name));
         let made = conn.query_drop(statement).await;
         made.map_err(|error| add_remedy(error.into(), &opts))?;
@@ -264,9 +266,9 @@ async fn columns_of(conn: &mut Conn, table: &str) -> Result<HashMap<String, Stri
     Ok(found.into_iter().map(|(name, kind)| (name.to_ascii_lowercase(), plain_type(&kind))).collect())
 }
 
-/// Removes the display widths that some servers add to integer types.
+/// Removes the display widths that some servers add to integer types, and MariaDB's comment on old time formats.
 fn plain_type(kind: &str) -> String {
-    let kind = kind.to_ascii_lowercase();
+    let kind = kind.split(" /*").next().unwrap_or(kind).to_ascii_lowercase();
     match (kind.find("int("), kind.find(')')) {
         (Some(open), Some(close)) => format!("{}{}", &kind[..open + 3], &kind[close + 1..]),
         _ => kind,
@@ -385,6 +387,7 @@ mod tests {
             ("tinyint(1)", "tinyint"),
             ("decimal(38,2)", "decimal(38,2)"),
             ("datetime(6)", "datetime(6)"),
+            ("datetime(6) /* mariadb-5.3 */", "datetime(6)"),
             ("varchar(255)", "varchar(255)"),
         ] {
             assert_eq!(plain_type(shown), plain);

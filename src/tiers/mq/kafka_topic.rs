@@ -125,6 +125,7 @@ fn create(admin: &AdminClient<DefaultClientContext>, settings: &Settings, partit
             .set("message.timestamp.type", "CreateTime")
             .set("retention.ms", &retention)
             .set("retention.bytes", "-1")
+            .set("compression.type", "producer")
             .set("min.insync.replicas", in_sync);
         let topic = limits.iter().fold(topic, |topic, (key, value)| topic.set(key, value));
         let made = block_on(admin.create_topics([&topic], &options(settings)));
@@ -238,6 +239,12 @@ fn complaint(entries: &HashMap<String, String>, batch_bytes: ByteSize) -> Option
         let change = alter("cleanup.policy", "delete");
         return Some((format!("has cleanup.policy={policy}, which removes single batches from the log"), change));
     }
+    if entries.get("compression.type").is_some_and(|codec| codec == "zstd") {
+        return Some((
+            "has compression.type=zstd, which holdfast cannot read".into(),
+            alter("compression.type", "producer"),
+        ));
+    }
     if let Some(times) = entries.get("message.timestamp.type").filter(|times| *times != "CreateTime") {
         let complaint = format!("has message.timestamp.type={times}, so that new batches look like repeated ones");
         return Some((complaint, alter("message.timestamp.type", "CreateTime")));
@@ -279,6 +286,7 @@ mod tests {
         for (key, value, change) in [
             ("cleanup.policy", "compact", "cleanup.policy=delete"),
             ("cleanup.policy", "compact,delete", "cleanup.policy=delete"),
+            ("compression.type", "zstd", "compression.type=producer"),
             ("retention.ms", "3600000", "retention.ms=86400000"),
             ("message.timestamp.type", "LogAppendTime", "message.timestamp.type=CreateTime"),
             ("max.message.bytes", "1048588", "max.message.bytes=8388608"),

@@ -12,18 +12,17 @@ use ::redis::cluster_async::ClusterConnection;
 use ::redis::cluster_routing::{MultipleNodeRoutingInfo, RoutingInfo};
 use ::redis::io::tcp::TcpSettings;
 use ::redis::{
-    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisResult,
-    TlsCertificates, Value, cmd,
+    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, RedisResult, TlsCertificates, Value, cmd,
 };
 use futures::future::select_ok;
 use holdfast_runtime::secret::SecretError;
+use redis::IntoConnectionInfo;
 use thiserror::Error;
 use tokio::time::timeout;
 
 use super::check::{ServerInfo, ServerNeed};
-use super::reply;
-use super::sentinel;
 use super::settings::Settings;
+use super::{reply, sentinel};
 
 /// Why Redis cannot be used.
 #[derive(Debug, Clone, Error)]
@@ -58,8 +57,13 @@ impl RedisConnection {
         }
     }
 
-    /// The `INFO` of all primaries.
+    /// The `INFO` of all primaries. Fails if the user may not run scripts.
     pub async fn servers(&mut self) -> RedisResult<Vec<ServerInfo>> {
+        if let Err(error) = self.query(cmd("EVALSHA").arg("0".repeat(40)).arg(0)).await
+            && error.code() == Some("NOPERM")
+        {
+            return Err(error);
+        }
         match self {
             Self::Server(connection) => {
                 let info: String = cmd("INFO").query_async(connection).await?;

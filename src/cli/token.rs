@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_admin::access::scopes::TokenScope;
+use holdfast_admin::access::signed_tokens::ClaimedScopes;
 use holdfast_admin::access::signed_tokens::{ALL_KEYS, ClaimedKeys, Claims, VerifyingKey};
 use holdfast_config::Loaded;
 use holdfast_model::units::Millis;
@@ -90,7 +91,7 @@ impl TokenArgs {
             sub: KeySetting::Text(self.sub.clone()),
             exp: (Clock::System.now_ms().saturating_add(self.expires_in.as_i64()) / 1_000).into(),
             nbf: None,
-            scope: self.scopes.iter().map(|scope| scope.name()).collect::<Vec<_>>().join(" "),
+            scope: ClaimedScopes::Spaced(self.scopes.iter().map(|scope| scope.name()).collect::<Vec<_>>().join(" ")),
             keys,
             timezone: self.timezone.clone(),
         }

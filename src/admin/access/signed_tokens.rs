@@ -20,6 +20,10 @@ pub const LEAST_SECRET_BYTES: usize = 32;
 const MOST_KEYS: usize = 32;
 /// A signer's clock may be ahead of ours. `exp` has no such margin.
 const CLOCK_SKEW_MS: i64 = 30_000;
+/// The year 2001 in milliseconds. In seconds it is beyond 9999, which some signers write for "never".
+const MILLISECONDS_FROM: f64 = 1e12;
+/// Of a key with the 2,048 bits that RFC 7518 demands, in base64.
+const LEAST_RSA_SIGNATURE: usize = 342;
 /// The value of `keys` that stands for all.
 pub const ALL_KEYS: &str = "*";
 /// Of a point on P-256, uncompressed.
@@ -48,8 +52,8 @@ pub struct Claims {
     pub exp: serde_json::Number,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nbf: Option<f64>,
-    /// Separated by spaces. Scopes of other systems are passed over.
-    pub scope: String,
+    /// Scopes of other systems are passed over.
+    pub scope: ClaimedScopes,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys: Option<ClaimedKeys>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -61,6 +65,13 @@ pub struct Claims {
 pub enum ClaimedKeys {
     Listed(Vec<KeySetting>),
     All(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(untagged, expecting = "a text with spaces between the scopes is needed, or a list of texts")]
+pub enum ClaimedScopes {
+    Spaced(String),
+    Listed(Vec<String>),
 }
 
 /// Why a signed token is refused.
@@ -89,6 +100,13 @@ impl VerifyingKey {
             1..=MOST_KEYS => Ok(keys),
             count => Err(format!("it has {count} keys, more than {MOST_KEYS}")),
         }
+    }
+
+    /// As `all_in`. An issuer may have withdrawn all keys.
+    pub fn published_in(text: &str) -> Result<Vec<Self>, String> {
+        Self::all_in(text).or_else(|reason| {
+            Self::of_key_set(text.trim_start_matches('\u{feff}')).ok().filter(Vec::is_empty).ok_or(reason)
+        })
     }
 
     fn of_pem(text: &str) -> Result<Vec<Self>, String> {
@@ -139,6 +157,8 @@ impl SignedTokens {
         let invalid = |reason: &str| TokenFault::Invalid(reason.to_owned());
         let header = jsonwebtoken::decode_header(token)
             .map_err(|_| invalid("it is not a JWT signed with HS256, RS256 or ES256"))?;
+        let is_weak =
+            header.alg == Algorithm::RS256 && token.rsplit('.').next().is_some_and(|it| it.len() < LEAST_RSA_SIGNATURE);
         let fits = |key: &&VerifyingKey| {
             key.algorithm == header.alg
                 && key.id.as_ref().zip(header.kid.as_ref()).is_none_or(|(own, named)| own == named)
@@ -146,11 +166,15 @@ impl SignedTokens {
         let mut fault = TokenFault::NoKey;
         for key in self.keys.iter().chain(fetched).filter(fits) {
             match jsonwebtoken::decode::<Value>(token, &key.key, &self.validation(key.algorithm)) {
+                Ok(_) if is_weak => return Err(invalid("its RSA key has fewer than 2048 bits")),
                 Ok(verified) => return grant_of(verified.claims).map_err(TokenFault::Invalid),
                 Err(error) => match error.kind() {
                     ErrorKind::InvalidIssuer => return Err(invalid("its iss is not [http.jwt] issuer")),
                     ErrorKind::InvalidAudience => return Err(invalid("its aud is not [http.jwt] audience")),
                     ErrorKind::MissingRequiredClaim(claim) => return Err(invalid(&format!("it has no {claim}"))),
+                    // A key without an id was only a guess.
+                    ErrorKind::InvalidSignature
+                        if key.id.is_none() && header.kid.is_some() && key.algorithm != Algorithm::HS256 => {}
                     ErrorKind::InvalidSignature => fault = invalid("its signature is wrong"),
                     _ => fault = invalid(&format!("it cannot be read: {error}")),
                 },
@@ -184,7 +208,12 @@ fn grant_of(claims: Value) -> Result<Grant, String> {
 
 impl Claims {
     pub fn grant(&self) -> Result<Grant, String> {
-        let scopes: Vec<TokenScope> = self.scope.split(' ').filter_map(TokenScope::named).collect();
+        // Any other prefix names another system.
+        let named = |name: &str| TokenScope::named(name.strip_prefix("holdfast/").unwrap_or(name));
+        let scopes: Vec<TokenScope> = match &self.scope {
+            ClaimedScopes::Spaced(text) => text.split(' ').filter_map(named).collect(),
+            ClaimedScopes::Listed(names) => names.iter().filter_map(|name| named(name)).collect(),
+        };
         let only = match &self.keys {
             Some(ClaimedKeys::All(all)) if all == ALL_KEYS => None,
             Some(ClaimedKeys::Listed(keys)) if scopes.iter().all(|scope| scope.is_for_queries()) => {
@@ -208,7 +237,7 @@ impl Claims {
             KeySetting::Text(text) if text.is_empty() => return Err("its sub is empty".into()),
             KeySetting::Text(text) => text.clone(),
         };
-        let ms = |seconds: f64| (seconds * 1_000.0) as i64;
+        let ms = |time: f64| if time >= MILLISECONDS_FROM { time } else { time * 1_000.0 } as i64;
         let from_ms = self.nbf.map_or(i64::MIN, |seconds| ms(seconds).saturating_sub(CLOCK_SKEW_MS));
         let valid_ms = from_ms..self.exp.as_f64().map_or(i64::MIN, ms);
         Ok(Grant { valid_ms, ..Grant::new(&["subject", &name], &name, &scopes, only, timezone) })

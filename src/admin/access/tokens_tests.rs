@@ -109,6 +109,11 @@ fn a_signed_token_sees_what_its_claims_say_and_all_only_if_they_say_so() {
         (json!({"exp": null}), "missing field `exp`"),
         (json!({"exp": "never"}), "Invalid"),
         (json!({"exp": NOW_S}), "expired"),
+        (json!({"exp": NOW_S * 1_000}), "expired"),
+        (json!({"exp": NOW_S * 1_000 + 1}), "sees [42]"),
+        (json!({"exp": 253_402_300_799_i64}), "sees [42]"),
+        (json!({"scope": ["query", "holdfast/operate"]}), "only the scopes query and rows"),
+        (json!({"scope": ["query", "other/admin"]}), "sees [42]"),
         (json!({"nbf": NOW_S + 40}), "not valid yet"),
         (json!({"sub": null}), "missing field `sub`"),
         (json!({"timezone": "Mars"}), "unknown time zone"),
@@ -199,4 +204,16 @@ fn a_token_that_openssl_has_signed_with_rs256_counts_and_no_other_claims_do() {
     let mut parts: Vec<String> = token.split('.').map(str::to_owned).collect();
     parts[1] = URL_SAFE_NO_PAD.encode(claims(&json!({"keys": "*"})).to_string());
     assert!(outcome(&access, &parts.join("."), NOW_S).contains("signature is wrong"));
+}
+
+#[test]
+fn an_empty_key_set_withdraws_all_keys_and_an_unknown_kid_is_missed_beside_a_key_without_one() {
+    assert_eq!(VerifyingKey::published_in(r#"{"keys": []}"#).map(|keys| keys.len()), Ok(0));
+    assert!(VerifyingKey::published_in(r#"{"error": "down"}"#).is_err());
+    let [own, other] = [(); 2].map(|()| rcgen::KeyPair::generate().expect("a key"));
+    let access = signed_by(VerifyingKey::all_in(&own.public_key_pem()).expect("a key")).with_fetched(Some(Vec::new()));
+    let key = EncodingKey::from_ec_pem(other.serialize_pem().as_bytes()).expect("a key");
+    let header = Header { kid: Some("new".into()), ..Header::new(Algorithm::ES256) };
+    let token = jsonwebtoken::encode(&header, &claims(&json!({})), &key).expect("a token");
+    assert!(outcome(&access, &token, NOW_S).contains("NoKey"));
 }

@@ -133,6 +133,9 @@ pub struct NodeReport {
     pub freshness: Freshness,
     pub tasks: Vec<TaskReport>,
     pub tiers: Vec<TierReport>,
-    /// Recent differences between the cache and its fallbacks.
+    /// Recent differences between the cache and its fallbacks, and what begins with `UNDELIVERED`.
     pub differences: Vec<String>,
 }
+
+/// Begins the report of a webhook that fails. Earlier releases could not read a field of its own.
+pub const UNDELIVERED: &str = "notices cannot be delivered: ";

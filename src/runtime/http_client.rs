@@ -15,6 +15,7 @@ use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use reqwest::header::{HeaderValue, USER_AGENT};
 use thiserror::Error;
 use tokio::time::timeout;
 use tokio_rustls::rustls::crypto::ring;
@@ -104,7 +105,10 @@ impl HttpClient {
     }
 
     /// Any status is an answer.
-    pub async fn request(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpFailure> {
+    pub async fn request(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, HttpFailure> {
+        // Firewalls refuse requests without one.
+        let agent = HeaderValue::from_static(concat!("holdfast/", env!("CARGO_PKG_VERSION")));
+        request.headers_mut().entry(USER_AGENT).or_insert(agent);
         let answered = async {
             let answer = self.client.request(request.map(Full::new)).await.map_err(failed)?;
             let (head, body) = answer.into_parts();

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_model::id::Epoch;
 use holdfast_model::incident::{IncidentKind, NO_STORE, OLD_ANSWERS};
 use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::report::UNDELIVERED;
 use holdfast_model::report::{EMBEDDED, OLD_MS, TaskReport, TaskState};
 use holdfast_model::task::{Role, Task};
 use holdfast_tiers::is_error_of;
@@ -196,8 +197,12 @@ fn unowned(group: &GroupView<'_>, required: &BTreeSet<Task>) -> Vec<Condition> {
     KINDS.into_iter().zip(counts).map(condition).collect()
 }
 
+fn condition(kind: IncidentKind, subject: &str, opens_after_ms: i64, text: Option<String>) -> Condition {
+    Condition { kind, subject: subject.to_owned(), text, opens_after_ms, closes_after_ms: 5_000 }
+}
+
 /// From the owners' reports on their tasks.
-fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> [Condition; 5] {
+fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> [Condition; 6] {
     let (mut gaps, mut withheld, mut differences) = (BTreeSet::new(), vec![], BTreeSet::new());
     let mut differed = Vec::new();
     // By reason, so that one that many tasks share is listed once.
@@ -237,16 +242,10 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
     // The reason first: an incident's text is cut off at its limit.
     let failing: Vec<String> = failing.iter().map(|(reason, tasks)| format!("{reason} ({})", listed(tasks))).collect();
     let gaps: Vec<u16> = gaps.into_iter().collect();
-    let differences: Vec<&String> = differences.into_iter().collect();
+    let (notices, differences): (Vec<&String>, Vec<_>) =
+        differences.into_iter().partition(|it| it.starts_with(UNDELIVERED));
     let difference = || {
         format!("{}; drain the node that computes the partition: its new owner writes both again", listed(&differences))
-    };
-    let condition = |kind, subject: &str, opens_after_ms, text| Condition {
-        kind,
-        subject: subject.to_owned(),
-        text,
-        opens_after_ms,
-        closes_after_ms: 5_000,
     };
     [
         condition(
@@ -262,6 +261,7 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
             (!withheld.is_empty()).then(|| format!("answers leave out {}", listed(&withheld))),
         ),
         condition(IncidentKind::Other, "failing tasks", 5_000, (!failing.is_empty()).then(|| listed(&failing))),
+        condition(IncidentKind::Other, "alerts", 5_000, notices.first().map(|it| (*it).clone())),
         condition(IncidentKind::Other, "answers", 0, (!differences.is_empty()).then(difference)),
         condition(IncidentKind::Other, "verification", 0, (!differed.is_empty()).then(|| listed(&differed))),
     ]

@@ -126,8 +126,7 @@ impl Alerts {
         let of_one = |entries: &[&BoardEntry]| {
             // Another node may have sent what this one could not.
             let has_notices = entries.iter().any(|entry| !entry.record.outbox.is_empty());
-            let webhook = entries[0].rule.config.webhook.as_deref().filter(|_| has_notices);
-            let webhook_error = webhook.and_then(|webhook| replica.webhook_error(webhook)).map(str::to_owned);
+            let webhook_error = replica.webhook_error(&entries[0].rule).filter(|_| has_notices).map(str::to_owned);
             AlertDocument {
                 webhook_error,
                 ..describe(entries, now_ms, if name.is_some() { usize::MAX } else { FEW_KEYS })

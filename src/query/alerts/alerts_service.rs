@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use holdfast_model::alert::AlertConfig;
 use holdfast_model::id::Key;
+use holdfast_model::report::UNDELIVERED;
 use holdfast_model::task::{BootId, NodeName};
 use holdfast_model::units::Millis;
 use holdfast_runtime::backoff::Backoff;
@@ -223,6 +224,15 @@ impl Alerts {
         Some(lock(&self.replica).on_reply(self.now_ms(), node, sent, reply))
     }
 
+    /// For the cluster's status.
+    pub fn undelivered(&self) -> Option<String> {
+        let replica = lock(&self.replica);
+        let mut waiting = replica.board().entries().filter(|(_, entry)| !entry.record.outbox.is_empty());
+        let (name, error) =
+            waiting.find_map(|(_, it)| Some((&it.rule.config.name, replica.webhook_error(&it.rule)?)))?;
+        Some(format!("{UNDELIVERED}the webhook of '{name}': {error}; see `holdfast alerts`"))
+    }
+
     /// Answers another node.
     pub fn reply(&self, request: AlertExchange) -> AlertExchange {
         lock(&self.replica).reply(self.now_ms(), request)
@@ -239,7 +249,7 @@ impl Alerts {
 
     pub(super) fn delivered(&self, delivery: &WebhookRequest, error: Option<String>) {
         let mut replica = lock(&self.replica);
-        if let (Some(error), None) = (&error, replica.webhook_error(&delivery.webhook)) {
+        if let (Some(error), false) = (&error, replica.is_failing(&delivery.webhook)) {
             warn!(error, "an alert's webhook does not take its notices; trying again, see `holdfast alerts`");
         }
         replica.delivered(self.now_ms(), delivery, error);

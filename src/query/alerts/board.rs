@@ -153,27 +153,18 @@ impl AlertBoard {
         (changes, (self.version, true))
     }
 
-    /// The first notices for each webhook that `is_free`, at most `most` for each. Only those that were there at `version`.
-    pub fn outgoing(
-        &self,
-        version: u64,
-        most: usize,
-        is_free: impl Fn(&str) -> bool,
-    ) -> BTreeMap<&str, Vec<Outgoing<'_>>> {
+    /// By webhook, the notices that were there at `version`, oldest first.
+    pub fn outgoing(&self, version: u64) -> BTreeMap<&str, Vec<Outgoing<'_>>> {
         let mut waiting: Vec<_> =
             self.entries().filter(|(_, it)| it.version <= version && !it.record.outbox.is_empty()).collect();
         waiting.sort_by_key(|(_, entry)| entry.record.outbox[0].made_ms);
-        let mut outgoing: BTreeMap<&str, (usize, Vec<_>)> = BTreeMap::new();
+        let mut outgoing: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (id, entry) in waiting {
-            let Some(webhook) = entry.rule.config.webhook.as_deref().filter(|webhook| is_free(webhook)) else {
-                continue;
-            };
-            let (count, parts) = outgoing.entry(webhook).or_default();
-            let notices = &entry.record.outbox[..entry.record.outbox.len().min(most - *count)];
-            *count += notices.len();
-            parts.extend((!notices.is_empty()).then_some((id, entry, notices)));
+            if let Some(webhook) = &entry.rule.config.webhook {
+                outgoing.entry(webhook).or_default().push((id, entry, &entry.record.outbox[..]));
+            }
         }
-        outgoing.into_iter().map(|(webhook, (_, parts))| (webhook, parts)).collect()
+        outgoing
     }
 
     pub fn erase(&mut self, keys: &[Key]) {

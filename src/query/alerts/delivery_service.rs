@@ -10,7 +10,8 @@ use holdfast_runtime::http_client::{HttpClient, Trust};
 use hyper::Request;
 use hyper::header::CONTENT_TYPE;
 
-/// Of the answer only the status matters.
+use super::webhook_turns::TOO_LARGE;
+
 const ANSWER_BYTES: usize = 1 << 20;
 
 pub struct WebhookClients {
@@ -35,7 +36,19 @@ impl WebhookClients {
                 .map_err(|error| format!("{error}; install the system's CA certificates"))?;
             Ok(HttpClient::new(tls, self.timeout.duration(), ANSWER_BYTES))
         });
-        let status = client.clone()?.request(request).await.map_err(|error| error.to_string())?.status();
-        if status.is_success() { Ok(()) } else { Err(format!("it answers {status}")) }
+        let answer = client.clone()?.request(request).await.map_err(|error| error.to_string())?;
+        match (answer.status(), chat_error(address, answer.body())) {
+            (status, _) if status == 413 => Err(TOO_LARGE.to_owned()),
+            (status, _) if !status.is_success() => Err(format!("it answers {status}")),
+            (_, Some(code)) => Err(format!("it answers with the error code {code}; chat services need a relay")),
+            (_, None) => Ok(()),
+        }
     }
+}
+
+/// DingTalk, WeCom and Feishu refuse a body with status 200. Other receivers use the same members for success.
+fn chat_error(address: &str, answer: &[u8]) -> Option<i64> {
+    let members = [("/robot/send", "errcode"), ("/cgi-bin/webhook/send", "errcode"), ("/open-apis/bot/", "code")];
+    let (_, member) = members.into_iter().find(|(path, _)| address.contains(path))?;
+    serde_json::from_slice::<serde_json::Value>(answer).ok()?[member].as_i64().filter(|code| *code != 0)
 }

@@ -238,14 +238,14 @@ impl AlertRecord {
 
     /// After an attempt to decide that began at `began_ms`: a node that was paused in it knows nothing of the time since. `why`: what stood in the
     /// way of the first undecided check, if that is known.
-    pub fn judge(&mut self, rule: &AlertRule, began_ms: i64, why: Option<String>) {
+    pub fn judge(&mut self, rule: &AlertRule, began_ms: i64, why: Option<String>, is_new: bool) {
         let overdue = self.due(rule.schedule.latest(began_ms - OVERDUE_MS)).next();
         // Without a reason it is only behind, as after a restart, and will catch up.
         let reason = overdue.and_then(|_| why.or_else(|| self.reason.clone()));
         // That a window has not ended yet is no news for a webhook.
         let has_ended = |check: &Check| rule.at(*check).map_or(true, |(_, until_ms)| until_ms + OVERDUE_MS <= began_ms);
-        let unknown_ms =
-            overdue.filter(|check| reason.is_some() && has_ended(check)).map(|it| rule.schedule.time_of(it));
+        let is_news = reason.is_some() && (!is_new || self.unknown_ms.is_some());
+        let unknown_ms = overdue.filter(|check| is_news && has_ended(check)).map(|it| rule.schedule.time_of(it));
         if reason == self.reason && unknown_ms.is_some() == self.unknown_ms.is_some() {
             return;
         }

@@ -18,12 +18,13 @@ use super::board::{AlertBoard, StoredBoard};
 use super::exchange::{AlertExchange, BoardId, RecordId};
 use super::leadership::{Leadership, Stance};
 use super::notice::{Notice, NoticeDocument};
-use super::record::Verdict;
+use super::record::{OVERDUE_MS, Verdict};
 use super::rule::AlertRule;
 use super::schedule::Check;
 use super::webhook_turns::WebhookTurns;
 
-const REQUEST_NOTICES: usize = 500;
+/// A new alert's first check is overdue from the start, and its metric may be new, too. It has so long, or until the next check.
+const FIRST_CHECK_MS: i64 = 60_000;
 /// After so many failed attempts, the fault may be in this node's network.
 const OWN_ATTEMPTS: u32 = 3;
 
@@ -35,6 +36,7 @@ pub struct AlertReplica {
     turns: WebhookTurns,
     /// What the board was made from. `None`: nothing yet, and the file has not been read.
     defined: Option<(Arc<[AlertConfig]>, Arc<Catalog>)>,
+    defined_ms: i64,
     cursors: BTreeMap<NodeName, Cursor>,
 }
 
@@ -98,7 +100,7 @@ impl Evaluated {
 impl AlertReplica {
     pub fn new(me: NodeName, boot: BootId, partitions: u16, retry: Backoff) -> Self {
         let (board, leadership, turns) = (AlertBoard::new(boot), Leadership::new(me.clone()), WebhookTurns::new(retry));
-        Self { me, partitions, board, leadership, turns, defined: None, cursors: BTreeMap::new() }
+        Self { me, partitions, board, leadership, turns, defined: None, defined_ms: 0, cursors: BTreeMap::new() }
     }
 
     pub fn board(&self) -> &AlertBoard {
@@ -131,7 +133,7 @@ impl AlertReplica {
         self.board.define(now_ms, rules, before, self.partitions);
         self.turns.forget_failures();
         self.cursors.clear();
-        self.defined = Some(from);
+        (self.defined, self.defined_ms) = (Some(from), now_ms);
     }
 
     // --- other nodes ---
@@ -221,7 +223,9 @@ impl AlertReplica {
                 record.expire(rule.schedule.latest(now_ms), now_ms);
                 let before = record.outbox.len();
                 verdicts.into_iter().for_each(|verdict| record.decide(rule, now_ms, verdict));
-                record.judge(rule, began_ms, reason);
+                let is_first = rule.schedule.latest(began_ms - OVERDUE_MS) <= rule.schedule.latest(self.defined_ms);
+                let is_new = record.decided_ms.is_none() && is_first && began_ms < self.defined_ms + FIRST_CHECK_MS;
+                record.judge(rule, began_ms, reason, is_new);
                 if record.outbox.len() > before {
                     record.told_by(me, now_ms);
                     has_news = true;
@@ -239,9 +243,10 @@ impl AlertReplica {
         if !self.leadership.may_send(now_ms) {
             return Vec::new();
         }
-        let outgoing = self.board.outgoing(version, REQUEST_NOTICES, |webhook| self.turns.is_free(webhook, now_ms));
+        let outgoing = self.board.outgoing(version).into_iter();
+        let outgoing = outgoing.map(|(webhook, waiting)| (webhook, self.turns.begin(webhook, now_ms, waiting)));
         let mut deliveries = Vec::new();
-        for (webhook, parts) in outgoing.into_iter().take(most) {
+        for (webhook, parts) in outgoing.filter(|(_, parts)| !parts.is_empty()).take(most) {
             let mut body = WebhookBody { cluster, notices: Vec::new() };
             for (_, entry, notices) in &parts {
                 let (name, may_repeat) = (&entry.rule.config.name, |ms| self.leadership.may_repeat(ms));
@@ -250,7 +255,7 @@ impl AlertReplica {
             }
             let body = serde_json::to_vec(&body).expect("plain data");
             let notices = parts.iter().map(|(id, _, notices)| (*id, notices.to_vec())).collect();
-            self.turns.began(webhook);
+
             deliveries.push(WebhookRequest { webhook: webhook.to_owned(), body, notices });
         }
         deliveries
@@ -260,14 +265,18 @@ impl AlertReplica {
         for (id, notices) in &delivery.notices {
             self.board.change(*id, |entry| entry.record.sent(notices, error.is_none()));
         }
-        self.turns.ended(&delivery.webhook, now_ms, error);
+        self.turns.ended(&delivery.webhook, now_ms, &delivery.notices, error.as_deref());
         if self.turns.failures(&delivery.webhook) >= OWN_ATTEMPTS {
             self.leadership.step_aside(now_ms);
         }
     }
 
     /// Of the last attempt.
-    pub fn webhook_error(&self, webhook: &str) -> Option<&str> {
-        self.turns.error(webhook)
+    pub fn webhook_error(&self, rule: &AlertRule) -> Option<&str> {
+        self.turns.error(rule.config.webhook.as_ref()?, rule.fingerprint)
+    }
+
+    pub fn is_failing(&self, webhook: &str) -> bool {
+        self.turns.failures(webhook) > 0
     }
 }

@@ -64,6 +64,8 @@ struct Shop {
     is_webhook_failing: bool,
     /// The node whose requests do not reach it.
     cut_off: &'static str,
+    /// The error for a body.
+    refusal: fn(&Value) -> Option<&'static str>,
 }
 
 fn alert(query: &str, interval_ms: i64) -> AlertConfig {
@@ -84,6 +86,7 @@ impl Shop {
             notices: Vec::new(),
             is_webhook_failing: false,
             cut_off: "",
+            refusal: |_| None,
         };
         *lock(&shop.network.alerts) = [alert].into();
         shop.publish(&[], NOW_MS, &[]).await;
@@ -129,6 +132,10 @@ impl Shop {
                     continue;
                 }
                 let body: Value = serde_json::from_slice(&delivery.body).expect("JSON");
+                if let Some(error) = (self.refusal)(&body) {
+                    node.delivered(&delivery, Some(error.into()));
+                    continue;
+                }
                 self.notices.extend(body["notices"].as_array().expect("a list").clone());
                 node.delivered(&delivery, self.is_webhook_failing.then(|| "no answer".into()));
             }
@@ -380,4 +387,28 @@ async fn a_sink_that_is_still_exact_decides_a_check_though_a_newer_record_has_a_
         shop.world.emit(&*shop.world.hot, partition, 0, &rows, Some(newer.clone())).await;
     }
     assert_eq!(shop.pass(1_000).await, ["firing 1 11"]);
+}
+
+#[actix_web::test]
+async fn requests_are_split_to_fit_and_an_alert_that_is_refused_holds_up_no_other() {
+    let mut shop = Shop::new(alert(BIG_DAY, 1_000)).await;
+    *lock(&shop.network.alerts) =
+        [alert(BIG_DAY, 1_000), AlertConfig { name: "bad".into(), ..alert(BIG_DAY, 1_000) }].into();
+    shop.refusal = |body| match body["notices"].as_array()? {
+        notices if notices.len() > 3 => Some(super::webhook_turns::TOO_LARGE),
+        notices => notices.iter().any(|it| it["alert"] == "bad").then_some("it answers 500"),
+    };
+    let rows: Vec<Row> = (1..=9).map(|key| row(10, key, "web", 9, 1)).collect();
+    assert_eq!(shop.pass_with(&rows, 12_000).await.len(), 9);
+    let told = lock(&shop.network.nodes).values().find_map(|node| node.undelivered());
+    assert!(told.is_some_and(|told| told.contains("'bad': it answers 500")));
+}
+
+#[actix_web::test]
+async fn a_new_alert_has_a_minute_before_its_webhook_hears_that_it_is_unknown() {
+    let mut shop = Shop::new(alert(BIG_DAY, HOUR_MS)).await;
+    shop.world.clock.advance(HOUR_MS + 600_000);
+    *lock(&shop.network.alerts) = [AlertConfig { name: "new".into(), ..alert(BIG_DAY, HOUR_MS) }].into();
+    assert_eq!(shop.pass(50_000).await, [""; 0]);
+    assert!(shop.pass(15_000).await[0].contains("unknown"));
 }

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use holdfast_gate::parse::file_form::{FileForm, records};
 use holdfast_model::column_name::assign_names;
 use holdfast_model::schema::{Column, ColumnType, Table};
+use icu_normalizer::ComposingNormalizerBorrowed;
 
 const MOST_ROWS: usize = 1_000;
 /// Spreadsheets keep so many digits of a number.
@@ -65,11 +66,13 @@ impl<'t> FirstRows<'t> {
     }
 }
 
-/// Two texts that differ only by case or by spaces round them.
+/// Two texts that differ only by case, by spaces round them, or by how their accents are composed.
 fn alike(values: &[String]) -> Option<[&str; 2]> {
     let mut known: HashMap<String, &str> = HashMap::new();
     values.iter().find_map(|value| {
-        let first = *known.entry(value.trim().to_lowercase()).or_insert(value);
+        let first = *known
+            .entry(ComposingNormalizerBorrowed::new_nfc().normalize(value.trim()).to_lowercase())
+            .or_insert(value);
         (first != value.as_str()).then_some([first, value])
     })
 }
@@ -90,6 +93,12 @@ mod tests {
         let head = FileHead { bytes: text.as_bytes(), is_whole: true };
         let form = FileForm::find(head, &table, &KnownForms::default());
         FirstRows::read(&form, text.as_bytes(), &table).expect("its columns are there").doubts()
+    }
+
+    #[test]
+    fn texts_whose_accents_are_composed_differently_are_alike() {
+        assert!(alike(&["caf\u{e9}".into(), "cafe\u{301}".into()]).is_some());
+        assert!(alike(&["caf\u{e9}".into(), "cafe".into()]).is_none());
     }
 
     #[test]

@@ -7,6 +7,7 @@ pub mod encoding;
 pub mod notes;
 pub mod parquet;
 mod sheets;
+pub mod trial;
 pub mod workbook;
 
 use std::fs::File;
@@ -24,6 +25,7 @@ use self::notes::SourceNotes;
 use self::parquet::ParquetRows;
 use self::workbook::Workbook;
 use super::failure::CommandFailure;
+use super::ingest_source::trial::FileTrial;
 
 /// So much of a text shows how it is written.
 const HEAD_BYTES: usize = 4 << 20;
@@ -79,7 +81,7 @@ impl OpenFile {
         let opened = File::open(file).map_err(cannot)?;
         let metadata = opened.metadata().map_err(cannot)?;
         if metadata.is_dir() {
-            return Err(CommandFailure::failed(format!("{name} is a folder")));
+            return Err(CommandFailure::failed(format!("{name} is a folder; name its files")));
         }
         let on_disk = metadata.is_file().then(|| opened.try_clone()).transpose().map_err(cannot)?;
         let bytes = metadata.is_file().then_some(metadata.len());
@@ -110,8 +112,13 @@ impl OpenFile {
         // Both kinds have their table of contents at the end.
         let file = on_disk.map_or_else(|| spool(input), Ok).map_err(|error| cannot(&error))?;
         let content = match is_parquet {
-            true => ParquetRows::open(file).map(SourceContent::Parquet),
-            false => Workbook::open(file).map(SourceContent::Workbook),
+            true => {
+                FileTrial::ParquetFooter.check(&file).and_then(|()| ParquetRows::open(file)).map(SourceContent::Parquet)
+            }
+            false => FileTrial::Workbook { sheets: sheets.to_vec() }
+                .check(&file)
+                .and_then(|()| Workbook::open(file))
+                .map(SourceContent::Workbook),
         };
         content.map_err(|error| cannot(&error))
     }

@@ -51,7 +51,6 @@ mod verify;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-
 use failure::CommandFailure;
 
 /// Turns row changes into per-merchant metrics within a second. Every answer states its quality.
@@ -100,6 +99,9 @@ enum Command {
 
 /// Runs the command in this process's arguments. `build`: the program's version and commit.
 pub fn run(build: &'static str) -> ExitCode {
+    if let Some(code) = ingest_source::trial::FileTrial::run_if_asked() {
+        return code;
+    }
     holdfast_model::zone::ZoneDatabase::take_from(holdfast_config::zone_files::newest);
     let matches = Arguments::command().version(build).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

@@ -251,3 +251,28 @@ fn a_parquet_file_that_cannot_be_loaded_says_why() {
         assert_says(&ingest(&sandbox, bytes, &[], 1), &parts);
     }
 }
+
+#[test]
+fn texts_of_parquet_stay_as_they_are_and_files_that_would_end_the_program_are_refused() {
+    let sandbox = Sandbox::new(CONFIG);
+    let running = sandbox.start();
+    let texts = ["=\"007\"", "\t007", "=\"=\"7\"\""];
+    let columns: Vec<(&str, ArrayRef)> = vec![
+        ("id", Arc::new(Int64Array::from(vec![1, 2, 3]))),
+        ("shop", Arc::new(StringArray::from(texts.to_vec()))),
+        ("paid_at", Arc::new(Date32Array::from(vec![20_000; 3]))),
+    ];
+    ingest(&sandbox, &parquet(columns, Compression::SNAPPY), &[], 0);
+    assert_eq!(running.client.query("select shop from orders order by id").body["rows"], json!(texts.map(|it| [it])));
+
+    // 50,000 groups, each within the one before.
+    let groups = b"\x35\x00\x18\x01a\x15\x02\x00".repeat(50_000);
+    let footer = [
+        &b"\x15\x02\x19\xfc\xd2\x86\x03\x48\x01r\x15\x02\x00"[..],
+        &groups,
+        b"\x15\x02\x25\x00\x18\x01x\x00\x16\x00\x19\x0c\x00",
+    ]
+    .concat();
+    let deep = [&b"PAR1"[..], &footer, &(footer.len() as u32).to_le_bytes(), b"PAR1"].concat();
+    assert_says(&ingest(&sandbox, &deep, &[], 1), &["nested too deeply"]);
+}

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::io::Write;
 
 use chrono::{NaiveDate, NaiveDateTime};
+use holdfast_gate::parse::cell_reader::meant;
 use holdfast_gate::parse::csv_rows::TOTALS;
 use holdfast_gate::parse::number_form::is_null;
 use holdfast_model::schema::ColumnType;
@@ -72,6 +73,10 @@ impl TypedCell<'_> {
                 write_without_mark(digits, to);
             }
             (Self::Text(text), Some(ColumnType::Text)) if is_null(text.trim()) => write_quoted(text, to),
+            // The server takes one such wrapper off.
+            (Self::Text(text), Some(ColumnType::Text)) if meant(text.as_bytes()).len() < text.len() => {
+                write_quoted(&format!("=\"{text}\""), to)
+            }
             _ => match self.text() {
                 text if text.contains([',', '"', '\n', '\r']) => write_quoted(&text, to),
                 text => to.extend_from_slice(text.as_bytes()),

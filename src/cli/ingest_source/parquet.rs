@@ -26,8 +26,10 @@ use parquet::basic::{Compression, Type as PhysicalType};
 
 use super::cells::{OPERATION, TypedCell, header_row, with_lost_digits};
 use super::notes::{RowPlaces, SourceNotes};
+use super::trial::FileTrial;
 
-const BATCH_ROWS: usize = 4_096;
+/// The first that fits into memory.
+const BATCH_ROWS: [usize; 3] = [4_096, 64, 1];
 const ARCHIVE: &str = "it has the column '_weight', as the files of holdfast's archive have. A row of weight -1 takes back one that may \
     be in another file, so they cannot be loaded one by one: `holdfast restore` brings a cluster back, and docs/history.md has a \
     query for the rows that count";
@@ -46,7 +48,14 @@ pub struct ParquetRows {
 
 impl ParquetRows {
     pub fn open(file: File) -> Result<Self, String> {
-        let stored = ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()).map_err(|error| damaged(&error))?;
+        let stored = ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()).map_err(|error| {
+            match ArrowReaderMetadata::load(&file, ArrowReaderOptions::new().with_skip_arrow_metadata(true)) {
+                Ok(_) => format!(
+                    "a column has a type of its writer's own, such as polars' Int128; cast it to a decimal ({error})"
+                ),
+                Err(_) => damaged(&error),
+            }
+        })?;
         let names: Vec<String> = stored.schema().fields().iter().map(|field| field.name().clone()).collect();
         if names.iter().any(|name| name == WEIGHT) {
             return Err(ARCHIVE.into());
@@ -93,9 +102,18 @@ impl ParquetRows {
 
     /// The rows of these columns, which are in order.
     pub fn batches(self, columns: &[usize]) -> Result<ParquetRecordBatchReader, String> {
+        let trial = |batch_rows| {
+            FileTrial::Parquet { columns: columns.to_vec(), batch_rows }.check(&self.file).map(|()| batch_rows)
+        };
+        let [most, fewer, one] = BATCH_ROWS;
+        let batch_rows = trial(most).or_else(|_| trial(fewer)).or_else(|_| trial(one))?;
+        self.reader(columns, batch_rows)
+    }
+
+    pub(super) fn reader(self, columns: &[usize], batch_rows: usize) -> Result<ParquetRecordBatchReader, String> {
         let wanted = ProjectionMask::roots(self.metadata.parquet_schema(), columns.iter().copied());
         let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(self.file, self.metadata);
-        reader.with_projection(wanted).with_batch_size(BATCH_ROWS).build().map_err(|error| damaged(&error))
+        reader.with_projection(wanted).with_batch_size(batch_rows).build().map_err(|error| damaged(&error))
     }
 
     /// The file as CSV. Columns that the table does not have are in its header, and empty.

@@ -14,6 +14,7 @@ use crate::ingest_file::listed;
 
 /// Titles above the header take fewer rows.
 pub const MOST_ROWS_ABOVE: usize = 30;
+const ROW_BYTES: usize = 16 << 20;
 const DAY_MS: f64 = 86_400_000.0;
 
 pub struct Workbook {
@@ -109,7 +110,7 @@ impl Workbook {
         take: &mut dyn FnMut(SheetRow) -> Result<bool, String>,
     ) -> Result<(), String> {
         let damaged = |error: &dyn ToString| format!("sheet '{sheet}' is damaged ({})", error.to_string());
-        let mut rows = RowCollector { epoch: self.epoch, row: SheetRow::default(), take, goes_on: true };
+        let mut rows = RowCollector { epoch: self.epoch, row: SheetRow::default(), take, goes_on: true, bytes: 0 };
         match &mut self.sheets {
             Sheets::Xlsx(book) => {
                 let mut cells = book.worksheet_cells_reader(sheet).map_err(|error| damaged(&error))?;
@@ -167,6 +168,8 @@ struct RowCollector<'a> {
     row: SheetRow,
     take: &'a mut dyn FnMut(SheetRow) -> Result<bool, String>,
     goes_on: bool,
+    /// Of the row's texts.
+    bytes: usize,
 }
 
 impl RowCollector<'_> {
@@ -179,7 +182,11 @@ impl RowCollector<'_> {
         let number = u64::from(row) + 1;
         if number != self.row.number {
             self.end_row()?;
-            self.row.number = number;
+            (self.row.number, self.bytes) = (number, 0);
+        }
+        self.bytes += if let Data::String(text) = &value { text.len() } else { 0 };
+        if self.bytes > ROW_BYTES {
+            return Err(format!("row {number} has more than {} MiB of text; shorten it", ROW_BYTES >> 20));
         }
         let value = if is_formula && value == Data::Empty { TypedCell::Uncomputed } else { self.epoch.cell(value) };
         if value != TypedCell::Empty {

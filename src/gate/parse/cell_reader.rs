@@ -135,10 +135,10 @@ impl CellReader {
 
 /// The text that is meant. A tab beside digits and a formula round a text are tricks that keep a spreadsheet from rounding them.
 #[inline]
-fn meant(cell: &[u8]) -> &[u8] {
+pub fn meant(cell: &[u8]) -> &[u8] {
     match cell {
         [b'\t', ..] | [.., b'\t'] if cell.trim_ascii().iter().all(u8::is_ascii_digit) => cell.trim_ascii(),
-        [b'=', b'"', inner @ .., b'"'] if !inner.contains(&b'"') => inner,
+        [b'=', b'"', inner @ .., b'"'] if !inner.contains(&b'"') || inner.starts_with(b"=\"") => inner,
         _ => cell,
     }
 }

@@ -102,7 +102,7 @@ impl BackupArgs {
             let reason = format!("backup {name} cannot be restored, so no older one is removed: {fault}; {WAY_OUT}");
             return Err(CommandFailure::failed(reason));
         }
-        output::print(format!("older backups removed: {}\n", copier.store.keep(keep as usize, &name).await?))
+        output::print(format!("older backups removed: {}\n", copier.store.keep(keep as usize, &manifest).await?))
     }
 }
 

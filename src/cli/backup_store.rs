@@ -19,10 +19,12 @@ use holdfast_admin::control::backup_http::checksum;
 use holdfast_model::cluster_record::ClusterRecord;
 use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_runtime::durable;
+use holdfast_slave::partition::snapshot::has_counted_rows;
 use holdfast_tiers::TierError;
 use holdfast_tiers::cold::file_store::FileStore;
 use holdfast_tiers::cold::parquet_folder::ObjectFolder;
 use holdfast_tiers::cold::s3::{self, S3Bucket};
+use holdfast_tiers::kv::Snapshot;
 use object_store::local::LocalFileSystem;
 use serde::{Deserialize, Serialize};
 
@@ -136,7 +138,7 @@ impl BackupStore {
             let loaded = config.load()?;
             let settings = s3::Settings { url: place.to_owned(), ..loaded.config.tiers.cold.for_s3() };
             let wrong = |error| CommandFailure::new(Exit::InvalidConfig, format!("cannot use {place}: {error}"));
-            S3Bucket::new(&settings, &loaded.folder).map_err(wrong)?.files()
+            S3Bucket::new(&settings, &loaded.folder).and_then(S3Bucket::patient_files).map_err(wrong)?
         } else if place.contains("://") {
             return Err(unusable(&"backups are kept in a folder, or at s3://bucket/folder"));
         } else {
@@ -223,15 +225,48 @@ impl BackupStore {
         Ok(backup.name)
     }
 
-    /// Removes all but the newest backups and the one named `made`, and the files that none of those names. Gives how many backups went.
-    pub async fn keep(&self, newest: usize, made: &str) -> Result<usize, CommandFailure> {
-        let all = self.backups().await?;
-        let (older, newer) = all.split_at(all.len().saturating_sub(newest));
-        // Its cluster's clock may be behind that of an earlier backup.
-        let (own, older): (Vec<_>, Vec<_>) = older.iter().partition(|backup| backup.name == made);
-        let mut named = BTreeSet::new();
-        for backup in newer.iter().chain(own) {
-            named.extend(self.manifest(backup).await?.files().map(|(id, file)| file.path(id)));
+    async fn has_rows(&self, manifest: &BackupManifest) -> bool {
+        for (id, saved) in manifest.numbered() {
+            let has_counted = |state| has_counted_rows(&Snapshot { epoch: saved.epoch, state }).unwrap_or(true);
+            if !saved.files.is_empty() || self.file(&saved.snapshot.path(id)).await.is_ok_and(has_counted) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Of the cluster that has `made` a backup, removes all but the newest ones and that one, and the files that no other names. Gives how many went.
+    pub async fn keep(&self, mut newest: usize, made: &BackupManifest) -> Result<usize, CommandFailure> {
+        let (own, mut older, mut named) = (made.record()?, Vec::new(), BTreeSet::new());
+        // Its server may have been started on an empty folder.
+        let mut lacks_rows = !self.has_rows(made).await;
+        for backup in self.backups().await?.into_iter().rev() {
+            let is_damaged = async || {
+                self.files
+                    .get(&backup.path())
+                    .await
+                    .is_ok_and(|it| it.is_none_or(|it| checksum(&it) != backup.checksum))
+            };
+            let manifest = match self.manifest(&backup).await {
+                Err(_) if newest == 0 && is_damaged().await => {
+                    older.push(backup);
+                    continue;
+                }
+                manifest => manifest?,
+            };
+            let record = manifest.record()?;
+            let is_last_with_rows = record.name == own.name && lacks_rows && self.has_rows(&manifest).await;
+            lacks_rows &= !is_last_with_rows;
+            if is_last_with_rows && newest == 0 {
+                eprintln!("note: backup {} stays: the later ones have no rows", backup.name);
+            }
+            // Its cluster's clock may be behind that of an earlier backup.
+            if newest > 0 || record.name != own.name || is_last_with_rows || manifest == *made {
+                named.extend(manifest.files().map(|(id, file)| file.path(id)));
+            } else {
+                older.push(backup);
+            }
+            newest = newest.saturating_sub(usize::from(record.name == own.name));
         }
         let unnamed = self.paths(FILES).await?.filter(|path| split(path).is_some() && !named.contains(path));
         for path in older.iter().map(|backup| backup.path()).chain(unnamed) {

@@ -120,7 +120,7 @@ impl RestoreArgs {
             return output::print("the next masters that start take over cold storage; give them new data folders\n");
         };
         let store = BackupStore::open(source, &self.file, false)?;
-        let (name, manifest, record) = self.choose(&store).await?;
+        let (name, manifest, record) = self.choose(&store, &config.cluster.name).await?;
         let split = Split::of(&record, &loaded)?;
         let record = ClusterRecord { partitions: config.cluster.partitions, ..record };
         check_settings(&record, &loaded)?;
@@ -133,19 +133,41 @@ impl RestoreArgs {
         record_store::write(&*cold, &ClusterRecord { state: StoreState::Released, ..record }).await.map_err(failed)?;
         let next = match services.cold {
             Some(_) => "start all nodes with new data folders".to_owned(),
-            None => format!("start holdfast with --data {}", self.data.display()),
+            None => {
+                let config = self.file.file.as_ref().map(|file| format!(" --config {}", file.display()));
+                format!("start holdfast with --data {}{}", self.data.display(), config.unwrap_or_default())
+            }
         };
         output::print(format!("backup {name} is restored: {} files; {next}\n", manifest.files().count()))
     }
 
     /// The backup's record gets the deleted keys of all later ones: who was erased stays so.
-    async fn choose(&self, store: &BackupStore) -> Result<(String, BackupManifest, ClusterRecord), CommandFailure> {
+    async fn choose(
+        &self,
+        store: &BackupStore,
+        cluster: &str,
+    ) -> Result<(String, BackupManifest, ClusterRecord), CommandFailure> {
         let all = store.some_backups().await?;
         let chosen = all.iter().rposition(|backup| self.backup.as_ref().is_none_or(|name| *name == backup.name));
         let unknown = || failed(format!("there is no such backup; see `holdfast backup list {}`", store.place));
-        let chosen = chosen.ok_or_else(unknown)?;
+        let mut chosen = chosen.ok_or_else(unknown)?;
+        for at in (0..all.len()).rev().filter(|_| self.backup.is_none()) {
+            match store.manifest(&all[at]).await.and_then(|it| it.record()) {
+                Ok(record) if record.name != cluster => continue,
+                Ok(_) => chosen = at,
+                Err(_) => {}
+            }
+            break;
+        }
         let manifest = store.manifest(&all[chosen]).await?;
         let mut record = manifest.record()?;
+        if record.name != cluster {
+            eprintln!(
+                "note: backup {} is of the cluster '{}', and this is '{cluster}'",
+                all[chosen].name,
+                record.name.escape_debug()
+            );
+        }
         for later in &all[chosen + 1..] {
             match store.manifest(later).await.and_then(|later| later.record()) {
                 Ok(later) if later.name != record.name => {}

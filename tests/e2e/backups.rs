@@ -436,3 +436,21 @@ fn a_restore_from_16_to_64_partitions_has_equal_rows_and_metrics_and_counts_a_re
     visit(&running, "second");
     assert_eq!(running.client.settled_number("select sum(n) - sum(buyers) from traffic_day"), 600);
 }
+
+#[test]
+fn neither_another_cluster_nor_an_empty_server_replaces_the_last_backup() {
+    let sandbox = Sandbox::new("[cluster]\nname = 'live'\npartitions = 1");
+    let running = sandbox.start();
+    fs::write(sandbox.path("one.csv"), "order_id,merchant_id,paid_at\n1,1,2026-11-22\n").expect("it is ours");
+    succeeds(&sandbox, "ingest orders one.csv");
+    succeeds(&sandbox, "backup safe");
+    lose_data(&sandbox, running);
+    for (name, removed) in [("live", 0), ("live", 1), ("staging", 0)] {
+        sandbox.configure(&format!("[cluster]\nname = '{name}'\npartitions = 1"));
+        let running = sandbox.start();
+        assert!(succeeds(&sandbox, "backup safe --keep 1").contains(&format!("removed: {removed}")), "{name}");
+        lose_data(&sandbox, running);
+    }
+    assert_eq!(succeeds(&sandbox, "backup check safe").matches(": ok").count(), 3);
+    assert!(succeeds(&sandbox, RESTORE).contains("--config"));
+}

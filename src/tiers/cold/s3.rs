@@ -5,19 +5,20 @@
 use std::net::Ipv4Addr;
 use std::path::{Path as FilePath, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_model::units::Millis;
 use holdfast_runtime::http_client::{HttpClient, HttpFailure, Trust};
 use holdfast_runtime::secret::Secret;
 use http_body_util::BodyExt;
 use hyper::{Request, Uri};
-use object_store::RetryConfig;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, S3ConditionalPut};
 use object_store::client::{
     ClientOptions, HttpClient as StoreClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpService,
 };
 use object_store::prefix::PrefixStore;
+use object_store::{BackoffConfig, RetryConfig};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -134,6 +135,8 @@ fn with_role(builder: AmazonS3Builder, source: RoleSource) -> AmazonS3Builder {
 
 /// Connections to a bucket.
 pub struct S3Bucket {
+    /// With the folder.
+    recipe: Box<(AmazonS3Builder, String)>,
     store: Arc<PrefixStore<AmazonS3>>,
     deadline: Millis,
 }
@@ -214,12 +217,26 @@ impl S3Bucket {
             ("", None, Some(role)) if session_token.is_none() => with_role(builder, role),
             _ => return Err(wrong("s3.access_key", "access_key and secret_key are needed, or instance_role = true")),
         };
-        let store = builder.build().map_err(|error| S3Error::Store(error.to_string()))?;
-        Ok(Self { store: Arc::new(PrefixStore::new(store, folder)), deadline: settings.deadline })
+        let store = builder.clone().build().map_err(|error| S3Error::Store(error.to_string()))?;
+        Ok(Self {
+            store: Arc::new(PrefixStore::new(store, folder.clone())),
+            deadline: settings.deadline,
+            recipe: Box::new((builder, folder)),
+        })
     }
 
     pub fn files(&self) -> Arc<dyn FileStore> {
         Arc::new(ObjectFolder::new(self.store.clone(), Some(self.deadline.duration())).absent_by(ABSENCE))
+    }
+
+    /// For commands, which have no guard that retries. Each request still has the deadline.
+    pub fn patient_files(self) -> Result<Arc<dyn FileStore>, S3Error> {
+        let (builder, folder) = *self.recipe;
+        let backoff =
+            BackoffConfig { init_backoff: Duration::from_millis(500), max_backoff: Duration::from_secs(5), base: 2.0 };
+        let retry = RetryConfig { backoff, max_retries: 10, retry_timeout: self.deadline.duration() * 6 };
+        let store = builder.with_retry(retry).build().map_err(|error| S3Error::Store(error.to_string()))?;
+        Ok(Arc::new(ObjectFolder::new(PrefixStore::new(store, folder), None).absent_by(ABSENCE).in_parts_of(8 << 20)))
     }
 
     /// Refuses a store that lacks what the tier relies on. Gives advice.

@@ -154,6 +154,7 @@ fn floor(source: &Source) -> u8 {
         | "runtime/durable.rs"
         | "runtime/http_client.rs"
         | "runtime/secret.rs"
+        | "capture/source_settings.rs"
         | "runtime/metrics.rs"
         | "runtime/byte_budget.rs" => return 2,
         // What carries messages between roles and nodes.

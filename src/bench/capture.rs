@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use holdfast::capture::binlog::column_mapping::ColumnMapping;
 use holdfast::capture::binlog::event::kind;
 use holdfast::capture::binlog::log::{LogReader, LogStart};
-use holdfast::capture::binlog::position::{BinlogPosition, LogName};
-use holdfast::capture::mysql::log::LogEvent;
+use holdfast::capture::binlog::source_tables::{SourceTable, TableRole};
+use holdfast::capture::binlog::table_mapping::{TableMapping, TargetTable};
+use holdfast::capture::mysql::log_stream::LogEvent;
+use holdfast::capture::position::{LogName, LogPlace};
 use holdfast::capture::rows::batch_cutter::BatchCutter;
 use holdfast::capture::rows::captured_table::CapturedTable;
 use holdfast::capture::rows::column_conversion::DeclaredColumn;
-use holdfast::capture::rows::column_mapping::ColumnMapping;
 use holdfast::capture::rows::row_buffer::RowBuffer;
-use holdfast::capture::rows::source_tables::{SourceTable, TableRole};
-use holdfast::capture::rows::table_mapping::{TableMapping, TargetTable};
 use holdfast::capture::rows::table_names::{TableName, TablePattern};
 use holdfast::capture::settings::Settings;
 use holdfast::model::id::SourceId;
@@ -105,11 +105,11 @@ fn log() -> Result<LogReader> {
     let patterns = vec![TablePattern::parse("shop.orders").map_err(|reason| anyhow!(reason))?];
     let target = TargetTable {
         buffer: RowBuffer::new(table.clone(), PARTITIONS, Tz::UTC),
-        captured: CapturedTable { table, patterns, parent: None },
+        captured: CapturedTable { table, patterns, parent: None, shard: None },
     };
     let start = LogStart {
         log: LogName { prefix: "binlog".into() },
-        place: BinlogPosition::new(1, 4),
+        place: LogPlace::new(1, 4),
         floor: Position::ZERO,
         skip_to: Position::ZERO,
         gtids: None,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::binlog::position::BinlogPosition;
+use super::position::LogPlace;
 
 /// Why a source is blocked, and how to unblock it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
@@ -15,7 +15,7 @@ use super::binlog::position::BinlogPosition;
 pub struct BlockingError {
     pub kind: BlockingErrorKind,
     pub reason: String,
-    pub place: Option<BinlogPosition>,
+    pub place: Option<LogPlace>,
     /// What to do about it.
     pub remedy: String,
 }
@@ -32,12 +32,12 @@ pub enum BlockingErrorKind {
     /// Rows disappeared or changed without row events. `pass` reads on and leaves a permanent gap.
     Loss,
     /// The server purged its log up to `first`. `pass` reads on there and leaves a permanent gap.
-    Purged { first: BinlogPosition },
-    /// The log, or what holdfast stored, cannot be read. `pass` is not offered.
+    Purged { first: LogPlace },
+    /// The log cannot be followed from the checkpoint. `pass` reads on at its end and leaves a permanent gap.
     Unreadable,
 }
 
-fn place_text(place: Option<BinlogPosition>) -> String {
+fn place_text(place: Option<LogPlace>) -> String {
     place.map_or(String::new(), |place| format!(" (log file {}, offset {})", place.file, place.offset))
 }
 
@@ -54,7 +54,17 @@ impl BlockingError {
         Self::new(BlockingErrorKind::Unreadable, reason, remedy)
     }
 
-    pub fn at(mut self, place: BinlogPosition) -> Self {
+    /// The server's log is not the one that was read.
+    pub fn lost_log(reason: impl Into<String>) -> Self {
+        Self::unreadable(reason, "point the url at a server with the log that was read")
+    }
+
+    /// The log cannot be followed, though the tables may still be read.
+    pub fn is_of_log(&self) -> bool {
+        matches!(self.kind, BlockingErrorKind::Purged { .. } | BlockingErrorKind::Unreadable)
+    }
+
+    pub fn at(mut self, place: LogPlace) -> Self {
         self.place.get_or_insert(place);
         self
     }
@@ -75,6 +85,10 @@ pub enum WorkError {
 }
 
 impl WorkError {
+    pub fn silence() -> Self {
+        Self::Failed("the server has stopped sending".into())
+    }
+
     pub fn to_text(&self) -> String {
         match self {
             Self::Failed(reason) | Self::ServerIdConflict(reason) => reason.clone(),

@@ -3,22 +3,36 @@
 //! Invariant: one task does all of a source's work. When it ends, the checkpoint covers what mq has acknowledged, and
 //! nothing after it has to be remembered.
 
+use std::sync::Arc;
+
 use holdfast_model::task::SourceOrder;
 use holdfast_rpc::sources_service::{SourceCall, SourceReply};
+use holdfast_runtime::clock::Clock;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use super::blocking_error::WorkError;
-use super::mysql::server::{self, Flavour};
-use super::mysql::settings::SourceSettings;
-use super::mysql::write_pause::WritePause;
-use super::mysql::{self, SourceClient};
-use super::rows::captured_table::CapturedTable;
-use super::rows::column_mapping::ColumnMapping;
-use super::settings::Settings;
+use crate::blocking_error::{BlockingError, WorkError};
+use crate::interface::ChangeSource;
+use crate::mysql::source::MysqlSource;
+use crate::rows::captured_table::CapturedTable;
+use crate::settings::Settings;
+use crate::source::source_service::supervise;
+use crate::source::table_orders_service;
+use crate::source_settings::{SourceKind, SourceSettings};
+
 pub use super::source::parts_service::{CaptureParts, CaptureReport};
-use super::source::source_service::supervise;
-use super::source::table_orders_service;
+
+/// Connects to nothing yet.
+pub fn open_source(
+    source: &SourceSettings,
+    password: Option<&str>,
+    settings: &Settings,
+    clock: Clock,
+) -> Result<Arc<dyn ChangeSource>, BlockingError> {
+    match source.kind {
+        SourceKind::Mysql => Ok(Arc::new(MysqlSource::new(source, password, Arc::new(settings.clone()), clock)?)),
+    }
+}
 
 /// Connects to the server and checks its settings. Returns its kind and version, and advice on safer settings.
 pub async fn check_source(
@@ -27,36 +41,7 @@ pub async fn check_source(
     tables: &[CapturedTable],
     settings: &Settings,
 ) -> Result<(String, Vec<String>), WorkError> {
-    let client = SourceClient::new(source, password, settings)?;
-    let (facts, advice) = check_without_locks(&client, source, tables, settings).await?;
-    if facts.flavour() == Flavour::MySql && source.snapshot {
-        let names: Vec<_> = facts.tables.iter().map(|table| table.name.clone()).collect();
-        WritePause::begin(&client, &names, settings).await?.end(&client).await?;
-    }
-    Ok((facts.product(), advice))
-}
-
-/// All of `check_source` that makes no writer wait.
-pub async fn check_without_locks(
-    client: &SourceClient,
-    source: &SourceSettings,
-    tables: &[CapturedTable],
-    settings: &Settings,
-) -> Result<(server::Facts, Vec<String>), WorkError> {
-    let mut conn = client.connect().await?;
-    let (mut facts, mut loose) = (mysql::facts(client, &mut conn).await?, Vec::new());
-    for captured in tables {
-        let found = mysql::tables::find(client, &mut conn, captured, facts.name_case(), true).await?;
-        mysql::tables::cascade_rule(client, (&mut conn, &facts), (captured, &found), source.snapshot).await?;
-        for table in found {
-            let mapping = ColumnMapping::new(&captured.table, &table.name, table.created.definition.clone())?;
-            loose.extend(mysql::tables::loose_texts(client, &mut conn, &table, &mapping).await?);
-            facts.tables.push(table.facts(captured));
-        }
-    }
-    server::check(&facts, source.server_id(), settings.log_kept)?;
-    let advice = server::advice(&facts, &loose);
-    Ok((facts, advice))
+    open_source(source, password, settings, Clock::System)?.check(tables, true).await
 }
 
 /// A running source.
@@ -72,7 +57,8 @@ impl CaptureHandle {
     pub fn report(&self) -> CaptureReport {
         let (parked, differed) =
             (table_orders_service::parked(&self.parts), table_orders_service::differed(&self.parts));
-        CaptureReport { parked, differed, ..self.reports.borrow().clone() }
+        let report = self.reports.borrow().clone();
+        CaptureReport { parked: parked.or(report.parked), differed, ..report }
     }
 
     /// Notes an order about its tables, and gives their state.
@@ -114,6 +100,7 @@ pub fn start(parts: CaptureParts) -> CaptureHandle {
     let (report, reports) =
         watch::channel(CaptureReport { source: parts.source.name.clone(), ..CaptureReport::default() });
     let (end, stop_signal) = watch::channel(false);
-    let task = tokio::spawn(supervise(parts.clone(), order, report, stop_signal));
+    let source = open_source(&parts.source, parts.password.as_deref(), &parts.settings, parts.clock.clone());
+    let task = tokio::spawn(supervise(parts.clone(), source, order, report, stop_signal));
     CaptureHandle { orders, reports, stop_signal: end, task, parts }
 }

@@ -12,19 +12,23 @@
 //! While mq refuses batches, they go to the gates of their partitions first, and to mq later
 //! (`source/delivery_service`).
 //!
-//! `source/state` decides what a source does next, and `source/source_service` does it.
+//! `source/state` decides what a source does next, and `source/source_service` does it. They reach the database only
+//! through `interface`.
 //!
 //! Invariant: a checkpoint never passes a change that mq has not acknowledged. What cannot be read blocks the source
 //! with a reason; nothing is skipped silently (design I2).
 
 pub mod settings;
+pub mod source_settings;
 
 pub mod blocking_error;
 pub mod cascade;
 pub mod checkpoint;
 pub mod compare;
 
+pub mod interface;
 pub mod mysql;
+pub mod position;
 
 pub mod binlog;
 pub mod capture_service;

@@ -54,30 +54,40 @@ impl DefinitionsArgs {
                 output::print(text)
             }
             Self::Diff(wanted) => {
-                let (client, document) = wanted.load().await?;
-                show(&define(&client, &document, true).await?)
+                let (client, document, cluster) = wanted.load().await?;
+                show(&define(&client, &document, &cluster, true).await?)
             }
             Self::Apply { wanted, yes } => {
-                let (client, document) = wanted.load().await?;
-                let planned = define(&client, &document, true).await?;
+                let (client, document, cluster) = wanted.load().await?;
+                let planned = define(&client, &document, &cluster, true).await?;
                 if planned.changes.iter().any(|change| change.drops) && !yes {
                     show(&planned)?;
                     return Err(CommandFailure::failed("nothing was changed; to drop that, add --yes"));
                 }
                 // As they were when that was said.
                 let document = DefinitionsDocument { version: Some(planned.version), ..document };
-                show(&define(&client, &document, false).await?)
+                show(&define(&client, &document, &cluster, false).await?)
             }
         }
     }
 }
 
 impl DefinitionFile {
-    async fn load(&self) -> Result<(Client, DefinitionsDocument), CommandFailure> {
-        let definitions = self.file.load()?.config.definitions();
+    /// Also gives the file's `[cluster]`, as parameters of a request.
+    async fn load(&self) -> Result<(Client, DefinitionsDocument, String), CommandFailure> {
+        let config = self.file.load()?.config;
+        let cluster = match config.layers.as_ref().is_some_and(|layers| layers.has_section("cluster")) {
+            true => format!(
+                "&timezone={}&partitions={}",
+                config.cluster.timezone.replace('+', "%2B"),
+                config.cluster.partitions
+            ),
+            false => String::new(),
+        };
+        let definitions = config.definitions();
         if !definitions.sources.is_empty() {
             eprintln!(
-                "note: of a [[source]], only `tables` and `into` change in this way; its other keys need a restart"
+                "note: of a [[source]], `tables`, `into` and `dropped` are sent; capture nodes read the rest from their own files"
             );
         }
         let (client, mut wanted) = (self.server.connect()?, DefinitionsDocument::of(None, definitions));
@@ -85,7 +95,7 @@ impl DefinitionFile {
         let present = in_force(&client).await?;
         wanted.alert = wanted.alert.or(present.alert.map(|_| Vec::new()));
         wanted.view = wanted.view.or(present.view.map(|_| Vec::new()));
-        Ok((client, wanted))
+        Ok((client, wanted, cluster))
     }
 }
 
@@ -97,10 +107,11 @@ async fn in_force(client: &Client) -> Result<DefinitionsDocument, CommandFailure
 async fn define(
     client: &Client,
     wanted: &DefinitionsDocument,
+    cluster: &str,
     dry_run: bool,
 ) -> Result<DefinitionChanges, CommandFailure> {
-    let path = if dry_run { "/api/v1/definitions?dry_run=true" } else { "/api/v1/definitions" };
-    let response = client.send(client.put(path).json(wanted)).await?;
+    let path = format!("/api/v1/definitions?dry_run={dry_run}{cluster}");
+    let response = client.send(client.put(&path).json(wanted)).await?;
     response.json().await.map_err(|error| client.unreachable(&error))
 }
 

@@ -7,7 +7,7 @@ use clap::Args;
 use futures::future::join_all;
 use holdfast_capture::blocking_error::WorkError;
 use holdfast_capture::capture_service::check_source;
-use holdfast_capture::mysql::settings::{SourceSettings, captured_tables};
+use holdfast_capture::source_settings::{SourceSettings, captured_tables};
 use holdfast_config::{Loaded, TierKind};
 use holdfast_model::zone::ZoneDatabase;
 use holdfast_node::external::{AdapterDeps, ExternalError, Externals};

@@ -45,13 +45,20 @@ impl ConfigFile {
 }
 
 /// All layers above the defaults.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Layers {
     source: Option<ConfigFile>,
     /// Applied in this order.
     overrides: Vec<Override>,
     /// The memory of the machine or its cgroup, if that is known.
     machine_bytes: Option<u64>,
+}
+
+/// Their texts may have secrets.
+impl std::fmt::Debug for Layers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Layers")
+    }
 }
 
 /// A value from an environment variable or a flag.
@@ -93,6 +100,21 @@ impl Layers {
             .collect();
         overrides.sort_by(|a, b| a.name.cmp(&b.name));
         Self { source, overrides, machine_bytes: None }
+    }
+
+    /// With the file as it is now.
+    pub fn read_again(&self) -> Result<Self, ConfigError> {
+        Ok(Self {
+            source: self.source.as_ref().map(|source| ConfigFile::read(&source.file)).transpose()?,
+            ..self.clone()
+        })
+    }
+
+    /// Does the file have this section?
+    pub fn has_section(&self, name: &str) -> bool {
+        self.source
+            .as_ref()
+            .is_some_and(|source| source.text.parse::<toml::Table>().is_ok_and(|it| it.contains_key(name)))
     }
 
     pub fn on_machine(self, machine_bytes: Option<u64>) -> Self {

@@ -18,7 +18,7 @@ pub mod zone_files;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use holdfast_capture::mysql::settings::{SourceSettings, captured_tables};
+use holdfast_capture::source_settings::{SourceSettings, captured_tables};
 use holdfast_model::alert::AlertConfig;
 use holdfast_model::catalog::{Catalog, CatalogError};
 use holdfast_model::definition_set::{DefinitionSet, SourceSelection};
@@ -77,16 +77,24 @@ pub struct Config {
     /// As in `DefinitionSet`. No file has them.
     #[serde(skip)]
     pub answering: Vec<MetricConfig>,
+    /// The names of sources with `dropped = true`, which are not in `sources`.
+    #[serde(skip)]
+    pub dropped_sources: Vec<String>,
+    /// Where it was read from.
+    #[serde(skip)]
+    pub layers: Option<Layers>,
 }
 
 impl Config {
     pub fn definitions(&self) -> DefinitionSet {
-        let source = |source: &SourceSettings| SourceSelection {
-            name: source.name.clone(),
-            tables: source.tables.clone(),
-            into: source.into.clone(),
-        };
-        let sources = self.sources.iter().map(source).collect();
+        let dropped =
+            |name: &String| SourceSelection { name: name.clone(), tables: Vec::new(), into: None, dropped: true };
+        let sources = self
+            .sources
+            .iter()
+            .map(SourceSettings::selection)
+            .chain(self.dropped_sources.iter().map(dropped))
+            .collect();
         DefinitionSet {
             tables: self.tables.clone(),
             metrics: self.metrics.clone(),
@@ -178,23 +186,26 @@ impl Loaded {
 
     pub fn new(layers: Layers) -> Result<Self, ConfigError> {
         let merged = layers.merge()?;
-        let config: Config = serde_path_to_error::deserialize(toml::Value::Table(merged)).map_err(|error| {
+        let mut config: Config = serde_path_to_error::deserialize(toml::Value::Table(merged)).map_err(|error| {
             let mistake = Mistake::new(KeyPath::from(error.path()), error.inner().message());
             layers.locate(&mistake.path, &mistake.reason, None)
         })?;
         let catalog =
             check(&config).map_err(|mistake| layers.locate(&mistake.path, &mistake.reason, mistake.within))?;
-        Ok(Self { config, catalog, folder: layers.folder() })
+        config.dropped_sources = config.sources.extract_if(.., |it| it.dropped).map(|it| it.name).collect();
+        let folder = config.layers.insert(layers).folder();
+        Ok(Self { config, catalog, folder })
     }
 
     /// The same configuration with other tables and metrics. An error names the definition and what is wrong.
     pub fn with_definitions(&self, definitions: DefinitionSet) -> Result<Self, String> {
         let DefinitionSet { tables, metrics, sources, answering, alerts: alert_rules, views } = definitions;
         let mut config = Config { tables, metrics, answering, alert_rules, views, ..self.config.clone() };
-        for captured in sources {
-            if let Some(source) = config.sources.iter_mut().find(|source| source.name == captured.name) {
-                (source.tables, source.into) = (captured.tables, captured.into);
-            }
+        if !sources.is_empty() {
+            let (dropped, captured): (Vec<_>, Vec<_>) = sources.into_iter().partition(|it| it.dropped);
+            config.dropped_sources = dropped.into_iter().map(|it| it.name).collect();
+            config.sources =
+                captured.into_iter().map(|it| SourceSettings::selected(it, &self.config.sources)).collect();
         }
         let catalog = check(&config).map_err(|mistake| format!("{}: {}", mistake.path, mistake.reason))?;
         Ok(Self { config, catalog, folder: self.folder.clone() })
@@ -309,10 +320,17 @@ fn add_source(
     if config.sources[..index].iter().any(|other| other.name == source.name) {
         return Err(("name", format!("two sources are named '{}'", source.name)));
     }
+    if source.dropped {
+        return Ok(());
+    }
     for captured in captured_tables(source, catalog)? {
         let name = captured.table.name.clone();
-        if let Some(stream) = catalog.stream(&name) {
-            return Err(("tables", format!("the rows of '{name}' come from {stream} already")));
+        if let Some(stream) = catalog.stream(&name).filter(|_| captured.table.source_column().is_none()) {
+            let column = "server = { type = \"text\", from = \"@source\" }";
+            let way_out = format!(
+                "Mark that source with dropped = true; or, for shards, give the [[table]] a column such as {column}"
+            );
+            return Err(("tables", format!("the rows of '{name}' come from {stream} already. {way_out}")));
         }
         catalog.capture(name, format!("{}/{}", source.name, captured.stream()).into());
     }

@@ -2,13 +2,14 @@
 //!
 //! Invariant: every metric's table exists; no two tables and no two metrics have the same name, ignoring case.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use thiserror::Error;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::block::{Day, MetricTableId};
+use super::id::SourceId;
 use super::metric::{Metric, MetricConfig, MetricError, MetricTable};
 use super::schema::{Column, SchemaError, Table, TableConfig, is_plain_name};
 use super::view::View;
@@ -44,7 +45,8 @@ pub struct Catalog {
     row_tables: Vec<Arc<MetricTable>>,
     views: Vec<Arc<View>>,
     /// By captured table, the name of the stream that its changes come in.
-    streams: BTreeMap<Arc<str>, Arc<str>>,
+    streams: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
+    source_names: Vec<Arc<str>>,
     fingerprint: u64,
 }
 
@@ -68,6 +70,7 @@ impl Catalog {
             row_tables: Vec::new(),
             views: Vec::new(),
             streams: BTreeMap::new(),
+            source_names: Vec::new(),
             fingerprint: 0,
         };
         for config in tables {
@@ -105,12 +108,34 @@ impl Catalog {
 
     /// Registers `table` as captured: its changes come from a database, in the stream of that name.
     pub fn capture(&mut self, table: Arc<str>, stream: Arc<str>) {
-        self.streams.insert(table, stream);
+        let source = stream.split('/').next().map(Arc::from).filter(|name| !self.source_names.contains(name));
+        self.source_names.extend(source);
+        self.streams.entry(table).or_default().insert(stream);
     }
 
-    /// The stream in which a table's changes come, without its incarnation; `None`: its rows are pushed.
+    /// The first stream in which a table's changes come, without its incarnation; `None`: its rows are pushed.
     pub fn stream(&self, table: &str) -> Option<&Arc<str>> {
-        self.streams.get(table)
+        self.streams.get(table)?.first()
+    }
+
+    /// In the order of the configuration.
+    pub fn source_names(&self) -> &[Arc<str>] {
+        &self.source_names
+    }
+
+    /// One for each source of the table.
+    pub fn streams(&self, table: &str) -> impl Iterator<Item = &Arc<str>> + use<'_> {
+        self.streams.get(table).into_iter().flatten()
+    }
+
+    pub fn sources(&self, table: &str) -> impl Iterator<Item = &str> + use<'_> {
+        self.streams(table).filter_map(|stream| stream.split('/').next())
+    }
+
+    /// The source that answers for the table's rows with this id. The first one does for sources that are gone.
+    pub fn source_of(&self, table: &str, id: &SourceId) -> Option<&str> {
+        let named = id.captured().and_then(|(stream, _)| stream.split('/').next());
+        self.sources(table).find(|source| Some(*source) == named).or_else(|| self.sources(table).next())
     }
 
     fn add_table(&mut self, config: &TableConfig) -> Result<(), SchemaError> {
@@ -213,7 +238,9 @@ impl Catalog {
         let mut hasher = Xxh3::new();
         for table in &self.tables {
             hasher.update(table.name.as_bytes());
-            for part in [table.fingerprint, table.partition_by as u64, table.time as u64, table.key.len() as u64] {
+            for part in
+                [table.typed_fingerprint(), table.partition_by as u64, table.time as u64, table.key.len() as u64]
+            {
                 hasher.update(&part.to_le_bytes());
             }
             // A version stands behind the key, where earlier releases had nothing.

@@ -81,6 +81,7 @@ mod tests {
 
     fn columns(named: &[(&str, &[&str])]) -> Vec<Column> {
         let column = |(name, from): &(&str, &[&str])| Column {
+            first_type: None,
             added: false,
             dropped: false,
             was: None,

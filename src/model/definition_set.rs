@@ -29,7 +29,7 @@ pub struct DefinitionSet {
     pub tables: Vec<TableConfig>,
     #[serde(rename = "metric")]
     pub metrics: Vec<MetricConfig>,
-    /// Of each `[[source]]`, which tables it captures. A source that is not here stays as it is.
+    /// Of each `[[source]]`, which tables it captures. If there is none, the file's hold: early releases kept none here.
     #[serde(rename = "source", default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<SourceSelection>,
     /// Earlier definitions of some of the metrics. They answer until the present ones have all rows.
@@ -50,6 +50,9 @@ pub struct SourceSelection {
     pub tables: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub into: Option<String>,
+    /// It is captured no more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dropped: bool,
 }
 
 /// The tables and metrics that are configured.
@@ -93,6 +96,11 @@ pub enum ChangeRefusal {
     #[error("another {what}: {before} then, {now} now")]
     OtherMeaning { what: String, before: String, now: String },
     #[error(
+        "in the {what}, column '{name}' was {before} and is {now}. Only a decimal's digits before the point can grow. \
+         Otherwise keep its type, mark it with dropped = true, and add a column with added = true and from = \"{name}\""
+    )]
+    OtherType { what: String, name: String, before: String, now: String },
+    #[error(
         "the {what} has new columns, and there are rows without them. Put them behind the others, and say that they came later: {columns}"
     )]
     UnmarkedColumns { what: String, columns: String },
@@ -119,12 +127,30 @@ impl DefinitionSet {
         let mut now = self.in_order_of(before);
         // Whoever puts them in force says what is wrong with them.
         let Ok(mut catalog) = Catalog::new(&now.tables, &now.metrics, Calendar::utc()) else { return now };
+        now.keep_shards(before, &catalog);
         let earlier = |metric: &MetricConfig| {
             let earlier = before.answering.iter().chain(&before.metrics).find(|it| it.name == metric.name)?;
             catalog.keep_answering(earlier).then(|| earlier.clone())
         };
         now.answering = now.metrics.iter().filter_map(earlier).collect();
         now
+    }
+
+    /// A shard's rows go with its source, so a file that omits the source must not end it.
+    fn keep_shards(&mut self, before: &Self, catalog: &Catalog) {
+        let is_sharded = |name: &str| {
+            catalog.tables().iter().any(|it| {
+                it.source_column().is_some()
+                    && [&*it.name, &*it.present_name].iter().any(|it| it.eq_ignore_ascii_case(name))
+            })
+        };
+        for source in &before.sources {
+            let names = source.tables.iter().filter_map(|it| it.rsplit('.').next());
+            let is_shard = names.map(|it| source.into.as_deref().unwrap_or(it.trim_matches('`'))).any(is_sharded);
+            if is_shard && self.sources.iter().all(|it| it.name != source.name) {
+                self.sources.push(source.clone());
+            }
+        }
     }
 
     /// Another order of a list means nothing, and what is stored keeps the one that it has.
@@ -196,17 +222,7 @@ impl DefinitionSet {
             }
             renamed.into_iter().for_each(&mut say);
         }
-        for source in &now.sources {
-            if self.sources.iter().any(|before| before.name == source.name && before != source) {
-                say(format!("source '{}' captures {}", source.name, source.tables.join(", ")));
-                let into = now.tables.iter().find(|table| source.into.as_ref() == Some(&table.name));
-                if let Some((name, days)) = into.and_then(|table| Some((&table.name, table.archived_after_days?))) {
-                    say(format!(
-                        "table '{name}' keeps its rows that are older than {days} days, also those of tables that leave the source"
-                    ));
-                }
-            }
-        }
+        changes.extend(self.source_changes(now).chain(self.widenings(now).unwrap_or_default()));
         let retention = |table: &TableConfig| {
             let before = self.tables.iter().find(|it| it.first_name() == table.first_name())?.keep_days;
             let text = format!(
@@ -224,6 +240,43 @@ impl DefinitionSet {
         Ok(changes)
     }
 
+    fn source_changes(&self, now: &Self) -> impl Iterator<Item = DescribedChange> {
+        now.sources.iter().filter(|source| !self.sources.contains(source)).flat_map(|source| {
+            let text = match source.dropped {
+                true => format!(
+                    "source '{}' is dropped. Its tables keep its rows, unless they have another source",
+                    source.name
+                ),
+                false => format!("source '{}' captures {}", source.name, source.tables.join(", ")),
+            };
+            let into = now.tables.iter().find(|table| source.into.as_ref() == Some(&table.name));
+            let kept = into.and_then(|table| Some((&table.name, table.archived_after_days?))).map(|(name, days)| {
+format!("table '{name}' keeps its rows that are older than {days} days, also those of tables that leave the source")
+});
+            [text].into_iter().chain(kept).map(|text| DescribedChange { text, drops: source.dropped })
+        })
+    }
+
+    /// The columns that get more digits, and the metrics that get other types by that.
+    fn widenings(&self, now: &Self) -> Option<Vec<DescribedChange>> {
+        let catalog = |set: &Self| Catalog::new(&set.tables, &set.metrics, Calendar::utc()).ok();
+        let (before, after, mut changes) = (catalog(self)?, catalog(now)?, Vec::new());
+        for table in
+            after.tables().iter().filter(|it| before.table(&it.name).is_some_and(|old| old.widened() != it.widened()))
+        {
+            let text =
+                format!("table '{}' has wider columns: {}", table.present_name, table.widened().trim_end_matches(';'));
+            changes.push(DescribedChange { text, drops: false });
+            let retyped = after.metric_tables().iter().filter(|it| {
+                it.metric.table.name == table.name && before.metric_table(&it.name).is_some_and(|old| old.id != it.id)
+            });
+            let said =
+                retyped.map(|it| format!("'{}' is dropped, and computed again from the rows that are kept", it.name));
+            changes.extend(said.map(|text| DescribedChange { text, drops: true }));
+        }
+        Some(changes)
+    }
+
     /// What changes in the history that tables keep beyond their sources.
     pub fn history_changes(&self, now: &Self) -> Vec<DescribedChange> {
         let of_table = |table: &TableConfig| {
@@ -232,6 +285,12 @@ impl DefinitionSet {
         };
         now.tables.iter().flat_map(of_table).collect()
     }
+}
+
+/// The sources that are captured under a `DefinitionSet` as JSON. `None`: those of the configuration file.
+pub fn captured_sources(text: &str) -> Option<Vec<Arc<str>>> {
+    let sources = serde_json::from_str::<DefinitionSet>(text).ok()?.sources;
+    (!sources.is_empty()).then(|| sources.into_iter().filter(|it| !it.dropped).map(|it| it.name.into()).collect())
 }
 
 /// Of two `DefinitionSet`s as JSON. Slaves need not hear of a change of alerts or views.
@@ -342,6 +401,15 @@ impl Difference {
                 let (what, mark) = (format!("in the {}, column '{name}'", self.what), format!("{name} = {dropped}"));
                 return Err(ChangeRefusal::LeftOut { what, name: name.clone(), mark });
             };
+            let [was, is] = [&*column, present].map(|it| stored_column(it, false, false).to_string());
+            if was != is {
+                return Err(ChangeRefusal::OtherType {
+                    what: self.what.clone(),
+                    name: name.clone(),
+                    before: was,
+                    now: is,
+                });
+            }
             if is_dropped(present) && !is_dropped(column) {
                 said.push(format!("loses its column {name}, permanently"));
                 *column = dropped;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: no row is lost by leaving something out. Where it may be a renaming that lacks its `was`, nothing is kept, so that the change is refused.
 
-use super::table_config::{TableConfig, is_added, is_dropped};
+use super::table_config::{ColumnConfig, TableConfig, is_added, is_dropped, stored_column};
 use super::table_history::NEVER_ARCHIVED;
 
 /// Adds to `now` what it lacks of `before`, and says what.
@@ -15,6 +15,7 @@ pub fn keep_left_out(before: &[TableConfig], now: &mut Vec<TableConfig>) -> Vec<
         match now.iter_mut().find(|table| table.first_name() == earlier.first_name()) {
             Some(table) => {
                 keep_columns(earlier, table, &mut kept);
+                keep_widths(earlier, table, &mut kept);
                 if let Some(days) = earlier
                     .archived_after_days
                     .filter(|days| table.archived_after_days.is_none() && *days != NEVER_ARCHIVED)
@@ -46,6 +47,28 @@ pub fn keep_left_out(before: &[TableConfig], now: &mut Vec<TableConfig>) -> Vec<
         }
     }
     kept
+}
+
+/// A widened column remembers its first type, by which stored rows know it, and never gets narrower.
+fn keep_widths(before: &TableConfig, now: &mut TableConfig, kept: &mut Vec<String>) {
+    for (earlier_name, earlier) in &before.columns {
+        let name =
+            now.columns.keys().find(|name| now.first_name_of(name) == before.first_name_of(earlier_name)).cloned();
+        let Some(name) = name else { continue };
+        let (Ok(old), Ok(new)) = (ColumnConfig::read(earlier), ColumnConfig::read(&now.columns[&name])) else {
+            continue;
+        };
+        let (first, kind) =
+            (old.first_type.unwrap_or(old.kind), if new.kind.holds(old.kind) { new.kind } else { old.kind });
+        if kind == first || !new.kind.holds(first) {
+            continue;
+        }
+        kept.extend((kind != new.kind).then(|| format!("column '{name}' of table '{}' stays {kind}", now.name)));
+        let mut long = now.columns[&name].as_table().cloned().unwrap_or_default();
+        long.insert("type".into(), kind.to_string().into());
+        long.insert("first_type".into(), stored_column(earlier, false, false));
+        now.columns[&name] = long.into();
+    }
 }
 
 /// Only those that were added: no earlier file lacks the others.

@@ -102,7 +102,7 @@ impl MetricTable {
         let schema = table.schema.project(&table.columns_of_rows()).expect("the columns are the schema's own");
         Self {
             name: table.present_name.clone(),
-            id: MetricTableId(table.fingerprint),
+            id: MetricTableId(table.typed_fingerprint()),
             metric: Arc::new(metric),
             window: WindowKind::Minute,
             schema: Arc::new(schema),
@@ -270,6 +270,15 @@ impl Metric {
         config.zone_by.iter().for_each(|column| add(column));
         // With renamed columns, the same text may mean other ones.
         self.columns().filter_map(|column| table.columns[column].was.as_ref()).for_each(|first| add(first));
+        // A sum of the column itself has the same type however wide that is. Other results may not.
+        let is_plain_sum = |it: &Aggregate, of: &Expr| {
+            !matches!(it.function, Function::Min | Function::Max)
+                && of.columns().into_iter().all(|column| table.columns[column].kind.arrow() == *of.data_type())
+        };
+        let typed = self.aggregates.iter().flat_map(|it| it.argument.iter().filter(|of| !is_plain_sum(it, of)));
+        let typed =
+            self.group.iter().copied().chain(typed.flat_map(Expr::columns)).map(|column| &table.columns[column]);
+        typed.filter(|column| column.first_type.is_some()).for_each(|column| add(&column.kind.to_string()));
         hasher.update(&table.first_fingerprint().to_le_bytes());
         MetricTableId(hasher.digest())
     }

@@ -40,6 +40,8 @@ pub(super) const KEEP_A_DAY: &str = "at least one day before today must be kept;
 
 /// Stands in for the time column of a table that has none. It is like a dropped one: always null, and never shown.
 pub const NO_TIME: &str = "_no_time";
+/// In a column's `from`: it gets the name of the `[[source]]` that a row is from.
+pub const SOURCE_NAME: &str = "@source";
 const DROPPED: &str = " (dropped)";
 
 /// Is this the name of a field that only keeps a column's place?
@@ -51,6 +53,16 @@ pub fn is_hidden_field(name: &str) -> bool {
 pub const MAX_COLUMN_PRECISION: u8 = 28;
 
 impl ColumnType {
+    /// Does it store each value of the other type in the same way?
+    pub fn holds(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Decimal { precision, scale }, Self::Decimal { precision: less, scale: same }) => {
+                precision >= less && scale == same
+            }
+            _ => self == other,
+        }
+    }
+
     pub fn arrow(self) -> DataType {
         match self {
             Self::Int => DataType::Int64,
@@ -142,6 +154,8 @@ pub struct Column {
     /// Other names of it, in files and databases.
     pub from: Vec<String>,
     pub kind: ColumnType,
+    /// Its first type, if it was widened. Stored values are the same in both.
+    pub first_type: Option<ColumnType>,
     /// Key and partition columns never hold null.
     pub nullable: bool,
     /// Rows from before have null in it.
@@ -153,11 +167,15 @@ pub struct Column {
 impl Column {
     fn no_time() -> Self {
         let (name, kind) = (NO_TIME.to_owned(), ColumnType::Date);
-        Self { name, was: None, from: Vec::new(), kind, nullable: true, added: false, dropped: true }
+        Self { name, was: None, from: Vec::new(), first_type: None, kind, nullable: true, added: false, dropped: true }
     }
 
     pub fn first_name(&self) -> &str {
         self.was.as_deref().unwrap_or(&self.name)
+    }
+
+    pub fn is_source_name(&self) -> bool {
+        !self.dropped && self.kind == ColumnType::Text && self.from.iter().any(|name| name == SOURCE_NAME)
     }
 
     /// All that mean it.
@@ -214,6 +232,25 @@ impl Table {
     /// Does the partition column say whose rows they are? Only then tokens' keys and deleted keys mean its values.
     pub fn has_owner(&self) -> bool {
         self.has_owner
+    }
+
+    pub fn source_column(&self) -> Option<usize> {
+        self.columns.iter().position(Column::is_source_name)
+    }
+
+    /// The columns that were widened, with their types. Empty if there are none.
+    pub fn widened(&self) -> String {
+        self.columns
+            .iter()
+            .filter(|it| it.first_type.is_some())
+            .map(|it| format!("{} {};", it.first_name(), it.kind))
+            .collect()
+    }
+
+    /// Also changes when a column is widened.
+    pub fn typed_fingerprint(&self) -> u64 {
+        let widened = self.widened();
+        self.fingerprint ^ if widened.is_empty() { 0 } else { xxh3_64(widened.as_bytes()) }
     }
 
     pub fn has_time(&self) -> bool {
@@ -335,8 +372,12 @@ impl Table {
 /// A column, another one, and a name in the first one's `from` that means the other one, too.
 fn shared_name(columns: &[Column]) -> Option<(&str, &str, &str)> {
     let other = |column: &Column, name: &String| {
-        let is_other =
-            |other: &&Column| other.name != column.name && (other.name == *name || other.from.contains(name));
+        let is_other = |other: &&Column| {
+            !other.dropped
+                && !column.dropped
+                && other.name != column.name
+                && (other.name == *name || other.from.contains(name))
+        };
         columns.iter().find(is_other).map(|other| other.name.as_str())
     };
     let mut names = columns.iter().flat_map(|column| column.from.iter().map(move |name| (column, name)));
@@ -359,9 +400,12 @@ fn read_columns(config: &TableConfig) -> Result<Vec<Column>, String> {
             let remedy = "letters, digits and underscores; another name in files goes into its 'from'";
             return Err(format!("'{name}' is not a name: {remedy}"));
         }
-        let ColumnConfig { kind, from, was, added, dropped } =
+        let ColumnConfig { kind, first_type, from, was, added, dropped } =
             ColumnConfig::read(column).map_err(|reason| format!("column '{name}': {reason}"))?;
-        columns.push(Column { name: name.clone(), was, from, kind, nullable: true, added, dropped });
+        if let Some(first) = first_type.filter(|first| !kind.holds(*first)) {
+            return Err(format!("column '{name}': {kind} is no wider form of its first_type, {first}"));
+        }
+        columns.push(Column { name: name.clone(), was, from, kind, first_type, nullable: true, added, dropped });
     }
     columns.extend(config.time.is_none().then(Column::no_time));
     columns.sort_by_key(|column| column.added);
@@ -405,7 +449,10 @@ fn check_version(columns: &[Column], key: &[usize], column: usize) -> Result<(),
 
 /// Of rows and of upserts. Stored batches carry them, so the hashed texts must never change.
 fn fingerprints(columns: &[Column], stored: &TableConfig, partition_by: usize) -> (u64, Option<u64>) {
-    let described: String = columns.iter().map(|c| format!("{} {} {};", c.first_name(), c.kind, c.nullable)).collect();
+    let described: String = columns
+        .iter()
+        .map(|c| format!("{} {} {};", c.first_name(), c.first_type.unwrap_or(c.kind), c.nullable))
+        .collect();
     let keyed = format!("{described} {:?} {:?} {:?}", stored.key, columns[partition_by].first_name(), stored.version);
     let upsert_fingerprint = (!stored.key.is_empty()).then(|| xxh3_64(keyed.as_bytes()));
     (xxh3_64(described.as_bytes()), upsert_fingerprint)

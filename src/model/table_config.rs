@@ -60,7 +60,7 @@ impl From<&Table> for TableConfig {
         let name = |index: usize| table.columns[index].name.clone();
         let column = |column: &Column| {
             let Column { name, was, from, kind, added, dropped, .. } = column.clone();
-            let long = ColumnConfig { kind, from, was, added, dropped };
+            let long = ColumnConfig { kind, first_type: None, from, was, added, dropped };
             (name, toml::Value::try_from(long).expect("plain values are TOML"))
         };
         Self {
@@ -144,7 +144,7 @@ impl TableConfig {
 
 /// A column's type with these marks.
 pub(super) fn stored_column(column: &toml::Value, added: bool, dropped: bool) -> toml::Value {
-    let kind = column.get("type").unwrap_or(column).clone();
+    let kind = column.get("first_type").or(column.get("type")).unwrap_or(column).clone();
     if !added && !dropped {
         return kind;
     }
@@ -167,6 +167,8 @@ pub(super) fn is_dropped(column: &toml::Value) -> bool {
 pub(super) struct ColumnConfig {
     #[serde(rename = "type")]
     pub kind: ColumnType,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_type: Option<ColumnType>,
     #[serde(default)]
     pub from: Vec<String>,
     /// Its first name, if it was renamed.
@@ -182,9 +184,14 @@ pub(super) struct ColumnConfig {
 impl ColumnConfig {
     pub fn read(value: &toml::Value) -> Result<Self, String> {
         match value {
-            toml::Value::String(kind) => {
-                Ok(Self { kind: kind.parse()?, from: Vec::new(), was: None, added: false, dropped: false })
-            }
+            toml::Value::String(kind) => Ok(Self {
+                kind: kind.parse()?,
+                first_type: None,
+                from: Vec::new(),
+                was: None,
+                added: false,
+                dropped: false,
+            }),
             toml::Value::Table(long) => {
                 let mut long = long.clone();
                 // One name needs no list.

@@ -14,11 +14,11 @@ use holdfast_capture::blocking_error::WorkError;
 use holdfast_capture::capture_service::{self, CaptureHandle, CaptureParts, CaptureReport};
 use holdfast_capture::checkpoint::{Checkpoint, CheckpointStore};
 use holdfast_capture::compare::counted_service::CountedSide;
-use holdfast_capture::mysql::settings::{SourceSettings, captured_tables};
 use holdfast_capture::rows::captured_table::CapturedTable;
 use holdfast_capture::settings::Settings;
 use holdfast_capture::source::by_difference_service::check_pushed_rows;
 use holdfast_capture::source::known_tables::KnownTables;
+use holdfast_capture::source_settings::captured_tables;
 use holdfast_config::{Config, SecretError};
 use holdfast_member::member_service::Member;
 use holdfast_member::task_run::TaskRun;
@@ -27,17 +27,20 @@ use holdfast_model::codec;
 use holdfast_model::definition_set::DefinitionSet;
 use holdfast_model::id::Epoch;
 use holdfast_model::task::{SourceOrder, Task};
+use holdfast_model::window::Calendar;
 use holdfast_net::control::{MasterReply, MasterRequest};
 use holdfast_rpc::counted_service::CountedTables;
 use holdfast_rpc::message::DirectGates;
 use holdfast_rpc::sources_service::{LocalSources, SourceCall, SourceCallError, SourceReply, SourceTableStates};
-use holdfast_runtime::clock::Clock;
+use holdfast_runtime::clock::{Clock, instant};
 use holdfast_runtime::locks::lock;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_tiers::cold::Cold;
 use holdfast_tiers::mq::Mq;
 use holdfast_tiers::{TierError, TierFuture};
 use tracing::error;
+
+use super::configured_sources::{ConfiguredSource, ConfiguredSources};
 
 /// For the masters to load or save a checkpoint; after that the capture retries.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,9 +54,10 @@ pub struct Captures {
 
 struct Shared {
     /// What they capture may change while they run.
-    sources: Mutex<BTreeMap<Arc<str>, ConfiguredSource>>,
+    sources: Mutex<ConfiguredSources>,
     settings: Arc<Settings>,
     partitions: u16,
+    calendar: Calendar,
     mq: Arc<dyn Mq>,
     checkpoints: Arc<MasterCheckpoints>,
     gates: OnceLock<Arc<dyn DirectGates>>,
@@ -65,14 +69,6 @@ struct Shared {
     running: Mutex<BTreeMap<Arc<str>, RunningCapture>>,
 }
 
-#[derive(Clone)]
-struct ConfiguredSource {
-    source: SourceSettings,
-    password: Option<String>,
-    tables: Vec<CapturedTable>,
-    catalog: Arc<Catalog>,
-}
-
 struct RunningCapture {
     run: TaskRun,
     phase: CapturePhase,
@@ -80,6 +76,8 @@ struct RunningCapture {
 
 enum CapturePhase {
     Running(CaptureHandle),
+    /// Its source is new, and not all slaves know its tables yet.
+    Waiting,
     /// It begins again once it has ended, with other tables.
     Ending(future::Shared<BoxFuture<'static, ()>>),
 }
@@ -89,6 +87,7 @@ impl CapturePhase {
         match self {
             Self::Running(handle) => handle.stop().await,
             Self::Ending(ended) => ended.await,
+            Self::Waiting => {}
         }
     }
 }
@@ -121,21 +120,11 @@ struct MasterCheckpoints {
 impl Captures {
     pub fn new(deps: CaptureDeps<'_>) -> Result<Self, (String, SecretError)> {
         let CaptureDeps { config, catalog, secrets, folder, mq, cold, clock, metrics } = deps;
-        let configured = |source: &SourceSettings| {
-            let reveal = source.password.as_ref().map(|password| password.reveal(secrets)).transpose();
-            let password = reveal.map_err(|error| (source.name.clone(), error))?;
-            let tables = captured_tables(source, catalog).expect("the configuration was checked");
-            let tls_roots = source.tls_roots.as_ref().map(|file| secrets.join(file));
-            let source = SourceSettings { tls_roots, ..source.clone() };
-            Ok((
-                source.name.as_str().into(),
-                ConfiguredSource { source, password, tables, catalog: Arc::new(catalog.clone()) },
-            ))
-        };
         let shared = Shared {
-            sources: Mutex::new(config.sources.iter().map(configured).collect::<Result<_, _>>()?),
+            sources: Mutex::new(ConfiguredSources::new(config, catalog, secrets)?),
             settings: Arc::new(config.capture.clone()),
             partitions: config.cluster.partitions,
+            calendar: catalog.calendar().clone(),
             mq,
             checkpoints: Arc::default(),
             gates: OnceLock::new(),
@@ -159,27 +148,37 @@ impl Captures {
 
     /// Captures of sources whose tables have changed begin again from their checkpoints, with the new ones.
     pub fn redefine(&self, config: &Config, catalog: &Catalog) {
-        for source in &config.sources {
-            let tables = captured_tables(source, catalog).expect("the definitions were checked");
-            let name: Arc<str> = source.name.as_str().into();
-            match lock(&self.shared.sources).get_mut(&name) {
-                Some(known) if known.tables != tables => {
-                    (known.source.tables, known.source.into) = (source.tables.clone(), source.into.clone());
-                    (known.tables, known.catalog) = (tables, Arc::new(catalog.clone()));
-                }
-                _ => continue,
+        let changed = lock(&self.shared.sources).redefine(config, catalog);
+        changed.iter().for_each(|name| self.begin_again(name));
+    }
+
+    fn reload(&self, name: &Arc<str>) {
+        let has_changed = lock(&self.shared.sources).reload(name);
+        if has_changed {
+            self.begin_again(name);
+        }
+    }
+
+    /// So a new password or address only has to be written into its file.
+    pub async fn reload_while_failing(self) {
+        let (mut looked, every) = (instant(), self.shared.settings.retry_most.duration());
+        loop {
+            tokio::time::sleep(every / 8).await;
+            let is_due = looked.elapsed() >= every;
+            for (name, _) in self.reports().iter().filter(|(_, (_, report))| is_due && report.reason.is_some()) {
+                self.reload(name);
+                looked = instant();
             }
-            self.begin_again(&name);
         }
     }
 
     fn begin_again(&self, name: &Arc<str>) {
         let mut running = lock(&self.shared.running);
         let Some(RunningCapture { run, phase }) = running.remove(name) else { return };
-        let is_running = matches!(phase, CapturePhase::Running(_));
+        let is_ending = matches!(phase, CapturePhase::Ending(_));
         let ended = phase.stop().boxed().shared();
         running.insert(name.clone(), RunningCapture { run: run.clone(), phase: CapturePhase::Ending(ended.clone()) });
-        if !is_running {
+        if is_ending {
             return;
         }
         let (captures, name) = (self.clone(), name.clone());
@@ -188,30 +187,27 @@ impl Captures {
             let mut running = lock(&captures.shared.running);
             // The source may have another owner by now.
             let Some(capture) = running.get_mut(&name).filter(|capture| capture.run == run) else { return };
-            if let Some(handle) = captures.start(&name, run.epoch) {
-                capture.phase = CapturePhase::Running(handle);
-            }
+            capture.phase = captures.start(&name, run.epoch);
         });
     }
 
-    /// Starts a capture in place of an earlier one of the same source. `false`: no such source is configured.
-    pub fn run(&self, run: TaskRun) -> bool {
-        let Task::Capture(name) = &run.task else { return false };
-        let Some(handle) = self.start(name, run.epoch) else { return false };
-        let (name, phase) = (name.clone(), CapturePhase::Running(handle));
+    /// Starts a capture in place of an earlier one of the same source.
+    pub fn run(&self, name: &Arc<str>, run: TaskRun) {
+        let mut running = lock(&self.shared.running);
+        let phase = self.start(name, run.epoch);
         if let Some(RunningCapture { phase: CapturePhase::Running(previous), .. }) =
-            lock(&self.shared.running).insert(name, RunningCapture { run, phase })
+            running.insert(name.clone(), RunningCapture { run, phase })
         {
             previous.kill();
         }
-        true
     }
 
     /// `epoch`: the assignment's, not the actor's: masters know no other.
-    fn start(&self, name: &Arc<str>, epoch: Epoch) -> Option<CaptureHandle> {
+    fn start(&self, name: &Arc<str>, epoch: Epoch) -> CapturePhase {
         let shared = &self.shared;
-        let configured = lock(&shared.sources).get(name).cloned()?;
-        Some(capture_service::start(CaptureParts {
+        lock(&shared.sources).reload(name);
+        let Some(configured) = lock(&shared.sources).get(name) else { return CapturePhase::Waiting };
+        CapturePhase::Running(capture_service::start(CaptureParts {
             source: configured.source,
             password: configured.password,
             tables: configured.tables,
@@ -225,7 +221,7 @@ impl Captures {
             metrics: shared.metrics.clone(),
             known_zones: BTreeMap::new(),
             known: KnownTables::default(),
-            counted: self.counted(configured.catalog),
+            counted: self.counted(name, configured.catalog),
         }))
     }
 
@@ -239,7 +235,10 @@ impl Captures {
         if let SourceCall::Check(definitions) = &call {
             return self.check(&source, definitions).await.map(|()| SourceTableStates::default());
         }
-        let known = lock(&self.shared.sources).get(&source).cloned();
+        if call == SourceCall::Reload {
+            self.reload(&source);
+        }
+        let known = lock(&self.shared.sources).get(&source);
         if let (SourceCall::Reread(table), Some(known)) = (&call, known) {
             let meant: Vec<_> = known
                 .tables
@@ -259,13 +258,17 @@ impl Captures {
     async fn check(&self, source: &str, definitions: &str) -> Result<(), SourceCallError> {
         let unreadable = |reason: String| SourceCallError::Unavailable(format!("its node cannot read them: {reason}"));
         let wanted: DefinitionSet = serde_json::from_str(definitions).map_err(|error| unreadable(error.to_string()))?;
-        let known = lock(&self.shared.sources).get(source).cloned();
-        let Some((mut known, selection)) = known.zip(wanted.sources.into_iter().find(|it| it.name == source)) else {
-            return Ok(());
-        };
-        let catalog = Catalog::new(&wanted.tables, &[], known.catalog.calendar().clone());
-        let catalog = catalog.map_err(|error| unreadable(error.to_string()))?;
-        (known.source.tables, known.source.into) = (selection.tables, selection.into);
+        let Some(selection) = wanted.sources.into_iter().find(|it| it.name == source) else { return Ok(()) };
+        let catalog = Catalog::new(&wanted.tables, &[], self.shared.calendar.clone());
+        let catalog = Arc::new(catalog.map_err(|error| unreadable(error.to_string()))?);
+        let before = lock(&self.shared.sources).get(source).map(|it| it.tables).unwrap_or_default();
+        let (source, password) = lock(&self.shared.sources).read(selection);
+        if source.url.is_empty() {
+            return Err(SourceCallError::Unavailable(
+                "it is not captured before the files of the capture nodes have it".into(),
+            ));
+        }
+        let known = ConfiguredSource { source, password, tables: before, catalog: catalog.clone() };
         let mut tables = captured_tables(&known.source, &catalog).map_err(|(_, reason)| unreadable(reason))?;
         let read_by = |it: &CapturedTable| {
             (it.patterns.clone(), it.table.columns.clone(), it.table.parent.clone(), it.parent.is_some())
@@ -286,7 +289,9 @@ impl Captures {
 
     /// Refuses what would stop the source. If owners do not answer, the capture asks them again.
     async fn check_readable(&self, source: &ConfiguredSource, tables: &[CapturedTable]) -> Result<(), SourceCallError> {
-        let Some(counted) = self.counted(source.catalog.clone()).filter(|_| source.source.snapshot) else {
+        let Some(counted) =
+            self.counted(&source.source.name, source.catalog.clone()).filter(|_| source.source.snapshot)
+        else {
             return Ok(());
         };
         for captured in tables {
@@ -299,9 +304,15 @@ impl Captures {
         Ok(())
     }
 
-    fn counted(&self, catalog: Arc<Catalog>) -> Option<CountedSide> {
+    fn counted(&self, source: &str, catalog: Arc<Catalog>) -> Option<CountedSide> {
         let Shared { owners, cold, folder, .. } = &*self.shared;
-        Some(CountedSide { owners: owners.get()?.clone(), cold: cold.clone(), catalog, folder: folder.clone() })
+        Some(CountedSide {
+            owners: owners.get()?.clone(),
+            cold: cold.clone(),
+            source: source.into(),
+            catalog,
+            folder: folder.clone(),
+        })
     }
 
     /// `false`: this run does not capture its source any more, or too many commands wait.
@@ -310,7 +321,7 @@ impl Captures {
         let running = lock(&self.shared.running);
         running.get(name).is_some_and(|capture| match &capture.phase {
             CapturePhase::Running(handle) => capture.run == *run && handle.order(order),
-            CapturePhase::Ending(_) => false,
+            CapturePhase::Waiting | CapturePhase::Ending(_) => false,
         })
     }
 
@@ -339,7 +350,7 @@ impl Captures {
         let running = lock(&self.shared.running);
         let report = |(name, capture): (&Arc<str>, &RunningCapture)| match &capture.phase {
             CapturePhase::Running(handle) => Some((name.clone(), (capture.run.epoch, handle.report()))),
-            CapturePhase::Ending(_) => None,
+            CapturePhase::Waiting | CapturePhase::Ending(_) => None,
         };
         running.iter().filter_map(report).collect()
     }

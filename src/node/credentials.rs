@@ -46,7 +46,7 @@ impl PublishedKeys {
     /// `None`: they have not been fetched yet.
     fn keys(&self) -> Option<Vec<VerifyingKey>> {
         match &self.settings.jwks_url {
-            Some(_) => VerifyingKey::all_in(self.text.as_ref()?).ok(),
+            Some(_) => VerifyingKey::published_in(self.text.as_ref()?).ok(),
             None => Some(Vec::new()),
         }
     }
@@ -141,7 +141,7 @@ async fn fetch(address: &str) -> Result<String, String> {
         return Err(format!("it answered {}", answer.status()));
     }
     let text = String::from_utf8_lossy(answer.body()).into_owned();
-    VerifyingKey::all_in(&text).map(|_| text)
+    VerifyingKey::published_in(&text).map(|_| text)
 }
 
 fn read_policy(http: &HttpSettings, folder: &Path) -> Result<HttpPolicy, NodeError> {

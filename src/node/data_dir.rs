@@ -56,7 +56,7 @@ pub enum DataDirError {
     #[error("cannot start on {}: {reason}", folder.display())]
     OtherCold { folder: PathBuf, reason: String },
     #[error(
-        "{}: {refusal}. Results that were computed with one definition cannot be continued with another. Restore it, or give another \
+        "{}: {refusal}. Results that were computed with one definition cannot be continued with another. Start with the --config that has it, or give another \
          --data folder and load the rows again",
         folder.display()
     )]

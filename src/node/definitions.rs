@@ -215,7 +215,9 @@ impl DefinitionControl for NodeDefinitions {
                     ChangeRefusal::OtherMeaning { .. } => {
                         format!("{refusal}. Stored rows keep their meaning: give the new definition another name")
                     }
-                    ChangeRefusal::UnmarkedColumns { .. } | ChangeRefusal::LeftOut { .. } => refusal.to_string(),
+                    ChangeRefusal::OtherType { .. }
+                    | ChangeRefusal::UnmarkedColumns { .. }
+                    | ChangeRefusal::LeftOut { .. } => refusal.to_string(),
                 })
             })?;
             let (tables, text) = (configured_tables(&loaded.config, &loaded.catalog), wanted.to_json().into());

@@ -6,6 +6,7 @@
 mod backups;
 mod captures;
 mod cluster;
+mod configured_sources;
 mod credentials;
 mod data_dir;
 mod definitions;

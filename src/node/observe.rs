@@ -13,6 +13,7 @@ use holdfast_model::report::{Freshness, NodeRates, NodeReport, TaskReport};
 use holdfast_model::task::{NodeName, Role, Task};
 use holdfast_net::directory_lookup;
 use holdfast_net::peers::DirectoryWatch;
+use holdfast_query::alerts::alerts_service::Alerts;
 use holdfast_query::read::differences::Differences;
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::linux_process;
@@ -36,6 +37,7 @@ pub struct Observed {
     pub directories: DirectoryWatch,
     /// Between answers from the cache and from its fallbacks, as queries found them.
     pub differences: Arc<Differences>,
+    pub alerts: Option<Arc<Alerts>>,
     pub clock: Clock,
     pub metrics: Metrics,
 }
@@ -124,6 +126,8 @@ impl Observer {
         let sampled = lock(&self.sampled).clone();
         let mut tiers = self.observed.tiers.reports();
         tiers.iter_mut().zip(sampled.call_rates).for_each(|(tier, calls)| tier.calls = calls);
+        let mut differences = self.observed.differences.recent(self.observed.clock.now_ms());
+        differences.extend(self.observed.alerts.as_ref().and_then(|alerts| alerts.undelivered()));
         NodeReport {
             at_ms: self.observed.clock.now_ms(),
             started_ms: self.started_ms,
@@ -135,7 +139,7 @@ impl Observer {
             freshness: sampled.freshness,
             tasks: self.tasks(&reports),
             tiers,
-            differences: self.observed.differences.recent(self.observed.clock.now_ms()),
+            differences,
         }
     }
 

@@ -242,11 +242,11 @@ impl Tasks for Roles {
         match (&run.task, &self.gates, &self.partitions, &self.captures) {
             (Task::Gate(partition), Some(gates), ..) => gates.assign(*partition, epoch),
             (Task::Compute(partition), _, Some(partitions), _) => partitions.assign(*partition, epoch),
-            (Task::Capture(_), .., Some(captures)) if captures.run(run.clone()) => {}
+            (Task::Capture(name), .., Some(captures)) => captures.run(name, run.clone()),
             (Task::AnalyseQueries(_), ..) => drop(self.analysis.send_replace(Some(epoch.number()))),
             (Task::Store, ..) => self.store.iter().for_each(|store| store.assign(epoch.number())),
             // Masters assign tasks only to nodes that have the role.
-            _ => error!(task = %run.task, "cannot run an assigned task: this node lacks its role or its source"),
+            _ => error!(task = %run.task, "cannot run an assigned task: this node lacks its role"),
         }
     }
 

@@ -1,30 +1,30 @@
-//! This node's way to the captures of all sources, and what its queries learn by it.
+//! What this node's queries learn from the captures of all sources.
 //!
 //! Invariant: while a capture cannot be asked, answers give the last time that was heard of.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_config::Config;
-use holdfast_net::peers::TaskRouter;
 use holdfast_rpc::sources_service::{ClusterSources, SourceCall};
 
-use super::captures::Captures;
 use super::queries::QueryRole;
 
 const POLL: Duration = Duration::from_secs(2);
 
-pub fn of_cluster(config: &Config, captures: Option<&Captures>, router: &TaskRouter) -> ClusterSources {
-    let names = config.sources.iter().map(|source| source.name.as_str().into()).collect();
-    ClusterSources { names, local: captures.map(Captures::local_sources), router: router.clone() }
-}
-
-/// Keeps queries told when each captured table last agreed with its database.
+/// Keeps queries told when each captured table last agreed with all its databases.
 pub async fn tell_queries(sources: ClusterSources, queries: QueryRole) {
-    while !sources.names.is_empty() {
-        for source in sources.names.iter() {
-            for state in sources.call(source, SourceCall::State).await.unwrap_or_default().0 {
-                state.agreed_ms.into_iter().for_each(|agreed_ms| queries.service.agreed(&state.table, agreed_ms));
+    loop {
+        let (catalog, mut agreed) = (sources.catalog.now(), BTreeMap::<String, Vec<i64>>::new());
+        for source in sources.names() {
+            for state in sources.call(&source, SourceCall::State).await.unwrap_or_default().0 {
+                agreed.entry(state.table).or_default().extend(state.agreed_ms);
             }
+        }
+        agreed.retain(|name, times| {
+            catalog.table(name).is_some_and(|it| catalog.sources(&it.name).count() == times.len())
+        });
+        for (table, times) in agreed {
+            times.into_iter().min().into_iter().for_each(|agreed_ms| queries.service.agreed(&table, agreed_ms));
         }
         tokio::time::sleep(POLL).await;
     }

@@ -13,15 +13,15 @@ use holdfast_admin::readiness::Readiness;
 use holdfast_admin::status::hub_service::Hub;
 use holdfast_admin::status::status_http::AdminState;
 use holdfast_config::{Config, Loaded};
-use holdfast_gate::serve::gates_service;
-use holdfast_gate::serve::ingest_service;
+use holdfast_gate::serve::{gates_service, ingest_service};
 use holdfast_master::master_service::{MasterParts, RunningMaster};
 use holdfast_master::rejoin::Rejoin;
 use holdfast_member::member_service::{Mailbox, Member, MemberParts, Reporter, Settings as MemberSettings};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::task::{BootId, Role};
 use holdfast_model::units::Millis;
-use holdfast_net::link::{Handler, Net};
+use holdfast_net::link::Handler;
+use holdfast_net::link::Net;
 use holdfast_net::peers::{DirectoryWatch, Peers, TaskRouter};
 use holdfast_net::service::{self, Services};
 use holdfast_net::tcp::TcpNet;
@@ -29,8 +29,8 @@ use holdfast_query::read::differences::Differences;
 use holdfast_rpc::counted_service::{self, CountedTables};
 use holdfast_rpc::direct_append_service::{self, ClusterGates};
 use holdfast_rpc::push_service::PushService;
-use holdfast_rpc::sources_service::ClusterSources;
-use holdfast_rpc::{copy_service, sources_service, state_service};
+use holdfast_rpc::sources_service::{self, ClusterSources};
+use holdfast_rpc::{copy_service, state_service};
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_slave::serve::standby_service;
@@ -44,9 +44,9 @@ use super::captures::Captures;
 use super::cluster::{ClusterKnowledge, OperatorRequests};
 use super::credentials::NodeCredentials;
 use super::definitions::NodeDefinitions;
-use super::erasure::{ErasureParts, NodeErasure};
+use super::erasure::{self, ErasureParts, NodeErasure};
 use super::external::AdapterDeps;
-use super::http::HttpParts;
+use super::http::{self, HttpParts};
 use super::identity::ReservedAddress;
 use super::observe::{Observed, Observer};
 use super::queries::QueryRole;
@@ -55,9 +55,7 @@ use super::rejoining::{keep_in_group, remember_masters};
 use super::roles::{Roles, WantedRoles};
 use super::store_admission::StoreAdmission;
 use super::tiers::Tiers;
-use super::{
-    DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure, erasure_status, http, mysql, sources, wiring,
-};
+use super::{DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure_status, mysql, sources, wiring};
 
 /// A node whose tiers are open, and that neither listens nor knows the masters yet.
 struct StartingNode {
@@ -103,6 +101,7 @@ impl RunningNode {
         let listening = node.net.listen(&reserved.release().to_string()).await?;
         let member = node.join(&services.observer);
         let mut tasks = node.spawn_watchers(&member, &services.observer, master.as_ref());
+        tasks.extend(node.captures.clone().map(|captures| actix_web::rt::spawn(captures.reload_while_failing())));
         let keeper = master.as_ref().map(|master| node.keep_record(master));
         let cluster = node.cluster_knowledge(&member, &services.observer);
         tasks.push(actix_web::rt::spawn(cluster.clone().watch_masters(master.is_some())));
@@ -199,8 +198,10 @@ impl StartingNode {
             slave: identity.has(Role::Slave),
             captures: captures.clone(),
         };
-        let sources = sources::of_cluster(&config, captures.as_ref(), &router);
+
         let definitions = Arc::new(NodeDefinitions::new(loaded, data.clone(), tiers.clone(), captures.clone()));
+        let local = captures.as_ref().map(Captures::local_sources);
+        let sources = ClusterSources { catalog: definitions.present.clone(), local, router: router.clone() };
         let roles = Roles::start(&config, definitions.clone(), &tiers, router.clone(), wanted, (&clock, &metrics))?;
         let node = Self {
             config,
@@ -298,13 +299,19 @@ impl StartingNode {
     fn serve_nodes(&self, mut handlers: BTreeMap<u16, Arc<dyn Handler>>) -> NodeServices {
         let Self { config, identity, clock, metrics, roles, tiers, router, directories, services, data, .. } = self;
         let differences = Arc::new(Differences::default());
+        let queries = identity.has(Role::Query).then(|| {
+            let service =
+                wiring::query(config, (tiers, roles), (router.clone(), differences.clone()), (clock, metrics));
+            QueryRole::new(service, config, (tiers, roles), router.clone(), (self.boot, data.path()))
+        });
         let observer = Arc::new(Observer::new(Observed {
             me: identity.name.clone(),
             build: identity.build,
             roles: roles.clone(),
             tiers: tiers.clone(),
             directories: directories.clone(),
-            differences: differences.clone(),
+            differences,
+            alerts: queries.as_ref().map(|role| role.alerts.clone()),
             clock: clock.clone(),
             metrics: metrics.clone(),
         }));
@@ -318,10 +325,6 @@ impl StartingNode {
             clock: clock.clone(),
         });
         handlers.extend(erasure.handlers());
-        let queries = identity.has(Role::Query).then(|| {
-            let service = wiring::query(config, (tiers, roles), (router.clone(), differences), (clock, metrics));
-            QueryRole::new(service, config, (tiers, roles), router.clone(), (self.boot, data.path()))
-        });
         handlers.extend(queries.iter().flat_map(QueryRole::handlers));
         services.set(handlers);
         NodeServices { observer, erasure, queries }
@@ -451,6 +454,8 @@ impl StartingNode {
             backups: backups::source(config, (tiers, roles), router.clone(), member.clone(), clock),
             erasure: Data::new(erasure_status::source(erasure.clone(), config)),
             definitions: Data::new(DefinitionsState {
+                timezone: self.config.cluster.timezone.clone(),
+                partitions: self.config.cluster.partitions,
                 definitions: definitions.clone(),
                 masters: Arc::new(OperatorRequests(member.clone())),
             }),

@@ -26,6 +26,7 @@ use holdfast_net::directory_lookup;
 use holdfast_net::link::{Fingerprint, Identity, Peer};
 use holdfast_net::peers::{DirectoryWatch, TaskRouter};
 use holdfast_net::tcp::inbound_peers::LISTEN_PURPOSE;
+use holdfast_net::wire::hello::SOURCE_NAMES;
 use holdfast_query::read::differences::Differences;
 use holdfast_query::serve::query_service::{self, QueryService};
 use holdfast_rpc::state_service::ClusterStates;
@@ -67,7 +68,7 @@ pub fn identity(
     // Nodes that use other services would neither find nor fence each other.
     agreed.extend(config.tiers.agreed());
     let sources = config.sources.iter().map(|source| source.name.as_str());
-    agreed.push(("[[source]] names".to_owned(), sources.collect::<Vec<_>>().join("; ")));
+    agreed.push((SOURCE_NAMES.to_owned(), sources.collect::<Vec<_>>().join("; ")));
     Ok(Identity {
         cluster: config.cluster.name.clone(),
         secret: secret.map_err(NodeError::Secret)?.unwrap_or_default().into_bytes(),

@@ -277,7 +277,13 @@ pub fn csv(rows: &RecordBatch, texts: CsvTexts) -> Vec<u8> {
 
 fn write_csv_text(out: &mut Vec<u8>, text: &str, texts: CsvTexts) {
     if texts == CsvTexts::Guarded && is_formula(text) {
-        return write_csv_text(out, &format!("'{text}"), CsvTexts::Raw);
+        return write_csv_text(out, &format!("'{text}"), texts);
+    }
+    // Some spreadsheets split at these, and heed quotes only right after them.
+    let parts = || text.split_inclusive([';', '\t']);
+    if texts == CsvTexts::Guarded && parts().skip(1).any(is_formula) {
+        let guarded: String = parts().flat_map(|part| [if is_formula(part) { "'" } else { "" }, part]).collect();
+        return write_csv_text(out, &guarded, CsvTexts::Raw);
     }
     if !text.is_empty() && !text.bytes().any(|byte| matches!(byte, b',' | b'"' | b'\r' | b'\n')) {
         return out.extend_from_slice(text.as_bytes());

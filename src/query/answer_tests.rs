@@ -149,3 +149,10 @@ fn the_first_supported_format_of_the_accept_header_is_used() {
         assert_eq!(AnswerForm::from_accept_header(header), form, "{header}");
     }
 }
+
+#[test]
+fn no_formula_follows_another_separator() {
+    let mut out = Vec::new();
+    write_csv_text(&mut out, "x;=1+1\t@A1;-5", CsvTexts::Guarded);
+    assert_eq!(out, b"x;'=1+1\t'@A1;-5");
+}

@@ -24,6 +24,7 @@ use super::push_service::LocalPartition;
 #[rtype(result = "Result<CountedTable, TierError>")]
 pub struct ReadCounted {
     pub partition: PartitionId,
+    /// `table/source` leaves out the ids and unreadable rows of the table's other sources.
     pub table: Arc<str>,
     pub with_rows: bool,
 }

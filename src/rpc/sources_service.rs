@@ -12,6 +12,7 @@ use holdfast_net::link::Handler;
 use holdfast_net::peers::TaskRouter;
 use holdfast_net::rpc::{self, Rpc};
 use holdfast_net::service;
+use holdfast_runtime::present_catalog::PresentCatalog;
 use serde::{Deserialize, Serialize};
 
 use super::source_table::SourceTableState;
@@ -28,6 +29,8 @@ pub enum SourceCall {
     Reread(Option<String>),
     /// Can the tables of this `DefinitionSet` (JSON) be captured?
     Check(String),
+    /// Take over the source's other keys from the node's configuration file.
+    Reload,
 }
 
 /// Why a call was not carried out.
@@ -67,16 +70,19 @@ pub type LocalSources = Arc<dyn Fn(Arc<str>, SourceCall) -> BoxFuture<'static, S
 /// The captures of all sources.
 #[derive(Clone)]
 pub struct ClusterSources {
-    /// Of the configuration's `[[source]]`s.
-    pub names: Arc<[Arc<str>]>,
+    pub catalog: PresentCatalog,
     /// `None`: this node has not the role.
     pub local: Option<LocalSources>,
     pub router: TaskRouter,
 }
 
 impl ClusterSources {
+    pub fn names(&self) -> Vec<Arc<str>> {
+        self.catalog.now().source_names().to_vec()
+    }
+
     pub async fn call(&self, source: &str, call: SourceCall) -> SourceReply {
-        let Some(source) = self.names.iter().find(|name| ***name == *source).cloned() else {
+        let Some(source) = self.names().into_iter().find(|name| **name == *source) else {
             return Err(SourceCallError::Refused(format!("there is no source '{source}'")));
         };
         let deadline = if matches!(call, SourceCall::Check(_)) { CHECK_DEADLINE } else { DEADLINE };

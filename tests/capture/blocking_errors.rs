@@ -134,3 +134,23 @@ async fn a_time_limit_for_statements_does_not_end_a_snapshot() {
     setup.equals(SELECT_KINDS).await;
     capture.stop().await;
 }
+
+#[actix_rt::test]
+async fn without_a_snapshot_a_log_that_was_reset_is_noticed_though_it_is_longer_and_can_be_passed() {
+    let Some((mut setup, capture)) = following_without_snapshot(&[]).await else { return };
+    capture.stop().await;
+    let (end, second) = (setup.server.log_end(), setup.server.sql("select now()"));
+    eventually("the next second", LONG, || setup.server.sql("select now()") != second);
+    eventually("it is reset", LONG, || setup.server.try_sql("reset master").is_ok());
+    while setup.server.log_end() <= end {
+        setup.server.sql("insert into shop.kinds (shop) values (5); delete from shop.kinds where shop = 5");
+    }
+    let capture = setup.start();
+    let reason = until(&capture, "stopped", |report| report.state == "stopped").await.reason.expect("a reason");
+    assert!(reason.contains("another file") && reason.contains("`pass`"), "{reason}");
+    assert!(capture.order(SourceOrder::Pass));
+    until(&capture, "following", |report| report.state == "following").await;
+    setup.server.sql("insert into shop.kinds (shop) values (6)");
+    assert_continues_with_a_gap(&setup, &capture, 4).await;
+    capture.stop().await;
+}

@@ -20,6 +20,7 @@ fn children_and_their_children_go_with_their_parents_on_every_server() {
         "begin; update order_items set order_id = 13 - order_id where id in (60, 70); delete from orders where id = 6; commit",
         "begin; delete from orders where id = 8; rollback",
         "delete o, i from orders o join order_items i on i.order_id = o.id where i.id = 90",
+        "delete o, i from orders o join order_items i on i.order_id = o.id where o.id = 10",
         // More than a batch holds, so the transaction is published in parts.
         "alter table order_items add index (price); delete from orders where id > 50",
     ];
@@ -82,7 +83,7 @@ columns = { id = "int", cart = "text" }
 "#;
 
 #[test]
-fn text_keys_cascade_as_their_collation_says_and_set_null_is_refused() {
+fn text_keys_cascade_as_their_collation_says_and_set_null_has_the_child_read_again() {
     let schema = "use shop; create table carts (code varchar(9) primary key); create table picks (id int primary key, \
         cart varchar(9), constraint of_cart foreign key (cart) references carts (code) on delete cascade); \
         insert into carts values ('a'), ('b'), ('c'); insert into picks values (1, 'a'), (2, 'b'), (3, 'B '), (4, 'c')";
@@ -97,7 +98,12 @@ fn text_keys_cascade_as_their_collation_says_and_set_null_is_refused() {
         "alter table picks drop foreign key of_cart, add foreign key (cart) references carts (code) on delete set null",
     );
     let (code, said) = shop.run("doctor --config holdfast.toml");
-    assert!(code != Some(0) && said.contains("`on delete set null`"), "{said}");
+    assert!(code == Some(0) && said.contains("a delete in shop.carts"), "{said}");
+    for code in ["none", "c"] {
+        shop.sql(&format!("insert into carts values ('x{code}'); delete from carts where code = 'x{code}'"));
+        shop.assert_equal(code, &[(picks, picks)]);
+    }
+    assert!(shop.readings() > 2);
 }
 
 #[test]
@@ -120,4 +126,16 @@ fn init_proposes_the_tables_around_the_orders() {
         shop.sql(statement);
         shop.assert_equal(statement, &queries.map(|query| (query, query)));
     }
+}
+
+#[test]
+fn an_xa_delete_that_has_a_child_read_again_still_counts_for_the_parent() {
+    let schema = "use shop; create table carts (code varchar(9) primary key); create table picks (id int primary key, \
+        cart varchar(9), foreign key (cart) references carts (code) on delete set null); \
+        insert into carts values ('a'), ('b'); insert into picks values (1, 'a'), (2, 'b')";
+    let Some(shop) = WholeShop::start_with(Kind::MariaDb, schema, CARTS) else { return };
+    let queries = ["select count(cart) from picks", "select count(*) from carts"].map(|query| (query, query));
+    shop.assert_equal("the snapshot", &queries);
+    shop.sql("xa start 'a'; delete from carts where code = 'a'; xa end 'a'; xa prepare 'a'; xa commit 'a'");
+    shop.assert_equal("the commit", &queries);
 }

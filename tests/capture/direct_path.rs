@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast::capture::blocking_error::BlockingErrorKind;
 use holdfast::capture::checkpoint::{CheckpointStore, Stage};
 use holdfast::model::units::ByteSize;
 
@@ -117,7 +116,7 @@ async fn i3_a_new_capture_goes_on_after_a_crash_without_mq() {
 
 /// Batches that went to gates directly cannot be undone on a server with other positions.
 #[actix_rt::test]
-async fn i1_a_source_cannot_move_while_mq_lacks_counted_changes() {
+async fn i1_a_source_that_moves_while_mq_lacks_counted_changes_is_read_again() {
     let Some((mut setup, gates)) = setup() else { return };
     let Some(other) = start_if_installed(&["--server-id=2"]) else { return };
     other.sql(CREATE_KINDS);
@@ -131,13 +130,11 @@ async fn i1_a_source_cannot_move_while_mq_lacks_counted_changes() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     capture.kill();
-    let moved = setup.start_at(other.url());
-    let report = until(&moved, "stopped", |report| report.state == "stopped").await;
-    let stop = report.blocked_by.expect("it says why");
-    assert!(stop.kind == BlockingErrorKind::Server && stop.to_string().contains("taken back"), "{stop}");
-    moved.kill();
+    other.sql("insert into shop.kinds (shop) values (1)");
+    setup.server = other;
+    let moved = setup.start();
+    until(&moved, "waiting for mq", |report| report.state == "pausing").await;
     setup.mq.set_up(true);
-    let back = setup.start();
-    mq_has_all(&mut setup).await;
-    back.stop().await;
+    setup.equals(SELECT_KINDS).await;
+    moved.stop().await;
 }

@@ -10,12 +10,14 @@ mod exact;
 mod faults;
 mod gates;
 mod random_migrations;
+mod random_servers;
 mod read_again;
 mod server_failover;
 mod servers;
 mod servers_pause;
 mod setup;
 mod shards;
+mod values;
 mod whole_shop;
 
 #[allow(dead_code, reason = "the end-to-end tests use the rest")]

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast::capture::binlog::position::BinlogPosition;
-use holdfast::capture::blocking_error::BlockingErrorKind;
 use holdfast::capture::checkpoint::{Checkpoint, CheckpointStore, LogCheckpoint, Stage};
+use holdfast::capture::position::LogPlace;
 use holdfast::model::id::PartitionId;
 use holdfast::model::position::Position;
 use holdfast::model::units::Millis;
@@ -155,7 +154,7 @@ async fn changes_of_an_earlier_owner_that_had_read_further_are_undone_too() {
     capture.kill();
     let status = setup.server.sql("show master status");
     let end: u64 = status.split('\t').nth(1).and_then(|offset| offset.parse().ok()).expect("an offset");
-    assert!(BinlogPosition::of(saved).offset < end, "it has read all: {saved:?} of {status}");
+    assert!(LogPlace::of(saved).offset < end, "it has read all: {saved:?} of {status}");
     setup.settings.save = quick;
     catch_up(&setup.server, &replica);
     setup.server.kill();
@@ -167,7 +166,7 @@ async fn changes_of_an_earlier_owner_that_had_read_further_are_undone_too() {
 }
 
 #[actix_rt::test]
-async fn a_replica_without_counted_transactions_is_refused() {
+async fn a_promoted_replica_without_counted_transactions_is_read_again() {
     let Some((mut setup, replica)) = replicated() else { return };
     let capture = setup.start();
     until(&capture, "following", |report| report.state == "following").await;
@@ -180,21 +179,43 @@ async fn a_replica_without_counted_transactions_is_refused() {
     setup.server.kill();
     promote(&replica);
     setup.server = replica;
-    let before = setup.counted().await.0;
     let capture = setup.start();
-    let report = until(&capture, "stopped", |report| report.state == "stopped").await;
-    let stop = report.blocked_by.expect("a reason");
-    assert!(stop.kind == BlockingErrorKind::Server && stop.reason.contains("lacks transactions"), "{stop}");
-    // The replica gets writes of its own, so the missing transactions will never arrive.
-    setup.server.sql("insert into shop.kinds (shop) values (8); insert into shop.kinds (shop) values (9)");
-    let begun = Instant::now();
-    while !capture.report().blocked_by.is_some_and(|stop| stop.kind == BlockingErrorKind::Unreadable) {
-        assert!(begun.elapsed() < LONG, "{:?}", capture.report());
-        tokio::time::sleep(Duration::from_millis(20)).await;
+    setup.equals(SELECT_KINDS).await;
+    setup.server.sql(CHANGE);
+    setup.equals(SELECT_KINDS).await;
+    capture.stop().await;
+}
+
+#[actix_rt::test]
+async fn a_replica_that_was_altered_without_its_log_is_decoded_by_its_own_definition() {
+    let Some((mut setup, replica)) = replicated() else { return };
+    let capture = setup.start();
+    until(&capture, "following", |report| report.state == "following").await;
+    catch_up(&setup.server, &replica);
+    capture.stop().await;
+    promote(&replica);
+    replica.sql("set sql_log_bin = 0; alter table shop.kinds modify shop smallint unsigned not null");
+    replica.sql("insert into shop.kinds (shop) values (60000)");
+    setup.server = replica;
+    let capture = setup.start();
+    setup.equals(SELECT_KINDS).await;
+    capture.stop().await;
+}
+
+#[actix_rt::test]
+async fn the_time_of_a_stopped_replica_stands_still_until_it_is_started_or_reset() {
+    let Some((mut setup, replica)) = replicated() else { return };
+    catch_up(&setup.server, &replica);
+    let capture = setup.start_at(replica.url());
+    until(&capture, "following", |report| report.at_ms > 0).await;
+    for way_out in ["start slave", "reset slave all"] {
+        replica.sql("stop slave");
+        let stopped_ms = Clock::System.now_ms();
+        let report = until(&capture, "told", |report| report.parked.is_some()).await;
+        assert!(report.at_ms <= stopped_ms && setup.as_of_ms().await <= stopped_ms, "{report:?}");
+        replica.sql(way_out);
+        until(&capture, "current", |report| report.at_ms > stopped_ms && report.parked.is_none()).await;
     }
-    let reason = capture.report().reason.expect("a reason");
-    assert!(reason.contains("diverged"), "{reason}");
-    assert_eq!(setup.counted().await.0, before, "nothing was taken back");
     capture.stop().await;
 }
 

@@ -8,8 +8,8 @@ use arrow::array::{Array, AsArray};
 use arrow::datatypes::{Date32Type, Decimal128Type, Float64Type, Int64Type, TimestampMicrosecondType};
 use holdfast::capture::capture_service::{self, CaptureHandle, CaptureParts, CaptureReport};
 use holdfast::capture::checkpoint::memory::MemoryCheckpoints;
-use holdfast::capture::mysql::settings::{SourceKind, SourceSettings, captured_tables};
 use holdfast::capture::settings::Settings;
+use holdfast::capture::source_settings::{SourceKind, SourceSettings, captured_tables};
 use holdfast::model::applied::{Applied, NewPart};
 use holdfast::model::batch::Batch;
 use holdfast::model::catalog::Catalog;
@@ -99,6 +99,7 @@ impl Setup {
             server_id: Some(77),
             into: None,
             datetime_zone: None,
+            dropped: false,
         };
         let mq = Arc::new(MemoryMq::new(PARTITIONS));
         Self {

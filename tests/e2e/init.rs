@@ -261,7 +261,7 @@ fn odd_tables_give_a_configuration_that_runs_or_a_way_out() {
         ("--table single", 1, ["no column looks like a merchant", "Possible: 'id', 'kind'"]),
         ("--table single --merchant kind", 0, ["as --merchant says", "rows without 'sold_at' are in no metric"]),
         ("--table timeless", 1, ["no column has dates or times", "--time"]),
-        ("--table items", 1, ["of_single, whose cascading changes are not logged", "holdfast doctor"]),
+        ("--table items", 0, ["a delete in shop.single may cascade to 'items'", "has the table read again"]),
         ("--table recent", 1, ["a view cannot be captured", "'tips'"]),
         ("--table tips --merchant amount", 1, ["neither whole numbers nor texts", "'store'"]),
     ] {

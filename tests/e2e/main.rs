@@ -11,6 +11,7 @@ mod bad_input;
 mod bad_queries;
 mod captured_shop;
 mod changes;
+mod changing_sources;
 mod client;
 mod cold_years;
 mod credentials;

@@ -92,10 +92,11 @@ fn a_reading_that_is_killed_again_and_again_ends_right() {
 fn a_table_that_cannot_be_captured_is_refused_or_parked_and_one_that_comes_back_catches_up() {
     let Some(shop) = CapturedShop::start(Kind::MariaDb, "", |config| config) else { return };
     let (both, items) = (with_items(&shop.config), || shop.server.client.settled_number(COUNT_ITEMS));
-    shop.database.sql(&format!("{CREATE_ITEMS}; {CASCADE}"));
+    let [unfit, fit] = ["id to other", "other to id"].map(|it| format!("alter table shop.items rename column {it}"));
+    shop.database.sql(&format!("{CREATE_ITEMS}; {unfit}"));
     let (code, said) = shop.apply(&both);
-    assert!(code != 0 && said.contains("foreign key c"), "{said}");
-    shop.database.sql("alter table shop.items drop foreign key c");
+    assert!(code != 0 && said.contains("'id'"), "{said}");
+    shop.database.sql(&fit);
     assert_done(shop.apply(&both));
     eventually("its rows count", LONG, || items() == 1);
 
@@ -107,11 +108,11 @@ fn a_table_that_cannot_be_captured_is_refused_or_parked_and_one_that_comes_back_
     assert_done(shop.apply(&both));
     eventually("it has caught up", LONG, || items() == 2);
 
-    shop.database.sql(&format!("{CASCADE}; delete from shop.orders where id = 2"));
+    shop.database.sql(&format!("{unfit}; {CASCADE}; delete from shop.orders where id = 2"));
     shop.assert_equal();
     assert!(!shop.server.client.query(COUNT_ITEMS).answer().exact, "it may have changed unseen");
     eventually("status names it", LONG, || shop.run(&["status"]).1.contains("'items' is not captured"));
-    shop.database.sql("alter table shop.items drop foreign key c");
+    shop.database.sql(&fit);
     assert_eq!(items(), 1);
 }
 
@@ -169,15 +170,20 @@ fn rows_that_were_loaded_while_a_table_was_not_captured_stay_when_it_comes_back(
 }
 
 #[test]
-fn a_reading_that_was_ordered_outlasts_a_kill_and_a_new_source_waits_for_a_restart() {
+fn a_reading_that_was_ordered_outlasts_a_kill_and_a_source_is_renamed_without_one() {
     let Some(mut shop) = CapturedShop::start(Kind::MariaDb, "verify_every = '0s'", |config| config) else { return };
-    let (code, said) = shop.apply(&shop.config.replace(r#"name = "db""#, r#"name = "other""#));
-    assert!(code == 0 && said.contains("source 'other' is not captured yet"), "{said}");
+
     shop.unlogged("delete from orders where id = 2");
     assert_done(shop.run(&["source", "db", "reread"]));
     shop.server.kill();
     shop.server = shop.sandbox.start();
     eventually("it is read", LONG, || shop.answer() == Some((9_990, true)));
+
+    let renamed = shop.config.replace(r#"name = "db""#, r#"name = "other""#);
+    shop.sandbox.configure(&renamed);
+    shop.unlogged("delete from orders where id = 3");
+    assert_done(shop.apply(&renamed));
+    eventually("it is read under its new name", LONG, || shop.answer() == Some((9_980, true)));
 }
 
 #[test]

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use holdfast::capture::binlog::position::BinlogPosition;
 use holdfast::capture::checkpoint::acks::{AckTracker, CheckpointCandidate};
+
 use holdfast::model::applied::{NewPart, Progress};
 use holdfast::model::batch::{Batch, BatchTime};
 use holdfast::model::id::{PartitionId, SourceId};
@@ -101,16 +101,9 @@ impl Capture {
 
     /// Everything up to here was read. It can be the checkpoint once mq has acknowledged it.
     fn cut(&mut self, now_ms: i64) {
-        let (to, resume) = (at(self.cursor), BinlogPosition::default());
-        let (tables, mq_from) = (Arc::default(), Arc::default());
-        self.acknowledging.add_candidate(CheckpointCandidate {
-            to,
-            at_ms: now_ms,
-            resume,
-            tables,
-            gtids: None,
-            mq_from,
-        });
+        let (to, resume) = (at(self.cursor), Default::default());
+        let mq_from = Arc::default();
+        self.acknowledging.add_candidate(CheckpointCandidate { to, at_ms: now_ms, resume, mq_from });
     }
 }
 

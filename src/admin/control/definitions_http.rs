@@ -27,6 +27,8 @@ use crate::ports::{DefinitionControl, DefinitionError, DefinitionsInForce, Maste
 pub struct DefinitionsState {
     pub definitions: Arc<dyn DefinitionControl>,
     pub masters: Arc<dyn MasterControl>,
+    pub timezone: String,
+    pub partitions: u16,
 }
 
 /// For the masters' decision to arrive here and at all slaves.
@@ -50,7 +52,7 @@ pub struct DefinitionsDocument {
     pub table: Vec<TableConfig>,
     #[schema(value_type = Vec<Object>)]
     pub metric: Vec<MetricConfig>,
-    /// Each source's `name`, `tables` and `into`. Sources that are left out do not change.
+    /// Each source's `name`, `tables`, `into` and `dropped`. Sources that are left out do not change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<Object>)]
     pub source: Vec<SourceSelection>,
@@ -93,6 +95,25 @@ pub struct DefinitionChange {
 pub struct DefineQuery {
     #[serde(default)]
     dry_run: bool,
+    timezone: Option<String>,
+    partitions: Option<u16>,
+}
+
+impl DefineQuery {
+    fn other_settings(&self, state: &DefinitionsState) -> impl Iterator<Item = String> + use<> {
+        let zone = self
+            .timezone
+            .as_ref()
+            .filter(|it| **it != state.timezone)
+            .map(|_| format!("time zone is {}", state.timezone));
+        let count = self
+            .partitions
+            .filter(|it| *it != state.partitions)
+            .map(|_| format!("partition count is {}", state.partitions));
+        zone.into_iter()
+            .chain(count)
+            .map(|it| format!("the cluster's {it}, and cannot change: its nodes would not start with this file"))
+    }
 }
 
 /// The tables and metrics that are counted now.
@@ -111,7 +132,9 @@ pub async fn definitions(state: web::Data<DefinitionsState>) -> Result<web::Json
 
 /// Applies new definitions without a restart. New metrics are computed from all stored rows.
 #[utoipa::path(put, path = "/api/v1/definitions", tag = "cluster", request_body = DefinitionsDocument,
-    params(("dry_run" = Option<bool>, Query, description = "Only say what would change")),
+    params(("dry_run" = Option<bool>, Query, description = "Only say what would change"),
+        ("timezone" = Option<String>, Query, description = "Say if the cluster has another one"),
+        ("partitions" = Option<u16>, Query, description = "Say if the cluster has another number")),
     responses(
         (status = 200, description = "The definitions are applied", body = DefinitionChanges),
         (status = 400, description = "The body cannot be read", body = ProblemDocument),
@@ -133,15 +156,11 @@ pub async fn define(
         let detail = format!("the current version is {}; review it, and try again", before.version);
         return Err(Problem::new(StatusCode::CONFLICT, "refused", "The definitions have changed meanwhile", detail));
     }
-    let is_known = |source: &SourceSelection| captures.names.iter().any(|name| **name == source.name);
-    let (source, unknown): (Vec<_>, Vec<_>) = source.into_iter().partition(is_known);
-    let unknown = unknown.iter().map(|source| {
-        format!(
-            "source '{}' is not captured yet: a new [[source]] needs a restart of the nodes, with it in their files",
-            source.name
-        )
-    });
-    let is_left_out = |known: &&SourceSelection| !source.iter().any(|source| source.name == known.name);
+    // One with the same tables is the same source under another name. `following` keeps shards.
+    let is_same = |new: &SourceSelection, known: &SourceSelection| {
+        new.name == known.name || !new.dropped && (&new.tables, &new.into) == (&known.tables, &known.into)
+    };
+    let is_left_out = |known: &&SourceSelection| !source.iter().any(|new| is_same(new, known));
     let others = before.definitions.sources.iter().filter(is_left_out).cloned().collect();
     let (sources, alerts) = ([source, others].concat(), alert.unwrap_or_else(|| before.definitions.alerts.clone()));
     let views = view.unwrap_or_else(|| before.definitions.views.clone());
@@ -152,8 +171,16 @@ pub async fn define(
     let is_same = changes.is_empty() && wanted == before.definitions;
     let unchecked = check_sources(&captures, &before.definitions, &wanted).await?;
     let changes = changes.into_iter().map(|change| DefinitionChange { text: change.text, drops: change.drops });
-    let remarks = kept.into_iter().chain(unknown).chain(unchecked).map(|text| DefinitionChange { text, drops: false });
+    let remarks = kept
+        .into_iter()
+        .chain(query.other_settings(&state))
+        .chain(unchecked)
+        .map(|text| DefinitionChange { text, drops: false });
     let changes = changes.chain(remarks).collect();
+    if !query.dry_run {
+        // One that does not answer reads its file when it starts.
+        futures::future::join_all(captures.names().iter().map(|name| captures.call(name, SourceCall::Reload))).await;
+    }
     if query.dry_run || is_same {
         return Ok(HttpResponse::Ok().json(DefinitionChanges { version: before.version, changes }));
     }
@@ -188,8 +215,14 @@ async fn check_sources(
     if (&before.tables, &before.sources) == (&wanted.tables, &wanted.sources) {
         return Ok(unchecked);
     }
-    for source in captures.names.iter() {
-        match captures.call(source, SourceCall::Check(wanted.to_json())).await {
+    for source in wanted.sources.iter().filter(|it| !it.dropped).map(|it| &*it.name) {
+        let call = SourceCall::Check(wanted.to_json());
+        let reply = match &captures.local {
+            _ if captures.names().contains(&source.into()) => captures.call(source, call).await,
+            Some(local) => local(source.into(), call).await,
+            None => Err(SourceCallError::Unavailable("no node captures it yet".into())),
+        };
+        match reply {
             Ok(_) => {}
             Err(SourceCallError::Refused(reason)) => {
                 return Err(problem(DefinitionError::Refused(format!("source '{source}': {reason}"))));

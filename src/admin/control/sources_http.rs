@@ -52,7 +52,7 @@ pub async fn sources(sources: web::Data<ClusterSources>) -> web::Json<SourcesDoc
         SourceDocument { name: name.to_owned(), tables, unavailable }
     };
     web::Json(SourcesDocument {
-        sources: futures::future::join_all(sources.names.iter().map(|name| state(name))).await,
+        sources: futures::future::join_all(sources.names().iter().map(|name| state(name))).await,
     })
 }
 

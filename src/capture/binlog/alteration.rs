@@ -20,6 +20,8 @@ pub struct Alteration {
     pub required: Vec<String>,
     /// Does it add a constraint that a row can break?
     pub may_refuse_rows: bool,
+    /// The columns that a new foreign key may change.
+    pub acted_on: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,12 +60,16 @@ impl Alteration {
         if column_definition::has_history(clauses) {
             return Err("was given, or lost, a history of its rows");
         }
-        if column_definition::cascades(clauses) {
+        if clauses.windows(2).any(|pair| (pair[0].keyword(), pair[1].keyword()) == ("delete", "cascade")) {
             return Err("has a foreign key now whose cascading changes are not logged");
         }
         let mut alteration = Self::default();
         let mut is_ordered = false;
         for clause in parts(alteration.take_partitioning(clauses)?) {
+            if column_definition::cascades(clause) {
+                let own = clause.iter().rposition(|word| word.keyword() == "references").unwrap_or_default();
+                alteration.acted_on.extend(names(&clause[..own]));
+            }
             match (keyword(clause, 0), keyword(clause, 1)) {
                 // It is the last clause, and has commas of its own.
                 (verb, "partition") => return check_partition(verb, clauses).map(|()| alteration),

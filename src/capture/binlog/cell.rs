@@ -5,79 +5,7 @@
 
 use super::event::{ByteReader, Truncated};
 use super::table_map::{StorageType, WORD_DIGITS, digits_bytes, fraction_bytes};
-
-/// A value of the database, before its conversion to a column of holdfast.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub enum SourceCell<'a> {
-    Null,
-    Int(i64),
-    Uint(u64),
-    /// An integer of 1, 2, 3, 4 or 8 bytes. Only the table's definition says whether it is signed.
-    Raw {
-        value: u64,
-        bytes: u8,
-    },
-    Float(f32),
-    Double(f64),
-    Decimal {
-        unscaled: i128,
-        scale: u8,
-    },
-    /// In the column's character set.
-    Bytes(&'a [u8]),
-    /// UTF-8, also for the labels of enums and sets.
-    Text(&'a str),
-    /// Number of an enum's label, from 1; 0 is the empty label that MySQL stores for an invalid value.
-    Label(u64),
-    /// A bit field, or one bit for each label of a set.
-    Bits(u64),
-    Date(Civil),
-    /// Without a time zone.
-    DateTime(Civil),
-    /// Microseconds since the Unix epoch.
-    Instant(i64),
-    Time {
-        negative: bool,
-        hours: u32,
-        minutes: u8,
-        seconds: u8,
-        micros: u32,
-    },
-    /// A value of a form that is not known.
-    Unreadable,
-}
-
-/// A date and time as stored, not validated.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Civil {
-    pub year: u16,
-    pub month: u8,
-    pub day: u8,
-    pub hour: u8,
-    pub minute: u8,
-    pub second: u8,
-    pub micros: u32,
-}
-
-impl SourceCell<'_> {
-    /// For messages that name a row by its key.
-    pub fn shown(&self) -> String {
-        match self {
-            Self::Null => "null".into(),
-            Self::Int(value) => value.to_string(),
-            Self::Uint(value) | Self::Raw { value, .. } | Self::Label(value) | Self::Bits(value) => value.to_string(),
-            Self::Text(text) => (*text).to_owned(),
-            Self::Bytes(bytes) => String::from_utf8_lossy(bytes).chars().take(100).collect(),
-            other => format!("{other:?}"),
-        }
-    }
-}
-
-impl Civil {
-    pub fn is_zero(&self) -> bool {
-        *self == Self::default()
-    }
-}
+use crate::rows::cell::{Civil, SourceCell};
 
 /// Why a value cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -113,6 +41,7 @@ pub fn decode_cell(physical: StorageType, bytes: &[u8]) -> Result<SourceCell<'_>
                 ..Civil::default()
             })
         }
+        StorageType::Decimal { precision: precision @ 39.., scale } => long_decimal(bytes, precision, scale)?,
         StorageType::Decimal { precision, scale } => {
             SourceCell::Decimal { unscaled: decimal(bytes, precision, scale)?, scale }
         }
@@ -148,6 +77,7 @@ pub fn decode_cell(physical: StorageType, bytes: &[u8]) -> Result<SourceCell<'_>
         StorageType::Enum(_) => SourceCell::Label(input.uint(bytes.len().min(8))?),
         StorageType::Set(_) => SourceCell::Bits(input.uint(bytes.len().min(8))?),
         StorageType::Bytes(_) => SourceCell::Bytes(bytes),
+        StorageType::Compressed(_) => SourceCell::Compressed(bytes),
         StorageType::Json(_) | StorageType::Opaque(_) => return Err(CellError::Opaque),
     })
 }
@@ -207,12 +137,10 @@ fn time(bytes: &[u8], digits: u8) -> Result<SourceCell<'static>, CellError> {
 
 /// Layout: nine digits in four bytes each; the first word of the integer part and the last of the fraction may be
 /// shorter. The highest bit is set for positive numbers. All bits are inverted for negative ones.
-fn decimal(bytes: &[u8], precision: u8, scale: u8) -> Result<i128, CellError> {
+fn decimal_words(bytes: &[u8], precision: u8, scale: u8, mut take: impl FnMut(u8, u64)) -> Result<(), Truncated> {
     let whole = precision.checked_sub(scale).ok_or(Truncated)?;
-    let negative = bytes.first().ok_or(Truncated)? & 0x80 == 0;
-    let mask = if negative { 0xff } else { 0 };
-    let (mut at, mut value) = (0, 0i128);
-    let mut word = |digits: u8, value: &mut i128| {
+    let (mask, mut at) = (if is_negative(bytes) { 0xff } else { 0 }, 0);
+    let mut word = |digits: u8| {
         let part = bytes.get(at..at + digits_bytes(digits)).ok_or(Truncated)?;
         let mut number = 0u64;
         for (index, byte) in part.iter().enumerate() {
@@ -220,16 +148,38 @@ fn decimal(bytes: &[u8], precision: u8, scale: u8) -> Result<i128, CellError> {
             number = number << 8 | u64::from(byte ^ first ^ mask);
         }
         at += part.len();
-        let grown = value.checked_mul(10i128.pow(u32::from(digits))).and_then(|value| value.checked_add(number.into()));
-        *value = grown.ok_or(CellError::TooManyDigits)?;
-        Ok::<(), CellError>(())
+        take(digits, number);
+        Ok(())
     };
-    word(whole % WORD_DIGITS, &mut value)?;
+    word(whole % WORD_DIGITS)?;
     for _ in 0..whole / WORD_DIGITS + scale / WORD_DIGITS {
-        word(WORD_DIGITS, &mut value)?;
+        word(WORD_DIGITS)?;
     }
-    word(scale % WORD_DIGITS, &mut value)?;
-    Ok(if negative { -value } else { value })
+    word(scale % WORD_DIGITS)
+}
+
+fn is_negative(decimal: &[u8]) -> bool {
+    decimal.first().is_some_and(|first| first & 0x80 == 0)
+}
+
+fn decimal(bytes: &[u8], precision: u8, scale: u8) -> Result<i128, CellError> {
+    let mut value = Some(0u128);
+    decimal_words(bytes, precision, scale, |digits, number| {
+        value = value.and_then(|value| value.checked_mul(10u64.pow(digits.into()).into())?.checked_add(number.into()));
+    })?;
+    let value = value.and_then(|value| i128::try_from(value).ok()).ok_or(CellError::TooManyDigits)?;
+    Ok(if is_negative(bytes) { -value } else { value })
+}
+
+/// Such as `decimal(65,30)`, whose values mostly fit once their zeros are cut.
+#[cold]
+fn long_decimal(bytes: &[u8], precision: u8, scale: u8) -> Result<SourceCell<'static>, Truncated> {
+    let mut text = String::from(if is_negative(bytes) { "-" } else { "" });
+    decimal_words(bytes, precision, scale, |digits, number| {
+        text.extend((digits > 0).then(|| format!("{number:0width$}", width = usize::from(digits))));
+    })?;
+    text.insert(text.len() - usize::from(scale), '.');
+    Ok(decimal_text(text.as_bytes()).and_then(Result::ok).unwrap_or(SourceCell::Unreadable))
 }
 
 /// Parses a decimal in text form, as query results contain it.
@@ -238,6 +188,8 @@ pub fn decimal_text(text: &[u8]) -> Option<Result<SourceCell<'static>, CellError
         [b'-', rest @ ..] => (true, rest),
         _ => (false, text),
     };
+    let is_long = digits.iter().skip_while(|digit| **digit == b'0').count() > 39 && digits.contains(&b'.');
+    let digits = &digits[..digits.len() - digits.iter().rev().take_while(|digit| is_long && **digit == b'0').count()];
     let (mut value, mut scale, mut after_point) = (0i128, 0u8, false);
     for byte in digits {
         match byte {

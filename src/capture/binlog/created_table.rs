@@ -3,7 +3,7 @@
 //!
 //! Invariant: a table whose rows can change without the log showing it is recognised, whatever rights the user has.
 
-use super::column_definition::{TableDefinition, cascades, referenced};
+use super::column_definition::{TableDefinition, referenced};
 use super::statement::{Word, parts, within};
 use crate::cascade::foreign_key::ForeignKey;
 use crate::rows::column_conversion::DeclaredColumn;
@@ -11,8 +11,6 @@ use crate::rows::column_conversion::DeclaredColumn;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatedTable {
     pub definition: TableDefinition,
-    /// Foreign keys that cascade: the storage engine changes rows without logging it.
-    pub cascades: Vec<String>,
     pub foreign_keys: Vec<ForeignKey>,
 }
 
@@ -22,11 +20,6 @@ pub fn describe(columns: Vec<DeclaredColumn>, charset: Option<String>, text: &[W
     let (listed, options) = within(&text[start..]).unwrap_or_default();
     let parts = parts(listed);
     let keyword = |part: &[Word], index: usize| part.get(index).map_or("", Word::keyword).to_owned();
-    let name = |part: &&[Word]| match keyword(part, 0).as_str() {
-        "constraint" => part.get(1).and_then(Word::name).unwrap_or_default().to_owned(),
-        _ => part.first().and_then(Word::name).unwrap_or_default().to_owned(),
-    };
-    let cascades = parts.iter().filter(|part| cascades(part)).map(name).collect();
     // A key part in parentheses is an expression, and MySQL makes a hidden column of it.
     let is_index = |part: &&&[Word]| {
         matches!(keyword(part, 0).as_str(), "key" | "index")
@@ -63,7 +56,7 @@ pub fn describe(columns: Vec<DeclaredColumn>, charset: Option<String>, text: &[W
     let mut definition = TableDefinition { columns, charset, hidden: hidden as u16, row_end };
     definition.refer_to(&referenced(listed, options));
     let foreign_keys = parts.iter().filter_map(|part| ForeignKey::parse(part)).collect();
-    CreatedTable { definition, cascades, foreign_keys }
+    CreatedTable { definition, foreign_keys }
 }
 
 #[cfg(test)]
@@ -84,7 +77,10 @@ mod tests {
              (`a`) REFERENCES `b` (`id`) ON DELETE CASCADE ON UPDATE NO ACTION,\n  CONSTRAINT `c` FOREIGN KEY (`d`) REFERENCES `e` \
              (`id`) ON DELETE SET NULL\n) ENGINE=InnoDB",
         );
-        assert_eq!(found.cascades, ["fk_buyer", "c"]);
+        assert_eq!(
+            found.foreign_keys.iter().filter(|key| key.acts()).map(|key| &key.name).collect::<Vec<_>>(),
+            ["fk_buyer", "c"]
+        );
     }
 
     #[test]

@@ -5,9 +5,10 @@
 
 use super::alteration::{Alteration, NOT_KNOWN, Rewrite};
 use super::column_definition::{self, TableDefinition, is_listed};
-use super::logged_statement::{GARBLED, LoggedStatement};
+use super::logged_statement::LoggedStatement;
 use super::statement::{Word, keyword, parts};
-use crate::rows::table_names::TableName;
+use crate::rows::sql_text::GARBLED;
+use crate::rows::table_names::{NameCase, TableName};
 
 /// What a statement does to a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +42,20 @@ pub enum TableChange {
     },
     /// Anything may have happened to the tables that this statement names.
     Unclear(LoggedStatement),
+}
+
+impl TableChange {
+    /// Is there no table of this name afterwards?
+    pub fn removes(&self, table: &TableName, case: NameCase) -> bool {
+        match self {
+            Self::Dropped(name) => name.is(table, case),
+            Self::DatabaseDropped(database) => case.is_same(database, &table.database),
+            Self::Renamed(pairs) => {
+                pairs.iter().any(|(from, _)| from.is(table, case)) && !pairs.iter().any(|(_, to)| to.is(table, case))
+            }
+            _ => false,
+        }
+    }
 }
 
 /// What becomes of rows that do not fit an altered table.
@@ -184,11 +199,28 @@ fn known_changes(mut words: Words<'_>) -> Option<Vec<TableChange>> {
         // These are logged as text only if they changed rows: `select` by a function, MariaDB's `analyze` by what follows it.
         "insert" | "update" | "delete" | "replace" | "load" | "with" | "select" | "do" | "call" | "analyze" => {
             let qualifiers = all.windows(2).filter(|pair| pair[1] == Word::Sign('.')).filter_map(|pair| pair[0].name());
-            let databases = qualifiers.chain([words.statement.database.as_str()]).map(str::to_owned).collect();
+            let all_named = qualifiers.chain([words.statement.database.as_str()]).map(str::to_owned);
+            let written = only_written(verb, words.at(words.rest));
+            let databases = written.map_or_else(|| all_named.collect(), |table| vec![table.database]);
             Some(vec![TableChange::LoggedAsText { databases, text: words.statement.shown() }])
         }
         _ => None,
     }
+}
+
+/// The table of pt-table-checksum, if a statement writes only to it. Any other table may have triggers.
+fn only_written(verb: &str, mut words: Words<'_>) -> Option<TableName> {
+    /// Any other word before a parenthesis may be a stored function.
+    const BUILT_IN: &str = "values select where and or not in index count sum min max coalesce isnull lower conv bit_xor cast \
+        convert crc32 md5 sha1 concat concat_ws lpad right substring round now unix_timestamp";
+    while words.take_any("low_priority high_priority delayed quick ignore into from") {}
+    let table = words.table().filter(|name| words.statement.is_certain && name.table.starts_with("checksum"))?;
+    let is_alone =
+        matches!((verb, words.keyword(0)), ("insert" | "replace", _) | ("update", "set") | ("delete", "where"));
+    let is_call = |pair: &[Word]| {
+        pair[1] == Word::Sign('(') && pair[0].name().is_some() && !is_listed(BUILT_IN, pair[0].keyword())
+    };
+    (is_alone && !words.rest.windows(2).any(is_call)).then_some(table)
 }
 
 /// `words` follow the statement's verb.

@@ -136,7 +136,7 @@ fn what_rewrites_rows_unseen_is_never_taken_for_harmless() {
         "alter table orders add system versioning",
         "alter table orders drop system versioning",
         "alter table orders add constraint c foreign key (id) references b (id) on delete cascade",
-        "alter table orders add column b int references buyers (id) on delete set null",
+        "alter table orders add column b int references buyers (id) on delete cascade",
         "alter table orders frobnicate everything",
         "alter table orders frobnicate = 1",
         "alter table orders comment 'a' engine = blackhole",
@@ -158,6 +158,7 @@ fn what_rewrites_rows_unseen_is_never_taken_for_harmless() {
     for text in [
         "with a as (select 1) delete from orders where id = 1",
         "update warehouse.stock set at = null",
+        "update percona.checksums set n = f(1)",
         "insert into orders values (1)",
         "SELECT `shop`.`f`(1)",
         "do f()",
@@ -170,6 +171,15 @@ fn what_rewrites_rows_unseen_is_never_taken_for_harmless() {
         };
         assert!(found.len() == 1 && found.iter().all(names), "{text}: {found:?}");
     }
+}
+
+#[test]
+fn a_checksum_changes_no_table_of_the_database_that_it_reads() {
+    let found = of("replace into percona.checksums select count(*) from shop.orders");
+    assert!(
+        matches!(&found[..], [TableChange::LoggedAsText { databases, .. }] if databases == &["percona"]),
+        "{found:?}"
+    );
 }
 
 #[test]

@@ -6,17 +6,17 @@
 use super::event::{BinlogEvent, Truncated, kind};
 use super::gtid::{self, GtidComparison, GtidSet};
 use super::log::ARTIFICIAL;
-use super::position::{BinlogPosition, LogName};
 use super::rotation::rotated;
-use crate::blocking_error::{BlockingError, BlockingErrorKind};
-use crate::rows::table_mapping::damaged;
+use super::table_mapping::damaged;
+use crate::blocking_error::BlockingError;
+use crate::position::{LogName, LogPlace};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LookupResult {
     /// The file starts after some of the transactions: search the previous file.
     InEarlierFile,
     /// Exactly the transactions that were read precede this place.
-    Found(BinlogPosition),
+    Found(LogPlace),
 }
 
 /// Searches a log from the start of one of its files.
@@ -26,15 +26,15 @@ pub struct GtidLookup {
     read: GtidSet,
     /// The transactions before `place` in this log. `None` until the file's first events have listed them.
     here: Option<GtidSet>,
-    place: BinlogPosition,
+    place: LogPlace,
     /// The log's end when the search began.
-    end: BinlogPosition,
+    end: LogPlace,
 }
 
 impl GtidLookup {
     /// Feed the file's events to `read`, from the first one on.
-    pub fn new(log: LogName, read: GtidSet, file: u32, end: BinlogPosition) -> Self {
-        Self { log, read, here: None, place: BinlogPosition::new(file, 4), end }
+    pub fn new(log: LogName, read: GtidSet, file: u32, end: LogPlace) -> Self {
+        Self { log, read, here: None, place: LogPlace::new(file, 4), end }
     }
 
     /// `None`: more events are needed.
@@ -77,9 +77,7 @@ impl GtidLookup {
                         ({}): it has them in another order, or lacks them",
                     self.read
                 );
-                let remedy = "point the url at a server that has all of them in the same order (MySQL: \
-                    replica_preserve_commit_order=ON), or capture under a new source name";
-                Err(BlockingError::unreadable(reason, remedy).at(start))
+                Err(BlockingError::lost_log(reason).at(start))
             }
         }
     }
@@ -113,9 +111,7 @@ impl GtidLookup {
                     self.log.file(self.place.file),
                     self.read
                 );
-                let remedy = "wait until it has them (it is checked again automatically; a replica needs log_slave_updates=ON); if \
-                 they are permanently lost, capture under a new source name";
-                Err(BlockingError::new(BlockingErrorKind::Server, reason, remedy))
+                Err(BlockingError::lost_log(reason))
             }
         }
     }
@@ -125,16 +121,13 @@ impl GtidLookup {
             "the server's history has diverged: it has other transactions in the place of some of {}",
             self.read
         );
-        BlockingError::unreadable(reason, "transactions that it lacks were counted: capture under a new source name")
+        BlockingError::lost_log(reason)
     }
 }
 
 fn unnamed() -> BlockingError {
     let reason = "the server's log has transactions without a GTID, or with a tagged one";
-    BlockingError::unreadable(
-        reason,
-        "point the url at the server that was read before, or capture under a new source name",
-    )
+    BlockingError::lost_log(reason)
 }
 
 #[cfg(test)]

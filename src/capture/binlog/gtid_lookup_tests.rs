@@ -1,15 +1,16 @@
 use super::*;
+use crate::blocking_error::BlockingErrorKind;
 use proptest::prelude::*;
 
 /// Writes a log event by event, as a server with the id 2.
 struct Server {
-    place: BinlogPosition,
+    place: LogPlace,
     events: Vec<(u8, Vec<u8>, u32, u32)>,
 }
 
 impl Server {
     fn new(file: u32, before: &[(u32, u64)]) -> Self {
-        let mut server = Self { place: BinlogPosition::new(file, 4), events: Vec::new() };
+        let mut server = Self { place: LogPlace::new(file, 4), events: Vec::new() };
         server.add(kind::FORMAT_DESCRIPTION, vec![4, 0], 2);
         let mut list = (before.len() as u32).to_le_bytes().to_vec();
         for (server, sequence) in before {
@@ -24,7 +25,7 @@ impl Server {
         self.events.push((kind, body, server, self.place.offset as u32));
     }
 
-    fn transaction(&mut self, server: u32, sequence: u64) -> BinlogPosition {
+    fn transaction(&mut self, server: u32, sequence: u64) -> LogPlace {
         let start = self.place;
         let mut body = sequence.to_le_bytes().to_vec();
         body.extend_from_slice(&[0; 5]);
@@ -68,7 +69,7 @@ fn a_server_that_lacks_read_transactions_or_has_others_is_refused() {
     server.transaction(1, 1);
     server.transaction(1, 2);
     let error = server.find("0-1-3").expect_err("it lacks one");
-    assert!(error.kind == BlockingErrorKind::Server && error.to_string().contains("has 0-1-2"), "{error}");
+    assert!(error.kind == BlockingErrorKind::Unreadable && error.to_string().contains("has 0-1-2"), "{error}");
     server.transaction(2, 3);
     for _ in 0..2 {
         let error = server.find("0-1-3").expect_err("it has another");
@@ -76,7 +77,7 @@ fn a_server_that_lacks_read_transactions_or_has_others_is_refused() {
         server.transaction(2, 4);
     }
     let error = server.find("0-2-5,1-1-1").expect_err("it has none of the domain 1");
-    assert!(error.kind == BlockingErrorKind::Server && error.to_string().contains("log_slave_updates"), "{error}");
+    assert!(error.kind == BlockingErrorKind::Unreadable && error.to_string().contains("lacks transactions"), "{error}");
 }
 
 proptest! {

@@ -8,19 +8,19 @@ use holdfast_model::position::Position;
 
 use super::event::{self, BinlogEvent, kind};
 use super::gtid::{self, Gtid, GtidSet};
+use super::identity::{FileHeader, LogIdentity};
 use super::logged_statement::LoggedStatement;
 use super::payload::Payload;
-use super::position::{BinlogPosition, LogName, UNCOMMITTED, without_time};
 use super::prepared_transactions::{PreparedTransactions, RestartPoint};
 use super::rotation::rotated;
 use super::server_version::ServerVersion;
+use super::source_tables::SourceTables;
 use super::statement::{self, TransactionControl};
+use super::table_mapping::{RowCounter, TableMapping, TargetTable, both, damaged};
 use super::transaction_state::TransactionState;
 use crate::blocking_error::{BlockingError, BlockingErrorKind};
+use crate::position::{LogName, LogPlace, UNCOMMITTED, without_time};
 use crate::rows::row_buffer::{BufferSize, PartitionBuffer};
-use crate::rows::source_tables::SourceTables;
-use crate::rows::table_mapping::{RowCounter, TableMapping, TargetTable, damaged};
-use crate::rows::table_names::NameCase;
 
 /// The rows of an XA transaction stay in memory until its commit.
 const MOST_PREPARED_BYTES: usize = 64 << 20;
@@ -32,7 +32,7 @@ pub const ARTIFICIAL: u16 = 0x20;
 pub struct LogStart {
     pub log: LogName,
     /// The start of a transaction.
-    pub place: BinlogPosition,
+    pub place: LogPlace,
     /// Rows up to here were read before, and are skipped.
     pub floor: Position,
     /// Statements up to here are skipped, whatever they do: an operator ordered `pass`.
@@ -49,9 +49,9 @@ pub struct LogReader {
     mapping: TableMapping,
     /// Of the file that is being read.
     server: ServerVersion,
-    place: BinlogPosition,
+    place: LogPlace,
     /// The start of the open transaction. Reading can resume here.
-    transaction_start: BinlogPosition,
+    transaction_start: LogPlace,
     /// Size of the buffered rows from before the open transaction.
     size_before: BufferSize,
     transaction: TransactionState,
@@ -64,11 +64,16 @@ pub struct LogReader {
     cut_to: Position,
     /// Where a new reader would have had to begin then.
     cut_restart: RestartPoint,
+    /// The file whose header was read last, and when it was created.
+    header: Option<(u32, u32)>,
+    identity: Option<LogIdentity>,
+    /// The server on which the last captured row originated.
+    writer: Option<u32>,
 }
 
 impl LogReader {
     pub fn new(start: LogStart, mut mapping: TableMapping) -> Self {
-        mapping.set_can_read_again(start.can_refresh);
+        mapping.sources_mut().can_read_again = start.can_refresh;
         Self {
             server: ServerVersion::default(),
             place: start.place,
@@ -81,6 +86,9 @@ impl LogReader {
             transaction: TransactionState::default(),
             prepared: PreparedTransactions::default(),
             payload: None,
+            header: None,
+            identity: None,
+            writer: None,
             gtid: None,
             start,
         }
@@ -98,10 +106,6 @@ impl LogReader {
     /// Since the last call.
     pub fn have_definitions_changed(&mut self) -> bool {
         self.mapping.have_definitions_changed()
-    }
-
-    pub fn set_name_case(&mut self, case: NameCase) {
-        self.mapping.set_name_case(case);
     }
 
     /// For what it has noted beside the rows.
@@ -123,12 +127,12 @@ impl LogReader {
     }
 
     /// All events up to here were read.
-    pub fn place(&self) -> BinlogPosition {
+    pub fn place(&self) -> LogPlace {
         self.place
     }
 
     /// The start of the open transaction: everything before it was read.
-    pub fn resume(&self) -> BinlogPosition {
+    pub fn resume(&self) -> LogPlace {
         self.transaction_start
     }
 
@@ -142,9 +146,12 @@ impl LogReader {
         self.prepared.oldest(self.transaction_start).cloned().unwrap_or_else(here)
     }
 
-    /// Can servers be compared by their transactions?
-    pub fn has_gtids(&self) -> bool {
-        self.start.gtids.is_some()
+    pub fn identity(&self) -> Option<LogIdentity> {
+        self.identity
+    }
+
+    pub fn take_writer(&mut self) -> Option<u32> {
+        self.writer.take()
     }
 
     /// The size of the rows that are not cut yet.
@@ -204,7 +211,7 @@ impl LogReader {
 
     /// The log ended at `place` at that time. If everything up to there was read, the position advances with the time,
     /// so that heartbeats can tell partitions.
-    pub fn advance_idle(&mut self, place: BinlogPosition, at_ms: i64) {
+    pub fn advance_idle(&mut self, place: LogPlace, at_ms: i64) {
         if self.place == place && !self.transaction.in_transaction && self.payload.is_none() {
             self.read_to = self.read_to.max(place.idle_position(at_ms));
         }
@@ -216,7 +223,7 @@ impl LogReader {
             return self.read_packed(event, payload).map_err(|error| self.decided(error).at(payload.start));
         }
         if event.kind == kind::FORMAT_DESCRIPTION {
-            self.server = ServerVersion::of(event.body);
+            self.begin_file(event);
         }
         match event.kind {
             kind::HEARTBEAT | kind::HEARTBEAT_V2 => return Ok(()),
@@ -227,20 +234,16 @@ impl LogReader {
             _ => {}
         }
         let end = match event.end {
-            0 => BinlogPosition::new(self.place.file, self.place.offset + u64::from(event.size)),
+            0 => LogPlace::new(self.place.file, self.place.offset + u64::from(event.size)),
             end => self.place.advanced_to(end),
         };
         self.transaction.lacks_places =
             event.end == 0 || self.transaction.lacks_places && self.transaction.in_transaction;
         let start = end.offset.checked_sub(event.size.into()).filter(|start| *start >= self.place.offset);
-        let start = start.map(|offset| BinlogPosition::new(end.file, offset));
+        let start = start.map(|offset| LogPlace::new(end.file, offset));
         let start = start.ok_or_else(|| {
             let reason = format!("an event that ends at {} overlaps what was read before", end.offset);
-            BlockingError::unreadable(
-                reason,
-                "if the server's log was reset or restored, capture it under a new source name",
-            )
-            .at(self.place)
+            BlockingError::lost_log(reason).at(self.place)
         })?;
         if start != self.place && !self.transaction.may_skip(event.kind) {
             let reason =
@@ -265,7 +268,21 @@ impl LogReader {
         Ok(())
     }
 
-    fn advance(&mut self, end: BinlogPosition) {
+    fn begin_file(&mut self, event: &BinlogEvent<'_>) {
+        self.server = ServerVersion::of(event.body);
+        let Some(header) = FileHeader::of(event) else { return };
+        self.header = Some((self.place.file, header.created_s));
+        // Its log may have lost changes, and its files may have been restored.
+        if header.is_after_start {
+            let all = 0..self.mapping.targets().len();
+            self.mapping.sources_mut().doubted.extend(all);
+        }
+    }
+
+    fn advance(&mut self, end: LogPlace) {
+        if let Some((_, created_s)) = self.header.filter(|(file, _)| *file == end.file) {
+            self.identity = self.identity.max(Some(LogIdentity { end, created_s }));
+        }
         self.place = end;
         self.read_to = self.read_to.max(end.position());
         if !self.transaction.in_transaction {
@@ -274,7 +291,7 @@ impl LogReader {
         }
     }
 
-    fn start_transaction_at(&mut self, start: BinlogPosition) {
+    fn start_transaction_at(&mut self, start: LogPlace) {
         // After a lost connection the same transaction starts again, and its first rows are buffered already.
         if start != self.transaction_start {
             (self.transaction_start, self.size_before) = (start, self.size());
@@ -291,7 +308,7 @@ impl LogReader {
     /// Reads an event of a compressed transaction.
     fn read_packed(&mut self, event: &BinlogEvent<'_>, payload: Payload) -> Result<(), BlockingError> {
         let mut payload = payload.after(event).ok_or_else(|| {
-            let remedy = "set binlog_transaction_compression=OFF, and capture this source under a new name";
+            let remedy = "set binlog_transaction_compression=OFF";
             BlockingError::unreadable("a compressed transaction could not be unpacked", remedy)
         })?;
         self.apply(event, payload.start, payload.start, &mut payload.rows)?;
@@ -315,7 +332,7 @@ impl LogReader {
     }
 
     /// Continues in the next file after a crash of the server. The open transaction was never committed.
-    pub fn continue_after_crash(&mut self, next: BinlogPosition) -> Result<(), BlockingError> {
+    pub fn continue_after_crash(&mut self, next: LogPlace) -> Result<(), BlockingError> {
         self.gtid = None;
         drop(self.mapping.take_beyond(self.transaction_start.position()));
         if without_time(self.cut_to) > self.transaction_start.position() {
@@ -327,7 +344,7 @@ impl LogReader {
         Ok(())
     }
 
-    fn jump_to(&mut self, next: BinlogPosition) {
+    fn jump_to(&mut self, next: LogPlace) {
         self.transaction.end();
         self.payload = None;
         self.mapping.clear_table_maps();
@@ -338,8 +355,8 @@ impl LogReader {
     fn apply(
         &mut self,
         event: &BinlogEvent<'_>,
-        start: BinlogPosition,
-        unit: BinlogPosition,
+        start: LogPlace,
+        unit: LogPlace,
         rows: &mut u32,
     ) -> Result<(), BlockingError> {
         let short = |short| damaged(event.kind, short);
@@ -372,6 +389,7 @@ impl LogReader {
             kind::MARIA_ROWS_COMPRESSED_FIRST..=kind::MARIA_ROWS_COMPRESSED_LAST => {
                 self.transaction.in_statement &= !event::ends_statement(event.body);
                 let refused = self.mapping.refuse_rows(event, "compressed rows; set log_bin_compress=OFF");
+                let refused = both(refused, self.mapping.check_watched(event, None, start.position()));
                 refused.or_else(|error| self.postpone(error, start))?;
             }
             kind::MARIA_QUERY_COMPRESSED => {
@@ -394,7 +412,8 @@ impl LogReader {
                     let place = if self.transaction.is_xa { UNCOMMITTED } else { unit };
                     let unit = RowCounter { place, rows, floor: self.start.floor };
                     match self.mapping.add_rows(event, action, unit) {
-                        Ok(has_rows) => self.transaction.has_rows |= has_rows,
+                        Ok(true) => (self.transaction.has_rows, self.writer) = (true, Some(event.server)),
+                        Ok(false) => {}
                         Err(error) => self.postpone(error, start)?,
                     }
                     if self.transaction.is_xa && self.open_transaction_size().bytes > MOST_PREPARED_BYTES {
@@ -413,12 +432,12 @@ impl LogReader {
 
     /// Rows of an XA transaction are read even before their table's snapshot. To read the table again for an error there would
     /// lead to the same rows, for ever.
-    fn postpone(&mut self, error: BlockingError, start: BinlogPosition) -> Result<(), BlockingError> {
+    fn postpone(&mut self, error: BlockingError, start: LogPlace) -> Result<(), BlockingError> {
         let can_wait = self.transaction.is_xa && self.mapping.is_outdated(&error, start.position());
         can_wait.then(|| self.prepared.postpone(&error)).ok_or(error)
     }
 
-    fn begin_transaction(&mut self, start: BinlogPosition, is_xa: bool) {
+    fn begin_transaction(&mut self, start: LogPlace, is_xa: bool) {
         self.prepared.begin();
         // Complete the previous transaction, however it ended: every GTID counts when servers are compared.
         self.record_gtid();
@@ -428,7 +447,7 @@ impl LogReader {
     }
 
     /// An XA transaction ends here: it is committed, or waits for its commit or rollback.
-    fn prepare(&mut self, event: &BinlogEvent<'_>, place: BinlogPosition) -> Result<(), event::Truncated> {
+    fn prepare(&mut self, event: &BinlogEvent<'_>, place: LogPlace) -> Result<(), event::Truncated> {
         let prepared = event::xa_prepare(event.body)?;
         if self.transaction.is_xa {
             let rows = self.mapping.take_beyond(UNCOMMITTED.position());
@@ -451,7 +470,7 @@ impl LogReader {
     }
 
     /// Rows of any captured table may have changed, and the log does not show how.
-    fn check_loss(&self, start: BinlogPosition, reason: &str) -> Result<(), BlockingError> {
+    fn check_loss(&self, start: LogPlace, reason: &str) -> Result<(), BlockingError> {
         if start.position() <= self.start.skip_to { Ok(()) } else { self.mapping.check_loss(start.position(), reason) }
     }
 
@@ -460,12 +479,11 @@ impl LogReader {
         if self.start.can_refresh || !matches!(error.kind, BlockingErrorKind::Refresh { .. }) {
             return error;
         }
-        let remedy =
-            "the command `pass` continues after it and leaves a permanent gap; or capture it under a new source name";
+        let remedy = "the command `pass` continues after it and leaves a permanent gap";
         BlockingError { kind: BlockingErrorKind::Loss, remedy: remedy.to_owned(), ..error }
     }
 
-    fn query(&mut self, event: &BinlogEvent<'_>, start: BinlogPosition) -> Result<(), BlockingError> {
+    fn query(&mut self, event: &BinlogEvent<'_>, start: LogPlace) -> Result<(), BlockingError> {
         let query = event::query(event.body).map_err(|short| damaged(event.kind, short))?;
         let logged = LoggedStatement::read(&query, self.server.is_maria);
         let control = statement::transaction_control(&logged.words);

@@ -4,12 +4,12 @@ use holdfast_model::schema::{Table, TableConfig};
 use holdfast_model::zone::Tz;
 
 use super::*;
+use crate::binlog::column_mapping::ColumnMapping;
 use crate::binlog::gtid::GtidSet;
+use crate::binlog::source_tables::{SourceTable, TableRole};
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::column_conversion::DeclaredColumn;
-use crate::rows::column_mapping::ColumnMapping;
 use crate::rows::row_buffer::RowBuffer;
-use crate::rows::source_tables::{SourceTable, TableRole};
 use crate::rows::table_names::{TableName, TablePattern};
 use arrow::array::AsArray;
 use arrow::datatypes::{Decimal128Type, Int64Type};
@@ -17,12 +17,12 @@ use proptest::prelude::*;
 
 /// Writes a log event by event.
 struct Server {
-    place: BinlogPosition,
+    place: LogPlace,
 }
 
 impl Server {
     fn new() -> Self {
-        Self { place: BinlogPosition::new(3, 4) }
+        Self { place: LogPlace::new(3, 4) }
     }
 
     fn event<'a>(&mut self, kind: u8, body: &'a [u8]) -> BinlogEvent<'a> {
@@ -55,11 +55,11 @@ fn log_since(since: Position) -> LogReader {
     let mapping = Arc::new(ColumnMapping::new(&table(), &name, declared.into()).expect("it fits"));
     let source = SourceTable { name, since, role: TableRole::Captured(0, mapping) };
     let patterns = vec![TablePattern::parse("shop.orders").expect("a pattern")];
-    let captured = CapturedTable { table: table(), patterns, parent: None };
+    let captured = CapturedTable { table: table(), patterns, parent: None, shard: None };
     let target = TargetTable { captured, buffer: RowBuffer::new(table(), 4, Tz::UTC) };
     let start = LogStart {
         log: LogName { prefix: "bin".into() },
-        place: BinlogPosition::new(3, 4),
+        place: LogPlace::new(3, 4),
         floor: Position::ZERO,
         skip_to: Position::ZERO,
         gtids: Some(GtidSet::parse_maria("0-1-4").expect("a list")),
@@ -183,7 +183,7 @@ fn the_position_of_an_idle_log_advances_with_the_time_and_stays_before_later_row
     let (mut log, mut server) = (log(), Server::new());
     log.read(&server.event(kind::QUERY, &query("analyze table other"))).expect("it is read");
     let end = server.place;
-    log.advance_idle(BinlogPosition::new(3, 4), 9_000);
+    log.advance_idle(LogPlace::new(3, 4), 9_000);
     assert_eq!(log.position(), end.position(), "it has gone on since");
     log.advance_idle(end, 7_000);
     log.advance_idle(end, 6_000);
@@ -261,7 +261,7 @@ fn no_event_can_be_missing_unnoticed() {
         let mut at = None;
         let error = bodies.iter().enumerate().find_map(|(index, (kind, body))| {
             let event = server.event(*kind, body);
-            at = at.or((index == missing).then(|| BinlogPosition::new(3, u64::from(event.end - event.size))));
+            at = at.or((index == missing).then(|| LogPlace::new(3, u64::from(event.end - event.size))));
             (index != missing).then(|| log.read(&event).err()).flatten()
         });
         let error = error.unwrap_or_else(|| panic!("{missing} is missed"));
@@ -333,7 +333,7 @@ fn a_transaction_cut_off_by_a_crash_does_not_count_and_its_table_is_read_again_i
                 assert!(is_parted && error.kind == read_again() && error.place == Some(server.place), "{error}")
             }
             Ok(()) => {
-                assert!(!is_parted && log.resume() == BinlogPosition::new(4, 4) && log.restart().gtids == gtids);
+                assert!(!is_parted && log.resume() == LogPlace::new(4, 4) && log.restart().gtids == gtids);
                 assert_eq!(ids(&weighed(&mut log)), []);
             }
         }
@@ -345,10 +345,7 @@ fn a_table_whose_rows_changed_unseen_is_to_be_read_again() {
     let text = query("truncate table orders");
     let (mut one, mut server) = (log(), Server::new());
     let error = one.read(&server.event(kind::QUERY, &text)).expect_err("it stops");
-    assert_eq!(
-        (error.kind, error.place, one.position()),
-        (read_again(), Some(BinlogPosition::new(3, 4)), Position::ZERO)
-    );
+    assert_eq!((error.kind, error.place, one.position()), (read_again(), Some(LogPlace::new(3, 4)), Position::ZERO));
 }
 
 #[test]
@@ -359,7 +356,7 @@ fn without_a_snapshot_an_operator_decides_and_the_statement_can_be_skipped() {
     let error = one.read(&Server::new().event(kind::QUERY, &text)).expect_err("it stops");
     assert_eq!(error.kind, BlockingErrorKind::Loss);
     let mut passing = log();
-    passing.start.skip_to = BinlogPosition::new(3, 4).position();
+    passing.start.skip_to = LogPlace::new(3, 4).position();
     let mut server = Server::new();
     assert_eq!(passing.read(&server.event(kind::QUERY, &text)), Ok(()));
     assert!(passing.read(&server.event(kind::QUERY, &text)).is_err(), "only that one");
@@ -485,7 +482,7 @@ fn the_commit_of_a_transaction_that_was_never_seen_makes_tables_be_read_again_if
         assert_eq!(commit(log(), version), Err(read_again()), "{version}");
     }
     assert_eq!(commit(log(), "8.0.15"), Ok(()), "its snapshot has waited for all that matter");
-    assert_eq!(commit(log_since(BinlogPosition::new(4, 4).position()), "5.7.22"), Ok(()), "the snapshot has it");
+    assert_eq!(commit(log_since(LogPlace::new(4, 4).position()), "5.7.22"), Ok(()), "the snapshot has it");
 }
 
 #[test]
@@ -513,7 +510,7 @@ fn prepared_rows_from_before_a_snapshot_that_cannot_be_read_matter_only_if_they_
     let mut server = Server::new();
     let ends: Vec<u32> = events.iter().map(|(kind, body)| server.event(*kind, body).end).collect();
     let fails_at = |snapshot: u32| {
-        let (mut log, mut server) = (log_since(BinlogPosition::new(3, snapshot.into()).position()), Server::new());
+        let (mut log, mut server) = (log_since(LogPlace::new(3, snapshot.into()).position()), Server::new());
         events.iter().position(|(kind, body)| log.read(&server.event(*kind, body)).is_err())
     };
     assert_eq!([4, ends[4], ends[5]].map(fails_at), [Some(3), Some(5), None]);
@@ -672,9 +669,9 @@ fn the_log_continues_in_later_files_only() {
     let (mut log, mut server) = (log(), Server::new());
     let rotate = |offset: u64, file: &str| [&offset.to_le_bytes(), file.as_bytes()].concat();
     log.read(&server.event(kind::ROTATE, &rotate(4, "bin.000004"))).expect("the next file");
-    assert_eq!((log.place(), log.resume()), (BinlogPosition::new(4, 4), BinlogPosition::new(4, 4)));
+    assert_eq!((log.place(), log.resume()), (LogPlace::new(4, 4), LogPlace::new(4, 4)));
     for name in ["bin.000003", "other.000005", "nonsense"] {
-        let mut server = Server { place: BinlogPosition::new(4, 4) };
+        let mut server = Server { place: LogPlace::new(4, 4) };
         assert!(log.read(&server.event(kind::ROTATE, &rotate(4, name))).is_err(), "{name}");
     }
 }
@@ -831,7 +828,7 @@ fn gtids_are_recorded_when_their_transaction_is_complete() {
 fn every_gtid_is_recorded_however_the_transaction_ends() {
     for text in ["XA COMMIT X'61',X'',1", "XA ROLLBACK X'61',X'',1", "ROLLBACK", "SET PASSWORD FOR a@b = 'c'"] {
         // The snapshot has the rows of the XA transaction.
-        let (mut log, mut server) = (log_since(BinlogPosition::new(4, 4).position()), Server::new());
+        let (mut log, mut server) = (log_since(LogPlace::new(4, 4).position()), Server::new());
         log.read(&server.event(kind::MARIA_GTID, &[&5u64.to_le_bytes()[..], &[0; 5]].concat())).expect("it is read");
         log.read(&server.event(kind::QUERY, &query(text))).expect("it is read");
         assert_eq!(

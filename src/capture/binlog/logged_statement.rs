@@ -6,9 +6,7 @@
 use super::event::{ByteReader, StatementEvent, Truncated};
 use super::statement::{self, Quoting, Word};
 use crate::rows::column_conversion::decoded;
-
-/// Stands for a letter that could not be decoded.
-pub const GARBLED: char = char::REPLACEMENT_CHARACTER;
+use crate::rows::sql_text::GARBLED;
 
 /// Bits of `sql_mode`.
 mod mode {

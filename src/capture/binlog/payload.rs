@@ -4,12 +4,12 @@
 //! transaction, or by a wrong size.
 
 use super::event::{BinlogEvent, kind};
-use super::position::BinlogPosition;
+use crate::position::LogPlace;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Payload {
-    pub start: BinlogPosition,
-    pub end: BinlogPosition,
+    pub start: LogPlace,
+    pub end: LogPlace,
     /// Size of the events that have not arrived yet.
     pub bytes_left: u64,
     pub rows: u32,

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use super::event::XaName;
 use super::gtid::GtidSet;
-use super::position::BinlogPosition;
 use crate::blocking_error::BlockingError;
+use crate::position::LogPlace;
 use crate::rows::row_buffer::RowBuffer;
 
 /// Where a reader can begin, and the transactions before, if all of them have GTIDs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestartPoint {
-    pub place: BinlogPosition,
+    pub place: LogPlace,
     pub gtids: Option<GtidSet>,
 }
 
@@ -78,7 +78,7 @@ impl PreparedTransactions {
     }
 
     /// Where a new reader should begin, if this one is at `now`.
-    pub fn oldest(&self, now: BinlogPosition) -> Option<&RestartPoint> {
+    pub fn oldest(&self, now: LogPlace) -> Option<&RestartPoint> {
         let is_near = |start: &&RestartPoint| match now.file.saturating_sub(start.place.file) {
             0 => now.offset.saturating_sub(start.place.offset) <= MOST_BYTES_BACK,
             1 => now.offset <= MOST_BYTES_BACK,

@@ -2,9 +2,10 @@
 //!
 //! Invariant: the rows consume all bytes of the event, or it is an error. Every row has all captured columns.
 
-use super::cell::{CellError, SourceCell, decode_cell};
+use super::cell::{CellError, decode_cell};
 use super::event::{ByteReader, RowsHeader, Truncated};
 use super::table_map::StorageType;
+use crate::rows::cell::SourceCell;
 
 /// Why a row cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -18,6 +19,8 @@ pub enum RowDecodeError {
     Absent(usize),
     #[error("{1}")]
     Cell(usize, CellError),
+    #[error("one statement has deleted rows, and rows that may cascade to them")]
+    DeletedTwice,
 }
 
 /// Decodes the rows of one event. For updates, rows before and after the change alternate.

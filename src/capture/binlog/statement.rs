@@ -4,6 +4,7 @@
 //! does.
 
 use super::event::XaName;
+use crate::rows::sql_text::{is_word, quoted};
 
 /// A word or sign of a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,44 +107,12 @@ fn is_space(c: char) -> bool {
     c == ' ' || c.is_ascii_control()
 }
 
-/// Can it be part of a name without quotes?
-pub fn is_word(c: char) -> bool {
-    !c.is_ascii() || c.is_ascii_alphanumeric() || matches!(c, '_' | '$' | '@')
-}
-
 fn after<'a>(text: &'a str, end: &str) -> &'a str {
     text.split_once(end).map_or("", |(_, rest)| rest)
 }
 
 fn string(content: &str) -> String {
     format!("'{}'", content.replace('\\', r"\\").replace('\'', "''"))
-}
-
-/// Unescapes a quoted text. Returns its content, and the rest after the closing quote.
-pub fn quoted(text: &str, quote: char, has_escapes: bool) -> (String, &str) {
-    let mut content = String::new();
-    let mut chars = text.char_indices().skip(1).peekable();
-    while let Some((at, c)) = chars.next() {
-        if c == '\\' && has_escapes {
-            match chars.next().map(|(_, escaped)| escaped) {
-                Some('0') => content.push('\0'),
-                Some('b') => content.push('\u{8}'),
-                Some('n') => content.push('\n'),
-                Some('r') => content.push('\r'),
-                Some('t') => content.push('\t'),
-                Some('Z') => content.push('\u{1a}'),
-                Some(wildcard @ ('%' | '_')) => content.extend([c, wildcard]),
-                other => content.extend(other),
-            }
-        } else if c != quote {
-            content.push(c);
-        } else if chars.next_if(|(_, next)| *next == quote).is_some() {
-            content.push(quote);
-        } else {
-            return (content, &text[at + c.len_utf8()..]);
-        }
-    }
-    (content, "")
 }
 
 /// The keyword at this index, or nothing.

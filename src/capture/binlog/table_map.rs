@@ -32,6 +32,7 @@ pub enum StorageType {
     Set(u8),
     /// Text or bytes after a length of 1–4 bytes.
     Bytes(u8),
+    Compressed(u8),
     Json(u8),
     /// Can be skipped but not decoded, after a length of 1–4 bytes.
     Opaque(u8),
@@ -139,10 +140,10 @@ fn storage_type(kind: u8, metadata: &mut ByteReader<'_>) -> Result<Option<Storag
         11 => StorageType::TimeOld,
         12 => StorageType::DateTimeOld,
         13 => StorageType::Year,
-        // 141 is MariaDB's compressed text, which is not decoded.
+        // 141 is MariaDB's compressed text.
         15 | 253 | 141 => {
             let bytes = if metadata.uint(2)? < 256 { 1 } else { 2 };
-            if kind == 141 { StorageType::Opaque(bytes) } else { StorageType::Bytes(bytes) }
+            if kind == 141 { StorageType::Compressed(bytes) } else { StorageType::Bytes(bytes) }
         }
         16 => {
             let (bits, bytes) = (metadata.u8()?, metadata.u8()?);
@@ -155,8 +156,9 @@ fn storage_type(kind: u8, metadata: &mut ByteReader<'_>) -> Result<Option<Storag
         246 => StorageType::Decimal { precision: metadata.u8()?, scale: metadata.u8()? },
         247 | 248 | 254 => return string_storage(metadata).map(Some),
         249..=252 => StorageType::Bytes(metadata.u8()?),
-        // Vectors, geometries, and MariaDB's compressed blobs.
-        140 | 242 | 255 => StorageType::Opaque(metadata.u8()?),
+        140 => StorageType::Compressed(metadata.u8()?),
+        // Vectors and geometries.
+        242 | 255 => StorageType::Opaque(metadata.u8()?),
         _ => return Ok(None),
     }))
 }
@@ -189,7 +191,7 @@ impl StorageType {
             Self::DateTime2(digits) => 5 + fraction_bytes(digits),
             Self::Time2(digits) => 3 + fraction_bytes(digits),
             Self::Bit(bits) => usize::from(bits.div_ceil(8)),
-            Self::Bytes(length) | Self::Json(length) | Self::Opaque(length) => {
+            Self::Bytes(length) | Self::Compressed(length) | Self::Json(length) | Self::Opaque(length) => {
                 if !(1..=4).contains(&length) {
                     return Err(Truncated);
                 }

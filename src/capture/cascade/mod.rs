@@ -13,3 +13,5 @@ pub mod child_rows;
 pub mod foreign_key;
 pub mod parent_deletes;
 pub mod rule;
+pub mod statement_deletes;
+pub mod watched;

@@ -6,7 +6,9 @@ use holdfast_model::id::Key;
 use holdfast_model::position::Position;
 
 use super::rule::CascadeRule;
+use super::statement_deletes::StatementDeletes;
 use crate::binlog::statement::{Word, keyword};
+use crate::interface::FollowedTable;
 use crate::rows::captured_table::CapturedTable;
 
 /// A foreign key that is followed. Tables are given by their index in the source.
@@ -33,6 +35,7 @@ pub struct ParentDeletes {
     pub links: Vec<CascadeLink>,
     /// Not cut yet, in the log's order.
     deletes: Vec<ParentDelete>,
+    pub of_statement: StatementDeletes,
 }
 
 /// What one rows event of a parent does to one child.
@@ -44,18 +47,58 @@ pub struct ParentEvent {
     pub doubt: Option<&'static str>,
 }
 
+#[derive(Clone, Copy)]
+pub struct LoggedRow {
+    pub is_delete: bool,
+    /// The second row of an update.
+    pub is_after: bool,
+    /// It was not read before.
+    pub is_new: bool,
+    /// `None` in an XA transaction, whose rows lose their order across tables at its commit.
+    pub position: Option<Position>,
+}
+
 const UNREADABLE_KEY: &str = "a row whose key cannot be read has changed";
 
+pub fn cascade_links(tables: &[FollowedTable]) -> Vec<CascadeLink> {
+    let link = |(child, FollowedTable { captured, reading, is_parked, .. }): (usize, &FollowedTable)| {
+        let (parent, column) = (captured.parent.as_ref()?, captured.table.parent.as_ref()?.column);
+        let parent = tables.iter().position(|other| other.captured.table.name == parent.table.name)?;
+        Some(CascadeLink { parent, child, column, rule: reading.cascade.filter(|_| !is_parked)? })
+    };
+    let mut links: Vec<_> = tables.iter().enumerate().filter_map(link).collect();
+    links.sort_by_key(|link| tables[link.child].captured.ancestors().count());
+    links
+}
+
 impl ParentDeletes {
-    pub fn new(tables: &[CapturedTable], rule: impl Fn(&CapturedTable) -> Option<CascadeRule>) -> Self {
-        let link = |(child, captured): (usize, &CapturedTable)| {
-            let (parent, column) = (captured.parent.as_ref()?, captured.table.parent.as_ref()?.column);
-            let parent = tables.iter().position(|other| other.table.name == parent.table.name)?;
-            Some(CascadeLink { parent, child, column, rule: rule(captured)? })
-        };
-        let mut links: Vec<_> = tables.iter().enumerate().filter_map(link).collect();
-        links.sort_by_key(|link| tables[link.child].ancestors().count());
-        Self { links, deletes: Vec::new() }
+    pub fn new(links: Vec<CascadeLink>) -> Self {
+        Self { links, ..Self::default() }
+    }
+
+    /// Notes a logged row of `table`, whose values `key_at` gives. Has a cascade removed it already? `None`: that is not known.
+    pub fn add_row(
+        &mut self,
+        (table, children): (usize, &mut [ParentEvent]),
+        row: LoggedRow,
+        key_at: impl Fn(usize) -> Option<Key>,
+    ) -> Option<bool> {
+        let parent = || key_at(self.links.iter().find(|link| link.child == table)?.column);
+        if self.of_statement.has_removed(table, row.is_delete, parent)? {
+            return Some(true);
+        }
+        for child in children {
+            let key = key_at(child.link.rule.parent_column);
+            if row.is_delete {
+                self.of_statement.add(&self.links, child.link.child, key.clone());
+            }
+            match (row.is_new, row.is_delete) {
+                (true, true) => child.deleted(key, row.position, self),
+                (true, false) => child.updated(key, row.is_after),
+                (false, _) => {}
+            }
+        }
+        Some(false)
     }
 
     /// Takes those up to a position.
@@ -77,8 +120,7 @@ impl ParentEvent {
         Self { link, old_key: None, doubt: None }
     }
 
-    /// `position`: `None` in an XA transaction, whose rows lose their order across tables at its commit.
-    pub fn deleted(&mut self, key: Option<Key>, position: Option<Position>, all: &mut ParentDeletes) {
+    fn deleted(&mut self, key: Option<Key>, position: Option<Position>, all: &mut ParentDeletes) {
         match (key, position) {
             (Some(key), Some(position)) => all.deletes.push(ParentDelete { child: self.link.child, key, position }),
             (None, _) => self.doubt = Some(UNREADABLE_KEY),
@@ -86,7 +128,7 @@ impl ParentEvent {
         }
     }
 
-    pub fn updated(&mut self, key: Option<Key>, is_new_row: bool) {
+    fn updated(&mut self, key: Option<Key>, is_new_row: bool) {
         match key {
             None => self.doubt = Some(UNREADABLE_KEY),
             key if !is_new_row => self.old_key = key,

@@ -1,11 +1,12 @@
 //! Decides whether capture can follow the foreign key from a table to its `parent`. Pure.
 //!
-//! Invariant: a foreign key that changes rows without a trace in the log has a rule, or its table is refused with the way out.
+//! Invariant: in doubt there is no rule. Then the parent is watched, as those of other foreign keys are.
 
 use holdfast_model::schema::{ColumnType, Table};
 use serde::{Deserialize, Serialize};
 
 use super::foreign_key::{ForeignKey, ReferentialAction};
+use super::watched::WatchedTable;
 use crate::binlog::created_table::CreatedTable;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::{NameCase, TableName};
@@ -19,6 +20,13 @@ pub struct CascadeRule {
     pub on_update: bool,
 }
 
+/// What capture does for the foreign keys of a `[[table]]`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KeyActions {
+    pub cascade: Option<CascadeRule>,
+    pub watched: Vec<WatchedTable>,
+}
+
 /// The foreign key with an action that the table's `parent` means.
 pub fn parent_key<'a>(table: &Table, created: &'a CreatedTable) -> Option<&'a ForeignKey> {
     let column = &table.columns[table.parent.as_ref()?.column];
@@ -26,32 +34,22 @@ pub fn parent_key<'a>(table: &Table, created: &'a CreatedTable) -> Option<&'a Fo
 }
 
 impl CascadeRule {
-    /// `key` is of the database's table `name`. An error says what stands in the way.
-    pub fn new(child: &CapturedTable, name: &TableName, key: &ForeignKey, case: NameCase) -> Result<Self, String> {
-        let referenced = key.parent_of(name);
-        let parent = child.parent.as_deref().filter(|parent| parent.has(&referenced, case));
-        let Some((parent, link)) = parent.zip(child.table.parent.as_ref()) else {
-            return Err(format!("capture {referenced} in the same [[source]], and name its [[table]] in `parent`"));
-        };
-        if !child.is_one_table() || !parent.is_one_table() {
-            return Err("name one table for the child and one for the parent, without %: shards may repeat keys".into());
+    /// `key` is of the database's table `name`.
+    pub fn new(child: &CapturedTable, name: &TableName, key: &ForeignKey, case: NameCase) -> Option<Self> {
+        let parent = child.parent.as_deref().filter(|parent| parent.has(&key.parent_of(name), case))?;
+        // Shards may repeat keys.
+        let are_single = child.is_one_table() && parent.is_one_table();
+        if !are_single || key.on_delete == ReferentialAction::Set || child.table.history.outlives_source() {
+            return None;
         }
-        if key.on_delete == ReferentialAction::Set {
-            return Err("make it cascade, since `on delete set null` and `set default` cannot be followed".into());
-        }
-        if child.table.history.outlives_source() {
-            return Err("do without archived_after_days and captured_from in the child".into());
-        }
-        let [column] = key.parent_columns.as_slice() else { return Err("give it a single column".into()) };
-        let kind = child.table.columns[link.column].kind;
+        let [column] = key.parent_columns.as_slice() else { return None };
+        let kind = child.table.columns[child.table.parent.as_ref()?.column].kind;
         let is_referenced = |at: &usize| {
             let known = &parent.table.columns[*at];
             known.fits(column).is_some() && known.kind == kind && matches!(kind, ColumnType::Int | ColumnType::Text)
         };
-        let parent_column = parent.table.key.iter().copied().find(is_referenced).ok_or_else(|| {
-            format!("have '{column}' in the parent's `key`, as int in both [[table]]s or as text in both")
-        })?;
+        let parent_column = parent.table.key.iter().copied().find(is_referenced)?;
         let [on_delete, on_update] = [key.on_delete, key.on_update].map(|it| it != ReferentialAction::Restrict);
-        Ok(Self { parent_column, on_delete, on_update })
+        Some(Self { parent_column, on_delete, on_update })
     }
 }

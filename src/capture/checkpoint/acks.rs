@@ -11,9 +11,7 @@ use holdfast_model::id::PartitionId;
 use holdfast_model::position::{Position, Span};
 use holdfast_tiers::mq::Offset;
 
-use crate::binlog::gtid::GtidSet;
-use crate::binlog::position::BinlogPosition;
-use crate::rows::source_tables::DefinedTable;
+use crate::binlog::resume::Resume;
 
 /// A position at which the source's rows were cut, with all that is needed to resume there.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,9 +19,7 @@ pub struct CheckpointCandidate {
     pub to: Position,
     /// Everything that the database had committed by this time (Unix milliseconds) lies before `to`.
     pub at_ms: i64,
-    pub resume: BinlogPosition,
-    pub tables: Arc<Vec<DefinedTable>>,
-    pub gtids: Option<GtidSet>,
+    pub resume: Resume,
     /// By partition: rows after `resume` are at this mq offset or later.
     pub mq_from: Arc<Vec<Offset>>,
 }
@@ -80,14 +76,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn candidate(to: u128) -> CheckpointCandidate {
-        CheckpointCandidate {
-            to: Position(to),
-            at_ms: 0,
-            resume: BinlogPosition::default(),
-            tables: Arc::default(),
-            gtids: None,
-            mq_from: Arc::default(),
-        }
+        CheckpointCandidate { to: Position(to), at_ms: 0, resume: Resume::default(), mq_from: Arc::default() }
     }
 
     fn span(from: u128, to: u128) -> Span {

@@ -10,7 +10,10 @@ pub mod retraction;
 pub mod rewind_offsets;
 mod stored;
 
-use std::collections::BTreeMap;
+pub use crate::binlog::resume::Resume;
+pub use crate::binlog::source_tables::DefinedTable;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_model::block::Day;
 use holdfast_model::id::{self, Epoch, SourceId};
@@ -19,12 +22,11 @@ use holdfast_tiers::TierFuture;
 use holdfast_tiers::mq::Offset;
 use serde::{Deserialize, Serialize};
 
-use super::binlog::gtid::GtidSet;
-use super::binlog::position::{BinlogPosition, LogName};
-use super::cascade::rule::CascadeRule;
-use super::rows::captured_table::CapturedTable;
-use super::rows::source_tables::DefinedTable;
-use stored::EncodedCheckpoint;
+use self::stored::EncodedCheckpoint;
+use crate::cascade::rule::CascadeRule;
+use crate::cascade::watched::WatchedTable;
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::table_names::TableName;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedCheckpoint", into = "EncodedCheckpoint")]
@@ -71,7 +73,7 @@ impl TableGeneration {
 pub type TableReadings = BTreeMap<String, TableReading>;
 
 /// How a table was read last.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TableReading {
     /// A hash of its configuration. `None`: it has to be read.
@@ -85,6 +87,14 @@ pub struct TableReading {
     /// Holds from that reading on: a change of the foreign key reads the table again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cascade: Option<CascadeRule>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub watched: Vec<WatchedTable>,
+    /// Its tables that the log knows to exist, and that the checkpoint does not define.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub undefined: BTreeSet<TableName>,
+    /// When its rows last became doubtful, so that they are to be verified. Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub doubted_ms: Option<i64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,22 +110,13 @@ pub enum Stage {
     },
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogCheckpoint {
-    pub log: LogName,
     /// mq has all rows up to here.
     pub position: Position,
     /// Everything that the database had committed by this time (Unix milliseconds) lies before `position`.
     pub at_ms: i64,
-    /// Where to resume: the start of the transaction that contains `position`, or the place of `position` itself; or the
-    /// start of an earlier transaction that is prepared and not committed.
-    pub resume: BinlogPosition,
-    /// Statements up to here are skipped: an operator ordered `pass`.
-    pub skip_to: Position,
-    /// The table definitions at `resume`.
-    pub tables: Vec<DefinedTable>,
-    /// The transactions before `resume`, if all of them have GTIDs.
-    pub gtids: Option<GtidSet>,
+    pub resume: Resume,
     /// By partition: rows after `resume` are at this mq offset or later.
     pub mq_from: Vec<Offset>,
     /// Direct appends may have brought rows after `position` to kv that mq lacks. Such rows cannot be retracted, only
@@ -123,8 +124,7 @@ pub struct LogCheckpoint {
     pub direct_path_used: bool,
     /// By `[[table]]`: the zone in which its `datetime` values are read. Empty: the first release wrote the checkpoint.
     pub zones: BTreeMap<String, String>,
-    /// Stored among the zones, which earlier releases can read.
-    #[serde(skip)]
+
     pub readings: TableReadings,
 }
 

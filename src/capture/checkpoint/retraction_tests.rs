@@ -1,17 +1,18 @@
+use std::collections::BTreeMap;
+
 use holdfast_model::applied::Applied;
 use holdfast_model::position::FULL_SPAN;
 use holdfast_model::schema::TableConfig;
 use holdfast_model::zone::Tz;
+use proptest::prelude::*;
 
 use super::*;
-use crate::binlog::cell::SourceCell;
+use crate::binlog::column_mapping::ColumnMapping;
 use crate::rows::batch_cutter::{BatchCutter, OutgoingBatch};
+use crate::rows::cell::SourceCell;
 use crate::rows::column_conversion::DeclaredColumn;
-use crate::rows::column_mapping::ColumnMapping;
 use crate::rows::row_buffer::RowBuffer;
 use crate::rows::table_names::TableName;
-use proptest::prelude::*;
-use std::collections::BTreeMap;
 
 fn table() -> Arc<Table> {
     let text =
@@ -40,7 +41,7 @@ fn batches(cuts: &[u128]) -> Vec<Batch> {
         for _ in 0..*cut {
             position = position.plus(1);
             buffer
-                .push(&mapping, &[SourceCell::Int(position.0 as i64), SourceCell::Null], 1, position)
+                .push(&mapping.used, &[SourceCell::Int(position.0 as i64), SourceCell::Null], 1, position)
                 .expect("it fits");
         }
         let cut = cutter.cut(0, position, 0, vec![buffer.cut()], true);

@@ -13,7 +13,7 @@ use holdfast_model::id::PartitionId;
 use holdfast_model::position::Position;
 use holdfast_tiers::mq::Offset;
 
-use crate::binlog::position::BinlogPosition;
+use crate::position::LogPlace;
 
 type Offsets = Arc<Vec<Offset>>;
 
@@ -41,7 +41,7 @@ impl RewindOffsets {
     }
 
     /// `end`: where the log ended, and when the server was asked.
-    pub fn observe_end(&mut self, now_ms: i64, end: Option<(i64, BinlogPosition)>) {
+    pub fn observe_end(&mut self, now_ms: i64, end: Option<(i64, LogPlace)>) {
         if self.pending.is_some() {
             return;
         }
@@ -60,7 +60,7 @@ impl RewindOffsets {
     }
 
     /// The offsets for a place up to which the log was read. Places must not decrease between calls.
-    pub fn offsets_for(&mut self, place: BinlogPosition) -> Offsets {
+    pub fn offsets_for(&mut self, place: LogPlace) -> Offsets {
         if let Some((_, offsets)) = self.pending.take_if(|(position, _)| *position <= place.position()) {
             self.current = offsets;
         }
@@ -73,8 +73,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn place(offset: u64) -> BinlogPosition {
-        BinlogPosition::new(1, offset)
+    fn place(offset: u64) -> LogPlace {
+        LogPlace::new(1, offset)
     }
 
     #[test]

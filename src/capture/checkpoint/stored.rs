@@ -3,6 +3,7 @@
 //! Invariant: what any release has stored is read whole. New forms are added behind the old ones, which are only read.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use holdfast_model::position::Position;
 use holdfast_tiers::mq::Offset;
@@ -11,9 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::{Checkpoint, Generations, LogCheckpoint, Stage, TableGeneration};
 use crate::binlog::column_definition::TableDefinition;
 use crate::binlog::gtid::GtidSet;
-use crate::binlog::position::{BinlogPosition, LogName};
+use crate::binlog::resume::Resume;
+use crate::binlog::source_tables::DefinedTable;
+use crate::position::{LogName, LogPlace};
 use crate::rows::column_conversion::DeclaredColumn;
-use crate::rows::source_tables::DefinedTable;
 use crate::rows::table_names::TableName;
 
 #[derive(Serialize, Deserialize)]
@@ -31,8 +33,8 @@ enum StoredStage {
     FirstLog(FirstLog),
     FirstFailingOver { from: u64, log: FirstLog },
     Snapshot { generations: Numbers },
-    Log { generations: Numbers, log: LogCheckpoint },
-    FailingOver { generations: Numbers, from: u64, log: LogCheckpoint },
+    Log { generations: Numbers, log: StoredLog },
+    FailingOver { generations: Numbers, from: u64, log: StoredLog },
     // Some table was read by difference. Earlier releases refuse this form, and must: they would publish under a sealed id.
     Reread { readings: Numbers, stage: Box<StoredStage> },
 }
@@ -43,21 +45,52 @@ type Numbers = BTreeMap<String, u32>;
 /// Behind a table's name among the zones: the value is its `TableReading`, as JSON.
 const READING: &str = "/reading";
 
-fn with_readings_stored(mut log: LogCheckpoint) -> LogCheckpoint {
-    for (table, reading) in std::mem::take(&mut log.readings) {
-        log.zones.insert(table + READING, serde_json::to_string(&reading).expect("it is plain data"));
-    }
-    log
+/// Among the zones: the log's identity and whether its server was promoted, as JSON.
+const LOG: &str = "/log";
+
+#[derive(Serialize, Deserialize)]
+struct StoredLog {
+    log: LogName,
+    position: Position,
+    at_ms: i64,
+    place: LogPlace,
+    skip_to: Position,
+    tables: Arc<Vec<DefinedTable>>,
+    gtids: Option<GtidSet>,
+    mq_from: Vec<Offset>,
+    direct_path_used: bool,
+    /// What later releases have added is here, too, where earlier ones pass it over.
+    zones: BTreeMap<String, String>,
 }
 
-fn with_readings_read(mut log: LogCheckpoint) -> LogCheckpoint {
-    for (key, value) in std::mem::take(&mut log.zones) {
-        match key.strip_suffix(READING) {
-            Some(table) => _ = log.readings.insert(table.to_owned(), serde_json::from_str(&value).unwrap_or_default()),
-            None => _ = log.zones.insert(key, value),
-        }
+impl From<LogCheckpoint> for StoredLog {
+    fn from(checkpoint: LogCheckpoint) -> Self {
+        let LogCheckpoint { position, at_ms, resume, mq_from, direct_path_used, mut zones, readings } = checkpoint;
+        let Resume { log, place, skip_to, tables, gtids, identity, is_promoted } = resume;
+        zones.extend(readings.into_iter().map(|(table, reading)| (table + READING, json(&reading))));
+        zones.extend(identity.map(|_| (LOG.to_owned(), json(&(identity, is_promoted)))));
+        Self { log, position, at_ms, place, skip_to, tables, gtids, mq_from, direct_path_used, zones }
     }
-    log
+}
+
+fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("it is plain data")
+}
+
+impl From<StoredLog> for LogCheckpoint {
+    fn from(stored: StoredLog) -> Self {
+        let StoredLog { log, position, at_ms, place, skip_to, tables, gtids, mq_from, direct_path_used, mut zones } =
+            stored;
+        let (identity, is_promoted) =
+            zones.remove(LOG).and_then(|it| serde_json::from_str(&it).ok()).unwrap_or_default();
+        let reading = |(key, value): (&String, &String)| {
+            Some((key.strip_suffix(READING)?.to_owned(), serde_json::from_str(value).unwrap_or_default()))
+        };
+        let readings = zones.iter().filter_map(reading).collect();
+        zones.retain(|key, _| !key.ends_with(READING));
+        let resume = Resume { log, place, skip_to, tables, gtids, identity, is_promoted };
+        Self { position, at_ms, resume, mq_from, direct_path_used, zones, readings }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -65,7 +98,7 @@ struct FirstLog {
     log: LogName,
     position: Position,
     at_ms: i64,
-    resume: BinlogPosition,
+    resume: LogPlace,
     skip_to: Position,
     tables: Vec<FirstTable>,
     gtids: Option<GtidSet>,
@@ -88,9 +121,9 @@ impl From<FirstLog> for LogCheckpoint {
             let definition = TableDefinition { columns, ..TableDefinition::default() };
             DefinedTable { name: TableName::new(database, table), definition, since: Position::ZERO }
         };
-        let tables = tables.into_iter().map(table).collect();
-        let (zones, readings) = Default::default();
-        Self { log, position, at_ms, resume, skip_to, tables, gtids, mq_from, direct_path_used, zones, readings }
+        let tables = Arc::new(tables.into_iter().map(table).collect());
+        let resume = Resume { log, place: resume, skip_to, tables, gtids, ..Resume::default() };
+        Self { position, at_ms, resume, mq_from, direct_path_used, ..Self::default() }
     }
 }
 
@@ -101,10 +134,8 @@ impl StoredStage {
             Self::FirstLog(log) => (Numbers::new(), Stage::Log(log.into())),
             Self::FirstFailingOver { from, log } => (Numbers::new(), Stage::FailingOver { from, log: log.into() }),
             Self::Snapshot { generations } => (generations, Stage::Snapshot),
-            Self::Log { generations, log } => (generations, Stage::Log(with_readings_read(log))),
-            Self::FailingOver { generations, from, log } => {
-                (generations, Stage::FailingOver { from, log: with_readings_read(log) })
-            }
+            Self::Log { generations, log } => (generations, Stage::Log(log.into())),
+            Self::FailingOver { generations, from, log } => (generations, Stage::FailingOver { from, log: log.into() }),
             Self::Reread { readings, stage } => {
                 let (mut generations, stage) = stage.read();
                 readings.into_iter().for_each(|(table, count)| generations.entry(table).or_default().readings = count);
@@ -129,10 +160,8 @@ impl From<Checkpoint> for EncodedCheckpoint {
         let generations = generations.into_iter().map(|(table, generation)| (table, generation.number)).collect();
         let stage = match stage {
             Stage::Snapshot => StoredStage::Snapshot { generations },
-            Stage::Log(log) => StoredStage::Log { generations, log: with_readings_stored(log) },
-            Stage::FailingOver { from, log } => {
-                StoredStage::FailingOver { generations, from, log: with_readings_stored(log) }
-            }
+            Stage::Log(log) => StoredStage::Log { generations, log: log.into() },
+            Stage::FailingOver { from, log } => StoredStage::FailingOver { generations, from, log: log.into() },
         };
         let stage = if readings.is_empty() { stage } else { StoredStage::Reread { readings, stage: Box::new(stage) } };
         Self { server, incarnation, stage, open_gaps }

@@ -14,6 +14,8 @@ use holdfast_model::schema::Table;
 use holdfast_model::table_history::{RowTime, row_times};
 use holdfast_tiers::archive::rows_file;
 
+use crate::rows::shard::SourceShard;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ComparedSide {
     Database,
@@ -26,6 +28,7 @@ pub struct ComparedRows {
     pub deleted_keys: Arc<BTreeSet<Key>>,
     /// Earlier rows have expired, or are from exports.
     pub from: RowTime,
+    pub shard: Option<SourceShard>,
 }
 
 impl ComparedRows {
@@ -41,6 +44,7 @@ impl ComparedRows {
         };
         let mask: BooleanArray = row_times(rows.column(table.time)).into_iter().zip(weights).map(is_compared).collect();
         let rows = rows_file::without_keys(table, &filter_record_batch(&rows, &mask)?, &self.deleted_keys)?;
+        let rows = SourceShard::own_rows(self.shard.as_ref(), rows)?;
         Ok((rows_file::without_dropped_values(table, &rows)?, unreadable))
     }
 }

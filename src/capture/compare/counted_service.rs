@@ -19,6 +19,7 @@ use holdfast_tiers::cold::{Cold, PartitionFiles};
 use super::compared_rows::{ComparedRows, ComparedSide};
 use super::comparison_service::{GROUP_ROWS, TableComparison};
 use crate::blocking_error::WorkError;
+use crate::rows::shard::SourceShard;
 
 const POLL: Duration = Duration::from_millis(20);
 
@@ -28,6 +29,8 @@ pub struct CountedSide {
     pub owners: Arc<CountedTables>,
     pub cold: Arc<dyn Cold>,
     pub catalog: Arc<Catalog>,
+    /// The name of the source that asks.
+    pub source: Arc<str>,
     /// For temporary files.
     pub folder: PathBuf,
 }
@@ -35,6 +38,15 @@ pub struct CountedSide {
 impl CountedSide {
     pub fn comparison(&self, table: &Arc<Table>) -> Result<TableComparison, WorkError> {
         TableComparison::new(table.clone(), &self.folder, GROUP_ROWS)
+    }
+
+    pub fn shard(&self, table: &Table) -> Option<SourceShard> {
+        SourceShard::new(&self.catalog, table, &self.source)
+    }
+
+    pub fn request(&self, table: &Table, partition: PartitionId, with_rows: bool) -> ReadCounted {
+        let name = self.shard(table).map(|_| format!("{}/{}", table.name, self.source).into());
+        ReadCounted { partition, table: name.unwrap_or_else(|| table.name.clone()), with_rows }
     }
 
     /// What the partition has, without its rows, as soon as it is ready.
@@ -46,7 +58,7 @@ impl CountedSide {
     ) -> Result<CountedTable, WorkError> {
         let begun = instant();
         loop {
-            let read = ReadCounted { partition, table: table.name.clone(), with_rows: false };
+            let read = self.request(table, partition, false);
             let reason = match self.owners.read(read).await {
                 Ok(counted) if is_ready(&counted) => return Ok(counted),
                 Ok(_) => "its owner is behind".to_owned(),
@@ -64,7 +76,7 @@ impl CountedSide {
 
     /// Has the table rows that did not come from a database? `most`: the wait for each owner.
     pub async fn has_pushed_rows(&self, table: &Table, partitions: u16, most: Duration) -> Result<bool, WorkError> {
-        let (mut has_rows, mut was_captured) = (false, false);
+        let (mut has_rows, mut was_captured) = (false, self.shard(table).is_some());
         for partition in (0..partitions).map(PartitionId) {
             let found = self.once((table, partition), most, |_| true).await?;
             if found.has_pushed {
@@ -88,11 +100,14 @@ impl CountedSide {
                 table.present_name
             ))
         };
-        let read = ReadCounted { partition, table: table.name.clone(), with_rows: true };
+        let read = self.request(table, partition, true);
         let mut counted = self.owners.read(read).await.map_err(|error| failed(error.to_string()))?;
         let rows = counted.rows.take().ok_or_else(|| failed("its owner has not named them".into()))?;
         let from = table.history.start_of(counted.complete_from.max(from.unwrap_or(Day::MIN)), self.catalog.calendar());
-        comparison.add_partition(ComparedRows { deleted_keys: rows.deleted_keys, from }, counted.unreadable);
+        comparison.add_partition(
+            ComparedRows { deleted_keys: rows.deleted_keys, from, shard: self.shard(table) },
+            counted.unreadable,
+        );
         for waiting in rows.waiting {
             let waiting = waiting.decode(table).map_err(|error| failed(error.to_string()))?;
             comparison.add(ComparedSide::Counted, vec![(partition, waiting)]).await?;

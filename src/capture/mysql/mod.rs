@@ -3,26 +3,35 @@
 //! Invariant: every query has a timeout. An error that no retry can fix blocks the source and names the remedy; all
 //! others are retried.
 
-pub mod log;
+mod failover;
+mod key_actions;
+mod log;
+mod log_check;
+mod log_end_poller;
+pub mod log_stream;
 pub mod polite_reader;
+pub mod replication;
 pub mod server;
-pub mod settings;
-pub mod snapshot;
+mod session;
+mod snapshot;
+mod snapshot_start;
+pub mod source;
 pub mod tables;
 pub mod write_pause;
 
 use std::future::Future;
 use std::time::Duration;
 
+use holdfast_tiers::mysql_session;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Opts, OptsBuilder, Row, SslOpts};
-
-use super::binlog::gtid::GtidSet;
-use super::binlog::position::{BinlogPosition, LogName};
-use super::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use super::settings::Settings;
 use server::{Facts, Flavour};
-use settings::SourceSettings;
+
+use crate::binlog::gtid::GtidSet;
+use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
+use crate::position::{LogName, LogPlace};
+use crate::settings::Settings;
+use crate::source_settings::SourceSettings;
 
 /// Connects to a source's server.
 #[derive(Debug, Clone)]
@@ -31,11 +40,20 @@ pub struct SourceClient {
     timeout: Duration,
 }
 
-const PRIVILEGES: &str = "grant the user select on the captured tables, replication slave, and replication client (MariaDB: binlog \
+const PRIVILEGES: &str = "grant the user select on the captured tables and on those that cascade to them, \
+    replication slave, and replication client (MariaDB: binlog \
     monitor); on MySQL also lock tables on their databases, for the moment in which a snapshot begins";
 
 impl SourceClient {
     pub fn new(source: &SourceSettings, password: Option<&str>, settings: &Settings) -> Result<Self, BlockingError> {
+        if source.url.is_empty() {
+            let reason = "the configuration file of the node that captures it has no such [[source]]";
+            return Err(BlockingError::new(
+                BlockingErrorKind::Server,
+                reason,
+                "add it there, or apply it with dropped = true",
+            ));
+        }
         let wrong = |error| {
             let reason = format!("the source's url cannot be used: {error}");
             BlockingError::new(
@@ -52,26 +70,31 @@ impl SourceClient {
             }
         });
         let known = opts.pass().map(str::to_owned);
-        let session = [
-            // Timestamps arrive in UTC. The long timeouts keep a snapshot alive while mq is slow, whatever limit the
-            // server has for statements.
-            "set session time_zone = '+00:00', net_write_timeout = 86400, net_read_timeout = 86400, wait_timeout = 86400 \
-             /*!50708 , max_execution_time = 0 */ /*M!100101 , max_statement_time = 0 */",
-            "set session sql_mode = ''",
-        ];
         let opts = OptsBuilder::from_opts(opts)
             .pass(password.map(str::to_owned).or(known))
             .ssl_opts(tls)
             .prefer_socket(false)
             .max_allowed_packet(Some(settings.packet_bytes.bytes()))
             .wait_timeout(Some(86_400))
-            .setup(session.map(str::to_owned).to_vec())
             .tcp_nodelay(true);
         Ok(Self { opts: opts.into(), timeout: settings.answer.duration() })
     }
 
     pub async fn connect(&self) -> Result<Conn, WorkError> {
-        with_timeout(self.timeout, Conn::new(self.opts.clone())).await
+        let own = [
+            ("sql_mode", ""),
+            ("show_gipk_in_create_table_and_information_schema", "ON"),
+            ("system_versioning_asof", "DEFAULT"),
+            // A snapshot stays alive while mq is slow.
+            ("net_write_timeout", "86400"),
+            ("net_read_timeout", "86400"),
+            ("wait_timeout", "86400"),
+        ];
+        let own = own.map(|(name, value)| (name, value.to_owned()));
+        let mut conn = self.ask(Conn::new(self.opts.clone())).await?;
+        self.ask(mysql_session::prepare(&mut conn, &[&own[..], &mysql_session::isolation("REPEATABLE-READ")].concat()))
+            .await?;
+        Ok(conn)
     }
 
     /// Waits for a query's result, up to the timeout.
@@ -93,7 +116,13 @@ pub fn classify_error(error: Error) -> WorkError {
     let reason = format!("the server says: {} ({})", server.message, server.code);
     let unreadable = ["impossible position", "bogus data", "truncated", "corrupt"];
     match server.code {
-        1044 | 1045 | 1130 | 1142 | 1143 | 1227 | 1698 | 3118 => {
+        1045 | 1820 | 1862 => {
+            let remedy = format!(
+                "check the user and the password of the [[source]], which are read again automatically; {PRIVILEGES}"
+            );
+            BlockingError::new(BlockingErrorKind::Server, reason, remedy).into()
+        }
+        1044 | 1130 | 1142 | 1143 | 1227 | 1698 | 3118 => {
             BlockingError::new(BlockingErrorKind::Server, reason, PRIVILEGES).into()
         }
         1049 | 1054 | 1146 => {
@@ -102,10 +131,7 @@ pub fn classify_error(error: Error) -> WorkError {
         // MySQL uses 1236, MariaDB 4052.
         1236 | 4052 if server.message.contains("same server") => WorkError::ServerIdConflict(reason),
         1236 if unreadable.iter().any(|part| server.message.contains(part)) => {
-            let error = BlockingError::unreadable(
-                reason,
-                "the server's log is damaged or was reset: capture it under a new source name",
-            );
+            let error = BlockingError::unreadable(reason, "the server's log is damaged or was reset");
             if server.message.contains("truncated in the middle of event") {
                 WorkError::TruncatedLog(error)
             } else {
@@ -127,11 +153,7 @@ pub async fn facts(client: &SourceClient, conn: &mut Conn) -> Result<Facts, Work
             |index: usize| end.get_opt::<Option<String>, _>(index).and_then(Result::ok).flatten().unwrap_or_default();
         (facts.only_databases, facts.ignored_databases) = (text(2), text(3));
     }
-    if !facts.logs_replicated() {
-        // Whoever may not ask is told so by the check of a replica's other signs.
-        let replicas: Result<Vec<Row>, WorkError> = client.ask(conn.query(facts.replica_query())).await;
-        facts.replicates = replicas.is_ok_and(|rows| !rows.is_empty());
-    }
+    facts.replication = log_end_poller::ask_replication(client, conn, &facts).await?;
     Ok(facts)
 }
 
@@ -139,7 +161,7 @@ pub async fn facts(client: &SourceClient, conn: &mut Conn) -> Result<Facts, Work
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEnd {
     pub log: LogName,
-    pub place: BinlogPosition,
+    pub place: LogPlace,
     /// The GTIDs before it, as MySQL writes them; empty for MariaDB.
     pub executed: String,
 }
@@ -172,7 +194,7 @@ pub async fn maria_gtids(
     client: &SourceClient,
     conn: &mut Conn,
     log: &LogName,
-    place: BinlogPosition,
+    place: LogPlace,
 ) -> Result<Option<GtidSet>, WorkError> {
     let question = conn.exec_first("select binlog_gtid_pos(?, ?)", (log.file(place.file), place.offset));
     let text: Option<Option<String>> = client.ask(question).await?;
@@ -187,8 +209,8 @@ pub(super) fn no_log() -> BlockingError {
     )
 }
 
-pub(super) fn parse_position(name: &str, offset: u64) -> Result<(LogName, BinlogPosition), WorkError> {
-    let wrong = |error: super::binlog::position::LogNameError| {
+pub(super) fn parse_position(name: &str, offset: u64) -> Result<(LogName, LogPlace), WorkError> {
+    let wrong = |error: crate::position::LogNameError| {
         BlockingError::new(
             BlockingErrorKind::Server,
             error.to_string(),
@@ -196,11 +218,11 @@ pub(super) fn parse_position(name: &str, offset: u64) -> Result<(LogName, Binlog
         )
     };
     let (log, file) = LogName::parse(name).map_err(wrong)?;
-    Ok((log, BinlogPosition::new(file, offset)))
+    Ok((log, LogPlace::new(file, offset)))
 }
 
 /// The end of each file of the server's log, in order.
-pub async fn files(client: &SourceClient, conn: &mut Conn, log: &LogName) -> Result<Vec<BinlogPosition>, WorkError> {
+pub async fn files(client: &SourceClient, conn: &mut Conn, log: &LogName) -> Result<Vec<LogPlace>, WorkError> {
     let rows: Vec<Row> = client.ask(conn.query("show binary logs")).await?;
     let file = |row: &Row| Some((row.get::<String, _>(0)?, row.get::<u64, _>(1)?));
     let mut files = Vec::new();
@@ -208,46 +230,11 @@ pub async fn files(client: &SourceClient, conn: &mut Conn, log: &LogName) -> Res
         let (found, end) = parse_position(&name, size)?;
         if found != *log {
             let reason = format!("the server's log is named {name} and not {}", log.file(end.file));
-            return Err(BlockingError::unreadable(reason, "capture it under a new source name").into());
+            return Err(BlockingError::lost_log(reason).into());
         }
         files.push(end);
     }
     Ok(files)
-}
-
-/// Checks that the server's log still has a place.
-pub async fn check_retained(
-    client: &SourceClient,
-    conn: &mut Conn,
-    log: &LogName,
-    place: BinlogPosition,
-) -> Result<(), WorkError> {
-    let files = files(client, conn, log).await?;
-    let (first, last) = (files.first().ok_or_else(no_log)?, files.last().ok_or_else(no_log)?);
-    if place.file < first.file {
-        let first = BinlogPosition::new(first.file, 4);
-        let reason = format!(
-            "the server purged its log from {} at {} up to {}: the changes in between are lost",
-            log.file(place.file),
-            place.offset,
-            log.file(first.file)
-        );
-        let remedy =
-            "the command `pass` continues there and leaves a permanent gap; or capture it under a new source name";
-        return Err(BlockingError::new(BlockingErrorKind::Purged { first }, reason, remedy).at(place).into());
-    }
-    let end = files.iter().find(|end| end.file == place.file).unwrap_or(last);
-    if end.file != place.file || place.offset > end.offset {
-        let (asked, name) = (place.offset, log.file(place.file));
-        let reason =
-            format!("the server's log ends at {} in {}, before {asked} in {name}", end.offset, log.file(end.file));
-        return Err(BlockingError::unreadable(
-            reason,
-            "if it was reset or restored, capture it under a new source name",
-        )
-        .into());
-    }
-    Ok(())
 }
 
 pub fn is_maria(facts: &Facts) -> bool {

@@ -36,22 +36,20 @@ impl PoliteReader {
         let conn = self.conn.as_mut().expect("only `end` takes it");
         tokio::select! {
             result = work(conn) => result,
-            Err(error) = probe(&self.client, &self.tables) => Err(error),
+            Err(error) = probe(&self.client, &self.tables), if !self.tables.is_empty() => Err(error),
         }
     }
 
-    pub async fn end(mut self) {
-        let Some(conn) = &mut self.conn else { return };
-        if self.client.ask(conn.query_drop("rollback")).await.is_ok() {
-            self.conn = None;
-        }
+    pub async fn end(mut self) -> Result<(), WorkError> {
+        let Some(mut conn) = self.conn.take() else { return Ok(()) };
+        self.client.ask(conn.query_drop("rollback")).await
     }
 }
 
 /// Without a further right, the only way to see a waiting statement is to queue up behind it.
 async fn probe(client: &SourceClient, tables: &[TableName]) -> Result<(), WorkError> {
     let mut conn = client.connect().await?;
-    client.ask(conn.query_drop("set session lock_wait_timeout = 1, autocommit = 1")).await?;
+    client.ask(conn.query_drop("set session lock_wait_timeout = 1")).await?;
     loop {
         tokio::time::sleep(PROBE_EVERY).await;
         for name in tables {
@@ -75,7 +73,8 @@ impl Drop for PoliteReader {
         runtime.spawn(async move {
             // Only on the same server does the number mean this connection: one that was restarted gives it out again.
             let mut other = client.connect().await?;
-            let query = "select count(*) from information_schema.processlist where id = ? and info like 'select `%'";
+            let query =
+                "select count(*) from information_schema.processlist where id = ? and info like 'select % from `%'";
             if client.ask(other.exec_first::<u64, _, _>(query, (id,))).await? == Some(1) {
                 client.ask(other.query_drop(format!("kill query {id}"))).await?;
             }

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 
 use holdfast_model::units::Millis;
 
+use super::replication::Replication;
 use crate::blocking_error::{BlockingError, BlockingErrorKind};
 use crate::rows::table_names::{NameCase, TableName};
 
@@ -25,8 +26,7 @@ pub struct Facts {
     /// `Binlog_Do_DB` and `Binlog_Ignore_DB`.
     pub only_databases: String,
     pub ignored_databases: String,
-    /// Does it replicate another server?
-    pub replicates: bool,
+    pub replication: Replication,
 }
 
 /// What the checks need to know of a table.
@@ -34,8 +34,6 @@ pub struct Facts {
 pub struct TableFacts {
     pub name: TableName,
     pub engine: String,
-    /// Foreign keys that cascade: the storage engine changes rows without logging it.
-    pub cascades: Vec<String>,
 }
 
 impl Facts {
@@ -73,6 +71,10 @@ impl Facts {
             "" => format!("server_id {}", self.get("server_id")),
             uuid => uuid.to_owned(),
         }
+    }
+
+    pub fn server_id(&self) -> u32 {
+        self.get("server_id").parse().unwrap_or(0)
     }
 
     /// Does every transaction have a GTID? For MySQL only.
@@ -161,11 +163,13 @@ pub fn check(facts: &Facts, server_id: u32, log_kept: Millis) -> Result<(), Bloc
         wrong.push(format!("set binlog_expire_logs_seconds={seconds} or more: the log is kept for {kept} s only"));
     }
     // A replica logs the changes that it replicates only if told to.
-    let is_replica = !facts.get("gtid_slave_pos").is_empty() || facts.is_on("read_only") || facts.replicates;
+    let is_replica =
+        !facts.get("gtid_slave_pos").is_empty() || facts.is_on("read_only") || facts.replication.is_configured();
     if is_replica && !facts.logs_replicated() {
         wrong.push("set log_slave_updates='ON': without it, a replica's log lacks the replicated changes".to_owned());
     }
     check_tables(facts, &mut wrong);
+    wrong.dedup();
     if wrong.is_empty() {
         return Ok(());
     }
@@ -178,11 +182,18 @@ pub fn check(facts: &Facts, server_id: u32, log_kept: Millis) -> Result<(), Bloc
 
 /// What capture does not need, but is safer. `loose` are text columns whose collation ignores case or spaces.
 pub fn advice(facts: &Facts, loose: &[String]) -> Vec<String> {
-    let mut advice = Vec::new();
+    let mut advice: Vec<String> = facts.replication.trouble(false).into_iter().map(str::to_owned).collect();
     if facts.get("sync_binlog") != "1" {
         advice.push(
             "set sync_binlog=1: otherwise a power failure can remove committed changes from the server's log before they \
              are read, and nobody would notice"
+                .to_owned(),
+        );
+    }
+    if !facts.only_databases.is_empty() || !facts.ignored_databases.is_empty() {
+        advice.push(
+            "binlog_do_db or binlog_ignore_db is set: a truncate or a migration is not logged, and is found only by \
+             verification, if its session uses a database that is left out"
                 .to_owned(),
         );
     }
@@ -199,7 +210,7 @@ pub fn advice(facts: &Facts, loose: &[String]) -> Vec<String> {
 fn check_tables(facts: &Facts, wrong: &mut Vec<String>) {
     let listed = |list: &str, database: &str| list.split(',').any(|name| name.trim().eq_ignore_ascii_case(database));
     for table in &facts.tables {
-        let TableFacts { name, engine, cascades } = table;
+        let TableFacts { name, engine } = table;
         let database = &name.database;
         if !facts.only_databases.is_empty() && !listed(&facts.only_databases, database)
             || listed(&facts.ignored_databases, database)
@@ -208,12 +219,6 @@ fn check_tables(facts: &Facts, wrong: &mut Vec<String>) {
         }
         if !["innodb", "rocksdb"].contains(&engine.to_lowercase().as_str()) {
             wrong.push(format!("{name} uses the engine {engine}, which has no transactions: alter it to InnoDB"));
-        }
-        for key in cascades.iter().filter(|_| !facts.logs_cascades()) {
-            wrong.push(format!(
-                "{name} has the foreign key {key}, whose cascading changes are not logged: drop its action; or capture the table that \
-                 it refers to in the same [[source]], and name that as the one `parent` of this [[table]]"
-            ));
         }
     }
 }
@@ -235,11 +240,7 @@ mod tests {
         ];
         let variables =
             usual.iter().chain(changes).map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let table = |engine: &str| TableFacts {
-            name: TableName::new("shop", "orders"),
-            engine: engine.into(),
-            cascades: Vec::new(),
-        };
+        let table = |engine: &str| TableFacts { name: TableName::new("shop", "orders"), engine: engine.into() };
         Facts { variables, tables: vec![table("InnoDB")], ..Facts::default() }
     }
 
@@ -286,7 +287,7 @@ mod tests {
             ("gtid_slave_pos", "0-1-5"),
         ]);
         facts.tables[0].engine = "MyISAM".into();
-        facts.tables[0].cascades = vec!["fk_buyer".into()];
+
         facts.ignored_databases = "a,shop".into();
         let text = check(&facts, 7, DAY).expect_err("nothing is right").to_string();
         for part in
@@ -294,9 +295,7 @@ mod tests {
         {
             assert!(text.contains(part), "{part}: {text}");
         }
-        for part in
-            ["seconds=86400", "another server_id", "InnoDB", "fk_buyer", "binlog_ignore_db", "log_slave_updates"]
-        {
+        for part in ["seconds=86400", "another server_id", "InnoDB", "binlog_ignore_db", "log_slave_updates"] {
             assert!(text.contains(part), "{part}: {text}");
         }
     }

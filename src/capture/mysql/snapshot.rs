@@ -1,133 +1,179 @@
-//! Reads the existing rows of tables, all as of one place in the log, while other clients go on writing.
+//! Reads the existing rows of tables, while other clients go on writing.
 //!
-//! MariaDB returns the place with the snapshot itself (`binlog_snapshot_file`, `binlog_snapshot_position`), and no
-//! client waits. MySQL does not: there, the writers of these tables wait from the start of the snapshot until the query
-//! for the place is answered (`write_pause`).
-//!
-//! Invariant: the rows include every change before the place, and none after it.
+//! Invariant: rows and definitions are of one place in the log. Texts come as stored, and are decoded as the log's are.
 
-use std::collections::HashMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use holdfast_runtime::clock::instant;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, ResultSetStream, Row, Value};
+use mysql_async::{Conn, Row, Value};
 
+use super::polite_reader::PoliteReader;
 use super::server::Facts;
-use super::tables::quoted;
-use super::write_pause::WritePause;
-use super::{LogEnd, SourceClient};
-use crate::binlog::cell::{Civil, SourceCell, decimal_text};
-use crate::blocking_error::WorkError;
-use crate::mysql;
-use crate::rows::column_conversion::ColumnConversion;
-use crate::rows::column_mapping::{ColumnMapping, UsedColumn};
+use super::session::{ServerSession, resume_at};
+use super::snapshot_start::{self, SnapshotStart};
+use super::source::MysqlSource;
+use super::tables::{self, FoundTable, qualified};
+use super::{SourceClient, key_actions};
+use crate::binlog::cell::decimal_text;
+use crate::binlog::column_mapping::ColumnMapping;
+use crate::binlog::resume::{Resume, other_definition};
+use crate::binlog::source_tables::DefinedTable;
+use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
+use crate::interface::{SnapshotSink, SourceSnapshot, Work};
+use crate::position::LogPlace;
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::cell::{Civil, SourceCell};
+use crate::rows::column_conversion::{ColumnConversion, DeclaredColumn, UsedColumn};
 use crate::rows::table_names::TableName;
-use crate::settings::Settings;
 
-/// Where a snapshot stands in the log.
-pub struct SnapshotStart {
-    /// The place that the rows correspond to.
-    pub end: LogEnd,
-    /// Read the log from here on: an XA transaction that is committed after the snapshot may have its rows before it.
-    pub resume: LogEnd,
+pub struct MysqlSnapshot {
+    source: MysqlSource,
+    facts: Facts,
+    reader: PoliteReader,
+    start: SnapshotStart,
+    tables: Vec<(CapturedTable, Vec<FoundTable>)>,
 }
 
-/// After this time, an XA transaction that was prepared before the snapshot was left behind by its client.
-const MOST_XA_WAIT: Duration = Duration::from_secs(10);
-const XA_PAUSE: Duration = Duration::from_millis(20);
+async fn check_unchanged(
+    session: &mut ServerSession,
+    (captured, found): &(CapturedTable, Vec<FoundTable>),
+) -> Result<(), WorkError> {
+    match session.tables_of(captured, false).await? == *found {
+        true => Ok(()),
+        false => Err(WorkError::Failed("tables were made, altered or dropped while the snapshot began".into())),
+    }
+}
 
-/// Starts the transaction that sees the rows.
-pub async fn begin(
+impl MysqlSnapshot {
+    pub async fn begin(
+        mut session: ServerSession,
+        captured: Vec<CapturedTable>,
+        yields: bool,
+    ) -> Result<Self, WorkError> {
+        let (mut tables, mut locked) = (Vec::new(), BTreeSet::new());
+        for captured in captured {
+            let found = session.tables_of(&captured, false).await?;
+            // Before 8.0, a lock does not hold up what cascades to its table.
+            if session.facts.version() < (8, 0) {
+                locked.extend(
+                    key_actions::find(&mut session, &captured, &found).await?.watched.into_iter().map(|it| it.name),
+                );
+            }
+            tables.push((captured, found));
+        }
+        let names: Vec<TableName> = tables.iter().flat_map(|(_, found)| found).map(|it| it.name.clone()).collect();
+        locked.extend(names.iter().cloned());
+        let ServerSession { source, conn, facts } = &mut session;
+        let start =
+            snapshot_start::begin(&source.client, conn, facts, &Vec::from_iter(locked), &source.settings).await?;
+        for table in &tables {
+            check_unchanged(&mut session, table).await?;
+        }
+        let ServerSession { source, mut conn, facts } = session;
+        source.client.ask(conn.query_drop("set character_set_results = binary")).await?;
+        let reader = PoliteReader::new(&source.client, conn, if yields { &names } else { &[] });
+        Ok(Self { source, facts, reader, start, tables })
+    }
+}
+
+impl SourceSnapshot for MysqlSnapshot {
+    fn place(&self) -> LogPlace {
+        self.start.end.place
+    }
+
+    fn resume(&mut self) -> Work<'_, Resume> {
+        Box::pin(async move {
+            let mut all = Vec::new();
+            for (captured, found) in &self.tables {
+                all.extend(tables::defined(captured, found, self.place().position())?);
+            }
+            Ok(Resume {
+                tables: Arc::new(all),
+                ..resume_at(&self.source, &self.facts, &self.start.resume, self.place()).await?
+            })
+        })
+    }
+
+    fn read<'a>(&'a mut self, table: usize, sink: &'a mut dyn SnapshotSink, must_count: bool) -> Work<'a, ()> {
+        let (client, (captured, found)) = (&self.source.client, &self.tables[table]);
+        Box::pin(self.reader.read(async move |conn| {
+            for table in found {
+                let begun = instant();
+                let rows = read_rows(client, conn, (&table.name, &table.mapping(captured)?), sink).await?;
+                if must_count {
+                    check_count(conn, &table.name, rows, client.timeout + begun.elapsed() * 2).await?;
+                }
+            }
+            Ok(())
+        }))
+    }
+
+    fn differs_from<'a>(&'a mut self, table: usize, followed: &'a [DefinedTable]) -> Work<'a, Option<TableName>> {
+        Box::pin(async move {
+            let ((captured, found), position) = (&self.tables[table], self.place().position());
+            let followed: Vec<_> = followed.iter().filter(|it| it.since <= position).cloned().collect();
+            let own = tables::defined(captured, found, position)?;
+            let other = other_definition(&captured.table, [&own, &followed], self.facts.name_case()).cloned();
+            if other.is_some() {
+                // The follower is further, and may know of a later migration.
+                check_unchanged(&mut self.source.session().await?, &self.tables[table]).await?;
+            }
+            Ok(other)
+        })
+    }
+
+    fn end(self: Box<Self>) -> Work<'static, ()> {
+        Box::pin(self.reader.end())
+    }
+}
+
+async fn read_rows(
     client: &SourceClient,
     conn: &mut Conn,
-    facts: &Facts,
-    tables: &[TableName],
-    settings: &Settings,
-) -> Result<SnapshotStart, WorkError> {
-    client.ask(conn.query_drop("set session transaction isolation level repeatable read")).await?;
-    if mysql::is_maria(facts) {
-        let resume = mysql::log_end(client, conn, facts.log_end_query()).await?;
-        wait_for_prepared(client, conn).await?;
-        client.ask(conn.query_drop("start transaction with consistent snapshot")).await?;
-        let status: Vec<(String, String)> = client.ask(conn.query("show status like 'binlog_snapshot_%'")).await?;
-        let status: HashMap<String, String> =
-            status.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
-        let offset = status.get("binlog_snapshot_position").and_then(|offset| offset.parse().ok());
-        let file = status.get("binlog_snapshot_file").filter(|file| !file.is_empty());
-        let (file, offset) = file.zip(offset).ok_or_else(mysql::no_log)?;
-        let (log, place) = mysql::parse_position(file, offset)?;
-        return Ok(SnapshotStart { end: LogEnd { log, place, executed: String::new() }, resume });
-    }
-    // Before 8.0, a prepared transaction loses its locks with its client, so the pause would not wait for it.
-    let mut resume = None;
-    if facts.version() < (8, 0) {
-        resume = Some(mysql::log_end(client, conn, facts.log_end_query()).await?);
-        wait_for_prepared(client, conn).await?;
-    }
-    let pause = if tables.is_empty() { None } else { Some(WritePause::begin(client, tables, settings).await?) };
-    // If anything fails from here on, the connection is dropped, which releases the lock.
-    client.ask(conn.query_drop("start transaction with consistent snapshot")).await?;
-    let end = mysql::log_end(client, conn, facts.log_end_query()).await?;
-    if let Some(pause) = pause {
-        pause.end(client).await?;
-    }
-    Ok(SnapshotStart { resume: resume.unwrap_or_else(|| end.clone()), end })
-}
-
-/// Waits until the XA transactions have ended that are prepared now: the log has their rows further back.
-async fn wait_for_prepared(client: &SourceClient, conn: &mut Conn) -> Result<(), WorkError> {
-    let begun = instant();
-    let mut before: Option<Vec<XaRow>> = None;
-    loop {
-        let mut prepared: Vec<XaRow> = client.ask(conn.query("xa recover")).await?;
-        if let Some(before) = before {
-            prepared.retain(|name| before.contains(name));
+    (name, mapping): (&TableName, &ColumnMapping),
+    sink: &mut dyn SnapshotSink,
+) -> Result<u64, WorkError> {
+    let column = |(used, column): (&UsedColumn, &DeclaredColumn)| match used.conversion {
+        // A definition may show labels damaged.
+        ColumnConversion::Enum(_) | ColumnConversion::Set(_) => {
+            format!("convert({} using utf8mb4)", tables::quoted(&column.name))
         }
-        let Some((format, _, _, name)) = prepared.first() else { return Ok(()) };
-        if begun.elapsed() > MOST_XA_WAIT {
-            return Err(WorkError::Failed(format!(
-                "the XA transaction '{}' (format {format}) is prepared and does not end, so no snapshot can begin: commit it or \
-                    roll it back; `xa recover` lists all",
-                String::from_utf8_lossy(name)
-            )));
+        _ => tables::quoted(&column.name),
+    };
+    let columns: Vec<String> = mapping.used.iter().zip(mapping.read_columns()).map(column).collect();
+    let query = format!("select {} from {}", columns.join(", "), qualified(name));
+    let (mut rows, mut count) = (client.ask(conn.exec_stream::<Row, _, _>(query, ())).await?, 0);
+    while let Some(row) = client.ask(async { rows.next().await.transpose() }).await? {
+        count += 1;
+        if sink.push(name, &mapping.used, &cells(&row, mapping)) {
+            sink.flush().await?;
         }
-        before = Some(prepared);
-        tokio::time::sleep(XA_PAUSE).await;
     }
+    sink.flush().await.map(|()| count)
 }
 
-/// Format, lengths of the global and the branch part, and both.
-type XaRow = (i64, i64, i64, Vec<u8>);
-
-/// The rows of one table, as a stream.
-pub struct SnapshotRows<'c> {
-    rows: ResultSetStream<'c, 'c, 'static, Row, mysql_async::BinaryProtocol>,
-}
-
-/// Starts to read the columns that the `[[table]]` needs.
-pub async fn rows<'c>(
-    client: &SourceClient,
-    conn: &'c mut Conn,
-    name: &TableName,
-    mapping: &ColumnMapping,
-) -> Result<SnapshotRows<'c>, WorkError> {
-    let columns = &mapping.definition.columns;
-    let columns: Vec<String> = mapping.used.iter().map(|used| quoted(&columns[used.index].name)).collect();
-    let query = format!("select {} from {}.{}", columns.join(", "), quoted(&name.database), quoted(&name.table));
-    let rows = client.ask(conn.exec_stream::<Row, _, _>(query, ())).await?;
-    Ok(SnapshotRows { rows })
-}
-
-impl SnapshotRows<'_> {
-    pub async fn next(&mut self, client: &SourceClient) -> Result<Option<Row>, WorkError> {
-        client.ask(async { self.rows.next().await.transpose() }).await
+async fn check_count(conn: &mut Conn, name: &TableName, sent: u64, most: Duration) -> Result<(), WorkError> {
+    let query = format!("select count(*) from {}", qualified(name));
+    match super::with_timeout(most, conn.query_first::<u64, _>(query)).await?.unwrap_or(0) {
+        counted if counted == sent => Ok(()),
+        counted => {
+            let reason = format!("the server counts {counted} rows in {name}, and has sent {sent}");
+            Err(BlockingError::new(
+                BlockingErrorKind::Server,
+                reason,
+                "run `check table`, and connect without a proxy that limits results",
+            )
+            .into())
+        }
     }
 }
 
 /// The cells of a row, in the order of the `[[table]]`'s columns. A value of an unexpected form is one that cannot be read.
-pub fn cells<'r>(row: &'r Row, mapping: &ColumnMapping) -> Vec<SourceCell<'r>> {
+fn cells<'r>(row: &'r Row, mapping: &ColumnMapping) -> Vec<SourceCell<'r>> {
     let cell = |(index, used): (usize, &UsedColumn)| {
         cell(row.as_ref(index).unwrap_or(&Value::NULL), &used.conversion).unwrap_or(SourceCell::Unreadable)
     };
@@ -159,12 +205,12 @@ fn cell<'r>(value: &'r Value, conversion: &ColumnConversion) -> Option<SourceCel
             ColumnConversion::Bit => {
                 SourceCell::Bits(bytes.iter().fold(0, |value, byte| value << 8 | u64::from(*byte)))
             }
-            ColumnConversion::Binary { .. } => SourceCell::Bytes(bytes),
+
             ColumnConversion::Utf8
             | ColumnConversion::Latin1
             | ColumnConversion::Encoded(_)
-            | ColumnConversion::Enum(_)
-            | ColumnConversion::Set(_) => SourceCell::Text(std::str::from_utf8(bytes).ok()?),
+            | ColumnConversion::Binary { .. } => SourceCell::Bytes(bytes),
+            ColumnConversion::Enum(_) | ColumnConversion::Set(_) => SourceCell::Text(std::str::from_utf8(bytes).ok()?),
             _ => return None,
         },
     })

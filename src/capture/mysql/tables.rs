@@ -2,18 +2,18 @@
 //!
 //! Invariant: a definition is complete, hidden columns included, or the table is an error.
 
-use mysql_async::Conn;
+use holdfast_model::position::Position;
 use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error};
 
-use super::SourceClient;
-use super::server::{Facts, TableFacts};
+use super::{SourceClient, classify_error};
+use crate::binlog::column_mapping::ColumnMapping;
 use crate::binlog::created_table::{self, CreatedTable};
+use crate::binlog::source_tables::DefinedTable;
 use crate::binlog::statement;
 use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::cascade::rule::{CascadeRule, parent_key};
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::column_conversion::DeclaredColumn;
-use crate::rows::column_mapping::ColumnMapping;
 use crate::rows::column_rules::ColumnRules;
 use crate::rows::table_names::{NameCase, TableName};
 
@@ -26,11 +26,33 @@ pub struct FoundTable {
 }
 
 impl FoundTable {
-    /// Without the foreign key to its parent, which `cascade_rule` checks.
-    pub fn facts(&self, captured: &CapturedTable) -> TableFacts {
-        let (name, engine, mut cascades) = (self.name.clone(), self.engine.clone(), self.created.cascades.clone());
-        cascades.retain(|name| parent_key(&captured.table, &self.created).is_none_or(|key| key.name != *name));
-        TableFacts { name, engine, cascades }
+    pub fn mapping(&self, captured: &CapturedTable) -> Result<ColumnMapping, BlockingError> {
+        ColumnMapping::new(&captured.table, &self.name, self.created.definition.clone())
+    }
+}
+
+/// The definitions to store. An error names the columns that do not fit the `[[table]]`.
+pub fn defined(
+    captured: &CapturedTable,
+    found: &[FoundTable],
+    since: Position,
+) -> Result<Vec<DefinedTable>, BlockingError> {
+    let table = |it: &FoundTable| {
+        Ok(DefinedTable { name: it.name.clone(), definition: it.mapping(captured)?.trimmed(), since })
+    };
+    found.iter().map(table).collect()
+}
+
+/// Fails if the user may not read it. Then the server does not say whether it exists.
+pub async fn exists(client: &SourceClient, conn: &mut Conn, name: &TableName) -> Result<bool, WorkError> {
+    let table = qualified(name);
+    match client.ask(async { Ok(conn.query_drop(format!("select 1 from {table} limit 0")).await) }).await? {
+        Err(Error::Server(error)) if matches!(error.code, 1049 | 1146) => Ok(false),
+        Err(Error::Server(error)) if matches!(error.code, 1044 | 1142) => {
+            let remedy = format!("grant select on {table}, or on its database if the table is gone");
+            Err(BlockingError::new(BlockingErrorKind::Server, format!("the user may not read {name}"), remedy).into())
+        }
+        answer => answer.map(|()| true).map_err(classify_error),
     }
 }
 
@@ -75,32 +97,6 @@ pub async fn find(
     Ok(tables)
 }
 
-/// What capture has to do for the foreign key from these tables to their parent. `can_read`: the source may read tables again.
-pub async fn cascade_rule(
-    client: &SourceClient,
-    (conn, facts): (&mut Conn, &Facts),
-    (captured, found): (&CapturedTable, &[FoundTable]),
-    can_read: bool,
-) -> Result<Option<CascadeRule>, WorkError> {
-    let key = found.iter().find_map(|table| Some((table, parent_key(&captured.table, &table.created)?)));
-    let Some((table, key)) = key.filter(|_| !facts.logs_cascades()) else { return Ok(None) };
-    let refused = |way_out: String| {
-        let reason = format!("{} has the foreign key {}, whose cascading changes are not logged", table.name, key.name);
-        WorkError::from(BlockingError::new(
-            BlockingErrorKind::Server,
-            format!("{reason}: {way_out}"),
-            "or drop its action",
-        ))
-    };
-    let rule = CascadeRule::new(captured, &table.name, key, facts.name_case()).map_err(refused)?;
-    let parent = captured.parent.as_ref().expect("a rule has a parent");
-    let parents = find(client, conn, parent, facts.name_case(), true).await?;
-    if parents.iter().chain(found).any(|table| table.created.definition.row_end.is_some()) {
-        return Err(refused("drop the system versioning of child and parent".into()));
-    }
-    if can_read { Ok(Some(rule)) } else { Err(refused("give the [[source]] snapshot = true".into())) }
-}
-
 /// The text columns that are read and whose collation takes different texts for equal, as `shop.orders.status`.
 pub async fn loose_texts(
     client: &SourceClient,
@@ -137,7 +133,7 @@ pub async fn describe(
         };
     let columns = client.ask(conn.exec_map(query, (&name.database, &name.table), column)).await?;
     // Foreign keys and hidden columns are in no other place that the right to select opens.
-    let query = format!("show create table {}.{}", quoted(&name.database), quoted(&name.table));
+    let query = format!("show create table {}", qualified(name));
     let row: Option<mysql_async::Row> = client.ask(conn.query_first(query)).await?;
     let text = row.and_then(|row| row.get_opt::<Vec<u8>, _>(1)).and_then(Result::ok);
     let text = text.ok_or_else(|| WorkError::Failed(format!("the server does not show how {name} is defined")))?;
@@ -148,4 +144,8 @@ pub async fn describe(
 
 pub fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
+}
+
+pub fn qualified(name: &TableName) -> String {
+    format!("{}.{}", quoted(&name.database), quoted(&name.table))
 }

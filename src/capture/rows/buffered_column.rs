@@ -14,8 +14,8 @@ use holdfast_model::schema::{Column, ColumnType};
 use holdfast_model::table_history::RowTime;
 use holdfast_model::zone::Tz;
 
+use super::cell::SourceCell;
 use super::column_conversion::{self, ColumnConversion, FitError};
-use crate::binlog::cell::SourceCell;
 
 /// Which values of a column are not null. Empty as long as all of them are.
 #[derive(Default)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_model::schema::Table;
 
+use super::shard::SourceShard;
 use super::table_names::{NameCase, TableName, TablePattern};
 
 /// A `[[table]]`, and the tables of the database that bring its rows.
@@ -16,6 +17,8 @@ pub struct CapturedTable {
     pub patterns: Vec<TablePattern>,
     /// Its `parent`, if the same source captures that.
     pub parent: Option<Arc<CapturedTable>>,
+    /// If other sources bring rows, too.
+    pub shard: Option<SourceShard>,
 }
 
 impl CapturedTable {
@@ -26,6 +29,11 @@ impl CapturedTable {
 
     pub fn ancestors(&self) -> impl Iterator<Item = &Self> {
         std::iter::successors(self.parent.as_deref(), |table| table.parent.as_deref())
+    }
+
+    /// May it have rows that this source cannot give again? Then it must not begin from scratch.
+    pub fn keeps_other_rows(&self) -> bool {
+        self.table.history.outlives_source() || self.table.source_column().is_some()
     }
 
     pub fn is_one_table(&self) -> bool {

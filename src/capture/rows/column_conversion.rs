@@ -4,17 +4,17 @@
 //! them.
 
 use chrono::{NaiveDate, NaiveTime};
-use encoding_rs::Encoding;
+use flate2::{Decompress, FlushDecompress};
 use holdfast_model::local_time::to_utc;
 use holdfast_model::schema::ColumnType;
 use holdfast_model::zone::Tz;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::cell::{Civil, SourceCell};
+use super::charset::Charset;
 use super::column_rules::{ColumnRules, StoredColumn};
-use crate::binlog::cell::{Civil, SourceCell};
-use crate::binlog::logged_statement::GARBLED;
-use crate::binlog::statement::quoted;
+use super::sql_text::{GARBLED, quoted};
 
 /// A column as the database declares it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ impl DeclaredColumn {
             Some(ColumnConversion::Latin1) => (0..=u8::MAX).any(|byte| latin1(byte) == letter),
             // The Encoding Standard has more letters in gb2312 than servers do.
             Some(ColumnConversion::Encoded(encoding)) if self.charset.as_deref() != Some("gb2312") => {
-                letter < GARBLED && !encoding.encode(letter.encode_utf8(&mut [0; 4])).2
+                letter < GARBLED && encoding.has(letter)
             }
             _ => false,
         };
@@ -92,7 +92,7 @@ pub enum ColumnConversion {
     /// MySQL's latin1 is Windows-1252.
     Latin1,
     /// Text in another character set.
-    Encoded(&'static Encoding),
+    Encoded(&'static Charset),
     /// Bytes, which become hexadecimal digits; 16 of them the usual form of a UUID. Values of a fixed length lack their
     /// zeros at the end in the log.
     Binary {
@@ -108,6 +108,14 @@ pub enum ColumnConversion {
     Time,
     /// Cannot be captured, for this reason.
     Other(&'static str),
+}
+
+/// A database column that the `[[table]]` uses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UsedColumn {
+    /// Index among the database's columns.
+    pub index: usize,
+    pub conversion: ColumnConversion,
 }
 
 /// Why a value cannot be converted.
@@ -185,30 +193,6 @@ impl ColumnConversion {
     }
 }
 
-/// MySQL's character sets by the names of the Encoding Standard, where these differ.
-const ENCODINGS: [(&str, &str); 20] = [
-    ("gb2312", "gbk"),
-    ("sjis", "shift_jis"),
-    ("cp932", "shift_jis"),
-    ("ujis", "euc-jp"),
-    ("eucjpms", "euc-jp"),
-    ("euckr", "euc-kr"),
-    ("tis620", "windows-874"),
-    ("koi8r", "koi8-r"),
-    ("koi8u", "koi8-u"),
-    ("latin2", "iso-8859-2"),
-    ("latin5", "windows-1254"),
-    ("latin7", "iso-8859-13"),
-    ("greek", "iso-8859-7"),
-    ("hebrew", "iso-8859-8"),
-    ("cp1250", "windows-1250"),
-    ("cp1251", "windows-1251"),
-    ("cp1256", "windows-1256"),
-    ("cp1257", "windows-1257"),
-    ("cp866", "ibm866"),
-    ("macroman", "macintosh"),
-];
-
 fn text_conversion(charset: Option<&str>) -> ColumnConversion {
     let charset = charset.unwrap_or("utf8mb4");
     match charset {
@@ -216,10 +200,7 @@ fn text_conversion(charset: Option<&str>) -> ColumnConversion {
         "latin1" => return ColumnConversion::Latin1,
         _ => {}
     }
-    let standard = ENCODINGS.iter().find(|(name, _)| *name == charset).map_or(charset, |(_, standard)| standard);
-    let known = ["gbk", "gb18030", "big5"].contains(&standard) || standard != charset;
-    let encoding = Encoding::for_label(standard.as_bytes()).filter(|_| known);
-    encoding.map_or(
+    Charset::named(charset).map_or(
         ColumnConversion::Other("its character set is not known; convert it to utf8mb4"),
         ColumnConversion::Encoded,
     )
@@ -230,7 +211,7 @@ pub fn decoded(bytes: &[u8], charset: &str) -> Option<String> {
     match text_conversion(Some(charset)) {
         ColumnConversion::Utf8 => Some(String::from_utf8_lossy(bytes).into_owned()),
         ColumnConversion::Latin1 => Some(bytes.iter().copied().map(latin1).collect()),
-        ColumnConversion::Encoded(encoding) => Some(encoding.decode_without_bom_handling(bytes).0.into_owned()),
+        ColumnConversion::Encoded(encoding) => Some(encoding.decode(bytes).0),
         _ => None,
     }
 }
@@ -325,10 +306,13 @@ pub fn text(cell: SourceCell<'_>, conversion: &ColumnConversion, to: &mut Vec<u8
             bytes.iter().for_each(|byte| to.extend_from_slice(latin1(*byte).encode_utf8(&mut buffer).as_bytes()));
         }
         (SourceCell::Bytes(bytes), ColumnConversion::Encoded(encoding)) => {
-            let text = encoding.decode_without_bom_handling_and_without_replacement(bytes).ok_or(FitError::NotText)?;
+            let (text, false) = encoding.decode(bytes) else { return Err(FitError::NotText) };
             to.extend_from_slice(text.as_bytes());
         }
         (SourceCell::Bytes(bytes), ColumnConversion::Binary { length }) => hexadecimal(bytes, length.unwrap_or(0), to),
+        (SourceCell::Compressed(bytes), _) => {
+            text(SourceCell::Bytes(&inflated(bytes).ok_or(FitError::Form)?), conversion, to)?
+        }
         // MySQL stores an invalid enum value as the empty label 0.
         (SourceCell::Label(0), ColumnConversion::Enum(_)) => {}
         (SourceCell::Label(number), ColumnConversion::Enum(labels)) => {
@@ -354,6 +338,17 @@ pub fn text(cell: SourceCell<'_>, conversion: &ColumnConversion, to: &mut Vec<u8
         _ => return Err(FitError::Form),
     }
     Ok(())
+}
+
+/// The first byte is 0 before plain bytes. Otherwise it says whether zlib's frame is left out, and how many bytes the length takes.
+fn inflated(bytes: &[u8]) -> Option<Vec<u8>> {
+    let [header @ 1..=255, rest @ ..] = bytes else { return Some(bytes.get(1..).unwrap_or_default().to_vec()) };
+    let (length, packed) = rest.split_at_checked(usize::from(header & 7))?;
+    let length = length.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
+    let mut plain = Vec::new();
+    plain.try_reserve_exact(length).ok()?;
+    Decompress::new(header & 8 == 0).decompress_vec(packed, &mut plain, FlushDecompress::Finish).ok()?;
+    (plain.len() == length).then_some(plain)
 }
 
 /// Appends the bytes as digits, filled with zeros up to `length`.

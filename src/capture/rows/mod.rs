@@ -5,12 +5,12 @@
 pub mod batch_cutter;
 mod buffered_column;
 pub mod captured_table;
+pub mod cell;
+pub mod charset;
 pub mod column_conversion;
-pub mod column_mapping;
 pub mod column_rules;
-pub mod column_widening;
-pub mod kept_rows;
+pub mod notable;
 pub mod row_buffer;
-pub mod source_tables;
-pub mod table_mapping;
+pub mod shard;
+pub mod sql_text;
 pub mod table_names;

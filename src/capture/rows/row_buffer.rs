@@ -16,10 +16,9 @@ use holdfast_model::table_history::RowTime;
 use holdfast_model::zone::Tz;
 
 use super::buffered_column::BufferedColumn;
-use super::column_conversion::FitError;
-use super::column_mapping::ColumnMapping;
-use crate::binlog::cell::SourceCell;
-use crate::binlog::position::BinlogPosition;
+use super::cell::SourceCell;
+use super::column_conversion::{FitError, UsedColumn};
+use crate::position::LogPlace;
 
 /// Memory of a row besides its values.
 const ROW_BYTES: usize = 32;
@@ -29,6 +28,8 @@ pub struct RowBuffer {
     table: Arc<Table>,
     partitions: u16,
     zone: Tz,
+    /// The column that gets the source's name, and that name.
+    source: Option<(usize, Arc<str>)>,
     columns: Vec<BufferedColumn>,
     weights: Vec<i64>,
     positions: Vec<i128>,
@@ -67,6 +68,7 @@ impl RowBuffer {
         Self {
             columns: table.columns.iter().map(|column| BufferedColumn::new(column.kind)).collect(),
             partitions,
+            source: None,
             zone,
             weights: Vec::new(),
             positions: Vec::new(),
@@ -74,6 +76,10 @@ impl RowBuffer {
             scratch: Vec::new(),
             table,
         }
+    }
+
+    pub fn of_source(self, name: &str) -> Self {
+        Self { source: self.table.source_column().map(|column| (column, name.into())), ..self }
     }
 
     pub fn table(&self) -> &Arc<Table> {
@@ -89,15 +95,17 @@ impl RowBuffer {
     /// the row counts nowhere, and answers state it as missing until it is repaired or deleted.
     pub fn push(
         &mut self,
-        mapping: &ColumnMapping,
+        used: &[UsedColumn],
         cells: &[SourceCell<'_>],
         weight: i64,
         position: Position,
     ) -> Result<(), (usize, FitError)> {
         let row = self.weights.len();
         let mut wrong = None;
-        let columns = self.table.columns.iter().zip(&mut self.columns).zip(&mapping.used).zip(cells);
+        let source = self.source.as_ref().map(|(at, name)| (*at, SourceCell::Text(name)));
+        let columns = self.table.columns.iter().zip(&mut self.columns).zip(used).zip(cells);
         for (index, (((column, values), used), cell)) in columns.enumerate() {
+            let cell = source.as_ref().filter(|(at, _)| *at == index).map_or(cell, |(_, name)| name);
             if column.dropped {
                 values.push_missing(true);
             } else if let Err(error) = values.push(column, &used.conversion, *cell, self.zone) {
@@ -119,9 +127,9 @@ impl RowBuffer {
     }
 
     /// The value of one of a row's key columns, whether the row is kept or not. `None`: it cannot be read.
-    pub fn key_of(&self, mapping: &ColumnMapping, cells: &[SourceCell<'_>], at: usize) -> Option<Key> {
+    pub fn key_of(&self, used: &[UsedColumn], cells: &[SourceCell<'_>], at: usize) -> Option<Key> {
         let mut value = BufferedColumn::new(self.table.columns[at].kind);
-        value.push(&self.table.columns[at], &mapping.used[at].conversion, cells[at], self.zone).ok()?;
+        value.push(&self.table.columns[at], &used[at].conversion, cells[at], self.zone).ok()?;
         value.into_key()
     }
 
@@ -153,7 +161,7 @@ impl RowBuffer {
     }
 
     /// Gives the rows new positions, at this place of the log; `number` counts on.
-    pub fn reposition(&mut self, place: BinlogPosition, number: &mut u32) {
+    pub fn reposition(&mut self, place: LogPlace, number: &mut u32) {
         for position in &mut self.positions {
             *number += 1;
             *position = place.row_position(*number).0 as i128;
@@ -174,6 +182,7 @@ impl RowBuffer {
         let left = self.positions.partition_point(|position| *position <= from.0 as i128);
         Self {
             table: self.table.clone(),
+            source: self.source.clone(),
             columns: self.columns.iter_mut().map(|column| column.split_off(left)).collect(),
             weights: self.weights.split_off(left),
             positions: self.positions.split_off(left),
@@ -188,7 +197,7 @@ impl RowBuffer {
         if self.weights.is_empty() {
             return Vec::new();
         }
-        let fresh = Self::new(self.table.clone(), self.partitions, self.zone);
+        let fresh = Self { source: self.source.clone(), ..Self::new(self.table.clone(), self.partitions, self.zone) };
         let Self { table, columns, weights, positions, partition_of, .. } = std::mem::replace(self, fresh);
         let kinds = table.columns.iter().map(|column| column.kind);
         let mut arrays: Vec<ArrayRef> =

@@ -3,6 +3,7 @@ use holdfast_model::rows::{POSITION, WEIGHT};
 use holdfast_model::schema::TableConfig;
 
 use super::*;
+use crate::binlog::column_mapping::ColumnMapping;
 use crate::rows::column_conversion::DeclaredColumn;
 use crate::rows::table_names::TableName;
 use arrow::array::AsArray;
@@ -46,7 +47,7 @@ proptest! {
             let at = at.map_or(SourceCell::Null, |at| SourceCell::Instant((at + 1) * 3_600_000_000));
             let cells = [SourceCell::Int(*id), SourceCell::Text(shop), amount, SourceCell::Null, SourceCell::Null, at];
             let weight = if *is_gone { -1 } else { 1 };
-            prop_assert_eq!(buffer.push(&mapping, &cells, weight, Position(index as u128 + 7)), Ok(()));
+            prop_assert_eq!(buffer.push(&mapping.used, &cells, weight, Position(index as u128 + 7)), Ok(()));
         }
         prop_assert_eq!(buffer.size().rows, rows.len());
         let mut seen = 0;
@@ -81,7 +82,7 @@ fn an_update_is_one_change_wherever_it_has_a_row() {
                 SourceCell::Null,
                 SourceCell::Null,
             ];
-            buffer.push(&mapping, &cells, weight, Position(index as u128 + 1)).expect("it fits");
+            buffer.push(&mapping.used, &cells, weight, Position(index as u128 + 1)).expect("it fits");
         }
         buffer.cut().iter().map(|part| (part.rows.num_rows(), part.changes)).collect::<Vec<_>>()
     };
@@ -114,7 +115,7 @@ fn rows_and_their_size_are_split_at_a_position() {
                 SourceCell::Null,
                 SourceCell::Null,
             ];
-            buffer.push(&mapping, &cells, 1, Position(id as u128)).expect("it fits");
+            buffer.push(&mapping.used, &cells, 1, Position(id as u128)).expect("it fits");
         }
         let all = buffer.size();
         let mut rest = buffer.split_off(Position(from));
@@ -131,5 +132,5 @@ fn a_null_in_a_column_that_forbids_it_is_an_error_with_the_column() {
     let mut buffer = RowBuffer::new(table, 5, Tz::UTC);
     let cells =
         [SourceCell::Int(1), SourceCell::Null, SourceCell::Null, SourceCell::Null, SourceCell::Null, SourceCell::Null];
-    assert_eq!(buffer.push(&mapping, &cells, 1, Position(1)), Err((1, FitError::Null)));
+    assert_eq!(buffer.push(&mapping.used, &cells, 1, Position(1)), Err((1, FitError::Null)));
 }

@@ -6,8 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::binlog::logged_statement::GARBLED;
-use crate::binlog::statement::is_word;
+use super::sql_text::{GARBLED, is_word};
 
 /// Does the server tell names apart by the case of their letters (`lower_case_table_names=0`)?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

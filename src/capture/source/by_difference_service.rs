@@ -66,7 +66,7 @@ pub async fn choose(
     for partition in partitions(parts) {
         let found = match counted.once((table, partition), OWNER_WAIT, |_| true).await {
             Ok(found) => found,
-            Err(error) if table.history.outlives_source() || way == ReadingWay::Parked => return Err(error),
+            Err(error) if captured.keeps_other_rows() || way == ReadingWay::Parked => return Err(error),
             Err(error) => {
                 warn!(
                     source = parts.source.name,
@@ -88,9 +88,9 @@ pub async fn choose(
     let is_whole = complete_from <= needed.unwrap_or(Day::MIN);
     match way {
         ReadingWay::Parked => Ok((way, next)),
-        _ if is_empty => Ok((ReadingWay::Anew, next.anew(parts.clock.now_ms()))),
-        _ if table.history.outlives_source() && !is_whole => Err(lacks_rows(table, complete_from).into()),
-        _ if table.history.outlives_source() || is_whole && !has_rejected => Ok((way, next)),
+        _ if is_empty && table.source_column().is_none() => Ok((ReadingWay::Anew, next.anew(parts.clock.now_ms()))),
+        _ if captured.keeps_other_rows() && !is_whole => Err(lacks_rows(table, complete_from).into()),
+        _ if captured.keeps_other_rows() || is_whole && !has_rejected => Ok((way, next)),
         _ => Ok((ReadingWay::Anew, next.anew(parts.clock.now_ms()))),
     }
 }
@@ -115,6 +115,7 @@ fn lacks_rows(table: &Table, complete_from: Day) -> BlockingError {
         table.present_name
     );
     let remedy = match complete_from {
+        Day::MAX if table.source_column().is_some() => "give the cluster a cold tier".to_owned(),
         Day::MAX => format!("give the cluster a cold tier, or set archived_after_days = {NEVER_ARCHIVED}"),
         day => format!("set captured_from = \"{}\" to leave earlier days as they are", day_text(day)),
     };

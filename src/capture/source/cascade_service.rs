@@ -13,7 +13,6 @@ use holdfast_model::block::Day;
 use holdfast_model::id::PartitionId;
 use holdfast_model::position::Position;
 use holdfast_model::rows::{as_unreadable, weights};
-use holdfast_rpc::counted_service::ReadCounted;
 use holdfast_rpc::counted_table::{CountedPlaces, CountedTable};
 use holdfast_tiers::archive::file_service::{self, Compute, OffThread};
 use holdfast_tiers::archive::row_filter::RowFilter;
@@ -31,7 +30,7 @@ use crate::compare::counted_service::CountedSide;
 use crate::compare::later_changes::LaterChanges;
 use crate::rows::batch_cutter::BatchCutter;
 use crate::rows::row_buffer::PartitionBuffer;
-use crate::rows::source_tables::SourceTables;
+use crate::rows::shard::SourceShard;
 
 /// Each has one file in memory.
 const PARTITIONS_AT_ONCE: usize = 4;
@@ -42,7 +41,8 @@ const GAP_WAIT: Duration = Duration::from_secs(3);
 pub struct CascadingCut<'a> {
     pub parts: &'a CaptureParts,
     pub links: &'a [CascadeLink],
-    pub sources: &'a SourceTables,
+    /// By table: its snapshot has all changes before this position.
+    pub since: &'a [Position],
     pub cutter: &'a BatchCutter,
     /// By partition: if the cut was published before, mq has it from here on.
     pub mq_from: &'a [Offset],
@@ -66,7 +66,7 @@ impl CascadingCut<'_> {
     ) -> Result<(), BlockingError> {
         for link in self.links {
             let mut own: Vec<_> = deletes.extract_if(.., |delete| delete.child == link.child).collect();
-            own.retain(|delete| !self.sources.is_in_snapshot(link.child, delete.position));
+            own.retain(|delete| delete.position >= self.since[link.child]);
             if own.is_empty() {
                 continue;
             }
@@ -149,7 +149,7 @@ impl ChildLookup<'_> {
             self.counted.once((table, partition), GAP_WAIT, is_whole).await
         };
         waited.await.map_err(|error| anyhow!(error.to_text()))?;
-        let read = ReadCounted { partition, table: table.name.clone(), with_rows: true };
+        let read = self.counted.request(table, partition, true);
         let mut found = self.counted.owners.read(read).await?;
         let is_usable = has_reached(&found) && is_whole(&found) && self.counted_to(&found) < Position::LAST;
         let places = found.rows.take().filter(|_| is_usable);
@@ -203,6 +203,7 @@ impl ChildLookup<'_> {
     }
 
     fn keep(&self, found: &mut Vec<RecordBatch>, rows: RecordBatch) -> Result<()> {
+        let rows = SourceShard::own_rows(self.cut.parts.tables[self.child].shard.as_ref(), rows)?;
         if rows.num_rows() == 0 {
             return Ok(());
         }

@@ -8,10 +8,8 @@ use holdfast_model::position::Position;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::blocking_error::{BlockingError, BlockingErrorKind};
-use crate::checkpoint::{LogCheckpoint, TableReading, TableReadings};
+use crate::checkpoint::{DefinedTable, LogCheckpoint, TableReading, TableReadings};
 use crate::rows::captured_table::CapturedTable;
-use crate::rows::column_mapping::ColumnMapping;
-use crate::rows::source_tables::DefinedTable;
 use crate::rows::table_names::NameCase;
 
 /// Why tables are read again, and which.
@@ -33,11 +31,13 @@ pub fn rules(captured: &CapturedTable) -> u64 {
     if let Some((parent, link)) = captured.parent.as_ref().zip(captured.table.parent.as_ref()) {
         described.extend(format!("{} {}", parent.table.name, link.column).bytes());
     }
+    described.extend(captured.shard.iter().flat_map(|shard| shard.names.join("/").into_bytes()));
+    described.extend(captured.table.widened().bytes());
     xxh3_64(&described)
 }
 
-fn defined<'a>(log: &'a LogCheckpoint, captured: &'a CapturedTable) -> impl Iterator<Item = &'a DefinedTable> {
-    log.tables.iter().filter(|table| captured.has(&table.name, NameCase::Ignored))
+pub fn defined<'a>(log: &'a LogCheckpoint, captured: &'a CapturedTable) -> impl Iterator<Item = &'a DefinedTable> {
+    log.resume.tables.iter().filter(|table| captured.has(&table.name, NameCase::Ignored))
 }
 
 /// How the checkpoint's tables were read. A table that is not captured now misses changes from here on.
@@ -71,12 +71,7 @@ pub fn tables_to_read(
     for captured in tables {
         let (name, reading) = (&captured.table.name, readings.get(&*captured.table.name));
         let read_by = reading.and_then(|reading| reading.rules);
-        // Of columns that were not read, the checkpoint has no type.
-        let is_unread =
-            |it: &DefinedTable| ColumnMapping::new(&captured.table, &it.name, it.definition.clone()).is_err();
-        let has_local_times = |table: &DefinedTable| {
-            table.definition.columns.iter().any(|column| column.base().eq_ignore_ascii_case("datetime"))
-        };
+        let is_unread = |it: &DefinedTable| !it.has_columns_of(&captured.table);
         let is_moved = log.zones.get(&**name).is_some_and(|before| *before != zone(captured));
         let reason = match () {
             () if read_by.is_none() => "is new in the source, or was not followed all the time",
@@ -90,7 +85,7 @@ pub fn tables_to_read(
             () if read_by != Some(rules(captured)) => {
                 "is read from other tables or columns, or has a different archiving rule"
             }
-            () if is_moved && defined(log, captured).any(has_local_times) => {
+            () if is_moved && defined(log, captured).any(DefinedTable::has_local_times) => {
                 "has another zone for its datetime values, or other rules for it"
             }
             () => continue,
@@ -112,8 +107,8 @@ pub fn tables_to_read(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::binlog::position::{BinlogPosition, LogName};
     use crate::checkpoint::{Checkpoint, Stage, TableGeneration};
+
     use crate::rows::table_names::TablePattern;
     use holdfast_model::codec;
     use holdfast_model::schema::Table;
@@ -124,6 +119,7 @@ mod tests {
         let table = Table::new(&toml::from_str(&text).expect("a table")).expect("it is consistent");
         CapturedTable {
             parent: None,
+            shard: None,
             table: table.into(),
             patterns: vec![TablePattern::parse(&format!("shop.{name}")).expect("a name")],
         }
@@ -132,13 +128,9 @@ mod tests {
     /// As the last release saved it for `orders` and `items`.
     fn earlier() -> LogCheckpoint {
         LogCheckpoint {
-            log: LogName { prefix: "binlog".into() },
             position: Position::ZERO,
             at_ms: 0,
-            resume: BinlogPosition::default(),
-            skip_to: Position::ZERO,
-            tables: Vec::new(),
-            gtids: None,
+            resume: Default::default(),
             mq_from: Vec::new(),
             direct_path_used: false,
             zones: ["orders", "items"].map(|table| (table.to_owned(), "UTC".to_owned())).into(),

@@ -2,64 +2,87 @@
 //!
 //! Invariant: a table that is left out is *parked*: its answers state a gap until it fits and was read again. If no table fits, the source stops.
 
-use mysql_async::Conn;
-
+use super::known_tables::KnownTable;
 use super::parts_service::CaptureParts;
 use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::mysql::server::{self, Facts};
-use crate::mysql::tables::{self, FoundTable};
-use crate::mysql::{self, SourceClient};
+use crate::checkpoint::TableReading;
+use crate::interface::{ChangeSource, FitFor, SourceSession};
 use crate::rows::captured_table::CapturedTable;
-use crate::rows::column_mapping::ColumnMapping;
 
-/// How closely a table is looked at.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FitFor {
-    /// The log has the columns as they were then, so today's do not matter.
-    Following,
-    /// It may have been dropped.
-    ReadingAgain,
-    FirstReading,
-}
-
-/// Why the table cannot be captured, if so. Notes its `found_cascade`. `facts` are of a server that is set up for capture.
+/// Why the table cannot be captured, if so. Notes its `found_actions`.
 pub async fn misfit(
-    (parts, client): (&CaptureParts, &SourceClient),
-    (conn, facts): (&mut Conn, &Facts),
+    parts: &CaptureParts,
+    session: &mut dyn SourceSession,
     captured: &CapturedTable,
     purpose: FitFor,
 ) -> Result<Option<BlockingError>, WorkError> {
-    let found = match tables::find(client, conn, captured, facts.name_case(), purpose == FitFor::FirstReading).await {
+    let actions = match session.inspect(captured, purpose).await {
         Err(WorkError::Blocked(error)) => return Ok(Some(error)),
-        found => found?,
+        actions => actions?,
     };
-    let cascade = match tables::cascade_rule(client, (conn, facts), (captured, &found), parts.source.snapshot).await {
-        Err(WorkError::Blocked(error)) => return Ok(Some(error)),
-        cascade => cascade?,
-    };
-    parts.known.change(&captured.table.name, |table| table.found_cascade = cascade);
+    let cascade = actions.cascade;
+    parts.known.change(&captured.table.name, |table| table.found_actions = actions);
     if let Some(parent) = captured.parent.as_ref().filter(|parent| cascade.is_some() && parts.is_parked(parent)) {
         let reason =
             format!("its rows are deleted with those of '{}', which cannot be captured", parent.table.present_name);
         return Ok(Some(BlockingError::new(BlockingErrorKind::Server, reason, "repair that table")));
     }
-    let facts = Facts { tables: found.iter().map(|table| table.facts(captured)).collect(), ..facts.clone() };
-    let unmapped = |table: FoundTable| ColumnMapping::new(&captured.table, &table.name, table.created.definition).err();
-    let error = server::check(&facts, parts.source.server_id(), parts.settings.log_kept).err();
-    Ok(error.or_else(|| found.into_iter().filter(|_| purpose != FitFor::Following).find_map(unmapped)))
+    Ok(None)
+}
+
+/// Names a table that the log knows and the user cannot see. A comparison would remove its rows.
+pub async fn hidden_table(
+    parts: &CaptureParts,
+    session: &mut dyn SourceSession,
+    captured: &CapturedTable,
+) -> Result<Option<BlockingError>, WorkError> {
+    let mut logged = parts.known.get(&captured.table.name).logged();
+    logged.retain(|name| captured.has(name, session.name_case()));
+    match session.check_readable(&logged).await {
+        Err(WorkError::Blocked(error)) => Ok(Some(error)),
+        checked => checked.map(|()| None),
+    }
+}
+
+/// Fails unless the tables can be followed as they were read.
+pub async fn check_followed(parts: &CaptureParts, session: &mut dyn SourceSession) -> Result<(), WorkError> {
+    for captured in parts.tables.iter().filter(|captured| !parts.is_parked(captured)) {
+        let name = &captured.table.name;
+        match misfit(parts, session, captured, FitFor::Following).await? {
+            // The reading parks it.
+            Some(error) if parts.source.snapshot && parts.tables.len() > 1 => {
+                return Err(BlockingError::read_again(vec![name.clone()], &error.reason).into());
+            }
+            Some(error) => return Err(error.into()),
+            None => {}
+        }
+        let KnownTable { found_actions: found, reading, .. } = parts.known.get(name);
+        let reading = reading.unwrap_or_default();
+        if !parts.source.snapshot {
+            parts.known.change(name, |table| table.reading = Some(TableReading { watched: found.watched, ..reading }));
+        } else if found.cascade != reading.cascade || !found.watched.iter().all(|it| reading.watched.contains(it)) {
+            let reason = "its foreign keys have changed, or whether the server logs their cascades";
+            return Err(BlockingError::read_again(vec![name.clone()], reason).into());
+        }
+    }
+    Ok(())
 }
 
 /// Parks those of these tables that do not fit, and no others.
 pub async fn park_misfits(
-    (parts, client): (&CaptureParts, &SourceClient),
-    (conn, facts): (&mut Conn, &Facts),
+    parts: &CaptureParts,
+    session: &mut dyn SourceSession,
     tables: &[CapturedTable],
 ) -> Result<(), WorkError> {
     let (mut first, mut parents_first) = (None, tables.iter().collect::<Vec<_>>());
     parents_first.sort_by_key(|captured| captured.ancestors().count());
     for captured in parents_first {
-        let error = misfit((parts, client), (&mut *conn, facts), captured, purpose(parts, captured)).await?;
-        parts.known.change(&captured.table.name, |table| table.trouble = error.as_ref().map(ToString::to_string));
+        let error = misfit(parts, session, captured, purpose(parts, captured)).await?;
+        // That stops no source: its answers may have lacked rows all along, and the log may still drop the table.
+        let hidden = hidden_table(parts, session, captured).await?;
+        parts.known.change(&captured.table.name, |table| {
+            table.trouble = error.as_ref().or(hidden.as_ref()).map(ToString::to_string)
+        });
         first = first.or(error);
     }
     let has_others = parts.tables.iter().any(|captured| !parts.is_parked(captured));
@@ -79,12 +102,12 @@ fn purpose(parts: &CaptureParts, captured: &CapturedTable) -> FitFor {
 }
 
 /// Has parked tables read that fit by now.
-pub async fn look_at_parked(parts: &CaptureParts, client: &SourceClient) {
+pub async fn look_at_parked(parts: &CaptureParts, source: &dyn ChangeSource) {
     for captured in parts.tables.iter().filter(|captured| parts.is_parked(captured)) {
         let look = async {
-            let mut conn = client.connect().await?;
-            let facts = mysql::facts(client, &mut conn).await?;
-            misfit((parts, client), (&mut conn, &facts), captured, purpose(parts, captured)).await
+            let mut session = source.connect().await?;
+            let error = misfit(parts, &mut *session, captured, purpose(parts, captured)).await?;
+            hidden_table(parts, &mut *session, captured).await.map(|hidden| error.or(hidden))
         };
         // The follower reports a server that does not answer.
         let Ok(error) = look.await else { continue };

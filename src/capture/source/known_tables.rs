@@ -2,14 +2,15 @@
 //!
 //! Invariant: an order stays noted until its work has begun, and one to read until a checkpoint has it. Only what a finished reading has put in force is in `TableReading`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use holdfast_rpc::source_table::Verification;
 use holdfast_runtime::locks::lock;
 
-use crate::cascade::rule::CascadeRule;
-use crate::checkpoint::{TableReading, TableReadings};
+use crate::cascade::rule::KeyActions;
+use crate::checkpoint::{DefinedTable, TableReading, TableReadings};
+use crate::rows::table_names::TableName;
 
 #[derive(Debug, Clone, Default)]
 pub struct KnownTable {
@@ -18,7 +19,9 @@ pub struct KnownTable {
     /// Why it cannot be captured. The source goes on without it.
     pub trouble: Option<String>,
     /// As the database had it when it was last looked at. A reading puts it in force.
-    pub found_cascade: Option<CascadeRule>,
+    pub found_actions: KeyActions,
+    /// Its tables, as the log's follower has them now.
+    pub defined: Arc<[DefinedTable]>,
     /// Why it is to be read again.
     pub wants_reading: Option<String>,
     pub wants_verification: bool,
@@ -30,6 +33,19 @@ pub struct KnownTable {
     pub has_unused_ids: bool,
     /// Since when this process follows it, Unix milliseconds.
     pub watched_since_ms: Option<i64>,
+}
+
+impl KnownTable {
+    /// The tables that the log knows to exist.
+    pub fn logged(&self) -> BTreeSet<TableName> {
+        let undefined = self.reading.iter().flat_map(|reading| &reading.undefined);
+        self.defined.iter().map(|table| &table.name).chain(undefined).cloned().collect()
+    }
+
+    /// Has it verified soon.
+    pub fn doubt(&mut self, now_ms: i64) {
+        self.reading.iter_mut().for_each(|reading| reading.doubted_ms = Some(now_ms));
+    }
 }
 
 /// By the name of the `[[table]]`. A source's pieces of work and its handle share it.
@@ -52,7 +68,7 @@ impl KnownTables {
 
     /// For checkpoints.
     pub fn readings(&self) -> TableReadings {
-        self.each(|table| table.reading)
+        self.each(|table| table.reading.clone())
     }
 
     /// Takes over what a checkpoint says. A verification may be newer than it.
@@ -60,8 +76,9 @@ impl KnownTables {
         let mut tables = lock(&self.0);
         readings.keys().for_each(|name| _ = tables.entry(name.clone()).or_default());
         for (name, table) in tables.iter_mut() {
-            let agreed_ms = table.reading.and_then(|reading| reading.agreed_ms);
-            table.reading = readings.get(name).map(|it| TableReading { agreed_ms: it.agreed_ms.max(agreed_ms), ..*it });
+            let agreed_ms = table.reading.as_ref().and_then(|reading| reading.agreed_ms);
+            table.reading =
+                readings.get(name).map(|it| TableReading { agreed_ms: it.agreed_ms.max(agreed_ms), ..it.clone() });
         }
     }
 }

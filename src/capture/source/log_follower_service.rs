@@ -4,8 +4,6 @@
 //! Invariant: mq has acknowledged every change before a checkpoint. The checkpoint also keeps the table definitions
 //! that are valid there.
 
-use std::sync::Arc;
-
 use holdfast_model::position::Position;
 use holdfast_runtime::metrics::SourceLabel;
 use holdfast_tiers::TierError;
@@ -17,22 +15,16 @@ use super::cascade_service::CascadingCut;
 use super::parts_service::{CaptureParts, CaptureReport};
 use super::publishing_service::{AckedBatch, BatchPublisher};
 use super::retraction_service::{StreamIncarnation, close_gaps};
-use super::source_service::SourceWorker;
-use crate::binlog::log::{LogReader, LogStart};
-use crate::binlog::position::{BinlogPosition, without_time};
-use crate::binlog::prepared_transactions::RestartPoint;
 use crate::blocking_error::BlockingError;
-use crate::cascade::parent_deletes::ParentDeletes;
+use crate::cascade::parent_deletes::{CascadeLink, ParentDelete, cascade_links};
 use crate::checkpoint::acks::{AckTracker, CheckpointCandidate};
 use crate::checkpoint::rewind_offsets::RewindOffsets;
 use crate::checkpoint::{Checkpoint, Generations, LogCheckpoint, Stage, source_id};
+use crate::interface::{CutChanges, FollowedTable, LogEndMark, LoggedTables, SourceLog, SourceSession};
+use crate::position::{LogPlace, without_time};
 use crate::rows::batch_cutter::{BatchCutter, OutgoingBatch};
 use crate::rows::captured_table::CapturedTable;
-use crate::rows::column_mapping::ColumnMapping;
-use crate::rows::row_buffer::{PartitionBuffer, RowBuffer};
-use crate::rows::source_tables::{DefinedTable, SourceTable, TableRole};
-use crate::rows::table_mapping::{TableMapping, TargetTable};
-use crate::rows::table_names::NameCase;
+use crate::rows::row_buffer::PartitionBuffer;
 
 /// An idle source saves a checkpoint only after this many save intervals: about once a minute.
 const IDLE_SAVE_FACTOR: i64 = 60;
@@ -42,8 +34,10 @@ pub struct LogFollower {
     pub cutter: BatchCutter,
     pub acks: AckTracker,
     pub publisher: BatchPublisher,
-    pub reader: LogReader,
-    pub server: String,
+    pub log: Box<dyn SourceLog>,
+    links: Vec<CascadeLink>,
+    /// By table: its snapshot has all changes before this position.
+    since: Vec<Position>,
     incarnation: u64,
     generations: Generations,
     /// Everything that the database had committed by this time was read.
@@ -53,7 +47,8 @@ pub struct LogFollower {
     started_at_ms: i64,
     /// Where the log ended at a time, until reading gets there.
     pub end_seen: Option<LogEndMark>,
-    definitions: Arc<Vec<DefinedTable>>,
+    /// The last such row since the last report.
+    unreadable: Option<String>,
     /// Counted since the last report.
     unreported_changes: u64,
     /// The mq offsets from which a failover would have to look for rows after a checkpoint.
@@ -67,7 +62,7 @@ pub struct LogFollower {
     saved_ms: i64,
     /// The place of the error that blocks the source. Everything before it is published, since an operator may order
     /// `pass`.
-    pub blocked_at: Option<BinlogPosition>,
+    pub blocked_at: Option<LogPlace>,
     /// Another owner has the source.
     pub is_fenced: bool,
     /// Rows that the database had by this time may have taken the direct path (Unix milliseconds).
@@ -78,39 +73,6 @@ pub struct LogFollower {
 
 /// The outcome of saving a checkpoint.
 type Saved = Result<Result<Checkpoint, TierError>, JoinError>;
-
-/// The log ended at this place at this time (Unix milliseconds).
-pub type LogEndMark = (i64, BinlogPosition);
-
-/// The `[[table]]`s of the source, without rows.
-pub fn empty_targets(parts: &CaptureParts) -> Vec<TargetTable> {
-    let target = |captured: &CapturedTable| TargetTable {
-        captured: captured.clone(),
-        buffer: RowBuffer::new(captured.table.clone(), parts.partitions, parts.zone(captured)),
-    };
-    parts.tables.iter().map(target).collect()
-}
-
-/// The tables that a checkpoint defines, each with its `[[table]]`. Copies that an online schema change makes have none.
-pub fn source_tables(
-    parts: &CaptureParts,
-    defined: &[DefinedTable],
-    case: NameCase,
-) -> Result<Vec<SourceTable>, BlockingError> {
-    let source = |table: &DefinedTable| {
-        let DefinedTable { name, definition, since } = table;
-        let target = parts.tables.iter().position(|captured| captured.has(name, case));
-        let role = match target {
-            Some(target) => {
-                let mapping = ColumnMapping::new(&parts.tables[target].table, name, definition.clone())?;
-                TableRole::Captured(target, Arc::new(mapping))
-            }
-            None => TableRole::Copy(definition.clone()),
-        };
-        Ok(SourceTable { name: name.clone(), since: *since, role })
-    };
-    defined.iter().map(source).collect()
-}
 
 /// A cutter for these `[[table]]`s, of which everything up to a position was published.
 pub fn batch_cutter<'a>(
@@ -126,27 +88,25 @@ pub fn batch_cutter<'a>(
 
 impl LogFollower {
     /// Starts at a checkpoint.
-    pub fn new(worker: &SourceWorker, checkpoint: &Checkpoint, at: &LogCheckpoint) -> Result<Self, BlockingError> {
-        let parts = &worker.parts;
-        // Whether the case of letters matters is known once the server is connected.
-        let sources = source_tables(parts, &at.tables, worker.name_case)?;
+    pub fn new(
+        parts: &CaptureParts,
+        session: &dyn SourceSession,
+        checkpoint: &Checkpoint,
+        at: &LogCheckpoint,
+    ) -> Result<Self, BlockingError> {
+        let followed = |captured: &CapturedTable| FollowedTable {
+            captured: captured.clone(),
+            buffer: parts.buffer(captured),
+            reading: parts.known.get(&captured.table.name).reading.unwrap_or_default(),
+            is_parked: parts.is_parked(captured),
+        };
+        let tables: Vec<_> = parts.tables.iter().map(followed).collect();
+        let (links, log) = (cascade_links(&tables), session.log(at, tables)?);
+        let since = |tables: &LoggedTables| tables.defined.iter().map(|table| table.since).max().unwrap_or_default();
+        let since: Vec<Position> = log.tables().iter().map(since).collect();
         // A table that was read again later has everything up to then.
-        let from = |target: usize| {
-            let is_of = |table: &&SourceTable| matches!(table.role, TableRole::Captured(of, _) if of == target);
-            sources.iter().filter(is_of).map(|table| table.since).max().unwrap_or_default().max(at.position)
-        };
-        let from: Vec<Position> = (0..parts.tables.len()).map(from).collect();
+        let from: Vec<Position> = since.iter().map(|since| at.position.max(*since)).collect();
         let of = StreamIncarnation { generations: &checkpoint.generations, incarnation: checkpoint.incarnation };
-        let start = LogStart {
-            log: at.log.clone(),
-            place: at.resume,
-            floor: at.position,
-            skip_to: at.skip_to,
-            gtids: at.gtids.clone(),
-            can_refresh: parts.source.snapshot,
-        };
-        let mut reader = LogReader::new(start, TableMapping::new(empty_targets(parts), sources));
-        reader.mapping().parent_deletes = ParentDeletes::new(&parts.tables, |captured| parts.cascade(captured));
         Ok(Self {
             cutter: batch_cutter(parts, of, parts.tables.iter().zip(from.iter().copied())),
             acks: AckTracker::new(&from, parts.partitions),
@@ -154,15 +114,17 @@ impl LogFollower {
                 Some(gates) => BatchPublisher::new(parts.mq.clone(), parts.settings.clone()).with_gates(gates.clone()),
                 None => BatchPublisher::new(parts.mq.clone(), parts.settings.clone()),
             },
-            server: checkpoint.server.clone(),
+
             incarnation: checkpoint.incarnation,
             generations: checkpoint.generations.clone(),
             at_ms: at.at_ms,
             open_gaps: checkpoint.open_gaps.clone(),
-            started_at_ms: at.at_ms,
+            started_at_ms: parts.clock.now_ms(),
             end_seen: None,
-            definitions: Arc::new(reader.sources().defined()),
-            reader,
+            log,
+            links,
+            since,
+            unreadable: None,
             unreported_changes: 0,
             rewind: RewindOffsets::new(at.mq_from.clone()),
             acked_candidate: None,
@@ -190,42 +152,39 @@ impl LogFollower {
         }
         let now_ms = parts.clock.now_ms();
         self.rewind.observe_end(now_ms, self.end_seen);
-        if let Some((at_ms, place)) = self.end_seen.take_if(|(_, place)| *place <= self.reader.resume()) {
+        let is_heartbeat = self.cutter.is_heartbeat_due(now_ms);
+        if let Some((at_ms, _)) = self.end_seen.take_if(|end| self.log.reach(*end, is_heartbeat)) {
             self.at_ms = at_ms;
-            if self.cutter.is_heartbeat_due(now_ms) {
-                self.reader.advance_idle(place, at_ms);
-            }
         }
         // Do not use the events' own times: a session can set them to anything.
         let at_ms = self.at_ms;
-        let changes = self.reader.take_changes();
+        let CutChanges { to, rows, deletes, changes, notable, doubted, have_tables_changed } =
+            self.log.cut(self.blocked_at);
+        if have_tables_changed {
+            self.note_tables(parts);
+        }
+        for table in doubted {
+            parts.known.change(&parts.tables[table].table.name, |table| table.doubt(now_ms));
+        }
+        self.unreadable = notable.unreadable.or(self.unreadable.take());
         self.unreported_changes += changes;
         if changes > 0 {
             let label = SourceLabel { source: parts.source.name.clone() };
             parts.metrics.changes_ingested.get_or_create(&label).inc_by(changes);
         }
-        if let Some((table, row)) = self.reader.mapping().notable.crossing.take() {
+        if let Some((table, row)) = notable.crossing {
             let what = format!(
                 "has a row whose time has moved across captured_from: {row}. Delete it from the loaded days if it was there, or load \
                  it if it is there now"
             );
             parts.known.change(&table, |table| table.difference = Some((now_ms, what)));
         }
-        // Split a transaction by its size alone. If the server crashes in the middle of it, any owner that reads it,
-        // even from an older checkpoint, splits it in the same way, and so knows whether a part was published as
-        // committed.
-        let is_blocked_within = self.blocked_at.is_some_and(|place| place > self.reader.resume());
-        let is_large = parts.settings.is_full(self.reader.open_transaction_size());
-        let is_split = (is_blocked_within || is_large) && self.reader.can_split();
-        let to = if is_split { self.reader.position() } else { self.reader.complete_position() };
-        let Some(rows) = self.cut_with_cascades(parts, to).await else { return };
-        let RestartPoint { place: resume, gtids } = self.reader.restart();
-        let outgoing = self.cutter.cut(now_ms, to, at_ms, rows, all);
-        let tables = self.current_definitions();
-        let mq_from = self.rewind.offsets_for(resume);
+        let Some(rows) = self.with_cascades(parts, rows, deletes).await else { return };
+        let (outgoing, resume) = (self.cutter.cut(now_ms, to, at_ms, rows, all), self.log.resume());
+        let mq_from = self.rewind.offsets_for(resume.place);
         // Once the log must be read again, no later checkpoint is valid.
         if !self.publisher.must_reread() {
-            self.acks.add_candidate(CheckpointCandidate { to, at_ms, resume, tables, gtids, mq_from });
+            self.acks.add_candidate(CheckpointCandidate { to, at_ms, resume, mq_from });
         }
         for batch in outgoing {
             self.publish(parts, batch).await;
@@ -235,15 +194,19 @@ impl LogFollower {
         }
     }
 
-    /// Takes the rows up to a position, with those that went with deleted parents.
-    async fn cut_with_cascades(&mut self, parts: &CaptureParts, to: Position) -> Option<Vec<Vec<PartitionBuffer>>> {
-        let (mut rows, deletes) = (self.reader.cut(to), self.reader.mapping().parent_deletes.cut(to));
+    /// Adds the rows that went with deleted parents.
+    async fn with_cascades(
+        &mut self,
+        parts: &CaptureParts,
+        mut rows: Vec<Vec<PartitionBuffer>>,
+        deletes: Vec<ParentDelete>,
+    ) -> Option<Vec<Vec<PartitionBuffer>>> {
         let Some(first) = deletes.first() else { return Some(rows) };
         // Set before the wait, since this future may be dropped.
         let child = parts.tables[first.child].table.name.clone();
         self.lost_cut = Some(BlockingError::read_again(vec![child], "the search for deleted rows was interrupted"));
-        let (links, mq_from) = (self.reader.mapping().parent_deletes.links.clone(), self.rewind.current());
-        let cut = CascadingCut { parts, links: &links, sources: self.reader.sources(), cutter: &self.cutter, mq_from };
+        let mq_from = self.rewind.current();
+        let cut = CascadingCut { parts, links: &self.links, since: &self.since, cutter: &self.cutter, mq_from };
         self.lost_cut = cut.complete(&mut rows, deletes).await.err();
         self.lost_cut.is_none().then_some(rows)
     }
@@ -276,29 +239,28 @@ impl LogFollower {
         self.open_gaps.clear();
     }
 
-    /// The current table definitions.
-    fn current_definitions(&mut self) -> Arc<Vec<DefinedTable>> {
-        if self.reader.have_definitions_changed() {
-            self.definitions = Arc::new(self.reader.sources().defined());
+    /// Tells verification and readings which tables the log knows.
+    pub fn note_tables(&self, parts: &CaptureParts) {
+        for (captured, LoggedTables { defined, undefined }) in parts.tables.iter().zip(self.log.tables()) {
+            parts.known.change(&captured.table.name, |table| {
+                table.defined = defined.into();
+                table.reading.get_or_insert_default().undefined = undefined;
+            });
         }
-        self.definitions.clone()
     }
 
     fn checkpoint(&self, parts: &CaptureParts, candidate: &CheckpointCandidate) -> Checkpoint {
         let log = LogCheckpoint {
-            log: self.reader.log().clone(),
             position: candidate.to,
             at_ms: candidate.at_ms,
-            resume: candidate.resume,
-            skip_to: self.reader.skip_to(),
-            tables: candidate.tables.to_vec(),
-            gtids: candidate.gtids.clone(),
+            resume: candidate.resume.clone(),
             mq_from: candidate.mq_from.to_vec(),
             zones: parts.zones(),
             readings: parts.known.readings(),
             direct_path_used: candidate.at_ms <= self.direct_until_ms || !self.publisher.close_direct_path_if_clean(),
         };
-        let (server, generations, open_gaps) = (self.server.clone(), self.generations.clone(), self.open_gaps.clone());
+        let (server, generations, open_gaps) =
+            (self.saved.server.clone(), self.generations.clone(), self.open_gaps.clone());
         Checkpoint { server, incarnation: self.incarnation, generations, stage: Stage::Log(log), open_gaps }
     }
 
@@ -388,9 +350,9 @@ impl LogFollower {
         self.finish_saving(&parts.source.name).await;
     }
 
-    pub fn report(&mut self, report: &watch::Sender<CaptureReport>) {
+    pub fn report(&mut self, report: &watch::Sender<CaptureReport>, trouble: Option<&str>) {
         let changes = std::mem::take(&mut self.unreported_changes);
-        let unreadable = self.reader.mapping().notable.unreadable.take();
+        let unreadable = self.unreadable.take();
         if let Some(row) = &unreadable {
             warn!(row, "a row has a value that cannot be read; it is missing until it is repaired in the source");
         }
@@ -398,8 +360,9 @@ impl LogFollower {
             report.changes += changes;
             report.unreadable = unreadable.or(report.unreadable.take());
             report.position = self.acks.high();
-            report.place = self.reader.place();
+            report.place = LogPlace::of(self.log.position());
             report.at_ms = self.at_ms;
+            report.parked = trouble.map(str::to_owned);
             report.in_flight = self.publisher.in_flight();
         });
     }

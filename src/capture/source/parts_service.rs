@@ -16,14 +16,15 @@ use holdfast_tiers::mq::Mq;
 use serde::Serialize;
 
 use super::known_tables::KnownTables;
-use crate::binlog::position::BinlogPosition;
-use crate::blocking_error::{BlockingError, WorkError};
+use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::cascade::rule::CascadeRule;
 use crate::checkpoint::CheckpointStore;
 use crate::compare::counted_service::CountedSide;
-use crate::mysql::settings::SourceSettings;
+use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
+use crate::rows::row_buffer::RowBuffer;
 use crate::settings::Settings;
+use crate::source_settings::SourceSettings;
 
 /// Everything that a source needs to run.
 #[derive(Clone)]
@@ -53,6 +54,10 @@ impl CaptureParts {
     /// The name under which the table's rows are published.
     pub fn stream(&self, captured: &CapturedTable) -> String {
         format!("{}/{}", self.source.name, captured.stream())
+    }
+
+    pub fn buffer(&self, captured: &CapturedTable) -> RowBuffer {
+        RowBuffer::new(captured.table.clone(), self.partitions, self.zone(captured)).of_source(&self.source.name)
     }
 
     pub fn is_parked(&self, captured: &CapturedTable) -> bool {
@@ -97,7 +102,7 @@ pub struct CaptureReport {
     pub changes: u64,
     /// The last row with a value that cannot be read: table, key, column and why. Answers state such rows as missing.
     pub unreadable: Option<String>,
-    /// Why the source goes on without some of its tables.
+    /// Why the source goes on without some of its tables, or without the primary's time.
     pub parked: Option<String>,
     /// What a verification has found within the last minute.
     pub differed: Option<String>,
@@ -105,7 +110,7 @@ pub struct CaptureReport {
     #[serde(skip)]
     pub position: Position,
     #[serde(skip)]
-    pub place: BinlogPosition,
+    pub place: LogPlace,
     /// Everything that the database had committed by this time was read (Unix milliseconds).
     pub at_ms: i64,
     /// Batches that mq has not acknowledged.
@@ -117,7 +122,8 @@ pub fn tier_failure(error: TierError) -> WorkError {
     match error {
         TierError::Fenced { .. } => WorkError::Fenced,
         TierError::Damaged { .. } => {
-            BlockingError::unreadable(error.to_string(), "what holdfast has stored of this source is damaged").into()
+            let remedy = "use the release that has stored this; or give the [[source]] another name, which reads its tables again";
+            BlockingError::new(BlockingErrorKind::Server, error.to_string(), remedy).into()
         }
         _ => WorkError::Failed(error.to_string()),
     }

@@ -3,78 +3,46 @@
 //! Invariant: rows that were read survive a lost connection. Before a source stops at an error, everything before the
 //! error is published and saved.
 
-use std::time::Duration;
-
-use holdfast_runtime::clock::{Clock, instant};
-use mysql_async::Conn;
-use tokio::sync::watch;
+use holdfast_runtime::clock::instant;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
-use tracing::warn;
 
-use super::fitness_service::{FitFor, misfit};
-use super::log_follower_service::{LogEndMark, LogFollower};
-use super::parts_service::CaptureParts;
+use super::fitness_service::check_followed;
+use super::log_follower_service::LogFollower;
+use super::retraction_service::furthest_published;
 use super::server_failover_service;
 use super::source_service::{SourceWorker, stop_requested};
 use super::state::SourceWork;
 use super::verification_service::TableWatcher;
-use crate::binlog::gtid::GtidSet;
-use crate::binlog::log::LogReader;
-use crate::binlog::position::{BinlogPosition, without_time};
-use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
-use crate::checkpoint::Stage;
-use crate::mysql::log::{self, LogEvent, LogStream};
-use crate::mysql::server;
-use crate::mysql::{self, LogEnd, SourceClient};
-
-/// The most events read in a row before publishing and saving get a turn.
-const MAX_EVENTS_PER_TURN: usize = 512;
-
-/// Polls the end of the server's log beside the event stream.
-struct LogEndPoller {
-    ends: watch::Receiver<Option<LogEndMark>>,
-    _task: JoinSet<()>,
-}
-
-impl LogEndPoller {
-    fn start(client: &SourceClient, mut conn: Conn, query: &'static str, clock: &Clock, every: Duration) -> Self {
-        let (sender, ends) = watch::channel(None);
-        let (client, clock) = (client.clone(), clock.clone());
-        let mut task = JoinSet::new();
-        task.spawn(async move {
-            loop {
-                // Take the time before the query: its answer covers everything committed by then.
-                let now_ms = clock.now_ms();
-                match mysql::log_end(&client, &mut conn, query).await {
-                    Ok(end) => sender.send_replace(Some((now_ms, end.place))),
-                    // The stream's own connection reports what is wrong.
-                    Err(_) => return,
-                };
-                tokio::time::sleep(every).await;
-            }
-        });
-        Self { ends, _task: task }
-    }
-}
+use crate::blocking_error::{BlockingError, WorkError};
+use crate::checkpoint::{Checkpoint, Stage};
+use crate::interface::SourceSession;
+use crate::position::without_time;
 
 impl SourceWorker {
     pub async fn follow(&mut self) -> Result<SourceWork, WorkError> {
-        let mut follower = match self.follower.take() {
-            Some(follower) => follower,
-            None => self.follower_at_checkpoint()?,
-        };
-        follower.reader.reread_transaction();
         let mut stop_signal = self.stop_signal.clone();
-        let result = tokio::select! {
-            biased;
-            // The next owner reads again what was cut and not published by now.
-            () = stop_requested(&mut stop_signal) => {
-                follower.drain_and_save(&self.parts).await;
-                return Err(WorkError::Failed("the source was stopped".into()));
-            }
-            result = self.follow_across_crashes(&mut follower) => result,
+        let (mut follower, is_new) = match self.follower.take() {
+            Some(follower) => (follower, false),
+            None => tokio::select! {
+                () = stop_requested(&mut stop_signal) => return Err(WorkError::Failed("the source was stopped".into())),
+                follower = self.follower_at_checkpoint() => match follower? {
+                    Some(follower) => (follower, true),
+                    None => return server_failover_service::begin(self).await,
+                },
+            },
         };
+        follower.note_tables(&self.parts);
+        let result = tokio::select! {
+        biased;
+        // The next owner reads again what was cut and not published by now.
+        () = stop_requested(&mut stop_signal) => {
+            follower.drain_and_save(&self.parts).await;
+            return Err(WorkError::Failed("the source was stopped".into()));
+        }
+        result = self.stream_log(&mut follower, is_new) => result, };
+        follower.log.close();
+        follower.note_tables(&self.parts);
         if result == Ok(SourceWork::Follow) {
             // Read again from the checkpoint: mq now gets the rows that only gates had, and they count once.
             follower.save(&self.parts);
@@ -109,12 +77,21 @@ impl SourceWorker {
         self.reload_checkpoint().await;
     }
 
-    fn follower_at_checkpoint(&self) -> Result<LogFollower, WorkError> {
-        let checkpoint = self.checkpoint.as_ref();
-        match checkpoint.map(|checkpoint| (checkpoint, &checkpoint.stage)) {
-            Some((checkpoint, Stage::Log(log))) => Ok(LogFollower::new(self, checkpoint, log)?),
-            _ => Err(WorkError::Failed("the source has no checkpoint in a log".into())),
+    /// `None`: the url leads to another server.
+    async fn checked_session(&self, server: &str) -> Result<Option<Box<dyn SourceSession>>, WorkError> {
+        let mut session = self.source.connect().await?;
+        if session.server() != server {
+            return Ok(None);
         }
+        check_followed(&self.parts, &mut *session).await.map(|()| Some(session))
+    }
+
+    async fn follower_at_checkpoint(&self) -> Result<Option<LogFollower>, WorkError> {
+        let Some(checkpoint @ Checkpoint { stage: Stage::Log(log), .. }) = &self.checkpoint else {
+            return Err(WorkError::Failed("the source has no checkpoint in a log".into()));
+        };
+        let session = self.checked_session(&checkpoint.server).await?;
+        Ok(session.map(|session| LogFollower::new(&self.parts, &*session, checkpoint, log)).transpose()?)
     }
 
     /// Reloads the checkpoint after the follower was given up. If the masters do not answer, the last one that they
@@ -131,38 +108,19 @@ impl SourceWorker {
         }
     }
 
-    /// Follows the log. If the server was killed while it wrote the log, continues in the next file.
-    async fn follow_across_crashes(&mut self, follower: &mut LogFollower) -> Result<SourceWork, WorkError> {
-        let truncated = match self.stream_log(follower).await {
-            Err(WorkError::TruncatedLog(error)) => error,
-            result => return result,
-        };
-        let (mut conn, place) = (self.client.connect().await?, follower.reader.place());
-        let is_same = self.check_server(&mut conn).await?.identity() == follower.server;
-        let files =
-            if is_same { mysql::files(&self.client, &mut conn, follower.reader.log()).await? } else { Vec::new() };
-        if !files.iter().any(|end| end.file == place.file) {
-            // The url leads to another server now, or the file was purged. The next connection finds out which.
-            return Err(WorkError::Failed(truncated.reason));
+    async fn stream_log(&mut self, follower: &mut LogFollower, is_checked: bool) -> Result<SourceWork, WorkError> {
+        let (parts, followed) = (self.parts.clone(), follower.saved().clone());
+        if !is_checked && self.checked_session(&followed.server).await?.is_none() {
+            return Ok(SourceWork::FailOver);
         }
-        let Some(next) = files.iter().find(|end| end.file > place.file) else { return Err(truncated.into()) };
-        follower.reader.continue_after_crash(BinlogPosition::new(next.file, 4)).map_err(|error| error.at(place))?;
-        Err(WorkError::Failed(format!(
-            "{}: the server crashed there, and its log continues in the next file",
-            truncated.reason
-        )))
-    }
-
-    async fn stream_log(&mut self, follower: &mut LogFollower) -> Result<SourceWork, WorkError> {
-        let Some((mut stream, poller)) = self.connect(follower).await? else { return Ok(SourceWork::FailOver) };
-        let settings = self.parts.settings.clone();
-        let (parts, client, followed) = (self.parts.clone(), self.client.clone(), follower.saved().clone());
-        let mut watching = JoinSet::new();
-        watching.spawn(TableWatcher { parts, client, followed }.run());
+        follower.log.open(Box::pin(furthest_published(&parts, &followed))).await?;
+        (self.lost_log_ms, follower.end_seen) = (None, None);
+        let (settings, mut watching) = (parts.settings.clone(), JoinSet::new());
+        watching.spawn(TableWatcher { parts, source: self.source.clone(), followed }.run());
         let (mut flush, mut save) = (interval(settings.flush.duration()), interval(settings.save.duration()));
         flush.set_missed_tick_behavior(MissedTickBehavior::Delay);
         save.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (connected, before) = (instant(), follower.reader.position());
+        let (connected, before) = (instant(), follower.log.position());
         let mut last_event = connected;
         while !follower.is_fenced {
             tokio::select! {
@@ -171,13 +129,12 @@ impl SourceWorker {
                             Some(saved) = follower.saving.join_next() => follower.on_saved(&self.parts.source.name, saved),
                             _ = save.tick() => follower.save(&self.parts),
                             _ = flush.tick() => {
-                                if follower.end_seen.is_none() {
-                                    follower.end_seen = *poller.ends.borrow();
-                                }
-                                if poller.ends.has_changed().is_err() || last_event.elapsed() > settings.silence.duration() {
-                                    return Err(WorkError::Failed("the server has stopped sending".into()));
-                                }
-                                if follower.should_reread() {
+                                let (end, trouble) = follower.log.end()?;
+                    follower.end_seen = follower.end_seen.or(end);
+                    if last_event.elapsed() > settings.silence.duration() {
+                        return Err(WorkError::silence());
+                    }
+                    if follower.should_reread() {
                                     return Ok(SourceWork::Follow);
                                 }
                                 self.check_wanted_readings()?;
@@ -187,15 +144,15 @@ impl SourceWorker {
             follower.check_cascades()?;
                                 // Waiting for mq must not count as the server's silence.
                                 last_event += started.elapsed();
-                                follower.report(&self.report);
+                                follower.report(&self.report, trouble);
                             }
-                            event = stream.next() => {
+                            is_full = follower.log.read() => {
                                 last_event = instant();
-                                read_available(&mut stream, event, &mut follower.reader, &self.parts)?;
+                                let is_full = is_full?;
                                 // An answer from the server is not enough: the source may fail at the same event each time.
-                                self.made_progress |= without_time(follower.reader.position()) > before
+                                self.made_progress |= without_time(follower.log.position()) > before
                                     || connected.elapsed() > settings.silence.duration();
-                                if settings.is_full(follower.reader.size()) {
+                                if is_full {
                                     follower.flush(&self.parts, false).await;
             follower.check_cascades()?;
                                     last_event = instant();
@@ -216,99 +173,4 @@ impl SourceWorker {
             None => Ok(()),
         }
     }
-
-    /// Checks the server and opens its log. `None`: it is another server, and GTIDs may identify the same transactions
-    /// there.
-    async fn connect(&mut self, follower: &mut LogFollower) -> Result<Option<(LogStream, LogEndPoller)>, WorkError> {
-        let mut conn = self.client.connect().await?;
-        let facts = self.check_server(&mut conn).await?;
-        follower.reader.set_name_case(self.name_case);
-        if facts.identity() != follower.server {
-            if follower.reader.has_gtids() {
-                return Ok(None);
-            }
-            let (known, found) = (&follower.server, facts.identity());
-            let reason = format!(
-                "the source was read from the server {known}, whose transactions have no GTIDs, but the url leads to \
-                    {found}"
-            );
-            let remedy = "positions in another server's log mean nothing: point the url at the old server, or capture \
-                under a new source name";
-            return Err(BlockingError::new(BlockingErrorKind::Server, reason, remedy).into());
-        }
-        for captured in self.parts.tables.iter().filter(|captured| !self.parts.is_parked(captured)) {
-            match misfit((&self.parts, &self.client), (&mut conn, &facts), captured, FitFor::Following).await? {
-                // The reading parks it.
-                Some(error) if self.parts.source.snapshot && self.parts.tables.len() > 1 => {
-                    return Err(BlockingError::read_again(vec![captured.table.name.clone()], &error.reason).into());
-                }
-                Some(error) => return Err(error.into()),
-                None => {}
-            }
-            let known = self.parts.known.get(&captured.table.name);
-            if known.found_cascade != known.reading.and_then(|reading| reading.cascade) {
-                let reason = "the foreign key to its parent has changed, or whether the server logs its cascades";
-                return Err(BlockingError::read_again(vec![captured.table.name.clone()], reason).into());
-            }
-        }
-        let (log, place) = (follower.reader.log(), follower.reader.restart().place);
-        mysql::check_retained(&self.client, &mut conn, log, place).await?;
-        let settings = &self.parts.settings;
-        let poller = LogEndPoller::start(
-            &self.client,
-            conn,
-            facts.log_end_query(),
-            &self.parts.clock,
-            settings.flush.duration(),
-        );
-        let conn = self.client.connect().await?;
-        let stream = log::open(&self.client, conn, self.parts.source.server_id(), (log, place), settings).await?;
-        Ok(Some((stream, poller)))
-    }
-
-    /// Checks that the server is set up for capture, whatever its tables are like.
-    pub async fn check_server(&mut self, conn: &mut Conn) -> Result<server::Facts, WorkError> {
-        let facts = mysql::facts(&self.client, conn).await?;
-        self.name_case = facts.name_case();
-        server::check(&facts, self.parts.source.server_id(), self.parts.settings.log_kept)?;
-        Ok(facts)
-    }
-
-    /// The transactions before a place in the log. Without them capture works, too, but cannot fail over to another
-    /// server.
-    pub async fn gtids(&self, facts: &server::Facts, end: &LogEnd) -> Option<GtidSet> {
-        let query = async {
-            // Use a connection of its own: the query may take long, and a timeout must not cost the snapshot its
-            // connection.
-            let mut conn = self.client.connect().await?;
-            mysql::gtids(&self.client, &mut conn, facts, end).await
-        };
-        query.await.unwrap_or_else(|trouble: WorkError| {
-            warn!(
-                source = self.parts.source.name,
-                ?trouble,
-                "cannot read the server's GTIDs, so the source cannot move to another server"
-            );
-            None
-        })
-    }
-}
-
-/// Reads an event, and those that are already buffered.
-fn read_available(
-    stream: &mut LogStream,
-    first: Result<LogEvent, WorkError>,
-    log: &mut LogReader,
-    parts: &CaptureParts,
-) -> Result<(), WorkError> {
-    log.read(&first?.event())?;
-    // Take no event from the stream that is not read: it would be lost.
-    for _ in 1..MAX_EVENTS_PER_TURN {
-        if parts.settings.is_full(log.size()) {
-            break;
-        }
-        let Some(next) = stream.next_buffered() else { break };
-        log.read(&next?.event())?;
-    }
-    Ok(())
 }

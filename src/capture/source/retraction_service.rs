@@ -12,7 +12,7 @@ use super::parts_service::{CaptureParts, tier_failure};
 use super::publishing_service::BatchPublisher;
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::checkpoint::retraction::{OPENING_SPAN, Retraction, beyond};
-use crate::checkpoint::{Generations, retraction_id, source_id};
+use crate::checkpoint::{Checkpoint, Generations, Stage, retraction_id, source_id};
 use crate::rows::batch_cutter::OutgoingBatch;
 use crate::rows::captured_table::CapturedTable;
 
@@ -26,6 +26,32 @@ pub async fn mq_ends(parts: &CaptureParts) -> Result<Vec<Offset>, WorkError> {
     let reads = partitions(parts).map(|partition| parts.mq.read(partition, Offset::MAX, 0));
     let reads = try_join_all(reads).await.map_err(tier_failure)?;
     Ok(reads.into_iter().map(|read| read.end).collect())
+}
+
+/// How far owners have published beyond this checkpoint. What mq does not show soon is left to verification.
+pub async fn furthest_published(parts: &CaptureParts, checkpoint: &Checkpoint) -> Position {
+    const MOST_READS: usize = 16;
+    let Checkpoint { stage: Stage::Log(log), generations, incarnation, .. } = checkpoint else { return Position::ZERO };
+    let ids: Vec<_> =
+        parts.tables.iter().map(|it| source_id(&parts.source.name, it, generations, *incarnation)).collect();
+    let mut furthest = log.position;
+    let search = async {
+        for (partition, mut offset) in partitions(parts).zip(log.mq_from.clone()) {
+            for _ in 0..MOST_READS {
+                let Ok(read) = parts.mq.read(partition, offset, parts.settings.read_bytes.bytes()).await else {
+                    return;
+                };
+                let own = read.batches.iter().map(|(_, batch)| &batch.header).filter(|it| ids.contains(&it.source));
+                furthest = own.map(|it| it.span.to).filter(|to| *to < Position::LAST).fold(furthest, Position::max);
+                offset = read.batches.last().map_or(read.end, |(last, _)| last + 1);
+                if offset >= read.end {
+                    break;
+                }
+            }
+        }
+    };
+    let _ = tokio::time::timeout(parts.settings.answer.duration(), search).await;
+    furthest
 }
 
 /// An incarnation of the source's streams.
@@ -78,7 +104,7 @@ fn check_kept(partition: PartitionId, offset: Offset, read: &MqRead) -> Result<(
         return Ok(());
     }
     let reason = format!("mq has trimmed rows in partition {partition} that have to be taken back");
-    let remedy = "capture it under a new source name, and recreate the metrics' tables; [gate] mq_keep sets how long mq keeps rows";
+    let remedy = "[gate] mq_keep sets how long mq keeps rows";
     Err(BlockingError::unreadable(reason, remedy))
 }
 

@@ -7,7 +7,6 @@ use holdfast_model::id::PartitionId;
 use holdfast_model::position::Position;
 use holdfast_rpc::counted_table::CountedTable;
 use holdfast_runtime::metrics::SourceLabel;
-use mysql_async::Conn;
 use tracing::warn;
 
 use super::by_difference_service::{self, COUNTING_WAIT, ReadingWay, progress};
@@ -24,12 +23,13 @@ use crate::checkpoint::retraction::{CLOSING_SPAN, OPENING_SPAN};
 use crate::compare::compared_rows::ComparedSide;
 use crate::compare::comparison_service::TableComparison;
 use crate::compare::difference;
-use crate::mysql::snapshot as rows_of;
+use crate::interface::{SnapshotSink, SourceSnapshot, Work};
 use crate::rows::batch_cutter::BatchCutter;
 use crate::rows::captured_table::CapturedTable;
-use crate::rows::column_mapping::ColumnMapping;
+use crate::rows::cell::SourceCell;
+use crate::rows::column_conversion::UsedColumn;
+use crate::rows::notable::unreadable_row;
 use crate::rows::row_buffer::{PartitionBuffer, RowBuffer};
-use crate::rows::table_mapping::unreadable_row;
 use crate::rows::table_names::TableName;
 
 /// A snapshot that is being published.
@@ -56,6 +56,7 @@ impl RowPublishing {
         worker: &mut SourceWorker,
         mut before: Checkpoint,
         captured: &[CapturedTable],
+        opened_ms: i64,
     ) -> Result<Self, WorkError> {
         let mut comparable = vec![true; captured.len()];
         'choice: loop {
@@ -64,7 +65,7 @@ impl RowPublishing {
                 let counted = parts.counted.as_ref().filter(|_| *is_comparable);
                 let (way, generation) = by_difference_service::choose(&parts, counted, (captured, &before)).await?;
                 begun.generations.insert(captured.table.name.to_string(), generation);
-                let buffer = RowBuffer::new(captured.table.clone(), parts.partitions, parts.zone(captured));
+                let buffer = parts.buffer(captured);
                 tables.push(ReadTable { way, buffer, comparison: None });
             }
             // Save before publishing: the next attempt must use other ids.
@@ -78,8 +79,7 @@ impl RowPublishing {
             note_ids(&tables, true);
             let of = StreamIncarnation { generations: &begun.generations, incarnation: begun.incarnation };
             let cutter = batch_cutter(&parts, of, captured.iter().map(|table| (table, OPENING_SPAN.to)));
-            let (mut publisher, opened_ms) =
-                (BatchPublisher::new(parts.mq.clone(), parts.settings.clone()), parts.clock.now_ms());
+            let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
             publisher.publish_all(cutter.empty_batches(OPENING_SPAN, opened_ms)).await;
             publisher.drain().await;
             for (index, (table, captured)) in tables.iter_mut().zip(captured).enumerate() {
@@ -88,7 +88,7 @@ impl RowPublishing {
                 };
                 match by_difference_service::counted_rows(&parts, counted, captured, (&before, &begun)).await {
                     Ok(comparison) => table.comparison = Some(comparison),
-                    Err(error) if captured.table.history.outlives_source() => return Err(error),
+                    Err(error) if captured.keeps_other_rows() => return Err(error),
                     // Today's numbers must not wait for cold (design I12).
                     Err(error) => {
                         let (source, reason) = (&parts.source.name, error.to_text());
@@ -103,28 +103,15 @@ impl RowPublishing {
         }
     }
 
-    /// Reads a table of the database for the `[[table]]` with this index.
+    /// Reads the snapshot's table `number` for the `[[table]]` with this index.
     pub async fn read(
         &mut self,
         worker: &SourceWorker,
-        conn: &mut Conn,
-        (name, mapping): (&TableName, &ColumnMapping),
+        (snapshot, number): (&mut dyn SourceSnapshot, usize),
         index: usize,
     ) -> Result<(), WorkError> {
-        let mut rows = rows_of::rows(&worker.client, conn, name, mapping).await?;
-        while let Some(row) = rows.next(&worker.client).await? {
-            let cells = rows_of::cells(&row, mapping);
-            self.last = self.last.plus(1);
-            let buffer = &mut self.tables[index].buffer;
-            if let Err((column, error)) = buffer.push(mapping, &cells, 1, self.last) {
-                let row = unreadable_row(name, buffer.table(), &cells, column, &error);
-                worker.report.send_modify(|report| report.unreadable = Some(row));
-            }
-            if worker.parts.settings.is_full(buffer.size()) {
-                self.cut(worker, index).await?;
-            }
-        }
-        self.cut(worker, index).await
+        let may_remove = self.tables[index].comparison.is_some();
+        snapshot.read(number, &mut PublishingSink { publishing: self, worker, index }, may_remove).await
     }
 
     async fn cut(&mut self, worker: &SourceWorker, index: usize) -> Result<(), WorkError> {
@@ -223,5 +210,28 @@ impl RowPublishing {
         self.publisher.publish_all(closing).await;
         self.publisher.drain().await;
         Ok(())
+    }
+}
+
+struct PublishingSink<'a> {
+    publishing: &'a mut RowPublishing,
+    worker: &'a SourceWorker,
+    index: usize,
+}
+
+impl SnapshotSink for PublishingSink<'_> {
+    fn push(&mut self, table: &TableName, used: &[UsedColumn], cells: &[SourceCell<'_>]) -> bool {
+        let RowPublishing { tables, last, .. } = self.publishing;
+        *last = last.plus(1);
+        let buffer = &mut tables[self.index].buffer;
+        if let Err((column, error)) = buffer.push(used, cells, 1, *last) {
+            let row = unreadable_row(table, buffer.table(), cells, column, &error);
+            self.worker.report.send_modify(|report| report.unreadable = Some(row));
+        }
+        self.worker.parts.settings.is_full(buffer.size())
+    }
+
+    fn flush(&mut self) -> Work<'_, ()> {
+        Box::pin(self.publishing.cut(self.worker, self.index))
     }
 }

@@ -7,33 +7,26 @@
 //! Invariant: partitions show a gap until all rows of a snapshot are in mq, so that no answer takes a part for the
 //! whole.
 
+use std::sync::Arc;
+
 use holdfast_model::position::Position;
-use mysql_async::Conn;
-use mysql_async::prelude::Queryable;
 use tracing::{info, warn};
 
 use super::changed_settings::{Refresh, rules};
-use super::fitness_service::park_misfits;
-use super::known_tables::KnownTable;
+use super::fitness_service::{hidden_table, park_misfits};
 use super::log_follower_service::batch_cutter;
 use super::parts_service::{CaptureParts, tier_failure};
 use super::publishing_service::BatchPublisher;
-use super::retraction_service::{self, StreamIncarnation};
+use super::retraction_service::{self, StreamIncarnation, furthest_published};
 use super::row_publishing_service::RowPublishing;
 use super::source_service::SourceWorker;
 use super::state::SourceWork;
-use crate::binlog::gtid::GtidSet;
-use crate::binlog::position::{BinlogPosition, without_time};
-use crate::blocking_error::{BlockingError, WorkError};
-use crate::checkpoint::{Checkpoint, Generations, LogCheckpoint, Stage, TableReading};
-use crate::mysql::server::Facts;
-use crate::mysql::snapshot::{self as rows_of, SnapshotStart};
-use crate::mysql::tables::FoundTable;
-use crate::mysql::{self, LogEnd};
+use crate::blocking_error::WorkError;
+use crate::cascade::rule::KeyActions;
+use crate::checkpoint::{Checkpoint, DefinedTable, Generations, LogCheckpoint, Resume, Stage, TableReading};
+use crate::interface::SourceSession;
+use crate::position::without_time;
 use crate::rows::captured_table::CapturedTable;
-use crate::rows::column_mapping::ColumnMapping;
-use crate::rows::source_tables::DefinedTable;
-use crate::rows::table_names::TableName;
 
 /// After tables were read again, this many times as long has to pass before the next time, so that statements that repeat do
 /// not keep the database busy.
@@ -41,148 +34,144 @@ const REFRESH_PAUSES: i64 = 3;
 
 /// Publishes the existing rows, if the source wants that, and continues with the log.
 pub async fn snapshot(worker: &mut SourceWorker) -> Result<SourceWork, WorkError> {
-    let mut conn = worker.client.connect().await?;
-    let facts = worker.check_server(&mut conn).await?;
+    let mut session = worker.source.connect().await?;
     let (incarnation, generations) = match worker.checkpoint.take() {
         Some(Checkpoint { incarnation, generations, .. }) => (incarnation, generations),
         None => (1, Generations::new()),
     };
-    let (server, all) = (facts.identity(), worker.parts.tables.clone());
+    let (server, all) = (session.server(), worker.parts.tables.clone());
     let before = Checkpoint { server, incarnation, generations, stage: Stage::Snapshot, open_gaps: Vec::new() };
     let mq_from = retraction_service::mq_ends(&worker.parts).await?;
-    park_misfits((&worker.parts, &worker.client), (&mut conn, &facts), &all).await?;
-    let read = if worker.parts.source.snapshot {
-        read_tables(worker, (&mut conn, &facts), before, &all).await?
+    park_misfits(&worker.parts, &mut *session, &all).await?;
+    let log = if worker.parts.source.snapshot {
+        read_tables(worker, session, before, &all).await?
     } else {
         save_checkpoint(worker, before.clone()).await?;
-        start_at_log_end(worker, &mut conn, &facts, &before).await?
+        start_at_log_end(&worker.parts, &mut *session, &before).await?
     };
-    note_readings(&worker.parts, &all, read.at_ms);
-    let log = LogCheckpoint { mq_from, ..read.checkpoint(&worker.parts) };
-    continue_in_log(worker, log).await
+    continue_in_log(worker, None, LogCheckpoint { mq_from, ..log }).await
 }
 
 /// These tables are read to their end, apart from those that are parked.
-fn note_readings(parts: &CaptureParts, tables: &[CapturedTable], at_ms: i64) {
+fn note_readings(parts: &CaptureParts, tables: &[CapturedTable], agreed_ms: Option<i64>) {
     for captured in tables {
-        let (captured_from, agreed_ms) =
-            (captured.table.history.captured_from(), parts.source.snapshot.then_some(at_ms));
-        let cascade = parts.known.get(&captured.table.name).found_cascade;
-        let read = TableReading { rules: Some(rules(captured)), was_read: true, captured_from, agreed_ms, cascade };
-        parts.known.change(&captured.table.name, |table| match table.trouble {
-            None => table.reading = Some(read),
-            // Else the zones would say that it is known.
-            Some(_) => _ = table.reading.get_or_insert(TableReading { captured_from, ..TableReading::default() }),
+        let unread = TableReading { captured_from: captured.table.history.captured_from(), ..TableReading::default() };
+        parts.known.change(&captured.table.name, |table| {
+            let KeyActions { cascade, watched } = table.found_actions.clone();
+            table.reading = Some(match table.trouble {
+                None => {
+                    TableReading { rules: Some(rules(captured)), was_read: true, agreed_ms, cascade, watched, ..unread }
+                }
+                // Without one, the zones would say that it is known.
+                Some(_) => TableReading { undefined: table.logged(), ..table.reading.take().unwrap_or(unread) },
+            });
         });
     }
 }
 
-async fn continue_in_log(worker: &mut SourceWorker, log: LogCheckpoint) -> Result<SourceWork, WorkError> {
+/// `server`: whose log it is, if that may be another one.
+async fn continue_in_log(
+    worker: &mut SourceWorker,
+    server: Option<String>,
+    log: LogCheckpoint,
+) -> Result<SourceWork, WorkError> {
     let begun = worker.checkpoint.clone().expect("a reading begins by saving it");
-    save_checkpoint(worker, Checkpoint { stage: Stage::Log(log), ..begun }).await?;
+    let stage =
+        Stage::Log(LogCheckpoint { zones: worker.parts.zones(), readings: worker.parts.known.readings(), ..log });
+    save_checkpoint(worker, Checkpoint { server: server.unwrap_or(begun.server), stage, ..begun }).await?;
     worker.made_progress = true;
     Ok(SourceWork::Follow)
 }
 
+/// Can the log be followed from the checkpoint?
+async fn has_same_log(
+    parts: &CaptureParts,
+    session: &mut dyn SourceSession,
+    checkpoint: &Checkpoint,
+) -> Result<bool, WorkError> {
+    let (Stage::Log(log), true) = (&checkpoint.stage, session.server() == checkpoint.server) else { return Ok(false) };
+    match session.check_log(&log.resume, Box::pin(furthest_published(parts, checkpoint))).await {
+        Err(WorkError::Blocked(error) | WorkError::TruncatedLog(error)) if error.is_of_log() => Ok(false),
+        checked => checked.map(|()| true),
+    }
+}
+
 /// Reads tables again whose rows changed without the log showing it. The log is followed from the same place on; up to the
-/// snapshot it has nothing new of these tables.
+/// snapshot it has nothing new of these tables. If it is another log, all tables are read.
 pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<SourceWork, WorkError> {
-    let Some(Checkpoint { stage: Stage::Log(log), .. }) = worker.checkpoint.clone() else {
+    let Some(checkpoint) = worker.checkpoint.clone() else { return Ok(SourceWork::LoadCheckpoint) };
+    let (Stage::Log(log) | Stage::FailingOver { log, .. }) = checkpoint.stage.clone() else {
         return Ok(SourceWork::LoadCheckpoint);
     };
-    let Refresh { tables, reason } = refresh;
-    let begun_ms = worker.parts.clock.now_ms();
+    let (Refresh { tables, reason }, parts) = (refresh, worker.parts.clone());
+    let begun_ms = parts.clock.now_ms();
     if begun_ms < worker.refresh_after_ms {
         return Err(WorkError::Failed(format!(
             "tables were read again just now; they wait to be read once more: {reason}"
         )));
     }
-    warn!(source = worker.parts.source.name, ?tables, reason, "reads tables again");
-    // The log's deletes of a parent are skipped up to its snapshot, so its children need one, too.
-    let is_named = |captured: &CapturedTable| tables.contains(&captured.table.name);
-    let meant: Vec<CapturedTable> =
-        worker.parts.tables.iter().filter(|it| is_named(it) || it.ancestors().any(is_named)).cloned().collect();
-    let mut conn = worker.client.connect().await?;
-    let facts = worker.check_server(&mut conn).await?;
-    park_misfits((&worker.parts, &worker.client), (&mut conn, &facts), &meant).await?;
-    let is_meant = |table: &DefinedTable| meant.iter().any(|captured| captured.has(&table.name, worker.name_case));
-    let others: Vec<DefinedTable> = log.tables.iter().filter(|table| !is_meant(table)).cloned().collect();
-    // Whoever goes on after a crash reads them in any case.
-    for captured in &meant {
-        let forget_rules = |table: &mut KnownTable| table.reading.iter_mut().for_each(|reading| reading.rules = None);
-        worker.parts.known.change(&captured.table.name, forget_rules);
+    let mut session = worker.source.connect().await?;
+    let (server, case) = (session.server(), session.name_case());
+    let is_promoted = log.resume.is_promoted || server != checkpoint.server;
+    let is_same_log = has_same_log(&parts, &mut *session, &checkpoint).await?;
+    if !is_same_log {
+        // Watermarks cannot go back, so neither may the rows.
+        session.check_current(*worker.lost_log_ms.get_or_insert(begun_ms), is_promoted).await?;
     }
-    let mut unread = LogCheckpoint { readings: worker.parts.known.readings(), ..log.clone() };
-    unread.tables.iter_mut().filter(|table| is_meant(table)).for_each(|table| table.since = Position::LAST);
-    let before = Checkpoint { stage: Stage::Log(unread), ..worker.checkpoint.clone().expect("it was there") };
+    warn!(source = parts.source.name, ?tables, reason, "reads tables again");
+    // The log's deletes of a parent are skipped up to its snapshot, so its children need one, too.
+    let is_named = |captured: &CapturedTable| !is_same_log || tables.contains(&captured.table.name);
+    let meant: Vec<CapturedTable> =
+        parts.tables.iter().filter(|it| is_named(it) || it.ancestors().any(is_named)).cloned().collect();
+    park_misfits(&parts, &mut *session, &meant).await?;
+    let is_meant = |table: &DefinedTable| meant.iter().any(|captured| captured.has(&table.name, case));
+    let resume = log.resume.clone().with_tables_of(&unread(&parts, &meant), is_meant);
+    let stage = Stage::Log(LogCheckpoint { readings: parts.known.readings(), resume, ..log.clone() });
+    let before = Checkpoint { stage, ..checkpoint };
     save_checkpoint(worker, before.clone()).await?;
-    meant.iter().for_each(|it| worker.parts.known.change(&it.table.name, |table| table.wants_reading = None));
-    let mq_from = retraction_service::mq_ends(&worker.parts).await?;
-    let read = read_tables(worker, (&mut conn, &facts), before, &meant).await;
-    let (parts, now_ms) = (&worker.parts, worker.parts.clock.now_ms());
+    meant.iter().for_each(|it| parts.known.change(&it.table.name, |table| table.wants_reading = None));
+    let mq_from = retraction_service::mq_ends(&parts).await?;
+    let (read, now_ms) = (read_tables(worker, session, before, &meant).await, parts.clock.now_ms());
     // The time spent waiting for partitions has cost the database nothing.
-    let busy_ms = now_ms - read.as_ref().map_or(begun_ms, |read| read.at_ms);
+    let busy_ms = now_ms - read.as_ref().map_or(begun_ms, |read| read.at_ms.max(begun_ms));
     worker.refresh_after_ms = now_ms + busy_ms * REFRESH_PAUSES;
     let read = read?;
-    note_readings(parts, &meant, read.at_ms);
-    let log = if meant.len() == parts.tables.len() {
-        LogCheckpoint { mq_from, ..read.checkpoint(parts) }
-    } else {
-        let tables = others.into_iter().chain(read.tables).collect();
-        LogCheckpoint { tables, zones: parts.zones(), readings: parts.known.readings(), ..log }
+    let log = match meant.len() == parts.tables.len() {
+        true => LogCheckpoint { mq_from, resume: Resume { is_promoted, ..read.resume }, ..read },
+        false => LogCheckpoint { resume: log.resume.with_tables_of(&read.resume, is_meant), ..log },
     };
     info!(source = parts.source.name, "the tables are read again");
-    continue_in_log(worker, log).await
+    continue_in_log(worker, Some(server), log).await
 }
 
-/// A place in the log, and the tables as they are there.
-struct ReadTables {
-    end: LogEnd,
-    /// Where to begin to read the log.
-    resume: BinlogPosition,
-    gtids: Option<GtidSet>,
-    tables: Vec<DefinedTable>,
-    at_ms: i64,
-}
-
-impl ReadTables {
-    /// Reading continues here. `mq_from` is not known here.
-    fn checkpoint(self, parts: &CaptureParts) -> LogCheckpoint {
-        let Self { end, resume, gtids, tables, at_ms } = self;
-        LogCheckpoint {
-            position: end.place.position(),
-            resume,
-            log: end.log,
-            at_ms,
-            skip_to: Position::ZERO,
-            tables,
-            gtids,
-            mq_from: Vec::new(),
-            direct_path_used: false,
-            zones: parts.zones(),
-            readings: parts.known.readings(),
-        }
+/// Marks these tables, so that whoever goes on after a crash reads them in any case.
+fn unread(parts: &CaptureParts, tables: &[CapturedTable]) -> Resume {
+    let mut all = Vec::new();
+    for captured in tables {
+        parts.known.change(&captured.table.name, |table| {
+            table.reading.iter_mut().for_each(|reading| reading.rules = None);
+            all.extend(table.defined.iter().map(|it| DefinedTable { since: Position::LAST, ..it.clone() }));
+        });
     }
+    Resume { tables: Arc::new(all), ..Resume::default() }
+}
+
+/// For what the server has now. A replica's is known only once its log is followed.
+fn watermark_ms(parts: &CaptureParts, session: &dyn SourceSession) -> i64 {
+    if session.is_replica() { 0 } else { parts.clock.now_ms() }
 }
 
 /// Starts at the log's end. Existing rows do not count, which is no gap.
 async fn start_at_log_end(
-    worker: &SourceWorker,
-    conn: &mut Conn,
-    facts: &Facts,
+    parts: &CaptureParts,
+    session: &mut dyn SourceSession,
     begun: &Checkpoint,
-) -> Result<ReadTables, WorkError> {
-    let at_ms = worker.parts.clock.now_ms();
-    let end = mysql::log_end(&worker.client, conn, facts.log_end_query()).await?;
-    let gtids = worker.gtids(facts, &end).await;
-    let mut tables = Vec::new();
-    for captured in &worker.parts.tables {
-        let found = mysql::tables::find(&worker.client, conn, captured, worker.name_case, true).await?;
-        tables.extend(defined(captured, &found, end.place.position())?);
-    }
+) -> Result<LogCheckpoint, WorkError> {
+    let (at_ms, resume) = (watermark_ms(parts, session), session.log_end(&parts.tables).await?);
     let of = StreamIncarnation { generations: &begun.generations, incarnation: begun.incarnation };
-    publish_empty(&worker.parts, of, end.place.position(), at_ms).await;
-    Ok(ReadTables { resume: end.place, end, gtids, tables, at_ms })
+    publish_empty(parts, of, resume.place.position(), at_ms).await;
+    note_readings(parts, &parts.tables, None);
+    Ok(LogCheckpoint { position: resume.place.position(), at_ms, resume, ..LogCheckpoint::default() })
 }
 
 /// Declares that the incarnation has no rows up to a position, and waits until mq has that.
@@ -201,56 +190,41 @@ pub async fn save_checkpoint(worker: &mut SourceWorker, checkpoint: Checkpoint) 
     Ok(())
 }
 
-/// The definitions to store. An error names the columns that do not fit the `[[table]]`.
-pub fn defined(
-    captured: &CapturedTable,
-    found: &[FoundTable],
-    since: Position,
-) -> Result<Vec<DefinedTable>, BlockingError> {
-    let table = |table: &FoundTable| {
-        let mapping = ColumnMapping::new(&captured.table, &table.name, table.created.definition.clone())?;
-        Ok(DefinedTable { name: table.name.clone(), definition: mapping.trimmed(), since })
-    };
-    found.iter().map(table).collect()
-}
-
-/// Publishes the rows of these `[[table]]`s, all as of one place in the log.
+/// Publishes the rows of these `[[table]]`s, all as of one place in the log. Gives that place.
 async fn read_tables(
     worker: &mut SourceWorker,
-    (conn, facts): (&mut Conn, &Facts),
+    session: Box<dyn SourceSession>,
     before: Checkpoint,
     captured: &[CapturedTable],
-) -> Result<ReadTables, WorkError> {
+) -> Result<LogCheckpoint, WorkError> {
     let followed_to = if let Stage::Log(log) = &before.stage { log.position } else { Position::ZERO };
-    let mut reading = RowPublishing::begin(worker, before, captured).await?;
-    let (at_ms, client, case) = (worker.parts.clock.now_ms(), &worker.client, worker.name_case);
-    let wanted: Vec<(usize, &CapturedTable)> =
-        captured.iter().enumerate().filter(|(_, captured)| !worker.parts.is_parked(captured)).collect();
-    let mut found = Vec::new();
-    for (_, captured) in &wanted {
-        found.push(mysql::tables::find(client, conn, captured, case, false).await?);
-    }
-    let names: Vec<TableName> = found.iter().flatten().map(|table| table.name.clone()).collect();
-    let SnapshotStart { end, resume } = rows_of::begin(client, conn, facts, &names, &worker.parts.settings).await?;
-    for ((_, captured), found) in wanted.iter().zip(&found) {
-        // Only then are these the definitions at the snapshot's place in the log.
-        if mysql::tables::find(client, conn, captured, case, false).await? != *found {
-            return Err(WorkError::Failed("tables were made, altered or dropped while the snapshot began".into()));
-        }
-    }
-    let gtids = worker.gtids(facts, &resume).await;
-    let (position, mut tables) = (end.place.position(), Vec::new());
-    for ((index, captured), found) in wanted.into_iter().zip(found) {
-        tables.extend(defined(captured, &found, position)?);
-        for table in found {
-            let mapping = ColumnMapping::new(&captured.table, &table.name, table.created.definition)?;
-            reading.read(worker, conn, (&table.name, &mapping), index).await?;
-        }
+    let mut reading = RowPublishing::begin(worker, before, captured, watermark_ms(&worker.parts, &*session)).await?;
+    let parts = &worker.parts;
+    let (begun_ms, at_ms) = (parts.clock.now_ms(), watermark_ms(parts, &*session));
+    let (indexes, wanted): (Vec<_>, _) =
+        captured.iter().cloned().enumerate().filter(|(_, it)| !parts.is_parked(it)).unzip();
+    let mut snapshot = session.snapshot(wanted, false).await?;
+    let (resume, position) = (snapshot.resume().await?, snapshot.place().position());
+    for (number, index) in indexes.into_iter().enumerate() {
+        reading.read(worker, (&mut *snapshot, number), index).await?;
     }
     // Migrations wait for the transaction.
-    client.ask(conn.query_drop("rollback")).await?;
+    snapshot.end().await?;
+    check_still_readable(worker, captured).await?;
     // On an idle server, heartbeats have moved the log's follower past the snapshot's place. It goes on from there.
     let to = if without_time(followed_to) == position { followed_to } else { position };
-    reading.finish(&worker.parts, to, at_ms).await?;
-    Ok(ReadTables { end, resume: resume.place, gtids, tables, at_ms })
+    reading.finish(parts, to, at_ms).await?;
+    note_readings(parts, captured, Some(begun_ms));
+    Ok(LogCheckpoint { position, at_ms, resume, ..LogCheckpoint::default() })
+}
+
+/// A right may have been revoked while the counted rows were fetched.
+async fn check_still_readable(worker: &SourceWorker, tables: &[CapturedTable]) -> Result<(), WorkError> {
+    let mut session = worker.source.connect().await?;
+    for captured in tables.iter().filter(|captured| !worker.parts.is_parked(captured)) {
+        if let Some(error) = hidden_table(&worker.parts, &mut *session, captured).await? {
+            return Err(WorkError::Failed(error.to_string()));
+        }
+    }
+    Ok(())
 }

@@ -15,23 +15,21 @@ use tracing::{error, info, warn};
 use super::changed_settings::{self, Refresh};
 use super::log_follower_service::LogFollower;
 use super::parts_service::{CaptureParts, CaptureReport, tier_failure};
-use super::server_failover_service;
-use super::snapshot_service;
 use super::state::{Effect, Input, Skipped, SourceMachine, SourceState, SourceWork, skippable};
-use crate::binlog::position::BinlogPosition;
+use super::{server_failover_service, snapshot_service};
 use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::checkpoint::{Checkpoint, Stage, TableReadings};
-use crate::mysql::SourceClient;
+use crate::interface::ChangeSource;
+use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
-use crate::rows::table_names::NameCase;
 use crate::settings::Settings;
 
 /// What all pieces of work share.
 pub struct SourceWorker {
     pub parts: CaptureParts,
-    pub client: SourceClient,
-    /// Does the server tell names apart by the case of their letters?
-    pub name_case: NameCase,
+    pub source: Arc<dyn ChangeSource>,
+    /// When it was noticed that the log is another one (Unix milliseconds). No watermark is later.
+    pub lost_log_ms: Option<i64>,
     pub report: Arc<watch::Sender<CaptureReport>>,
     pub stop_signal: watch::Receiver<bool>,
     /// Follows the log. Kept over lost connections.
@@ -45,7 +43,7 @@ pub struct SourceWorker {
     /// Tables to read again, and why.
     pub refresh: Option<Refresh>,
     /// The place in the log that last had tables read again, and which.
-    pub refreshed_for: Option<(BinlogPosition, Vec<Arc<str>>)>,
+    pub refreshed_for: Option<(LogPlace, Vec<Arc<str>>)>,
     /// From when on tables may be read again (Unix milliseconds).
     pub refresh_after_ms: i64,
     /// The current work got further than the attempt before it.
@@ -63,6 +61,7 @@ const ID_CONFLICT_WINDOW_MS: i64 = 60_000;
 /// Runs the source, and restarts it after a panic: the database driver may panic at bytes that it does not expect.
 pub async fn supervise(
     parts: CaptureParts,
+    source: Result<Arc<dyn ChangeSource>, BlockingError>,
     order: mpsc::Receiver<SourceOrder>,
     report: watch::Sender<CaptureReport>,
     mut stop_signal: watch::Receiver<bool>,
@@ -71,7 +70,7 @@ pub async fn supervise(
     let mut failures = 0;
     loop {
         let mut running = tokio::task::JoinSet::new();
-        running.spawn(run(parts.clone(), order.clone(), report.clone(), stop_signal.clone()));
+        running.spawn(run(parts.clone(), source.clone(), order.clone(), report.clone(), stop_signal.clone()));
         match running.join_next().await {
             Some(Err(panic)) if panic.is_panic() => {}
             _ => return,
@@ -89,6 +88,7 @@ pub async fn supervise(
 
 async fn run(
     parts: CaptureParts,
+    source: Result<Arc<dyn ChangeSource>, BlockingError>,
     order: Arc<tokio::sync::Mutex<mpsc::Receiver<SourceOrder>>>,
     report: Arc<watch::Sender<CaptureReport>>,
     mut stop_signal: watch::Receiver<bool>,
@@ -96,8 +96,8 @@ async fn run(
     let mut order = order.lock().await;
     let (settings, clock) = (parts.settings.clone(), parts.clock.clone());
     let (mut machine, mut effects) = SourceMachine::new(Retry::new(settings.retry()), settings.retry_most.as_i64());
-    let client = match SourceClient::new(&parts.source, parts.password.as_deref(), &settings) {
-        Ok(client) => client,
+    let source = match source {
+        Ok(source) => source,
         Err(error) => {
             machine.step(clock.now_ms(), Input::Blocked(error));
             report_state(&report, machine.state());
@@ -107,8 +107,8 @@ async fn run(
     };
     let mut worker = SourceWorker {
         parts,
-        client,
-        name_case: NameCase::Matters,
+        source,
+        lost_log_ms: None,
         report,
         stop_signal: stop_signal.clone(),
         follower: None,
@@ -237,7 +237,9 @@ impl SourceWorker {
                 None => Ok(SourceWork::LoadCheckpoint),
             },
             SourceWork::Follow => self.follow().await.map_err(|error| self.read_again_if_possible(error)),
-            SourceWork::FailOver => server_failover_service::fail_over(self).await,
+            SourceWork::FailOver => {
+                server_failover_service::fail_over(self).await.map_err(|error| self.read_again_if_possible(error))
+            }
             SourceWork::Skip(skipped) => self.skip(skipped).await,
         };
         match result {
@@ -268,15 +270,21 @@ impl SourceWorker {
 
     /// If a part of the log cannot be read, or the server has it no more, the tables themselves still have their rows.
     fn read_again_if_possible(&self, error: WorkError) -> WorkError {
-        let is_unread = |error: &BlockingError| {
-            matches!(error.kind, BlockingErrorKind::Purged { .. } | BlockingErrorKind::Unreadable)
-        };
         match error {
             WorkError::Blocked(error) | WorkError::TruncatedLog(error)
-                if self.parts.source.snapshot && is_unread(&error) =>
+                if self.parts.source.snapshot && error.is_of_log() =>
             {
                 let tables = self.parts.tables.iter().map(|captured| captured.table.name.clone()).collect();
                 BlockingError { kind: BlockingErrorKind::Refresh { tables }, ..error }.into()
+            }
+            WorkError::Blocked(error) | WorkError::TruncatedLog(error)
+                if error.kind == BlockingErrorKind::Unreadable =>
+            {
+                let remedy = format!(
+                    "{}. The command `pass` continues at the log's end, and leaves a permanent gap",
+                    error.remedy
+                );
+                BlockingError { remedy, ..error }.into()
             }
             error => error,
         }
@@ -320,8 +328,7 @@ impl SourceWorker {
                 self.parts.known.resume(&TableReadings::new());
                 SourceWork::Snapshot
             }
-            Some(Stage::FailingOver { .. }) => SourceWork::FailOver,
-            Some(Stage::Log(log)) => {
+            Some(stage @ (Stage::Log(log) | Stage::FailingOver { log, .. })) => {
                 // The first release kept no zones, and read all in UTC unless the source had one.
                 let first = |captured: &CapturedTable| (captured.table.name.to_string(), "UTC".to_owned());
                 self.parts.known_zones = if log.zones.is_empty() {
@@ -331,9 +338,17 @@ impl SourceWorker {
                 };
                 let parts = &self.parts;
                 parts.known.resume(&changed_settings::readings(log, &parts.tables));
+                for captured in &parts.tables {
+                    let defined = changed_settings::defined(log, captured).cloned().collect();
+                    parts.known.change(&captured.table.name, |table| table.defined = defined);
+                }
                 let zone = |captured: &CapturedTable| parts.zone(captured).name_with_rules();
                 self.refresh = changed_settings::tables_to_read(log, &parts.tables, zone, parts.source.snapshot)?;
-                if self.refresh.is_some() { SourceWork::Refresh } else { SourceWork::Follow }
+                match stage {
+                    _ if self.refresh.is_some() => SourceWork::Refresh,
+                    Stage::FailingOver { .. } => SourceWork::FailOver,
+                    _ => SourceWork::Follow,
+                }
             }
         };
         self.checkpoint = loaded;

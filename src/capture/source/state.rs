@@ -8,8 +8,8 @@ use holdfast_model::task::SourceOrder;
 use holdfast_runtime::backoff::Retry;
 use serde::{Deserialize, Serialize};
 
-use crate::binlog::position::BinlogPosition;
 use crate::blocking_error::{BlockingError, BlockingErrorKind};
+use crate::position::LogPlace;
 
 /// A piece of a source's work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,9 +56,11 @@ pub enum Effect {
 #[serde(rename_all = "snake_case")]
 pub enum Skipped {
     /// Changes at this place that are lost. The gap is permanent.
-    Lost(BinlogPosition),
+    Lost(LogPlace),
     /// The log before this place, which the server purged. The gap is permanent.
-    Purged(BinlogPosition),
+    Purged(LogPlace),
+    /// All up to the end of the log, which may be another one. The gap is permanent.
+    All,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -162,6 +164,7 @@ pub fn skippable(error: &BlockingError) -> Option<Skipped> {
     match (&error.kind, error.place) {
         (BlockingErrorKind::Loss, Some(place)) => Some(Skipped::Lost(place)),
         (BlockingErrorKind::Purged { first }, _) => Some(Skipped::Purged(*first)),
+        (BlockingErrorKind::Unreadable, _) => Some(Skipped::All),
         _ => None,
     }
 }
@@ -178,7 +181,7 @@ mod tests {
     }
 
     fn error(kind: BlockingErrorKind) -> BlockingError {
-        BlockingError::new(kind, "so it is", "do this").at(BinlogPosition::new(3, 500))
+        BlockingError::new(kind, "so it is", "do this").at(LogPlace::new(3, 500))
     }
 
     #[test]
@@ -224,8 +227,8 @@ mod tests {
     #[test]
     fn a_blocked_source_waits_for_an_order_that_the_error_offers() {
         for (kind, effects) in [
-            (BlockingErrorKind::Loss, vec![Effect::Do(SourceWork::Skip(Skipped::Lost(BinlogPosition::new(3, 500))))]),
-            (BlockingErrorKind::Unreadable, vec![]),
+            (BlockingErrorKind::Loss, vec![Effect::Do(SourceWork::Skip(Skipped::Lost(LogPlace::new(3, 500))))]),
+            (BlockingErrorKind::Unreadable, vec![Effect::Do(SourceWork::Skip(Skipped::All))]),
         ] {
             let mut machine = machine();
             machine.step(0, Input::Next(SourceWork::Follow));
@@ -236,6 +239,8 @@ mod tests {
             }
             assert_eq!(machine.step(0, Input::Order(SourceOrder::Pass)), effects);
             if is_unreadable {
+                machine.step(0, Input::Next(SourceWork::Follow));
+                machine.step(0, Input::Blocked(error(BlockingErrorKind::Unreadable)));
                 assert_eq!(machine.step(0, Input::Order(SourceOrder::Retry)), [Effect::Do(SourceWork::Follow)]);
             }
         }
@@ -246,7 +251,7 @@ mod tests {
         let mut machine = machine();
         machine.step(0, Input::Next(SourceWork::Follow));
         machine.step(0, Input::Blocked(error(BlockingErrorKind::Loss)));
-        let pass = SourceWork::Skip(Skipped::Lost(BinlogPosition::new(3, 500)));
+        let pass = SourceWork::Skip(Skipped::Lost(LogPlace::new(3, 500)));
         assert_eq!(machine.step(0, Input::Order(SourceOrder::Pass)), [Effect::Do(pass)]);
         for wait in [100, 200] {
             assert_eq!(machine.step(0, Input::Failed("nobody keeps checkpoints".into())), []);

@@ -23,31 +23,29 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::by_difference_service::{COUNTING_WAIT, SEPARATE_PUSHED_ROWS, empty_batch, progress};
-use super::fitness_service;
+use super::fitness_service::{self, hidden_table};
 use super::known_tables::KnownTable;
 use super::parts_service::{CaptureParts, tier_failure};
 use super::publishing_service::BatchPublisher;
 use super::retraction_service::{mq_ends, partitions};
-use crate::binlog::position::BinlogPosition;
 use crate::blocking_error::WorkError;
 use crate::checkpoint::{Checkpoint, correction_id, source_id};
 use crate::compare::compared_rows::ComparedSide;
 use crate::compare::comparison_service::TableComparison;
 use crate::compare::counted_service::CountedSide;
+use crate::compare::database_service::ComparedSink;
 use crate::compare::difference;
 use crate::compare::later_changes::LaterChanges;
-use crate::mysql::polite_reader::PoliteReader;
-use crate::mysql::snapshot as rows_of;
-use crate::mysql::tables::{self, FoundTable};
-use crate::mysql::{self, SourceClient};
+use crate::interface::ChangeSource;
+use crate::position::LogPlace;
 use crate::rows::batch_cutter::BatchCutter;
 use crate::rows::captured_table::CapturedTable;
-use crate::rows::column_mapping::ColumnMapping;
-use crate::rows::row_buffer::RowBuffer;
 
 const POLL: Duration = Duration::from_millis(50);
 /// After a start or a failure, the next verification that nobody has asked for waits so long at most.
 const FIRST_WAIT_MS: i64 = 300_000;
+/// More keys go only if a second snapshot, that of a reading, lacks them too.
+const MOST_REMOVED: u64 = 100;
 const MOST_NAMED: usize = 1_000;
 /// The database's clock, by which deletes count as archiving, may be so far ahead.
 const CLOCK_SLACK_US: i64 = 3_600_000_000;
@@ -64,7 +62,7 @@ pub fn arrow_failure(error: ArrowError) -> WorkError {
 /// Looks after the tables beside the log's follower, and ends with it.
 pub struct TableWatcher {
     pub parts: CaptureParts,
-    pub client: SourceClient,
+    pub source: Arc<dyn ChangeSource>,
     /// Says which server is followed, and under which ids.
     pub followed: Checkpoint,
 }
@@ -78,8 +76,22 @@ impl TableWatcher {
                 self.verify(captured).await;
             }
             if looked_at.elapsed() >= self.parts.settings.retry_most.duration() {
-                fitness_service::look_at_parked(&self.parts, &self.client).await;
+                fitness_service::look_at_parked(&self.parts, &*self.source).await;
+                self.look_for_seals().await;
                 looked_at = instant();
+            }
+        }
+    }
+
+    /// A source that was dropped or renamed and is back has its old checkpoint, though another has replaced its rows.
+    async fn look_for_seals(&self) {
+        let Some(counted) = self.parts.counted.as_ref().filter(|_| self.parts.source.snapshot) else { return };
+        for captured in self.parts.tables.iter().filter(|captured| !self.parts.is_parked(captured)) {
+            let id = self.id(captured);
+            let is_sealed = |found: &CountedTable| progress(found, &id).is_some_and(|it| it.top() == Position::LAST);
+            if counted.once((&captured.table, PartitionId(0)), Duration::ZERO, is_sealed).await.is_ok() {
+                let reason = Some("another source has had it meanwhile".into());
+                self.parts.known.change(&captured.table.name, |table| table.wants_reading = reason);
             }
         }
     }
@@ -90,10 +102,14 @@ impl TableWatcher {
         self.parts.known.change(&captured.table.name, |table| {
             let tried_ms = table.verification.as_ref().map(|last| last.ended_ms);
             let tried_ms = tried_ms.unwrap_or(*table.watched_since_ms.get_or_insert(now_ms));
-            let agreed_ms = table.reading.and_then(|reading| reading.agreed_ms).unwrap_or(0);
+            let agreed_ms = table.reading.as_ref().and_then(|reading| reading.agreed_ms).unwrap_or(0);
+            let doubted_ms = table.reading.as_ref().and_then(|reading| reading.doubted_ms).filter(|it| *it > agreed_ms);
             let has_left_rows = table.verification.as_ref().is_some_and(|last| last.left > 0);
             let pause_ms = if has_left_rows { every_ms } else { every_ms.min(FIRST_WAIT_MS) };
-            let due_ms = agreed_ms.saturating_add(every_ms).max(tried_ms.saturating_add(pause_ms));
+            let due_ms = match doubted_ms {
+                Some(_) if doubted_ms > table.verification.as_ref().map(|last| last.began_ms) => now_ms,
+                _ => doubted_ms.unwrap_or(agreed_ms.saturating_add(every_ms)).max(tried_ms.saturating_add(pause_ms)),
+            };
             let is_wanted = table.wants_verification || every_ms > 0 && now_ms >= due_ms && self.parts.can_verify();
             is_due = is_wanted && table.trouble.is_none() && table.wants_reading.is_none();
         });
@@ -111,7 +127,9 @@ impl TableWatcher {
         let Verification { rows, missing, surplus, .. } = found;
         match &found.error {
             Some(reason) => warn!(source, table = name, reason, "the table could not be verified"),
-            None if !found.has_differences() => info!(source, table = name, rows, "the table agrees with the database"),
+            None if !found.has_differences() && !found.is_read_again => {
+                info!(source, table = name, rows, "the table agrees with the database")
+            }
             None => {}
         }
         if found.has_differences() {
@@ -128,6 +146,9 @@ impl TableWatcher {
             match (outcome, &mut table.reading) {
                 (Ok(None), Some(reading)) => reading.agreed_ms = Some(found.began_ms),
                 (Ok(reason), _) => table.wants_reading = reason.or(table.wants_reading.take()),
+                (Err(WorkError::Blocked(error)), _) => {
+                    table.difference = Some((found.ended_ms, format!("cannot be verified: {error}")))
+                }
                 (Err(_), _) => {}
             }
             (table.is_verifying, table.verification) = (false, Some(found));
@@ -140,37 +161,32 @@ impl TableWatcher {
 
     /// Gives the reason why the whole table has to be read again, if it has.
     async fn compare(&self, captured: &CapturedTable, found: &mut Verification) -> Result<Option<String>, WorkError> {
-        let (parts, client, table) = (&self.parts, &self.client, &captured.table);
+        let (parts, table) = (&self.parts, &captured.table);
         let counted = parts.counted.as_ref().ok_or_else(|| WorkError::Failed("no partition can be reached".into()))?;
-        let mut conn = client.connect().await?;
-        let facts = mysql::facts(client, &mut conn).await?;
-        if facts.identity() != self.followed.server {
+        let mut session = self.source.connect().await?;
+        if session.server() != self.followed.server {
             return Err(WorkError::Failed("the url leads to another server than the one whose log is followed".into()));
         }
-        let sources = tables::find(client, &mut conn, captured, facts.name_case(), false).await?;
-        let names: Vec<_> = sources.iter().map(|source| source.name.clone()).collect();
+        if let Some(error) = hidden_table(parts, &mut *session, captured).await? {
+            return Err(error.into());
+        }
         // Changes after the snapshot are published later than this.
         let mq_from = mq_ends(parts).await?;
-        let place = rows_of::begin(client, &mut conn, &facts, &names, &parts.settings).await?.end.place;
-        if tables::find(client, &mut conn, captured, facts.name_case(), false).await? != sources {
-            return Err(WorkError::Failed("tables were made, altered or dropped while the snapshot began".into()));
-        }
-        let mut reader = PoliteReader::new(client, conn, &names);
-        let comparison = counted.comparison(table)?;
-        let mut corrected = Vec::new();
-        let read = reader.read(async |conn| {
-            for (partition, offset) in partitions(parts).zip(mq_from) {
-                match self.add_counted((counted, &comparison), captured, (partition, offset), place).await? {
-                    Some(position) => corrected.push(position),
-                    None => return Ok(false),
-                }
+        let mut snapshot = session.snapshot(vec![captured.clone()], true).await?;
+        let (comparison, place, mut corrected) = (counted.comparison(table)?, snapshot.place(), Vec::new());
+        for (partition, offset) in partitions(parts).zip(mq_from) {
+            match self.add_counted((counted, &comparison), captured, (partition, offset), place).await? {
+                Some(position) => corrected.push(position),
+                None => return Ok(Some("some of its changes were never counted".into())),
             }
-            self.add_database(&comparison, conn, captured, sources, found).await.map(|()| true)
-        });
-        if !read.await? {
-            return Ok(Some("some of its changes were never counted".into()));
         }
-        reader.end().await;
+        if let Some(name) = snapshot.differs_from(0, &parts.known.get(&table.name).defined).await? {
+            self.open_gap(captured, &corrected).await;
+            return Ok(Some(format!("the database has {name} otherwise than its log says")));
+        }
+        let mut sink = ComparedSink::new(&comparison, parts.buffer(captured), &parts.settings, &mut found.rows);
+        snapshot.read(0, &mut sink, true).await?;
+        snapshot.end().await?;
         self.correct((counted, &comparison), captured, &corrected, found).await
     }
 
@@ -180,7 +196,7 @@ impl TableWatcher {
         (counted, comparison): (&CountedSide, &TableComparison),
         captured: &CapturedTable,
         (partition, mut offset): (PartitionId, Offset),
-        place: BinlogPosition,
+        place: LogPlace,
     ) -> Result<Option<Position>, WorkError> {
         let (parts, table, id) = (&self.parts, &*captured.table, self.id(captured));
         let top = |found: &CountedTable| progress(found, &id).map_or(Position::ZERO, Progress::top);
@@ -217,34 +233,14 @@ impl TableWatcher {
         correction_id(&self.parts.source.name, captured, &self.followed.generations, self.followed.incarnation)
     }
 
-    /// Reads the snapshot's rows, no faster than is allowed.
-    async fn add_database(
-        &self,
-        comparison: &TableComparison,
-        conn: &mut mysql_async::Conn,
-        captured: &CapturedTable,
-        sources: Vec<FoundTable>,
-        found: &mut Verification,
-    ) -> Result<(), WorkError> {
-        let (parts, begun) = (&self.parts, instant());
-        let mut buffer = RowBuffer::new(captured.table.clone(), parts.partitions, parts.zone(captured));
-        let cut = |buffer: &mut RowBuffer| buffer.cut().into_iter().map(|part| (part.partition, part.rows)).collect();
-        for source in sources {
-            let mapping = ColumnMapping::new(&captured.table, &source.name, source.created.definition)?;
-            let mut rows = rows_of::rows(&self.client, conn, &source.name, &mapping).await?;
-            while let Some(row) = rows.next(&self.client).await? {
-                found.rows += 1;
-                // A row that cannot be read is marked, as it was when it was counted.
-                let _ = buffer.push(&mapping, &rows_of::cells(&row, &mapping), 1, Position::ZERO.plus(found.rows));
-                if found.rows.is_multiple_of(parts.settings.batch_rows.max(1) as u64)
-                    || parts.settings.is_full(buffer.size())
-                {
-                    comparison.add(ComparedSide::Database, cut(&mut buffer)).await?;
-                    sleep(parts.settings.time_to_verify(found.rows).saturating_sub(begun.elapsed())).await;
-                }
-            }
+    /// A reading may have to wait. Until it seals their id, a gap behind the corrections states the difference.
+    async fn open_gap(&self, captured: &CapturedTable, corrected: &[Position]) {
+        let mut publisher = BatchPublisher::new(self.parts.mq.clone(), self.parts.settings.clone());
+        for (partition, last) in partitions(&self.parts).zip(corrected) {
+            let behind = Span::new(last.plus(2), last.plus(3));
+            publisher.publish(empty_batch(&captured.table, partition, self.correction_id(captured), behind)).await;
         }
-        comparison.add(ComparedSide::Database, cut(&mut buffer)).await
+        publisher.drain().await;
     }
 
     /// Publishes what differs, and waits until it is counted. `corrected`: by partition, the position of its last correction.
@@ -261,30 +257,27 @@ impl TableWatcher {
         let way_to_remove = self.way_to_remove(counted, table).await?;
         // A cascade takes back what is counted at its time, so a difference from before it may be none any more.
         let cascades = parts.cascade(captured).is_some();
-        let mut published = Vec::new();
+        let (mut published, mut removed) = (Vec::new(), 0);
         for (partition, last) in partitions(parts).zip(corrected) {
             let (mut difference, mut all) = (comparison.difference(partition, &archived).await?, Vec::new());
             while let Some(rows) = difference.next_part().await? {
                 let (others, removals) = difference::split_removals(table, &rows).map_err(arrow_failure)?;
                 let (rows, left) =
                     if way_to_remove.is_none() { (rows, 0) } else { (others, difference::counts(&removals).1) };
-                found.left += left;
+                (found.left, removed) = (found.left + left, removed + difference::counts(&removals).1 - left);
                 let (missing, surplus) = difference::counts(&rows);
                 (found.missing, found.surplus) = (found.missing + missing, found.surplus + surplus);
                 let named = difference::described(table, &rows, MOST_NAMED - found.differences.len());
                 found.differences.extend(named.map_err(arrow_failure)?);
                 all.extend((rows.num_rows() > 0).then_some(rows));
                 if !parts.settings.fit_one_batch(&all) || cascades && !all.is_empty() {
-                    // The reading may have to wait. Until it seals this id, a gap behind any correction states the difference.
-                    for (partition, last) in partitions(parts).zip(corrected) {
-                        let behind = Span::new(last.plus(2), last.plus(3));
-                        publisher.publish(empty_batch(table, partition, id.clone(), behind)).await;
-                    }
-                    publisher.drain().await;
+                    self.open_gap(captured, corrected).await;
                     return Ok(Some("verification has found differences that one batch cannot correct".into()));
                 }
             }
-            let Some(schema) = all.first().map(RecordBatch::schema) else { continue };
+            let Some(schema) = all.first().map(RecordBatch::schema).filter(|_| removed <= MOST_REMOVED) else {
+                continue;
+            };
             let rows = concat_batches(&schema, &all).map_err(arrow_failure)?;
             let rows = difference::at_position(table, (partition, &rows), last.plus(1)).map_err(arrow_failure)?;
             let mut cutter = BatchCutter::new(vec![(id.clone(), Arc::clone(table), *last)], parts.partitions, i64::MAX);
@@ -296,6 +289,10 @@ impl TableWatcher {
             published.push((partition, last.plus(1)));
         }
         publisher.drain().await;
+        if removed > MOST_REMOVED {
+            self.open_gap(captured, corrected).await;
+            return Ok(Some(format!("verification has not found {removed} of its rows")));
+        }
         for (partition, position) in published {
             let has_it = |found: &CountedTable| progress(found, &id).is_some_and(|it| it.high() >= position);
             counted.once((table, partition), COUNTING_WAIT, has_it).await?;

@@ -6,14 +6,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use holdfast_capture::blocking_error::WorkError;
-use holdfast_capture::capture_service::check_without_locks;
+use holdfast_capture::capture_service::open_source;
 use holdfast_capture::mysql::SourceClient;
-use holdfast_capture::mysql::settings::{SourceSettings, captured_tables};
 use holdfast_capture::mysql::tables::{describe, quoted};
 use holdfast_capture::rows::column_conversion::{ColumnConversion, DeclaredColumn};
 use holdfast_capture::rows::table_names::TableName;
+use holdfast_capture::source_settings::{SourceSettings, captured_tables};
 use holdfast_config::{Layers, Loaded, Secret};
 use holdfast_model::schema::{ColumnType, MAX_COLUMN_PRECISION};
+use holdfast_runtime::clock::Clock;
 use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable};
 
@@ -88,10 +89,8 @@ impl CaptureAccess {
         let (mut advice, mut wrong) = (Vec::new(), Vec::new());
         for source in &loaded.config.sources {
             let tables = captured_tables(source, &loaded.catalog).map_err(|(_, reason)| reason)?;
-            let client = SourceClient::new(source, self.password.as_deref(), &loaded.config.capture);
-            match check_without_locks(&client.map_err(|error| error.reason)?, source, &tables, &loaded.config.capture)
-                .await
-            {
+            let source = open_source(source, self.password.as_deref(), &loaded.config.capture, Clock::System);
+            match source.map_err(|error| error.reason)?.check(&tables, false).await {
                 Ok((_, found)) => {
                     advice.extend(found.into_iter().filter(|it| !advice.contains(it)).collect::<Vec<_>>())
                 }

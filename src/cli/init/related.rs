@@ -1,7 +1,7 @@
 //! Proposes the tables that foreign keys tie to the sales: their items and refunds, and what those name, such as products. Pure.
 //!
 //! Invariant: such a table has the merchant of the sales or none, so that a token's key means one thing. One that nobody has named is proposed
-//! only if it can be captured.
+//! only if it is cheap to capture.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ impl TableRelations {
         children.iter().chain(others.iter().filter(is_named)).map(|table| (*table).clone()).collect()
     }
 
-    /// Proposes a table that is tied to earlier ones, of which the first has the sales. With `must_fit`, it is an error if capture would refuse it.
+    /// Proposes a table that is tied to earlier ones, of which the first has the sales. With `must_fit`, it is an error if deletes would have it read again.
     pub fn propose(
         &self,
         (name, survey): (&TableName, TableSurvey),
@@ -62,8 +62,12 @@ impl TableRelations {
         let links = self.keys(name).iter().filter_map(|key| Some((key, link(key)?)));
         let (followed, parent) = links.min_by_key(|(key, _)| !key.acts()).unzip();
         table.parent = parent;
-        if let Some(key) = self.keys(name).iter().find(|key| must_fit && key.acts() && Some(*key) != followed) {
-            return Err(format!("its foreign key {} changes rows in a way that capture may not see", key.name));
+        if let Some(key) = self
+            .keys(name)
+            .iter()
+            .find(|key| must_fit && key.on_delete != ReferentialAction::Restrict && Some(*key) != followed)
+        {
+            return Err(format!("its foreign key {} has it read again after each delete of a parent", key.name));
         }
         let has_key = table.columns.iter().any(|it| can_partition(it.kind) && table.key.value.contains(&it.name));
         match has_key || table.parent.is_some() || table.merchant.value.is_some() {

@@ -12,9 +12,13 @@ use holdfast_runtime::problem::Problem;
 
 /// Passes at once for tables that are not captured.
 pub async fn check_takes_exports(request: &HttpRequest, catalog: &Catalog, table: &Table) -> Result<(), Problem> {
-    let Some((source, _)) = catalog.stream(&table.name).and_then(|stream| stream.split_once('/')) else {
-        return Ok(());
-    };
+    for source in catalog.sources(&table.name) {
+        check_has_read(request, source, table).await?;
+    }
+    Ok(())
+}
+
+async fn check_has_read(request: &HttpRequest, source: &str, table: &Table) -> Result<(), Problem> {
     let (wanted, name) = (table.history.captured_from().map(day_text), &table.present_name);
     let states = match request.app_data::<web::Data<ClusterSources>>() {
         Some(sources) => sources.call(source, SourceCall::State).await.unwrap_or_default().0,

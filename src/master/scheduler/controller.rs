@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_model::definition_set::NewDefinitions;
+use holdfast_model::definition_set::captured_sources;
 use holdfast_model::mode::Tier;
 use holdfast_model::report::NodeReport;
 use holdfast_model::task::{BootId, NodeName, NodeProfile, NodeStanding, Task};
@@ -110,6 +111,12 @@ pub struct Controller {
     rejected: Option<RejectedCommand>,
 }
 
+fn required_tasks(config: &ControllerConfig, group: &GroupView<'_>) -> BTreeSet<Task> {
+    let defined = group.catalog.definition_text().and_then(|it| captured_sources(&it.text));
+    let tasks = standing_tasks(config.partitions, defined.as_deref().unwrap_or(&config.sources));
+    tasks.into_iter().chain(config.is_store_a_task.then_some(Task::Store)).collect()
+}
+
 impl Controller {
     /// For a master that has just become active.
     pub fn new(config: ControllerConfig, now_ms: i64, group: &GroupView<'_>) -> Self {
@@ -143,10 +150,7 @@ impl Controller {
             is_directory_due: false,
             directory: Arc::new(overview::directory(group)),
             rejected: None,
-            required_tasks: standing_tasks(config.partitions, &config.sources)
-                .into_iter()
-                .chain(config.is_store_a_task.then_some(Task::Store))
-                .collect(),
+            required_tasks: required_tasks(&config, group),
             config,
         };
         // A new active master moves tasks only if some have no owner, never for a better balance alone.
@@ -244,7 +248,10 @@ impl Controller {
                     self.is_directory_due = true;
                 }
                 command::Effect::KeysDeleted => self.is_directory_due = true,
-                command::Effect::Defined { .. } => (self.is_directory_due, self.is_plan_due) = (true, true),
+                command::Effect::Defined { .. } => {
+                    self.required_tasks = required_tasks(&self.config, group);
+                    (self.is_directory_due, self.is_plan_due) = (true, true);
+                }
                 command::Effect::ModeIs { .. } => {
                     self.is_directory_due = true;
                     // Owners may have waited for kv to get new definitions.

@@ -8,6 +8,7 @@
 //!
 //! Invariant: one command that moves tasks is pending at a time; if nothing calls for a change, nothing moves.
 
+use holdfast_model::definition_set::captured_sources;
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::{Mode, Tier};
 use holdfast_model::task::{Assignment, BootId, NodeName, NodeProfile, NodeStanding, Role, Task};
@@ -140,13 +141,16 @@ impl Controller {
         self.shutting_down.retain(|node, boot| group.catalog.node(node).is_some_and(|it| it.profile.boot == *boot));
     }
 
-    /// Ends the tasks of sources that are not configured any more, once no node can run them: other nodes may still
+    /// Ends the tasks of sources that are not defined any more. If only files name them, it waits until no node runs them: others may
     /// have the older configuration. Checkpoints stay, for the sources may come back. The analysis of queries ends with the last
     /// node that can own it.
     pub(super) fn end_tasks(&mut self, now_ms: i64, group: &GroupView<'_>, effects: &mut Vec<Effect>) {
         let is_over = |(task, now): &(&Task, &Assignment)| match task {
             Task::Capture(_) => {
-                !self.required_tasks.contains(*task) && (now.owner.is_none() || self.alarms.is_stuck(now_ms, task))
+                let is_defined =
+                    || group.catalog.definition_text().is_some_and(|it| captured_sources(&it.text).is_some());
+                !self.required_tasks.contains(*task)
+                    && (now.owner.is_none() || is_defined() || self.alarms.is_stuck(now_ms, task))
             }
             Task::AnalyseQueries(_) => !group.catalog.nodes().any(|node| node.can_own(task)),
             _ => false,

@@ -68,7 +68,8 @@ impl Compiler<'_> {
         if let Some(shifted) = self.shift_time(operator, left, right, ast)? {
             return Ok(shifted);
         }
-        let (left_typed, right_typed) = (self.expr(left)?, self.expr(right)?);
+        let (left_typed, right_typed) =
+            (self.expr_beside(left, &DataType::Int64)?, self.expr_beside(right, &DataType::Int64)?);
         self.arithmetic(operator, (left_typed, left), (right_typed, right), ast)
     }
 

@@ -33,6 +33,9 @@ impl Peer {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint(Vec<(String, [u8; 16])>);
 
+/// Only earlier releases compare this key.
+pub const SOURCE_NAMES: &str = "[[source]] names";
+
 impl Fingerprint {
     pub fn new<K: Into<String>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Self {
         let hashed = |(key, value): (K, V)| {
@@ -49,7 +52,7 @@ impl Fingerprint {
         let lacks = |theirs: &'a Self, pair: &(String, [u8; 16])| !theirs.0.contains(pair);
         let mine = self.0.iter().filter(|pair| lacks(other, pair));
         let theirs = other.0.iter().filter(|pair| lacks(self, pair));
-        mine.chain(theirs).map(|(key, _)| key.as_str()).min()
+        mine.chain(theirs).map(|(key, _)| key.as_str()).filter(|key| *key != SOURCE_NAMES).min()
     }
 }
 

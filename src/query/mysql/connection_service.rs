@@ -7,7 +7,8 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
-use bytes::{Buf, BytesMut};
+use bytes::Buf;
+use bytes::BytesMut;
 use holdfast_model::units::Millis;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::locks::lock;
@@ -222,10 +223,17 @@ impl Connection<'_> {
 
     /// A client reads no error before it has sent its packet, so the rest of it is skipped.
     async fn refuse_packet<T>(&mut self, error: ClientError) -> io::Result<T> {
-        let length = self.input.first_chunk().map_or(0, |first| header(*first).0);
-        let unread = (HEADER_BYTES + length).saturating_sub(self.input.len());
-        tokio::io::copy(&mut (&mut self.stream).take(unread as u64), &mut tokio::io::sink()).await?;
-        refuse(&mut self.stream, 1, error).await
+        /// A packet of this length goes on in the next one.
+        const FULL: usize = 0xff_ffff;
+        let (mut rest, mut first) = (AsyncReadExt::chain(&self.input[..], &mut self.stream), [0; HEADER_BYTES]);
+        loop {
+            rest.read_exact(&mut first).await?;
+            let (length, number) = header(first);
+            tokio::io::copy(&mut (&mut rest).take(length as u64), &mut tokio::io::sink()).await?;
+            if length < FULL {
+                return refuse(&mut self.stream, number.wrapping_add(1), error).await;
+            }
+        }
     }
 
     async fn carry_out(&mut self, effect: Effect, context: &CommandContext<'_>) -> Result<Effect, ClientError> {

@@ -143,7 +143,9 @@ impl MysqlSession {
                 Ok(Effect::Send)
             }
             RESET_CONNECTION => {
+                let uses_catalog = self.variables.uses_catalog;
                 self.variables = SessionVariables::new(self.variables.facts.clone());
+                self.variables.uses_catalog = uses_catalog;
                 (self.is_in_transaction, self.warnings, self.cursors) = Default::default();
                 self.prepared.close_all();
                 Ok(self.ok())

@@ -21,7 +21,7 @@ const CATALOG: &str = "information_schema";
 const MOST_USER_VARIABLES: usize = 64;
 const MOST_VALUE_BYTES: usize = 4 << 10;
 
-const CONSTANT: [(&str, &str); 14] = [
+const CONSTANT: [(&str, &str); 16] = [
     ("character_set_database", "utf8mb4"),
     ("character_set_server", "utf8mb4"),
     ("character_set_system", "utf8mb4"),
@@ -34,6 +34,8 @@ const CONSTANT: [(&str, &str); 14] = [
     ("net_buffer_length", "16384"),
     ("performance_schema", "0"),
     ("read_only", "1"),
+    ("innodb_read_only", "1"),
+    ("server_id", "0"),
     ("version", VERSION),
     ("version_comment", concat!("holdfast ", env!("CARGO_PKG_VERSION"))),
 ];

@@ -115,11 +115,14 @@ impl Partition {
     pub fn counted_table(&mut self, table: &str, with_rows: bool) -> Result<CountedTable, TierError> {
         self.prepare_answer(None)?;
         let AggregateState { archive, applied, tables, ledger, receipts, key_index, .. } = &self.state;
-        let is_captured = |(source, of): &(&SourceId, &Arc<str>)| ***of == *table && source.captured().is_some();
+        let (table, only) = table.split_once('/').map_or((table, None), |(table, source)| (table, Some(source)));
+        let is_meant = |id: &SourceId| only.is_none() || self.catalog.source_of(table, id) == only;
+        let is_captured =
+            |(source, of): &(&SourceId, &Arc<str>)| ***of == *table && source.captured().is_some() && is_meant(source);
         let sources = applied.delta(tables.iter().filter(is_captured).map(|(source, _)| source));
         let has_files = archive.files().iter().any(|file| *file.table == *table);
         let has_rows = has_files || archive.waiting().any(|(name, _)| **name == *table);
-        let (unreadable, has_rejected) = ledger.rejected(table);
+        let (unreadable, has_rejected) = ledger.rejected(table, is_meant);
         let is_empty = !has_rows && archive.complete_from(table) == Day::MIN;
         let complete_from = if self.has_cold { archive.complete_from(table) } else { Day::MAX };
         // Snapshots of earlier releases have only the index.

@@ -166,11 +166,13 @@ impl Partition {
         let deficits = self.kv_deficit_spans() + self.sink_deficit_spans();
         let unavailable =
             |reason: &String| Unavailable { what: format!("partition {}", self.id), reason: reason.clone() };
+        let (as_of_ms, unread) = self.watermarks.stated(&self.catalog);
         QualityStatement {
-            as_of_ms: self.watermarks.as_of_ms(),
+            as_of_ms,
             missing: gaps
                 .into_iter()
                 .map(|gap| self.missing(gap))
+                .chain(unread)
                 .chain(self.removed_days())
                 .chain(self.missing_history())
                 .chain(self.state.key_index.missing())

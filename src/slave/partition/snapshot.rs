@@ -146,6 +146,10 @@ pub fn file_seals(snapshot: &Snapshot) -> Result<BTreeMap<Arc<str>, Vec<u32>>, S
     Ok(key_index.seals().chain(closed.seals()).collect())
 }
 
+pub fn has_counted_rows(snapshot: &Snapshot) -> Result<bool, SnapshotError> {
+    Ok(Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?.body.rows > 0)
+}
+
 /// What a snapshot has counted.
 pub fn applied(snapshot: &Snapshot) -> Result<Applied, SnapshotError> {
     Ok(Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?.body.applied)

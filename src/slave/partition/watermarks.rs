@@ -1,12 +1,13 @@
 //! The event-time watermarks of a partition's feeds. Their minimum is the partition's `as_of`. Pure.
 //!
-//! Invariant: a feed without a watermark holds `as_of` back; no feed moves another one's watermark (design I1).
+//! Invariant: a feed without a watermark holds `as_of` back, or its table is stated as missing; no feed moves another one's watermark (design I1).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_model::catalog::Catalog;
 use holdfast_model::id::{BatchKind, SourceId};
+use holdfast_model::quality::Missing;
 use holdfast_model::report::CLOCK_OFF_MAX_MS;
 use serde::{Deserialize, Serialize};
 
@@ -20,9 +21,9 @@ pub struct Watermarks {
 
 impl Watermarks {
     pub fn new(catalog: &Catalog) -> Self {
-        let streams = catalog.tables().iter().map(|table| catalog.stream(&table.name));
+        let streams = catalog.tables().iter().map(|table| catalog.streams(&table.name));
         let takes_exports = catalog.tables().iter().any(|table| table.history.captured_from().is_some());
-        let pushed_ms = (takes_exports || streams.clone().any(|stream| stream.is_none())).then_some(0);
+        let pushed_ms = (takes_exports || streams.clone().any(|mut all| all.next().is_none())).then_some(0);
         Self { pushed_ms, captured_ms: streams.flatten().map(|stream| (stream.clone(), 0)).collect() }
     }
 
@@ -61,6 +62,19 @@ impl Watermarks {
     pub fn forget_future(&mut self, now_ms: i64) {
         let all = self.pushed_ms.iter_mut().chain(self.captured_ms.values_mut());
         all.filter(|at_ms| at_ms.saturating_sub(now_ms) > CLOCK_OFF_MAX_MS).for_each(|at_ms| *at_ms = 0);
+    }
+
+    /// `as_of_ms` for answers, and what it leaves out: a new source that cannot be read must not stop all other tables.
+    pub fn stated(&self, catalog: &Catalog) -> (i64, Vec<Missing>) {
+        let known = self.pushed_ms.iter().chain(self.captured_ms.values().filter(|at_ms| **at_ms > 0));
+        let all =
+            catalog.tables().iter().flat_map(|table| catalog.streams(&table.name).map(move |stream| (table, stream)));
+        let unread =
+            all.filter(|(_, stream)| self.captured_ms.get(*stream) == Some(&0)).map(|(table, stream)| Missing {
+                source: SourceId::Stream { name: stream.clone(), incarnation: 0 },
+                ..Missing::of_table(&table.name, None, None, "its source has not read it yet")
+            });
+        (known.min().map_or(0, |before_ms| (before_ms - 1).max(0)), unread.collect())
     }
 
     /// As `as_of_ms`, for pushed rows alone.

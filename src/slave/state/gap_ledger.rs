@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use holdfast_model::applied::{Applied, NewPart};
+use holdfast_model::catalog::Catalog;
 use holdfast_model::gap_note::{GapNote, GapReason};
 use holdfast_model::id::SourceId;
 use holdfast_model::position::{Position, Span};
@@ -119,14 +120,25 @@ impl GapLedger {
 
     /// Adds unreadable rows to those of their table. `weight` is the sum of their weights: of rows that were repaired or
     /// taken away it is negative, and without any left the note is gone.
-    pub fn note_unreadable(&mut self, source: &SourceId, span: Span, table: &Arc<str>, weight: i64) {
-        let is_it = |note: &GapNote| note.table == *table && note.reason == GapReason::Unreadable;
-        let known = self.rejected.iter().position(is_it).map(|at| self.rejected.remove(at));
-        let before = known.as_ref().and_then(|note| note.changes).unwrap_or(0);
+    /// Each of a table's sources has its own sum.
+    pub fn note_unreadable(
+        &mut self,
+        catalog: &Catalog,
+        (source, span): (&SourceId, Span),
+        table: &Arc<str>,
+        weight: i64,
+    ) {
+        let is_it = |note: &mut GapNote| {
+            note.table == *table
+                && note.reason == GapReason::Unreadable
+                && catalog.source_of(table, &note.source) == catalog.source_of(table, source)
+        };
+        let known: Vec<GapNote> = self.rejected.extract_if(.., is_it).collect();
+        let before = known.iter().filter_map(|note| note.changes).fold(0, u64::wrapping_add);
         let (source, table, reason) = (source.clone(), table.clone(), GapReason::Unreadable);
         // Removals may come first, so the sum is kept as a signed number.
         let changes = Some(before.wrapping_add_signed(weight)).filter(|left| *left != 0);
-        let note = known.unwrap_or(GapNote { source, span, table, hours: None, changes, reason });
+        let note = known.into_iter().next().unwrap_or(GapNote { source, span, table, hours: None, changes, reason });
         self.rejected.extend(changes.map(|left| GapNote { changes: Some(left), ..note }));
     }
 
@@ -136,10 +148,11 @@ impl GapLedger {
     }
 
     /// The table's unreadable rows, and whether an earlier release has left out others.
-    pub fn rejected(&self, table: &str) -> (i64, bool) {
-        let of = |reason| self.rejected.iter().find(|note| *note.table == *table && note.reason == reason);
-        let unreadable = of(GapReason::Unreadable).and_then(|note| note.changes).map_or(0, u64::cast_signed);
-        (unreadable, of(GapReason::Rejected).is_some())
+    pub fn rejected(&self, table: &str, is_meant: impl Fn(&SourceId) -> bool) -> (i64, bool) {
+        let of = |reason| self.rejected.iter().filter(move |note| *note.table == *table && note.reason == reason);
+        let unreadable =
+            of(GapReason::Unreadable).filter(|note| is_meant(&note.source)).filter_map(|note| note.changes);
+        (unreadable.map(u64::cast_signed).sum(), of(GapReason::Rejected).next().is_some())
     }
 
     pub fn len(&self) -> usize {

@@ -18,6 +18,8 @@ use std::sync::Arc;
 use arrow::array::{AsArray, BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Decimal128Type, Int64Type};
+use erasure::Erasure;
+use gap_ledger::GapLedger;
 use holdfast_model::applied::{Applied, NewPart, Progress};
 use holdfast_model::batch::{Batch, BatchHeader, Chunk};
 use holdfast_model::block::{BlockKey, MetricTableId};
@@ -25,12 +27,15 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::codec::CodecError;
 use holdfast_model::id::{Key, SourceId};
 use holdfast_model::position::{FULL_SPAN, Position, Span};
+
 use holdfast_model::receipt::RowOutcomes;
 use holdfast_model::rows::{POSITION, WEIGHT, as_unreadable, body_schema, changes, decode_table_rows, weights};
 use holdfast_model::schema::Table;
 use holdfast_tiers::archive::encoded_rows::EncodedRows;
 use holdfast_tiers::archive::rows_file;
+use receipts::Receipts;
 use thiserror::Error;
+use upserts::upsert_table;
 
 use crate::archive::Archive;
 use crate::archive::backfill::Backfill;
@@ -40,10 +45,6 @@ use crate::files::unreadable::UnreadableFiles;
 use crate::fold::counting::EvaluationFailure;
 use crate::fold::{ChangedBlock, Fold};
 use crate::key_index::{KeyIndex, UpsertBatch};
-use erasure::Erasure;
-use gap_ledger::GapLedger;
-use receipts::Receipts;
-use upserts::upsert_table;
 
 /// Why a batch cannot be counted. A retry does not help.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
@@ -317,19 +318,19 @@ impl AggregateState {
             _ => rows,
         };
         self.ledger.counted(&header.source, header.span, |span| changes(&rows, span));
-        let rows = self.set_unreadable_aside(header, rows);
+        let rows = self.set_unreadable_aside(catalog, header, rows);
         self.keep_rows(table, &rows, Some(EncodedRows::new(header, batch.body.clone())));
         Ok(rows.num_rows() as u64)
     }
 
     /// Rows with values that cannot be read count nowhere; the ledger has their number.
-    fn set_unreadable_aside(&mut self, header: &BatchHeader, rows: RecordBatch) -> RecordBatch {
+    fn set_unreadable_aside(&mut self, catalog: &Catalog, header: &BatchHeader, rows: RecordBatch) -> RecordBatch {
         let weights = rows.column_by_name(WEIGHT).map(|column| column.as_primitive::<Int64Type>().values());
         let Some(weights) = weights.filter(|all| all.iter().any(|weight| as_unreadable(*weight).is_some())) else {
             return rows;
         };
         let sum = weights.iter().filter_map(|weight| as_unreadable(*weight)).sum();
-        self.ledger.note_unreadable(&header.source, header.span, &header.table, sum);
+        self.ledger.note_unreadable(catalog, (&header.source, header.span), &header.table, sum);
         let mask: Vec<bool> = weights.iter().map(|weight| as_unreadable(*weight).is_none()).collect();
         filter_record_batch(&rows, &mask.into()).expect("the mask has one bit for each row")
     }

@@ -6,7 +6,7 @@
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, NullArray, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::array::{ArrayRef, Decimal128Array, NullArray, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::compute::concat_batches;
 use arrow::datatypes::{DataType, Field, SchemaRef};
 use bytes::Bytes;
@@ -117,7 +117,13 @@ impl ParquetFile {
     ) -> Result<Self, CodecError> {
         let options = ArrowReaderOptions::new().with_offset_index_policy(PageIndexPolicy::Optional);
         let metadata = ArrowReaderMetadata::load(&bytes, options).map_err(malformed)?;
-        let is_same = |(found, field): (&Arc<Field>, &Arc<Field>)| found.data_type() == field.data_type();
+        let is_same = |(found, field): (&Arc<Field>, &Arc<Field>)| match (found.data_type(), field.data_type()) {
+            // The column was widened since.
+            (DataType::Decimal128(less, same), DataType::Decimal128(precision, scale)) => {
+                less <= precision && same == scale
+            }
+            (found, wanted) => found == wanted,
+        };
         let found = metadata.schema().fields();
         let is_known = |missing: &Range<usize>| {
             let fields = schema.fields().iter().enumerate().filter(|(column, _)| !missing.contains(column));
@@ -179,7 +185,13 @@ impl ParquetFile {
         let mut found = read.columns().iter().cloned();
         let column = |index: usize| match columns.contains(index) {
             true if self.missing.contains(&index) => Ok(new_null_array(self.schema.field(index).data_type(), count)),
-            true => found.next().ok_or_else(|| malformed("a column is missing")),
+            true => {
+                let values = found.next().ok_or_else(|| malformed("a column is missing"))?;
+                let typed = |it: &Decimal128Array| {
+                    Arc::new(it.clone().with_data_type(schema.field(index).data_type().clone())) as ArrayRef
+                };
+                Ok(values.as_any().downcast_ref().map(typed).unwrap_or(values))
+            }
             false => Ok(Arc::new(NullArray::new(count)) as ArrayRef),
         };
         let columns = (0..schema.fields().len()).map(column).collect::<Result<_, _>>()?;

@@ -24,16 +24,37 @@ pub struct ObjectFolder<S> {
     deadline: Option<Duration>,
     /// What "not found" says if it is about a file, and not about a bucket or an address.
     absence: &'static str,
+    /// Longer files are sent in parts.
+    part_bytes: usize,
 }
 
 impl<S: ObjectStore> ObjectFolder<S> {
     pub fn new(store: S, deadline: Option<Duration>) -> Self {
-        Self { store, deadline, absence: "" }
+        Self { store, deadline, absence: "", part_bytes: usize::MAX }
     }
 
     /// A file is absent only if the store's answer has this code.
     pub fn absent_by(self, absence: &'static str) -> Self {
         Self { absence, ..self }
+    }
+
+    pub fn in_parts_of(self, part_bytes: usize) -> Self {
+        Self { part_bytes, ..self }
+    }
+
+    async fn put_whole(&self, path: &Path, mut bytes: Bytes) -> Result<(), StoreError> {
+        if bytes.len() <= self.part_bytes {
+            return self.store.put(path, bytes.into()).await.map(drop);
+        }
+        let mut upload = self.store.put_multipart(path).await?;
+        while !bytes.is_empty() {
+            if let Err(error) = upload.put_part(bytes.split_to(self.part_bytes.min(bytes.len())).into()).await {
+                // The parts so far would be billed.
+                let _ = upload.abort().await;
+                return Err(error);
+            }
+        }
+        upload.complete().await.map(drop)
     }
 
     fn is_absence(&self, error: &StoreError) -> bool {
@@ -86,8 +107,7 @@ impl<S: ObjectStore> FileStore for ObjectFolder<S> {
     }
 
     fn put<'a>(&'a self, path: &'a str, bytes: Bytes) -> TierFuture<'a, ()> {
-        async move { self.request(self.store.put(&Path::from(path), bytes.into())).await?.map(drop).map_err(unavailable) }
-            .boxed()
+        async move { self.request(self.put_whole(&Path::from(path), bytes)).await?.map_err(unavailable) }.boxed()
     }
 
     fn create<'a>(&'a self, path: &'a str, bytes: Bytes) -> TierFuture<'a, bool> {
@@ -131,8 +151,11 @@ impl<S: ObjectStore> FileStore for ObjectFolder<S> {
     fn list<'a>(&'a self, folder: &'a str) -> TierFuture<'a, Vec<ListedFile>> {
         async move {
             let folder = Path::from(folder);
-            let listed: Vec<_> =
-                self.request(self.store.list(Some(&folder)).try_collect()).await?.map_err(unavailable)?;
+            let (mut pages, mut listed) = (self.store.list(Some(&folder)), Vec::new());
+            // Each page has the deadline.
+            while let Some(file) = self.request(pages.try_next()).await?.map_err(unavailable)? {
+                listed.push(file);
+            }
             let file = |meta: object_store::ObjectMeta| ListedFile {
                 path: meta.location.to_string(),
                 written_ms: meta.last_modified.timestamp_millis(),

@@ -29,3 +29,5 @@ select count(*) from (shop.orders a left join shop.orders b on a.order_id = b.bu
 select order_id from orders where paid_at between from_unixtime(1500000000) and from_unixtime(1600000000) order by 1 limit 5 offset 2
 select distinct(status) from orders order by null
 date_format(paid_at, '%U %u %V %v %X %x')
+order_id + '1'
+'3' * buyer_id - '2'

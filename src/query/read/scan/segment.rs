@@ -203,7 +203,7 @@ impl ArchiveSegment {
 fn definition_hash(table: &Table) -> u64 {
     let dropped = table.columns.iter().map(|column| usize::from(column.dropped));
     let shape: Vec<u8> = dropped.chain([table.time, table.partition_by]).flat_map(usize::to_le_bytes).collect();
-    xxh3_64_with_seed(&shape, table.fingerprint)
+    xxh3_64_with_seed(&shape, table.typed_fingerprint())
 }
 
 /// Without dropped columns: a row that was added with a value there is taken back without one.

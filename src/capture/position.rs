@@ -1,6 +1,6 @@
 //! Places in a server's binary log, and the positions that rows get from them. Pure.
 //!
-//! A *place* (`BinlogPosition`) is a file number and a byte offset. A *position* (`Position`) is finer and orders all
+//! A *place* (`LogPlace`) is a file number and a byte offset. A *position* (`Position`) is finer and orders all
 //! changes of a source. From the highest bits on, it consists of the file number, the offset, and a part within the
 //! place: first the times at which the log was seen to end there, then the rows of the event that starts there.
 //!
@@ -21,12 +21,12 @@ const MAX_FILES: u32 = 1 << 29;
 
 /// A boundary between two events: a file's number and an offset.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct BinlogPosition {
+pub struct LogPlace {
     pub file: u32,
     pub offset: u64,
 }
 
-impl BinlogPosition {
+impl LogPlace {
     pub const fn new(file: u32, offset: u64) -> Self {
         Self { file, offset }
     }
@@ -62,10 +62,10 @@ impl BinlogPosition {
 
 /// Where the rows of an open XA transaction stand: after all others, so that no cut takes them. Its commit gives them their
 /// place.
-pub const UNCOMMITTED: BinlogPosition = BinlogPosition::new(MAX_FILES, 0);
+pub const UNCOMMITTED: LogPlace = LogPlace::new(MAX_FILES, 0);
 
 /// The common part of the log's file names: `mysql-bin` in `mysql-bin.000042`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogName {
     pub prefix: String,
 }
@@ -76,7 +76,7 @@ pub struct LogNameError(pub String);
 
 /// Removes the time from a position: it says nothing about what was read.
 pub fn without_time(position: Position) -> Position {
-    if position.0 & ROWS == 0 { BinlogPosition::of(position).position() } else { position }
+    if position.0 & ROWS == 0 { LogPlace::of(position).position() } else { position }
 }
 
 impl LogName {
@@ -101,17 +101,16 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn places() -> impl Strategy<Value = (BinlogPosition, u32)> {
-        (1..MAX_FILES, 0..=MAX_OFFSET, any::<u32>())
-            .prop_map(|(file, offset, row)| (BinlogPosition::new(file, offset), row))
+    fn places() -> impl Strategy<Value = (LogPlace, u32)> {
+        (1..MAX_FILES, 0..=MAX_OFFSET, any::<u32>()).prop_map(|(file, offset, row)| (LogPlace::new(file, offset), row))
     }
 
     proptest! {
         #[test]
         fn positions_are_ordered_as_places_and_rows_are(left in places(), right in places()) {
-            let position = |(place, row): (BinlogPosition, u32)| place.row_position(row);
+            let position = |(place, row): (LogPlace, u32)| place.row_position(row);
             prop_assert_eq!(left.cmp(&right), position(left).cmp(&position(right)));
-            prop_assert_eq!(BinlogPosition::of(position(left)), left.0);
+            prop_assert_eq!(LogPlace::of(position(left)), left.0);
             prop_assert!(position(left) >= Position(1 << FILE_BITS), "a snapshot's rows have positions below");
             prop_assert_eq!(without_time(position(left)), position(left));
             prop_assert!(position(left) < Position::LAST);
@@ -122,12 +121,12 @@ mod tests {
         fn times_at_a_place_lie_before_its_rows((place, row) in places(), earlier in 0i64..1 << 46, later in 0i64..1 << 46) {
             prop_assert_eq!(earlier.cmp(&later), place.idle_position(earlier).cmp(&place.idle_position(later)));
             prop_assert!(place.position() <= place.idle_position(earlier) && place.idle_position(i64::MAX) < place.row_position(row));
-            prop_assert_eq!((BinlogPosition::of(place.idle_position(earlier)), without_time(place.idle_position(later))), (place, place.position()));
+            prop_assert_eq!((LogPlace::of(place.idle_position(earlier)), without_time(place.idle_position(later))), (place, place.position()));
         }
 
         #[test]
         fn offsets_beyond_32_bits_are_followed(start in 4u64..1 << 40, length in 0u64..1 << 32) {
-            let place = BinlogPosition::new(3, start);
+            let place = LogPlace::new(3, start);
             prop_assert_eq!(place.advanced_to((start + length) as u32).offset, start + length);
         }
     }

@@ -3,26 +3,29 @@
 //! Invariant: a row is decoded with the table map that precedes it, and with the table's definition at that place in the
 //! log. If the log does not show what happened to rows, their table is to be read again (design I2).
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_model::position::Position;
 use holdfast_model::schema::Table;
 
-use super::captured_table::CapturedTable;
 use super::column_mapping::{ColumnMapping, LogLayout};
-use super::row_buffer::{BufferSize, PartitionBuffer, RowBuffer};
+use super::definition;
+use super::event::{self, Action, BinlogEvent, RowsHeader, Truncated, kind};
+use super::logged_statement::LoggedStatement;
+use super::row::{RowDecodeError, RowDecoder};
 use super::source_tables::{RowsChanged, SourceTable, SourceTables};
-use super::table_names::{NameCase, TableName};
-use crate::binlog::cell::SourceCell;
-use crate::binlog::definition;
-use crate::binlog::event::{self, Action, BinlogEvent, Truncated, kind};
-use crate::binlog::logged_statement::LoggedStatement;
-use crate::binlog::position::{BinlogPosition, UNCOMMITTED};
-use crate::binlog::row::{RowDecodeError, RowDecoder};
-use crate::binlog::table_map::{self, TableMapError};
+use super::table_map::{self, StorageType, TableMapError};
 use crate::blocking_error::{BlockingError, BlockingErrorKind};
-use crate::cascade::parent_deletes::{CascadeLink, ParentDeletes, ParentEvent, may_unlink};
+use crate::cascade::parent_deletes::{CascadeLink, LoggedRow, ParentDeletes, ParentEvent, may_unlink};
+use crate::cascade::statement_deletes::StatementDeletes;
+use crate::cascade::watched::WatchedTable;
+use crate::position::{LogPlace, UNCOMMITTED};
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::cell::SourceCell;
+use crate::rows::notable::{NotableRows, row_name, unreadable_row};
+use crate::rows::row_buffer::{BufferSize, PartitionBuffer, RowBuffer};
+use crate::rows::table_names::TableName;
 
 /// About the most table maps that are remembered.
 const MAX_TABLE_MAPS: usize = 1_000;
@@ -44,7 +47,7 @@ struct MappedTable {
 /// Gives rows their positions: the place of their event, or of the compressed transaction around it, and a running
 /// number.
 pub struct RowCounter<'a> {
-    pub place: BinlogPosition,
+    pub place: LogPlace,
     /// Number of the last row. Grows with each row.
     pub rows: &'a mut u32,
     /// Rows up to here were read before, and are skipped.
@@ -55,7 +58,7 @@ pub struct TableMapping {
     targets: Vec<TargetTable>,
     sources: SourceTables,
     /// By the log's table id: the raw table map, and what it says if the table is captured.
-    maps: HashMap<u64, (Vec<u8>, Option<MappedTable>)>,
+    maps: BTreeMap<u64, (Vec<u8>, Option<MappedTable>)>,
     /// Before this place, rows of some tables do not count yet, and what a table map says holds for its statement alone.
     settled_from: Position,
     /// Over all tables. Stored, since it is read after each event.
@@ -64,15 +67,12 @@ pub struct TableMapping {
     definitions_changed: bool,
     pub notable: NotableRows,
     pub parent_deletes: ParentDeletes,
-}
-
-/// Rows that an operator should hear of; of each kind the last one.
-#[derive(Debug, Default)]
-pub struct NotableRows {
-    /// It has a value that cannot be read; with the reason.
-    pub unreadable: Option<String>,
-    /// An update has moved it across `captured_from`; with the name of its `[[table]]`.
-    pub crossing: Option<(Arc<str>, String)>,
+    /// Each with the index of the `[[table]]` that it may change.
+    pub watched: Vec<(usize, WatchedTable)>,
+    /// Their columns, by the log's table id.
+    watched_maps: BTreeMap<u64, (TableName, Vec<StorageType>)>,
+    /// The `[[table]]`s that are left out.
+    pub parked: Vec<usize>,
 }
 
 impl TableMapping {
@@ -81,12 +81,15 @@ impl TableMapping {
             targets,
             settled_from: sources.iter().map(|table| table.since).max().unwrap_or_default(),
             sources: SourceTables::new(sources),
-            maps: HashMap::new(),
+            maps: BTreeMap::new(),
             size: BufferSize::default(),
             changes: 0,
             definitions_changed: false,
             notable: NotableRows::default(),
             parent_deletes: ParentDeletes::default(),
+            watched: Vec::new(),
+            watched_maps: BTreeMap::new(),
+            parked: Vec::new(),
         }
     }
 
@@ -98,16 +101,12 @@ impl TableMapping {
         &self.sources
     }
 
+    pub fn sources_mut(&mut self) -> &mut SourceTables {
+        &mut self.sources
+    }
+
     pub fn have_definitions_changed(&mut self) -> bool {
         std::mem::take(&mut self.definitions_changed)
-    }
-
-    pub fn set_name_case(&mut self, case: NameCase) {
-        self.sources.case = case;
-    }
-
-    pub fn set_can_read_again(&mut self, can_read_again: bool) {
-        self.sources.can_read_again = can_read_again;
     }
 
     /// The changes read since the last call; an update is one change.
@@ -140,7 +139,7 @@ impl TableMapping {
     }
 
     /// Adds rows of an XA transaction that is committed at this place.
-    pub fn add_taken(&mut self, taken: Vec<RowBuffer>, place: BinlogPosition, floor: Position) {
+    pub fn add_taken(&mut self, taken: Vec<RowBuffer>, place: LogPlace, floor: Position) {
         let mut number = 0;
         for (target, (table, mut rows)) in self.targets.iter_mut().zip(taken).enumerate() {
             if self.sources.is_in_snapshot(target, place.position()) {
@@ -160,13 +159,15 @@ impl TableMapping {
     /// Call this when table ids may have changed their meaning.
     pub fn clear_table_maps(&mut self) {
         self.maps.clear();
+        self.watched_maps.clear();
+        self.parent_deletes.of_statement = StatementDeletes::default();
     }
 
     /// Limits the number of remembered table maps: servers give tables new ids now and then. Do not call it within a
     /// statement.
     pub fn limit_table_maps(&mut self) {
         if self.maps.len() > MAX_TABLE_MAPS {
-            self.maps.clear();
+            self.clear_table_maps();
         }
     }
 
@@ -181,13 +182,43 @@ impl TableMapping {
             let reason = "a statement may have changed the foreign key to its parent".to_owned();
             return Err(self.read_again(RowsChanged { targets, reason }));
         }
+        let mut first = Ok(());
+        // All of them, so that it is known which tables are gone.
         for change in definition::changes(statement) {
+            let watched = self.check_watchers(at, |watched| watched.is_outdated_by(&change, self.sources.case));
             let captured: Vec<&CapturedTable> = self.targets.iter().map(|target| &target.captured).collect();
-            self.sources.apply(change, &captured, at).map_err(|changed| self.read_again(changed))?;
-            self.maps.clear();
-            self.definitions_changed = true;
+            first = first.and(self.sources.apply(change, &captured, at).map_err(|it| self.read_again(it))).and(watched);
+            self.clear_table_maps();
+            self.definitions_changed |= first.is_ok();
         }
-        Ok(())
+        first
+    }
+
+    /// Notes a table that the log has rows of. `types`: empty if one is unknown.
+    fn note_table(
+        &mut self,
+        id: u64,
+        name: TableName,
+        types: &[StorageType],
+        at: Position,
+    ) -> Result<(), BlockingError> {
+        let case = self.sources.case;
+        self.watched_maps.remove(&id);
+        if self.watched.iter().any(|(_, watched)| watched.name.is(&name, case)) {
+            self.watched_maps.insert(id, (name.clone(), types.to_vec()));
+        }
+        let Some(target) = self.targets.iter().position(|target| target.captured.has(&name, case)) else {
+            return Ok(());
+        };
+        if self.parked.contains(&target)
+            || self.sources.is_in_snapshot(target, at)
+            || self.sources.captured(&name, at).is_some()
+        {
+            return Ok(());
+        }
+        let reason = format!("the log has rows of {name}, which was not read; the user needs select on it");
+        self.sources.undefined.insert(name);
+        Err(self.read_again(RowsChanged { targets: vec![target], reason }))
     }
 
     /// The error that makes a source read tables again.
@@ -223,8 +254,16 @@ impl TableMapping {
             return Ok(());
         }
         let remedy = "this version of holdfast cannot read the table map";
+        let map = table_map::table_map(body);
+        match &map {
+            Ok(map) => self.note_table(id, TableName::new(&map.database, &map.table), &map.columns, at)?,
+            Err(TableMapError::Type { database, table, .. }) => {
+                self.note_table(id, TableName::new(database, table), &[], at)?
+            }
+            Err(_) => {}
+        }
         let captured = |name: &TableName| self.sources.captured(name, if is_xa { Position::LAST } else { at });
-        let mapped = match table_map::table_map(body) {
+        let mapped = match map {
             Ok(map) => {
                 let name = TableName::new(map.database.clone(), map.table.clone());
                 match captured(&name) {
@@ -297,17 +336,55 @@ impl TableMapping {
         unit: RowCounter<'_>,
     ) -> Result<bool, BlockingError> {
         let rows = event::rows(event.kind, event.body).map_err(|short| damaged(event.kind, short))?;
-        let Some((_, mapped)) = self.maps.get(&rows.table_id) else {
-            // An event without rows only ends a statement.
-            if rows.rows.is_empty() {
-                return Ok(false);
-            }
+        // An event without rows only ends a statement.
+        if !rows.rows.is_empty() && !self.maps.contains_key(&rows.table_id) {
             return Err(BlockingError::unreadable(
                 "rows without a table map before them",
                 "this version of holdfast cannot read them",
             ));
+        }
+        let is_watched = !self.watched.is_empty() && unit.place.row_position(u32::MAX) > unit.floor;
+        let watched = if is_watched { self.check_watched(event, Some(rows), unit.place.position()) } else { Ok(()) };
+        // Also after an error: in an XA transaction, reading goes on.
+        let has_rows = self.buffer_rows((event, rows), action, unit);
+        if event::ends_statement(event.body) && !self.parent_deletes.links.is_empty() {
+            self.parent_deletes.of_statement = StatementDeletes::default();
+        }
+        both(has_rows, watched)
+    }
+
+    /// Fails if the event may change captured rows through a foreign key. `rows`: `None` if they cannot be decoded.
+    pub fn check_watched(
+        &self,
+        event: &BinlogEvent<'_>,
+        rows: Option<RowsHeader<'_>>,
+        at: Position,
+    ) -> Result<(), BlockingError> {
+        let found = table_map::table_id(event.body).ok().and_then(|id| self.watched_maps.get(&id));
+        let Some((name, types)) = found.filter(|_| event::checks_foreign_keys(event.body)) else { return Ok(()) };
+        let (action, rows) = (event::action(event.kind), rows.map(|rows| (&types[..], rows)));
+        self.check_watchers(at, |watched| {
+            watched.name.is(name, self.sources.case) && watched.is_changed_by(action, rows)
+        })
+    }
+
+    fn check_watchers(&self, at: Position, is_meant: impl Fn(&WatchedTable) -> bool) -> Result<(), BlockingError> {
+        let meant =
+            self.watched.iter().filter(|(target, it)| is_meant(it) && !self.sources.is_in_snapshot(*target, at));
+        let Some((_, first)) = meant.clone().next() else { return Ok(()) };
+        let reason = format!("a change of {} may cascade through a foreign key, which is not logged", first.name);
+        Err(self.read_again(RowsChanged { targets: meant.map(|(target, _)| *target).collect(), reason }))
+    }
+
+    fn buffer_rows(
+        &mut self,
+        (event, rows): (&BinlogEvent<'_>, RowsHeader<'_>),
+        action: Action,
+        unit: RowCounter<'_>,
+    ) -> Result<bool, BlockingError> {
+        let Some((_, Some(MappedTable { name, target, mapping, layout }))) = self.maps.get(&rows.table_id) else {
+            return Ok(false);
         };
-        let Some(MappedTable { name, target, mapping, layout }) = mapped else { return Ok(false) };
         let changed = |error: RowDecodeError| {
             let reason = unreadable_event(name, self.targets[*target].buffer.table(), &error);
             self.read_again(RowsChanged { targets: vec![*target], reason })
@@ -331,19 +408,22 @@ impl TableMapping {
                     continue;
                 }
             }
-            if position <= unit.floor {
-                continue;
-            }
-            for child in &mut cascading {
-                let key = buffer.key_of(mapping, cells, child.link.rule.parent_column);
-                let committed = (unit.place != UNCOMMITTED).then_some(position);
-                match action {
-                    Action::Delete => child.deleted(key, committed, &mut self.parent_deletes),
-                    _ => child.updated(key, is_after),
+            let is_new = position > unit.floor;
+            if !self.parent_deletes.links.is_empty() {
+                let position = (unit.place != UNCOMMITTED).then_some(position);
+                let row = LoggedRow { is_delete: action == Action::Delete, is_after, is_new, position };
+                let key_at = |column| buffer.key_of(&mapping.used, cells, column);
+                match self.parent_deletes.add_row((*target, &mut cascading), row, key_at) {
+                    Some(true) => continue,
+                    None if is_new => failed = Some(RowDecodeError::DeletedTwice),
+                    _ => {}
                 }
             }
+            if !is_new {
+                continue;
+            }
             let weight = if action == Action::Delete || action == Action::Update && !is_after { -1 } else { 1 };
-            if let Err((column, error)) = buffer.push(mapping, cells, weight, position) {
+            if let Err((column, error)) = buffer.push(&mapping.used, cells, weight, position) {
                 self.notable.unreadable = Some(unreadable_row(name, buffer.table(), cells, column, &error));
             }
             let is_captured = buffer.ends_at(position);
@@ -382,22 +462,6 @@ fn is_history(end: SourceCell<'_>) -> bool {
     }
 }
 
-/// Names the row by its key, and the value that cannot be read.
-pub fn unreadable_row(
-    name: &TableName,
-    table: &Table,
-    cells: &[SourceCell<'_>],
-    column: usize,
-    error: &impl std::fmt::Display,
-) -> String {
-    format!("{}: {}: {error}", row_name(name, table, cells), table.columns[column].name)
-}
-
-fn row_name(name: &TableName, table: &Table, cells: &[SourceCell<'_>]) -> String {
-    let key = |index: &usize| format!("{}={}", table.columns[*index].name, cells[*index].shown());
-    format!("{name}, {}", table.key.iter().map(key).collect::<Vec<_>>().join(", "))
-}
-
 fn unreadable_event(name: &TableName, table: &Table, error: &RowDecodeError) -> String {
     match error {
         RowDecodeError::Absent(index) => {
@@ -407,10 +471,26 @@ fn unreadable_event(name: &TableName, table: &Table, error: &RowDecodeError) -> 
                  no generated column"
             )
         }
-        RowDecodeError::Short(_) | RowDecodeError::Columns { .. } | RowDecodeError::Cell(..) => {
+        RowDecodeError::Short(_)
+        | RowDecodeError::Columns { .. }
+        | RowDecodeError::Cell(..)
+        | RowDecodeError::DeletedTwice => {
             format!("{name}: {error}")
         }
     }
+}
+
+/// If both ask for tables to be read again, the error names all of them.
+pub fn both<T>(first: Result<T, BlockingError>, second: Result<(), BlockingError>) -> Result<T, BlockingError> {
+    let Err(other) = second else { return first };
+    let Err(mut error) = first else { return Err(other) };
+    if let (BlockingErrorKind::Refresh { tables }, BlockingErrorKind::Refresh { tables: more }) =
+        (&mut error.kind, other.kind)
+    {
+        tables.retain(|table| !more.contains(table));
+        tables.extend(more);
+    }
+    Err(error)
 }
 
 pub fn damaged(event_kind: u8, short: Truncated) -> BlockingError {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::column_conversion::{ColumnConversion, DeclaredColumn};
+use crate::rows::column_conversion::{ColumnConversion, DeclaredColumn};
 
 /// Is every value of the column `before` the same in the column `after`?
 pub fn is_widened(before: &DeclaredColumn, after: &DeclaredColumn) -> bool {

@@ -5,19 +5,11 @@
 use holdfast_model::column_name::assign_names;
 use holdfast_model::schema::Table;
 
-use super::column_conversion::{ColumnConversion, DeclaredColumn};
-use super::table_names::TableName;
-use crate::binlog::column_definition::TableDefinition;
-use crate::binlog::table_map::{StorageType, TableMap};
+use super::column_definition::TableDefinition;
+use super::table_map::{StorageType, TableMap};
 use crate::blocking_error::{BlockingError, BlockingErrorKind};
-
-/// A database column that the `[[table]]` uses.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UsedColumn {
-    /// Index among the database's columns.
-    pub index: usize,
-    pub conversion: ColumnConversion,
-}
+use crate::rows::column_conversion::{ColumnConversion, DeclaredColumn, UsedColumn};
+use crate::rows::table_names::TableName;
 
 /// The columns of a captured table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,12 +40,11 @@ impl ColumnMapping {
             wrong.push(format!("{source}: {error}"));
             Vec::new()
         });
-        for (column, index) in table.columns.iter().zip(&found) {
-            // The database may not have a dropped one any more. The partition column keeps its place among a row's cells.
-            let (column, index) = match column.dropped {
-                true => (&table.columns[table.partition_by], found[table.partition_by]),
-                false => (column, *index),
-            };
+        let is_read = |at: &usize| !table.columns[*at].dropped && !table.columns[*at].is_source_name();
+        for at in 0..found.len() {
+            // Another column keeps the place of one that is not read among a row's cells.
+            let at = [at, table.partition_by].into_iter().chain(0..found.len()).find(is_read).unwrap_or(at);
+            let (column, index) = (&table.columns[at], found[at]);
             let Some(index) = index else {
                 wrong.push(format!("{source} has no column '{}'", column.name));
                 continue;
@@ -133,7 +124,7 @@ fn is_stored_as(conversion: &ColumnConversion, physical: StorageType) -> bool {
         ColumnConversion::Utf8
         | ColumnConversion::Latin1
         | ColumnConversion::Encoded(_)
-        | ColumnConversion::Binary { .. } => matches!(physical, StorageType::Bytes(_)),
+        | ColumnConversion::Binary { .. } => matches!(physical, StorageType::Bytes(_) | StorageType::Compressed(_)),
         ColumnConversion::Enum(_) => matches!(physical, StorageType::Enum(_)),
         ColumnConversion::Set(_) => matches!(physical, StorageType::Set(_)),
         ColumnConversion::Bit => matches!(physical, StorageType::Bit(_)),

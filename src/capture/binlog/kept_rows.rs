@@ -5,15 +5,15 @@
 
 use holdfast_model::schema::Table;
 
-use super::column_conversion::DeclaredColumn;
-use super::column_mapping::{ColumnMapping, UsedColumn};
-use super::column_rules::ColumnRules;
+use super::alteration::{Alteration, ColumnEdit};
+use super::altered_table::{AlteredTable, ColumnOrigin};
+use super::column_definition::TableDefinition;
+use super::column_mapping::ColumnMapping;
 use super::column_widening::is_widened;
-use super::table_names::TableName;
-use crate::binlog::alteration::{Alteration, ColumnEdit};
-use crate::binlog::altered_table::{AlteredTable, ColumnOrigin};
-use crate::binlog::column_definition::TableDefinition;
-use crate::binlog::definition::Misfits;
+use super::definition::Misfits;
+use crate::rows::column_conversion::{DeclaredColumn, UsedColumn};
+use crate::rows::column_rules::ColumnRules;
+use crate::rows::table_names::TableName;
 
 /// Follows one table's definition. An error says why rows may have changed.
 pub struct KeptRows<'a> {
@@ -49,6 +49,10 @@ impl KeptRows<'_> {
             altered.definition.find(&column.name).map_or(Ok(()), |index| check_same(old, index))?;
         }
         let after = self.mapping(altered.definition.clone())?;
+        let is_acted_on = |column: &&DeclaredColumn| alteration.acted_on.iter().any(|name| column.is_named(name));
+        if let Some(column) = after.read_columns().find(is_acted_on) {
+            return Err(format!("{} has a foreign key now whose cascading changes are not logged", column.name));
+        }
         let keeps = |old: &DeclaredColumn, index: usize| {
             let new = &altered.definition.columns[index];
             if alteration.required.iter().any(|name| new.is_named(name)) {

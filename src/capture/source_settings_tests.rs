@@ -16,6 +16,7 @@ fn source(tables: &[&str], into: Option<&str>) -> SourceSettings {
         password: None,
         server_id: Some(7),
         datetime_zone: None,
+        dropped: false,
     }
 }
 

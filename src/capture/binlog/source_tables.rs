@@ -4,18 +4,19 @@
 //! Invariant: a definition is that of the log at this place, never today's. If the log does not show what a statement did
 //! to counted rows, their `[[table]]` is to be read again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_model::position::Position;
 use serde::{Deserialize, Serialize};
 
-use super::captured_table::CapturedTable;
+use super::alteration::Alteration;
+use super::column_definition::TableDefinition;
 use super::column_mapping::ColumnMapping;
+use super::definition::{Misfits, NewColumns, TableChange};
 use super::kept_rows::KeptRows;
-use super::table_names::{NameCase, TableName};
-use crate::binlog::alteration::Alteration;
-use crate::binlog::column_definition::TableDefinition;
-use crate::binlog::definition::{Misfits, NewColumns, TableChange};
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::table_names::{NameCase, TableName};
 
 /// A table of the database, as checkpoints keep it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,13 +60,23 @@ pub struct SourceTables {
     /// If not, a doubt stops the source permanently. So some things that no statement shows are assumed then, as
     /// `docs/migrations.md` says.
     pub can_read_again: bool,
+    /// Tables that belong to a `[[table]]` and are known to exist, though they have no definition here.
+    pub undefined: BTreeSet<TableName>,
+    /// The `[[table]]`s whose rows are only trusted to be the same.
+    pub doubted: BTreeSet<usize>,
 }
 
 type Change = Result<(), RowsChanged>;
 
 impl SourceTables {
     pub fn new(tables: Vec<SourceTable>) -> Self {
-        Self { tables, case: NameCase::Matters, can_read_again: true }
+        Self {
+            tables,
+            case: NameCase::Matters,
+            can_read_again: true,
+            undefined: BTreeSet::new(),
+            doubted: BTreeSet::new(),
+        }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &SourceTable> {
@@ -108,6 +119,7 @@ impl SourceTables {
     pub fn apply(&mut self, change: TableChange, captured: &[&CapturedTable], at: Position) -> Change {
         let case = self.case;
         let changed = |targets: Vec<usize>, reason: String| Err(RowsChanged { targets, reason });
+        self.undefined.retain(|known| !change.removes(known, case));
         match change {
             TableChange::Created { name, is_conditional, columns } => {
                 let target = captured.iter().position(|table| table.has(&name, case));
@@ -257,6 +269,7 @@ impl SourceTables {
                     None => Err("the log does not say enough about it".into()),
                 };
                 let changed = |why| RowsChanged { targets: vec![target], reason: format!("{name} is new: {why}") };
+                self.undefined.extend(mapping.is_err().then(|| name.clone()));
                 TableRole::Captured(target, Arc::new(mapping.map_err(changed)?))
             }
             (None, Some(definition), Some(target)) => TableRole::Copy(self.with_charsets(definition, target)),
@@ -298,6 +311,7 @@ impl SourceTables {
                 (&self.tables[known].role, &self.tables[replaced].role)
             && let Ok(after) = self.kept_rows(captured[*target], table).replaced(before, definition.clone())
         {
+            self.doubted.insert(*target);
             self.tables[known].role = TableRole::Captured(*target, Arc::new(after));
             self.tables.remove(replaced);
             return Ok(());
@@ -316,7 +330,9 @@ impl SourceTables {
                 continue;
             }
             let is_old = |target: &usize| self.targets(|table| at < table.since).contains(target);
-            targets.extend(leaves.into_iter().chain(joins.filter(|target| !is_old(target))));
+            let is_new = joins.is_some_and(|target| !is_old(&target));
+            targets.extend(leaves.into_iter().chain(joins.filter(|_| is_new)));
+            self.undefined.extend(is_new.then(|| to.clone()));
             if let Some(known) = known {
                 self.tables.remove(known);
             }

@@ -5,18 +5,20 @@
 use std::path::PathBuf;
 
 use holdfast_model::catalog::Catalog;
+use holdfast_model::definition_set::SourceSelection;
 use holdfast_model::zone::Tz;
 use holdfast_runtime::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::rows::captured_table::CapturedTable;
+use crate::rows::shard::SourceShard;
 use crate::rows::table_names::TablePattern;
 
 /// One database whose changes are captured.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SourceSettings {
-    /// Part of the ids of the source's changes: under another name, all rows count again.
+    /// Part of the ids of the source's changes: under another name, its tables are read again.
     pub name: String,
     pub kind: SourceKind,
     /// `mysql://user@host:3306`, without the password.
@@ -43,6 +45,9 @@ pub struct SourceSettings {
     /// Time zone of `datetime` values, which carry none: an IANA name. Default: that of the `[[table]]`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub datetime_zone: Option<String>,
+    /// It is captured no more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dropped: bool,
 }
 
 fn yes() -> bool {
@@ -50,6 +55,36 @@ fn yes() -> bool {
 }
 
 impl SourceSettings {
+    /// The cluster decides on the tables, and each node's file on the rest. If that lacks the source, it has no url.
+    pub fn selected(SourceSelection { name, tables, into, dropped }: SourceSelection, in_file: &[Self]) -> Self {
+        match in_file.iter().find(|source| source.name == name) {
+            Some(known) => Self { tables, into, ..known.clone() },
+            None => Self {
+                name,
+                kind: SourceKind::Mysql,
+                url: String::new(),
+                password: None,
+                tls: false,
+                tls_roots: None,
+                tables,
+                into,
+                snapshot: true,
+                server_id: None,
+                datetime_zone: None,
+                dropped,
+            },
+        }
+    }
+
+    pub fn selection(&self) -> SourceSelection {
+        SourceSelection {
+            name: self.name.clone(),
+            tables: self.tables.clone(),
+            into: self.into.clone(),
+            dropped: self.dropped,
+        }
+    }
+
     /// The configured id, or one derived from the name: the same at every start, and far above the ids that people
     /// choose.
     pub fn server_id(&self) -> u32 {
@@ -98,7 +133,12 @@ pub fn captured_tables(
         })?;
         match tables.iter_mut().find(|known| known.table.name == table.name) {
             Some(known) => known.patterns.push(pattern),
-            None => tables.push(CapturedTable { table: table.clone(), patterns: vec![pattern], parent: None }),
+            None => tables.push(CapturedTable {
+                table: table.clone(),
+                patterns: vec![pattern],
+                parent: None,
+                shard: SourceShard::new(catalog, table, &source.name),
+            }),
         }
     }
     if tables.is_empty() {
@@ -114,5 +154,5 @@ fn with_ancestors(child: &CapturedTable, all: &[CapturedTable], catalog: &Catalo
 }
 
 #[cfg(test)]
-#[path = "settings_tests.rs"]
+#[path = "source_settings_tests.rs"]
 mod tests;

@@ -1,0 +1,64 @@
+//! What is needed to go on in a binary log. Checkpoints keep it. Pure.
+//!
+//! Invariant: its places are of one server's log.
+
+use std::sync::Arc;
+
+use holdfast_model::position::Position;
+use holdfast_model::schema::Table;
+
+use super::column_mapping::ColumnMapping;
+use super::gtid::GtidSet;
+use super::identity::LogIdentity;
+use super::source_tables::DefinedTable;
+use crate::position::{LogName, LogPlace};
+use crate::rows::column_conversion::UsedColumn;
+use crate::rows::table_names::{NameCase, TableName};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Resume {
+    pub log: LogName,
+    /// The start of a transaction: the open one, or the oldest that is prepared and not committed.
+    pub place: LogPlace,
+    /// Statements up to here are skipped: an operator ordered `pass`.
+    pub skip_to: Position,
+    /// The table definitions at `place`.
+    pub tables: Arc<Vec<DefinedTable>>,
+    /// The transactions before `place`, if all of them have GTIDs.
+    pub gtids: Option<GtidSet>,
+    /// `None`: an earlier release wrote the checkpoint.
+    pub identity: Option<LogIdentity>,
+    /// The server has taken a primary's place, whatever is left of its settings as a replica.
+    pub is_promoted: bool,
+}
+
+impl Resume {
+    /// Goes on here with the tables that `read` has, in place of those that are `meant`.
+    pub fn with_tables_of(self, read: &Self, is_meant: impl Fn(&DefinedTable) -> bool) -> Self {
+        let tables = self.tables.iter().filter(|table| !is_meant(table)).chain(read.tables.iter()).cloned().collect();
+        Self { tables: Arc::new(tables), identity: self.identity.max(read.identity), ..self }
+    }
+}
+
+impl DefinedTable {
+    /// Of columns that were not read, a checkpoint has no type.
+    pub fn has_columns_of(&self, table: &Table) -> bool {
+        self.used(table).is_some()
+    }
+
+    pub fn has_local_times(&self) -> bool {
+        self.definition.columns.iter().any(|column| column.base().eq_ignore_ascii_case("datetime"))
+    }
+
+    fn used(&self, table: &Table) -> Option<Vec<UsedColumn>> {
+        Some(ColumnMapping::new(table, &self.name, self.definition.clone()).ok()?.used)
+    }
+}
+
+/// A table that only one side has, or whose rows they would decode differently.
+pub fn other_definition<'a>(table: &Table, sides: [&'a [DefinedTable]; 2], case: NameCase) -> Option<&'a TableName> {
+    let lacks = |all: &[DefinedTable], one: &DefinedTable| {
+        !all.iter().any(|it| it.name.is(&one.name, case) && it.used(table) == one.used(table))
+    };
+    [0, 1].into_iter().find_map(|side| sides[side].iter().find(|one| lacks(sides[1 - side], one))).map(|it| &it.name)
+}

@@ -1,0 +1,161 @@
+//! What `source/` needs of a database: its tables, their rows at a position, and its log from a position on.
+//!
+//! Invariant: a replay gives each change the position that it had. A log that may be another one is an error, never followed.
+
+use std::collections::BTreeSet;
+
+use futures::future::BoxFuture;
+use holdfast_model::position::Position;
+
+use crate::blocking_error::{BlockingError, WorkError};
+use crate::cascade::parent_deletes::ParentDelete;
+use crate::cascade::rule::KeyActions;
+use crate::checkpoint::{DefinedTable, LogCheckpoint, Resume, TableReading};
+use crate::position::LogPlace;
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::cell::SourceCell;
+use crate::rows::column_conversion::UsedColumn;
+use crate::rows::notable::NotableRows;
+use crate::rows::row_buffer::{PartitionBuffer, RowBuffer};
+use crate::rows::table_names::{NameCase, TableName};
+
+pub type Work<'a, T> = BoxFuture<'a, Result<T, WorkError>>;
+
+/// All that the primary had committed by this time (Unix milliseconds) lies before this place.
+pub type LogEndMark = (i64, LogPlace);
+
+/// The furthest position that any owner has published. It is awaited only where it matters.
+pub type Published<'a> = BoxFuture<'a, Position>;
+
+pub trait ChangeSource: Send + Sync {
+    /// Fails unless the server is set up for capture.
+    fn connect(&self) -> Work<'_, Box<dyn SourceSession>>;
+
+    /// For `doctor`: the server's kind and version, and advice. With `may_lock`, writers may wait for a moment.
+    fn check<'a>(&'a self, tables: &'a [CapturedTable], may_lock: bool) -> Work<'a, (String, Vec<String>)>;
+}
+
+/// How closely a table is looked at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FitFor {
+    /// The log has the columns as they were then, so today's do not matter.
+    Following,
+    /// It may have been dropped.
+    ReadingAgain,
+    FirstReading,
+}
+
+/// A connection to one server.
+pub trait SourceSession: Send + Sync {
+    /// Tells it from other servers.
+    fn server(&self) -> String;
+
+    fn name_case(&self) -> NameCase;
+
+    /// Its rows may be older than the primary's.
+    fn is_replica(&self) -> bool;
+
+    /// `Blocked`: the table cannot be captured.
+    fn inspect<'a>(&'a mut self, table: &'a CapturedTable, purpose: FitFor) -> Work<'a, KeyActions>;
+
+    /// `Blocked`: one of them may exist, and the user cannot read it.
+    fn check_readable<'a>(&'a mut self, tables: &'a BTreeSet<TableName>) -> Work<'a, ()>;
+
+    /// Fails unless the log that was read goes on here. No `SourceLog` may be open.
+    fn check_log<'a>(&'a mut self, from: &'a Resume, published: Published<'a>) -> Work<'a, ()>;
+
+    /// Fails if it lacks changes that its primary had by then.
+    fn check_current(&mut self, at_ms: i64, is_promoted: bool) -> Work<'_, ()>;
+
+    fn log_end<'a>(&'a mut self, tables: &'a [CapturedTable]) -> Work<'a, Resume>;
+
+    /// The place in this log that follows what was read from another server, with today's definitions.
+    fn find<'a>(&'a mut self, read: &'a Resume, tables: &'a [CapturedTable]) -> Work<'a, Resume>;
+
+    /// Goes on at `place` with today's definitions, since a part of the log is skipped.
+    fn skip<'a>(&'a mut self, from: Resume, place: LogPlace, tables: &'a [CapturedTable]) -> Work<'a, Resume>;
+
+    /// With `yields`, it fails rather than hold up a migration.
+    fn snapshot(self: Box<Self>, tables: Vec<CapturedTable>, yields: bool) -> Work<'static, Box<dyn SourceSnapshot>>;
+
+    /// Changes up to `at.position` are left out.
+    fn log(&self, at: &LogCheckpoint, tables: Vec<FollowedTable>) -> Result<Box<dyn SourceLog>, BlockingError>;
+}
+
+/// The rows of some tables at one place of the log.
+pub trait SourceSnapshot: Send {
+    fn place(&self) -> LogPlace;
+
+    /// Where the log goes on. No `SourceLog` may be open.
+    fn resume(&mut self) -> Work<'_, Resume>;
+
+    /// `table`: its index. With `must_count`, the server has to confirm the number of rows.
+    fn read<'a>(&'a mut self, table: usize, sink: &'a mut dyn SnapshotSink, must_count: bool) -> Work<'a, ()>;
+
+    /// Names a table that the log's follower knows otherwise, or that only one of the two knows.
+    fn differs_from<'a>(&'a mut self, table: usize, followed: &'a [DefinedTable]) -> Work<'a, Option<TableName>>;
+
+    fn end(self: Box<Self>) -> Work<'static, ()>;
+}
+
+pub trait SnapshotSink: Send {
+    /// True: it is time to flush.
+    fn push(&mut self, table: &TableName, used: &[UsedColumn], cells: &[SourceCell<'_>]) -> bool;
+
+    fn flush(&mut self) -> Work<'_, ()>;
+}
+
+pub struct FollowedTable {
+    pub captured: CapturedTable,
+    pub buffer: RowBuffer,
+    pub reading: TableReading,
+    pub is_parked: bool,
+}
+
+/// What the log shows of a `[[table]]`'s tables at the place up to which it was read.
+pub struct LoggedTables {
+    pub defined: Vec<DefinedTable>,
+    pub undefined: BTreeSet<TableName>,
+}
+
+/// The changes up to a position, and what was noticed beside them.
+pub struct CutChanges {
+    pub to: Position,
+    /// By table.
+    pub rows: Vec<Vec<PartitionBuffer>>,
+    pub deletes: Vec<ParentDelete>,
+    /// An update is one.
+    pub changes: u64,
+    pub notable: NotableRows,
+    /// Tables whose rows may have changed, though nothing says so.
+    pub doubted: BTreeSet<usize>,
+    pub have_tables_changed: bool,
+}
+
+/// Buffers a log's changes. They survive a lost connection.
+pub trait SourceLog: Send + Sync {
+    fn open<'a>(&'a mut self, published: Published<'a>) -> Work<'a, ()>;
+
+    fn close(&mut self);
+
+    /// Waits for the server, which is never silent for long. True: a batch is full. Cancel-safe.
+    fn read(&mut self) -> Work<'_, bool>;
+
+    /// The newest end that is known, and why its time may be old or wrong.
+    fn end(&mut self) -> Result<(Option<LogEndMark>, Option<&'static str>), WorkError>;
+
+    /// Has reading passed this end? With `is_heartbeat`, an idle log's position advances with its time.
+    fn reach(&mut self, end: LogEndMark, is_heartbeat: bool) -> bool;
+
+    /// All rows up to here were read.
+    fn position(&self) -> Position;
+
+    /// Takes the complete transactions, and parts of one that is too large to wait for, or that is blocked.
+    fn cut(&mut self, blocked_at: Option<LogPlace>) -> CutChanges;
+
+    /// For the last cut.
+    fn resume(&self) -> Resume;
+
+    /// In the order of the `[[table]]`s.
+    fn tables(&self) -> Vec<LoggedTables>;
+}

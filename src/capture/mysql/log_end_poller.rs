@@ -1,0 +1,100 @@
+//! Asks a server again and again where its log ends, and how far it is behind its primary.
+//!
+//! Invariant: the time is taken first and the end last, so the end covers all that the server had by then.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Row};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::replication::{PrimaryTime, Replication};
+use super::server::Facts;
+use super::session::ServerSession;
+use super::{SourceClient, log_end};
+use crate::blocking_error::WorkError;
+use crate::interface::LogEndMark;
+use crate::position::LogPlace;
+
+/// A primary is asked so seldom whether it has become a replica.
+const PRIMARY_MS: i64 = 500;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PolledEnd {
+    pub mark: Option<LogEndMark>,
+    pub replication: Replication,
+}
+
+pub struct LogEndPoller {
+    ends: watch::Receiver<PolledEnd>,
+    _task: JoinSet<Result<(), WorkError>>,
+}
+
+impl LogEndPoller {
+    pub fn start(session: ServerSession, mut known_end: LogPlace, is_promoted: Arc<AtomicBool>) -> Self {
+        let ((sender, ends), mut task) = (watch::channel(PolledEnd::default()), JoinSet::new());
+        let ServerSession { source, mut conn, facts } = session;
+        task.spawn(async move {
+            let (mut time, mut replication, mut asked_ms) = (PrimaryTime::default(), facts.replication, 0);
+            loop {
+                let now_ms = source.clock.now_ms();
+                if replication.is_configured() || (now_ms - asked_ms).abs() >= PRIMARY_MS {
+                    (replication, asked_ms) = (ask_replication(&source.client, &mut conn, &facts).await?, now_ms);
+                }
+                is_promoted.fetch_and(!matches!(replication, Replication::Running { .. }), Ordering::Relaxed);
+                let at_ms = time.observe(now_ms, replication, is_promoted.load(Ordering::Relaxed));
+                let end = log_end(&source.client, &mut conn, facts.log_end_query()).await?;
+                // After a reset, the stream waits in silence until the new log is as long as the old one.
+                if end.place < std::mem::replace(&mut known_end, end.place) {
+                    return Ok(());
+                }
+                sender.send_replace(PolledEnd { mark: at_ms.map(|at_ms| (at_ms, end.place)), replication });
+                tokio::time::sleep(source.settings.flush.duration()).await;
+            }
+        });
+        Self { ends, _task: task }
+    }
+
+    pub fn latest(&self) -> Result<PolledEnd, WorkError> {
+        self.ends.has_changed().map(|_| *self.ends.borrow()).map_err(|_| WorkError::silence())
+    }
+}
+
+pub async fn ask_replication(client: &SourceClient, conn: &mut Conn, facts: &Facts) -> Result<Replication, WorkError> {
+    let running = match client.ask(conn.query::<Row, _>(facts.replica_query())).await {
+        Ok(channels) if channels.is_empty() => return Ok(Replication::None),
+        Ok(channels) => channels.iter().try_fold(0, |most, channel| Some(lag_ms(channel)?.max(most))).map(Some),
+        // MariaDB has a privilege of its own for that, which earlier releases did not ask for.
+        Err(WorkError::Blocked(_)) => {
+            let query = "show global status where variable_name in ('Slave_running', 'Slaves_running', 'Slave_heartbeat_period')";
+            let status: Vec<(String, String)> = client.ask(conn.query(query)).await?;
+            let is_set = |name: &str| {
+                status.iter().any(|it| it.0 == name && (it.1 == "ON" || it.1.parse().is_ok_and(|it: f64| it > 0.0)))
+            };
+            match (is_set("Slave_heartbeat_period"), is_set("Slaves_running")) {
+                (false, false) => return Ok(Replication::None),
+                (has_default_channel, _) => (is_set("Slave_running") || !has_default_channel).then_some(None),
+            }
+        }
+        Err(error) => return Err(error),
+    };
+    if let Some(lag_ms) = running {
+        return Ok(Replication::Running { lag_ms });
+    }
+    let read_only: Option<String> = client.ask(conn.query_first("select @@global.read_only")).await?;
+    Ok(Replication::Stopped { is_writable: matches!(read_only.as_deref(), Some("0" | "OFF")) })
+}
+
+/// `None`: the channel has stopped.
+fn lag_ms(channel: &Row) -> Option<i64> {
+    let field = |name: &str| {
+        let renamed = name.replace("Master", "Source").replace("Slave", "Replica");
+        channel.get_opt::<String, _>(name).or_else(|| channel.get_opt(&*renamed))?.ok()
+    };
+    field("Slave_IO_Running").filter(|state| state == "Yes")?;
+    let seconds: i64 = field("Seconds_Behind_Master")?.parse().ok()?;
+    let is_idle = seconds == 0 && field("Read_Master_Log_Pos") == field("Exec_Master_Log_Pos");
+    Some(if is_idle { 0 } else { (seconds + 1) * 1_000 })
+}

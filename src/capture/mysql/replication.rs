@@ -1,0 +1,87 @@
+//! Up to which time a server has its primary's changes. Pure.
+//!
+//! Invariant: that time stands still while replication does, unless the server has become a primary itself.
+
+use std::collections::VecDeque;
+
+/// A replica says that it is not behind whenever it has applied all that it has received, so also between two packets.
+const STEADY_MS: i64 = 500;
+
+/// Of all channels, the worst.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Replication {
+    #[default]
+    None,
+    /// `None`: the user may not ask.
+    Running {
+        lag_ms: Option<i64>,
+    },
+    Stopped {
+        is_writable: bool,
+    },
+}
+
+impl Replication {
+    pub fn is_configured(self) -> bool {
+        self != Self::None
+    }
+
+    fn is_primary(self, is_promoted: bool) -> bool {
+        self == Self::None || is_promoted && self == Self::Stopped { is_writable: true }
+    }
+
+    pub fn trouble(self, is_promoted: bool) -> Option<&'static str> {
+        match self {
+            Self::Running { lag_ms: None } => Some(
+                "the server is a replica whose lag is hidden, so answers may be older than they say; grant the user slave monitor",
+            ),
+            Self::Stopped { .. } if !self.is_primary(is_promoted) => Some(
+                "the server is a replica whose replication has stopped, so answers grow old; start it. If it is a primary now, \
+                 run `reset replica all` there (MariaDB: and grant the user slave monitor)",
+            ),
+            _ => None,
+        }
+    }
+}
+
+/// The latest looks at a replica: when, and the primary's time by each.
+#[derive(Debug, Default)]
+pub struct PrimaryTime(VecDeque<(i64, i64)>);
+
+impl PrimaryTime {
+    /// The server has all that its primary had committed by the returned time.
+    pub fn observe(&mut self, now_ms: i64, replication: Replication, is_promoted: bool) -> Option<i64> {
+        let Replication::Running { lag_ms } = replication else {
+            self.0.clear();
+            return replication.is_primary(is_promoted).then_some(now_ms);
+        };
+        self.0.push_back((now_ms, now_ms - lag_ms.unwrap_or(0)));
+        let first = self.0.iter().rposition(|(at_ms, _)| *at_ms <= now_ms - STEADY_MS)?;
+        self.0.drain(..first);
+        self.0.iter().map(|(_, primary_ms)| *primary_ms).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lag_of_zero_counts_only_once_it_has_lasted() {
+        let mut time = PrimaryTime::default();
+        let looks = [(9_000, 0), (9_300, 8_000), (9_600, 0), (9_900, 0), (10_200, 0)];
+        let times = looks.map(|(at_ms, lag)| time.observe(at_ms, Replication::Running { lag_ms: Some(lag) }, false));
+        assert_eq!(times, [None, None, Some(1_300), Some(1_300), Some(9_600)]);
+    }
+
+    #[test]
+    fn a_stopped_replica_has_no_time_until_it_is_writable_and_promoted() {
+        let time = |is_writable, is_promoted| {
+            PrimaryTime::default().observe(7, Replication::Stopped { is_writable }, is_promoted)
+        };
+        assert_eq!(
+            [time(false, false), time(true, false), time(false, true), time(true, true)],
+            [None, None, None, Some(7)]
+        );
+    }
+}

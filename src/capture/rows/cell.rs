@@ -1,0 +1,78 @@
+//! A value as a source gives it. Pure.
+//!
+//! Invariant: nothing is rounded or validated yet.
+
+/// A value of the database, before its conversion to a column of holdfast.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum SourceCell<'a> {
+    Null,
+    Int(i64),
+    Uint(u64),
+    /// An integer of 1, 2, 3, 4 or 8 bytes. Only the table's definition says whether it is signed.
+    Raw {
+        value: u64,
+        bytes: u8,
+    },
+    Float(f32),
+    Double(f64),
+    Decimal {
+        unscaled: i128,
+        scale: u8,
+    },
+    /// In the column's character set.
+    Bytes(&'a [u8]),
+    /// The same in MariaDB's compressed form.
+    Compressed(&'a [u8]),
+    /// UTF-8, also for the labels of enums and sets.
+    Text(&'a str),
+    /// Number of an enum's label, from 1; 0 is the empty label that MySQL stores for an invalid value.
+    Label(u64),
+    /// A bit field, or one bit for each label of a set.
+    Bits(u64),
+    Date(Civil),
+    /// Without a time zone.
+    DateTime(Civil),
+    /// Microseconds since the Unix epoch.
+    Instant(i64),
+    Time {
+        negative: bool,
+        hours: u32,
+        minutes: u8,
+        seconds: u8,
+        micros: u32,
+    },
+    /// A value of a form that is not known.
+    Unreadable,
+}
+
+/// A date and time as stored, not validated.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Civil {
+    pub year: u16,
+    pub month: u8,
+    pub day: u8,
+    pub hour: u8,
+    pub minute: u8,
+    pub second: u8,
+    pub micros: u32,
+}
+
+impl SourceCell<'_> {
+    /// For messages that name a row by its key.
+    pub fn shown(&self) -> String {
+        match self {
+            Self::Null => "null".into(),
+            Self::Int(value) => value.to_string(),
+            Self::Uint(value) | Self::Raw { value, .. } | Self::Label(value) | Self::Bits(value) => value.to_string(),
+            Self::Text(text) => (*text).to_owned(),
+            Self::Bytes(bytes) => String::from_utf8_lossy(bytes).chars().take(100).collect(),
+            other => format!("{other:?}"),
+        }
+    }
+}
+
+impl Civil {
+    pub fn is_zero(&self) -> bool {
+        *self == Self::default()
+    }
+}

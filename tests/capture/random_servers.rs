@@ -1,0 +1,29 @@
+//! A few seeds of the generators in `scripts/sources`. For more, run them by themselves.
+
+use std::process::Command;
+
+use crate::services::database::Kind;
+
+fn passes_on_both_servers(script: &str, arguments: &[&str], last_words: &str) {
+    for kind in [Kind::MariaDb, Kind::Mysql8].into_iter().filter(|kind| kind.start_if_installed(&[]).is_some()) {
+        let output = Command::new("python3")
+            .current_dir(env!("CARGO_MANIFEST_DIR"))
+            .args(["-B", script, env!("CARGO_BIN_EXE_holdfast"), kind.name()])
+            .args(arguments)
+            .output()
+            .expect("python3 runs");
+        let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && said.contains(last_words), "{kind:?}: {said}");
+    }
+}
+
+#[test]
+fn i4_on_random_servers_no_event_makes_an_answer_wrong_or_needs_an_operator() {
+    passes_on_both_servers("scripts/sources/servers.py", &["--histories=5"], "5 passed");
+}
+
+#[test]
+fn tables_with_every_kind_of_foreign_key_equal_the_database() {
+    let arguments = ["tests/capture/key_actions.sql", "--rounds=1"];
+    passes_on_both_servers("scripts/sources/schemas.py", &arguments, "9 tables equal");
+}

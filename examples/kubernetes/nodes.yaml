@@ -69,7 +69,7 @@ spec:
             httpGet: { path: /livez, port: http }
             timeoutSeconds: 5
           readinessProbe:
-            httpGet: { path: /readyz, port: http }
+            httpGet: { path: /readyz, port: http } # with [http] tls, add scheme: HTTPS
             periodSeconds: 5
             timeoutSeconds: 3
           securityContext:

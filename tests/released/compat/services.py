@@ -8,7 +8,7 @@ from datetime import datetime
 from decimal import Decimal
 from pathlib import Path
 
-from compat.process import FailedError, Node, environment, now
+from compat.process import FailedError, Node, environment, now, run
 from compat.shop import changes, ndjson
 from compat.stored import check_answers, check_old_requests, check_truth, unpack
 
@@ -103,12 +103,21 @@ def check_services(binary, archive, scratch, say, tell):
         tell("services run")
         config = stored.folder / "config.toml"
         config.write_text(with_ports(config.read_text(), services.ports()))
-        go_on(binary, stored, services, say, tell)
+        go_on(binary, stored, services, say, tell, lacks_timeless=archive.parents[1].name == "e767691")
     finally:
         services.call("stop")
 
 
-def go_on(binary, stored, services, say, tell):
+def repair_timeless(node, stored, say):
+    """The first release dropped captured rows without a time. Verification adds them, and says so in these words."""
+    run(node.binary, "verify", "--server", node.url)
+    if (again := run(node.binary, "verify", "--server", node.url)).returncode:
+        say(f"a second verification does not agree: {again.stdout}{again.stderr}")
+    count = sum(row["sold_at"] is None for row in stored.live["sales"].values())
+    return f"is corrected: {count} rows were missing, 0 too many"
+
+
+def go_on(binary, stored, services, say, tell, *, lacks_timeless):
     opened = now()
     node = Node(binary, stored.folder)
     try:
@@ -116,6 +125,7 @@ def go_on(binary, stored, services, say, tell):
         check_answers(node, stored.answers, opened, say)
         tell("old answers")
         check_old_requests(node, stored, say)
+        repair = lacks_timeless and repair_timeless(node, stored, say)
         rng = random.Random(7)
         services.sql(statements(changes(rng, "sales", stored.live["sales"], 200, 10_000_000)))
         node.send("stays", ndjson(changes(rng, "stays", stored.live["stays"], 100, 10_000_000)), "new-stays")
@@ -127,10 +137,12 @@ def go_on(binary, stored, services, say, tell):
         tell("another start")
         for incident in json.loads(node.get("/api/v1/cluster")[1])["incidents"]:
             # Stored results are months old, and a busy machine may need long to renew them.
-            if incident["subject"] == "old answers" and incident["closed"]:
+            if incident["subject"] == "old answers" and incident.get("closed"):
+                continue
+            if repair and repair in incident["text"]:
                 continue
             # The stored data has the history of its own making.
-            if incident["closed"] and datetime.fromisoformat(incident["closed"]) < opened:
+            if incident.get("closed") and datetime.fromisoformat(incident["closed"]) < opened:
                 continue
             say(f"an incident is open: {json.dumps(incident, ensure_ascii=False)[:300]}")
     finally:

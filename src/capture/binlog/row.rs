@@ -31,6 +31,8 @@ pub struct RowDecoder<'a, 'e> {
     event: RowsHeader<'e>,
     input: ByteReader<'e>,
     is_after: bool,
+    /// The length of a row's bitmap of nulls, before and after an update.
+    null_bytes: [usize; 2],
     /// Reused: the bytes of each column of the log.
     found: Vec<Option<&'e [u8]>>,
     cells: Vec<SourceCell<'e>>,
@@ -46,8 +48,20 @@ impl<'a, 'e> RowDecoder<'a, 'e> {
                 return Err(RowDecodeError::Absent(absent));
             }
         }
+        // Padding bits after the last column may be set.
+        let length = |present| (0..columns.len()).filter(|index| bit(present, *index)).count().div_ceil(8);
+        let null_bytes = [length(event.present), event.present_after.map_or(0, length)];
         let (input, found) = (ByteReader(event.rows), vec![None; columns.len()]);
-        Ok(Self { columns, places, event, input, is_after: false, found, cells: Vec::with_capacity(places.len()) })
+        Ok(Self {
+            columns,
+            places,
+            event,
+            input,
+            is_after: false,
+            null_bytes,
+            found,
+            cells: Vec::with_capacity(places.len()),
+        })
     }
 
     /// The next row, and whether it is the row after an update.
@@ -62,7 +76,7 @@ impl<'a, 'e> RowDecoder<'a, 'e> {
         if is_after && self.event.is_partial {
             self.skip_json_options(present)?;
         }
-        self.read(present)?;
+        self.read(present, self.null_bytes[usize::from(is_after)])?;
         self.cells.clear();
         for (column, place) in self.places.iter().enumerate() {
             let value = match self.found[*place] {
@@ -90,10 +104,8 @@ impl<'a, 'e> RowDecoder<'a, 'e> {
         Ok(())
     }
 
-    fn read(&mut self, present: &[u8]) -> Result<(), RowDecodeError> {
-        // Padding bits after the last column may be set.
-        let count = (0..self.columns.len()).filter(|index| bit(present, *index)).count();
-        let nulls = self.input.take(count.div_ceil(8))?;
+    fn read(&mut self, present: &[u8], null_bytes: usize) -> Result<(), RowDecodeError> {
+        let nulls = self.input.take(null_bytes)?;
         let mut number = 0;
         for (index, (column, found)) in self.columns.iter().zip(&mut self.found).enumerate() {
             *found = None;

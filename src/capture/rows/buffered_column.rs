@@ -72,7 +72,7 @@ impl BufferedColumn {
         cell: SourceCell<'_>,
         zone: Tz,
     ) -> Result<(), FitError> {
-        let is_null = cell == SourceCell::Null;
+        let is_null = matches!(cell, SourceCell::Null);
         let valid = &mut self.valid;
         let (is_valid, count) = match &mut self.data {
             Data::Int(values) => {

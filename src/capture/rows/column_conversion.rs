@@ -271,7 +271,9 @@ pub fn decimal(
         _ => (integer(cell, conversion)?, 0),
     };
     let shown = || format!("{value}e-{has}");
-    let scaled = if has <= scale {
+    let scaled = if has == scale {
+        value
+    } else if has < scale {
         value.checked_mul(10i128.pow(u32::from(scale - has))).ok_or_else(|| FitError::Range(shown()))?
     } else {
         let cut = 10i128.checked_pow(u32::from(has - scale)).ok_or_else(|| FitError::TooFine(shown()))?;

@@ -133,7 +133,9 @@ fn an_xa_delete_that_has_a_child_read_again_still_counts_for_the_parent() {
     let schema = "use shop; create table carts (code varchar(9) primary key); create table picks (id int primary key, \
         cart varchar(9), foreign key (cart) references carts (code) on delete set null); \
         insert into carts values ('a'), ('b'); insert into picks values (1, 'a'), (2, 'b')";
-    let Some(shop) = WholeShop::start_with(Kind::MariaDb, schema, CARTS) else { return };
+    let Some(shop) = WholeShop::start_with(Kind::MariaDb, schema, &CARTS.replace("parent =", "# parent =")) else {
+        return;
+    };
     let queries = ["select count(cart) from picks", "select count(*) from carts"].map(|query| (query, query));
     shop.assert_equal("the snapshot", &queries);
     shop.sql("xa start 'a'; delete from carts where code = 'a'; xa end 'a'; xa prepare 'a'; xa commit 'a'");

@@ -138,10 +138,12 @@ pub enum Bug {
     DirectoryAhead,
     /// A slave releases its task before everything is published and saved.
     ReleasedUnsaved,
-    /// Masters take every node's clock for right. Only stories notice this and the next.
+    /// Masters take every node's clock for right. Only stories notice this and the next two.
     ClockTrusted,
     /// A node does not report the tiers that it cannot reach.
     CutOffUnreported,
+    /// A master that gets no messages counts as a standby.
+    DeafMasterIsStandby,
     // The circuit breakers.
     /// A tier that failed once is never probed again.
     NeverProbedAgain,

@@ -17,7 +17,7 @@ use holdfast::master::scheduler::events::{self, GroupView, SessionId};
 use holdfast::master::scheduler::overview;
 use holdfast::model::definition_set::NewDefinitions;
 use holdfast::model::task::NodeStanding;
-use holdfast::net::control::{FromMaster, FromNode, MasterRequest};
+use holdfast::net::control::{ClusterState, FromMaster, FromNode, MasterReply, MasterRequest};
 
 use super::wires::{ConnectionChange, Message};
 use super::{Event, MASTERS, address, name};
@@ -40,7 +40,7 @@ pub struct Running {
     pub index: u64,
     active: (Option<MasterId>, u64),
     controller: Option<Controller>,
-    reachable: BTreeSet<MasterId>,
+    connected: BTreeSet<MasterId>,
     status: Option<FromMaster>,
     sessions: Sessions,
     unsynced: VecDeque<u64>,
@@ -95,7 +95,7 @@ impl Running {
             term: self.active.1,
             me: id,
             masters: self.core.masters(),
-            reachable: &self.reachable,
+            reachable: self.core.reachable(),
         }
     }
 }
@@ -129,7 +129,7 @@ impl World {
             index: 0,
             active: (None, 0),
             controller: None,
-            reachable: BTreeSet::new(),
+            connected: BTreeSet::new(),
             status: None,
             sessions: Sessions::default(),
             unsynced: VecDeque::new(),
@@ -241,7 +241,7 @@ impl World {
     pub fn peer_master_change(&mut self, node: NodeId, peer: NodeId, is_up: bool) {
         let Some(running) = self.running(node) else { return };
         let id = id_of(peer);
-        let is_new = if is_up { running.reachable.insert(id) } else { running.reachable.remove(&id) };
+        let is_new = if is_up { running.connected.insert(id) } else { running.connected.remove(&id) };
         if is_new && !is_up {
             self.consensus(node, Input::Closed(id));
         }
@@ -450,6 +450,28 @@ impl World {
             let ask = running.last_ask;
             self.step_controller(master, events::Input::Asked { caller: ask, request });
         }
+    }
+
+    /// What the active master answers to `holdfast status`.
+    pub fn cluster_state(&mut self) -> ClusterState {
+        let node = self.active_master().expect("one is active");
+        let (now_ms, all) = (self.clock_ms(node), BTreeSet::from(MASTERS.map(id_of)));
+        let counts_all = self.bug == Some(Bug::DeafMasterIsStandby);
+        let running = self.running(node).expect("it is active");
+        let mut controller = running.controller.take().expect("it is active");
+        let mut group = running.group(id_of(node));
+        if counts_all {
+            group.reachable = &all;
+        }
+        let request = MasterRequest::State { history_after_ms: 0 };
+        let effects = controller.step(now_ms, &group, events::Input::Asked { caller: 0, request });
+        running.controller = Some(controller);
+        let state = effects.iter().find_map(|effect| match effect {
+            events::Effect::Answer { reply: MasterReply::State(state), .. } => Some((**state).clone()),
+            _ => None,
+        });
+        self.controller_effects(node, effects);
+        state.expect("it answers at once")
     }
 
     /// The active master of the latest term.

@@ -218,7 +218,7 @@ impl World {
     }
 
     /// Crashes a node, which stays down until `revive`.
-    fn stop_until_revived(&mut self, node: NodeId) {
+    pub fn stop_until_revived(&mut self, node: NodeId) {
         self.nodes[node].is_up = false;
         for id in self.actors_on(node) {
             self.end_actor(id);
@@ -226,7 +226,7 @@ impl World {
         self.end_process(node);
     }
 
-    fn revive(&mut self, node: NodeId) {
+    pub fn revive(&mut self, node: NodeId) {
         self.repair(crate::faults::Repair::Start(node));
     }
 }

@@ -22,6 +22,7 @@ mod store_is_away;
 mod torn_snapshot;
 mod two_owners_emit;
 mod unfit_nodes;
+mod what_survives;
 mod zombie_owner;
 
 use holdfast::model::id::PartitionId;

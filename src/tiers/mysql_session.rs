@@ -10,7 +10,7 @@ pub type SessionVariable = (&'static str, String);
 
 const NO_LIMIT: &str = "18446744073709551615";
 const NO_SIGNED_LIMIT: &str = "9223372036854775807";
-const EVERY_SESSION: [(&str, &str); 25] = [
+const EVERY_SESSION: [(&str, &str); 26] = [
     ("character_set_client", "utf8mb4"),
     ("character_set_connection", "utf8mb4"),
     ("character_set_results", "utf8mb4"),
@@ -31,6 +31,8 @@ const EVERY_SESSION: [(&str, &str); 25] = [
     ("sql_if_exists", "OFF"),
     ("sort_buffer_size", "2097152"),
     ("max_sort_length", "1024"),
+    // With less, or without `derived_merge`, a query of MySQL's information_schema can take many seconds.
+    ("optimizer_search_depth", "62"),
     ("max_execution_time", "0"),
     ("max_statement_time", "0.000000"),
     ("max_session_mem_used", NO_SIGNED_LIMIT),
@@ -51,6 +53,7 @@ pub async fn prepare(conn: &mut Conn, own: &[SessionVariable]) -> Result<(), Err
     // Without these, the variables cannot be read.
     conn.query_drop(format!(
         "set names utf8mb4, sql_select_limit = {NO_LIMIT}, sql_big_selects = 1 \
+         /*!80000 , optimizer_switch = 'derived_merge=on' */ \
          /*M!100207 , max_statement_time = 0, tmp_disk_table_size = {NO_LIMIT}, max_session_mem_used = {NO_SIGNED_LIMIT} */"
     ))
     .await?;

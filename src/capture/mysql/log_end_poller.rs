@@ -58,13 +58,17 @@ impl LogEndPoller {
     }
 
     pub fn latest(&self) -> Result<PolledEnd, WorkError> {
-        self.ends.has_changed().map(|_| *self.ends.borrow()).map_err(|_| WorkError::silence())
+        self.ends
+            .has_changed()
+            .map(|_| *self.ends.borrow())
+            .map_err(|_| WorkError::Failed("the server does not answer, or its log was reset".into()))
     }
 }
 
 pub async fn ask_replication(client: &SourceClient, conn: &mut Conn, facts: &Facts) -> Result<Replication, WorkError> {
     let running = match client.ask(conn.query::<Row, _>(facts.replica_query())).await {
         Ok(channels) if channels.is_empty() => return Ok(Replication::None),
+        Ok(channels) if channels.iter().any(is_receiving) => return Ok(Replication::Receiving),
         Ok(channels) => channels.iter().try_fold(0, |most, channel| Some(lag_ms(channel)?.max(most))).map(Some),
         // MariaDB has a privilege of its own for that, which earlier releases did not ask for.
         Err(WorkError::Blocked(_)) => {
@@ -87,12 +91,19 @@ pub async fn ask_replication(client: &SourceClient, conn: &mut Conn, facts: &Fac
     Ok(Replication::Stopped { is_writable: matches!(read_only.as_deref(), Some("0" | "OFF")) })
 }
 
+fn field(channel: &Row, name: &str) -> Option<String> {
+    let renamed = name.replace("Master", "Source").replace("Slave", "Replica");
+    channel.get_opt::<String, _>(name).or_else(|| channel.get_opt(&*renamed))?.ok()
+}
+
+fn is_receiving(channel: &Row) -> bool {
+    field(channel, "Seconds_Behind_Master").is_some_and(|it| it == "0")
+        && field(channel, "Slave_IO_State").is_some_and(|it| it.contains("relay log"))
+}
+
 /// `None`: the channel has stopped.
 fn lag_ms(channel: &Row) -> Option<i64> {
-    let field = |name: &str| {
-        let renamed = name.replace("Master", "Source").replace("Slave", "Replica");
-        channel.get_opt::<String, _>(name).or_else(|| channel.get_opt(&*renamed))?.ok()
-    };
+    let field = |name| field(channel, name);
     field("Slave_IO_Running").filter(|state| state == "Yes")?;
     let seconds: i64 = field("Seconds_Behind_Master")?.parse().ok()?;
     let is_idle = seconds == 0 && field("Read_Master_Log_Pos") == field("Exec_Master_Log_Pos");

@@ -85,8 +85,6 @@ impl SourceClient {
             ("sql_mode", ""),
             ("show_gipk_in_create_table_and_information_schema", "ON"),
             ("system_versioning_asof", "DEFAULT"),
-            // With less, a query of MySQL's information_schema can take many seconds.
-            ("optimizer_search_depth", "62"),
             // A snapshot stays alive while mq is slow.
             ("net_write_timeout", "86400"),
             ("net_read_timeout", "86400"),

@@ -16,6 +16,8 @@ pub enum Replication {
     Running {
         lag_ms: Option<i64>,
     },
+    /// It reports no lag while it waits to write its relay log, as under `read_binlog_speed_limit`. That says nothing.
+    Receiving,
     Stopped {
         is_writable: bool,
     },
@@ -51,6 +53,9 @@ pub struct PrimaryTime(VecDeque<(i64, i64)>);
 impl PrimaryTime {
     /// The server has all that its primary had committed by the returned time.
     pub fn observe(&mut self, now_ms: i64, replication: Replication, is_promoted: bool) -> Option<i64> {
+        if replication == Replication::Receiving {
+            return None;
+        }
         let Replication::Running { lag_ms } = replication else {
             self.0.clear();
             return replication.is_primary(is_promoted).then_some(now_ms);
@@ -72,6 +77,13 @@ mod tests {
         let looks = [(9_000, 0), (9_300, 8_000), (9_600, 0), (9_900, 0), (10_200, 0)];
         let times = looks.map(|(at_ms, lag)| time.observe(at_ms, Replication::Running { lag_ms: Some(lag) }, false));
         assert_eq!(times, [None, None, Some(1_300), Some(1_300), Some(9_600)]);
+    }
+
+    #[test]
+    fn time_stands_still_while_a_throttled_replica_receives() {
+        let (mut time, idle) = (PrimaryTime::default(), Replication::Running { lag_ms: Some(0) });
+        let looks = [(1_000, idle), (2_000, Replication::Receiving), (3_000, Replication::Receiving), (4_000, idle)];
+        assert_eq!(looks.map(|(at_ms, it)| time.observe(at_ms, it, false)), [None, None, None, Some(1_000)]);
     }
 
     #[test]

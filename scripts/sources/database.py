@@ -80,8 +80,9 @@ class Database:
                 self.sql(renamed)
 
     def is_replicating(self) -> bool:
+        """Neither stopped nor throttled."""
         [status] = self.sql("show slave status" if self.accepts("show slave status") else "show replica status")
-        return status[10:12] == ["Yes", "Yes"]
+        return status[10:12] == ["Yes", "Yes"] and "Queueing" not in status[0]
 
     def back_up(self) -> None:
         """As a snapshot of its disk does."""

@@ -54,7 +54,8 @@ class History:
         self.is_promoted_in_place = False
         self.has_replica, self.captured = True, self.dice.choice([self.primary, self.primary, self.replica])
 
-    def run(self, events: int, variables: int) -> None:
+    def run(self, events: int, variables: int, first: str | None) -> None:
+        self.captured = self.replica if first else self.captured
         self.set_up(variables)
         self.follow_doctor()
         self.holdfast.start()
@@ -64,9 +65,9 @@ class History:
         for _ in range(events):
             choices = [self.purge, self.change_password, self.restart]
             choices += [self.fail_over, self.fail_over_with_loss] if self.has_replica else []
-            is_primary = self.captured is self.primary
-            choices += [self.restore, self.reset_log] if is_primary else [self.lag, self.stop_replica] * 2
-            event = self.dice.choice(choices)
+            of_replica = [self.lag, self.stop_replica] * 2 + [self.promote_unseen]
+            choices += [self.restore, self.reset_log] if self.captured is self.primary else of_replica
+            event = getattr(self, first) if first and not self.events else self.dice.choice(choices)
             self.events.append(event.__name__)
             self.site.counts[event.__name__] += 1
             self.load(0.2)
@@ -216,7 +217,10 @@ class History:
         variables = self.site.variables
         changed = dict(variables.changed)
         self.replica.replication("stop slave")
-        variables.take_back(list(changed), self.site.databases)
+        # MariaDB cannot read its relay log if that has another checksum than the primary had at the start.
+        variables.apply(self.primary)
+        variables.apply(self.replica)
+        variables.take_back([name for name in changed if name != "binlog_checksum"], self.site.databases)
         self.replica.replication(f"change master to master_delay = {delay}", "start slave")
         self.load(0.2)
         variables.changed = changed
@@ -282,6 +286,15 @@ class History:
             self.is_promoted_in_place = self.captured is self.replica
             self.primary, self.replica, self.captured = self.replica, self.primary, self.replica
         self.place_order()
+
+    def promote_unseen(self) -> None:
+        """The captured replica becomes the primary, and the log with its first writes is gone."""
+        with self.outage():
+            self.replica.replication("stop slave", "set global read_only = 0")
+            self.primary, self.replica = self.replica, self.primary
+            self.has_replica, self.is_promoted_in_place = False, True
+            self.end_sessions(self.primary)
+            self.primary.replication("reset master")
 
     def place_order(self) -> None:
         self.primary.sql(self.shop.insert("orders"))

@@ -23,7 +23,7 @@ def has_passed(site: Site, folder: Path, seed: int, options: argparse.Namespace)
     with Server(options.binary, folder, patience=options.patience) as holdfast:
         history = History(site, holdfast, seed)
         try:
-            history.run(options.events, options.variables)
+            history.run(options.events, options.variables, options.first)
         except (FailureError, RefusedError, OSError) as error:
             lines = [line[:400] for line in holdfast.log().splitlines() if " INFO " not in line]
             print(
@@ -40,6 +40,7 @@ def main() -> None:
     parser.add_argument("--histories", type=int, default=300)
     parser.add_argument("--seed", type=int, default=1, help="of the first history")
     parser.add_argument("--events", type=int, default=2, help="in each history")
+    parser.add_argument("--first", choices=["lag", "stop_replica", "promote_unseen"], help="event, on a replica")
     parser.add_argument("--variables", type=int, default=20, help="in each history")
     parser.add_argument("--patience", type=float, default=90, help="seconds")
     options, counts, addresses = parser.parse_args(), Counter[str](), (Address(), Address())

@@ -23,6 +23,12 @@ fn i4_on_random_servers_no_event_makes_an_answer_wrong_or_needs_an_operator() {
 }
 
 #[test]
+fn a_replica_whose_promotion_is_lost_with_its_log_needs_no_operator() {
+    let arguments = ["--histories=1", "--events=1", "--first=promote_unseen"];
+    passes_on_both_servers("scripts/sources/servers.py", &arguments, "1 passed");
+}
+
+#[test]
 fn tables_with_every_kind_of_foreign_key_equal_the_database() {
     let arguments = ["tests/capture/key_actions.sql", "--rounds=1"];
     passes_on_both_servers("scripts/sources/schemas.py", &arguments, "9 tables equal");

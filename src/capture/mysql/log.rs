@@ -140,7 +140,11 @@ impl SourceLog for MysqlLog {
 
     fn read(&mut self) -> Work<'_, bool> {
         Box::pin(async move {
-            match self.read_available().await {
+            let read = self.read_available().await;
+            if self.reader.take_writer() == Some(self.server.1) {
+                self.is_promoted.store(true, Ordering::Relaxed);
+            }
+            match read {
                 Err(WorkError::TruncatedLog(error)) => Err(WorkError::Failed(format!(
                     "{}: the server may have crashed there",
                     self.truncated.insert(error).reason
@@ -152,9 +156,6 @@ impl SourceLog for MysqlLog {
 
     fn end(&mut self) -> Result<(Option<LogEndMark>, Option<&'static str>), WorkError> {
         let PolledEnd { mark, replication } = self.open.as_ref().ok_or_else(WorkError::silence)?.1.latest()?;
-        if self.reader.take_writer() == Some(self.server.1) {
-            self.is_promoted.store(true, Ordering::Relaxed);
-        }
         Ok((mark, replication.trouble(self.is_promoted.load(Ordering::Relaxed))))
     }
 

@@ -86,6 +86,16 @@ pub fn batch_cutter<'a>(
     BatchCutter::new(tables.map(stream).collect(), parts.partitions, parts.settings.heartbeat.as_i64())
 }
 
+pub fn followed_tables(parts: &CaptureParts) -> Vec<FollowedTable> {
+    let followed = |captured: &CapturedTable| FollowedTable {
+        captured: captured.clone(),
+        buffer: parts.buffer(captured),
+        reading: parts.known.get(&captured.table.name).reading.unwrap_or_default(),
+        is_parked: parts.is_parked(captured),
+    };
+    parts.tables.iter().map(followed).collect()
+}
+
 impl LogFollower {
     /// Starts at a checkpoint.
     pub fn new(
@@ -94,13 +104,7 @@ impl LogFollower {
         checkpoint: &Checkpoint,
         at: &LogCheckpoint,
     ) -> Result<Self, BlockingError> {
-        let followed = |captured: &CapturedTable| FollowedTable {
-            captured: captured.clone(),
-            buffer: parts.buffer(captured),
-            reading: parts.known.get(&captured.table.name).reading.unwrap_or_default(),
-            is_parked: parts.is_parked(captured),
-        };
-        let tables: Vec<_> = parts.tables.iter().map(followed).collect();
+        let tables = followed_tables(parts);
         let (links, log) = (cascade_links(&tables), session.log(at, tables)?);
         let since = |tables: &LoggedTables| tables.defined.iter().map(|table| table.since).max().unwrap_or_default();
         let since: Vec<Position> = log.tables().iter().map(since).collect();

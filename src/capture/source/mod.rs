@@ -9,6 +9,7 @@ mod delivery_service;
 mod fitness_service;
 pub mod known_tables;
 mod log_follower_service;
+mod lost_log_service;
 mod operator_skip_service;
 pub mod parts_service;
 pub(crate) mod publishing_service;

@@ -114,7 +114,7 @@ impl SourceWorker {
             return Ok(SourceWork::FailOver);
         }
         follower.log.open(Box::pin(furthest_published(&parts, &followed))).await?;
-        (self.lost_log_ms, follower.end_seen) = (None, None);
+        (self.lost_log, follower.end_seen) = (None, None);
         let (settings, mut watching) = (parts.settings.clone(), JoinSet::new());
         watching.spawn(TableWatcher { parts, source: self.source.clone(), followed }.run());
         let (mut flush, mut save) = (interval(settings.flush.duration()), interval(settings.save.duration()));

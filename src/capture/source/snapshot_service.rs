@@ -15,6 +15,7 @@ use tracing::{info, warn};
 use super::changed_settings::{Refresh, rules};
 use super::fitness_service::{hidden_table, park_misfits};
 use super::log_follower_service::batch_cutter;
+use super::lost_log_service::LostLog;
 use super::parts_service::{CaptureParts, tier_failure};
 use super::publishing_service::BatchPublisher;
 use super::retraction_service::{self, StreamIncarnation, furthest_published};
@@ -112,11 +113,11 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
     }
     let mut session = worker.source.connect().await?;
     let (server, case) = (session.server(), session.name_case());
-    let is_promoted = log.resume.is_promoted || server != checkpoint.server;
+    let mut is_promoted = log.resume.is_promoted || server != checkpoint.server;
     let is_same_log = has_same_log(&parts, &mut *session, &checkpoint).await?;
     if !is_same_log {
-        // Watermarks cannot go back, so neither may the rows.
-        session.check_current(*worker.lost_log_ms.get_or_insert(begun_ms), is_promoted).await?;
+        let lost = worker.lost_log.get_or_insert_with(|| LostLog::new(begun_ms));
+        is_promoted = lost.check_current(&parts, &mut *session, is_promoted).await?;
     }
     warn!(source = parts.source.name, ?tables, reason, "reads tables again");
     // The log's deletes of a parent are skipped up to its snapshot, so its children need one, too.

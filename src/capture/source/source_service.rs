@@ -14,6 +14,7 @@ use tracing::{error, info, warn};
 
 use super::changed_settings::{self, Refresh};
 use super::log_follower_service::LogFollower;
+use super::lost_log_service::LostLog;
 use super::parts_service::{CaptureParts, CaptureReport, tier_failure};
 use super::state::{Effect, Input, Skipped, SourceMachine, SourceState, SourceWork, skippable};
 use super::{server_failover_service, snapshot_service};
@@ -28,8 +29,8 @@ use crate::settings::Settings;
 pub struct SourceWorker {
     pub parts: CaptureParts,
     pub source: Arc<dyn ChangeSource>,
-    /// When it was noticed that the log is another one (Unix milliseconds). No watermark is later.
-    pub lost_log_ms: Option<i64>,
+    /// From when the log turns out to be another one until that is followed.
+    pub lost_log: Option<LostLog>,
     pub report: Arc<watch::Sender<CaptureReport>>,
     pub stop_signal: watch::Receiver<bool>,
     /// Follows the log. Kept over lost connections.
@@ -108,7 +109,7 @@ async fn run(
     let mut worker = SourceWorker {
         parts,
         source,
-        lost_log_ms: None,
+        lost_log: None,
         report,
         stop_signal: stop_signal.clone(),
         follower: None,

@@ -43,7 +43,8 @@ impl LogEndPoller {
                 if replication.is_configured() || (now_ms - asked_ms).abs() >= PRIMARY_MS {
                     (replication, asked_ms) = (ask_replication(&source.client, &mut conn, &facts).await?, now_ms);
                 }
-                is_promoted.fetch_and(!matches!(replication, Replication::Running { .. }), Ordering::Relaxed);
+                let is_replicating = matches!(replication, Replication::Running { .. } | Replication::Receiving);
+                is_promoted.fetch_and(!is_replicating, Ordering::Relaxed);
                 let at_ms = time.observe(now_ms, replication, is_promoted.load(Ordering::Relaxed));
                 let end = log_end(&source.client, &mut conn, facts.log_end_query()).await?;
                 // After a reset, the stream waits in silence until the new log is as long as the old one.
@@ -68,7 +69,9 @@ impl LogEndPoller {
 pub async fn ask_replication(client: &SourceClient, conn: &mut Conn, facts: &Facts) -> Result<Replication, WorkError> {
     let running = match client.ask(conn.query::<Row, _>(facts.replica_query())).await {
         Ok(channels) if channels.is_empty() => return Ok(Replication::None),
-        Ok(channels) if channels.iter().any(is_receiving) => return Ok(Replication::Receiving),
+        Ok(channels) if channels.iter().all(|it| lag_ms(it).is_some()) && channels.iter().any(is_receiving) => {
+            return Ok(Replication::Receiving);
+        }
         Ok(channels) => channels.iter().try_fold(0, |most, channel| Some(lag_ms(channel)?.max(most))).map(Some),
         // MariaDB has a privilege of its own for that, which earlier releases did not ask for.
         Err(WorkError::Blocked(_)) => {

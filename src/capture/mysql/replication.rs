@@ -16,7 +16,7 @@ pub enum Replication {
     Running {
         lag_ms: Option<i64>,
     },
-    /// It reports no lag while it waits to write its relay log, as under `read_binlog_speed_limit`. That says nothing.
+    /// Running, with unknown lag: it reports 0 while it waits to write its relay log, as under `read_binlog_speed_limit`.
     Receiving,
     Stopped {
         is_writable: bool,

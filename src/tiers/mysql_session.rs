@@ -50,7 +50,7 @@ pub fn isolation(level: &str) -> [SessionVariable; 2] {
 
 /// Sets what differs, and checks that it took: a proxy may swallow a `set`.
 pub async fn prepare(conn: &mut Conn, own: &[SessionVariable]) -> Result<(), Error> {
-    // Without these, the variables cannot be read.
+    // Without these, the variables cannot be read. `derived_merge` is one flag of many, so it is set unchecked.
     conn.query_drop(format!(
         "set names utf8mb4, sql_select_limit = {NO_LIMIT}, sql_big_selects = 1 \
          /*!80000 , optimizer_switch = 'derived_merge=on' */ \

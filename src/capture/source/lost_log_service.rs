@@ -5,6 +5,7 @@
 use std::future::ready;
 
 use holdfast_model::position::Position;
+use tracing::warn;
 
 use super::log_follower_service::followed_tables;
 use super::parts_service::CaptureParts;
@@ -24,7 +25,7 @@ impl LostLog {
         Self { noticed_ms, searched: None }
     }
 
-    /// Gives whether the server counts as promoted.
+    /// Fails if the server may be behind the watermarks. Otherwise returns whether it counts as promoted.
     pub async fn check_current(
         &mut self,
         parts: &CaptureParts,
@@ -33,7 +34,11 @@ impl LostLog {
     ) -> Result<bool, WorkError> {
         // The write that showed a replica's promotion may be lost with the log. The next one will do.
         if !is_promoted && session.is_replica() {
-            self.searched = self.search(parts, session).await.ok();
+            let searched = self.search(parts, session).await;
+            if let Err(error) = &searched {
+                warn!(source = parts.source.name, ?error, "cannot check whether the replica was promoted");
+            }
+            self.searched = searched.ok();
             is_promoted = self.searched.as_ref().is_some_and(|it| it.is_promoted);
         }
         session.check_current(self.noticed_ms, is_promoted).await.map(|()| is_promoted)
@@ -45,7 +50,7 @@ impl LostLog {
         let from = LogCheckpoint { position: resume.place.position(), resume, ..LogCheckpoint::default() };
         let mut log = session.log(&from, followed_tables(parts))?;
         log.open(Box::pin(ready(Position::ZERO))).await?;
-        // One buffer of rows is enough, and so are those before an error.
+        // Stops at a full buffer or an error. If that misses a write, the next attempt sees later ones.
         let reading = async { while !log.reach((0, end.place), false) && log.read().await == Ok(false) {} };
         let _ = tokio::time::timeout(parts.settings.answer.duration(), reading).await;
         Ok(Resume { is_promoted: log.resume().is_promoted, ..end })

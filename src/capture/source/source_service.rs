@@ -29,7 +29,7 @@ use crate::settings::Settings;
 pub struct SourceWorker {
     pub parts: CaptureParts,
     pub source: Arc<dyn ChangeSource>,
-    /// From when the log turns out to be another one until that is followed.
+    /// Set from the loss of the log until the new one is followed.
     pub lost_log: Option<LostLog>,
     pub report: Arc<watch::Sender<CaptureReport>>,
     pub stop_signal: watch::Receiver<bool>,

@@ -197,6 +197,9 @@ pub fn advice(facts: &Facts, loose: &[String]) -> Vec<String> {
                 .to_owned(),
         );
     }
+    if facts.replication.is_configured() && !matches!(facts.get("read_binlog_speed_limit"), "" | "0") {
+        advice.push("read_binlog_speed_limit is set: answers grow old while it slows this replica down".to_owned());
+    }
     if let [first, others @ ..] = loose {
         let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
         advice.push(format!(
@@ -272,6 +275,14 @@ mod tests {
         assert_eq!(advice(&facts(&[("sync_binlog", "1")]), &[]), [""; 0]);
         assert!(advice(&facts(&[("sync_binlog", "0")]), &[])[0].contains("sync_binlog=1"), "MariaDB's default");
         assert_eq!((facts(&mysql).identity(), facts(&[]).identity()), ("a-b".into(), "server_id 1".into()));
+    }
+
+    #[test]
+    fn a_speed_limit_is_named_only_on_a_replica() {
+        let primary = facts(&[("sync_binlog", "1"), ("read_binlog_speed_limit", "2")]);
+        assert_eq!(advice(&primary, &[]), [""; 0]);
+        let replica = Facts { replication: Replication::Receiving, ..primary };
+        assert!(advice(&replica, &[])[0].contains("read_binlog_speed_limit"));
     }
 
     #[test]

@@ -30,6 +30,7 @@ use holdfast_tiers::hot::sharded::{self, Shard};
 use holdfast_tiers::kv::redis::RedisKv;
 use holdfast_tiers::mq::kafka::{KafkaMq, KafkaMqError, Settings as KafkaSettings};
 use holdfast_tiers::mq::s3::LogBucket;
+use holdfast_tiers::mysql_connector::MysqlPassword;
 use holdfast_tiers::mysql_pool::MysqlError;
 use holdfast_tiers::redis::dialer::RedisError;
 use holdfast_tiers::redis::store::RedisStore;
@@ -191,10 +192,10 @@ impl Externals {
             services.all.push(service(Tier::Kv, TierKind::Redis, urls(&tiers.kv.urls), Adapter::RedisKv(kv)));
         }
         for mut settings in tiers.hot.for_mysql() {
-            let password = tiers.hot.password.as_ref().map(|password| password.reveal(secrets)).transpose()?;
+            let password = tiers.hot.password.as_ref().map(|it| MysqlPassword::read(it, secrets)).transpose()?;
             let url = settings.url.clone();
             settings.tls_roots = settings.tls_roots.map(|file| secrets.join(file));
-            let hot = MysqlHot::open(settings, password.as_deref(), partitions, catalog, (*clock).clone())?;
+            let hot = MysqlHot::open(settings, password, partitions, catalog, (*clock).clone())?;
             let hot = Arc::new(hot);
             services.hot_shards.push((url.clone(), hot.clone()));
             services.all.push(service(Tier::Hot, TierKind::Mysql, url, Adapter::Mysql(hot)));

@@ -14,6 +14,7 @@ pub mod hot;
 pub mod kv;
 pub mod metric_tables;
 pub mod mq;
+pub mod mysql_connector;
 pub mod mysql_pool;
 pub mod mysql_session;
 pub mod redis;

@@ -18,6 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_rustls::rustls::{self, CertificateError};
 
+use super::mysql_connector::MysqlConnector;
 use super::mysql_session::{self, SessionVariable};
 
 /// Limit for closing a connection in an orderly way; after it the connection is dropped.
@@ -123,13 +124,12 @@ impl MysqlError {
     }
 }
 
-/// A server's address and credentials.
+/// A server's address and user.
 #[derive(Debug, Clone)]
 pub struct MysqlTarget<'a> {
     /// `mysql://user@host:port/database`. Further parameters of the client library are refused, so that there is one
     /// place for each setting.
     pub url: &'a str,
-    pub password: Option<&'a str>,
     /// `None`: no TLS. `Some(None)`: TLS with the public authorities. `Some(Some(file))`: TLS with the authorities in a
     /// PEM file.
     pub tls: Option<Option<&'a std::path::Path>>,
@@ -155,7 +155,6 @@ impl MysqlTarget<'_> {
             }
         });
         Ok(OptsBuilder::from_opts(read)
-            .pass(self.password)
             // The server announces a local socket, which may belong to another machine.
             .prefer_socket(false)
             .tcp_keepalive(Some(Duration::from_secs(30)))
@@ -164,7 +163,7 @@ impl MysqlTarget<'_> {
 }
 
 pub struct Pool {
-    opts: Opts,
+    connector: Arc<MysqlConnector>,
     session: Vec<SessionVariable>,
     permits: Arc<Semaphore>,
     idle: Mutex<Vec<IdleConnection>>,
@@ -207,9 +206,14 @@ impl Drop for WaitingCaller<'_> {
 
 impl Pool {
     /// Does not connect yet.
-    pub fn new(opts: impl Into<Opts>, session: Vec<SessionVariable>, connections: usize, waiting_most: usize) -> Self {
+    pub fn new(
+        connector: Arc<MysqlConnector>,
+        session: Vec<SessionVariable>,
+        connections: usize,
+        waiting_most: usize,
+    ) -> Self {
         Self {
-            opts: opts.into(),
+            connector,
             session,
             permits: Arc::new(Semaphore::new(connections.max(1))),
             idle: Mutex::default(),
@@ -232,7 +236,7 @@ impl Pool {
             }
         }
         lease.made = instant();
-        mysql_session::prepare(lease.conn.insert(Conn::new(self.opts.clone()).await?), &self.session).await?;
+        mysql_session::prepare(lease.conn.insert(self.connector.connect().await?), &self.session).await?;
         Ok(lease)
     }
 
@@ -289,7 +293,7 @@ mod tests {
     use super::*;
 
     fn options(url: &str) -> Result<OptsBuilder, String> {
-        let target = MysqlTarget { url, password: Some("secret"), tls: None };
+        let target = MysqlTarget { url, tls: None };
         target.options().map_err(|error| error.to_string())
     }
 
@@ -304,7 +308,7 @@ mod tests {
     fn a_url_says_where_and_who_and_nothing_else() {
         let opts = Opts::from(options("mysql://holdfast@db.example:3307/metrics").unwrap());
         assert_eq!((opts.ip_or_hostname(), opts.tcp_port(), opts.user()), ("db.example", 3307, Some("holdfast")));
-        assert_eq!((opts.db_name(), opts.pass()), (Some("metrics"), Some("secret")));
+        assert_eq!((opts.db_name(), opts.pass()), (Some("metrics"), None));
         for (url, complaint) in [
             ("mysql://holdfast:secret@db/metrics", "shows a password"),
             ("mysql://holdfast@db/metrics?pool_max=3", "has parameters"),

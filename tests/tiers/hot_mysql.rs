@@ -4,6 +4,7 @@
 
 use std::cell::Cell;
 use std::collections::HashMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -20,8 +21,10 @@ use holdfast::model::quality::Record;
 use holdfast::model::rows::{Compression, decode_rows, encode_rows};
 use holdfast::model::units::{ByteSize, Millis};
 use holdfast::runtime::clock::Clock;
+use holdfast::runtime::secret::Secret;
 use holdfast::tiers::hot::mysql::MysqlHot;
 use holdfast::tiers::hot::mysql_settings::Settings;
+use holdfast::tiers::mysql_connector::MysqlPassword;
 use holdfast::tiers::mysql_pool::MysqlError;
 use holdfast::tiers::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture};
 use mysql_async::prelude::Queryable;
@@ -58,6 +61,7 @@ fn connect(server: &MariaDb, database: &str, catalog: &Catalog) -> Result<MysqlH
 }
 
 fn connect_as(settings: Settings, password: Option<&str>, catalog: &Catalog) -> Result<MysqlHot, MysqlError> {
+    let password = password.map(|text| MysqlPassword::read(&Secret::Text(text.into()), Path::new("")).unwrap());
     wait(MysqlHot::connect(settings, password, PARTITIONS, catalog, Clock::System))
 }
 

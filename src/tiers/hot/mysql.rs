@@ -24,8 +24,8 @@ use holdfast_model::window::Calendar;
 use holdfast_runtime::backoff::Backoff;
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::locks::lock;
+use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, OptsBuilder};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::{sleep, timeout};
@@ -40,6 +40,7 @@ use super::mysql_write::{self as writing, KnownRows, StatementLimits};
 use super::mysql_written::WrittenRows;
 use super::{mysql_cleaning as cleaning, mysql_read as reading};
 use crate::metric_tables::MetricTables;
+use crate::mysql_connector::{MysqlConnector, MysqlPassword};
 use crate::mysql_pool::{Lease, MysqlError, MysqlTarget, Pool};
 use crate::mysql_session::{self, SessionVariable};
 use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture, TierUsage};
@@ -73,7 +74,7 @@ pub(super) struct ServingDatabase {
     pub(super) tables: MetricTables<Arc<SqlTable>>,
     pub(super) calendar: Calendar,
     pub(super) clock: Clock,
-    options: OptsBuilder,
+    connector: Arc<MysqlConnector>,
     writers: Pool,
     readers: Pool,
     /// For reads of the record alone, such as health checks, so that they do not queue behind long reads.
@@ -119,16 +120,17 @@ impl MysqlHot {
     /// are written and read.
     pub fn open(
         settings: Settings,
-        password: Option<&str>,
+        password: Option<MysqlPassword>,
         partitions: u16,
         catalog: &Catalog,
         clock: Clock,
     ) -> Result<Self, MysqlError> {
         let tables = MetricTables::new(sql_tables(catalog)?);
         let tls = settings.tls.then_some(settings.tls_roots.as_deref());
-        let target = MysqlTarget { url: &settings.url, password, tls };
-        let options = target.options()?;
-        let pool = |isolation, size| Pool::new(options.clone(), session(&settings, isolation), size, settings.waiting);
+        let target = MysqlTarget { url: &settings.url, tls };
+        let connector = Arc::new(MysqlConnector::new(target.options()?, password));
+        let pool =
+            |isolation, size| Pool::new(connector.clone(), session(&settings, isolation), size, settings.waiting);
         let database = Arc::new(ServingDatabase {
             partitions,
             tables,
@@ -137,7 +139,7 @@ impl MysqlHot {
             writers: pool("READ-COMMITTED", settings.write_connections),
             record_readers: pool("REPEATABLE-READ", 1),
             readers: pool("REPEATABLE-READ", settings.read_connections),
-            options,
+            connector,
             prepared: Arc::default(),
             written: WrittenRows::new(settings.row_memory.bytes()),
             swept_base: Mutex::default(),
@@ -161,7 +163,7 @@ impl MysqlHot {
     /// Like `open`, but also checks the server. An error names what must be changed.
     pub async fn connect(
         settings: Settings,
-        password: Option<&str>,
+        password: Option<MysqlPassword>,
         partitions: u16,
         catalog: &Catalog,
         clock: Clock,
@@ -334,7 +336,7 @@ impl ServingDatabase {
         };
         let mut lease = match lease().await {
             Err(error) if error.code() == Some(NO_DATABASE) => {
-                create_database(&self.options).await?;
+                create_database(&self.connector.options()).await?;
                 lease().await?
             }
             leased => leased?,

@@ -14,6 +14,7 @@ from shop import QUERIES, TABLES, Shop, rows_of
 from variables import Variables
 
 READER, WRITER = "reader@'127.0.0.1'", "writer@'127.0.0.1'"
+SPEED_LIMIT = "read_binlog_speed_limit"
 CONFIG = """
 [cluster]
 partitions = 2
@@ -26,6 +27,7 @@ hot_interval = "200ms"
 [tiers.hot]
 kind = "mysql"
 url = "mysql://writer@127.0.0.1:{hot}/hot"
+password = {{ file = "password" }}
 [[source]]
 name = "shop"
 kind = "mysql"
@@ -165,6 +167,7 @@ class History:
                 self.place_order()
             if self.has_replica and time.time() > self.shop.states[-1][0] + 10 and not self.replica.is_replicating():
                 self.site.counts["replicas that the variables have stopped"] += 1
+                self.lift_speed_limit()
                 self.resume_replica()
             served = self.ask()
             return str(served) if any(it[0] == "?" for it in served) or (by_hot and "hot" not in served) else None
@@ -202,7 +205,12 @@ class History:
         if is_killed:
             self.holdfast.start()
 
+    def lift_speed_limit(self) -> None:
+        """At a few kilobytes a second, the replica would need minutes."""
+        self.site.variables.take_back(list({SPEED_LIMIT} & self.site.variables.changed.keys()), self.site.databases)
+
     def catch_up(self) -> None:
+        self.lift_speed_limit()
         names = (
             ("gtid_binlog_pos", "master_gtid_wait")
             if self.primary.is_maria
@@ -235,7 +243,7 @@ class History:
 
     def set_password(self) -> None:
         password = f"secret{self.dice.randrange(10**9)}"
-        self.everywhere(f"alter user {READER} identified by '{password}'")
+        self.everywhere(*(f"alter user {user} identified by '{password}'" for user in (READER, WRITER)))
         (self.holdfast.folder / "password").write_text(password)
 
     def change_password(self) -> None:
@@ -308,6 +316,16 @@ class History:
     def lag(self) -> None:
         self.resume_replica(delay=2)
         self.load(2.5)
+        self.resume_replica()
+
+    def throttle(self) -> None:
+        """MariaDB's replica then falls behind, and reports no lag."""
+        self.site.variables.changed[SPEED_LIMIT] = "1"
+        self.resume_replica()
+        self.load(3)
+        if self.replica.is_replicating():
+            raise FailureError(f"{SPEED_LIMIT} does not slow the replica down")
+        self.lift_speed_limit()
         self.resume_replica()
 
     def stop_replica(self) -> None:

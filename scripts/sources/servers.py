@@ -18,6 +18,8 @@ from history import History, Site
 from variables import Variables
 from wire import RefusedError
 
+FIRST_EVENTS = ["lag", "stop_replica", "promote_unseen", "throttle", "change_password"]
+
 
 def has_passed(site: Site, folder: Path, seed: int, options: argparse.Namespace) -> bool:
     with Server(options.binary, folder, patience=options.patience) as holdfast:
@@ -40,7 +42,7 @@ def main() -> None:
     parser.add_argument("--histories", type=int, default=300)
     parser.add_argument("--seed", type=int, default=1, help="of the first history")
     parser.add_argument("--events", type=int, default=2, help="in each history")
-    parser.add_argument("--first", choices=["lag", "stop_replica", "promote_unseen"], help="event, on a replica")
+    parser.add_argument("--first", choices=FIRST_EVENTS, help="event, on a replica")
     parser.add_argument("--variables", type=int, default=20, help="in each history")
     parser.add_argument("--patience", type=float, default=90, help="seconds")
     options, counts, addresses = parser.parse_args(), Counter[str](), (Address(), Address())

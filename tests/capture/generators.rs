@@ -4,8 +4,10 @@ use std::process::Command;
 
 use crate::services::database::Kind;
 
-fn passes_on_both_servers(script: &str, arguments: &[&str], last_words: &str) {
-    for kind in [Kind::MariaDb, Kind::Mysql8].into_iter().filter(|kind| kind.start_if_installed(&[]).is_some()) {
+const BOTH: &[Kind] = &[Kind::MariaDb, Kind::Mysql8];
+
+fn passes_on(kinds: &[Kind], script: &str, arguments: &[&str], last_words: &str) {
+    for kind in kinds.iter().filter(|kind| kind.start_if_installed(&[]).is_some()) {
         let output = Command::new("python3")
             .current_dir(env!("CARGO_MANIFEST_DIR"))
             .args(["-B", script, env!("CARGO_BIN_EXE_holdfast"), kind.name()])
@@ -19,17 +21,29 @@ fn passes_on_both_servers(script: &str, arguments: &[&str], last_words: &str) {
 
 #[test]
 fn i4_on_random_servers_no_event_makes_an_answer_wrong_or_needs_an_operator() {
-    passes_on_both_servers("scripts/sources/servers.py", &["--histories=5"], "5 passed");
+    passes_on(BOTH, "scripts/sources/servers.py", &["--histories=5"], "5 passed");
 }
 
 #[test]
 fn a_replica_whose_promotion_is_lost_with_its_log_needs_no_operator() {
     let arguments = ["--histories=1", "--events=1", "--first=promote_unseen"];
-    passes_on_both_servers("scripts/sources/servers.py", &arguments, "1 passed");
+    passes_on(BOTH, "scripts/sources/servers.py", &arguments, "1 passed");
+}
+
+#[test]
+fn i1_answers_grow_old_behind_a_throttled_replica_that_reports_no_lag() {
+    let arguments = ["--histories=1", "--events=1", "--variables=0", "--first=throttle"];
+    passes_on(&[Kind::MariaDb], "scripts/sources/servers.py", &arguments, "1 passed");
+}
+
+#[test]
+fn the_source_and_hot_take_a_new_password_without_a_restart() {
+    let arguments = ["--histories=1", "--events=1", "--variables=0", "--first=change_password"];
+    passes_on(&[Kind::MariaDb], "scripts/sources/servers.py", &arguments, "1 passed");
 }
 
 #[test]
 fn tables_with_every_kind_of_foreign_key_equal_the_database() {
     let arguments = ["tests/capture/key_actions.sql", "--rounds=1"];
-    passes_on_both_servers("scripts/sources/schemas.py", &arguments, "9 tables equal");
+    passes_on(BOTH, "scripts/sources/schemas.py", &arguments, "9 tables equal");
 }

@@ -86,9 +86,9 @@ def run(binary, *arguments, cwd=None, **variables):
 class Node:
     """`holdfast up` in a folder with data, and with config.toml if it is not one of the shipped defaults."""
 
-    def __init__(self, binary, folder):
+    def __init__(self, binary, folder, **variables):
         self.binary, self.folder, self.log = binary, folder, folder / "up.log"
-        self.process, self.patience = None, 60
+        self.process, self.patience, self.variables = None, 60, variables
         self.start()
 
     def start(self):
@@ -104,7 +104,7 @@ class Node:
                 stdout=log,
                 stderr=log,
                 stdin=subprocess.DEVNULL,
-                env=environment(),
+                env=environment(**self.variables),
             )
         STARTED.add(self.process)
         end = time.monotonic() + 120

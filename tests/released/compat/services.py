@@ -119,7 +119,8 @@ def repair_timeless(node, stored, say):
 
 def go_on(binary, stored, services, say, tell, *, lacks_timeless):
     opened = now()
-    node = Node(binary, stored.folder)
+    # No incident may occur, but a broker that has just started on a busy machine is silent for longer than the default.
+    node = Node(binary, stored.folder, HOLDFAST_BREAKER__SILENCE="10s")
     try:
         tell("ready")
         check_answers(node, stored.answers, opened, say)

@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from pathlib import Path
 from typing import Self
 
@@ -101,7 +102,8 @@ class Database:
 
 
 class Address:
-    def __init__(self) -> None:
+    def __init__(self, request_delay: float = 0) -> None:
+        self.request_delay = request_delay
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port, self.target, self.lock = self.listener.getsockname()[1], 0, threading.Lock()
         self.clients: set[socket.socket] = set()
@@ -128,6 +130,8 @@ class Address:
             for end in other:
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := (end := select.select(list(other), [], [])[0][0]).recv(1 << 16):
+                if end is client and self.request_delay:
+                    time.sleep(self.request_delay)
                 other[end].sendall(data)
         with self.lock:
             self.clients.remove(client)

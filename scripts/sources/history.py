@@ -328,6 +328,17 @@ class History:
         self.lift_speed_limit()
         self.resume_replica()
 
+    def connect_slowly(self) -> None:
+        """The replica reports no lag while it negotiates with its primary."""
+        self.replica.replication("stop slave")
+        self.load(0.5)
+        slow = Address(request_delay=0.6)
+        slow.lead_to(self.primary)
+        self.replica.replication(f"change master to master_port = {slow.port}", "start slave")
+        self.load(4)
+        self.replica.replication("stop slave", f"change master to master_port = {self.primary.port}")
+        self.resume_replica()
+
     def stop_replica(self) -> None:
         self.replica.replication(f"stop slave {self.dice.choice(['', 'sql_thread', 'io_thread'])}")
         self.load(1.5)

@@ -37,6 +37,12 @@ fn i1_answers_grow_old_behind_a_throttled_replica_that_reports_no_lag() {
 }
 
 #[test]
+fn i1_answers_grow_old_behind_a_replica_that_is_still_connecting() {
+    let arguments = ["--histories=1", "--events=1", "--variables=0", "--first=connect_slowly"];
+    passes_on(BOTH, "scripts/sources/servers.py", &arguments, "1 passed");
+}
+
+#[test]
 fn the_source_and_hot_take_a_new_password_without_a_restart() {
     let arguments = ["--histories=1", "--events=1", "--variables=0", "--first=change_password"];
     passes_on(&[Kind::MariaDb], "scripts/sources/servers.py", &arguments, "1 passed");

@@ -20,6 +20,9 @@ use crate::position::LogPlace;
 
 /// A primary is asked so seldom whether it has become a replica.
 const PRIMARY_MS: i64 = 500;
+/// From the states of a replica's receiver thread before it gets the log. Servers word them differently, so an unknown state
+/// must not stop the time for good.
+const CONNECTING: [&str; 5] = [" update", "onnect", "Checking", "Registering", "Requesting"];
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PolledEnd {
@@ -43,8 +46,7 @@ impl LogEndPoller {
                 if replication.is_configured() || (now_ms - asked_ms).abs() >= PRIMARY_MS {
                     (replication, asked_ms) = (ask_replication(&source.client, &mut conn, &facts).await?, now_ms);
                 }
-                let is_replicating = matches!(replication, Replication::Running { .. } | Replication::Receiving);
-                is_promoted.fetch_and(!is_replicating, Ordering::Relaxed);
+                is_promoted.fetch_and(!replication.is_started(), Ordering::Relaxed);
                 let at_ms = time.observe(now_ms, replication, is_promoted.load(Ordering::Relaxed));
                 let end = log_end(&source.client, &mut conn, facts.log_end_query()).await?;
                 // After a reset, the stream waits in silence until the new log is as long as the old one.
@@ -69,10 +71,11 @@ impl LogEndPoller {
 pub async fn ask_replication(client: &SourceClient, conn: &mut Conn, facts: &Facts) -> Result<Replication, WorkError> {
     let running = match client.ask(conn.query::<Row, _>(facts.replica_query())).await {
         Ok(channels) if channels.is_empty() => return Ok(Replication::None),
-        Ok(channels) if channels.iter().all(|it| lag_ms(it).is_some()) && channels.iter().any(is_receiving) => {
-            return Ok(Replication::Receiving);
-        }
-        Ok(channels) => channels.iter().try_fold(0, |most, channel| Some(lag_ms(channel)?.max(most))).map(Some),
+        Ok(channels) => match channels.iter().try_fold(0, |most, channel| Some(lag_ms(channel)?.max(most))) {
+            Some(_) if channels.iter().any(is_connecting) => return Ok(Replication::Connecting),
+            Some(_) if channels.iter().any(is_receiving) => return Ok(Replication::Receiving),
+            most_ms => most_ms.map(Some),
+        },
         // MariaDB has a privilege of its own for that, which earlier releases did not ask for.
         Err(WorkError::Blocked(_)) => {
             let query = "show global status where variable_name in ('Slave_running', 'Slaves_running', 'Slave_heartbeat_period')";
@@ -97,6 +100,10 @@ pub async fn ask_replication(client: &SourceClient, conn: &mut Conn, facts: &Fac
 fn field(channel: &Row, name: &str) -> Option<String> {
     let renamed = name.replace("Master", "Source").replace("Slave", "Replica");
     channel.get_opt::<String, _>(name).or_else(|| channel.get_opt(&*renamed))?.ok()
+}
+
+fn is_connecting(channel: &Row) -> bool {
+    field(channel, "Slave_IO_State").is_some_and(|state| CONNECTING.iter().any(|word| state.contains(word)))
 }
 
 fn is_receiving(channel: &Row) -> bool {

@@ -31,7 +31,7 @@ use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::{NameCase, TableName};
 
 /// For a replica to show that it is current.
-const REPLICA_LOOKS: u32 = 30;
+const REPLICA_LOOKS: u32 = 55;
 const REPLICA_PAUSE: Duration = Duration::from_millis(100);
 
 pub struct ServerSession {

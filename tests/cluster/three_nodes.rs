@@ -91,3 +91,22 @@ fn i2_after_the_loss_of_two_masters_the_bucket_alone_has_every_acknowledged_row(
     NODES.into_iter().for_each(|name| cluster.node(name).start());
     cluster.assert_truth(&NODES);
 }
+
+#[test]
+fn i4_owners_that_start_behind_the_seed_get_the_rest_from_the_log() {
+    let Some(bucket) = Scripted::start_if_installed("s3") else { return };
+    let mut cluster = start(&bucket);
+    cluster.wait("rows are accepted", |cluster| cluster.client.ingest(cluster.http("a"), &Batch(0)));
+    cluster.next = 1;
+    // A backup waits for snapshot copies, and each leaves a seed.
+    let mut backup = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    backup.args(["backup", "backups", "--config", "holdfast.toml", "--server"]);
+    let backup = backup.arg(format!("http://{}", addresses(&[cluster.http("a")]))).current_dir(cluster.path(""));
+    let done = backup.output().expect("holdfast runs");
+    assert!(done.status.success(), "{done:?}");
+    NODES.into_iter().for_each(|name| cluster.node(name).kill());
+    (0..PARTITIONS).for_each(|it| bucket.remove_folder(&format!("shop/archive/partition={it}/saved-state")));
+    NODES.into_iter().for_each(|name| cluster.node(name).start());
+    cluster.assert_truth(&NODES);
+    assert!(NODES.into_iter().any(|name| cluster.node(name).log().contains("replayed from mq")));
+}

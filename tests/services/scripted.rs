@@ -58,6 +58,14 @@ impl Scripted {
         )
     }
 
+    /// For S3: removes a folder of its bucket, through the store's filer.
+    pub fn remove_folder(&self, folder: &str) {
+        let ports = fs::read_to_string(self.folder.path().join(self.name).join("ports")).expect("it runs");
+        let filer = ports.split_whitespace().last().expect("it has ports");
+        let url = format!("http://127.0.0.1:{filer}/buckets/holdfast/{folder}?recursive=true");
+        assert!(Command::new("curl").args(["-fsS", "-X", "DELETE", &url]).status().expect("curl runs").success());
+    }
+
     /// The process's id, for signals.
     pub fn process(&self) -> u32 {
         let folder = self.folder.path().join(self.name);

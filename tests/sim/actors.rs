@@ -238,6 +238,7 @@ impl World {
         let operation = match effect {
             events::Effect::ReadSnapshot => Operation::ReadSnapshot,
             events::Effect::ReadHead => Operation::ReadSlaveHead,
+            events::Effect::Rewind(missing) => Operation::Rewind { missing, at_ms: self.now_ms },
             events::Effect::ReadChunks { after } => Operation::ReadChunks { after },
             events::Effect::ReadSinkHead(name) => Operation::ReadSinkHead(name),
             events::Effect::Write(name, write) => {

@@ -121,6 +121,8 @@ pub enum Bug {
     StoppedMetricUnstated,
     /// mq is trimmed although the copy in cold storage lacks its batches. Only a story notices it.
     TrimmedBeyondCopy,
+    /// An owner takes kv's seed for final, though mq has what it lacks. Only a story notices it.
+    SeedIsFinal,
 
     // While kv is bypassed.
     /// A stand-in store that has dropped its oldest chunks looks complete.
@@ -200,6 +202,7 @@ impl World {
         let partition = call.partition;
         match (bug, &mut call.operation) {
             (Bug::NoFence, Operation::Write(name, write)) => self.force(partition, *name, write),
+            (Bug::SeedIsFinal, Operation::Rewind { missing, .. }) => missing.clear(),
             (Bug::NoAnnouncement, Operation::Write(_, write)) => write.announce.clear(),
             (Bug::RecordFirst, Operation::Write(name, write)) => self.put_record_first(partition, *name, write),
             (Bug::GateFilters, Operation::Append(append)) => {

@@ -6,7 +6,7 @@ use holdfast::gate::partition;
 use holdfast::gate::partition::committer;
 use holdfast::gate::partition::sequencer::PublicationId;
 use holdfast::model::batch::Batch;
-use holdfast::model::id::{PartitionId, Tip};
+use holdfast::model::id::{PartitionId, SourceId, Tip};
 use holdfast::model::position::Span;
 use holdfast::slave::partition::events;
 use holdfast::slave::partition::file_tasks::FileTask;
@@ -65,6 +65,7 @@ pub enum Operation {
     // Calls of slaves.
     ReadSnapshot,
     ReadSlaveHead,
+    Rewind { missing: Vec<(SourceId, Span)>, at_ms: i64 },
     ReadChunks { after: Tip },
     ReadSinkHead(SinkName),
     Write(SinkName, SinkWrite),
@@ -111,7 +112,7 @@ impl Operation {
             Self::Capture(..) => Tier::Mq,
             Self::ReadHead | Self::ReadTip | Self::Append(_) => Tier::Kv,
             Self::ReadSnapshot | Self::ReadSlaveHead | Self::ReadChunks { .. } => Tier::Kv,
-            Self::PutSnapshot(_) | Self::TrimKv { .. } => Tier::Kv,
+            Self::PutSnapshot(_) | Self::TrimKv { .. } | Self::Rewind { .. } => Tier::Kv,
             Self::ReadSinkHead(name) | Self::Write(name, _) | Self::ReadSink { name, .. } => sink_tier(*name),
             Self::ReadCold { .. } | Self::CopySnapshot(_) | Self::File(_) => Tier::Cold,
         }
@@ -153,6 +154,7 @@ impl Call {
             Operation::Publish(ticket, _) => Reply::Gate(partition::Input::Published(*ticket, Err(error))),
             Operation::ReadSnapshot => Reply::Slave(events::Input::SnapshotRead(Err(error))),
             Operation::ReadSlaveHead => Reply::Slave(events::Input::HeadRead(Err(error))),
+            Operation::Rewind { .. } => Reply::Slave(events::Input::Rewound(Err(error))),
             Operation::ReadChunks { .. } => Reply::Slave(events::Input::ChunksRead(Err(error))),
             Operation::ReadSinkHead(name) => Reply::Slave(events::Input::SinkHead(*name, Err(error))),
             Operation::Write(name, _) => Reply::Slave(events::Input::Written(*name, Err(error))),

@@ -359,6 +359,11 @@ impl Checkers {
         self.batches_are_genuine(truth, partition, append)
     }
 
+    pub fn rewound(&mut self, tiers: &Tiers, partition: PartitionId) -> Checked {
+        let before = self.tier_states.entry((Tier::Kv, partition)).or_default().tip;
+        self.moved(Tier::Kv, partition, before, tiers.head(partition).tip)
+    }
+
     /// Every batch of a chunk must have been sent to mq or to a gate.
     pub fn batches_are_genuine(&self, truth: &Truth, partition: PartitionId, append: &Append) -> Checked {
         for batch in append.chunk.batches.iter().filter(|batch| is_of_source(batch)) {

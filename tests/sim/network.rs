@@ -182,6 +182,10 @@ impl World {
                     self.tally.direct_appends += u64::from(self.truth.stored_in_kv(partition, batch));
                 }
             }
+            (Operation::Rewind { .. }, Reply::Slave(Input::Rewound(Ok(())))) => {
+                let checked = self.checkers.rewound(&self.tiers, partition);
+                self.check(checked);
+            }
             (Operation::Write(name, write), Reply::Slave(Input::Written(_, Ok(())))) => {
                 self.trace_event(write.tip.number);
                 let wrote = self.checkers.wrote(&self.truth, partition, *name, write);

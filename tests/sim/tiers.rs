@@ -31,7 +31,7 @@ use holdfast::tiers::cold::parquet_store::ParquetStore;
 use holdfast::tiers::cold::{Cold, ColdQuery, ColdRead, Columns, PartitionFiles};
 use holdfast::tiers::hot::memory::MemoryHot;
 use holdfast::tiers::kv::memory::MemoryKv;
-use holdfast::tiers::kv::{ChunkRead, Head, Kv, Snapshot};
+use holdfast::tiers::kv::{ChunkRead, Head, Kv, Snapshot, seeded};
 use holdfast::tiers::mq::memory::MemoryMq;
 use holdfast::tiers::mq::{Mq, MqRead};
 use holdfast::tiers::{Sink, SinkHead, SinkName, SinkQuery, SinkRead, TierError, TierFuture};
@@ -279,7 +279,8 @@ impl Tiers {
         let partition = call.partition;
         let gate = |input| Reply::Gate(partition::Input::Committer(input));
         Some(match call.operation {
-            Operation::ReadHead => gate(committer::Input::Head(now(self.kv.head(partition)))),
+            // Only owners with a volatile kv leave a seed.
+            Operation::ReadHead => gate(committer::Input::Head(now(seeded::head(&self.kv, &self.cold, partition)))),
             Operation::ReadTip => gate(committer::Input::Tip(now(self.kv.tip(partition)))),
             Operation::ReadMq { from } => {
                 gate(committer::Input::Mq(now(self.mq.read(partition, from, self.read_bytes))))
@@ -302,6 +303,9 @@ impl Tiers {
                 Reply::Slave(events::Input::SnapshotRead(self.newest_snapshot(partition, found)))
             }
             Operation::ReadSlaveHead => Reply::Slave(events::Input::HeadRead(now(self.kv.head(partition)))),
+            Operation::Rewind { missing, at_ms } => {
+                Reply::Slave(events::Input::Rewound(now(seeded::rewind(&self.kv, partition, &missing, at_ms))))
+            }
             Operation::ReadChunks { after } => {
                 let read = now(self.kv.chunks(partition, after, self.kv_read_bytes));
                 Reply::Slave(events::Input::ChunksRead(read))

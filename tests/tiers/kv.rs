@@ -13,7 +13,7 @@ use holdfast::model::id::{PartitionId, SourceId, Tip};
 use holdfast::tiers::TierError;
 use holdfast::tiers::kv::embedded::EmbeddedKv;
 use holdfast::tiers::kv::memory::MemoryKv;
-use holdfast::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot};
+use holdfast::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot, seeded};
 use holdfast::tiers::remote::kv::RemoteKv;
 use holdfast::tiers::remote::server::server_service::LocalTiers;
 use holdfast::tiers::stand_in::store::StandInStore;
@@ -28,8 +28,9 @@ fn embedded(dir: &TempDir) -> EmbeddedKv {
 
 /// Runs the suite, with a new tier for each test.
 pub fn suite(fresh: &dyn Fn() -> Arc<dyn Kv>) {
-    let parts: [fn(Arc<dyn Kv>); 6] = [
+    let parts: [fn(Arc<dyn Kv>); 7] = [
         the_head_is_what_the_appends_made_it_and_chunks_come_back_in_order,
+        a_source_that_is_both_forgotten_and_changed_has_only_its_new_progress,
         a_read_gives_at_least_one_chunk_and_stops_at_its_limit,
         i5_an_append_on_another_tip_is_refused_and_changes_nothing,
         a_reader_outside_of_the_chain_is_told,
@@ -160,6 +161,15 @@ fn the_head_is_what_the_appends_made_it_and_chunks_come_back_in_order(kv: Arc<dy
     assert_eq!(chunks[10], chunk(tip(1, 10), tip(3, 11), 11));
     assert_eq!(read_all(&*kv, tip(1, 10)).unwrap().len(), 10);
     assert_eq!(read_all(&*kv, tip(3, 20)), Some(Vec::new()));
+}
+
+fn a_source_that_is_both_forgotten_and_changed_has_only_its_new_progress(kv: Arc<dyn Kv>) {
+    let mut writer = Writer::new();
+    writer.append(&*kv, 1, 3);
+    wait(seeded::rewind(&*kv, P0, &[(source(), span(1, 2))], 4)).unwrap();
+    let head = wait(kv.head(P0)).unwrap();
+    assert_eq!((head.tip, head.offset), (tip(1, 4), 0));
+    assert_eq!(head.applied.gaps().collect::<Vec<_>>(), [(&source(), span(1, 2))]);
 }
 
 fn a_read_gives_at_least_one_chunk_and_stops_at_its_limit(kv: Arc<dyn Kv>) {

@@ -163,7 +163,7 @@ impl Partition {
         let mut gaps = self.state.ledger.gaps(&self.state.applied);
         let more = gaps.len().saturating_sub(self.settings.missing_most);
         gaps.truncate(self.settings.missing_most);
-        let deficits = self.kv_deficit_spans() + self.sink_deficit_spans();
+        let deficits = self.deficit_spans();
         let unavailable =
             |reason: &String| Unavailable { what: format!("partition {}", self.id), reason: reason.clone() };
         let (as_of_ms, unread) = self.watermarks.stated(&self.catalog);

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use holdfast_model::applied::Applied;
 use holdfast_model::batch::Chunk;
 use holdfast_model::block::MetricTableId;
-use holdfast_model::id::{Epoch, PartitionId, Tip};
+use holdfast_model::id::{Epoch, PartitionId, SourceId, Tip};
+use holdfast_model::position::Span;
 use holdfast_tiers::kv::{ChunkRead, Head, Snapshot};
 use holdfast_tiers::{SinkHead, SinkName, SinkWrite, TierError};
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,7 @@ pub enum Input {
     },
     SnapshotRead(Result<Option<Snapshot>, TierError>),
     HeadRead(Result<Head, TierError>),
+    Rewound(Result<(), TierError>),
     ChunksRead(Result<ChunkRead, TierError>),
     SinkHead(SinkName, Result<SinkHead, TierError>),
     Written(SinkName, Result<(), TierError>),
@@ -67,6 +69,8 @@ pub struct SnapshotCopy {
 pub enum Effect {
     ReadSnapshot,
     ReadHead,
+    /// Takes these changes out of kv's head, so that the gate replays them.
+    Rewind(Vec<(SourceId, Span)>),
     ReadChunks {
         after: Tip,
     },

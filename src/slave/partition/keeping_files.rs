@@ -156,7 +156,7 @@ impl Partition {
         let gaps = self.state.ledger.gaps(&self.state.applied);
         let mut reasons = gaps.into_iter().map(|gap| gap.note.map(|note| note.reason));
         let has_gap = reasons.any(|reason| !matches!(reason, Some(GapReason::Rejected | GapReason::Unreadable)));
-        has_gap || self.withheld_reason().is_some() || self.kv_deficit_spans() + self.sink_deficit_spans() > 0
+        has_gap || self.withheld_reason().is_some() || self.deficit_spans() > 0
     }
 
     fn on_files_listed(&mut self, mut orphans: Vec<Arc<str>>) {

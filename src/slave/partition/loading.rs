@@ -12,6 +12,7 @@ use super::chunk_cursor::ChunkOrder;
 use super::events::Effect;
 use super::pause::PauseReason;
 use super::phase::PartitionPhase;
+use super::reconciliation::Reconciliation;
 use super::stand_in::no_baseline;
 use super::{KvRead, Partition};
 use crate::state::{OffsetCoverage, ReplayContext};
@@ -85,6 +86,8 @@ impl Partition {
         let due = match self.kv_read {
             KvRead::DueSnapshot => Effect::ReadSnapshot,
             KvRead::DueHead => Effect::ReadHead,
+            KvRead::DueRewind if self.stand_in.is_none() => Effect::Rewind(self.missing_of_kv()),
+            KvRead::DueRewind => Effect::ReadHead,
             KvRead::InFlight => return,
             KvRead::None => return self.read_chunks(now_ms, effects),
         };
@@ -132,7 +135,10 @@ impl Partition {
 
     pub(super) fn on_caught_up(&mut self, now_ms: i64, tip: Tip, at_ms: i64) {
         self.cursor.observe_tip(now_ms, tip);
-        if tip == self.cursor.last() && !self.cursor.is_behind() && self.phase == PartitionPhase::Counting {
+        let is_at_tip = tip == self.cursor.last() && !self.cursor.is_behind();
+        // Only the head shows what a seed covers.
+        let may_lack_seed = self.settings.is_kv_volatile && matches!(self.reconciliation, Reconciliation::Unverified);
+        if is_at_tip && !may_lack_seed && self.phase == PartitionPhase::Counting {
             self.watermarks.pushed(at_ms);
             self.on_mq_drained(now_ms, at_ms);
         }

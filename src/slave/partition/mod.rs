@@ -124,11 +124,12 @@ pub struct Partition {
     removal: SinkRemoval,
 }
 
-/// What must be read from kv before its chunks are: at the start, and when the chain of chunks broke.
+/// The call to kv that must come before its chunks are read: at the start, and when the chain of chunks broke.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum KvRead {
     DueSnapshot,
     DueHead,
+    DueRewind,
     InFlight,
     None,
 }
@@ -301,6 +302,7 @@ impl Partition {
             }
             Input::SnapshotRead(result) => self.compare_snapshot(now_ms, result),
             Input::HeadRead(result) => self.on_head(now_ms, result),
+            Input::Rewound(result) => self.on_rewound(now_ms, result),
             Input::ChunksRead(result) => self.on_chunks(now_ms, result),
             Input::SinkHead(sink, result) => self.on_sink_head(now_ms, sink, result),
             Input::Written(sink, result) => self.on_written(now_ms, sink, result, &mut effects),
@@ -359,7 +361,7 @@ impl Partition {
             return None;
         }
         let kv = match self.kv_read {
-            KvRead::DueSnapshot | KvRead::DueHead => Some(self.cursor.not_before_ms()),
+            KvRead::DueSnapshot | KvRead::DueHead | KvRead::DueRewind => Some(self.cursor.not_before_ms()),
             KvRead::None if self.may_read_chunks() => self.cursor.wake_ms(self.settings.kv_poll.as_i64()),
             KvRead::None | KvRead::InFlight => None,
         };

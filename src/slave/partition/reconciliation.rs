@@ -2,7 +2,7 @@
 //! lost writes and went on with others. The part of `partition` that deals with it.
 //!
 //! Invariant: until that is clear nothing is emitted, and kv's snapshot is not replaced. The snapshot is taken if it has what is missing
-//! here, and if kv's chain has had everything that is counted here. Else what is missing is declared (design I1, I4).
+//! here, and if kv's chain has had everything that is counted here. Else it is replayed or declared missing (design I1, I4).
 
 use holdfast_model::applied::Applied;
 use holdfast_model::batch::Chunk;
@@ -84,6 +84,7 @@ impl Partition {
             Reconciliation::Behind(deficit) => Some(deficit),
             Reconciliation::Complete | Reconciliation::Unverified => None,
         };
+        let head = (head, self.settings.is_kv_volatile);
         if let Some(deficit) = Deficit::<KvChain>::of(now_ms, before, head, &self.state) {
             self.reconciliation = Reconciliation::Behind(deficit);
         }
@@ -103,12 +104,22 @@ impl Partition {
         self.stand_in.is_none() && matches!(self.reconciliation, Reconciliation::Behind(_))
     }
 
-    /// How many spans kv's chain has had that this owner has not counted, and still may.
-    pub(super) fn kv_deficit_spans(&self) -> u64 {
+    /// What kv's chain has had that this owner has not counted, and still may.
+    pub(super) fn missing_of_kv(&self) -> Vec<(SourceId, Span)> {
         match &self.reconciliation {
-            Reconciliation::Behind(deficit) => deficit.missing(&self.state).len() as u64,
-            _ => 0,
+            Reconciliation::Behind(deficit) => deficit.missing(&self.state),
+            _ => Vec::new(),
         }
+    }
+
+    pub(super) fn on_rewound(&mut self, now_ms: i64, result: Result<(), TierError>) {
+        match (result, &mut self.reconciliation) {
+            (Ok(()), Reconciliation::Behind(deficit)) => deficit.rewound(now_ms),
+            (Ok(()), _) => {}
+            // Also if the gate has appended meanwhile.
+            (Err(error), _) => return self.retry_loading(now_ms, KvRead::DueRewind, &error),
+        }
+        self.kv_read = KvRead::None;
     }
 
     /// Goes on after a part of the chain was read. `at_end`: it was read to its end.
@@ -128,6 +139,7 @@ impl Partition {
         match next {
             NextStep::ReadHead => self.kv_read = KvRead::DueHead,
             NextStep::ReadSnapshot => self.kv_read = KvRead::DueSnapshot,
+            NextStep::Rewind => self.kv_read = KvRead::DueRewind,
             NextStep::Wait => {}
             NextStep::Closed => self.reconciliation = Reconciliation::Complete,
             NextStep::DeclareMissing(missing) => self.declare_missing_in_kv(now_ms, missing),
@@ -226,8 +238,12 @@ impl Partition {
         }
     }
 
-    /// How many spans are published that this owner has not counted, and still may.
-    pub(super) fn sink_deficit_spans(&self) -> u64 {
+    /// How many spans kv or a sink has had that this owner has not counted, and still may.
+    pub(super) fn deficit_spans(&self) -> u64 {
+        self.missing_of_kv().len() as u64 + self.sink_deficit_spans()
+    }
+
+    fn sink_deficit_spans(&self) -> u64 {
         if self.loss.is_some() || self.phase.is_over() {
             // The record says so already, or another owner's does.
             return 0;

@@ -162,6 +162,21 @@ fn the_time_of_an_answer_moves_with_batches_and_with_an_idle_gate() {
 }
 
 #[test]
+fn i1_an_idle_gate_moves_no_time_until_the_head_has_shown_what_its_seed_covers() {
+    let mut partition = counting(0);
+    partition.settings.is_kv_volatile = true;
+    let effects = partition.step(0, Input::Push(Chunk { batches: Vec::new(), ..chunk(1) }));
+    assert!(effects.contains(&Effect::ReadHead));
+    let as_of_ms = |partition: &mut Partition| {
+        partition.step(0, Input::CaughtUp { tip: tip(1), at_ms: 2_000 });
+        partition.watermarks.as_of_ms()
+    };
+    assert_eq!(as_of_ms(&mut partition), 0);
+    partition.step(0, head(1));
+    assert_eq!(as_of_ms(&mut partition), 1_999);
+}
+
+#[test]
 fn a_chunk_that_cannot_be_counted_stalls_the_partition_and_earlier_results_stay() {
     let mut partition = counting(1);
     let mut bad = chunk(2);

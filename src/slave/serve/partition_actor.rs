@@ -15,7 +15,8 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use holdfast_model::actor_epoch::ActorEpoch;
 use holdfast_model::catalog::Catalog;
-use holdfast_model::id::{Epoch, PartitionId, Tip};
+use holdfast_model::id::{Epoch, PartitionId, SourceId, Tip};
+use holdfast_model::position::Span;
 use holdfast_model::receipt::Receipt;
 use holdfast_net::control::Directory;
 use holdfast_net::peers::DirectoryWatch;
@@ -29,7 +30,7 @@ use holdfast_runtime::locks::lock;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_tiers::archive::ArchivedRows;
 use holdfast_tiers::cold::{ChangesSinceCold, Cold};
-use holdfast_tiers::kv::Kv;
+use holdfast_tiers::kv::{Kv, seeded};
 use holdfast_tiers::mq::Offset;
 use holdfast_tiers::stand_in::active_kv::ActiveKv;
 use holdfast_tiers::{Sink, SinkName, SinkRead, SinkWrite, TierError};
@@ -154,6 +155,7 @@ impl PartitionActor {
         match effect {
             Effect::ReadSnapshot => self.read_snapshot(context),
             Effect::ReadHead => self.call_kv(context, async move |kv| kv.head(partition).await, Input::HeadRead),
+            Effect::Rewind(missing) => self.rewind(missing, context),
             Effect::ReadChunks { after } => self.read_chunks(after, context),
             Effect::ReadSinkHead(name) => {
                 let PartitionParts { hot, cache, cold, .. } = self.parts.clone();
@@ -234,6 +236,13 @@ impl PartitionActor {
             snapshot_service::newest(newer, in_kv, (hot.as_deref(), partition)).await
         };
         self.call_kv(context, read, Input::SnapshotRead);
+    }
+
+    fn rewind(&mut self, missing: Vec<(SourceId, Span)>, context: &mut Context<Self>) {
+        let (partition, now_ms) = (self.parts.partition, self.parts.clock.now_ms());
+        info!(%partition, spans = missing.len(), "kv's head covers changes that are not counted; they are replayed from mq");
+        let rewind = async move |kv: Arc<dyn Kv>| seeded::rewind(&*kv, partition, &missing, now_ms).await;
+        self.call_kv(context, rewind, Input::Rewound);
     }
 
     fn read_chunks(&mut self, after: Tip, context: &mut Context<Self>) {

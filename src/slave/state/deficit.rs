@@ -2,7 +2,8 @@
 //!
 //! An owner may find that kv's chain of chunks has had more than it has counted. It may find the same in a sink, to which earlier owners
 //! announced what they had counted. Either deficit ends in one of three ways, tried in this order:
-//! 1. The changes arrive. Gates and captures still bring what mq or kv lacks, so the owner waits for them.
+//! 1. The changes arrive. Gates and captures still bring what mq or kv lacks, so the owner waits for them. A head that began
+//!    with a seed is rewound for that.
 //! 2. kv's snapshot has them. It replaces this owner's state (`reconciliation`).
 //! 3. No store has them any more. They are declared missing (`loss`).
 //!
@@ -99,6 +100,8 @@ pub struct KvChain {
     /// As it was last read, with the chunks that were counted since.
     head: Head,
     unread: Unread,
+    /// The head may have begun with a seed, and was not rewound since it was read.
+    may_rewind: bool,
     /// More is missing than can be named, so the state is withheld, for this reason. All of it may still come. This is no `Loss` yet: such
     /// a state is not saved, and kv's next snapshot may still replace it.
     withheld: Option<String>,
@@ -120,6 +123,8 @@ pub enum NextStep {
     ReadHead,
     /// kv's snapshot may have what is missing.
     ReadSnapshot,
+    /// mq may have it.
+    Rewind,
     Wait,
     Closed,
     DeclareMissing(Vec<(SourceId, Span)>),
@@ -128,19 +133,25 @@ pub enum NextStep {
 impl Deficit<KvChain> {
     /// Compares kv's head with what is counted; `None`: kv's chain never had more. Of a deficit from `before` everything is still missing
     /// that kv has shown earlier: it may have lost that.
-    pub fn of(now_ms: i64, before: Option<Box<Self>>, head: Head, state: &AggregateState) -> Option<Box<Self>> {
+    pub fn of(
+        now_ms: i64,
+        before: Option<Box<Self>>,
+        (head, is_seeded): (Head, bool),
+        state: &AggregateState,
+    ) -> Option<Box<Self>> {
         let mut deficit = before.unwrap_or_else(|| {
-            let witness = KvChain { head: Head::default(), unread: Unread::Head, withheld: None };
+            let witness = KvChain { head: Head::default(), unread: Unread::Head, may_rewind: false, withheld: None };
             Box::new(Self { shown: Applied::default(), since_ms: now_ms, witness })
         });
         deficit.shown.merge_delta(&head.applied.delta(head.applied.iter().map(|(source, _)| source)));
         (deficit.witness.head, deficit.witness.unread) = (head, Unread::Snapshot);
+        deficit.witness.may_rewind = is_seeded;
         (!deficit.missing(state).is_empty()).then_some(deficit)
     }
 
     /// `at_end`: the chain was read to its end. `last`: the last chunk counted.
     pub fn next_step(&self, now_ms: i64, state: &AggregateState, last: Tip, at_end: bool) -> NextStep {
-        let KvChain { head, unread, .. } = &self.witness;
+        let KvChain { head, unread, may_rewind, .. } = &self.witness;
         if *unread == Unread::Head {
             return NextStep::ReadHead;
         }
@@ -151,6 +162,7 @@ impl Deficit<KvChain> {
         match () {
             () if missing.is_empty() => NextStep::Closed,
             () if *unread == Unread::Snapshot && state.is_within(&head.applied) => NextStep::ReadSnapshot,
+            () if *may_rewind => NextStep::Rewind,
             () if (now_ms - self.since_ms).abs() >= PATIENCE_MS => NextStep::DeclareMissing(missing),
             () => NextStep::Wait,
         }
@@ -171,6 +183,11 @@ impl Deficit<KvChain> {
         if self.witness.unread == Unread::Snapshot {
             self.witness.unread = Unread::Nothing;
         }
+    }
+
+    /// The gate replays what is missing from now on.
+    pub fn rewound(&mut self, now_ms: i64) {
+        (self.witness.may_rewind, self.since_ms) = (false, now_ms);
     }
 
     /// Gates cannot bring anything while kv is unavailable.

@@ -54,8 +54,8 @@ impl ChunkChain {
         check_chain(TIER, self.head.tip, chunk.previous, chunk.id)?;
         self.head.tip = chunk.id;
         self.head.offset = offset;
-        self.head.applied.merge_delta(&applied);
         self.head.applied.forget(&forget);
+        self.head.applied.merge_delta(&applied);
         let bytes = Bytes::from(chunk.encode());
         self.bytes += bytes.len();
         self.chunks.push_back(StoredChunk { id: chunk.id, previous: chunk.previous, at_ms: chunk.at_ms, bytes });

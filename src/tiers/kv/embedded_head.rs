@@ -123,8 +123,8 @@ impl StoredHead {
     pub fn apply(&mut self, id: Tip, link: &HeadChange) {
         self.head.tip = id;
         self.head.offset = link.offset;
-        self.head.applied.merge_delta(&link.applied);
         self.head.applied.forget(&link.forget);
+        self.head.applied.merge_delta(&link.applied);
         self.dirty.extend(link.applied.iter().map(|(source, _)| source.clone()));
         self.dirty.extend(link.forget.iter().cloned());
         self.links_since += 1;

@@ -99,7 +99,7 @@ pub struct Append {
     pub offset: Offset,
     /// The sources whose progress changed.
     pub applied: AppliedDelta,
-    /// Sources to remove from the head.
+    /// Sources to remove from the head, before `applied` is added.
     pub forget: Vec<SourceId>,
 }
 

@@ -14,11 +14,11 @@ if tip == UNWRITTEN then
 end
 redis.call('ZADD', KEYS[3], 0, ARGV[4])
 local forget = 7 + 2 * tonumber(ARGV[6])
-for at = 7, forget - 1, 2 do
-  redis.call('HSET', KEYS[2], ARGV[at], ARGV[at + 1])
-end
 for at = forget, #ARGV do
   redis.call('HDEL', KEYS[2], ARGV[at])
+end
+for at = 7, forget - 1, 2 do
+  redis.call('HSET', KEYS[2], ARGV[at], ARGV[at + 1])
 end
 redis.call('HSET', KEYS[1], 'tip', ARGV[2], 'offset', ARGV[3],
   'sources', redis.call('HLEN', KEYS[2]), 'chunks', redis.call('ZCARD', KEYS[3]))

@@ -19,6 +19,7 @@ mod neither_hot_nor_cache;
 mod own_rows;
 mod push_lost;
 mod store_is_away;
+mod store_moves;
 mod torn_snapshot;
 mod two_owners_emit;
 mod unfit_nodes;

@@ -126,7 +126,7 @@ class History:
         for _ in range(8):
             done = self.holdfast.run("doctor", "--config", self.holdfast.config)
             said = " ".join((done.stdout + done.stderr).split())
-            if "slave monitor" in said:
+            if self.primary.is_maria and "slave monitor" in said:
                 self.everywhere(f"grant slave monitor on *.* to {READER}")
             if done.returncode == 0:
                 return variables.apply_to_writer(self.primary)

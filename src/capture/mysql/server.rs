@@ -155,6 +155,10 @@ pub fn check(facts: &Facts, server_id: u32, log_kept: Millis) -> Result<(), Bloc
             wrong.push(format!("set {variable}='{needed}' (it is '{}')", found.unwrap_or("not there")));
         }
     }
+    // MySQL 8.0 then writes updates with the header of one format and the type of another.
+    if facts.is_on("log_bin_use_v1_row_events") && !facts.get("binlog_row_value_options").is_empty() {
+        wrong.push("set log_bin_use_v1_row_events='OFF': with binlog_row_value_options, updates are unreadable".into());
+    }
     if facts.get("server_id").parse() == Ok(server_id) || server_id == 0 {
         wrong.push(format!("set another server_id for the [[source]]: {server_id} is 0 or the server's own"));
     }
@@ -275,6 +279,14 @@ mod tests {
         assert_eq!(advice(&facts(&[("sync_binlog", "1")]), &[]), [""; 0]);
         assert!(advice(&facts(&[("sync_binlog", "0")]), &[])[0].contains("sync_binlog=1"), "MariaDB's default");
         assert_eq!((facts(&mysql).identity(), facts(&[]).identity()), ("a-b".into(), "server_id 1".into()));
+    }
+
+    #[test]
+    fn old_row_events_are_refused_only_together_with_partial_updates() {
+        let (old, partial) = (("log_bin_use_v1_row_events", "ON"), ("binlog_row_value_options", "PARTIAL_JSON"));
+        assert_eq!([old, partial].map(|one| check(&facts(&[one]), 7, DAY)), [Ok(()), Ok(())]);
+        let refusal = check(&facts(&[old, partial]), 7, DAY).expect_err("its log cannot be read");
+        assert!(refusal.to_string().contains("log_bin_use_v1_row_events='OFF'"), "{refusal}");
     }
 
     #[test]

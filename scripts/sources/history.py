@@ -100,9 +100,7 @@ class History:
             self.end_sessions(database)
             database.replication("reset master")
             database.accepts("set global gtid_slave_pos = ''")
-        place = f"master_host = '127.0.0.1', master_port = {self.primary.port}, master_user = 'root', master_delay = 0"
-        by_gtid = "master_use_gtid = slave_pos" if is_maria else "master_auto_position = 1"
-        self.replica.replication(f"change master to {place}, master_connect_retry = 1, {by_gtid}", "start slave")
+        self.replicate_from(self.primary.port)
         self.replica.sql(f"set global read_only = {self.dice.randrange(2)}")
         self.shop.create(self.primary)
         self.catch_up()
@@ -119,6 +117,11 @@ class History:
         )
         self.set_password()
         self.connect()
+
+    def replicate_from(self, port: int) -> None:
+        place = f"master_host = '127.0.0.1', master_port = {port}, master_user = 'root', master_delay = 0"
+        by_gtid = "master_use_gtid = slave_pos" if self.primary.is_maria else "master_auto_position = 1"
+        self.replica.replication(f"change master to {place}, master_connect_retry = 1, {by_gtid}", "start slave")
 
     def follow_doctor(self) -> None:
         """Each refusal has to name what is wrong."""
@@ -334,10 +337,16 @@ class History:
         self.load(0.5)
         slow = Address(request_delay=0.6)
         slow.lead_to(self.primary)
-        self.replica.replication(f"change master to master_port = {slow.port}", "start slave")
+        self.replicate_from(slow.port)
         self.load(4)
-        self.replica.replication("stop slave", f"change master to master_port = {self.primary.port}")
-        self.resume_replica()
+        self.replica.replication("stop slave")
+        self.replicate_from(self.primary.port)
+
+    def reconfigure(self) -> None:
+        """Meanwhile only read_only shows that the replica is no primary."""
+        self.replica.replication("set global read_only = 1", "stop slave", "reset slave all")
+        self.load(1.5)
+        self.replicate_from(self.primary.port)
 
     def stop_replica(self) -> None:
         self.replica.replication(f"stop slave {self.dice.choice(['', 'sql_thread', 'io_thread'])}")

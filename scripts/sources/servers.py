@@ -18,7 +18,7 @@ from history import History, Site
 from variables import Variables
 from wire import RefusedError
 
-FIRST_EVENTS = ["lag", "stop_replica", "promote_unseen", "throttle", "connect_slowly", "change_password"]
+FIRST_EVENTS = ["lag", "stop_replica", "promote_unseen", "throttle", "connect_slowly", "reconfigure", "change_password"]
 
 
 def has_passed(site: Site, folder: Path, seed: int, options: argparse.Namespace) -> bool:

@@ -43,6 +43,12 @@ fn i1_answers_grow_old_behind_a_replica_that_is_still_connecting() {
 }
 
 #[test]
+fn i1_a_read_only_replica_without_channels_is_not_taken_for_a_primary() {
+    let arguments = ["--histories=1", "--events=1", "--variables=0", "--first=reconfigure"];
+    passes_on(BOTH, "scripts/sources/servers.py", &arguments, "1 passed");
+}
+
+#[test]
 fn the_source_and_hot_take_a_new_password_without_a_restart() {
     let arguments = ["--histories=1", "--events=1", "--variables=0", "--first=change_password"];
     passes_on(&[Kind::MariaDb], "scripts/sources/servers.py", &arguments, "1 passed");

@@ -38,14 +38,16 @@ pub struct LogEndPoller {
 impl LogEndPoller {
     pub fn start(session: ServerSession, mut known_end: LogPlace, is_promoted: Arc<AtomicBool>) -> Self {
         let ((sender, ends), mut task) = (watch::channel(PolledEnd::default()), JoinSet::new());
-        let ServerSession { source, mut conn, facts } = session;
+        let ServerSession { source, mut conn, mut facts } = session;
         task.spawn(async move {
-            let (mut time, mut replication, mut asked_ms) = (PrimaryTime::default(), facts.replication, 0);
+            let (mut time, mut asked_ms) = (PrimaryTime::default(), 0);
             loop {
                 let now_ms = source.clock.now_ms();
-                if replication.is_configured() || (now_ms - asked_ms).abs() >= PRIMARY_MS {
-                    (replication, asked_ms) = (ask_replication(&source.client, &mut conn, &facts).await?, now_ms);
+                if facts.replication.is_configured() || (now_ms - asked_ms).abs() >= PRIMARY_MS {
+                    facts.replication = ask_replication(&source.client, &mut conn, &facts).await?;
+                    asked_ms = now_ms;
                 }
+                let replication = facts.replication;
                 is_promoted.fetch_and(!replication.is_started(), Ordering::Relaxed);
                 let at_ms = time.observe(now_ms, replication, is_promoted.load(Ordering::Relaxed));
                 let end = log_end(&source.client, &mut conn, facts.log_end_query()).await?;
@@ -70,7 +72,7 @@ impl LogEndPoller {
 
 pub async fn ask_replication(client: &SourceClient, conn: &mut Conn, facts: &Facts) -> Result<Replication, WorkError> {
     let running = match client.ask(conn.query::<Row, _>(facts.replica_query())).await {
-        Ok(channels) if channels.is_empty() => return Ok(Replication::None),
+        Ok(channels) if channels.is_empty() => return without_channels(client, conn, facts).await,
         Ok(channels) => match channels.iter().try_fold(0, |most, channel| Some(lag_ms(channel)?.max(most))) {
             Some(_) if channels.iter().any(is_connecting) => return Ok(Replication::Connecting),
             Some(_) if channels.iter().any(is_receiving) => return Ok(Replication::Receiving),
@@ -84,7 +86,7 @@ pub async fn ask_replication(client: &SourceClient, conn: &mut Conn, facts: &Fac
                 status.iter().any(|it| it.0 == name && (it.1 == "ON" || it.1.parse().is_ok_and(|it: f64| it > 0.0)))
             };
             match (is_set("Slave_heartbeat_period"), is_set("Slaves_running")) {
-                (false, false) => return Ok(Replication::None),
+                (false, false) => return without_channels(client, conn, facts).await,
                 (has_default_channel, _) => (is_set("Slave_running") || !has_default_channel).then_some(None),
             }
         }
@@ -93,8 +95,18 @@ pub async fn ask_replication(client: &SourceClient, conn: &mut Conn, facts: &Fac
     if let Some(lag_ms) = running {
         return Ok(Replication::Running { lag_ms });
     }
+    Ok(Replication::Stopped { is_writable: is_writable(client, conn).await? })
+}
+
+/// Operators also remove a replica's channels to give it new ones. It is a primary only once it is writable.
+async fn without_channels(client: &SourceClient, conn: &mut Conn, facts: &Facts) -> Result<Replication, WorkError> {
+    let is_primary = !facts.has_been_replica() || is_writable(client, conn).await?;
+    Ok(if is_primary { Replication::None } else { Replication::Stopped { is_writable: false } })
+}
+
+async fn is_writable(client: &SourceClient, conn: &mut Conn) -> Result<bool, WorkError> {
     let read_only: Option<String> = client.ask(conn.query_first("select @@global.read_only")).await?;
-    Ok(Replication::Stopped { is_writable: matches!(read_only.as_deref(), Some("0" | "OFF")) })
+    Ok(matches!(read_only.as_deref(), Some("0" | "OFF")))
 }
 
 fn field(channel: &Row, name: &str) -> Option<String> {

@@ -47,7 +47,7 @@ impl Replication {
             ),
             Self::Stopped { .. } if !self.is_primary(is_promoted) => Some(
                 "the server is a replica whose replication has stopped, so answers grow old; start it. If it is a primary now, \
-                 run `reset replica all` there (MariaDB: and grant the user slave monitor)",
+                 turn read_only off and run `reset replica all` there (MariaDB: and grant the user slave monitor)",
             ),
             _ => None,
         }

@@ -96,6 +96,11 @@ impl Facts {
         self.is_on("log_slave_updates") || self.is_on("log_replica_updates")
     }
 
+    /// Only MariaDB keeps a trace of that. A Galera node has the trace, and is up to date without a channel.
+    pub fn has_been_replica(&self) -> bool {
+        self.replication.is_configured() || !self.get("gtid_slave_pos").is_empty() && !self.is_on("wsrep_on")
+    }
+
     /// The query for the servers that it replicates.
     pub fn replica_query(&self) -> &'static str {
         match self.flavour() {

@@ -45,6 +45,9 @@ class Variables:
                     self.changed[name] = value
                     if literal(database.sql(f"show global variables like '{name}'")[0][1]) != self.first[name]:
                         break
+        # With both, MySQL 8.0 writes a log that its own replicas cannot read.
+        if {"log_bin_use_v1_row_events", "binlog_row_value_options"} <= self.changed.keys():
+            self.take_back(["log_bin_use_v1_row_events"], [database])
 
     def apply(self, database: Database) -> list[str]:
         """Gives those that the server refuses."""

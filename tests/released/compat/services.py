@@ -108,10 +108,19 @@ def check_services(binary, archive, scratch, say, tell):
         services.call("stop")
 
 
+def verify(node):
+    """On a busy machine a verification may end without a verdict. A difference is never asked about twice."""
+    for _ in range(3):
+        done = run(node.binary, "verify", "--server", node.url)
+        if "not verified: mq does not have the latest changes" not in done.stdout + done.stderr:
+            break
+    return done
+
+
 def repair_timeless(node, stored, say):
     """The first release dropped captured rows without a time. Verification adds them, and says so in these words."""
-    run(node.binary, "verify", "--server", node.url)
-    if (again := run(node.binary, "verify", "--server", node.url)).returncode:
+    verify(node)
+    if (again := verify(node)).returncode:
         say(f"a second verification does not agree: {again.stdout}{again.stderr}")
     count = sum(row["sold_at"] is None for row in stored.live["sales"].values())
     return f"is corrected: {count} rows were missing, 0 too many"

@@ -240,7 +240,7 @@ impl PartitionActor {
 
     fn rewind(&mut self, missing: Vec<(SourceId, Span)>, context: &mut Context<Self>) {
         let (partition, now_ms) = (self.parts.partition, self.parts.clock.now_ms());
-        info!(%partition, spans = missing.len(), "kv's head covers changes that are not counted; they are replayed from mq");
+        warn!(%partition, spans = missing.len(), "kv's head covers changes that are not counted; they are replayed from mq");
         let rewind = async move |kv: Arc<dyn Kv>| seeded::rewind(&*kv, partition, &missing, now_ms).await;
         self.call_kv(context, rewind, Input::Rewound);
     }

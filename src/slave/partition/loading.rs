@@ -68,6 +68,7 @@ impl Partition {
         self.phase.catch_up(head.tip, self.cursor.last());
         if self.stand_in.is_none() {
             self.compare_head(now_ms, head);
+            self.reconcile(now_ms, false);
         }
     }
 
@@ -136,6 +137,10 @@ impl Partition {
     pub(super) fn on_caught_up(&mut self, now_ms: i64, tip: Tip, at_ms: i64) {
         self.cursor.observe_tip(now_ms, tip);
         let is_at_tip = tip == self.cursor.last() && !self.cursor.is_behind();
+        if is_at_tip {
+            // An idle gate pushes no chunks, and its heartbeats postpone each poll of kv.
+            self.reconcile(now_ms, false);
+        }
         // Only the head shows what a seed covers.
         let may_lack_seed = self.settings.is_kv_volatile && matches!(self.reconciliation, Reconciliation::Unverified);
         if is_at_tip && !may_lack_seed && self.phase == PartitionPhase::Counting {

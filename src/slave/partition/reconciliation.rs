@@ -122,7 +122,7 @@ impl Partition {
         self.kv_read = KvRead::None;
     }
 
-    /// Goes on after a part of the chain was read. `at_end`: it was read to its end.
+    /// Takes the next step, after any news of kv's chain. `at_end`: the chain was read to its end.
     pub(super) fn reconcile(&mut self, now_ms: i64, at_end: bool) {
         if self.stand_in.is_some() {
             return self.close_withheld();
@@ -180,6 +180,7 @@ impl Partition {
                 if let Reconciliation::Behind(deficit) = &mut self.reconciliation {
                     deficit.snapshot_rejected();
                 }
+                self.reconcile(now_ms, false);
             }
         }
     }

@@ -177,6 +177,20 @@ fn i1_an_idle_gate_moves_no_time_until_the_head_has_shown_what_its_seed_covers()
 }
 
 #[test]
+fn i4_an_owner_behind_the_seed_rewinds_without_waiting_for_a_chunk() {
+    let mut partition = counting(0);
+    partition.settings.is_kv_volatile = true;
+    partition.step(0, Input::Push(Chunk { batches: Vec::new(), ..chunk(1) }));
+    let (source, span) = (SourceId::push("orders", 1), Span::new(Position::ZERO, Position(5)));
+    let mut applied = Applied::default();
+    applied.add(&source, span, 0);
+    let effects = partition.step(0, Input::HeadRead(Ok(Head { tip: tip(1), applied, ..Head::default() })));
+    assert!(effects.contains(&Effect::ReadSnapshot), "{effects:?}");
+    let effects = partition.step(0, Input::SnapshotRead(Ok(None)));
+    assert!(effects.contains(&Effect::Rewind(vec![(source, span)])), "{effects:?}");
+}
+
+#[test]
 fn a_chunk_that_cannot_be_counted_stalls_the_partition_and_earlier_results_stay() {
     let mut partition = counting(1);
     let mut bad = chunk(2);
@@ -496,6 +510,17 @@ fn i1_trimmed_chunks_that_are_in_no_snapshot_are_missing() {
     let report = partition.report();
     assert_eq!((partition.rows_applied(), report.lacks), (4, None));
     assert!(report.inexact.is_some_and(|reason| reason.contains("let go")));
+}
+
+#[test]
+fn i4_the_heartbeats_of_an_idle_gate_end_the_wait_for_missing_changes() {
+    let (mut partition, _) = returned(None);
+    partition.step(100, at_end());
+    for at_ms in (500..=5_000).step_by(500) {
+        assert!(partition.is_comparing());
+        assert_eq!(chunk_reads(&partition.step(at_ms, Input::CaughtUp { tip: tip(5), at_ms })), []);
+    }
+    assert!(partition.report().inexact.is_some_and(|reason| reason.contains("let go")));
 }
 
 #[test]

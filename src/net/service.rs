@@ -65,6 +65,9 @@ pub const COUNTED: u16 = 51;
 /// Any node asks the capture of a source about its tables.
 pub const SOURCES: u16 = 52;
 
+/// A node that starts asks older ones which services they use.
+pub const SERVICE_IDS: u16 = 60;
+
 /// Finds the link to the node that serves something now; `None` while that node is unknown.
 pub type FindLink = Arc<dyn Fn() -> Option<Arc<dyn Link>> + Send + Sync>;
 

@@ -38,6 +38,9 @@ use thiserror::Error;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use super::record_store;
+use super::service_agreement::NO_ID;
+
 /// Long, since it costs a service something to tell its size.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
 /// For a service that cannot be reached.
@@ -261,6 +264,20 @@ impl Externals {
     /// Fails if the setup of a service is wrong. A service that cannot be reached is no error: it may come back.
     pub async fn check(&self) -> Result<(), ExternalError> {
         try_join_all(self.all.iter().map(|service| service.check_at_start())).await.map(drop)
+    }
+
+    /// Equal for all nodes that use the same data. `None`: the service does not answer, or has no id yet.
+    pub async fn id(&self, tier: Tier) -> Option<String> {
+        match (tier, &self.all.iter().find(|service| service.tier == tier)?.adapter) {
+            (_, Adapter::Kafka { settings, folder }) => KafkaMq::id(settings, folder).await,
+            (_, Adapter::RedisKv(kv)) => kv.id().await,
+            (Tier::Mq, _) => Some(self.log.as_ref()?.id(None).await.ok()?.to_string()),
+            // A store without the record differs from one that has it.
+            (Tier::Cold, _) => Some(
+                record_store::read(&**self.cold.as_ref()?).await.ok()?.map_or(NO_ID.into(), |it| it.id.to_string()),
+            ),
+            _ => None,
+        }
     }
 
     /// Of all servers of a tier. `None`: it is embedded.

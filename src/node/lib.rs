@@ -26,6 +26,8 @@ pub mod record_store;
 mod recovery;
 mod rejoining;
 mod roles;
+mod service_admission;
+mod service_agreement;
 mod sources;
 mod starting;
 mod stopping;
@@ -43,6 +45,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::dev::ServerHandle;
+use futures::future::OptionFuture;
 use holdfast_admin::readiness::Readiness;
 use holdfast_config::Loaded;
 use holdfast_master::master_service::{MasterReport, RunningMaster};
@@ -64,6 +67,7 @@ use observe::Observer;
 use queries::QueryRole;
 use recovery::RunningKeeper;
 use roles::Roles;
+use service_admission::ServiceAdmission;
 use store_admission::StoreAdmission;
 
 /// A running node.
@@ -82,6 +86,7 @@ pub struct RunningNode {
     master: Option<RunningMaster>,
     keeper: Option<RunningKeeper>,
     admission: Arc<StoreAdmission>,
+    service_admission: Arc<ServiceAdmission>,
     roles: Roles,
     queries: Option<QueryRole>,
     tiers: Tiers,
@@ -192,9 +197,9 @@ impl RunningNode {
 
     /// Resolves with the reason if this process must not use or serve the tiers, and should exit.
     pub async fn refused(&self) -> String {
-        let Some(keeper) = &self.keeper else { return self.admission.refused().await };
         tokio::select! {
-            reason = keeper.refused() => reason,
+            Some(reason) = OptionFuture::from(self.keeper.as_ref().map(RunningKeeper::refused)) => reason,
+            reason = self.service_admission.refused() => reason,
             reason = self.admission.refused() => reason,
         }
     }

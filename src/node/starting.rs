@@ -53,6 +53,7 @@ use super::queries::QueryRole;
 use super::recovery::{RecordKeeper, RunningKeeper};
 use super::rejoining::{keep_in_group, remember_masters};
 use super::roles::{Roles, WantedRoles};
+use super::service_admission::ServiceAdmission;
 use super::store_admission::StoreAdmission;
 use super::tiers::Tiers;
 use super::{DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure_status, mysql, sources, wiring};
@@ -82,6 +83,7 @@ struct StartingNode {
     credentials: Arc<NodeCredentials>,
     data: Arc<DataDir>,
     admission: Arc<StoreAdmission>,
+    service_admission: Arc<ServiceAdmission>,
 }
 
 /// What is built on the roles and the tiers, and serves both other nodes and HTTP.
@@ -139,6 +141,7 @@ impl RunningNode {
             master,
             keeper,
             admission: node.admission,
+            service_admission: node.service_admission,
             roles,
             queries,
             tiers: node.tiers,
@@ -204,6 +207,7 @@ impl StartingNode {
         let sources = ClusterSources { catalog: definitions.present.clone(), local, router: router.clone() };
         let roles = Roles::start(&config, definitions.clone(), &tiers, router.clone(), wanted, (&clock, &metrics))?;
         let node = Self {
+            service_admission: ServiceAdmission::new(tiers.services(), &identity.roles, router.clone()),
             config,
             catalog,
             identity,
@@ -260,6 +264,7 @@ impl StartingNode {
         let Self { config, identity, roles, definitions, sources, tiers, mailbox, .. } = self;
         let mut handlers: BTreeMap<u16, Arc<dyn Handler>> = BTreeMap::new();
         handlers.insert(service::NODE, mailbox.clone());
+        handlers.insert(service::SERVICE_IDS, self.service_admission.clone().handler());
         handlers.extend(master.into_iter().flat_map(RunningMaster::handlers));
         if let Some(store) = &tiers.store {
             handlers.insert(service::STORE, store.clone());
@@ -351,7 +356,7 @@ impl StartingNode {
                 },
                 net: net.clone(),
                 tasks: Arc::new(roles.clone()),
-                may_join: self.admission.may_serve(),
+                may_join: self.service_admission.may_join(),
                 reporter,
                 clock: clock.clone(),
             },
@@ -376,7 +381,9 @@ impl StartingNode {
         master: Option<&RunningMaster>,
     ) -> Vec<JoinHandle<()>> {
         let Self { clock, metrics, roles, definitions, tiers, router, directories, credentials, .. } = self;
+        let (me, masters) = (self.identity.advertised(self.listen), self.data.masters(&self.masters));
         let mut tasks = vec![
+            actix_web::rt::spawn(self.service_admission.clone().run(self.admission.may_serve(), me, masters)),
             actix_web::rt::spawn(self.admission.clone().ask(member.clone(), self.data.clone())),
             actix_web::rt::spawn(observer.clone().sample()),
             actix_web::rt::spawn(credentials.clone().follow_published_keys()),

@@ -100,6 +100,10 @@ impl Tiers {
         self.local.clone()
     }
 
+    pub fn services(&self) -> Externals {
+        self.services.clone()
+    }
+
     pub fn log(&self) -> Option<LogBucket> {
         self.services.log.clone()
     }

@@ -107,7 +107,9 @@ pub struct Platform {
     pub cold: Cold,
     runtime: tokio::runtime::Runtime,
     client: reqwest::Client,
-    _folder: TempDir,
+    pub folder: TempDir,
+    /// The master's address.
+    pub master: String,
     _alone: MutexGuard<'static, ()>,
 }
 
@@ -171,8 +173,20 @@ impl Platform {
             .timeout(Duration::from_secs(10))
             .build()
             .expect("a client");
-        let mut platform =
-            Self { nodes, source, hot, kafka, kv, cache, cold, runtime, client, _folder: folder, _alone: alone };
+        let mut platform = Self {
+            nodes,
+            source,
+            hot,
+            kafka,
+            kv,
+            cache,
+            cold,
+            runtime,
+            client,
+            folder,
+            master: format!("127.0.0.1:{master}"),
+            _alone: alone,
+        };
         for name in ROLES {
             platform.wait(&format!("{name} is ready"), |platform| platform.get(name, "/readyz").map(drop));
         }

@@ -1,12 +1,16 @@
-//! A node starts while services hang.
+//! A node starts while services hang, or with others than the cluster's.
 //!
 //! Invariant: a node that is not ready refuses queries at once, so that clients can ask another one.
 
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use crate::platform::Platform;
+use crate::platform::{Platform, TIME_LIMIT};
+use crate::process::Process;
 use crate::query_clients::answer;
+use crate::services::free_port;
+use crate::services::kafka::Kafka;
+use crate::services::redis::Redis;
 use crate::workload::Shop;
 
 /// A node's time limit for services that hang, and time to start.
@@ -36,4 +40,31 @@ fn a_query_node_that_starts_while_all_services_hang_refuses_at_once() {
     let client = holdfast::runtime::http_client::plain_reqwest_builder().no_proxy().build().expect("a client");
     let answered = runtime.block_on(answer(&client, port, "select sum(orders) as n from gmv_day", PATIENCE));
     assert!(answered.is_ok(), "it listens and does not answer: {answered:?}");
+}
+
+#[test]
+fn i14_a_node_with_its_own_kafka_redis_or_bucket_folder_exits_without_having_joined() {
+    let Some(mut platform) = Platform::start_if_installed() else { return };
+    let (kafka, redis, folder) = (Kafka::start(), Redis::start(), platform.folder.path());
+    let config = std::fs::read_to_string(folder.join("holdfast.toml")).expect("it is there");
+    let start = |name: &str, from: &str, to: &str| {
+        std::fs::write(folder.join(format!("{name}.toml")), config.replace(from, to)).expect("writing into the folder");
+        let command = format!("node --role gate,slave --name {name} --config {name}.toml --join {}", platform.master);
+        let mut node = Process::new(name, &command.split(' ').collect::<Vec<_>>(), free_port(), folder);
+        node.start();
+        node
+    };
+    let mut alias = start("alias", "redis://127.0.0.1", "redis://localhost");
+    let strangers = [
+        ("mq", start("stranger-kafka", &platform.kafka.url(), &kafka.url())),
+        ("kv", start("stranger-redis", &platform.kv.url(), &redis.url())),
+        ("cold", start("stranger-folder", "s3://holdfast/shop", "s3://holdfast/other")),
+    ];
+    for (tier, mut node) in strangers {
+        assert!(!node.wait(TIME_LIMIT).success());
+        assert!(node.log().contains(&format!("[tiers.{tier}] names other data")), "{}", node.log());
+    }
+    let nodes = platform.wait("a view", |platform| platform.get("query-0", "/api/v1/cluster"))["nodes"].to_string();
+    assert!(nodes.contains("alias") && alias.ended().is_none(), "another address of the same server is right");
+    assert!(!nodes.contains("stranger"), "{nodes}");
 }

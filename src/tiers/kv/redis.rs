@@ -116,6 +116,11 @@ impl RedisKv {
         self.store.check(partitions).await
     }
 
+    /// Equal for all processes that use the same keys. `None`: Redis does not say.
+    pub async fn id(&self) -> Option<String> {
+        self.store.get_or_set("id", &self.instance.to_string()).await.ok().filter(|id| !id.is_empty())
+    }
+
     /// The memory used by all primaries.
     pub async fn usage(&self) -> Result<TierUsage, TierError> {
         self.store.usage().await

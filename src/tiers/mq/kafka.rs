@@ -64,6 +64,12 @@ impl KafkaMq {
         })
     }
 
+    /// Equal for all processes that use the same topic. `None`: Kafka does not say.
+    pub async fn id(settings: &Settings, folder: &Path) -> Option<String> {
+        let (settings, folder) = (settings.clone(), folder.to_owned());
+        Handle::current().spawn_blocking(move || kafka_topic::id(&settings, &folder)).await.ok()?
+    }
+
     /// Does not connect yet: calls fail until a broker is reachable. Must be called within a tokio runtime, which then
     /// runs seeks and trims.
     pub fn open(settings: Settings, partitions: u16, folder: &Path) -> Result<Self, KafkaMqError> {

@@ -87,6 +87,13 @@ pub fn create_if_missing(settings: &Settings, partitions: u16, folder: &Path) ->
     create(&admin(settings, folder)?, settings, partitions)
 }
 
+/// The cluster's id and the topic's name. Asks with a new client, since clients remember the id. Blocks.
+pub fn id(settings: &Settings, folder: &Path) -> Option<String> {
+    let (admin, deadline) = (admin(settings, folder).ok()?, settings.deadline.duration());
+    find(admin.inner(), settings, deadline).ok()?;
+    Some(format!("{}/{}", admin.inner().fetch_cluster_id(deadline).unwrap_or_default(), settings.topic))
+}
+
 pub(super) fn admin(settings: &Settings, folder: &Path) -> Result<AdminClient<DefaultClientContext>, KafkaMqError> {
     AdminClient::from_config(&settings.client(folder)?).map_err(KafkaMqError::Client)
 }

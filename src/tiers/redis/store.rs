@@ -7,6 +7,7 @@
 //! | key | value |
 //! |---|---|
 //! | `PREFIX:shape` | the format and number of partitions; a cluster with another number is refused |
+//! | `PREFIX:id` | a random number, by which nodes see that they use the same keys |
 //! | `PREFIX:{partition}:…` | the tier's keys |
 
 use std::path::Path;
@@ -95,12 +96,8 @@ impl RedisStore {
     pub async fn check(&self, partitions: u16) -> Result<Vec<String>, RedisError> {
         let servers = self.servers().await?;
         self.dialer.check(&servers)?;
-        let (key, shape) = (format!("{}:shape", self.settings.prefix), format!("format 1, {partitions} partitions"));
-        let mut found = self.query_layout(cmd("GET").arg(&key)).await?;
-        if found.is_empty() {
-            self.query_layout(cmd("SET").arg(&key).arg(&shape).arg("NX")).await?;
-            found = self.query_layout(cmd("GET").arg(&key)).await?;
-        }
+        let shape = format!("format 1, {partitions} partitions");
+        let found = self.get_or_set("shape", &shape).await?;
         if !found.is_empty() && found != shape {
             let (prefix, address) = (&self.settings.prefix, self.dialer.address());
             let reason = format!(
@@ -110,6 +107,17 @@ impl RedisStore {
             return Err(RedisError::Unsuitable { tier: self.tier, reason });
         }
         Ok(servers.iter().flat_map(|server| server.recommendations(self.dialer.requirements())).collect())
+    }
+
+    /// A key of the whole tier, which becomes `new` if it is missing. Empty: it was removed meanwhile.
+    pub(crate) async fn get_or_set(&self, name: &str, new: &str) -> Result<String, RedisError> {
+        let key = format!("{}:{name}", self.settings.prefix);
+        let found = self.query_layout(cmd("GET").arg(&key)).await?;
+        if !found.is_empty() {
+            return Ok(found);
+        }
+        self.query_layout(cmd("SET").arg(&key).arg(new).arg("NX")).await?;
+        self.query_layout(cmd("GET").arg(&key)).await
     }
 
     async fn query_layout(&self, command: &Cmd) -> Result<String, RedisError> {

@@ -52,6 +52,7 @@ pub use evaluate::text_bytes;
 pub use literal::{literal_array, local_time};
 pub use node::CompareOperator;
 pub use parser::{expect_end, parse_whole, parser};
+pub use patterns::match_patterns;
 pub use time_span::TimeSpan;
 pub use tokenizer::tokenize;
 pub use types::type_name;
@@ -107,7 +108,7 @@ pub enum EvaluationError {
     Zone(#[from] UnknownZone),
     #[error("texts grow to more than {0} bytes: make them shorter, or fewer")]
     TooLarge(usize),
-    #[error("a pattern of like is too long for a text this long: shorten it, or use % only at its ends")]
+    #[error("a pattern of like is too long, or too long for a text this long: shorten it, or use % only at its ends")]
     PatternTooLong,
     #[error("the query was stopped")]
     Stopped,

@@ -2,7 +2,7 @@
 //!
 //! Invariant: in a query, a step costs at most `STEP_COST`, or is one text with a short pattern. A pattern with inner wildcards may cost its length for each byte of a text.
 
-use arrow::array::{Array, AsArray, BooleanArray, BooleanBuilder};
+use arrow::array::{Array, AsArray, BooleanArray, BooleanBuilder, Datum};
 use arrow::compute::{ilike, like};
 
 use super::evaluate::Value;
@@ -14,6 +14,29 @@ const STEP_COST: usize = 1 << 24;
 const SHORT_BYTES: usize = 256;
 /// To compile a pattern costs as much as to match so many bytes.
 const COMPILING_BYTES: usize = 256;
+/// To compile a pattern takes some hundred times its size in memory.
+const MAX_COMPILED_BYTES: usize = STEP_COST / COMPILING_BYTES;
+
+/// Does Arrow match it without a regular expression?
+fn is_plain(pattern: &str, ignore_case: bool) -> bool {
+    let pattern = pattern.strip_prefix('%').unwrap_or(pattern);
+    !ignore_case && !pattern.strip_suffix('%').unwrap_or(pattern).contains(['%', '_', '\\'])
+}
+
+/// Matches in one step.
+pub fn match_patterns(
+    texts: &dyn Datum,
+    patterns: &dyn Datum,
+    ignore_case: bool,
+) -> Result<BooleanArray, EvaluationError> {
+    let is_too_long = |pattern: &str| pattern.len() > MAX_COMPILED_BYTES && !is_plain(pattern, ignore_case);
+    if patterns.get().0.as_string::<i32>().iter().flatten().any(is_too_long) {
+        return Err(EvaluationError::PatternTooLong);
+    }
+    // With two texts, only the size of the compiled pattern can be wrong.
+    if ignore_case { ilike(texts, patterns) } else { like(texts, patterns) }
+        .map_err(|_| EvaluationError::PatternTooLong)
+}
 
 pub(super) fn matches(
     texts: &Value,
@@ -21,18 +44,18 @@ pub(super) fn matches(
     ignore_case: bool,
     context: &EvaluationContext<'_>,
 ) -> Result<BooleanArray, EvaluationError> {
-    let kernel = if ignore_case { ilike } else { like };
-    let is_plain = |pattern: &str| !pattern.trim_matches('%').contains(['%', '_']);
+    let is_literal = |pattern: &str| !pattern.trim_matches('%').contains(['%', '_']);
     let (all_texts, all_patterns) = (texts.array().as_string::<i32>(), patterns.array().as_string::<i32>());
-    if context.is_stopped.is_none() || patterns.is_scalar() && is_plain(all_patterns.value(0)) {
-        return Ok(kernel(texts, patterns)?);
+    if context.is_stopped.is_none() || patterns.is_scalar() && is_literal(all_patterns.value(0)) {
+        return match_patterns(texts, patterns, ignore_case);
     }
     let rows = if texts.is_scalar() { all_patterns.len() } else { all_texts.len() };
     let cost = |row: usize| {
         let text = all_texts.value(if texts.is_scalar() { 0 } else { row }).len();
         match patterns.is_scalar() {
             true => text * all_patterns.value(0).len(),
-            false if is_plain(all_patterns.value(row)) => 0,
+            false if is_plain(all_patterns.value(row), ignore_case) => 0,
+            false if is_literal(all_patterns.value(row)) => COMPILING_BYTES * all_patterns.value(row).len(),
             false => (text + COMPILING_BYTES) * all_patterns.value(row).len(),
         }
     };
@@ -47,8 +70,29 @@ pub(super) fn matches(
         let length = length.max(1);
         let part =
             |of: &Value| if of.is_scalar() { of.clone() } else { Value::Column(of.array().slice(start, length)) };
-        found.append_array(&kernel(&part(texts), &part(patterns))?);
+        found.append_array(&match_patterns(&part(texts), &part(patterns), ignore_case)?);
         start += length;
     }
     Ok(found.finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::StringArray;
+
+    use super::*;
+
+    fn matches_itself(piece: &str, times: usize, ignore_case: bool) -> Result<bool, EvaluationError> {
+        let text = StringArray::new_scalar(piece.repeat(times));
+        match_patterns(&text, &text, ignore_case).map(|found| found.value(0))
+    }
+
+    #[test]
+    fn i6_a_pattern_that_is_too_large_to_compile_is_refused() {
+        for (piece, times, ignore_case) in [("_", 20_000, false), ("\\a", 40_000, false), ("é", 40_000, true)] {
+            assert_eq!(matches_itself(piece, times, ignore_case), Err(EvaluationError::PatternTooLong), "{piece}");
+        }
+        assert_eq!(matches_itself("_", 300, true), Ok(true));
+        assert_eq!(matches_itself("é", 500_000, false), Ok(true), "it is not compiled");
+    }
 }

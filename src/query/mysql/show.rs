@@ -5,8 +5,9 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
+use arrow::compute::filter_record_batch;
 use arrow::compute::kernels::cmp::eq;
-use arrow::compute::{filter_record_batch, ilike};
+use holdfast_model::expr::match_patterns;
 
 use super::error::{ClientError, ErrorCode};
 use super::statement::{ClientStatement, StatementScope};
@@ -114,7 +115,7 @@ impl StatementScope<'_> {
 
     fn filtered(&self, rows: RecordBatch, condition: &[SyntaxPart<'_>]) -> Result<RecordBatch, ClientError> {
         let kept = if let Some(pattern) = behind(condition, "like") {
-            ilike(rows.column(0), &StringArray::new_scalar(self.constant(pattern)?.as_str()))
+            match_patterns(rows.column(0), &StringArray::new_scalar(self.constant(pattern)?.as_str()), true)
                 .map_err(QueryError::from)?
         } else if let Some(test) = behind(condition, "where") {
             let mut translator = self.translator();

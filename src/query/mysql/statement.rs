@@ -133,7 +133,9 @@ impl StatementScope<'_> {
         }
         let translation = expression.finish();
         let scope = NameScope { schema: rows.schema_ref(), text: &translation.sql, params: &[], allow_now: true };
-        let context = EvaluationContext::new(&[], self.now_ms.saturating_mul(1_000), self.catalog.calendar());
+        // Nothing stops it, but steps that are too long for a query are refused here, too.
+        let context =
+            EvaluationContext::new(&[], self.now_ms.saturating_mul(1_000), self.catalog.calendar()).until(&|| false);
         let evaluate = || -> Result<_, QueryError> {
             Ok(Expr::compile(&parse_whole(scope.text)?, &scope)?.evaluate(rows, &context)?)
         };

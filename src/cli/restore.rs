@@ -21,7 +21,7 @@ use holdfast_slave::partition::events::SnapshotCopy;
 use holdfast_slave::partition::snapshot;
 use holdfast_slave::serve::snapshot_service;
 use holdfast_slave::serve::split_service;
-use holdfast_tiers::cold::{self, Cold};
+use holdfast_tiers::cold::{self, Cold, PartitionFiles};
 use holdfast_tiers::kv::{Kv, Snapshot};
 use holdfast_tiers::mq::{Mq, Offset};
 use holdfast_tiers::{Sink, TierError};
@@ -116,6 +116,7 @@ impl RestoreArgs {
             if services.cold.is_none() && !self.data.join(COLD_FOLDER).is_dir() {
                 return Err(failed(format!("there is no {}", self.data.join(COLD_FOLDER).display())));
             }
+            self.check_anything_is_left(&loaded, &services).await?;
             release(&*self.open_cold(&loaded, &services)?, &loaded).await?;
             return output::print("the next masters that start take over cold storage; give them new data folders\n");
         };
@@ -189,34 +190,23 @@ impl RestoreArgs {
         if services.cold.is_none() && entries.any(|name| !harmless.iter().any(|it| name == *it)) {
             return Err(failed(format!("{} is not empty; give another --data folder", self.data.display())));
         }
-        services.check().await.map_err(failed)?;
-        if let Some(log) = &services.log
-            && log.epoch().await.map_err(failed)?.is_some()
-        {
-            let url = loaded.config.tiers.for_log().url;
-            return Err(failed(format!("{url} has a cluster's log; name another folder for the restored cluster")));
-        }
+        used_service(loaded, services).await?.map_or(Ok(()), |reason| Err(failed(reason)))
+    }
+
+    /// A mistyped folder must not become a cluster that counts from zero (design I14).
+    async fn check_anything_is_left(&self, loaded: &Loaded, services: &Externals) -> Outcome {
+        let Some(cold) = &services.cold else { return Ok(()) };
         for partition in partitions(loaded) {
-            let used = async {
-                Ok::<_, TierError>(match (&services.mq, &services.kv, &services.hot(), &services.cache) {
-                    (Some(mq), ..) if mq.read(partition, Offset::MAX, 0).await?.end > 0 => Some("[tiers.mq] topic"),
-                    (_, Some(kv), ..) if kv.tip(partition).await? != Tip::default() => Some("[tiers.kv.redis] prefix"),
-                    (.., Some(hot), _) if hot.head(partition).await?.record.is_some() => {
-                        Some("database of [tiers.hot]")
-                    }
-                    (.., Some(cache)) if cache.head(partition).await?.record.is_some() => {
-                        Some("[tiers.cache.redis] prefix")
-                    }
-                    _ => None,
-                })
-            };
-            if let Some(what) = used.await.map_err(failed)? {
-                return Err(failed(format!(
-                    "the {what} has a cluster's data; name another one for the restored cluster"
-                )));
+            if !cold.files(partition, "".into()).await.map_err(failed)?.is_empty() {
+                return Ok(());
             }
         }
-        Ok(())
+        // Without cold, new masters may still take over what the other services have.
+        if used_service(loaded, services).await?.is_some() {
+            return Ok(());
+        }
+        let url = &loaded.config.tiers.cold.url;
+        Err(failed(format!("there is nothing to restore in {url}; check [tiers.cold], or restore a backup")))
     }
 
     fn open_cold(&self, loaded: &Loaded, services: &Externals) -> Result<Arc<dyn Cold>, CommandFailure> {
@@ -229,6 +219,34 @@ impl RestoreArgs {
         let cold = cold::embedded::open(&folder, loaded.config.cluster.partitions, &loaded.catalog, (0, 1));
         Ok(Arc::new(cold.map_err(failed)?))
     }
+}
+
+/// Names a service beside cold that has a cluster's data, and the way out.
+async fn used_service(loaded: &Loaded, services: &Externals) -> Result<Option<String>, CommandFailure> {
+    services.check().await.map_err(failed)?;
+    if let Some(log) = &services.log
+        && log.epoch().await.map_err(failed)?.is_some()
+    {
+        let url = loaded.config.tiers.for_log().url;
+        return Ok(Some(format!("{url} has a cluster's log; name another folder for the restored cluster")));
+    }
+    for partition in partitions(loaded) {
+        let used = async {
+            Ok::<_, TierError>(match (&services.mq, &services.kv, &services.hot(), &services.cache) {
+                (Some(mq), ..) if mq.read(partition, Offset::MAX, 0).await?.end > 0 => Some("[tiers.mq] topic"),
+                (_, Some(kv), ..) if kv.tip(partition).await? != Tip::default() => Some("[tiers.kv.redis] prefix"),
+                (.., Some(hot), _) if hot.head(partition).await?.record.is_some() => Some("database of [tiers.hot]"),
+                (.., Some(cache)) if cache.head(partition).await?.record.is_some() => {
+                    Some("[tiers.cache.redis] prefix")
+                }
+                _ => None,
+            })
+        };
+        if let Some(what) = used.await.map_err(failed)? {
+            return Ok(Some(format!("the {what} has a cluster's data; name another one for the restored cluster")));
+        }
+    }
+    Ok(None)
 }
 
 /// Marks an empty store as being restored. What a restore that has not ended left in it is removed.

@@ -378,6 +378,7 @@ fn a_data_folder_moves_into_a_bucket_by_a_backup() {
     fails(&sandbox, RESTORE, "has a cluster's log");
     sandbox.configure(&format!("{CONFIG}{}", bucket.as_mq_and_cold("mistyped")));
     fails(&sandbox, &format!("{UP} --data data"), "the tiers are empty");
+    fails(&sandbox, "restore --from-cold --config holdfast.toml", "nothing to restore in s3://holdfast/mistyped");
     let other = format!("{CONFIG}{}", bucket.as_mq_and_cold("other"));
     sandbox.configure(&other);
     fs::rename(sandbox.path("data"), sandbox.path("first")).expect("it is ours");

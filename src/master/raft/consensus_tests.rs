@@ -380,3 +380,19 @@ fn i17_a_master_that_is_heard_but_not_reached_does_not_count_as_reachable() {
     world.pass(5_000);
     assert!(!world.masters[&active].core.as_ref().expect("it runs").reachable().contains(&deaf));
 }
+
+#[test]
+fn i17_a_master_that_has_committed_another_history_leaves_its_group() {
+    let mut world = World::new(1, 3, Bug::None);
+    world.pass(3_000);
+    let from = world.active().expect("one is elected");
+    let (to, now_ms) = (from % 3 + 1, world.now_ms);
+    let core = world.masters.get_mut(&to).and_then(|master| master.core.as_mut()).expect("it runs");
+    let (committed, term) = (core.observe().committed, core.observe().term + 1);
+    for (index, leaves) in [(committed + 1, false), (committed, true)] {
+        let mut message = Message { from, to, term, index, log_term: term, ..Message::default() };
+        message.set_msg_type(MessageType::MsgAppend);
+        let effects = core.step(now_ms, Input::Message(wire::encode(&message).expect("it is an append")));
+        assert_eq!(effects.iter().any(|effect| matches!(effect, Effect::LostState)), leaves);
+    }
+}

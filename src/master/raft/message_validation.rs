@@ -18,7 +18,8 @@ pub enum Rejection {
     /// request for a vote that this master may not give now. The sender will repeat it.
     Stale,
     /// By the active master's knowledge, this master had entries that it does not have any more: its disk has lost
-    /// state that it had acknowledged. It must not vote, and can go on only under a new id.
+    /// state that it had acknowledged. Or it has committed other entries than the active master, as after most masters have
+    /// returned to old copies. It must not vote, and can go on only under a new id.
     LostState,
 }
 
@@ -83,14 +84,13 @@ fn vet_append(node: &RawNode<RaftLog>, message: &Message) -> Result<(), Rejectio
         (index, term) = (entry.index, entry.term);
     }
     let log = &node.raft.raft_log;
-    if message.term < node.raft.term || !log.match_term(message.index, message.log_term) {
-        return Ok(());
-    }
-    let conflict = message.entries.iter().find(|entry| !log.match_term(entry.index, entry.term));
-    match conflict {
-        Some(entry) if entry.index <= log.committed => Err(Rejection::LostState),
-        _ => Ok(()),
-    }
+    // The entry before counts, too: this master would reject every append, and still look like a standby.
+    let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
+    let mut claimed = std::iter::once((message.index, message.log_term)).chain(entries);
+    // A compacted entry has term 0.
+    let contradicts =
+        |(index, term)| index <= log.committed && log.term(index).is_ok_and(|own| own != 0 && own != term);
+    if message.term >= node.raft.term && claimed.any(contradicts) { Err(Rejection::LostState) } else { Ok(()) }
 }
 
 fn vet_snapshot(message: &Message) -> Result<(), Rejection> {

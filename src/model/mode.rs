@@ -69,8 +69,9 @@ impl Tier {
     }
 
     /// What still works while the tier is out of use, and what does not. Operators read it in the incident.
-    pub fn without(self) -> &'static str {
+    pub fn without(self, is_bucket: bool) -> &'static str {
         match self {
+            Self::Mq if is_bucket => "Pushed rows are refused, and answers grow old.",
             Self::Mq => {
                 "Rows go directly to kv, up to [gate] direct_rate. Above that rate whole partitions are shed, and answers say what is \
                  missing until mq is back."

@@ -71,7 +71,7 @@ impl Found<'_> {
         if is_expected(tier) && !self.is_noticed {
             return self.note(what, since, end);
         }
-        let without = if tier.mode == Mode::Degraded { without(name) } else { "" };
+        let without = if tier.mode == Mode::Degraded { without(tier) } else { "" };
         self.add(subject, Level::Warn, what, since, format!("{reason}{end} {without}").trim_end().to_owned());
     }
 }
@@ -82,6 +82,6 @@ pub fn is_expected(tier: &TierView) -> bool {
 }
 
 /// How the cluster works while a tier is unavailable.
-fn without(tier: &str) -> &'static str {
-    Tier::ALL.into_iter().find(|it| it.name() == tier).map_or("", Tier::without)
+fn without(tier: &TierView) -> &'static str {
+    Tier::ALL.into_iter().find(|it| it.name() == tier.tier).map_or("", |it| it.without(tier.kind == "s3"))
 }

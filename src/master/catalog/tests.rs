@@ -245,7 +245,7 @@ fn an_incident_of_a_tier_says_what_it_means_and_what_to_do() {
     catalog.apply(at(1, report(Mode::Degraded)));
     let told = texts(&catalog);
     assert!(told.len() == 1 && told[0].starts_with("three nodes cannot reach it. "), "{told:?}");
-    assert!(told[0].contains(Tier::Kv.without()) && told[0].contains("Bring kv back"), "{told:?}");
+    assert!(told[0].contains(Tier::Kv.without(false)) && told[0].contains("Bring kv back"), "{told:?}");
     catalog.apply(at(2, report(Mode::Normal)));
     catalog.apply(at(3, hold(Policy::Hold(Mode::Degraded))));
     assert!(texts(&catalog).iter().all(|text| text.contains("`holdfast tier kv auto`")), "{:?}", texts(&catalog));

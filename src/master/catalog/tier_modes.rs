@@ -61,10 +61,7 @@ impl ClusterCatalog {
             _ if policy.until_ms().is_some() => "It ends by itself".to_owned(),
             _ => format!("`holdfast tier {name} auto` ends the hold"),
         };
-        let meanwhile = match tier {
-            Tier::Mq if self.task(&Task::Store).is_some() => "Pushed rows are refused, and answers grow old.",
-            _ => tier.without(),
-        };
+        let meanwhile = tier.without(self.task(&Task::Store).is_some());
         let incidents = [
             (IncidentKind::TierDegraded, mode != Mode::Normal, format!("{reason}. {meanwhile} {back}")),
             // A tier that is held degraded has the first incident already.

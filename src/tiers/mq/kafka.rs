@@ -64,7 +64,7 @@ impl KafkaMq {
         })
     }
 
-    /// Equal for all processes that use the same topic. `None`: Kafka does not say.
+    /// Equal for all processes that use the same Kafka. `None`: Kafka does not say.
     pub async fn id(settings: &Settings, folder: &Path) -> Option<String> {
         let (settings, folder) = (settings.clone(), folder.to_owned());
         Handle::current().spawn_blocking(move || kafka_topic::id(&settings, &folder)).await.ok()?

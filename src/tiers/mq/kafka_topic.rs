@@ -87,11 +87,11 @@ pub fn create_if_missing(settings: &Settings, partitions: u16, folder: &Path) ->
     create(&admin(settings, folder)?, settings, partitions)
 }
 
-/// The cluster's id and the topic's name. Asks with a new client, since clients remember the id. Blocks.
+/// The cluster's id. Asks with a new client, since clients remember the id. Blocks.
 pub fn id(settings: &Settings, folder: &Path) -> Option<String> {
     let (admin, deadline) = (admin(settings, folder).ok()?, settings.deadline.duration());
     find(admin.inner(), settings, deadline).ok()?;
-    Some(format!("{}/{}", admin.inner().fetch_cluster_id(deadline).unwrap_or_default(), settings.topic))
+    admin.inner().fetch_cluster_id(deadline)
 }
 
 pub(super) fn admin(settings: &Settings, folder: &Path) -> Result<AdminClient<DefaultClientContext>, KafkaMqError> {

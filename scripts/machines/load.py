@@ -114,7 +114,9 @@ class Load:
         self.fresh: list[float] = []
         self.compared = 0
         self.wrong: list[str] = []
-        self.last_refusal = self.last_quality = ""
+        self.last_refusal = ""
+        # Of each node's last answer over all merchants.
+        self.qualities = dict.fromkeys(addresses, "")
         self.writers = [threading.Thread(target=self.write, args=it, daemon=True) for it in writers.items()]
         for writer in self.writers:
             writer.start()
@@ -163,7 +165,7 @@ class Load:
         answer = get(node, "/api/v1/query", {"sql": sql})
         quality = answer.get("quality", answer)
         if merchant is None:
-            self.last_quality = str(quality)[:700]
+            self.qualities[node.address] = f"{table}: {quality}"[:700]
         if not quality.get("exact"):
             return 0
         as_of = datetime.datetime.fromisoformat(quality["as_of"]).timestamp()
@@ -188,7 +190,7 @@ class Load:
         """None once rows were accepted and answers were fresh after that time."""
         if any(it.acknowledged[-1:] < [since] for it in self.histories.values()):
             return f"no rows: {self.last_refusal}"
-        return f"no fresh exact answer: {self.last_quality}" if self.fresh[-1:] < [since] else None
+        return f"no fresh exact answer: {self.qualities}" if self.fresh[-1:] < [since] else None
 
 
 def get(node: Client, path: str, body: Json | None = None) -> Json:

@@ -201,11 +201,11 @@ impl RestoreArgs {
                 return Ok(());
             }
         }
-        // Without cold, new masters may still take over what the other services have.
+        let url = &loaded.config.tiers.cold.url;
         if used_service(loaded, services).await?.is_some() {
+            eprintln!("note: {url} is empty, so only the other services' data is taken over; check [tiers.cold]");
             return Ok(());
         }
-        let url = &loaded.config.tiers.cold.url;
         Err(failed(format!("there is nothing to restore in {url}; check [tiers.cold], or restore a backup")))
     }
 

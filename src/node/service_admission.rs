@@ -30,6 +30,8 @@ use super::service_agreement::{Agreement, ServiceAgreement, ServiceIds};
 const WITH_ROWS: [Tier; 3] = [Tier::Mq, Tier::Kv, Tier::Cold];
 /// For a connection, and for a service. Short, since the node's tasks wait.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// Later attempts wait longer, or a slow service would never be compared.
+const TIMEOUT_MAX: Duration = Duration::from_secs(10);
 const RETRY: Backoff = Backoff { first: Millis(500), most: Millis(10_000) };
 /// So many nodes are asked beside the masters.
 const FURTHER_NODES: usize = 3;
@@ -44,6 +46,10 @@ impl Rpc for ServiceIdsRpc {
 }
 
 impl PlainMessage for ServiceIds {}
+
+fn service_timeout(asker_uptime_ms: u64) -> Duration {
+    Duration::from_millis(asker_uptime_ms / 2).clamp(TIMEOUT, TIMEOUT_MAX)
+}
 
 pub struct ServiceAdmission {
     services: Externals,
@@ -70,7 +76,7 @@ impl ServiceAdmission {
     pub fn handler(self: Arc<Self>) -> Arc<dyn Handler> {
         rpc::serve::<ServiceIdsRpc>(move |uptime_ms| {
             let (this, is_older) = (self.clone(), self.uptime_ms() >= uptime_ms);
-            async move { if is_older { this.own_ids().await } else { ServiceIds::default() } }.boxed()
+            async move { if is_older { this.own_ids(uptime_ms).await } else { ServiceIds::default() } }.boxed()
         })
     }
 
@@ -82,7 +88,7 @@ impl ServiceAdmission {
         let (mut agreement, mut attempts) = (ServiceAgreement::new(self.tiers.clone()), 0_u32);
         loop {
             let older = self.older_ids(&me, &masters).await;
-            let own = if older.is_empty() { ServiceIds::default() } else { self.own_ids().await };
+            let own = if older.is_empty() { ServiceIds::default() } else { self.own_ids(self.uptime_ms()).await };
             match agreement.compare(self.started.elapsed(), &own, &older) {
                 Agreement::Complete => return self.may_join.send_modify(|may| *may = true),
                 Agreement::Refused(reason) => return self.refusal.send_modify(|it| *it = Some(reason)),
@@ -105,8 +111,9 @@ impl ServiceAdmission {
         self.started.elapsed().as_millis() as u64
     }
 
-    async fn own_ids(&self) -> ServiceIds {
-        let read = |tier| async move { Some((tier, timeout(TIMEOUT, self.services.id(tier)).await.ok()??)) };
+    async fn own_ids(&self, asker_uptime_ms: u64) -> ServiceIds {
+        let limit = service_timeout(asker_uptime_ms);
+        let read = |tier| async move { Some((tier, timeout(limit, self.services.id(tier)).await.ok()??)) };
         ServiceIds(join_all(self.tiers.iter().copied().map(read)).await.into_iter().flatten().collect())
     }
 
@@ -125,7 +132,9 @@ impl ServiceAdmission {
         let link = self.router.peers.link_to(address)?;
         // A master may be listed under another address than its own.
         LinkState::after_first_attempt(&*link, TIMEOUT).await.peer().filter(|peer| *peer.name != *self.router.me.0)?;
-        let ids = rpc::call::<ServiceIdsRpc>(&*link, self.uptime_ms(), TIMEOUT * 2).await.ok()?;
+        let ids = rpc::call::<ServiceIdsRpc>(&*link, self.uptime_ms(), service_timeout(self.uptime_ms()) + TIMEOUT)
+            .await
+            .ok()?;
         (!ids.0.is_empty()).then(|| (address.to_owned(), ids))
     }
 }

@@ -256,6 +256,13 @@ impl SinkWriter {
         self.retry.retry_now();
     }
 
+    /// The pauses have grown while this owner lacked what was announced.
+    pub fn retry_if_counted(&mut self, state: &AggregateState) {
+        if !self.is_owned() && self.deficit.as_ref().is_some_and(|deficit| deficit.missing(state).is_empty()) {
+            self.retry_now();
+        }
+    }
+
     pub fn should_read_head(&self, now_ms: i64) -> bool {
         let is_unknown = matches!(self.lease, SinkLease::Unclaimed | SinkLease::Uncertain { .. });
         is_unknown && self.is_idle() && now_ms >= self.retry.not_before_ms()

@@ -279,6 +279,7 @@ impl Partition {
             }
             Some(_) => return,
         }
+        self.sinks.iter_mut().for_each(|sink| sink.retry_if_counted(&self.state));
         let patience = self.settings.snapshot_interval;
         let (sinks, state) = (self.sinks.iter_mut(), &self.state);
         let lost: Vec<Applied> = sinks.filter_map(|sink| sink.lost_for_good(drained_ms, patience, state)).collect();

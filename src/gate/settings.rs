@@ -76,6 +76,9 @@ pub struct Settings {
     /// mq is in a bucket and loses nothing, but kv is lost with a machine. Filled in from `[tiers.mq]`.
     #[serde(skip)]
     pub is_kv_volatile: bool,
+    /// For so long, an outage of mq refuses clients' rows. Filled in from `[tiers.kv]`.
+    #[serde(skip)]
+    pub direct_delay: Millis,
 }
 
 impl Settings {
@@ -151,6 +154,7 @@ impl Settings {
             request_memory: ByteSize(4 << 20),
             row_bytes: ByteSize(4 << 10),
             is_kv_volatile: false,
+            direct_delay: Millis(0),
         }
     }
 }

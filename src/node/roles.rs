@@ -11,6 +11,7 @@ use actix::Addr;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_capture::capture_service::CaptureReport;
 use holdfast_config::Config;
+use holdfast_gate::partition::direct_delay;
 use holdfast_gate::serve::gate_actor::GateReport;
 use holdfast_gate::serve::gates_service::{GateTask, GatesParts, LocalGates};
 use holdfast_member::member_service::Tasks;
@@ -115,6 +116,10 @@ fn gate_parts(
         settings.is_kv_volatile = true;
         // Without cold's breaker, which may stay open for a while after the log is back.
         routes.kv = Arc::new(SeededKv { kv: tiers.kv.clone(), cold: tiers.local().cold });
+    }
+    if config.tiers.kv.redis.sentinel.is_some() {
+        // Sentinel's failover drops acknowledged writes.
+        settings.direct_delay = direct_delay::FAILOVER;
     }
     GatesParts {
         mq: tiers.mq.clone(),

@@ -27,6 +27,8 @@ use super::truncation_check::{TruncationCheck, TruncationOutcome, is_counted};
 
 /// How many batches before kv's offset are verified whenever this gate takes kv's head over.
 const VERIFIED_AT_TAKEOVER: u64 = 16;
+/// A partition may get its new leader after mq as a whole is back, and then nothing ends its pause.
+const MQ_PAUSE_MAX_MS: u64 = 1_000;
 
 /// The committer of one partition.
 #[derive(Debug)]
@@ -427,7 +429,7 @@ impl ChunkCommitter {
 
     /// kv still works, so direct appends go on.
     fn mq_failed(&mut self, now_ms: i64, error: TierError) -> Vec<Effect> {
-        let after_ms = self.limits.retry.delay(self.mq_failures.saturating_add(1)).0;
+        let after_ms = self.limits.retry.delay(self.mq_failures.saturating_add(1)).0.min(MQ_PAUSE_MAX_MS);
         (self.mq_failures, self.is_mq_down) = (self.mq_failures.saturating_add(1), true);
         let mut effects = vec![Effect::Note(OperatorNote::Failed(error)), Effect::RetryAfter { after_ms }];
         effects.extend(self.fill_chunk(now_ms));

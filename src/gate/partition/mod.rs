@@ -12,6 +12,7 @@ pub mod committer;
 pub mod committer_events;
 mod committing;
 mod direct_append;
+pub mod direct_delay;
 pub mod direct_queue;
 pub mod events;
 pub mod idempotency_keys;
@@ -35,6 +36,7 @@ use super::settings::Settings;
 use arrival_clock::ArrivalClock;
 use backpressure::Backpressure;
 use committer::{ChunkCommitter, CommitterState};
+use direct_delay::DirectDelay;
 pub use events::{
     CallerId, Durability, Effect, GateCounters, GateReport, IngestAck, IngestError, IngestRequest, Input,
 };
@@ -58,6 +60,7 @@ pub struct PartitionGate {
     digests: RequestDigests,
     committer: ChunkCommitter,
     outbox: Outbox,
+    direct_delay: DirectDelay,
     shedder: SharedLoadShedder,
     backpressure: Backpressure,
     retention: Retention,
@@ -88,6 +91,7 @@ impl PartitionGate {
             digests: RequestDigests::new(settings.keys_remembered),
             committer: ChunkCommitter::new(epoch, settings.committer_limits()),
             outbox: Outbox::new(epoch, settings.direct_memory.bytes(), settings.keys_remembered / 2),
+            direct_delay: DirectDelay::new(settings.direct_delay),
             shedder,
             backpressure: Backpressure::new(Backoff {
                 first: settings.push_pause_first,

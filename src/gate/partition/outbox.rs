@@ -168,8 +168,8 @@ impl Outbox {
         Some(self.refused.entry(id).or_insert(batch))
     }
 
-    /// mq had no room for a publication. That does not make it down.
-    pub fn mq_was_busy(&mut self, id: PublicationId) {
+    /// A publication has failed, but mq does not count as down for that.
+    pub fn withdraw(&mut self, id: PublicationId) {
         self.probe.take_if(|probe| *probe == id);
         if let Some(batch) = self.backfilling.remove(&id) {
             self.backfill_again(batch);

@@ -155,6 +155,7 @@ impl PartitionGate {
             Ok(offset) => {
                 self.mq_end = self.mq_end.max(offset + 1);
                 let was_mq_down = self.outbox.is_mq_down();
+                self.direct_delay.mq_accepted();
                 self.outbox.mq_accepted(now_ms, id, offset);
                 self.sequencer.complete(id, true);
                 let original = self.outbox.original_of(id).unwrap_or(id);
@@ -169,11 +170,14 @@ impl PartitionGate {
             }
             // mq works, and certainly does not have the rows.
             Err(TierError::Busy { .. }) => {
-                self.outbox.mq_was_busy(id);
+                self.outbox.withdraw(id);
                 self.sequencer.complete(id, false);
                 self.answer(id, &Err(IngestError::Busy), effects);
             }
             Err(error) => {
+                if !self.direct_delay.mq_refused(now_ms) {
+                    self.outbox.withdraw(id);
+                }
                 match self.outbox.mq_refused(id) {
                     // mq may have it all the same.
                     Some(batch) => self.committer.note_possible_duplicate(now_ms, &batch.header.source),

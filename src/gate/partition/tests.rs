@@ -574,3 +574,33 @@ fn i15_upserts_come_later_with_each_gate_after_one_whose_clock_was_ahead() {
         (head.applied, last) = (gate.committer.applied().clone(), arrival);
     }
 }
+
+#[test]
+fn i2_rows_are_refused_during_a_failover_and_go_to_kv_only_in_a_longer_outage() {
+    let mut gate = known(Settings { direct_delay: direct_delay::FAILOVER, ..Settings::for_tests() });
+    let mut push = |seconds: i64, result| {
+        let sent = gate.step(seconds * 1_000, Input::Ingest(1, offer(Some(&seconds.to_string()), 2)));
+        gate.step(seconds * 1_000, Input::Published(ticket(&sent), result))
+    };
+    let refused = [Effect::Answer(1, Err(IngestError::Unavailable(down())))];
+    // A long pause begins another outage, and so does a success.
+    for seconds in [0, 19, 60, 79] {
+        assert_eq!(push(seconds, Err(down())), refused);
+    }
+    push(80, Ok(0));
+    assert_eq!([push(81, Err(down())), push(100, Err(down()))], [refused.clone(), refused]);
+    assert!(matches!(push(101, Err(down()))[..], [Effect::Append(_)]));
+}
+
+#[test]
+fn mq_is_read_again_within_a_second_however_often_it_has_failed() {
+    let mut gate = drained(Settings { retry_most: holdfast_model::units::Millis(60_000), ..Settings::for_tests() });
+    let mut step = |input| gate.step(0, Input::Committer(input));
+    let mut effects = step(committer::Input::Arrived(Err(down())));
+    for _ in 0..20 {
+        step(committer::Input::Retry);
+        step(committer::Input::Head(Ok(Head::default())));
+        effects = step(committer::Input::Mq(Err(down())));
+    }
+    assert!(effects.contains(&Effect::RetryAfter { after_ms: 1_000 }), "{effects:?}");
+}

@@ -81,6 +81,8 @@ pub const EMBEDDED: &str = "embedded";
 pub const DOCUMENTS: &str = "documents";
 /// The `kind` of a further report on cold: whether the node could be the store of a log in a bucket.
 pub const LOG_BUCKET: &str = "log bucket";
+/// The `kind` of a further report on mq: the node does not reach the leaders of some partitions.
+pub const LEADERS: &str = "leaders";
 
 /// A tier, as a node sees it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -96,6 +98,13 @@ pub struct TierReport {
     pub calls: f64,
     /// The error of the last call, if none has succeeded since.
     pub trouble: Option<String>,
+}
+
+impl TierReport {
+    /// One behind those of the tiers.
+    pub fn further(tier: Tier, kind: &str, trouble: Option<String>) -> Self {
+        Self { tier, kind: kind.to_owned(), holds: false, used_bytes: None, limit_bytes: None, calls: 0.0, trouble }
+    }
 }
 
 /// Per second, over the last second or so.

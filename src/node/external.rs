@@ -292,16 +292,7 @@ impl Externals {
 
     /// `None`: documents are written, or there are none.
     pub fn documents_report(&self) -> Option<TierReport> {
-        let (kind, trouble) = (DOCUMENTS.to_owned(), Some(self.cold.as_ref()?.documents_trouble()?));
-        Some(TierReport {
-            tier: Tier::Cold,
-            kind,
-            holds: false,
-            used_bytes: None,
-            limit_bytes: None,
-            calls: 0.0,
-            trouble,
-        })
+        Some(TierReport::further(Tier::Cold, DOCUMENTS, Some(self.cold.as_ref()?.documents_trouble()?)))
     }
 
     /// Keeps the state of the services up to date, for as long as the node runs.

@@ -19,6 +19,7 @@ pub mod external;
 mod http;
 mod https;
 mod identity;
+mod leader_probe;
 mod mysql;
 mod observe;
 mod queries;

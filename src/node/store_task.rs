@@ -125,15 +125,7 @@ impl StoreTask {
     /// Tells the masters whether this node can be the store (design I16).
     pub fn report(&self) -> TierReport {
         let trouble = self.trouble().or_else(|| lock(&self.probe_failure).clone()).map(|error| error.to_string());
-        TierReport {
-            tier: Tier::Cold,
-            kind: LOG_BUCKET.to_owned(),
-            holds: false,
-            used_bytes: None,
-            limit_bytes: None,
-            calls: 0.0,
-            trouble,
-        }
+        TierReport::further(Tier::Cold, LOG_BUCKET, trouble)
     }
 
     fn trouble(&self) -> Option<TierError> {

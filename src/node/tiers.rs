@@ -34,6 +34,7 @@ use holdfast_tiers::{Sink, TierError};
 use super::NodeError;
 use super::embedded_tiers::EmbeddedTiers;
 use super::external::{AdapterDeps, Externals};
+use super::leader_probe::LeaderProbe;
 use super::store_task::StoreTask;
 use super::tier_guards::{TierGuards, probe_scope};
 
@@ -55,6 +56,7 @@ pub struct Tiers {
     /// If the masters may make this node the store. Its own roles then reach it as other nodes do.
     pub store: Option<Arc<StoreTask>>,
     services: Externals,
+    leaders: Option<Arc<LeaderProbe>>,
 }
 
 impl Tiers {
@@ -87,6 +89,7 @@ impl Tiers {
             cache: guarded_service::sink(&local.cache, guards.first(Tier::Cache), probes(Tier::Cache), table),
             answers: guarded_service::answers(&local.answers, guards.first(Tier::Cache)),
             cold: guarded_service::cold(&local.cold, guards.first(Tier::Cold), probes(Tier::Cold)),
+            leaders: probes(Tier::Mq).and(services.mq.clone()).map(LeaderProbe::new),
             local,
             guards,
             embedded,
@@ -133,6 +136,7 @@ impl Tiers {
             TierReport { trouble: self.guards.trouble(report.tier).or(report.trouble), ..report }
         };
         let further = self.services.documents_report().into_iter().chain(self.store.iter().map(|store| store.report()));
+        let further = further.chain(self.leaders.as_ref().and_then(|leaders| leaders.report()));
         self.embedded().reports().into_iter().map(service).chain(further).collect()
     }
 
@@ -147,7 +151,8 @@ impl Tiers {
                 .await;
             }
         };
-        futures::join!(self.services.clone().watch(), stores, self.embedded.compact_hot());
+        let leaders = futures::future::OptionFuture::from(self.leaders.as_ref().map(|leaders| leaders.run()));
+        futures::join!(self.services.clone().watch(), leaders, stores, self.embedded.compact_hot());
     }
 
     /// The first offset that mq has of a partition, and its end. `None`: this node is no store of mq, and will not be.

@@ -483,3 +483,17 @@ fn a_log_is_read_in_sequence_and_from_anywhere_by_many_at_once() {
         .collect();
     readers.into_iter().for_each(|reader| reader.join().unwrap());
 }
+
+#[test]
+fn i16_a_leader_that_hangs_is_noticed_without_any_read() {
+    let Some(server) = harmed() else { return };
+    let kafka = server.as_ref().expect("it runs");
+    let mq = reached(settings(&kafka.url()));
+    let probe = || wait(mq.reach_leaders(Duration::from_secs(1))).ok();
+    eventually("all leaders answer", probe);
+    kafka.stop();
+    let while_paused = probe();
+    kafka.cont();
+    assert_eq!(while_paused, None);
+    eventually("all leaders answer again", probe);
+}

@@ -54,6 +54,7 @@ pub struct Process {
     /// How far its clocks are ahead. `None`: it reports neither them nor kv.
     pub ahead: Option<ClockReading>,
     pub lacks_kv: bool,
+    pub other_tiers: Vec<TierReport>,
     /// Whether its clock was confirmed, and its trouble.
     pub verdict: (bool, Option<String>),
 }
@@ -186,6 +187,7 @@ impl World {
             leaves: false,
             ahead,
             lacks_kv: false,
+            other_tiers: Vec::new(),
             verdict: (false, None),
         };
         self.nodes.insert(number, process);
@@ -210,7 +212,8 @@ impl World {
             ClockReading { machine_ms: self.now_ms + ahead.machine_ms, process_ms: self.now_ms + ahead.process_ms };
         let (tier, kind, trouble) = (Tier::Kv, "redis".to_owned(), process.lacks_kv.then(|| "timeout".to_owned()));
         let kv = TierReport { tier, kind, holds: false, used_bytes: None, limit_bytes: None, calls: 0.0, trouble };
-        let report = Some(Box::new(NodeReport { tiers: vec![kv], ..NodeReport::default() }));
+        let report =
+            Some(Box::new(NodeReport { tiers: [&process.other_tiers[..], &[kv]].concat(), ..NodeReport::default() }));
         let directory = process.directory.as_ref().map_or(0, |it| it.version);
         self.hear(session, FromNode::Clock { node: name(number), boot, reading });
         self.hear(session, FromNode::Heartbeat { node: name(number), boot, directory, report });

@@ -1,5 +1,7 @@
 //! Wrong clocks and cut links, in the controller's virtual time.
 
+use holdfast_model::report::{LEADERS, TierReport};
+
 use super::*;
 use crate::scheduler::controller_world::{PARTITIONS, Process, World};
 
@@ -70,6 +72,42 @@ fn i16_a_node_that_alone_lacks_kv_loses_its_tasks_until_it_has_kv_again() {
     node(&mut world, 1).lacks_kv = false;
     world.pass(10_000);
     assert_eq!((world.owned(1), incident(&world)), (ALL / 3, ""));
+}
+
+#[test]
+fn i16_a_node_that_reaches_kv_only_now_and_then_loses_its_tasks() {
+    let mut world = cluster(&[0, 0, 0]);
+    for lacks_kv in [true, false, true] {
+        node(&mut world, 1).lacks_kv = lacks_kv;
+        world.pass(1_500);
+    }
+    assert_eq!(world.owned(1), 0);
+}
+
+#[test]
+fn i16_a_new_active_master_notices_as_soon_that_a_node_is_cut_off() {
+    let mut world = cluster(&[0, 0, 0]);
+    node(&mut world, 1).lacks_kv = true;
+    world.elect();
+    world.pass(3_500);
+    assert_eq!(world.owned(1), 0);
+}
+
+#[test]
+fn i16_all_gates_go_to_the_one_node_that_reaches_every_broker() {
+    let report = |kind, fails: bool| TierReport::further(Tier::Mq, kind, fails.then(|| "timeout".to_owned()));
+    // With open breakers, mq is degraded for the whole cluster.
+    for is_open in [false, true] {
+        let mut world = cluster(&[0, 0, 0]);
+        node(&mut world, 0).other_tiers = vec![report("kafka", false)];
+        for number in [1, 2] {
+            node(&mut world, number).other_tiers = vec![report("kafka", is_open), report(LEADERS, true)];
+        }
+        for ms in [3_000, 20_000] {
+            world.pass(ms);
+            assert_eq!([1, 2].map(|number| world.owned(number)), [ALL / 6; 2], "they only compute");
+        }
+    }
 }
 
 #[test]

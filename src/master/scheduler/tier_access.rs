@@ -21,9 +21,34 @@ const TIERS: [Tier; 4] = [Tier::Mq, Tier::Kv, Tier::Hot, Tier::Cache];
 
 #[derive(Debug, Clone, Copy)]
 struct Access {
-    fails: bool,
+    /// Since when the node reports on the tier.
     since_ms: i64,
+    /// The first and the last failure since the tier last worked steadily. A node that reaches only some of its servers succeeds in
+    /// between.
+    failures_ms: Option<(i64, i64)>,
     is_cut_off: bool,
+}
+
+impl Access {
+    fn new(since_ms: i64) -> Self {
+        Self { since_ms, failures_ms: None, is_cut_off: false }
+    }
+
+    fn works(&self, now_ms: i64) -> bool {
+        self.failures_ms.is_none() && now_ms - self.since_ms >= FAILING_MS
+    }
+
+    fn observed(self, now_ms: i64, fails: bool) -> Self {
+        match self.failures_ms {
+            before if fails => Self { failures_ms: Some((before.map_or(now_ms, |(first, _)| first), now_ms)), ..self },
+            Some((_, last_ms)) if now_ms - last_ms < STEADY_MS => self,
+            _ => Self::new(self.since_ms),
+        }
+    }
+
+    fn keeps_failing(&self, now_ms: i64) -> bool {
+        self.failures_ms.is_some_and(|(first_ms, last_ms)| last_ms == now_ms && now_ms - first_ms >= FAILING_MS)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -37,19 +62,19 @@ impl TierAccess {
             for said in
                 report.tiers.iter().filter(|it| TIERS.contains(&it.tier) && uses(it.tier) || it.kind == LOG_BUCKET)
             {
-                let (key, fails) = ((node.clone(), said.tier), said.trouble.is_some());
-                let last = before.get(&key);
-                let since_ms = last.filter(|last| last.fails == fails).map_or(now_ms, |last| last.since_ms);
-                self.0.insert(key, Access { fails, since_ms, is_cut_off: last.is_some_and(|last| last.is_cut_off) });
+                let key = (node.clone(), said.tier);
+                // A tier may have further reports.
+                let access = self.0.get(&key).or(before.get(&key)).copied().unwrap_or(Access::new(now_ms));
+                self.0.insert(key, access.observed(now_ms, said.trouble.is_some()));
             }
         }
-        let is_steady = |access: &Access| !access.fails && now_ms - access.since_ms >= STEADY_MS;
         let working: BTreeSet<Tier> =
-            self.0.iter().filter(|(_, it)| is_steady(it)).map(|((_, tier), _)| *tier).collect();
+            self.0.iter().filter(|(_, it)| it.works(now_ms)).map(|((_, tier), _)| *tier).collect();
         for ((_, tier), access) in &mut self.0 {
-            let works_for_others = working.contains(tier) && catalog.tier(*tier).mode == Mode::Normal;
-            access.is_cut_off |= access.fails && now_ms - access.since_ms >= FAILING_MS && works_for_others;
-            access.is_cut_off &= !is_steady(access);
+            // One broken link between three machines leaves two of them without a broker each. The other tiers' fallbacks lose less.
+            let is_in_use = *tier == Tier::Mq || catalog.tier(*tier).mode == Mode::Normal;
+            let works_for_others = working.contains(tier) && is_in_use;
+            access.is_cut_off |= access.keeps_failing(now_ms) && works_for_others;
         }
     }
 

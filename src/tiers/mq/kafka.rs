@@ -16,6 +16,7 @@ use std::path::Path;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
 
 use futures::FutureExt;
 use holdfast_model::batch::Batch;
@@ -27,7 +28,7 @@ use tokio::sync::oneshot;
 use super::kafka_clients::{ActiveClients, KafkaClients};
 pub use super::kafka_error::KafkaMqError;
 use super::kafka_error::unavailable;
-use super::kafka_metadata::{MetadataCommand, MetadataState, MetadataWorker, WaitReply};
+use super::kafka_metadata::{MetadataCommand, MetadataState, MetadataWorker, WaitReply, query_ends};
 use super::kafka_publisher::KafkaPublisher;
 use super::kafka_reader::KafkaReader;
 pub use super::kafka_settings::{Login, Mechanism, Protocol, Security, Settings};
@@ -106,6 +107,16 @@ impl KafkaMq {
             waits,
             metadata,
         })
+    }
+
+    /// Fails unless the leaders of all partitions answer in time. Reads do not wait for it.
+    pub async fn reach_leaders(&self, timeout: Duration) -> Result<(), TierError> {
+        let (clients, settings) = (self.reader.current.get(), self.reader.settings.clone());
+        let asked = self.reader.runtime.spawn_blocking(move || {
+            let partitions = (0..clients.readers.len() as u16).map(PartitionId);
+            query_ends(&clients.metadata_consumer, &settings.topic, partitions, timeout)
+        });
+        asked.await.map_err(unavailable)?.map_err(unavailable)?.into_values().try_for_each(|ends| ends.map(drop))
     }
 
     /// Memory of this process only; brokers report their own usage.

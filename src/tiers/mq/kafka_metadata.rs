@@ -428,7 +428,7 @@ fn offsets_in(list: &TopicPartitionList) -> PartitionOffsets {
 }
 
 /// Queries the leaders of these partitions.
-fn query_ends(
+pub(super) fn query_ends(
     consumer: &BaseConsumer<KafkaContext>,
     topic: &str,
     partitions: impl Iterator<Item = PartitionId> + Clone,

@@ -89,7 +89,7 @@ async fn find(
     if read.batches.first().is_some_and(is_it) {
         return Ok(Some(offset));
     }
-    error!(%partition, offset, "kafka confused a batch with another producer's: it was emptied while producers were running");
+    error!(%partition, offset, "kafka confused a batch with another producer's, or its leader changed; replacing the clients");
     // Another producer has the same id, so the clients must be replaced. The metadata worker ends last, so this cannot
     // fail.
     let _ = reader.metadata.send(MetadataCommand::Suspect(Suspicion::LogReplaced));

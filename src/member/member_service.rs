@@ -16,7 +16,7 @@ use holdfast_model::report::{CLOCK_OFF_MAX_MS, CLOCKS_AGREE_MS, NodeReport, Tier
 use holdfast_model::task::{NodeName, NodeProfile, SourceOrder};
 use holdfast_model::units::Millis;
 use holdfast_net::control::{ClockReading, Directory, FromMaster, FromNode, MasterReply, MasterRequest};
-use holdfast_net::error::{CallRefusal, NetError};
+use holdfast_net::error::{CallRefusal, CallRefusalKind, NetError};
 use holdfast_net::link::{Handler, Link, LinkState, Net, Peer};
 use holdfast_net::service;
 use holdfast_runtime::backoff::Backoff;
@@ -257,6 +257,9 @@ impl Member {
                     }
                     // It may have been carried out; all other requests are safe to repeat.
                     Err(NetError::Lost { .. } | NetError::Timeout { .. }) => outcome = MasterReply::Unknown,
+                    Err(NetError::Refused { refusal, .. }) if refusal.kind == CallRefusalKind::Malformed => {
+                        return MasterReply::Unsupported;
+                    }
                     Err(error) => debug!(%error, "a request did not reach a master"),
                 }
             }

@@ -37,19 +37,23 @@ pub enum GapReason {
     Rejected,
     /// Values of the rows cannot be read. They count as soon as they are repaired in the source.
     Unreadable,
+    /// The masters know of these rows, and no tier has them. They stand for all that the partition had.
+    Emptied,
 }
 
 const LOST_BY_KV: i64 = i64::MIN;
 const REJECTED: i64 = i64::MIN + 1;
 const UNREADABLE: i64 = i64::MIN + 2;
+const EMPTIED: i64 = i64::MIN + 3;
 
-/// The stored form is one number: that of the batch's time, or one of the three lowest, which no time has.
+/// The stored form is one number: that of the batch's time, or one of the four lowest, which no time has.
 impl From<i64> for GapReason {
     fn from(stored: i64) -> Self {
         match stored {
             LOST_BY_KV => Self::LostByKv,
             REJECTED => Self::Rejected,
             UNREADABLE => Self::Unreadable,
+            EMPTIED => Self::Emptied,
             time => Self::Shed(time.into()),
         }
     }
@@ -61,6 +65,7 @@ impl From<GapReason> for i64 {
             GapReason::LostByKv => LOST_BY_KV,
             GapReason::Rejected => REJECTED,
             GapReason::Unreadable => UNREADABLE,
+            GapReason::Emptied => EMPTIED,
             GapReason::Shed(time) => time.into(),
         }
     }
@@ -72,7 +77,8 @@ impl GapReason {
         match (self, other) {
             (Self::LostByKv, _) | (_, Self::LostByKv) => Self::LostByKv,
             (Self::Shed(ours), Self::Shed(theirs)) => Self::Shed(ours.max(theirs)),
-            (Self::Rejected | Self::Unreadable, reason) | (reason, Self::Rejected | Self::Unreadable) => reason,
+            (Self::Shed(_), _) => self,
+            _ => other,
         }
     }
 }
@@ -90,7 +96,7 @@ impl GapNote {
     pub fn watermark_ms(&self) -> Option<i64> {
         match self.reason {
             GapReason::Shed(time) => time.watermark_ms(),
-            GapReason::LostByKv | GapReason::Rejected | GapReason::Unreadable => None,
+            GapReason::LostByKv | GapReason::Rejected | GapReason::Unreadable | GapReason::Emptied => None,
         }
     }
 

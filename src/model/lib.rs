@@ -19,6 +19,7 @@ pub mod column_name;
 pub mod days;
 pub mod definition_set;
 pub mod expr;
+pub mod first_rows;
 pub mod footer;
 pub mod gap_note;
 pub mod growth;

@@ -21,7 +21,8 @@ use holdfast_model::block::MetricTableId;
 use holdfast_model::cluster_record::MasterDecisions;
 use holdfast_model::codec;
 use holdfast_model::definition_set::NewDefinitions;
-use holdfast_model::id::{Epoch, Key};
+use holdfast_model::first_rows::{FirstRows, FirstRowsByPartition};
+use holdfast_model::id::{Epoch, Key, PartitionId};
 use holdfast_model::incident::Incident;
 use holdfast_model::mode::{Hold, Mode, Tier, TierStanding};
 use holdfast_model::report::{NodeReport, TierReport};
@@ -187,6 +188,9 @@ pub enum MasterRequest {
         id: u64,
         address: String,
     },
+    FirstRows(PartitionId),
+    /// Partitions that have first rows keep theirs.
+    SaveFirstRows(FirstRowsByPartition),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -217,6 +221,10 @@ pub enum MasterReply {
     OtherStore {
         node: NodeName,
     },
+    /// `None`: the masters know of no pushed row.
+    FirstRows(Option<FirstRows>),
+    /// Never sent: a master of an earlier release could not read the request.
+    Unsupported,
 }
 
 /// The active master's view of the cluster, for the status page and the command line.

@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use futures::future::{self, BoxFuture, FutureExt};
@@ -41,9 +40,8 @@ use holdfast_tiers::{TierError, TierFuture};
 use tracing::error;
 
 use super::configured_sources::{ConfiguredSource, ConfiguredSources};
+use super::master_client::MasterClient;
 
-/// For the masters to load or save a checkpoint; after that the capture retries.
-const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 const MASTERS: &str = "masters";
 
 /// The configured sources, and the captures that run.
@@ -112,7 +110,7 @@ type SavedCheckpoints = BTreeMap<Arc<str>, (Epoch, Checkpoint)>;
 /// The checkpoints that the masters keep.
 #[derive(Default)]
 struct MasterCheckpoints {
-    member: OnceLock<Weak<Member>>,
+    masters: MasterClient,
     /// The last ones that this process saved: a deposed master that does not know it yet may answer with an older one.
     saved: Mutex<SavedCheckpoints>,
 }
@@ -143,7 +141,7 @@ impl Captures {
         // Fails only if it was called before; a node calls it once.
         let _ = self.shared.gates.set(gates);
         let _ = self.shared.owners.set(Arc::new(owners));
-        let _ = self.shared.checkpoints.member.set(Arc::downgrade(member));
+        self.shared.checkpoints.masters.connect(member);
     }
 
     /// Captures of sources whose tables have changed begin again from their checkpoints, with the new ones.
@@ -358,14 +356,11 @@ impl Captures {
 
 impl MasterCheckpoints {
     async fn ask(&self, request: MasterRequest) -> Result<MasterReply, TierError> {
-        let Some(member) = self.member.get().and_then(Weak::upgrade) else {
-            return Err(unavailable("this node is still starting"));
-        };
-        match member.ask(&request, CHECKPOINT_TIMEOUT).await {
+        match self.masters.ask(request).await {
             // Worth a retry: the master may not know of the assignment yet. If the task is lost, its release says so.
             MasterReply::Refused { reason } => Err(unavailable(reason)),
             MasterReply::NotActive { .. } => Err(unavailable("no master is active")),
-            MasterReply::Unknown => Err(unavailable("the outcome is unknown")),
+            MasterReply::Unknown | MasterReply::Unsupported => Err(unavailable("the outcome is unknown")),
             answer => Ok(answer),
         }
     }

@@ -20,6 +20,7 @@ mod http;
 mod https;
 mod identity;
 mod leader_probe;
+mod master_client;
 mod mysql;
 mod observe;
 mod queries;

@@ -31,6 +31,7 @@ use holdfast_runtime::supervisor_service::{Supervisor, TaskReports};
 use holdfast_slave::files::spool_service::{Spool, SpoolLimits};
 use holdfast_slave::partition::events::PartitionReport;
 use holdfast_slave::serve::file_worker_service::FilePlaces;
+use holdfast_slave::serve::first_rows_service::FirstRowsClient;
 use holdfast_slave::serve::partitions_service::{ComputeTask, LocalPartitions, SlaveParts};
 use holdfast_slave::serve::standby_service;
 use holdfast_slave::settings::Settings as SlaveSettings;
@@ -43,6 +44,7 @@ use tracing::{error, warn};
 use super::NodeError;
 use super::captures::Captures;
 use super::definitions::NodeDefinitions;
+use super::master_client::MasterClient;
 use super::store_task::StoreTask;
 use super::tiers::Tiers;
 use super::wiring::is_cold_configured;
@@ -59,6 +61,7 @@ pub struct Roles {
     /// To kv, or to its stand-in while kv is bypassed.
     pub kv_routes: KvRoutes,
     pub definitions: Arc<NodeDefinitions>,
+    pub masters: MasterClient,
     /// The epoch under which this node analyses queries, if it does.
     pub analysis: watch::Sender<Option<Epoch>>,
     gates: Option<Arc<Supervisor<GateTask>>>,
@@ -143,11 +146,9 @@ impl Roles {
         (clock, metrics): (&Clock, &Metrics),
     ) -> Result<Self, NodeError> {
         let threads = if config.slave.threads == 0 { super::cores() as u16 } else { config.slave.threads };
-
-        let local = LocalPartitions::default();
-        let copies = local.clone();
+        let (local, masters) = (LocalPartitions::default(), MasterClient::default());
+        let (copies, counted, asked) = (local.clone(), local.clone(), masters.clone());
         let copies = Arc::new(move |partition| copies.find(partition).map(Addr::recipient));
-        let counted = local.clone();
         let counted = Arc::new(move |partition| counted.find(partition).map(Addr::recipient));
         let states = local_states(&local, config);
         let owners = local_owners(&local, config);
@@ -177,6 +178,7 @@ impl Roles {
                 metrics: metrics.clone(),
                 directories: router.directories.clone(),
                 standbys: Arc::default(),
+                first_rows: FirstRowsClient::new(move |request| asked.ask(request)),
             };
             let slave = ComputeTask::supervise(parts.clone(), local.clone());
             actix_rt::spawn(standby_service::keep_warm(parts, router.clone(), Arc::downgrade(&slave)));
@@ -198,6 +200,7 @@ impl Roles {
             counted,
             kv_routes,
             definitions,
+            masters,
             analysis: watch::Sender::new(None),
         })
     }

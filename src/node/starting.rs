@@ -361,6 +361,7 @@ impl StartingNode {
                 clock: clock.clone(),
             },
         ));
+        roles.masters.connect(&member);
         if let Some(captures) = captures {
             let gates = Arc::new(ClusterGates {
                 local: gates_service::direct_appends(&roles.local_gates),

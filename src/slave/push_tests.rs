@@ -83,6 +83,7 @@ async fn chunks_pushed_from_another_node_are_counted_before_kv_is_polled() {
     let slave = ComputeTask::supervise(
         SlaveParts {
             standbys: Arc::default(),
+            first_rows: sample::masters_without_rows(),
             kv: kv.clone(),
             hot: Arc::new(MemoryHot::new(1)),
             cache: Arc::new(MemoryCache::new(1, 1 << 20)),

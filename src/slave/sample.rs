@@ -21,6 +21,7 @@ use holdfast_model::position::{Position, Span};
 use holdfast_model::rows::{Compression, body_schema, decode_rows, encode_rows};
 use holdfast_model::schema::{Table, TableConfig};
 use holdfast_model::window::{Calendar, WindowKind};
+use holdfast_net::control::MasterReply;
 use holdfast_tiers::TierFuture;
 use holdfast_tiers::archive::file_service::Compute;
 use holdfast_tiers::cold::parquet_objects::unavailable;
@@ -33,6 +34,7 @@ use crate::partition::events::Input;
 use crate::partition::file_tasks::FileTask;
 use crate::serve::file_task_service;
 use crate::serve::file_worker_service::FilePlaces;
+use crate::serve::first_rows_service::FirstRowsClient;
 
 pub const TABLE: &str = r#"
 name = "orders"
@@ -295,4 +297,8 @@ impl PartitionFiles for Store {
 pub fn file_places(cold: Arc<dyn Cold>) -> FilePlaces {
     let spool = Arc::new(Spool::in_memory(SpoolLimits { waiting: 1 << 20, cached: 0 }));
     FilePlaces { cold, spool, is_cold_configured: true }
+}
+
+pub fn masters_without_rows() -> Arc<FirstRowsClient> {
+    FirstRowsClient::new(|_| async { MasterReply::FirstRows(None) }.boxed())
 }

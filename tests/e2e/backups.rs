@@ -386,6 +386,34 @@ fn a_data_folder_moves_into_a_bucket_by_a_backup() {
     fails(&sandbox, &format!("{UP} --data first"), "belongs to another cluster");
 }
 
+#[test]
+fn i14_a_partition_that_had_rows_is_exact_only_while_some_tier_has_them() {
+    let sandbox = Sandbox::new(CONFIG);
+    let restart_without = |running: Running, folders: &[&str]| {
+        assert!(running.terminate(PATIENCE).success());
+        for folder in folders {
+            fs::remove_dir_all(sandbox.path("data").join(folder)).expect("it is ours");
+        }
+        sandbox.start()
+    };
+    let mut running = sandbox.start();
+    send(&running.client, 0..2);
+    assert_eq!(steps(&running), [2; 4]);
+    running = restart_without(running, &["kv", "hot", "cold"]);
+    assert_eq!(steps(&running), [2; 4]);
+    for folders in [&["mq", "kv", "hot", "cold"][..], &[]] {
+        running = restart_without(running, folders);
+        send(&running.client, 2..3);
+        for sql in ["select sum(orders) from sales_day", "select count(*) from orders where merchant_id = 1"] {
+            wait_for("the gap", || {
+                let quality = &running.client.query(sql).body["quality"];
+                assert_ne!(quality["exact"], true, "{sql}");
+                quality.to_string().contains("the tiers lack all earlier rows")
+            });
+        }
+    }
+}
+
 const APPEND_ONLY: &str = r#"
 [[table]]
 name = "visits"

@@ -208,7 +208,16 @@ impl World {
         let (node, partition) = (actor.node, actor.partition);
         let now_ms = self.now_ms + self.nodes[node].clock_off_ms;
         let Role::Slave { core, .. } = &mut actor.role else { panic!("actor {id} is no slave") };
+        let input = match (input, self.first_rows.get(&partition)) {
+            (Input::SnapshotRead(Ok(None)), Some(rows)) if !core.phase().has_baseline() => {
+                Input::SnapshotAbsent(rows.clone())
+            }
+            (input, _) => input,
+        };
         let effects = core.step(now_ms, input);
+        if let Some(rows) = core.first_rows().filter(|_| self.bug != Some(Bug::EmptyIsNew)) {
+            self.first_rows.entry(partition).or_insert_with(|| rows.clone());
+        }
         let mut compared = Ok(());
         for effect in &effects {
             if let events::Effect::Write(name, write) = effect {

@@ -123,6 +123,8 @@ pub enum Bug {
     TrimmedBeyondCopy,
     /// An owner takes kv's seed for final, though mq has what it lacks. Only a story notices it.
     SeedIsFinal,
+    /// The masters do not know which partitions have had rows. Only a story notices it.
+    EmptyIsNew,
 
     // While kv is bypassed.
     /// A stand-in store that has dropped its oldest chunks looks complete.

@@ -8,6 +8,7 @@ use holdfast::gate::partition::events::CallerId;
 use holdfast::gate::partition::load_shedder::SharedLoadShedder;
 use holdfast::gate::partition::{self, PartitionGate};
 use holdfast::model::batch::Batch;
+use holdfast::model::first_rows::FirstRowsByPartition;
 use holdfast::model::id::PartitionId;
 use holdfast::model::position::Span;
 use holdfast::slave::partition::Partition;
@@ -117,6 +118,8 @@ pub struct World {
     pub awaiting: HashMap<PartitionId, Vec<(ActorId, u64)>>,
     /// Batches that gates committed to kv since their last acknowledgement.
     pub unacknowledged: HashMap<ActorId, Vec<Batch>>,
+    /// As the masters keep them.
+    pub first_rows: FirstRowsByPartition,
     pub ingest_requests: HashMap<(ActorId, CallerId), DeliveryId>,
     pub direct_requests: HashMap<(ActorId, CallerId), Span>,
     pub callers_ever: CallerId,
@@ -186,6 +189,7 @@ impl World {
             decided: Decision::default(),
             awaiting: HashMap::new(),
             unacknowledged: HashMap::new(),
+            first_rows: FirstRowsByPartition::new(),
             ingest_requests: HashMap::new(),
             direct_requests: HashMap::new(),
             callers_ever: 0,

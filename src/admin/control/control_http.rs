@@ -270,6 +270,7 @@ pub(super) fn done(reply: MasterReply) -> Result<HttpResponse, Problem> {
         | MasterReply::State(_)
         | MasterReply::Checkpoint { .. }
         | MasterReply::Decisions { .. }
+        | MasterReply::FirstRows(_)
         | MasterReply::OtherStore { .. } => Ok(HttpResponse::Ok().json(Done { done: true })),
         MasterReply::Refused { reason } => {
             Err(Problem::new(StatusCode::CONFLICT, "refused", "The masters refused this", reason))
@@ -280,6 +281,7 @@ pub(super) fn done(reply: MasterReply) -> Result<HttpResponse, Problem> {
             let status = StatusCode::SERVICE_UNAVAILABLE;
             Err(Problem::new(status, "no-active-master", "No active master", detail).retry_after_s(RETRY_AFTER_S))
         }
+        MasterReply::Unsupported => done(MasterReply::Refused { reason: "upgrade the masters first".to_owned() }),
         MasterReply::Unknown => Err(unknown(
             "the masters have not confirmed it in time, so the outcome is unknown; the same request can be sent again",
         )),

@@ -11,6 +11,7 @@ use holdfast_model::block::MetricTableId;
 use holdfast_model::cluster_record::MasterDecisions;
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::definition_set::{ConfiguredTables, NewDefinitions};
+use holdfast_model::first_rows::FirstRowsByPartition;
 use holdfast_model::id::{Epoch, Key};
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Mode, Policy, Tier};
@@ -118,6 +119,7 @@ pub enum CatalogChange {
     /// The tiers show decisions that the catalog has lost.
     Recover(Box<MasterDecisions>),
     ClaimStore(StoreClaim),
+    SaveFirstRows(FirstRowsByPartition),
 }
 
 /// Gives a task another owner or standby.

@@ -7,6 +7,7 @@
 pub mod checkpoints;
 pub mod command;
 mod definitions;
+mod encoding;
 pub mod incidents;
 mod recovery;
 mod tier_modes;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_model::block::MetricTableId;
-use holdfast_model::codec::{self, CodecError};
+use holdfast_model::first_rows::FirstRowsByPartition;
 use holdfast_model::id::{Epoch, Key};
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Tier, TierStanding};
@@ -79,44 +80,12 @@ pub struct ClusterCatalog {
     /// Stored as the field before, if there is one.
     #[serde(skip)]
     store: Option<StoreClaim>,
+    /// Stored last, if there are any.
+    #[serde(skip)]
+    first_rows: FirstRowsByPartition,
 }
 
 impl ClusterCatalog {
-    pub fn encode(&self) -> Bytes {
-        let fields = (self, &self.deleted_keys, &self.tables_since, &self.pushed_rows, &self.definition_text);
-        // Masters are upgraded before the store, and read each other's catalogs meanwhile.
-        self.store.as_ref().map_or_else(|| codec::encode(&fields), |store| codec::encode(&(fields, store))).into()
-    }
-
-    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        if let Ok((catalog, deleted_keys, tables_since, pushed_rows, definition_text, store)) =
-            codec::decode("catalog", bytes)
-        {
-            return Ok(Self {
-                deleted_keys,
-                tables_since,
-                pushed_rows,
-                definition_text,
-                store: Some(store),
-                ..catalog
-            });
-        }
-        if let Ok((catalog, deleted_keys, tables_since, pushed_rows, definition_text)) = codec::decode("catalog", bytes)
-        {
-            return Ok(Self { deleted_keys, tables_since, pushed_rows, definition_text, ..catalog });
-        }
-        if let Ok((catalog, deleted_keys, tables_since, pushed_rows)) = codec::decode("catalog", bytes) {
-            return Ok(Self { deleted_keys, tables_since, pushed_rows, ..catalog });
-        }
-        if let Ok((catalog, deleted_keys, tables_since)) = codec::decode("catalog", bytes) {
-            return Ok(Self { deleted_keys, tables_since, ..catalog });
-        }
-        match codec::decode("catalog", bytes) {
-            Ok((catalog, deleted_keys)) => Ok(Self { deleted_keys, ..catalog }),
-            Err(_) => codec::decode("catalog", bytes),
-        }
-    }
-
     pub fn now_ms(&self) -> i64 {
         self.now_ms
     }
@@ -186,6 +155,10 @@ impl ClusterCatalog {
         &self.deleted_keys
     }
 
+    pub fn first_rows(&self) -> &FirstRowsByPartition {
+        &self.first_rows
+    }
+
     pub fn incidents(&self) -> &Incidents {
         &self.incidents
     }
@@ -239,6 +212,10 @@ impl ClusterCatalog {
             CatalogChange::Recover(found) => self.recover(*found, &mut effects),
             CatalogChange::ClaimStore(claim) if self.other_store(&claim).is_none() => self.store = Some(claim),
             CatalogChange::ClaimStore(_) => nothing("the cluster has another store", &mut effects),
+            CatalogChange::SaveFirstRows(mut rows) => {
+                rows.append(&mut self.first_rows);
+                self.first_rows = rows;
+            }
         }
         effects
     }

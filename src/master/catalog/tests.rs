@@ -1,3 +1,4 @@
+use holdfast_model::codec;
 use std::collections::BTreeSet;
 
 use holdfast_model::definition_set::ConfiguredTables;

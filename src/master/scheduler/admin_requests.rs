@@ -49,11 +49,13 @@ fn refuse<T>(reason: impl Into<String>) -> Result<T, String> {
     Err(reason.into())
 }
 
-/// The action for a request, or the reason for a refusal. The controller answers `State`, `Decisions`,
+/// The action for a request, or the reason for a refusal. The controller answers `State`, `Decisions`, `FirstRows`,
 /// `Checkpoint` and `OrderSource` itself.
 pub fn action_for(now_ms: i64, group: &GroupView<'_>, request: MasterRequest) -> Result<AdminAction, String> {
     match request {
-        MasterRequest::State { .. } | MasterRequest::Decisions => Ok(AdminAction::Nothing),
+        MasterRequest::State { .. } | MasterRequest::Decisions | MasterRequest::FirstRows(_) => {
+            Ok(AdminAction::Nothing)
+        }
         MasterRequest::Recover(Some(found)) if group.catalog.decisions().lack(&found) => {
             Ok(AdminAction::Propose(CatalogChange::Recover(found)))
         }
@@ -78,6 +80,10 @@ pub fn action_for(now_ms: i64, group: &GroupView<'_>, request: MasterRequest) ->
         },
         MasterRequest::Checkpoint { .. } | MasterRequest::OrderSource { .. } => Ok(AdminAction::Nothing),
         MasterRequest::SaveCheckpoint { source, epoch, state } => save_checkpoint(group, source, epoch, state),
+        MasterRequest::SaveFirstRows(rows) if rows.keys().all(|it| group.catalog.first_rows().contains_key(it)) => {
+            Ok(AdminAction::Nothing)
+        }
+        MasterRequest::SaveFirstRows(rows) => Ok(AdminAction::Propose(CatalogChange::SaveFirstRows(rows))),
         MasterRequest::AddMaster { address } => add_master(group, address),
         MasterRequest::RemoveMaster { address } => remove_master(group, &address),
         MasterRequest::ClaimStore(claim) => Ok(AdminAction::Propose(CatalogChange::ClaimStore(claim))),

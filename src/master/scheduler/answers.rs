@@ -51,6 +51,10 @@ impl Controller {
                 return effects
                     .push(Effect::Answer { caller, reply: MasterReply::Decisions { decisions, awaits_tiers } });
             }
+            (MasterRequest::FirstRows(partition), _) => {
+                let reply = MasterReply::FirstRows(group.catalog.first_rows().get(partition).cloned());
+                return effects.push(Effect::Answer { caller, reply });
+            }
             (MasterRequest::Recover(_), Start::AwaitsTiers(asker)) => *asker = Some(caller),
             (MasterRequest::Define(_), Start::AwaitsTiers(_)) => {
                 return effects.push(refused(caller, "the masters are starting; try again in a moment"));

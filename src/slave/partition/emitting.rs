@@ -208,6 +208,9 @@ impl Partition {
                     GapReason::Unreadable => {
                         "its values cannot be read; mend them in the source, whose log names row and column".into()
                     }
+                    GapReason::Emptied => {
+                        "the tiers lack all earlier rows: check the addresses in [tiers], or restore a backup".into()
+                    }
                     GapReason::Shed(_) => "shed while mq was degraded".into(),
                 },
             },

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use holdfast_model::applied::Applied;
 use holdfast_model::batch::Chunk;
 use holdfast_model::block::MetricTableId;
+use holdfast_model::first_rows::FirstRows;
 use holdfast_model::id::{Epoch, PartitionId, SourceId, Tip};
 use holdfast_model::position::Span;
 use holdfast_tiers::kv::{ChunkRead, Head, Snapshot};
@@ -29,6 +30,8 @@ pub enum Input {
         at_ms: i64,
     },
     SnapshotRead(Result<Option<Snapshot>, TierError>),
+    /// In place of `SnapshotRead`, before there is a baseline: there is none, though the masters know of these rows.
+    SnapshotAbsent(FirstRows),
     HeadRead(Result<Head, TierError>),
     Rewound(Result<(), TierError>),
     ChunksRead(Result<ChunkRead, TierError>),

@@ -3,6 +3,7 @@
 //! Invariant: one read of kv at a time.
 
 use holdfast_model::batch::Chunk;
+use holdfast_model::first_rows::FirstRows;
 use holdfast_model::gap_note::GapNote;
 use holdfast_model::id::Tip;
 use holdfast_tiers::kv::{ChunkRead, Head, Snapshot};
@@ -37,6 +38,12 @@ impl Partition {
                 self.kv_read = KvRead::DueHead;
             }
         }
+    }
+
+    /// kv or mq may still have everything. If not, empty tiers must not pass for a new partition (design I14).
+    pub(super) fn on_snapshot_absent(&mut self, now_ms: i64, rows: FirstRows) {
+        self.on_snapshot(now_ms, Ok(None));
+        self.state.ledger.await_first_rows(rows, &self.state.applied);
     }
 
     pub(super) fn on_head(&mut self, now_ms: i64, result: Result<Head, TierError>) {
@@ -264,6 +271,10 @@ impl Partition {
                         self.sinks[SinkName::Cache as usize].quicken_heartbeat(now_ms);
                     }
                 }
+            }
+            if let Some(rows) = FirstRows::of_batch(&batch.header) {
+                self.state.ledger.rows_found(&rows);
+                self.first_rows.get_or_insert(rows);
             }
             let is_current = generation.is_ge() && !self.state.is_sealed(&batch.header.source);
             if let Some(watermark_ms) = batch.header.time.watermark_ms().filter(|_| is_current) {

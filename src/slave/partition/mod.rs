@@ -37,6 +37,7 @@ use std::sync::Arc;
 use holdfast_model::applied::Applied;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
+use holdfast_model::first_rows::FirstRows;
 use holdfast_model::id::{Epoch, Key, PartitionId};
 use holdfast_model::units::Millis;
 use holdfast_tiers::mq::Offset;
@@ -93,6 +94,7 @@ pub struct Partition {
     /// mq's offset up to which the highest chunk counted covers mq.
     mq_offset: Offset,
     waiting: Option<WaitingChunks>,
+    first_rows: Option<FirstRows>,
 
     // What is emitted.
     sinks: [SinkWriter; SINKS.len()],
@@ -157,6 +159,7 @@ impl Partition {
             watermarks: Watermarks::new(&catalog),
             mq_offset: 0,
             waiting: None,
+            first_rows: None,
             sinks: SINKS.map(|name| {
                 let sink = SinkWriter::new(epoch, settings.interval(name), &settings);
                 if name == SinkName::Cold {
@@ -241,6 +244,11 @@ impl Partition {
         &self.state.applied
     }
 
+    /// For the masters to remember, unless they know earlier ones.
+    pub fn first_rows(&self) -> Option<&FirstRows> {
+        self.first_rows.as_ref()
+    }
+
     /// All rows ever counted in this state.
     pub fn rows_applied(&self) -> u64 {
         self.state.rows
@@ -301,6 +309,7 @@ impl Partition {
                 self.on_snapshot(now_ms, result);
             }
             Input::SnapshotRead(result) => self.compare_snapshot(now_ms, result),
+            Input::SnapshotAbsent(rows) => self.on_snapshot_absent(now_ms, rows),
             Input::HeadRead(result) => self.on_head(now_ms, result),
             Input::Rewound(result) => self.on_rewound(now_ms, result),
             Input::ChunksRead(result) => self.on_chunks(now_ms, result),

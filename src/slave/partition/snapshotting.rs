@@ -4,6 +4,7 @@
 //! Invariant: the snapshot of a state that is withheld permanently says so. kv trims no chunk that is in no snapshot.
 
 use holdfast_model::block::MetricTableId;
+use holdfast_model::first_rows::FirstRows;
 use holdfast_model::id::{Epoch, Tip};
 use holdfast_tiers::TierError;
 use holdfast_tiers::kv::Snapshot;
@@ -159,6 +160,7 @@ impl Partition {
                 self.phase.snapshot_restored();
                 self.mq_offset = seeded::next_offset(&state.applied);
                 self.watermarks.resume(&watermarks);
+                self.first_rows = FirstRows::of_state(&state.applied);
                 self.state = state;
                 // No earlier record speaks of this state.
                 self.blocks_version += 1;

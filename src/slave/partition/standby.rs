@@ -87,6 +87,7 @@ impl WarmStandby {
         let WarmStandby { inner, checkpoints, .. } = self;
         (owner.state, owner.cursor, owner.watermarks) = (inner.state, inner.cursor, inner.watermarks);
         (owner.mq_offset, owner.snapshots, owner.unsaved_ms) = (inner.mq_offset, inner.snapshots, inner.unsaved_ms);
+        owner.first_rows = inner.first_rows;
         owner.blocks_version += 1;
         owner.uncollected = true;
         if found.is_some() {

@@ -38,6 +38,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tracing::{debug, info, warn};
 
 use super::file_worker_service::FileWorker;
+use super::first_rows_service::FirstRowsClient;
 use super::linux_thread::SharedThread;
 use super::result_memory::ResultMemory;
 use super::snapshot_service::{self, SnapshotCopies};
@@ -72,6 +73,7 @@ pub struct PartitionParts {
     pub files: FileWorker,
     pub memory: Arc<Mutex<ResultMemory>>,
     pub copies: SnapshotCopies,
+    pub first_rows: Arc<FirstRowsClient>,
 }
 
 /// Gives the partition's report.
@@ -140,8 +142,12 @@ impl PartitionActor {
         self.core.set_has_cold(self.parts.files.has_cold());
         self.core.set_cache_capacity(self.parts.cache.partition_capacity());
         let thread_us = || clock::thread_time().as_micros() as i64;
+        let had_rows = self.core.first_rows().is_some();
         for effect in self.core.step_timed(self.parts.clock.now_ms(), input, thread_us) {
             self.run(effect, context);
+        }
+        if let Some(rows) = self.core.first_rows().filter(|_| !had_rows) {
+            context.spawn(self.parts.first_rows.clone().save(self.parts.partition, rows.clone()).into_actor(self));
         }
         self.publish_progress();
         self.set_timer(context);
@@ -225,17 +231,20 @@ impl PartitionActor {
 
     fn read_snapshot(&mut self, context: &mut Context<Self>) {
         let partition = self.parts.partition;
-        let PartitionParts { cold, hot, .. } = self.parts.clone();
+        let PartitionParts { cold, hot, first_rows, .. } = self.parts.clone();
+        let has_baseline = self.core.phase().has_baseline();
         let hot = (!self.parts.settings.is_kv_volatile).then_some(hot);
         let read = async move |kv: Arc<dyn Kv>| {
             let in_kv = kv.snapshot(partition).await;
             if in_kv.as_ref().is_err_and(TierError::is_retryable) {
-                return in_kv;
+                return Ok(Input::SnapshotRead(in_kv));
             }
             let newer = snapshot_service::newer((&*cold, partition), snapshot_service::sound(&in_kv)).await;
-            snapshot_service::newest(newer, in_kv, (hot.as_deref(), partition)).await
+            let found = snapshot_service::newest(newer, in_kv, (hot.as_deref(), partition)).await?;
+            let rows = if found.is_some() || has_baseline { None } else { first_rows.read(partition).await? };
+            Ok(rows.map_or(Input::SnapshotRead(Ok(found)), Input::SnapshotAbsent))
         };
-        self.call_kv(context, read, Input::SnapshotRead);
+        self.call_kv(context, read, |input| input.unwrap_or_else(|error| Input::SnapshotRead(Err(error))));
     }
 
     fn rewind(&mut self, missing: Vec<(SourceId, Span)>, context: &mut Context<Self>) {

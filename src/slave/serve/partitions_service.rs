@@ -18,6 +18,7 @@ use holdfast_tiers::kv::Kv;
 use tokio::sync::Semaphore;
 
 use super::file_worker_service::{FilePlaces, FileWorker};
+use super::first_rows_service::FirstRowsClient;
 use super::linux_thread::SharedThread;
 use super::partition_actor::{ObservePartition, PartitionActor, PartitionParts, StopPartition};
 use super::result_memory::ResultMemory;
@@ -41,6 +42,7 @@ pub struct SlaveParts {
     pub metrics: Metrics,
     pub directories: DirectoryWatch,
     pub standbys: Arc<WarmStandbys>,
+    pub first_rows: Arc<FirstRowsClient>,
 }
 
 pub type LocalPartitions = LocalTasks<PartitionActor>;
@@ -86,7 +88,7 @@ impl PartitionTask for ComputeTask {
     const IS_FOUND_WHILE_STOPPING: bool = false;
 
     fn actor(&self, partition: PartitionId, epoch: Epoch, thread: usize) -> PartitionActor {
-        let SlaveParts { kv, hot, cache, files, partitions, catalog, settings, clock, metrics, directories, standbys } =
+        let SlaveParts { kv, hot, cache, files, partitions, catalog, settings, clock, metrics, directories, .. } =
             self.parts.clone();
         let parts = PartitionParts {
             partition,
@@ -106,8 +108,9 @@ impl PartitionTask for ComputeTask {
             files: self.files.clone(),
             memory: self.memory.clone(),
             copies: self.copies.clone(),
+            first_rows: self.parts.first_rows.clone(),
         };
-        PartitionActor::new(parts, standbys.take_over(partition))
+        PartitionActor::new(parts, self.parts.standbys.take_over(partition))
     }
 
     fn stop(partition: Addr<PartitionActor>, _is_replaced: bool) -> BoxFuture<'static, Result<(), MailboxError>> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use holdfast_model::applied::{Applied, NewPart};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::first_rows::FirstRows;
 use holdfast_model::gap_note::{GapNote, GapReason};
 use holdfast_model::id::SourceId;
 use holdfast_model::position::{Position, Span};
@@ -21,12 +22,15 @@ pub struct GapLedger {
     /// Rejected and unreadable rows: `Applied` covers them, but no metric has them. A note has the source and span of its
     /// first rows.
     rejected: Vec<GapNote>,
+    /// Only its rows end this gap, not an empty batch in their place.
+    emptied: Option<GapNote>,
 }
 
 impl From<Vec<GapNote>> for GapLedger {
-    fn from(all: Vec<GapNote>) -> Self {
+    fn from(mut all: Vec<GapNote>) -> Self {
+        let emptied = all.pop_if(|note| note.reason == GapReason::Emptied);
         let (rejected, notes) = all.into_iter().partition(is_rejected);
-        Self { notes, rejected }
+        Self { notes, rejected, emptied }
     }
 }
 
@@ -35,8 +39,8 @@ fn is_rejected(note: &GapNote) -> bool {
 }
 
 impl From<GapLedger> for Vec<GapNote> {
-    fn from(GapLedger { mut notes, rejected }: GapLedger) -> Self {
-        notes.extend(rejected);
+    fn from(GapLedger { mut notes, rejected, emptied }: GapLedger) -> Self {
+        notes.extend(rejected.into_iter().chain(emptied));
         notes
     }
 }
@@ -86,6 +90,18 @@ impl GapLedger {
             }
         }
         self.notes.insert(at, new);
+    }
+
+    /// Any rows of any table may be missing until these are found.
+    pub fn await_first_rows(&mut self, FirstRows { source, span }: FirstRows, applied: &Applied) {
+        if applied.admit(&source, span) == NewPart::All {
+            let (table, reason) = (Arc::default(), GapReason::Emptied);
+            self.emptied = Some(GapNote { source, span, table, hours: None, changes: None, reason });
+        }
+    }
+
+    pub fn rows_found(&mut self, rows: &FirstRows) {
+        self.emptied.take_if(|note| note.source == rows.source && note.span.overlaps(rows.span));
     }
 
     /// Removes notes within this one: a capture that reads its source again cuts the spans differently.
@@ -190,7 +206,7 @@ impl GapLedger {
             }
             all.extend(progress.gaps().map(|span| Gap { source: source.clone(), span, note: None }));
         }
-        for note in &self.rejected {
+        for note in self.rejected.iter().chain(&self.emptied) {
             let is_signed = note.reason == GapReason::Unreadable;
             let changes = note.changes.map(|left| if is_signed { left.cast_signed().unsigned_abs() } else { left });
             let note = GapNote { changes, ..note.clone() };

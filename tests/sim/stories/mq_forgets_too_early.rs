@@ -133,3 +133,48 @@ fn i2_what_mq_trims_beyond_the_copy_is_stated_as_missing() {
         }
     });
 }
+
+/// Only the masters are left.
+fn every_tier_is_emptied(world: &mut World) {
+    world.advance(4_000);
+    super::without_changes(&mut world.plan);
+    world.advance(3_000);
+    world.lose_state();
+    world.tiers.mq.clear(HERE);
+    world.tiers.hot.clear(HERE);
+    world.tiers.cache.clear(HERE);
+    world.tiers.empty_cold();
+    for tier in [Tier::Hot, Tier::Cache, Tier::Cold] {
+        world.lost(tier);
+    }
+    world.assign_both_again();
+}
+
+fn pushed_rows_alone(plan: &mut Plan) {
+    (plan.push_every_ms, plan.capture_every_ms) = (100, NEVER_MS);
+}
+
+#[test]
+fn i14_a_partition_that_had_rows_is_not_new_when_every_tier_is_empty() {
+    run_story_until(every_tier_is_emptied, pushed_rows_alone, |world| {
+        // The second owner starts from the first one's snapshot.
+        for node in [2, 3] {
+            world.advance(9_000);
+            let [hot, cache, _] = records(world);
+            for record in [hot, cache] {
+                assert!(record.missing.iter().any(|gap| gap.reason.contains("lack all earlier rows")), "{record:?}");
+            }
+            world.kill(OWNER);
+            world.assign_to(OWNER, node);
+        }
+    });
+}
+
+#[test]
+fn masters_that_forget_which_partitions_had_rows_are_noticed() {
+    let story = |world: &mut World| {
+        world.bug = Some(Bug::EmptyIsNew);
+        every_tier_is_emptied(world);
+    };
+    run_story_until(story, pushed_rows_alone, |world| assert!(world.run_for(9_000).is_err()));
+}

@@ -1,0 +1,79 @@
+//! The stored forms of the catalog. Each release has added its fields behind the earlier ones.
+//!
+//! Invariant: every earlier form is read. Fields that only stores and slaves fill are left out while they are empty: masters are upgraded
+//! first, and read each other's catalogs meanwhile.
+
+use bytes::Bytes;
+use holdfast_model::codec::{self, CodecError};
+
+use super::ClusterCatalog;
+
+const WHAT: &str = "catalog";
+
+impl ClusterCatalog {
+    pub fn encode(&self) -> Bytes {
+        let fields = (self, &self.deleted_keys, &self.tables_since, &self.pushed_rows, &self.definition_text);
+        Bytes::from(match &self.store {
+            store if !self.first_rows.is_empty() => codec::encode(&(fields, store, &self.first_rows)),
+            Some(store) => codec::encode(&(fields, store)),
+            None => codec::encode(&fields),
+        })
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        let of = |(catalog, deleted_keys, tables_since, pushed_rows, definition_text)| Self {
+            deleted_keys,
+            tables_since,
+            pushed_rows,
+            definition_text,
+            ..catalog
+        };
+        if let Ok((fields, store, first_rows)) = codec::decode(WHAT, bytes) {
+            return Ok(Self { store, first_rows, ..of(fields) });
+        }
+        if let Ok((fields, store)) = codec::decode(WHAT, bytes) {
+            return Ok(Self { store: Some(store), ..of(fields) });
+        }
+        if let Ok(fields) = codec::decode(WHAT, bytes) {
+            return Ok(of(fields));
+        }
+        if let Ok((catalog, deleted_keys, tables_since, pushed_rows)) = codec::decode(WHAT, bytes) {
+            return Ok(Self { deleted_keys, tables_since, pushed_rows, ..catalog });
+        }
+        if let Ok((catalog, deleted_keys, tables_since)) = codec::decode(WHAT, bytes) {
+            return Ok(Self { deleted_keys, tables_since, ..catalog });
+        }
+        match codec::decode(WHAT, bytes) {
+            Ok((catalog, deleted_keys)) => Ok(Self { deleted_keys, ..catalog }),
+            Err(_) => codec::decode(WHAT, bytes),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_model::first_rows::FirstRows;
+    use holdfast_model::id::{PartitionId, SourceId};
+    use holdfast_model::position::{Position, Span};
+    use holdfast_model::store_claim::{StoreClaim, StoreOrigin};
+    use holdfast_model::task::NodeName;
+
+    use super::*;
+    use crate::catalog::command::{CatalogChange, Command};
+
+    #[test]
+    fn i14_a_partitions_first_rows_stay_the_first_and_are_stored_with_or_without_a_store() {
+        let rows =
+            |request| FirstRows { source: SourceId::Request(request), span: Span::new(Position(0), Position(3)) };
+        let claim = StoreClaim { node: NodeName::new("a"), id: 7, origin: StoreOrigin::New, is_replaceable: false };
+        for store in [None, Some(claim)] {
+            let mut catalog = ClusterCatalog { store, ..ClusterCatalog::default() };
+            for request in [1, 2] {
+                assert_eq!(ClusterCatalog::decode(&catalog.encode()).as_ref(), Ok(&catalog));
+                let change = CatalogChange::SaveFirstRows([(PartitionId(5), rows(request))].into());
+                catalog.apply(Command { at_ms: 0, change });
+            }
+            assert_eq!(*catalog.first_rows(), [(PartitionId(5), rows(1))].into());
+        }
+    }
+}

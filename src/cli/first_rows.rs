@@ -15,13 +15,13 @@ const EXACT_DIGITS: usize = 15;
 /// Fewer ids may end in zeros by chance.
 const TELLING_IDS: usize = 3;
 
-pub struct FirstRows<'t> {
+pub struct FirstInputRows<'t> {
     /// The table's columns that the file has, each with its values.
     columns: Vec<(&'t Column, Vec<String>)>,
     table: &'t Table,
 }
 
-impl<'t> FirstRows<'t> {
+impl<'t> FirstInputRows<'t> {
     pub fn read(form: &FileForm, head: &[u8], table: &'t Table) -> Option<Self> {
         let (text, ..) = form.encoding.decode(head);
         let places = assign_names(&table.columns, &form.names).ok()?;
@@ -92,7 +92,7 @@ mod tests {
         let table = Table::new(&config).expect("a consistent table");
         let head = FileHead { bytes: text.as_bytes(), is_whole: true };
         let form = FileForm::find(head, &table, &KnownForms::default());
-        FirstRows::read(&form, text.as_bytes(), &table).expect("its columns are there").doubts()
+        FirstInputRows::read(&form, text.as_bytes(), &table).expect("its columns are there").doubts()
     }
 
     #[test]

@@ -23,7 +23,7 @@ use holdfast_model::zone::Tz;
 
 use super::cut::{CutError, CutLimits, Cutter, RowFormat};
 use super::failure::CommandFailure;
-use super::first_rows::FirstRows;
+use super::first_rows::FirstInputRows;
 use super::ingest_check::RowCheck;
 use super::ingest_source::Source;
 use super::ingest_source::encoding::by_column_names;
@@ -126,9 +126,12 @@ impl RowFile {
                 "the text is not UTF-8, and read as {name}; if letters are wrong, name it by --encoding"
             ));
         }
-        let first =
-            self.intake.form.as_ref().and_then(|form| FirstRows::read(form, self.source.head().bytes, &self.table));
-        remarks.extend(first.iter().flat_map(FirstRows::doubts));
+        let first = self
+            .intake
+            .form
+            .as_ref()
+            .and_then(|form| FirstInputRows::read(form, self.source.head().bytes, &self.table));
+        remarks.extend(first.iter().flat_map(FirstInputRows::doubts));
         let names = self.names();
         let Ok(columns) = assign_names(&self.table.columns, names) else { return remarks };
         let is_left_out = |(index, name): &(usize, &String)| {

@@ -10,43 +10,42 @@ use super::ClusterCatalog;
 
 const WHAT: &str = "catalog";
 
-impl ClusterCatalog {
-    pub fn encode(&self) -> Bytes {
-        let fields = (self, &self.deleted_keys, &self.tables_since, &self.pushed_rows, &self.definition_text);
-        Bytes::from(match &self.store {
-            store if !self.first_rows.is_empty() => codec::encode(&(fields, store, &self.first_rows)),
-            Some(store) => codec::encode(&(fields, store)),
-            None => codec::encode(&fields),
-        })
-    }
+pub fn encode(catalog: &ClusterCatalog) -> Bytes {
+    let fields =
+        (catalog, &catalog.deleted_keys, &catalog.tables_since, &catalog.pushed_rows, &catalog.definition_text);
+    Bytes::from(match &catalog.store {
+        store if !catalog.first_rows.is_empty() => codec::encode(&(fields, store, &catalog.first_rows)),
+        Some(store) => codec::encode(&(fields, store)),
+        None => codec::encode(&fields),
+    })
+}
 
-    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let of = |(catalog, deleted_keys, tables_since, pushed_rows, definition_text)| Self {
-            deleted_keys,
-            tables_since,
-            pushed_rows,
-            definition_text,
-            ..catalog
-        };
-        if let Ok((fields, store, first_rows)) = codec::decode(WHAT, bytes) {
-            return Ok(Self { store, first_rows, ..of(fields) });
-        }
-        if let Ok((fields, store)) = codec::decode(WHAT, bytes) {
-            return Ok(Self { store: Some(store), ..of(fields) });
-        }
-        if let Ok(fields) = codec::decode(WHAT, bytes) {
-            return Ok(of(fields));
-        }
-        if let Ok((catalog, deleted_keys, tables_since, pushed_rows)) = codec::decode(WHAT, bytes) {
-            return Ok(Self { deleted_keys, tables_since, pushed_rows, ..catalog });
-        }
-        if let Ok((catalog, deleted_keys, tables_since)) = codec::decode(WHAT, bytes) {
-            return Ok(Self { deleted_keys, tables_since, ..catalog });
-        }
-        match codec::decode(WHAT, bytes) {
-            Ok((catalog, deleted_keys)) => Ok(Self { deleted_keys, ..catalog }),
-            Err(_) => codec::decode(WHAT, bytes),
-        }
+pub fn decode(bytes: &[u8]) -> Result<ClusterCatalog, CodecError> {
+    let of = |(catalog, deleted_keys, tables_since, pushed_rows, definition_text)| ClusterCatalog {
+        deleted_keys,
+        tables_since,
+        pushed_rows,
+        definition_text,
+        ..catalog
+    };
+    if let Ok((fields, store, first_rows)) = codec::decode(WHAT, bytes) {
+        return Ok(ClusterCatalog { store, first_rows, ..of(fields) });
+    }
+    if let Ok((fields, store)) = codec::decode(WHAT, bytes) {
+        return Ok(ClusterCatalog { store: Some(store), ..of(fields) });
+    }
+    if let Ok(fields) = codec::decode(WHAT, bytes) {
+        return Ok(of(fields));
+    }
+    if let Ok((catalog, deleted_keys, tables_since, pushed_rows)) = codec::decode(WHAT, bytes) {
+        return Ok(ClusterCatalog { deleted_keys, tables_since, pushed_rows, ..catalog });
+    }
+    if let Ok((catalog, deleted_keys, tables_since)) = codec::decode(WHAT, bytes) {
+        return Ok(ClusterCatalog { deleted_keys, tables_since, ..catalog });
+    }
+    match codec::decode(WHAT, bytes) {
+        Ok((catalog, deleted_keys)) => Ok(ClusterCatalog { deleted_keys, ..catalog }),
+        Err(_) => codec::decode(WHAT, bytes),
     }
 }
 

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_model::block::MetricTableId;
+use holdfast_model::codec::CodecError;
 use holdfast_model::first_rows::FirstRowsByPartition;
 use holdfast_model::id::{Epoch, Key};
 use holdfast_model::incident::IncidentKind;
@@ -86,6 +87,14 @@ pub struct ClusterCatalog {
 }
 
 impl ClusterCatalog {
+    pub fn encode(&self) -> Bytes {
+        encoding::encode(self)
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        encoding::decode(bytes)
+    }
+
     pub fn now_ms(&self) -> i64 {
         self.now_ms
     }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::applied::Applied;
 use crate::batch::BatchHeader;
-use crate::id::{PartitionId, SourceId};
-use crate::position::Span;
+use crate::id::{BatchKind, PartitionId, SourceId};
+use crate::position::{Position, Span};
 
 /// The first pushed batch of a partition that an owner has reported.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,9 +27,34 @@ impl FirstRows {
             .then(|| Self { source: header.source.clone(), span: header.span })
     }
 
-    /// For a state that is older than its masters' memory, as after an upgrade. Only requests are never empty.
-    pub fn of_state(applied: &Applied) -> Option<Self> {
-        let (source, progress) = applied.iter().find(|(source, _)| matches!(source, SourceId::Request(_)))?;
-        Some(Self { source: source.clone(), span: progress.spans().next()? })
+    /// For a state with rows that is older than its masters, as after a restore. `has_pruned`: it has forgotten some requests.
+    pub fn of_state(applied: &Applied, has_pruned: bool) -> Option<Self> {
+        let is_of_rows = |source: &SourceId| matches!(source.kind(), BatchKind::Request | BatchKind::Pushed { .. });
+        let pushed = applied.iter().filter(|(source, _)| is_of_rows(source));
+        let spans = pushed.filter_map(|(source, progress)| Some((source, progress.spans().next()?)));
+        // A request is never empty. Of streams, the longest is least likely to be.
+        match spans.max_by_key(|(source, span)| (matches!(source, SourceId::Request(_)), span.to.0 - span.from.0)) {
+            Some((source, span)) => Some(Self { source: source.clone(), span }),
+            // No batch is this one, since no replay could show that it has the forgotten ones.
+            None => {
+                has_pruned.then(|| Self { source: SourceId::Request(0), span: Span::new(Position::ZERO, Position(1)) })
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn i14_a_restored_state_proves_its_pushed_rows_whatever_is_left_of_their_sources() {
+        let (mut applied, up_to) = (Applied::default(), |to| Span::new(Position::ZERO, Position(to)));
+        applied.add(&SourceId::mq(), up_to(90), 0);
+        assert!(FirstRows::of_state(&applied, false).is_none() && FirstRows::of_state(&applied, true).is_some());
+        for (source, rows) in [(SourceId::push("a", 2), 1), (SourceId::push("a", 1), 9), (SourceId::Request(7), 2)] {
+            applied.add(&source, up_to(rows), 0);
+            assert_eq!(FirstRows::of_state(&applied, true), Some(FirstRows { source, span: up_to(rows) }));
+        }
     }
 }

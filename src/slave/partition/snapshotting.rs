@@ -160,7 +160,8 @@ impl Partition {
                 self.phase.snapshot_restored();
                 self.mq_offset = seeded::next_offset(&state.applied);
                 self.watermarks.resume(&watermarks);
-                self.first_rows = FirstRows::of_state(&state.applied);
+                self.first_rows =
+                    FirstRows::of_state(&state.applied, state.keys_pruned_ms > i64::MIN).filter(|_| state.rows > 0);
                 self.state = state;
                 // No earlier record speaks of this state.
                 self.blocks_version += 1;

@@ -19,7 +19,7 @@ use holdfast_admin::control::backup_http::checksum;
 use holdfast_model::cluster_record::ClusterRecord;
 use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_runtime::durable;
-use holdfast_slave::partition::snapshot::has_counted_rows;
+use holdfast_slave::partition::snapshot::counted_rows;
 use holdfast_tiers::TierError;
 use holdfast_tiers::cold::file_store::FileStore;
 use holdfast_tiers::cold::parquet_folder::ObjectFolder;
@@ -225,14 +225,15 @@ impl BackupStore {
         Ok(backup.name)
     }
 
+    /// Rows that came after the tiers were emptied do not count.
     async fn has_rows(&self, manifest: &BackupManifest) -> bool {
+        let mut has_any = false;
         for (id, saved) in manifest.numbered() {
-            let has_counted = |state| has_counted_rows(&Snapshot { epoch: saved.epoch, state }).unwrap_or(true);
-            if !saved.files.is_empty() || self.file(&saved.snapshot.path(id)).await.is_ok_and(has_counted) {
-                return true;
-            }
+            let counted = |state| counted_rows(&Snapshot { epoch: saved.epoch, state }).unwrap_or(Some(1));
+            let Some(rows) = self.file(&saved.snapshot.path(id)).await.map_or(Some(0), counted) else { return false };
+            has_any |= rows > 0 || !saved.files.is_empty();
         }
-        false
+        has_any
     }
 
     /// Of the cluster that has `made` a backup, removes all but the newest ones and that one, and the files that no other names. Gives how many went.
@@ -258,7 +259,7 @@ impl BackupStore {
             let is_last_with_rows = record.name == own.name && lacks_rows && self.has_rows(&manifest).await;
             lacks_rows &= !is_last_with_rows;
             if is_last_with_rows && newest == 0 {
-                eprintln!("note: backup {} stays: the later ones have no rows", backup.name);
+                eprintln!("note: backup {} stays: the later ones have no rows, or lack the earlier ones", backup.name);
             }
             // Its cluster's clock may be behind that of an earlier backup.
             if newest > 0 || record.name != own.name || is_last_with_rows || manifest == *made {

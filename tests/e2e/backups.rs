@@ -401,6 +401,7 @@ fn i14_a_partition_that_had_rows_is_exact_only_while_some_tier_has_them() {
     assert_eq!(steps(&running), [2; 4]);
     running = restart_without(running, &["kv", "hot", "cold"]);
     assert_eq!(steps(&running), [2; 4]);
+    succeeds(&sandbox, "backup safe");
     for folders in [&["mq", "kv", "hot", "cold"][..], &[]] {
         running = restart_without(running, folders);
         send(&running.client, 2..3);
@@ -412,6 +413,8 @@ fn i14_a_partition_that_had_rows_is_exact_only_while_some_tier_has_them() {
             });
         }
     }
+    assert!(succeeds(&sandbox, "backup safe --keep 1").contains("older backups removed: 0"));
+    wait_for("the reason", || text(&sandbox.run(&["status"])).split_whitespace().any(|word| word == "[tiers],"));
 }
 
 const APPEND_ONLY: &str = r#"

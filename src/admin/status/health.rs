@@ -273,9 +273,18 @@ impl Found<'_> {
         let with_gaps: Vec<String> = self.view.tasks.iter().filter(|task| task.gaps > 0).map(subject).collect();
         if !with_gaps.is_empty() {
             let what = format!("Changes are missing {}", affected(TaskKind::Compute, &with_gaps));
-            let advice = "Answers that need them say that they are not exact. The gaps close when the source sends the missing \
-                          changes again. Rows that a metric cannot compute stay missing; the log of their slave names them.";
-            self.add(Subject::Apart, Level::Bad, what, self.opened(IncidentKind::Gap, "partitions"), advice);
+            let reason =
+                |task: &TaskView| Some(format!("In partition {}, {}. ", subject(task), task.inexact.as_ref()?));
+            let reason = self.view.tasks.iter().filter(|task| task.gaps > 0).find_map(reason);
+            let advice = "Answers that need them say that they are not exact. Gaps close only if a source or a tier still has the \
+                          changes. Rows that a metric cannot compute stay missing; the log of their slave names them.";
+            self.add(
+                Subject::Apart,
+                Level::Bad,
+                what,
+                self.opened(IncidentKind::Gap, "partitions"),
+                reason.unwrap_or_default() + advice,
+            );
         }
     }
 

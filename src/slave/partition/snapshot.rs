@@ -146,8 +146,10 @@ pub fn file_seals(snapshot: &Snapshot) -> Result<BTreeMap<Arc<str>, Vec<u32>>, S
     Ok(key_index.seals().chain(closed.seals()).collect())
 }
 
-pub fn has_counted_rows(snapshot: &Snapshot) -> Result<bool, SnapshotError> {
-    Ok(Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?.body.rows > 0)
+/// `None`: it began on emptied tiers, and lacks the partition's earlier rows.
+pub fn counted_rows(snapshot: &Snapshot) -> Result<Option<u64>, SnapshotError> {
+    let body = Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?.body;
+    Ok(Some(body.rows).filter(|_| !body.ledger.lacks_first_rows()))
 }
 
 /// What a snapshot has counted.

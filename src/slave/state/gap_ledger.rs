@@ -100,6 +100,10 @@ impl GapLedger {
         }
     }
 
+    pub fn lacks_first_rows(&self) -> bool {
+        self.emptied.is_some()
+    }
+
     pub fn rows_found(&mut self, rows: &FirstRows) {
         self.emptied.take_if(|note| note.source == rows.source && note.span.overlaps(rows.span));
     }

@@ -7,16 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::alert::AlertConfig;
 use super::block::MetricTableId;
 use super::catalog::Catalog;
-use super::later_columns::{LaterColumns, later_columns};
 use super::left_out::keep_left_out;
 use super::metric::MetricConfig;
-use super::table_config::{TableConfig, is_added, is_dropped, stored_column};
+use super::stored_meaning::{ChangeRefusal, StoredMeaning, changes};
+use super::table_config::TableConfig;
 use super::table_history;
 use super::view::{self, View};
 use super::window::Calendar;
@@ -79,36 +78,12 @@ pub struct NewDefinitions {
     pub file: Option<u64>,
 }
 
-/// What stored rows mean, by the name of what decides it.
-pub type StoredMeaning = BTreeMap<String, String>;
-
 /// One change, for people.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedChange {
     pub text: String,
     /// Something cannot be asked for any more.
     pub drops: bool,
-}
-
-/// Why data that is there cannot be continued after a change.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum ChangeRefusal {
-    #[error("another {what}: {before} then, {now} now")]
-    OtherMeaning { what: String, before: String, now: String },
-    #[error(
-        "in the {what}, column '{name}' was {before} and is {now}. Only a decimal's digits before the point can grow. \
-         Otherwise keep its type, mark it with dropped = true, and add a column with added = true and from = \"{name}\""
-    )]
-    OtherType { what: String, name: String, before: String, now: String },
-    #[error(
-        "the {what} has new columns, and there are rows without them. Put them behind the others, and say that they came later: {columns}"
-    )]
-    UnmarkedColumns { what: String, columns: String },
-    #[error(
-        "{what} is missing, and stored rows have it. If it has another name now, add was = \"{name}\" there. To drop \
-         it permanently, keep it with {mark}"
-    )]
-    LeftOut { what: String, name: String, mark: String },
 }
 
 impl DefinitionSet {
@@ -334,114 +309,6 @@ fn renamed(before: &TableConfig, now: &TableConfig) -> Vec<String> {
 fn keep_order<T: Clone + PartialEq>(list: &mut Vec<T>, before: &[T]) {
     if list.len() == before.len() && before.iter().all(|item| list.contains(item)) {
         *list = before.to_vec();
-    }
-}
-
-/// The differences between what stored rows meant and what they would mean now.
-pub fn changes(
-    before: &StoredMeaning,
-    now: &StoredMeaning,
-    is_captured: impl Fn(&str) -> bool,
-) -> Result<Vec<DescribedChange>, ChangeRefusal> {
-    let names = before.keys().chain(now.keys().filter(|name| !before.contains_key(*name)));
-    let difference = |what: &String| Difference {
-        what: what.clone(),
-        before: before.get(what).cloned(),
-        now: now.get(what).cloned(),
-    };
-    let differences = names.map(difference).filter(|difference| difference.before != difference.now);
-    differences.map(|difference| difference.described(&is_captured)).collect()
-}
-
-struct Difference {
-    what: String,
-    before: Option<String>,
-    now: Option<String>,
-}
-
-impl Difference {
-    /// What becomes of it; an error if stored data allows no such change.
-    fn described(self, is_captured: impl Fn(&str) -> bool) -> Result<DescribedChange, ChangeRefusal> {
-        let change = |text| Ok(DescribedChange { text, drops: self.now.is_none() });
-        if let Some(metric) = self.name_of("metric") {
-            return change(match (&self.before, &self.now) {
-                (None, _) => format!("metric '{metric}' is new: it is being computed from all rows so far"),
-                (_, None) => format!("metric '{metric}' is dropped; define it again, and it is computed again"),
-                _ => format!("metric '{metric}' has changed: what is new in it is being computed from all rows so far"),
-            });
-        }
-        let Some(table) = self.name_of("table") else { return Err(self.other_meaning()) };
-        let read = |table: &Option<String>| serde_json::from_str::<TableConfig>(table.as_deref()?).ok();
-        match (read(&self.before), read(&self.now)) {
-            _ if self.before.is_none() => change(format!("table '{table}' is new")),
-            (_, None) => {
-                let (what, name) = (format!("the {}", self.what), table.to_owned());
-                Err(ChangeRefusal::LeftOut { what, name, mark: "dropped = true".into() })
-            }
-            (Some(_), Some(now)) if now.dropped => Ok(DescribedChange {
-                text: format!("table '{table}' is dropped with all its rows, permanently"),
-                drops: true,
-            }),
-            (Some(before), Some(now)) => self.of_columns(before, &now, is_captured(table)),
-            (None, _) => Err(self.other_meaning()),
-        }
-    }
-
-    /// Both tables are in their stored form.
-    fn of_columns(
-        &self,
-        mut before: TableConfig,
-        now: &TableConfig,
-        is_captured: bool,
-    ) -> Result<DescribedChange, ChangeRefusal> {
-        let mut said = Vec::new();
-        for (name, column) in &mut before.columns {
-            let dropped = stored_column(column, is_added(column), true);
-            let Some(present) = now.columns.get(name) else {
-                let (what, mark) = (format!("in the {}, column '{name}'", self.what), format!("{name} = {dropped}"));
-                return Err(ChangeRefusal::LeftOut { what, name: name.clone(), mark });
-            };
-            let [was, is] = [&*column, present].map(|it| stored_column(it, false, false).to_string());
-            if was != is {
-                return Err(ChangeRefusal::OtherType {
-                    what: self.what.clone(),
-                    name: name.clone(),
-                    before: was,
-                    now: is,
-                });
-            }
-            if is_dropped(present) && !is_dropped(column) {
-                said.push(format!("loses its column {name}, permanently"));
-                *column = dropped;
-            }
-        }
-        let drops = !said.is_empty();
-        match later_columns(&before, now) {
-            Some(LaterColumns::Marked(names)) => {
-                let rows = if is_captured {
-                    "its rows are read again from the source"
-                } else {
-                    "rows from before have null in them"
-                };
-                said.push(format!("has more columns: {}; {rows}", names.join(", ")));
-            }
-            Some(LaterColumns::Unmarked(columns)) => {
-                return Err(ChangeRefusal::UnmarkedColumns { what: self.what.clone(), columns });
-            }
-            None if drops && before == *now && before.columns.keys().eq(now.columns.keys()) => {}
-            None => return Err(self.other_meaning()),
-        }
-        Ok(DescribedChange { text: format!("table '{}' {}", now.name, said.join(", and ")), drops })
-    }
-
-    fn other_meaning(&self) -> ChangeRefusal {
-        let show = |value: &Option<String>| value.clone().unwrap_or_else(|| "none".to_owned());
-        ChangeRefusal::OtherMeaning { what: self.what.clone(), before: show(&self.before), now: show(&self.now) }
-    }
-
-    /// `None`: it is something else.
-    fn name_of(&self, kind: &str) -> Option<&str> {
-        self.what.strip_prefix("definition of ")?.strip_prefix(kind)?.strip_prefix(" '")?.strip_suffix('\'')
     }
 }
 

@@ -44,6 +44,7 @@ pub mod schema;
 pub mod split_rows;
 pub mod sql_error;
 pub mod store_claim;
+pub mod stored_meaning;
 pub mod suggestions;
 mod table_config;
 pub mod table_history;

@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use holdfast_config::Config;
-use holdfast_model::definition_set::{ChangeRefusal, DefinitionSet, StoredMeaning, changes};
+use holdfast_model::definition_set::DefinitionSet;
 use holdfast_model::id::Epoch;
 use holdfast_model::left_out::keep_left_out;
 use holdfast_model::store_claim::StoreOrigin;
+use holdfast_model::stored_meaning::{ChangeRefusal, StoredMeaning, changes};
 use holdfast_model::zone::ZoneDatabase;
 use holdfast_runtime::durable;
 use holdfast_runtime::locks::lock;

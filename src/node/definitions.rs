@@ -15,9 +15,10 @@ use holdfast_admin::ports::{
 use holdfast_config::Loaded;
 use holdfast_model::actor_epoch::ActorEpoch;
 use holdfast_model::alert::AlertConfig;
-use holdfast_model::definition_set::{ChangeRefusal, DefinitionSet, NewDefinitions};
+use holdfast_model::definition_set::{DefinitionSet, NewDefinitions};
 use holdfast_model::id::Epoch;
 use holdfast_model::report::{TaskReport, TaskState};
+use holdfast_model::stored_meaning::ChangeRefusal;
 use holdfast_model::task::{Assignment, Task};
 use holdfast_net::control::{ClusterState, Directory, DirectoryDefinitions, MasterReply, MasterRequest};
 use holdfast_runtime::locks::lock;

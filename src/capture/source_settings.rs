@@ -85,6 +85,13 @@ impl SourceSettings {
         }
     }
 
+    /// Does it bring rows to the `[[table]]` of this name?
+    pub fn captures(&self, table: &str) -> bool {
+        let mut chosen =
+            self.tables.iter().filter_map(|text| TablePattern::parse(text).ok()).filter(|it| !it.is_excluded);
+        !self.dropped && chosen.any(|it| self.into.as_ref().unwrap_or(&it.name.table).eq_ignore_ascii_case(table))
+    }
+
     /// The configured id, or one derived from the name: the same at every start, and far above the ids that people
     /// choose.
     pub fn server_id(&self) -> u32 {
@@ -131,6 +138,11 @@ pub fn captured_tables(
                 pattern.text
             )),
         })?;
+        if table.filter.is_some() && !source.snapshot {
+            let reason =
+                format!("the `where` of '{name}' needs snapshot = true; or put the condition into the metrics");
+            return Err(("snapshot", reason));
+        }
         match tables.iter_mut().find(|known| known.table.name == table.name) {
             Some(known) => known.patterns.push(pattern),
             None => tables.push(CapturedTable {

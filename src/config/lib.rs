@@ -115,11 +115,7 @@ impl Config {
 
     /// Do the rows of this table come from a database?
     pub fn captures(&self, table: &str) -> bool {
-        let is_named = |source: &SourceSettings| match &source.into {
-            Some(into) => into == table,
-            None => source.tables.iter().any(|captured| captured.rsplit('.').next() == Some(table)),
-        };
-        self.sources.iter().any(is_named)
+        self.sources.iter().any(|source| source.captures(table))
     }
 }
 

@@ -12,6 +12,7 @@ use super::block::{Day, MetricTableId};
 use super::id::SourceId;
 use super::metric::{Metric, MetricConfig, MetricError, MetricTable};
 use super::schema::{Column, SchemaError, Table, TableConfig, is_plain_name};
+use super::table_filter::TableFilter;
 use super::view::View;
 use super::window::Calendar;
 
@@ -153,6 +154,10 @@ impl Catalog {
             table.zone = self.calendar.zone();
         }
         table.history = table.history.by(&self.calendar);
+        match config.filter.as_deref().map(|text| TableFilter::new(text, &table, &self.calendar)).transpose() {
+            Ok(filter) => table.filter = filter,
+            Err(reason) => return fail("where", reason),
+        }
         let table = Arc::new(table);
         if config.dropped {
             self.dropped_tables.push(table);

@@ -16,9 +16,9 @@ use super::left_out::keep_left_out;
 use super::metric::MetricConfig;
 use super::stored_meaning::{ChangeRefusal, StoredMeaning, changes};
 use super::table_config::TableConfig;
-use super::table_history;
 use super::view::{self, View};
 use super::window::Calendar;
+use super::{table_filter, table_history};
 
 /// All `[[table]]`s, `[[metric]]`s, `[[view]]`s and `[[alert]]`s.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -210,6 +210,7 @@ impl DefinitionSet {
         };
         changes.extend(now.tables.iter().filter_map(retention));
         changes.extend(self.history_changes(now));
+        changes.extend(table_filter::changes(&self.tables, &now.tables, is_captured)?);
         changes.extend(alert_changes(&self.alerts, &now.alerts));
         changes.extend(view::changes(&self.views, &now.views));
         Ok(changes)

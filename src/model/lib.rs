@@ -47,6 +47,7 @@ pub mod store_claim;
 pub mod stored_meaning;
 pub mod suggestions;
 mod table_config;
+pub mod table_filter;
 pub mod table_history;
 pub mod task;
 pub mod token;

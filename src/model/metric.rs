@@ -170,7 +170,7 @@ impl Metric {
                 format!("table '{name}' has no `time`, so it has no windows; query its rows, or define a [[view]]");
             return Err(plain("table", reason));
         }
-        let filter = config.filter.as_deref().map(|text| parse_filter(text, table)).transpose();
+        let filter = config.filter.as_deref().map(|text| parse_filter(text, &table.schema)).transpose();
         let filter = filter.map_err(|error| ("where", error.into()))?;
         let group = parse_group(&config.group_by, table).map_err(|reason| plain("group_by", reason))?;
         let mut aggregates = Vec::with_capacity(config.select.len());
@@ -284,20 +284,20 @@ impl Metric {
     }
 }
 
-fn parse_filter(text: &str, table: &Table) -> Result<Expr, SqlError> {
-    compile_filter(&parse_whole(text)?, table, text)
+pub(super) fn parse_filter(text: &str, schema: &Schema) -> Result<Expr, SqlError> {
+    compile_filter(&parse_whole(text)?, schema, text)
 }
 
-fn compile_filter(ast: &ast::Expr, table: &Table, text: &str) -> Result<Expr, SqlError> {
-    let filter = Expr::compile(ast, &scope(table, text))?;
+fn compile_filter(ast: &ast::Expr, schema: &Schema, text: &str) -> Result<Expr, SqlError> {
+    let filter = Expr::compile(ast, &scope(schema, text))?;
     match filter.data_type() {
         DataType::Boolean => Ok(filter),
         other => Err(SqlError::at(text, ast.span(), format!("a condition is bool, this is {}", type_name(other)))),
     }
 }
 
-fn scope<'a>(table: &'a Table, text: &'a str) -> NameScope<'a> {
-    NameScope { schema: &table.schema, text, params: &[], allow_now: false }
+fn scope<'a>(schema: &'a Schema, text: &'a str) -> NameScope<'a> {
+    NameScope { schema, text, params: &[], allow_now: false }
 }
 
 /// The group columns of a definition, the partition key first.
@@ -344,9 +344,9 @@ impl Aggregate {
         let Some(call) = AggregateCall::recognise(call, text)? else {
             return Err(SqlError::at(text, ast.span(), NOT_AN_AGGREGATE));
         };
-        let filter = call.filter.as_ref().map(|filter| compile_filter(filter, table, text)).transpose()?;
+        let filter = call.filter.as_ref().map(|filter| compile_filter(filter, &table.schema, text)).transpose()?;
         let argument =
-            call.argument.as_ref().map(|argument| Expr::compile(argument, &scope(table, text))).transpose()?;
+            call.argument.as_ref().map(|argument| Expr::compile(argument, &scope(&table.schema, text))).transpose()?;
         let argument_type = argument.as_ref().map_or(&DataType::Int64, Expr::data_type);
         let place = call.argument.as_ref().map_or_else(|| ast.span(), Spanned::span);
         let output = output_type(call.function, argument_type).map_err(|reason| SqlError::at(text, place, reason))?;
@@ -354,7 +354,7 @@ impl Aggregate {
             (Function::Sum | Function::Avg, Some(ast), DataType::Decimal128(precision, scale))
                 if *precision > MAX_COLUMN_PRECISION =>
             {
-                Some(summand(ast, *scale, &scope(table, text))?)
+                Some(summand(ast, *scale, &scope(&table.schema, text))?)
             }
             _ => argument,
         };

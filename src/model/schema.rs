@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::table_config::ColumnConfig;
 pub use super::table_config::TableConfig;
+use super::table_filter::TableFilter;
 use super::table_history::TableHistory;
 use super::window::UnknownZone;
 use super::zone::Tz;
@@ -140,7 +141,7 @@ impl<'de> Deserialize<'de> for ColumnType {
 pub struct SchemaError {
     pub table: String,
     /// The key of the definition that is wrong: `name`, `key`, `version`, `partition_by`, `time`, `datetime_zone`,
-    /// `parent`, `keep_days` or `columns`.
+    /// `parent`, `where`, `keep_days` or `columns`.
     pub field: &'static str,
     pub reason: String,
 }
@@ -213,6 +214,8 @@ pub struct Table {
     /// Without a time, the column `NO_TIME`.
     pub time: usize,
     pub parent: Option<ParentLink>,
+    /// Only a catalog sets it, since it goes by the cluster's calendar.
+    pub filter: Option<TableFilter>,
     /// The zone of times that come without one.
     pub zone: Tz,
     pub keep_days: Option<u16>,
@@ -354,6 +357,7 @@ impl Table {
             has_owner: config.partition_by.is_some(),
             time,
             parent,
+            filter: None,
             zone,
             keep_days: config.keep_days,
             history,

@@ -32,6 +32,15 @@ pub enum ChangeRefusal {
          it permanently, keep it with {mark}"
     )]
     LeftOut { what: String, name: String, mark: String },
+    #[error(
+        "`{setting}` of table '{table}' is fixed. Add a second [[table]], and a [[source]] with the same url that names it in \
+         `into`. Once that table is read, move the metrics to it"
+    )]
+    FixedInCapturedTable { table: String, setting: &'static str },
+    #[error(
+        "table '{table}' has a `where`, and no [[source]] captures it. For pushed rows, put the condition into the metrics"
+    )]
+    FilterWithoutSource { table: String },
 }
 
 /// The differences between what stored rows meant and what they would mean now.
@@ -79,7 +88,10 @@ impl Difference {
                 text: format!("table '{table}' is dropped with all its rows, permanently"),
                 drops: true,
             }),
-            (Some(before), Some(now)) => self.of_columns(before, &now, is_captured(table)),
+            (Some(before), Some(now)) => match before.other_setting(&now).filter(|_| is_captured(table)) {
+                Some(setting) => Err(ChangeRefusal::FixedInCapturedTable { table: table.to_owned(), setting }),
+                None => self.of_columns(before, &now, is_captured(table)),
+            },
             (None, _) => Err(self.other_meaning()),
         }
     }

@@ -30,6 +30,9 @@ pub struct TableConfig {
     pub time: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<ParentConfig>,
+    /// Only the database's rows for which it is true are captured.
+    #[serde(rename = "where", default, skip_serializing_if = "Option::is_none")]
+    pub filter: Option<String>,
     /// IANA name of the zone of times that come without one. `None`: the cluster's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub datetime_zone: Option<String>,
@@ -74,6 +77,7 @@ impl From<&Table> for TableConfig {
             parent: table.parent.as_ref().map(|it| ParentConfig { table: it.table.clone(), column: name(it.column) }),
             datetime_zone: Some(table.zone.name().to_owned()),
             // These say nothing about how rows are read, and senders of earlier releases refuse them.
+            filter: None,
             keep_days: None,
             archived_after_days: None,
             captured_from: table.history.captured_from().map(day_text),
@@ -102,6 +106,17 @@ impl TableConfig {
     fn partitioning_key(&self) -> Option<&String> {
         let kind = |name: &String| Some(ColumnConfig::read(self.columns.get(name)?).ok()?.kind);
         self.key.iter().find(|name| matches!(kind(name), Some(ColumnType::Int | ColumnType::Text)))
+    }
+
+    /// One that names other columns in `now`, unless that may be a renaming without its mark. Both are in their stored form.
+    pub(super) fn other_setting(&self, now: &Self) -> Option<&'static str> {
+        let settings = [
+            ("key", self.key != now.key),
+            ("partition_by", self.partition_by != now.partition_by),
+            ("time", self.time != now.time),
+        ];
+        let has_all = self.columns.keys().all(|name| now.columns.contains_key(name));
+        settings.into_iter().find_map(|(name, differs)| (differs && has_all).then_some(name))
     }
 
     /// A setting that goes by the rows' time, if they have none.
@@ -134,6 +149,7 @@ impl TableConfig {
             time: self.time.as_ref().map(first_name),
             parent: parent.map(|parent| ParentConfig { table: String::new(), column: first_name(&parent.column) }),
             datetime_zone: None,
+            filter: None,
             keep_days: None,
             archived_after_days: None,
             captured_from: None,

@@ -16,6 +16,7 @@ use holdfast_model::id::Epoch;
 use holdfast_model::left_out::keep_left_out;
 use holdfast_model::store_claim::StoreOrigin;
 use holdfast_model::stored_meaning::{ChangeRefusal, StoredMeaning, changes};
+use holdfast_model::table_filter;
 use holdfast_model::zone::ZoneDatabase;
 use holdfast_runtime::durable;
 use holdfast_runtime::locks::lock;
@@ -150,7 +151,11 @@ impl DataDir {
         let kept = before.filter(|_| is_file_edited).map(|it| keep_left_out(&it.tables, &mut file.tables.clone()));
         let file = before.map(|before| file.clone().following(before)).unwrap_or(file);
         let of_history = before.filter(|_| is_file_edited).map(|before| before.history_changes(&file));
-        let definitions = in_force.unwrap_or(file);
+        let refused = |refusal| DataDirError::Changed { folder: folder.to_owned(), refusal };
+        let of_filters = before.filter(|_| is_file_edited).map(|before| {
+            table_filter::changes(&before.tables, &file.tables, |table| config.captures(table)).map_err(refused)
+        });
+        let (of_filters, definitions) = (of_filters.transpose()?, in_force.unwrap_or(file));
         let made_with = made_with(config, &definitions);
         let mut state = known.unwrap_or_else(|| State {
             format: FORMAT,
@@ -163,7 +168,6 @@ impl DataDir {
             store: None,
             masters: None,
         });
-        let refused = |refusal| DataDirError::Changed { folder: folder.to_owned(), refusal };
         let changes = changes(&state.made_with, &made_with, |table| config.captures(table)).map_err(refused)?;
         let mut before = state.made_with.iter().filter(|(what, before)| made_with.get(*what) != Some(before));
         if let Some((what, before)) = before.next().filter(|_| !state.keeps_rows) {
@@ -176,7 +180,7 @@ impl DataDir {
         write(folder, &state).map_err(io)?;
         let ZoneDatabase { version, origin, .. } = ZoneDatabase::in_use();
         info!(version, origin, "days are cut by these rules of time zones");
-        let changes = changes.into_iter().chain(of_history.unwrap_or_default());
+        let changes = changes.into_iter().chain(of_history.into_iter().chain(of_filters).flatten());
         Ok(Self {
             folder: folder.to_owned(),
             epoch: state.epoch,

@@ -218,6 +218,8 @@ impl DefinitionControl for NodeDefinitions {
                     }
                     ChangeRefusal::OtherType { .. }
                     | ChangeRefusal::UnmarkedColumns { .. }
+                    | ChangeRefusal::FixedInCapturedTable { .. }
+                    | ChangeRefusal::FilterWithoutSource { .. }
                     | ChangeRefusal::LeftOut { .. } => refusal.to_string(),
                 })
             })?;

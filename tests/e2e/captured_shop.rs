@@ -115,6 +115,13 @@ impl CapturedShop {
         self.run(&["definitions", "apply", "--config", "next.toml", "--yes"])
     }
 
+    /// Also changes the server's own file, which has the sources' addresses.
+    pub fn edit_and_apply(&self, config: &str) {
+        self.sandbox.configure(config);
+        let (code, said) = self.apply(config);
+        assert_eq!(code, 0, "{said}");
+    }
+
     /// When the first table last agreed with the database; 0: not known.
     pub fn agreed_ms(&self) -> i64 {
         self.get("/api/v1/sources")["sources"][0]["tables"][0]["agreed_ms"].as_i64().unwrap_or(0)

@@ -10,12 +10,6 @@ fn becomes(shop: &CapturedShop, total: i64, is_exact: bool) {
     eventually(&format!("{total}, exact: {is_exact}"), LONG, || shop.answer() == Some((total, is_exact)));
 }
 
-fn edit_and_apply(shop: &CapturedShop, config: &str) {
-    shop.sandbox.configure(config);
-    let (code, said) = shop.apply(config);
-    assert_eq!(code, 0, "{said}");
-}
-
 #[test]
 fn a_shard_on_another_server_is_added_verified_dropped_and_added_again() {
     let Some(mut shop) = CapturedShop::start(Kind::MariaDb, "", |it| it) else { return };
@@ -47,10 +41,10 @@ fn a_shard_on_another_server_is_added_verified_dropped_and_added_again() {
     shop.server = shop.sandbox.start();
     eventually("an omitted shard stays", LONG, || shop.run(&["status"]).1.contains("no such [[source]]"));
 
-    edit_and_apply(&shop, &format!("{both}dropped = true\n"));
+    shop.edit_and_apply(&format!("{both}dropped = true\n"));
     becomes(&shop, 100, true);
     assert_eq!(shop.get("/api/v1/sources")["sources"].as_array().map(Vec::len), Some(1));
-    edit_and_apply(&shop, &both);
+    shop.edit_and_apply(&both);
     becomes(&shop, 127, true);
 }
 
@@ -117,7 +111,7 @@ fn a_widened_column_keeps_its_stored_rows_and_gets_those_that_did_not_fit() {
     shop.database.sql("insert into shop.orders values (5000, 1, 2000000, 0, now())");
     becomes(&shop, 10_000, false);
     assert!(shop.apply(&shop.config.replace("(3,0)", "(9,1)")).1.contains("digits before the point"));
-    edit_and_apply(&shop, &shop.config.replace("(3,0)", "(24,0)"));
+    shop.edit_and_apply(&shop.config.replace("(3,0)", "(24,0)"));
     becomes(&shop, 2_010_000, true);
     assert!(shop.apply(&shop.config).1.contains("stays decimal(24,0)"));
     shop.server.kill();

@@ -12,6 +12,7 @@ mod bad_queries;
 mod captured_shop;
 mod changes;
 mod changing_sources;
+mod chosen_rows;
 mod client;
 mod cold_years;
 mod credentials;

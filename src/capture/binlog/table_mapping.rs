@@ -123,7 +123,10 @@ impl TableMapping {
     pub fn cut(&mut self, to: Position) -> Vec<Vec<PartitionBuffer>> {
         let cut = |table: &mut TargetTable| {
             let rest = table.buffer.split_off(to);
-            std::mem::replace(&mut table.buffer, rest).cut()
+            let mut taken = std::mem::replace(&mut table.buffer, rest);
+            let parts = taken.cut();
+            self.notable.unreadable = taken.take_filter_error().or(self.notable.unreadable.take());
+            parts
         };
         let parts = self.targets.iter_mut().map(cut).collect();
         self.update_size();

@@ -1,7 +1,8 @@
 //! Collects the weighted rows of one table in columns, until they are cut into a batch for each partition. Pure.
 //!
 //! Invariant: each row has a weight and a position. The rows of a partition keep the source's order. A row with a value
-//! that cannot be read is marked by its weight. Only what the table's history says is left out. No row is an object of its own.
+//! that cannot be read is marked by its weight. Only what the table's history or `where` says is left out.
+//! No row is an object of its own.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use arrow::compute::take_record_batch;
 use holdfast_model::batch::hours;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::position::{FULL_SPAN, Position};
-use holdfast_model::rows::{body_schema, changes, unreadable};
+use holdfast_model::rows::{as_unreadable, body_schema, changes, unreadable};
 use holdfast_model::schema::Table;
 use holdfast_model::table_history::RowTime;
 use holdfast_model::zone::Tz;
@@ -22,6 +23,8 @@ use crate::position::LogPlace;
 
 /// Memory of a row besides its values.
 const ROW_BYTES: usize = 32;
+/// The weight of a row that the table's `where` leaves out. No cut has it.
+const LEFT_OUT: i64 = 0;
 
 /// The rows of a table that are not cut yet.
 pub struct RowBuffer {
@@ -35,6 +38,7 @@ pub struct RowBuffer {
     positions: Vec<i128>,
     partition_of: Vec<u16>,
     scratch: Vec<u8>,
+    filter_error: Option<String>,
 }
 
 /// The size of buffered rows.
@@ -74,6 +78,7 @@ impl RowBuffer {
             positions: Vec::new(),
             partition_of: Vec::new(),
             scratch: Vec::new(),
+            filter_error: None,
             table,
         }
     }
@@ -121,9 +126,49 @@ impl RowBuffer {
         // The same columns are readable when the row is deleted, so that it is in the same partition then.
         let partition = self.columns[self.table.partition_by].partition(row, self.partitions, &mut self.scratch);
         self.partition_of.push(partition.0);
+        let weight = if wrong.take_if(|_| self.is_left_out(used, cells)).is_some() { LEFT_OUT } else { weight };
         self.weights.push(if wrong.is_some() { unreadable(weight) } else { weight });
         self.positions.push(position.0 as i128);
         wrong.map_or(Ok(()), Err)
+    }
+
+    /// For a row with an unreadable value, whose placeholder must not decide that. Others are filtered together, when they are cut.
+    fn is_left_out(&self, used: &[UsedColumn], cells: &[SourceCell<'_>]) -> bool {
+        let Some(filter) = &self.table.filter else { return false };
+        let (needed, mut row, mut is_left_out) = (filter.columns(), Vec::new(), false);
+        for (at, column) in self.table.columns.iter().enumerate() {
+            let source = self.source.as_ref().filter(|(of, _)| *of == at);
+            let (cell, mut value) =
+                (source.map_or(cells[at], |(_, name)| SourceCell::Text(name)), BufferedColumn::new(column.kind));
+            if !needed.contains(&at) {
+                value.push_missing(true);
+            } else if !matches!(value.push(column, &used[at].conversion, cell, self.zone), Ok(()) | Err(FitError::Null))
+            {
+                return false;
+            }
+            row.push(value.array(column.kind));
+        }
+        filter.evaluate(&row, |_, matches| is_left_out = matches == Ok(false));
+        is_left_out
+    }
+
+    /// A row over which the table's `where` cannot be computed counts as unreadable.
+    fn filter(&mut self, columns: &[ArrayRef], weights: &mut [i64]) {
+        let Some(filter) = &self.table.filter else { return };
+        filter.evaluate(columns, |row, matches| match matches {
+            _ if weights[row] == LEFT_OUT || as_unreadable(weights[row]).is_some() => {}
+            Ok(true) => {}
+            Ok(false) => weights[row] = LEFT_OUT,
+            Err(error) => {
+                weights[row] = unreadable(weights[row]);
+                self.filter_error = Some(format!("the `where` of '{}': {error}", self.table.present_name));
+            }
+        });
+    }
+
+    /// Why `where` made a row of the last cut unreadable.
+    pub fn take_filter_error(&mut self) -> Option<String> {
+        self.filter_error.take()
     }
 
     /// The value of one of a row's key columns, whether the row is kept or not. `None`: it cannot be read.
@@ -188,6 +233,7 @@ impl RowBuffer {
             positions: self.positions.split_off(left),
             partition_of: self.partition_of.split_off(left),
             scratch: Vec::new(),
+            filter_error: None,
             ..*self
         }
     }
@@ -198,16 +244,18 @@ impl RowBuffer {
             return Vec::new();
         }
         let fresh = Self { source: self.source.clone(), ..Self::new(self.table.clone(), self.partitions, self.zone) };
-        let Self { table, columns, weights, positions, partition_of, .. } = std::mem::replace(self, fresh);
+        let Self { table, columns, mut weights, positions, partition_of, .. } = std::mem::replace(self, fresh);
         let kinds = table.columns.iter().map(|column| column.kind);
         let mut arrays: Vec<ArrayRef> =
             columns.into_iter().zip(kinds).map(|(values, kind)| values.array(kind)).collect();
+        self.filter(&arrays, &mut weights);
+        let kept = partition_of.iter().copied().enumerate().filter(|(row, _)| weights[*row] != LEFT_OUT);
+        let (order, starts) = order(kept, self.partitions);
         arrays.push(Arc::new(Int64Array::from(weights)));
         let positions = Decimal128Array::from(positions).with_precision_and_scale(38, 0);
         arrays.push(Arc::new(positions.expect("a position has at most 38 digits")));
         let rows = RecordBatch::try_new(body_schema(&table, true, true), arrays)
             .expect("columns were made by the schema, one value each per row");
-        let (order, starts) = order(&partition_of, self.partitions);
         let rows = take_record_batch(&rows, &UInt32Array::from(order)).expect("every index is that of a row");
         let ranges = starts.windows(2).map(|ends| ends[0] as usize..ends[1] as usize).enumerate();
         let part = |(index, range): (usize, std::ops::Range<usize>)| {
@@ -220,17 +268,17 @@ impl RowBuffer {
     }
 }
 
-/// Counting sort. Returns the row indexes ordered by partition, and where each partition starts among them.
-fn order(partition_of: &[u16], partitions: u16) -> (Vec<u32>, Vec<u32>) {
+/// Counting sort of rows with their partitions. Returns their indexes ordered by partition, and where each partition starts among them.
+fn order(rows: impl Iterator<Item = (usize, u16)> + Clone, partitions: u16) -> (Vec<u32>, Vec<u32>) {
     let mut starts = vec![0u32; usize::from(partitions) + 1];
-    partition_of.iter().for_each(|partition| starts[usize::from(*partition) + 1] += 1);
+    rows.clone().for_each(|(_, partition)| starts[usize::from(partition) + 1] += 1);
     for index in 1..starts.len() {
         starts[index] += starts[index - 1];
     }
     let mut free = starts.clone();
-    let mut order = vec![0; partition_of.len()];
-    for (row, partition) in partition_of.iter().enumerate() {
-        let place = &mut free[usize::from(*partition)];
+    let mut order = vec![0; starts[usize::from(partitions)] as usize];
+    for (row, partition) in rows {
+        let place = &mut free[usize::from(partition)];
         order[*place as usize] = row as u32;
         *place += 1;
     }

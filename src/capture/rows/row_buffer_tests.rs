@@ -1,6 +1,8 @@
 use holdfast_model::id::partition_of_text;
 use holdfast_model::rows::{POSITION, WEIGHT};
 use holdfast_model::schema::TableConfig;
+use holdfast_model::table_filter::TableFilter;
+use holdfast_model::window::Calendar;
 
 use super::*;
 use crate::binlog::column_mapping::ColumnMapping;
@@ -133,4 +135,37 @@ fn a_null_in_a_column_that_forbids_it_is_an_error_with_the_column() {
     let cells =
         [SourceCell::Int(1), SourceCell::Null, SourceCell::Null, SourceCell::Null, SourceCell::Null, SourceCell::Null];
     assert_eq!(buffer.push(&mapping.used, &cells, 1, Position(1)), Err((1, FitError::Null)));
+}
+
+/// The ids and weights of the rows that are cut. Each row is given by its shop and its amount.
+fn filtered(condition: &str, rows: &[(Option<&str>, i128)]) -> (Vec<(i64, i64)>, Option<String>) {
+    let filter = TableFilter::new(condition, &table(), &Calendar::utc()).expect("a condition");
+    let mut table = Arc::unwrap_or_clone(table());
+    table.filter = Some(filter);
+    let (used, mut buffer) = (mapping(&table).used, RowBuffer::new(table.into(), 1, Tz::UTC));
+    for (id, (shop, unscaled)) in (0..).zip(rows) {
+        let mut cells = [SourceCell::Null; 6];
+        (cells[0], cells[1]) = (SourceCell::Int(id), shop.map_or(SourceCell::Null, SourceCell::Text));
+        cells[2] = SourceCell::Decimal { unscaled: *unscaled, scale: 0 };
+        let _ = buffer.push(&used, &cells, -1, Position(id as u128 + 1));
+    }
+    let rows = buffer.cut().remove(0).rows;
+    let [ids, weights] = ["id", WEIGHT].map(|name| rows[name].as_primitive::<Int64Type>().values().to_vec());
+    (ids.into_iter().zip(weights).collect(), buffer.take_filter_error())
+}
+
+#[test]
+fn i2_an_unreadable_row_is_left_out_only_by_values_that_can_be_read() {
+    let (too_large, missing) = (10_i128.pow(15), unreadable(-1));
+    let rows = [(Some("a"), 5), (Some("b"), 0), (None, 5), (Some("b"), too_large), (Some(""), 5)];
+    assert_eq!(filtered("amount > 0", &rows).0, [(0, -1), (2, missing), (3, missing), (4, -1)]);
+    assert_eq!(filtered("shop <> 'b'", &rows).0, [(0, -1), (4, -1)]);
+    assert_eq!(filtered("shop is null", &rows).0, [(2, missing)]);
+}
+
+#[test]
+fn i2_a_row_that_where_cannot_be_computed_over_is_missing_and_hides_no_other() {
+    let (rows, error) = filtered("cast(shop as int) > 1", &["1", "2", "x", "3", "0"].map(|shop| (Some(shop), 5)));
+    assert_eq!(rows, [(1, -1), (2, unreadable(-1)), (3, -1)]);
+    assert!(error.is_some_and(|error| error.contains("'x' is not a valid")));
 }

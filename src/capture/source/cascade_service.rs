@@ -166,6 +166,7 @@ impl ChildLookup<'_> {
             && logged.and_then(weights).unwrap_or_default().iter().all(|weight| as_unreadable(*weight).is_none());
         let has_all = are_readable && needed == Day::MIN && (places.deleted_keys.is_empty() || !table.has_owner());
         let is_parent = self.cut.deleting_links(self.child).next().is_some();
+        ensure!(table.filter.is_none() || !is_parent, "rows that its `where` leaves out may have children");
         ensure!(has_all || !is_parent, "some of its rows are expired, erased or unreadable, and may have children");
         Ok(())
     }

@@ -33,6 +33,7 @@ pub fn rules(captured: &CapturedTable) -> u64 {
     }
     described.extend(captured.shard.iter().flat_map(|shard| shard.names.join("/").into_bytes()));
     described.extend(captured.table.widened().bytes());
+    described.extend(captured.table.filter.iter().flat_map(|filter| filter.meaning().bytes()));
     xxh3_64(&described)
 }
 
@@ -83,7 +84,7 @@ pub fn tables_to_read(
             // Without a reading, these hold for changes from now on.
             () if !can_read => continue,
             () if read_by != Some(rules(captured)) => {
-                "is read from other tables or columns, or has a different archiving rule"
+                "is read from other tables or columns, or has a different archiving rule or `where`"
             }
             () if is_moved && defined(log, captured).any(DefinedTable::has_local_times) => {
                 "has another zone for its datetime values, or other rules for it"

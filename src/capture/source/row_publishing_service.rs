@@ -119,8 +119,11 @@ impl RowPublishing {
         let rows = buffer.size().rows as u64;
         let label = SourceLabel { source: worker.parts.source.name.clone() };
         worker.parts.metrics.changes_ingested.get_or_create(&label).inc_by(rows);
-        worker.report.send_modify(|report| report.changes += rows);
         let cut = buffer.cut();
+        worker.report.send_modify(|report| {
+            report.changes += rows;
+            report.unreadable = buffer.take_filter_error().or(report.unreadable.take());
+        });
         match comparison {
             Some(comparison) => {
                 comparison

@@ -245,7 +245,7 @@ impl Partition {
             is_inherited: self.has_inherited_sink(),
         };
         for (batch, upsert) in chunk.batches.iter().zip(upserts) {
-            let generation = self.state.compare_generation(&batch.header.source);
+            let generation = self.state.compare_generation(&self.catalog, &batch.header);
             if let Some(note) = GapNote::from_batch(batch) {
                 if generation.is_ge() {
                     if let Some(watermark_ms) = note.watermark_ms() {

@@ -200,14 +200,14 @@ impl AggregateState {
         replay: ReplayContext,
     ) -> Result<Option<u64>, CountError> {
         let header = &batch.header;
-        match self.compare_generation(&header.source) {
+        match self.compare_generation(catalog, header) {
             Ordering::Less => {
                 self.applied.add(&header.source, FULL_SPAN, header.seen_ms(replay.at_ms));
                 return Ok(None);
             }
             Ordering::Equal => {}
             Ordering::Greater => {
-                self.begin_anew(&header.source, &header.table);
+                self.begin_anew(catalog, &header.source, &header.table);
                 // An earlier owner may have shown rows that will never count here. So it is with a seal, below.
                 self.is_rewritten |= replay.is_inherited;
             }
@@ -258,9 +258,28 @@ impl AggregateState {
     }
 
     /// Compares the generation of a captured stream's batch with the newest one that is known. Equal for all others.
-    pub fn compare_generation(&self, source: &SourceId) -> Ordering {
-        let Some((stream, generation)) = source.captured() else { return Ordering::Equal };
-        self.applied.newest_generation(stream).map_or(Ordering::Equal, |newest| generation.cmp(&newest))
+    pub fn compare_generation(&self, catalog: &Catalog, header: &BatchHeader) -> Ordering {
+        let Some((stream, generation)) = header.source.captured() else { return Ordering::Equal };
+        if let Some(newest) = self.applied.newest_generation(stream) {
+            return generation.cmp(&newest);
+        }
+        // The stream has a new name. With a lower generation, as of a renamed source, it brings a difference.
+        let former = self.former_streams(catalog, &header.table).map(|(_, generation)| generation).max();
+        former.map_or(Ordering::Equal, |former| generation.cmp(&former).max(Ordering::Equal))
+    }
+
+    /// The captured streams that a table has had, with their generations. None if it has rows that one source cannot give again.
+    fn former_streams<'a>(
+        &'a self,
+        catalog: &Catalog,
+        table: &'a str,
+    ) -> impl Iterator<Item = (&'a str, u32)> + use<'a> {
+        let is_replaceable =
+            catalog.table(table).is_some_and(|it| it.source_column().is_none() && !it.history.outlives_source());
+        self.tables
+            .iter()
+            .filter(move |(_, of)| is_replaceable && ***of == *table)
+            .filter_map(|(source, _)| source.captured())
     }
 
     /// Has a later incarnation taken this one's place? Then it says nothing of how far its table was read, as little as an older generation.
@@ -270,7 +289,7 @@ impl AggregateState {
 
     /// The rows of a captured table were read again: takes back what its older generations brought. They are complete
     /// from now on, so that nothing of them counts or is missing any more.
-    fn begin_anew(&mut self, source: &SourceId, table: &str) {
+    fn begin_anew(&mut self, catalog: &Catalog, source: &SourceId, table: &str) {
         let cleared = self.fold.clear(table);
         self.backfill.begin_anew(&cleared);
         self.replaced.add(self.archive.clear(table));
@@ -279,8 +298,9 @@ impl AggregateState {
         self.replaced.add(files);
         self.ledger.begin_anew(table);
         self.receipts.pushed_tables.remove(table);
-        let stream = source.captured().map(|(stream, _)| stream);
-        let is_old = |known: &&SourceId| known.captured().map(|(stream, _)| stream) == stream;
+        let streams = self.former_streams(catalog, table).chain(source.captured());
+        let streams: BTreeSet<&str> = streams.map(|(stream, _)| stream).collect();
+        let is_old = |known: &&SourceId| known.captured().is_some_and(|(stream, _)| streams.contains(stream));
         let old: Vec<SourceId> = self.applied.iter().map(|(source, _)| source).filter(is_old).cloned().collect();
         old.iter().for_each(|source| self.applied.add(source, FULL_SPAN, 0));
     }

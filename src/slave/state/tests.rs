@@ -200,3 +200,20 @@ proptest! {
         prop_assert_eq!(read(&catalog, &mut state), sample::truth(&catalog, counted));
     }
 }
+
+#[test]
+fn i3_a_table_that_is_read_from_scratch_under_another_name_counts_once() {
+    let (catalog, changes) = (sample::catalog(), Vec::from_iter((0..30).map(Change::arbitrary)));
+    // Without a later generation, the second stream brings a difference.
+    for (second, counted) in [(6, 10..20), (5, 0..30), (0, 0..30)] {
+        let mut state = AggregateState::new(&catalog);
+        for (name, generation, from) in
+            [("old/shop.orders", 5_u64, 0), ("new/shop.orders", second, 10), ("old/shop.orders", 5, 20)]
+        {
+            let stream = SourceId::Stream { name: name.into(), incarnation: generation << 32 | 1 };
+            let batch = sample::batch(&catalog, &stream, from as u64, &changes[from..from + 10]);
+            state.count(&catalog, (&batch, None), NEW_CHUNK).expect("it counts");
+        }
+        assert_eq!(read(&catalog, &mut state), sample::truth(&catalog, changes[counted].iter()));
+    }
+}

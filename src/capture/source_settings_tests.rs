@@ -35,7 +35,7 @@ fn tables_are_found_by_name_or_by_into_and_errors_give_the_key() {
         (&["shop_%.orders_%", "!shop_%.%_tmp", "old.bestellungen"], Some("orders"), "shop_%.orders_%"),
     ] {
         let found = captured_tables(&source(tables, into), &catalog()).expect("a table");
-        assert_eq!((found.len(), found[0].stream(), &*found[0].table.name), (1, stream, "orders"));
+        assert_eq!((found.len(), &*found[0].stream(), &*found[0].table.name), (1, stream, "orders"));
     }
     for (tables, into, key, part) in [
         (&["orders"][..], None, "tables", "not of the form database.table"),

@@ -62,12 +62,19 @@ fn rows_enter_and_leave_a_table_by_its_where_also_after_that_has_changed() {
     assert_eq!(shop.run(&["verify"]).0, 0);
 
     let second = "shop > 4 and amount < 12";
+    let before = shop.total();
+    shop.database.sql("alter user holdfast@'127.0.0.1' account lock; kill user holdfast");
     shop.edit_and_apply(&shop.config.replace(first, second));
+    eventually("the former rows are not exact", LONG, || shop.answer() == Some((before, false)));
+    shop.database.sql("alter user holdfast@'127.0.0.1' account unlock");
     has_rows_where(&shop, second);
-    shop.server.kill();
-    shop.sandbox.configure(&shop.config);
-    shop.server = shop.sandbox.start();
+    shop.edit_and_apply(&shop.config);
     has_rows_where(&shop, first);
+    shop.server.kill();
+    shop.sandbox.configure(&shop.config.replace(first, second));
+    shop.server = shop.sandbox.start();
+    has_rows_where(&shop, second);
+    assert_eq!(shop.run(&["verify"]).0, 0);
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! The `[[table]]`s of a source, and which tables of the database bring their rows. Pure.
 //!
-//! Invariant: the name of a `[[table]]`'s stream never changes while its first entry in `tables` stays the same.
+//! Invariant: the name of a `[[table]]`'s stream never changes while its first entry in `tables` and its `where` stay the same.
 
 use std::sync::Arc;
 
 use holdfast_model::schema::Table;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::shard::SourceShard;
 use super::table_names::{NameCase, TableName, TablePattern};
@@ -22,9 +23,10 @@ pub struct CapturedTable {
 }
 
 impl CapturedTable {
-    /// The name of the rows' stream, after that of the source.
-    pub fn stream(&self) -> &str {
-        &self.patterns[0].text
+    /// The name of the rows' stream, after that of the source. Another `where` gives another one, so answers say that it was not read yet.
+    pub fn stream(&self) -> String {
+        let filter = self.table.filter.as_ref().map(|it| format!(" where {:016x}", xxh3_64(it.meaning().as_bytes())));
+        self.patterns[0].text.clone() + &filter.unwrap_or_default()
     }
 
     pub fn ancestors(&self) -> impl Iterator<Item = &Self> {

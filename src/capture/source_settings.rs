@@ -132,6 +132,10 @@ pub fn captured_tables(
     for pattern in chosen {
         let name = source.into.as_ref().unwrap_or(&pattern.name.table);
         let table = catalog.table(name).ok_or_else(|| match &source.into {
+            _ if catalog.is_dropped(name) => wrong(format!(
+                "[[table]] '{name}' is dropped; take it out of `tables`, or mark source '{}' with dropped = true",
+                source.name
+            )),
             Some(into) => ("into", format!("there is no [[table]] named '{into}'")),
             None => wrong(format!(
                 "there is no [[table]] named '{name}' for '{}'; `into` names the [[table]] of tables with other names",
@@ -154,7 +158,7 @@ pub fn captured_tables(
         }
     }
     if tables.is_empty() {
-        return Err(wrong("no table is named".into()));
+        return Err(wrong("no table is named; to end a source, mark it with dropped = true".into()));
     }
     tables.iter_mut().for_each(|table| table.patterns.extend(excluded.iter().cloned()));
     Ok(tables.iter().map(|table| with_ancestors(table, &tables, catalog)).collect())

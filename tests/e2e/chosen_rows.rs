@@ -142,6 +142,11 @@ fn a_metric_moves_to_a_second_table_of_the_same_rows_with_another_time_and_owner
         assert!([before, after].contains(&total), "{total}");
         total == after
     });
+    let moved =
+        both.replace("table = \"orders\"", "table = \"payments\"").replacen("key =", "dropped = true\nkey =", 1);
+    assert!(shop.apply(&moved).1.contains("mark source 'db' with dropped = true"));
+    let moved = moved.replacen("kind =", "dropped = true\nkind =", 1);
+    eventually("the old table is dropped", LONG, || shop.apply(&moved).0 == 0);
     shop.database.sql("update shop.orders set paid = null where id < 50");
     agrees(&shop, "select sum(total) from sales_day where payee = 7 and window_start = '2026-03-04'", paid);
 }

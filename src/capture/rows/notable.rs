@@ -4,10 +4,15 @@
 
 use std::sync::Arc;
 
+use arrow::array::{ArrayRef, AsArray};
+use arrow::datatypes::Int64Type;
 use holdfast_model::schema::Table;
 
 use super::cell::SourceCell;
 use super::table_names::TableName;
+
+pub const UNREADABLE_ROW: &str =
+    "a row has a value that cannot be read; it is missing until it is repaired in the source";
 
 /// Of each kind the last one.
 #[derive(Debug, Default)]
@@ -35,4 +40,14 @@ pub fn row_name(name: &TableName, table: &Table, cells: &[SourceCell<'_>]) -> St
         "{name}, {}",
         table.key.iter().filter(|at| !table.columns[**at].is_source_name()).map(key).collect::<Vec<_>>().join(", ")
     )
+}
+
+/// As `row_name`, of converted values. Only ints and texts are named.
+pub fn converted_row_name(table: &Table, columns: &[ArrayRef], row: usize) -> String {
+    let key = |at: &usize| {
+        let int = columns[*at].as_primitive_opt::<Int64Type>().map(|values| SourceCell::Int(values.value(row)));
+        let cell = int.or_else(|| Some(SourceCell::Text(columns[*at].as_string_opt::<i32>()?.value(row))))?;
+        Some(format!(", {}={}", table.columns[*at].name, cell.shown()))
+    };
+    table.present_name.to_string() + &table.key.iter().filter_map(key).collect::<String>()
 }

@@ -19,6 +19,7 @@ use holdfast_model::zone::Tz;
 use super::buffered_column::BufferedColumn;
 use super::cell::SourceCell;
 use super::column_conversion::{FitError, UsedColumn};
+use super::notable::converted_row_name;
 use crate::position::LogPlace;
 
 /// Memory of a row besides its values.
@@ -161,7 +162,7 @@ impl RowBuffer {
             Ok(false) => weights[row] = LEFT_OUT,
             Err(error) => {
                 weights[row] = unreadable(weights[row]);
-                self.filter_error = Some(format!("the `where` of '{}': {error}", self.table.present_name));
+                self.filter_error = Some(format!("{}: where: {error}", converted_row_name(&self.table, columns, row)));
             }
         });
     }

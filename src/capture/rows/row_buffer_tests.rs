@@ -167,5 +167,5 @@ fn i2_an_unreadable_row_is_left_out_only_by_values_that_can_be_read() {
 fn i2_a_row_that_where_cannot_be_computed_over_is_missing_and_hides_no_other() {
     let (rows, error) = filtered("cast(shop as int) > 1", &["1", "2", "x", "3", "0"].map(|shop| (Some(shop), 5)));
     assert_eq!(rows, [(1, -1), (2, unreadable(-1)), (3, -1)]);
-    assert!(error.is_some_and(|error| error.contains("'x' is not a valid")));
+    assert!(error.is_some_and(|error| error.contains("orders, id=2: where: 'x' is not a valid")));
 }

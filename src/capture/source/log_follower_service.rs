@@ -24,6 +24,7 @@ use crate::interface::{CutChanges, FollowedTable, LogEndMark, LoggedTables, Sour
 use crate::position::{LogPlace, without_time};
 use crate::rows::batch_cutter::{BatchCutter, OutgoingBatch};
 use crate::rows::captured_table::CapturedTable;
+use crate::rows::notable::UNREADABLE_ROW;
 use crate::rows::row_buffer::PartitionBuffer;
 
 /// An idle source saves a checkpoint only after this many save intervals: about once a minute.
@@ -358,7 +359,7 @@ impl LogFollower {
         let changes = std::mem::take(&mut self.unreported_changes);
         let unreadable = self.unreadable.take();
         if let Some(row) = &unreadable {
-            warn!(row, "a row has a value that cannot be read; it is missing until it is repaired in the source");
+            warn!(row, "{UNREADABLE_ROW}");
         }
         report.send_modify(|report| {
             report.changes += changes;

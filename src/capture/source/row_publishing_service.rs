@@ -28,7 +28,7 @@ use crate::rows::batch_cutter::BatchCutter;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::cell::SourceCell;
 use crate::rows::column_conversion::UsedColumn;
-use crate::rows::notable::unreadable_row;
+use crate::rows::notable::{UNREADABLE_ROW, unreadable_row};
 use crate::rows::row_buffer::{PartitionBuffer, RowBuffer};
 use crate::rows::table_names::TableName;
 
@@ -111,18 +111,22 @@ impl RowPublishing {
         index: usize,
     ) -> Result<(), WorkError> {
         let may_remove = self.tables[index].comparison.is_some();
-        snapshot.read(number, &mut PublishingSink { publishing: self, worker, index }, may_remove).await
+        snapshot
+            .read(number, &mut PublishingSink { publishing: self, worker, index, unreadable: None }, may_remove)
+            .await
     }
 
-    async fn cut(&mut self, worker: &SourceWorker, index: usize) -> Result<(), WorkError> {
+    async fn cut(&mut self, worker: &SourceWorker, index: usize, unreadable: Option<String>) -> Result<(), WorkError> {
         let ReadTable { buffer, comparison, .. } = &mut self.tables[index];
         let rows = buffer.size().rows as u64;
         let label = SourceLabel { source: worker.parts.source.name.clone() };
         worker.parts.metrics.changes_ingested.get_or_create(&label).inc_by(rows);
         let cut = buffer.cut();
+        let unreadable = unreadable.or(buffer.take_filter_error());
+        unreadable.iter().for_each(|row| warn!(row, "{UNREADABLE_ROW}"));
         worker.report.send_modify(|report| {
             report.changes += rows;
-            report.unreadable = buffer.take_filter_error().or(report.unreadable.take());
+            report.unreadable = unreadable.or(report.unreadable.take());
         });
         match comparison {
             Some(comparison) => {
@@ -220,6 +224,8 @@ struct PublishingSink<'a> {
     publishing: &'a mut RowPublishing,
     worker: &'a SourceWorker,
     index: usize,
+    /// The last such row since the last cut.
+    unreadable: Option<String>,
 }
 
 impl SnapshotSink for PublishingSink<'_> {
@@ -228,13 +234,12 @@ impl SnapshotSink for PublishingSink<'_> {
         *last = last.plus(1);
         let buffer = &mut tables[self.index].buffer;
         if let Err((column, error)) = buffer.push(used, cells, 1, *last) {
-            let row = unreadable_row(table, buffer.table(), cells, column, &error);
-            self.worker.report.send_modify(|report| report.unreadable = Some(row));
+            self.unreadable = Some(unreadable_row(table, buffer.table(), cells, column, &error));
         }
         self.worker.parts.settings.is_full(buffer.size())
     }
 
     fn flush(&mut self) -> Work<'_, ()> {
-        Box::pin(self.publishing.cut(self.worker, self.index))
+        Box::pin(self.publishing.cut(self.worker, self.index, self.unreadable.take()))
     }
 }

@@ -42,9 +42,9 @@ pub fn find_table(catalog: &Catalog, name: &str) -> Result<Arc<Table>, Problem> 
         Problem::new(StatusCode::NOT_FOUND, "unknown-table", "Unknown table", detail).with("tables", known)
     })?;
     match catalog.stream(&table.name).filter(|_| table.history.captured_from().is_none()) {
-        None if table.filter.is_some() => {
+        _ if table.filter.is_some() => {
             let detail = format!(
-                "'{}' has a `where`, which is only for captured rows; move it to the metrics",
+                "'{}' has a `where`, so it takes only captured rows; for others, move that to the metrics",
                 table.present_name
             );
             Err(Problem::new(StatusCode::CONFLICT, "captured-table", "Captured table", detail))

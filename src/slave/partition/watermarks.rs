@@ -17,6 +17,9 @@ pub struct Watermarks {
     /// `None`: all tables are captured.
     pushed_ms: Option<i64>,
     captured_ms: BTreeMap<Arc<str>, i64>,
+    /// Of an earlier owner whose feeds are all replaced. Without any time no record is written, and its last one would stay exact.
+    #[serde(skip)]
+    former_ms: Option<i64>,
 }
 
 impl Watermarks {
@@ -24,11 +27,14 @@ impl Watermarks {
         let streams = catalog.tables().iter().map(|table| catalog.streams(&table.name));
         let takes_exports = catalog.tables().iter().any(|table| table.history.captured_from().is_some());
         let pushed_ms = (takes_exports || streams.clone().any(|mut all| all.next().is_none())).then_some(0);
-        Self { pushed_ms, captured_ms: streams.flatten().map(|stream| (stream.clone(), 0)).collect() }
+        Self { pushed_ms, former_ms: None, captured_ms: streams.flatten().map(|stream| (stream.clone(), 0)).collect() }
     }
 
     /// Takes over an earlier owner's watermarks. A new feed has none yet, and a removed one holds nothing back.
     pub fn resume(&mut self, found: &Self) {
+        if self.captured_ms.keys().all(|stream| !found.captured_ms.contains_key(stream)) {
+            self.former_ms = found.captured_ms.values().copied().filter(|at_ms| *at_ms > 0).min();
+        }
         if let (Some(ours), Some(theirs)) = (&mut self.pushed_ms, found.pushed_ms) {
             *ours = theirs.max(*ours);
         }
@@ -60,7 +66,7 @@ impl Watermarks {
 
     /// Watermarks only grow, so one from a wrong clock would vouch for rows that have not come yet (design I15).
     pub fn forget_future(&mut self, now_ms: i64) {
-        let all = self.pushed_ms.iter_mut().chain(self.captured_ms.values_mut());
+        let all = self.pushed_ms.iter_mut().chain(self.captured_ms.values_mut()).chain(&mut self.former_ms);
         all.filter(|at_ms| at_ms.saturating_sub(now_ms) > CLOCK_OFF_MAX_MS).for_each(|at_ms| *at_ms = 0);
     }
 
@@ -74,7 +80,7 @@ impl Watermarks {
                 source: SourceId::Stream { name: stream.clone(), incarnation: 0 },
                 ..Missing::of_table(&table.name, None, None, "its source has not read it yet")
             });
-        (known.min().map_or(0, |before_ms| (before_ms - 1).max(0)), unread.collect())
+        (known.min().or(self.former_ms.as_ref()).map_or(0, |before_ms| (before_ms - 1).max(0)), unread.collect())
     }
 
     /// As `as_of_ms`, for pushed rows alone.

@@ -109,12 +109,7 @@ def check_services(binary, archive, scratch, say, tell):
 
 
 def verify(node):
-    """On a busy machine a verification may end without a verdict. A difference is never asked about twice."""
-    for _ in range(3):
-        done = run(node.binary, "verify", "--server", node.url)
-        if "not verified: mq does not have the latest changes" not in done.stdout + done.stderr:
-            break
-    return done
+    return run(node.binary, "verify", "--server", node.url)
 
 
 def repair_timeless(node, stored, say):
@@ -128,8 +123,10 @@ def repair_timeless(node, stored, say):
 
 def go_on(binary, stored, services, say, tell, *, lacks_timeless):
     opened = now()
+    # Verification needs mq's batches since it began. The stored configuration keeps them for two seconds.
+    keep = {"HOLDFAST_GATE__MQ_KEEP": "1h"} if lacks_timeless else {}
     # No incident may occur, but a broker that has just started on a busy machine is silent for longer than the default.
-    node = Node(binary, stored.folder, HOLDFAST_BREAKER__SILENCE="10s")
+    node = Node(binary, stored.folder, HOLDFAST_BREAKER__SILENCE="10s", **keep)
     try:
         tell("ready")
         check_answers(node, stored.answers, opened, say)

@@ -35,7 +35,7 @@ impl FirstRows {
         // A request is never empty. Of streams, the longest is least likely to be.
         match spans.max_by_key(|(source, span)| (matches!(source, SourceId::Request(_)), span.to.0 - span.from.0)) {
             Some((source, span)) => Some(Self { source: source.clone(), span }),
-            // No batch is this one, since no replay could show that it has the forgotten ones.
+            // A placeholder that no batch matches: a replay could not prove that it has the pruned requests.
             None => {
                 has_pruned.then(|| Self { source: SourceId::Request(0), span: Span::new(Position::ZERO, Position(1)) })
             }

@@ -1,4 +1,4 @@
-//! Lets tasks ask the masters. They are made before the node's membership, which owns them.
+//! Lets tasks ask the masters. It is connected later, since tasks are made before the `Member` that owns them.
 //!
 //! Invariant: a request ends within its timeout, and keeps no stopped node alive.
 

@@ -71,7 +71,7 @@ impl TierAccess {
         let working: BTreeSet<Tier> =
             self.0.iter().filter(|(_, it)| it.works(now_ms)).map(|((_, tier), _)| *tier).collect();
         for ((_, tier), access) in &mut self.0 {
-            // One broken link between three machines leaves two of them without a broker each. The other tiers' fallbacks lose less.
+            // mq counts even while it is degraded: one broken link leaves two of three machines without a broker each.
             let is_in_use = *tier == Tier::Mq || catalog.tier(*tier).mode == Mode::Normal;
             let works_for_others = working.contains(tier) && is_in_use;
             access.is_cut_off |= access.keeps_failing(now_ms) && works_for_others;

@@ -256,7 +256,7 @@ impl SinkWriter {
         self.retry.retry_now();
     }
 
-    /// The pauses have grown while this owner lacked what was announced.
+    /// Ends the backoff once this owner has counted what its predecessors announced here.
     pub fn retry_if_counted(&mut self, state: &AggregateState) {
         if !self.is_owned() && self.deficit.as_ref().is_some_and(|deficit| deficit.missing(state).is_empty()) {
             self.retry_now();

@@ -30,7 +30,7 @@ pub enum Input {
         at_ms: i64,
     },
     SnapshotRead(Result<Option<Snapshot>, TierError>),
-    /// In place of `SnapshotRead`, before there is a baseline: there is none, though the masters know of these rows.
+    /// In place of a new owner's `SnapshotRead`: there is no snapshot, though the masters know of these rows.
     SnapshotAbsent(FirstRows),
     HeadRead(Result<Head, TierError>),
     Rewound(Result<(), TierError>),

@@ -17,7 +17,7 @@ pub struct Watermarks {
     /// `None`: all tables are captured.
     pushed_ms: Option<i64>,
     captured_ms: BTreeMap<Arc<str>, i64>,
-    /// Of an earlier owner whose feeds are all replaced. Without any time no record is written, and its last one would stay exact.
+    /// The previous owner's watermark, if all its streams were replaced. A record needs a time, and the old one must not stay exact.
     #[serde(skip)]
     former_ms: Option<i64>,
 }

@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::block::{Day, MetricTableId};
 use super::id::SourceId;
+use super::inheritance::Inheritance;
 use super::metric::{Metric, MetricConfig, MetricError, MetricTable};
 use super::schema::{Column, SchemaError, Table, TableConfig, is_plain_name};
 use super::table_filter::TableFilter;
@@ -177,7 +178,7 @@ impl Catalog {
         }
         let Column { name, kind, .. } = &child.columns[link.column];
         match parent.key.iter().any(|column| parent.columns[*column].kind == *kind) {
-            true => Ok(()),
+            true => Inheritance::between(child, parent).map(drop),
             false => Err(format!("'{name}' is {kind}, and the key of '{}' has no such column", link.table)),
         }
     }

@@ -25,6 +25,7 @@ pub mod gap_note;
 pub mod growth;
 pub mod id;
 pub mod incident;
+pub mod inheritance;
 pub mod joined_rows;
 pub mod later_columns;
 pub mod left_out;

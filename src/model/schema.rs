@@ -163,16 +163,32 @@ pub struct Column {
     pub added: bool,
     /// Nothing can name it, and new rows have null in it.
     pub dropped: bool,
+    /// Its values are those of the parent's row, and `from` names a column of the parent.
+    pub inherited: bool,
 }
 
 impl Column {
     fn no_time() -> Self {
         let (name, kind) = (NO_TIME.to_owned(), ColumnType::Date);
-        Self { name, was: None, from: Vec::new(), first_type: None, kind, nullable: true, added: false, dropped: true }
+        Self {
+            name,
+            was: None,
+            from: Vec::new(),
+            first_type: None,
+            kind,
+            nullable: true,
+            added: false,
+            dropped: true,
+            inherited: false,
+        }
     }
 
     pub fn first_name(&self) -> &str {
         self.was.as_deref().unwrap_or(&self.name)
+    }
+
+    pub fn is_inherited(&self) -> bool {
+        self.inherited && !self.dropped
     }
 
     pub fn is_source_name(&self) -> bool {
@@ -235,6 +251,10 @@ impl Table {
     /// Does the partition column say whose rows they are? Only then tokens' keys and deleted keys mean its values.
     pub fn has_owner(&self) -> bool {
         self.has_owner
+    }
+
+    pub fn inherits(&self) -> bool {
+        self.columns.iter().any(Column::is_inherited)
     }
 
     pub fn source_column(&self) -> Option<usize> {
@@ -379,6 +399,8 @@ fn shared_name(columns: &[Column]) -> Option<(&str, &str, &str)> {
         let is_other = |other: &&Column| {
             !other.dropped
                 && !column.dropped
+                && !other.inherited
+                && !column.inherited
                 && other.name != column.name
                 && (other.name == *name || other.from.contains(name))
         };
@@ -404,12 +426,16 @@ fn read_columns(config: &TableConfig) -> Result<Vec<Column>, String> {
             let remedy = "letters, digits and underscores; another name in files goes into its 'from'";
             return Err(format!("'{name}' is not a name: {remedy}"));
         }
-        let ColumnConfig { kind, first_type, from, was, added, dropped } =
+        let ColumnConfig { kind, first_type, from, was, added, dropped, inherited } =
             ColumnConfig::read(column).map_err(|reason| format!("column '{name}': {reason}"))?;
         if let Some(first) = first_type.filter(|first| !kind.holds(*first)) {
             return Err(format!("column '{name}': {kind} is no wider form of its first_type, {first}"));
         }
-        columns.push(Column { name: name.clone(), was, from, kind, first_type, nullable: true, added, dropped });
+        if inherited && !dropped && config.parent.is_none() {
+            return Err(format!("column '{name}' is inherited, and the table has no `parent`"));
+        }
+        let name = name.clone();
+        columns.push(Column { name, was, from, kind, first_type, nullable: true, added, dropped, inherited });
     }
     columns.extend(config.time.is_none().then(Column::no_time));
     columns.sort_by_key(|column| column.added);

@@ -62,8 +62,8 @@ impl From<&Table> for TableConfig {
     fn from(table: &Table) -> Self {
         let name = |index: usize| table.columns[index].name.clone();
         let column = |column: &Column| {
-            let Column { name, was, from, kind, added, dropped, .. } = column.clone();
-            let long = ColumnConfig { kind, first_type: None, from, was, added, dropped };
+            let Column { name, was, from, kind, added, dropped, inherited, .. } = column.clone();
+            let long = ColumnConfig { kind, first_type: None, from, was, added, dropped, inherited };
             (name, toml::Value::try_from(long).expect("plain values are TOML"))
         };
         Self {
@@ -195,6 +195,8 @@ pub(super) struct ColumnConfig {
     pub added: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dropped: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub inherited: bool,
 }
 
 impl ColumnConfig {
@@ -207,6 +209,7 @@ impl ColumnConfig {
                 was: None,
                 added: false,
                 dropped: false,
+                inherited: false,
             }),
             toml::Value::Table(long) => {
                 let mut long = long.clone();

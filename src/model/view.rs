@@ -14,6 +14,9 @@ pub struct View {
     /// The result's column that says whose rows they are. `None`: only callers with all keys may read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// It adds looked-up columns to a metric table, and counts as one: for scopes, alerts and precomputation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub metric: bool,
 }
 
 pub(super) fn changes(before: &[View], now: &[View]) -> Vec<DescribedChange> {

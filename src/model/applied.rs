@@ -200,10 +200,14 @@ impl Applied {
 
     /// The newest generation that is known of a captured stream.
     pub fn newest_generation(&self, stream: &str) -> Option<u32> {
+        self.newest(stream)?.0.captured().map(|(_, generation)| generation)
+    }
+
+    /// The newest incarnation that is known of a stream.
+    pub fn newest(&self, stream: &str) -> Option<(&SourceId, &Progress)> {
         let name: Arc<str> = stream.into();
         let of = |incarnation| SourceId::Stream { name: name.clone(), incarnation };
-        let (newest, _) = self.sources.range(of(0)..=of(u64::MAX)).next_back()?;
-        newest.captured().map(|(_, generation)| generation)
+        self.sources.range(of(0)..=of(u64::MAX)).next_back()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&SourceId, &Progress)> {

@@ -16,6 +16,7 @@ pub mod catalog;
 pub mod cluster_record;
 pub mod codec;
 pub mod column_name;
+pub mod commit;
 pub mod days;
 pub mod definition_set;
 pub mod expr;

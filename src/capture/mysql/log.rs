@@ -24,7 +24,7 @@ use crate::blocking_error::{BlockingError, WorkError};
 use crate::cascade::parent_deletes::{ParentDeletes, cascade_links};
 use crate::checkpoint::LogCheckpoint;
 use crate::interface::{CutChanges, FollowedTable, LogEndMark, LoggedTables, Published, SourceLog, Work};
-use crate::position::LogPlace;
+use crate::position::{LogPlace, without_time};
 use crate::rows::table_names::NameCase;
 
 /// The most events read in a row before publishing and saving get a turn.
@@ -184,6 +184,7 @@ impl SourceLog for MysqlLog {
         }
         CutChanges {
             to,
+            is_commit: without_time(to) == reader.resume().position(),
             rows: reader.cut(to),
             deletes: reader.mapping().parent_deletes.cut(to),
             changes: reader.take_changes(),

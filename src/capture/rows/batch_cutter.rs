@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_model::batch::{Batch, BatchHeader, BatchTime};
+use holdfast_model::commit::CommitMarker;
 use holdfast_model::id::{PartitionId, SourceId};
 use holdfast_model::position::{Position, Span};
 use holdfast_model::rows::{Compression, encode_rows};
@@ -40,13 +41,16 @@ pub struct BatchCutter {
     tables: Vec<SentTable>,
     heartbeat_ms: i64,
     last_heartbeat_ms: i64,
+    /// Each partition's last batch is a commit marker.
+    is_marked: bool,
 }
 
 impl BatchCutter {
     /// Everything up to the position of each table was published before.
     pub fn new(tables: Vec<(SourceId, Arc<Table>, Position)>, partitions: u16, heartbeat_ms: i64) -> Self {
         let sent = |(source, table, from)| SentTable { source, table, sent_to: vec![from; usize::from(partitions)] };
-        Self { tables: tables.into_iter().map(sent).collect(), heartbeat_ms, last_heartbeat_ms: i64::MIN }
+        let tables = tables.into_iter().map(sent).collect();
+        Self { tables, heartbeat_ms, last_heartbeat_ms: i64::MIN, is_marked: false }
     }
 
     /// The id of the table with this index.
@@ -103,6 +107,37 @@ impl BatchCutter {
             }
         }
         outgoing
+    }
+
+    /// As `cut`, for all tables of a source. If `to` is a commit, a marker ends the batches of each partition.
+    pub fn cut_log(
+        &mut self,
+        now_ms: i64,
+        (to, is_commit): (Position, bool),
+        at_ms: i64,
+        parts: Vec<Vec<PartitionBuffer>>,
+        all: bool,
+    ) -> Vec<OutgoingBatch> {
+        // A table that was read again is ahead of the log for a while.
+        let furthest = self.tables.iter().flat_map(|table| &table.sent_to).max();
+        let is_commit = is_commit && furthest.is_some_and(|furthest| *furthest < to);
+        let mut batches = self.cut(now_ms, to, at_ms, parts, all || is_commit && !self.is_marked);
+        self.is_marked = is_commit || self.is_marked && batches.is_empty();
+        if !is_commit {
+            return batches;
+        }
+        // Side by side, a partition's batches mostly reach its owner in one chunk.
+        batches.sort_by_key(|batch| batch.partition);
+        let (mut batches, mut marked) = (batches.into_iter().peekable(), Vec::new());
+        while let Some(mut next) = batches.next() {
+            let OutgoingBatch { table, partition, .. } = next;
+            let is_last = batches.peek().is_none_or(|following| following.partition != partition);
+            let streams = self.tables.iter().map(|sent| (&sent.source, sent.sent_to[usize::from(partition.0)]));
+            let marker = is_last.then(|| CommitMarker::new(streams).put_behind(&mut next.batch)).flatten();
+            marked.push(next);
+            marked.extend(marker.map(|batch| OutgoingBatch { table, partition, batch, changes: 0 }));
+        }
+        marked
     }
 
     /// An empty batch with this span for every table and partition. It does not change where the next span begins.

@@ -54,3 +54,23 @@ fn partitions_without_rows_get_heartbeats() {
     let mut count = |now_ms, to| cutter.cut(now_ms, Position(to), now_ms, vec![vec![]], false).len();
     assert_eq!((count(0, 11), count(10, 12), count(49, 13), count(50, 14), count(100, 14)), (3, 0, 0, 3, 0));
 }
+
+/// How many partitions get a marker.
+fn markers(cutter: &mut BatchCutter, to: u128, is_commit: bool) -> usize {
+    let batches = cutter.cut_log(0, (Position(to), is_commit), 1, vec![vec![part(0)], vec![]], false);
+    batches.iter().filter_map(|it| CommitMarker::of(&it.batch)).count()
+}
+
+#[test]
+fn all_partitions_are_told_the_end_of_a_split_transaction() {
+    let mut cutter = cutter(50);
+    let cuts = [(20, true), (30, true), (40, false), (50, true), (60, true)];
+    assert_eq!(cuts.map(|(to, is_commit)| markers(&mut cutter, to, is_commit)), [3, 1, 0, 3, 1]);
+}
+
+#[test]
+fn no_commit_is_marked_while_a_table_is_ahead_of_the_log() {
+    let ahead = SourceId::Stream { name: "db/shop.items".into(), incarnation: 2 };
+    let mut cutter = BatchCutter::new(vec![(source(), table(), Position(10)), (ahead, table(), Position(25))], 3, 50);
+    assert_eq!([20, 30].map(|to| markers(&mut cutter, to, true)), [0, 3]);
+}

@@ -163,7 +163,7 @@ impl LogFollower {
         }
         // Do not use the events' own times: a session can set them to anything.
         let at_ms = self.at_ms;
-        let CutChanges { to, rows, deletes, changes, notable, doubted, have_tables_changed } =
+        let CutChanges { to, is_commit, rows, deletes, changes, notable, doubted, have_tables_changed } =
             self.log.cut(self.blocked_at);
         if have_tables_changed {
             self.note_tables(parts);
@@ -185,7 +185,7 @@ impl LogFollower {
             parts.known.change(&table, |table| table.difference = Some((now_ms, what)));
         }
         let Some(rows) = self.with_cascades(parts, rows, deletes).await else { return };
-        let (outgoing, resume) = (self.cutter.cut(now_ms, to, at_ms, rows, all), self.log.resume());
+        let (outgoing, resume) = (self.cutter.cut_log(now_ms, (to, is_commit), at_ms, rows, all), self.log.resume());
         let mq_from = self.rewind.offsets_for(resume.place);
         // Once the log must be read again, no later checkpoint is valid.
         if !self.publisher.must_reread() {

@@ -1,0 +1,132 @@
+//! Commits of a source's database: how capture marks them for a partition, and how a record says which of them it shows. Pure.
+//!
+//! A *commit marker* is a heartbeat whose span ends between two transactions. Its body is a digest of how far each stream of the source
+//! was published to the partition. An owner with the same digest has no part of a later transaction, and lacks only what its gaps say.
+//!
+//! Invariant: positions are compared only within one timeline. Earlier releases ignore markers, and what records say of commits.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::batch::Batch;
+use crate::catalog::Catalog;
+use crate::id::SourceId;
+use crate::position::{Position, Span};
+use crate::quality::{Missing, Record};
+
+/// A record has no field for commits. They stand in it as expired days of this table, which cannot exist.
+const COMMITS: &str = "/commits";
+
+/// A digest of a source's streams, in any order, each with the position that it has reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CommitMarker(u64);
+
+impl CommitMarker {
+    pub fn new<'a>(streams: impl IntoIterator<Item = (&'a SourceId, Position)>) -> Self {
+        let digest = |(source, position): (&SourceId, Position)| match source {
+            SourceId::Stream { name, incarnation } => {
+                xxh3_64_with_seed(&position.0.to_le_bytes(), xxh3_64_with_seed(name.as_bytes(), *incarnation))
+            }
+            SourceId::Request(_) => 0,
+        };
+        Self(streams.into_iter().map(digest).fold(0, u64::wrapping_add))
+    }
+
+    /// `batch`: one of a captured stream.
+    pub fn of(batch: &Batch) -> Option<Self> {
+        let body = batch.body[..].try_into().ok().filter(|_| batch.header.rows == 0)?;
+        Some(Self(u64::from_le_bytes(body)))
+    }
+
+    /// Marks the end of a partition's last batch. One with rows gives up its last position, which no row may have, to the heartbeat
+    /// that is returned.
+    pub fn put_behind(self, last: &mut Batch) -> Option<Batch> {
+        let body = Bytes::copy_from_slice(&self.0.to_le_bytes());
+        if last.header.rows == 0 {
+            last.body = body;
+            return None;
+        }
+        let mut header = last.header.clone();
+        last.header.span.to.0 -= 1;
+        (header.span.from, header.rows, header.hours) = (last.header.span.to, 0, None);
+        Some(Batch { header, body })
+    }
+}
+
+/// Stands for the incarnations of all streams of a source. A failover, or a table that is read again, begins another one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimelineId(u64);
+
+impl TimelineId {
+    pub fn new<'a>(streams: impl IntoIterator<Item = &'a SourceId>) -> Self {
+        Self(CommitMarker::new(streams.into_iter().map(|source| (source, Position::ZERO))).0)
+    }
+}
+
+/// A position between two transactions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commit {
+    pub timeline: TimelineId,
+    pub position: Position,
+    /// All that the database had committed by then lies before it, Unix milliseconds.
+    pub as_of_ms: i64,
+}
+
+/// The commits of one source that a partition's state shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShownCommits {
+    /// The last one that is counted.
+    pub reached: Commit,
+    /// The state is that of each commit from here to `reached`. `None`: it has later rows, perhaps a part of a transaction.
+    pub whole_from: Option<Position>,
+}
+
+impl ShownCommits {
+    /// What two states have in common. `None`: their positions cannot be compared.
+    pub fn shared_with(self, other: Self) -> Option<Self> {
+        let reached = std::cmp::min_by_key(self.reached, other.reached, |commit| commit.position);
+        let from = self.whole_from.zip(other.whole_from).map(|(own, more)| own.max(more));
+        let shared = Self { reached, whole_from: from.filter(|from| *from <= reached.position) };
+        (self.reached.timeline == other.reached.timeline).then_some(shared)
+    }
+
+    /// The form in which a record has it.
+    pub fn to_entry(self, source: Arc<str>) -> Missing {
+        let Commit { timeline, position, as_of_ms } = self.reached;
+        Missing {
+            source: SourceId::Stream { name: source, incarnation: timeline.0 },
+            span: Span::new(self.whole_from.unwrap_or(position), position),
+            changes: self.whole_from.map(|_| 0),
+            ..Missing::expired(COMMITS, as_of_ms)
+        }
+    }
+
+    pub fn of(record: &Record, source: &str) -> Option<Self> {
+        record.missing.iter().filter(|entry| entry.names_commits()).find_map(|entry| match &entry.source {
+            SourceId::Stream { name, incarnation } if **name == *source => {
+                let (timeline, position) = (TimelineId(*incarnation), entry.span.to);
+                let reached = Commit { timeline, position, as_of_ms: entry.hours_ms?.1 };
+                Some(Self { reached, whole_from: entry.changes.map(|_| entry.span.from) })
+            }
+            _ => None,
+        })
+    }
+}
+
+impl Missing {
+    /// Is it a `ShownCommits`, and no gap?
+    pub fn names_commits(&self) -> bool {
+        self.table == COMMITS
+    }
+}
+
+impl Catalog {
+    /// The source whose commits a table follows. `None`: it is pushed, or has several.
+    pub fn only_source(&self, table: &str) -> Option<&str> {
+        let mut sources = self.sources(table);
+        sources.next().filter(|first| sources.all(|other| other == *first))
+    }
+}

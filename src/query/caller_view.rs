@@ -36,6 +36,9 @@ impl CallerView {
         let own_calendar = zone.map(|zone| calendar.for_caller(zone));
         let mut bound = prepared.bind(&prepared.context_by(own_calendar.as_ref().unwrap_or(calendar), own_now_us))?;
         if let Some(only) = &caller.only {
+            if let Some(used) = plan.view.as_ref().filter(|used| !used.view.has_owner) {
+                return Err(QueryError::no_owner(&used.view.table.name));
+            }
             bound.scan.keep_only(keys_in(&plan.table.metric.table, only)?);
         }
         let days = AskedDays::of(&bound.scan.days, calendar.day_of(own_now_us));

@@ -16,7 +16,7 @@ pub struct Coverage {
     /// The first and last `window_start`; `i64::MIN` and `MAX` if open.
     pub first_us: i64,
     pub last_us: i64,
-    /// A hash of the keys, the limit, the offset, and the rules of the time zone.
+    /// A hash of the keys, the limit, the offset, the rules of the time zone, and a metric view's definition.
     pub selection: u64,
 }
 
@@ -38,6 +38,7 @@ impl Coverage {
         let last_us = if to == i64::MAX { i64::MAX } else { calendar.window_start(kind, to) };
         let selection = xxh3_64(&codec::to_bytes(&(&bound.scan.keys, bound.slice.offset, bound.slice.limit)));
         let selection = selection ^ mark.map_or(0, |mark| mark.digest);
+        let selection = selection ^ plan.view.as_ref().map_or(0, |used| used.view.fingerprint);
         Some(Self { table: plan.table.id, first_us, last_us, selection })
     }
 }

@@ -22,6 +22,7 @@ pub mod caller_view;
 pub mod coverage;
 pub mod engine;
 pub mod formula;
+pub mod lookups;
 pub mod mysql;
 pub mod precomputed;
 pub mod quality;
@@ -98,6 +99,11 @@ impl QueryError {
         Self::Keys(format!(
             "the rows of '{name}' have no owner, so they cannot be restricted to some keys; query a view that has an `owner`"
         ))
+    }
+
+    /// In place of an error that might show a value which the caller must not see.
+    fn hidden_value() -> Self {
+        Self::Value("a view cannot compute one of its values; its operator can see which".into())
     }
 
     fn is_in_text(&self) -> bool {

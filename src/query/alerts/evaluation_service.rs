@@ -25,6 +25,7 @@ use super::rule::AlertRule;
 use super::schedule::Check;
 use crate::QueryError;
 use crate::caller_view::CallerView;
+use crate::lookups::copy_service::Copied;
 use crate::quality::PartitionEvidence;
 use crate::read::blocks::BlockOrigin;
 use crate::serve::bound_query_service::BoundQuery;
@@ -42,10 +43,11 @@ const SLOW_POLL: Duration = Duration::from_millis(400);
 type CheckQuery = (BoundQuery, i64);
 type ReadyChecks = Vec<(RangeInclusive<Check>, CheckQuery)>;
 
-fn query_at(rule: &AlertRule, check: Check) -> Result<CheckQuery, QueryError> {
+fn query_at(rule: &AlertRule, check: Check, lookups: Option<Copied>) -> Result<CheckQuery, QueryError> {
     let (CallerView { bound, cut, now_us, own_calendar, .. }, until_ms) = rule.at(check)?;
+    let lookups = lookups.transpose()?.map(|it| it.for_caller(&Caller::local()));
     Ok((
-        BoundQuery { prepared: rule.prepared.clone(), bound, cut, now_us, own_calendar, deadline: instant() },
+        BoundQuery { prepared: rule.prepared.clone(), bound, cut, now_us, own_calendar, lookups, deadline: instant() },
         until_ms,
     ))
 }
@@ -79,17 +81,20 @@ async fn evaluate_all(
     let evidence = join_all(partitions.into_iter().map(|it| best_record(service, rule, it, until_ms))).await;
     let is_stale = |it: &PartitionEvidence| it.record.as_ref().is_none_or(|it| now_ms - it.as_of_ms > 2 * STALE_MS);
     let pause = if evidence.iter().any(is_stale) { SLOW_POLL } else { POLL };
+    let lookups = join_all(due.iter().map(|due| service.lookups(&due.rule.prepared.plan, &due.rule.catalog))).await;
     let (empty, modes) = (plan.clone(), service.modes());
     let chosen = in_background(move || {
         let records =
             evidence.iter().map(|it| it.record.as_ref().map(|it| (&it.missing, it.missing_more, &it.unavailable)));
         let gaps = xxh3_64(&codec::to_bytes(&records.collect::<Vec<_>>()));
         let evidence: BTreeMap<_, _> = evidence.iter().map(|it| (it.partition, it)).collect();
-        let of_one = |DueChecks { id, rule, checks, tried }| {
+        let of_one = |(DueChecks { id, rule, checks, tried }, lookups): (_, Option<Copied>)| {
+            // Checks that were passed over are tried again once the lookup tables are exact.
+            let gaps = gaps ^ u64::from(lookups.iter().any(|it| !it.as_ref().is_ok_and(|it| it.is_exact())));
             let tried = tried.filter(|(known, last)| *known == gaps && *last >= checks[0]).map(|(_, last)| last);
             let untried = &checks[checks.partition_point(|check| tried.is_some_and(|last| *check <= last))..];
             let ChosenChecks { ready, reason, passed } = choose(untried, |check| {
-                let (query, until_ms) = query_at(&rule, check).map_err(|error| error.to_string())?;
+                let (query, until_ms) = query_at(&rule, check, lookups.clone()).map_err(|error| error.to_string())?;
                 let read = empty.reads_of(&query);
                 let quality =
                     query.quality(read.iter().map(|it| evidence[&it.partition]), &rule.catalog, modes, now_ms);
@@ -100,7 +105,7 @@ async fn evaluate_all(
             let reason = reason.filter(|_| tried.is_none());
             (Evaluated { id, verdicts: Vec::new(), reason, tried: passed.or(tried).map(|last| (gaps, last)) }, ready)
         };
-        due.into_iter().map(of_one).collect::<Vec<_>>()
+        due.into_iter().zip(lookups).map(of_one).collect::<Vec<_>>()
     });
     let (ready, waiting): (Vec<_>, Vec<_>) = chosen.await?.into_iter().partition(|(_, ready)| !ready.is_empty());
     let mut evaluated: Vec<Evaluated> = waiting.into_iter().map(|(evaluated, _)| evaluated).collect();

@@ -45,7 +45,8 @@ pub async fn compute(
 ) -> Result<Vec<(Computed, Option<EncodedAnswers>)>, QueryError> {
     let (plans, partitions, started) = (service.plans(), service.partitions, instant());
     let (patterns, common) = (batch.clone(), context.clone());
-    let (variants, plan) = in_background(move || {
+    let catalog = plans.catalog().clone();
+    let (mut variants, plan) = in_background(move || {
         let mut variants: Vec<Variants> = patterns.iter().map(|due| variants(&plans, due, &common)).collect();
         let table = variants.iter().flatten().next().map(|(_, query)| query.prepared.plan.table.clone());
         let plan = table.map(|table| {
@@ -60,6 +61,17 @@ pub async fn compute(
         (variants, plan)
     })
     .await?;
+    for of_one in &mut variants {
+        let Some((_, first)) = of_one.first() else { continue };
+        match service.lookups(&first.prepared.plan, &catalog).await {
+            Some(Ok(lookups)) if !lookups.is_whole() => {
+                return Err(QueryError::QualityNotMet("not all lookup tables can be read".into()));
+            }
+            Some(Ok(lookups)) => of_one.iter_mut().for_each(|(_, query)| query.lookups = Some(lookups.clone())),
+            Some(Err(_)) => of_one.clear(),
+            None => {}
+        }
+    }
     let reads = match plan {
         Some(plan) => Some(service.scan(plan).await?),
         None => None,

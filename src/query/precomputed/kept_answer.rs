@@ -111,7 +111,7 @@ impl KeptAnswer {
         EncodedAnswers(pack(&answers.into_iter().map(stored).collect::<Vec<_>>()))
     }
 
-    /// Only those with the dates and the table of `wanted`, whose answers have `schema`.
+    /// Only those with the dates, the table and the selection of `wanted`, whose answers have `schema`.
     pub fn decode_all(
         encoded: &EncodedAnswers,
         wanted: &AnswerSubject,
@@ -134,8 +134,8 @@ impl KeptAnswer {
             };
             Ok(Self { subject: stored.subject, rows: decode_rows(schema, &stored.rows)?, quality })
         };
-        let is_of_use =
-            |it: &StoredAnswer| it.subject.dates == wanted.dates && it.subject.coverage.table == wanted.coverage.table;
+        let asked = |it: &AnswerSubject| (it.coverage.table, it.coverage.selection);
+        let is_of_use = |it: &StoredAnswer| it.subject.dates == wanted.dates && asked(&it.subject) == asked(wanted);
         unpack::<Vec<StoredAnswer>>(WHAT, &encoded.0)?.into_iter().filter(is_of_use).map(kept).collect()
     }
 

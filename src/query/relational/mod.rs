@@ -14,7 +14,7 @@ pub mod explain;
 pub mod plan;
 mod pushdown;
 pub mod run;
-mod scalar;
+pub mod scalar;
 pub mod syntax;
 mod trees;
 
@@ -32,6 +32,7 @@ use sqlparser::ast::{self, BinaryOperator, Ident};
 use sqlparser::tokenizer::{Span, TokenWithSpan};
 
 use super::QueryError;
+use super::lookups::metric_view::MetricView;
 use super::sql::normalised_sql::{NormalisedSql, TextLimits};
 use super::sql::parse::{SelectClauses, SelectItem};
 use super::sql::plan::QueryPlan;
@@ -199,31 +200,29 @@ fn number_scans(plan: &mut PlanNode, count: &mut usize) {
 
 /// Checks a view, and gives its columns.
 pub fn view_schema(view: &View, catalog: &Catalog) -> Result<SchemaRef, QueryError> {
-    let refuse = |message: String| Err(SqlError::at(&view.sql, Span::empty(), message).into());
     stacker::grow(PLANNER_STACK_BYTES, || {
-        let sql = NormalisedSql::of_any(&view.sql, VIEW_LIMITS)?;
-        let (caller, budget) = (Caller::local(), WorkBudget::new(0));
-        let input = PlanningInput {
-            catalog,
-            caller: &caller,
-            limits: VIEW_LIMITS,
-            now_us: 0,
-            budget: &budget,
-            is_of_view: true,
-        };
-        let plan = RelationalPlan::as_written(&view.sql, &sql, &input)?;
-        let names = &plan.result.names;
-        if plan.is_explain {
-            return refuse("a view is a select, without explain".into());
-        }
-        if let Some(twice) =
-            names.iter().find(|name| names.iter().filter(|it| it.eq_ignore_ascii_case(name)).count() > 1)
-        {
-            return refuse(format!("two columns are called '{twice}': rename one with as"));
-        }
-        owner_place(view, &plan.result, &plan.facts.columns)?;
+        let plan = if view.metric { MetricView::new(view, catalog)?.plan } else { view_plan(view, catalog)? };
         Ok(plan.schema())
     })
+}
+
+/// For a caller who may read everything. It needs a stack of `PLANNER_STACK_BYTES`.
+pub fn view_plan(view: &View, catalog: &Catalog) -> Result<RelationalPlan, QueryError> {
+    let refuse = |message: String| Err(SqlError::at(&view.sql, Span::empty(), message).into());
+    let sql = NormalisedSql::of_any(&view.sql, VIEW_LIMITS)?;
+    let (caller, budget) = (Caller::local(), WorkBudget::new(0));
+    let input =
+        PlanningInput { catalog, caller: &caller, limits: VIEW_LIMITS, now_us: 0, budget: &budget, is_of_view: true };
+    let plan = RelationalPlan::as_written(&view.sql, &sql, &input)?;
+    let names = &plan.result.names;
+    if plan.is_explain {
+        return refuse("a view is a select, without explain".into());
+    }
+    if let Some(twice) = names.iter().find(|name| names.iter().filter(|it| it.eq_ignore_ascii_case(name)).count() > 1) {
+        return refuse(format!("two columns are called '{twice}': rename one with as"));
+    }
+    owner_place(view, &plan.result, &plan.facts.columns)?;
+    Ok(plan)
 }
 
 /// Which of a view's columns says whose its rows are.

@@ -21,6 +21,7 @@ use crate::caller_view::CallerView;
 use crate::coverage::Coverage;
 use crate::engine::block::Block;
 use crate::engine::{BlocksNeeded, Execution};
+use crate::lookups::view_lookups::ViewLookups;
 use crate::quality::{PartitionEvidence, Quality, QueryScope};
 use crate::read::blocks::{BlockOrigin, ReadKey, runs};
 use crate::read::reader_service::BlockReader;
@@ -70,13 +71,17 @@ pub struct BoundQuery {
     pub cut: Option<RetentionCut>,
     pub now_us: i64,
     pub own_calendar: Option<Calendar>,
+    /// Whoever runs a query over a metric view sets them.
+    pub lookups: Option<ViewLookups>,
     pub deadline: Instant,
 }
 
 impl BoundQuery {
-    /// The one table that it reads, or whose metric it reads.
+    /// The tables that it reads, or whose metric it reads.
     pub fn tables(&self) -> Vec<Arc<Table>> {
-        vec![self.prepared.plan.table.metric.table.clone()]
+        let plan = &self.prepared.plan;
+        let looked_up = plan.view.iter().flat_map(|used| &used.view.lookup_tables).map(|it| &it.table);
+        [&plan.table].into_iter().chain(looked_up).map(|table| table.metric.table.clone()).collect()
     }
 
     /// As if it was asked at `now_ms`. Whoever runs it sets the deadline.
@@ -88,7 +93,7 @@ impl BoundQuery {
     ) -> Result<Self, QueryError> {
         let CallerView { bound, cut, now_us, own_calendar, .. } =
             CallerView::of(&prepared, catalog, caller, now_ms.saturating_mul(1_000))?;
-        Ok(Self { prepared, bound, cut, now_us, own_calendar, deadline: instant() })
+        Ok(Self { prepared, bound, cut, now_us, own_calendar, lookups: None, deadline: instant() })
     }
 
     pub fn coverage(&self, catalog: &Catalog) -> Option<Coverage> {
@@ -111,6 +116,7 @@ impl BoundQuery {
             false => days.clone().count(),
         };
         self.prepared.plan.table.is_of_rows()
+            || self.lookups.as_ref().is_some_and(ViewLookups::multiplies_rows)
             || keys.as_ref().is_none_or(|keys| keys.len().saturating_mul(days) >= settings.offload_blocks)
     }
 
@@ -144,6 +150,9 @@ impl BoundQuery {
         let mut quality = Quality::of(evidence.into_iter().inspect(compare), scope, modes, now_ms);
         if is_cut_otherwise && !table.is_of_rows() {
             quality.add_unavailable(&table.name, OTHER_RULES);
+        }
+        if let Some(looked_up) = self.lookups.as_ref().and_then(|lookups| lookups.quality(now_ms)) {
+            quality.merge(looked_up);
         }
         if let Some(cut) = &self.cut {
             cut.state(&self.prepared.plan, &mut quality);
@@ -191,10 +200,14 @@ impl BoundQuery {
             .within(reader.settings.work_memory);
         // Without groups the first rows may be enough.
         let run_bytes = if self.prepared.plan.grouping.is_some() { GROUPED_RUN_BYTES } else { ROWS_RUN_BYTES };
+        let mut push = |block: &Block| match (&self.prepared.plan.view, &self.lookups) {
+            (None, _) => execution.push(block, context),
+            (Some(used), Some(it)) => it.push((used, block), &mut execution, context, reader.settings.work_memory),
+            (Some(_), None) => Err(QueryError::Internal("a metric view lacks its lookup tables".into())),
+        };
         for read in reads {
             context.check()?;
-            if self.each_block(read, reader, run_bytes, |block| execution.push(block, context))? == BlocksNeeded::Enough
-            {
+            if self.each_block(read, reader, run_bytes, &mut push)? == BlocksNeeded::Enough {
                 break;
             }
         }

@@ -45,6 +45,8 @@ pub struct ViewDocument {
     pub name: String,
     /// The column that says whose rows they are.
     pub owner: Option<String>,
+    /// It counts as a metric table, so the scope `query` is enough to read it.
+    pub metric: bool,
     pub columns: Vec<ColumnDocument>,
 }
 
@@ -144,6 +146,7 @@ impl CatalogDocument {
         let views = catalog.views().iter().filter(|view| sees_all || view.owner.is_some()).map(|view| ViewDocument {
             name: view.name.clone(),
             owner: view.owner.clone(),
+            metric: view.metric,
             columns: view_schema(view, catalog).map(|schema| columns_of(&schema)).unwrap_or_default(),
         });
         Self {

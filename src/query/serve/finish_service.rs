@@ -71,6 +71,11 @@ impl DraftAnswer {
         Self { rows, quality, tables, timing: QueryTiming::default(), turn: None, owner: 0, usage: None }
     }
 
+    pub fn with_note(mut self, note: Option<String>) -> Self {
+        self.quality.add_notes(note);
+        self
+    }
+
     pub fn for_caller(self, caller: &Caller, catalog: &Catalog, agreements: &Agreements) -> QueryResult {
         let Self { rows, mut quality, tables, timing, turn, .. } = self;
         // A verification may have corrected rows since a precomputed answer was made.

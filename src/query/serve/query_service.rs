@@ -36,6 +36,7 @@ use super::finish_service::{DraftAnswer, QueryUsage};
 use crate::QueryError;
 use crate::admission::{AdmissionLimits, ClientId};
 use crate::caller_view::{CallerView, note_on_clocks};
+use crate::lookups::copy_service::{LookupCopies, LookupRoute};
 use crate::quality::{Quality, QualityRequirement, ServedBy};
 use crate::query_log::QueryLog;
 use crate::read::blocks::{LocalBlocks, ReadKey};
@@ -109,6 +110,7 @@ pub struct QueryService {
     pub(crate) present: PresentCatalog,
     pub(crate) plans: RwLock<Arc<PlanCache>>,
     pub(crate) reader: Arc<BlockReader>,
+    pub(crate) lookup_copies: LookupCopies,
     comparer: Arc<Comparer>,
     pub(crate) partitions: u16,
     pub(crate) slots: QuerySlots,
@@ -183,6 +185,7 @@ impl QueryService {
             unread,
             log,
             agreements: Arc::default(),
+            lookup_copies: LookupCopies::default(),
             partitions: deps.partitions,
             modes: deps.modes,
             table_since: deps.table_since,
@@ -291,17 +294,20 @@ impl QueryService {
             let quality = Quality::current((self.modes)(), started.now_ms);
             return Ok(DraftAnswer::new(rows?, quality, Vec::new()));
         }
+        // Boxed, since every query's future would have room for it otherwise.
+        let join = |refusal| Box::pin(self.execute_relational(request, refusal, catalog, caller, started, skip_cache));
         let prepared = match self.prepare(plans, request, caller).await {
-            Err(refusal) if refusal.is_in_text() => {
-                // Boxed, since every query's future would have room for it otherwise.
-                return Box::pin(self.execute_relational(request, refusal, catalog, caller, started, skip_cache)).await;
-            }
+            Err(refusal) if refusal.is_in_text() => return join(Some(refusal)).await,
             prepared => prepared?,
         };
         let CallerView { bound, cut, now_us, own_calendar, days } =
             CallerView::of(&prepared, catalog, caller, started.now_ms.saturating_mul(1_000))?;
+        let lookups = match self.lookup_route((&prepared.plan, catalog), request, caller).await {
+            LookupRoute::Copy(lookups) => lookups,
+            LookupRoute::Join(note) => return Ok(join(None).await?.with_note(note)),
+        };
         let deadline = started.at + self.settings().deadline.duration();
-        let query = BoundQuery { prepared, bound, cut, now_us, own_calendar, deadline };
+        let query = BoundQuery { prepared, bound, cut, now_us, own_calendar, lookups, deadline };
         let (until, planned) = (self.end_of_waits(started), instant());
         let is_of_rows = query.prepared.plan.table.is_of_rows();
         if is_of_rows && !caller.sees_rows {

@@ -38,7 +38,7 @@ pub struct QueryThread {
     pub sql: String,
     pub params: Option<String>,
     /// What the planner of single tables has said.
-    pub refusal: QueryError,
+    pub refusal: Option<QueryError>,
     pub catalog: Arc<Catalog>,
     pub caller: Arc<Caller>,
     pub reader: Arc<BlockReader>,
@@ -72,7 +72,7 @@ pub struct ComputedAnswer {
 /// Of two errors of syntax, that of the parser that got further is given.
 pub fn plan_text(
     text: QueryText<'_>,
-    refusal: &QueryError,
+    refusal: Option<&QueryError>,
     input: &PlanningInput<'_>,
 ) -> Result<(NormalisedSql, RelationalPlan), QueryError> {
     let sql = NormalisedSql::of_any(text, input.limits)?;
@@ -82,7 +82,7 @@ pub fn plan_text(
     };
     let tokens = sql.with_parameters().unwrap_or(sql.tokens);
     match (syntax::parse(text.sql, tokens, input.limits.nesting), refusal) {
-        (Err(own), QueryError::Sql(other))
+        (Err(own), Some(refusal @ QueryError::Sql(other)))
             if (other.line, other.column) >= (own.line, own.column)
                 && NormalisedSql::of(text, input.limits).is_ok() =>
         {
@@ -116,7 +116,7 @@ impl QueryThread {
             is_of_view: false,
         };
         let (sql, plan) =
-            plan_text(QueryText { sql: &self.sql, params: self.params.as_deref() }, &self.refusal, &input)?;
+            plan_text(QueryText { sql: &self.sql, params: self.params.as_deref() }, self.refusal.as_ref(), &input)?;
         self.compute(&sql, &plan).map_err(|error| match error {
             // With the literals in their places, planning may find where the value is.
             QueryError::Value(_) => RelationalPlan::as_written(&self.sql, &sql, &input).err().unwrap_or(error),

@@ -60,11 +60,11 @@ impl Drop for Attempt<'_> {
 }
 
 impl QueryService {
-    /// As `execute`, for a text that the planner of single tables has refused.
+    /// As `execute`, for a text that the planner of single tables has refused, or whose lookups must be read anew.
     pub(crate) async fn execute_relational(
         &self,
         request: QueryRequest<'_>,
-        refusal: QueryError,
+        refusal: Option<QueryError>,
         catalog: &Arc<Catalog>,
         caller: &Arc<Caller>,
         started: Started,
@@ -114,12 +114,12 @@ impl QueryService {
         };
         let (catalog, limits, budget) = (plans.catalog(), self.settings().into(), &WorkBudget::new(0));
         let input = PlanningInput { catalog, caller, limits, now_us: self.now_ms() * 1_000, budget, is_of_view: false };
-        stacker::grow(PLANNER_STACK_BYTES, || Ok(plan_text(text, &refusal, &input)?.1.schema()))
+        stacker::grow(PLANNER_STACK_BYTES, || Ok(plan_text(text, Some(&refusal), &input)?.1.schema()))
     }
 }
 
 impl Attempt<'_> {
-    async fn run(&mut self, refusal: QueryError, started: Started) -> Result<ComputedAnswer, QueryError> {
+    async fn run(&mut self, refusal: Option<QueryError>, started: Started) -> Result<ComputedAnswer, QueryError> {
         let (service, text) = (self.service, self.request.text);
         let ((requests, mut requested), (done, answer)) = (mpsc::channel(1), oneshot::channel());
         let thread = QueryThread {

@@ -15,10 +15,14 @@ use super::column_meaning::Caution;
 use super::pruning::{Pruning, Scan};
 use crate::QueryError;
 use crate::engine::order::{Slice, SortOrder};
+use crate::lookups::metric_view::ViewUse;
 
 #[derive(Debug)]
 pub struct QueryPlan {
+    /// Whose blocks are read.
     pub table: Arc<MetricTable>,
+    /// The metric view that their rows pass through. Then the columns below are the view's.
+    pub view: Option<ViewUse>,
     /// The types of the extracted literals.
     pub params: Vec<DataType>,
     /// Selects the blocks that can hold matching rows.
@@ -88,7 +92,8 @@ impl QueryPlan {
     /// The table's columns that are read at all.
     pub fn columns(&self) -> impl Iterator<Item = usize> {
         let of_conditions = self.day_filter.iter().chain(&self.filter).flat_map(Expr::columns);
-        self.read_columns.iter().copied().chain(of_conditions)
+        let own = self.read_columns.iter().copied().chain(of_conditions).filter(|_| self.view.is_none());
+        own.chain(self.view.iter().flat_map(ViewUse::metric_columns).map(|(place, _)| place))
     }
 
     /// Do rows of the answer depend on the time, beyond the windows that they are of?

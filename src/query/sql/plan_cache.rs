@@ -4,7 +4,8 @@
 //! planned as written. Memory is bounded.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
 
 use arrow::array::ArrayRef;
 use arrow::datatypes::DataType;
@@ -17,9 +18,10 @@ use super::normalised_sql::{NormalisedSql, TextLimits};
 use super::parameters::QueryText;
 use super::parse::parse;
 use super::plan::{BoundPlan, QueryPlan};
-use super::planner::plan;
+use super::planner::{plan, plan_over_view};
 use super::query_form::QueryForm;
 use crate::QueryError;
+use crate::lookups::metric_view::MetricView;
 use crate::settings::Settings;
 
 /// A plan with the literals of one text.
@@ -80,6 +82,8 @@ pub struct PlanCache {
     sql_limit: usize,
     texts: ShardedCache<Arc<str>, Arc<PreparedQuery>>,
     shapes: ShardedCache<String, SharedPlan>,
+    /// By name. Each is planned at its first use.
+    metric_views: HashMap<String, OnceLock<Result<Arc<MetricView>, QueryError>>>,
 }
 
 /// Approximate size of a plan besides its text: trees, schemas, names.
@@ -110,7 +114,9 @@ impl PlanCache {
     pub fn new(catalog: Arc<Catalog>, settings: &Settings) -> Self {
         let half = settings.plan_memory.bytes() / 2;
         let (texts, shapes) = (ShardedCache::new(half), ShardedCache::new(half));
-        Self { catalog, limits: settings.into(), sql_limit: settings.sql_limit.bytes(), texts, shapes }
+        let names = catalog.views().iter().filter(|view| view.metric).map(|view| view.name.clone());
+        let metric_views = names.map(|name| (name, OnceLock::new())).collect();
+        Self { catalog, limits: settings.into(), sql_limit: settings.sql_limit.bytes(), texts, shapes, metric_views }
     }
 
     /// Returns the plan of a text. It is made only if neither the text nor its shape is known.
@@ -181,7 +187,11 @@ impl PlanCache {
         query: super::parse::SelectClauses,
         types: Vec<DataType>,
     ) -> Result<QueryPlan, QueryError> {
-        plan(text, query, types, &self.catalog, self.limits.nesting)
+        let Some(view) = self.catalog.view(&query.table.value).filter(|view| view.metric) else {
+            return plan(text, query, types, &self.catalog, self.limits.nesting);
+        };
+        let planned = self.metric_views[&view.name].get_or_init(|| MetricView::new(view, &self.catalog).map(Arc::new));
+        plan_over_view(text, query, &types, &planned.clone()?, self.limits.nesting)
     }
 
     pub fn catalog(&self) -> &Arc<Catalog> {

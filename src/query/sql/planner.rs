@@ -22,6 +22,7 @@ use super::rewrite::{check_depth, contains, replace, without_parentheses};
 use super::tables;
 use crate::QueryError;
 use crate::engine::order::SortOrder;
+use crate::lookups::metric_view::{MetricView, ViewUse};
 
 /// Plans `query`, which was parsed from `text`. `params` are the types of its placeholders.
 pub fn plan(
@@ -32,14 +33,29 @@ pub fn plan(
     nesting: usize,
 ) -> Result<QueryPlan, QueryError> {
     let table = tables::find(&query.table, catalog, text)?;
-    let planner = Planner { text, params: &params, table };
+    let planner = Planner { text, params: &params, table, view: None };
     Ok(planner.plan(planner.resolve(query, nesting)?)?)
+}
+
+/// As `plan`, for a query that names this view.
+pub fn plan_over_view(
+    text: &str,
+    query: SelectClauses,
+    params: &[DataType],
+    view: &Arc<MetricView>,
+    nesting: usize,
+) -> Result<QueryPlan, QueryError> {
+    let planner = Planner { text, params, table: &view.table, view: Some(view) };
+    let plan = planner.plan(planner.resolve(query, nesting)?)?;
+    let used = ViewUse::new(view.clone(), plan.columns());
+    Ok(QueryPlan { table: view.metric.table.clone(), view: Some(used), ..plan })
 }
 
 struct Planner<'a> {
     text: &'a str,
     params: &'a [DataType],
     table: &'a Arc<MetricTable>,
+    view: Option<&'a MetricView>,
 }
 
 /// A query whose columns are named as in its table.
@@ -68,7 +84,7 @@ struct Conditions {
 impl Planner<'_> {
     fn plan(&self, Resolved { query, conditions, qualified }: Resolved) -> Result<QueryPlan, SqlError> {
         let Conditions { pruning, day_filter, filter } = self.conditions(conditions)?;
-        let visible = self.table.schema.project(&self.table.visible_columns()).expect("they are the schema's own");
+        let visible = self.visible_columns();
         let mut outputs = Outputs::of(self.text, query.items, &visible, qualified);
         let mut keys = self.group_keys(query.group_by, &outputs)?;
         let mut order = Vec::with_capacity(query.order_by.len());
@@ -120,23 +136,29 @@ impl Planner<'_> {
         let over = grouping.as_ref().map_or(&read_schema, |grouping| &grouping.schema);
         let compiled: Vec<_> =
             outputs.columns.iter().map(|output| self.compile(&output.ast, over)).collect::<Result<_, _>>()?;
-        let order = self.order_keys(order, over)?;
         let schema = answer_schema(&outputs, &compiled);
         Ok(QueryPlan {
             table: self.table.clone(),
+            view: None,
             params: self.params.to_vec(),
             pruning,
             day_filter,
             filter,
             read_columns: read,
-            read_schema,
-            grouping,
             outputs: compiled,
-            order,
+            order: self.order_keys(order, over)?,
             limit: self.row_count(query.limit, "limit")?,
             offset: self.row_count(query.offset, "offset")?,
+            read_schema,
+            grouping,
             schema,
         })
+    }
+
+    /// In the order of `select *`.
+    fn visible_columns(&self) -> SchemaRef {
+        let own = || self.table.schema.project(&self.table.visible_columns()).expect("they are the schema's own");
+        self.view.map_or_else(|| own().into(), |view| view.plan.schema())
     }
 
     fn order_keys(&self, order: Vec<(OrderTarget, SortOrder)>, over: &Schema) -> Result<Vec<OrderKey>, SqlError> {
@@ -305,7 +327,10 @@ impl Planner<'_> {
             Some(ast::Expr::Identifier(name)) => self.table.schema.index_of(&name.value).ok(),
             _ => None,
         };
-        let caution = column.and_then(|column| caution(self.table, aggregate.function, column));
+        let caution = column.and_then(|column| match self.view {
+            Some(view) => caution(&view.metric.table, aggregate.function, view.place_in_metric(column)?),
+            None => caution(self.table, aggregate.function, column),
+        });
         Ok(PlannedAggregate { function: aggregate.function, argument, filter, output, caution })
     }
 

@@ -21,6 +21,7 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::{DataType, Int64Type};
 use holdfast_model::expr::{EvaluationContext, TimeSpan, type_name};
 use holdfast_model::sql_error::SqlError;
+use holdfast_model::view::View;
 use sqlparser::ast::{self, Spanned};
 use sqlparser::tokenizer::Span;
 
@@ -50,6 +51,8 @@ pub struct PlanFacts {
     /// Tables with `keep_days` whose earlier days the query may ask for, by a condition or a group.
     pub asks_for_days_of: BTreeSet<Arc<str>>,
     pub depends_on_now: bool,
+    /// The SQL of the views that it reads, by their names.
+    pub view_texts: BTreeMap<String, String>,
 }
 
 /// What belongs to one text: the query's, or a view's.
@@ -68,7 +71,7 @@ struct Binder<'a> {
     params: &'a [DataType],
     scope: TextScope<'a>,
     /// The views that are being planned, the outermost first.
-    views: Vec<&'a str>,
+    views: Vec<&'a View>,
     /// By the column that stands for each in its expression.
     subqueries: BTreeMap<ColumnNumber, PendingSubquery>,
     copied_parts: usize,
@@ -106,8 +109,14 @@ impl Binder<'_> {
         self.grow(size(expr), place).map(|()| expr.clone())
     }
 
+    fn is_in_metric_view(&self) -> bool {
+        self.views.iter().any(|view| view.metric)
+    }
+
     fn compiler(&self) -> ScalarCompiler<'_> {
-        let (columns, is_private) = (&self.facts.columns, self.input.caller.only.is_some() && !self.views.is_empty());
+        let (columns, caller) = (&self.facts.columns, self.input.caller);
+        let is_private =
+            caller.only.is_some() && !self.views.is_empty() || !caller.sees_rows && self.is_in_metric_view();
         ScalarCompiler { columns, text: self.scope.text, params: self.params, context: self.context, is_private }
     }
 

@@ -1,6 +1,7 @@
 //! Finds what a name in `from` means, and checks that the caller may read it. Pure.
 //!
 //! Invariant: a caller with keys reaches a table without an owner only through a view, and gets only the view's rows of those keys.
+//! One without the scope `rows` reaches rows only through a metric view.
 
 use std::sync::Arc;
 
@@ -93,7 +94,7 @@ impl<'a> Binder<'a> {
         if caller.only.is_some() && !table.metric.table.has_owner() && self.views.is_empty() {
             return Err(QueryError::no_owner(&table.metric.table.present_name));
         }
-        if table.is_of_rows() && !caller.sees_rows {
+        if table.is_of_rows() && !caller.sees_rows && !self.is_in_metric_view() {
             return Err(QueryError::RowsForbidden);
         }
         let mut all = Vec::new();
@@ -116,7 +117,7 @@ impl<'a> Binder<'a> {
         if only.is_some() && view.owner.is_none() && self.views.is_empty() {
             return Err(QueryError::no_owner(&view.name));
         }
-        if self.views.contains(&&*view.name) {
+        if self.views.iter().any(|outer| outer.name == view.name) {
             return self.fail(name.span, format!("the view '{}' reads itself", view.name));
         }
         if self.views.len() == MAX_NESTED_VIEWS {
@@ -126,13 +127,18 @@ impl<'a> Binder<'a> {
         self.grow(tokens.len(), name.span)?;
         let query = parse(&view.sql, tokens, limits.nesting)?.query;
         let outside = std::mem::replace(&mut self.scope, TextScope { text: &view.sql, ..TextScope::default() });
-        self.views.push(&view.name);
+        self.views.push(view);
+        self.facts.view_texts.insert(view.name.clone(), view.sql.clone());
         let relation = self.query(*query);
         self.views.pop();
         self.scope = outside;
         let mut relation = relation?;
         if let Some(only) = only {
             self.keep_rows_of(only, view, &mut relation)?;
+        } else if view.metric && !self.input.caller.sees_rows {
+            // The lookup tables have rows that the view does not show.
+            let is_of_metric = |it: &&_| self.facts.columns[**it].origin.as_ref().is_some_and(|it| !it.0.is_of_rows());
+            relation.plan.push(PlanOperator::Barrier(relation.columns.iter().filter(is_of_metric).copied().collect()));
         }
         Ok(relation)
     }

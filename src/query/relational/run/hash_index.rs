@@ -18,14 +18,20 @@ use crate::relational::budget::{HeldMemory, WorkBudget};
 
 const END: u32 = u32::MAX;
 
+/// The index of one query, within its budget.
 pub struct HashIndex<'a> {
+    chains: KeyChains,
+    budget: &'a WorkBudget,
+    _held: HeldMemory<'a>,
+}
+
+#[derive(Debug)]
+pub struct KeyChains {
     keys: Vec<ArrayRef>,
     /// The first row of each bucket. There is a power of two of them.
     buckets: Vec<u32>,
     /// For each row: its hash, and the next row of its bucket.
     entries: Vec<(u64, u32)>,
-    budget: &'a WorkBudget,
-    _held: HeldMemory<'a>,
 }
 
 /// Positions of rows that match, in pairs.
@@ -37,11 +43,29 @@ pub struct MatchedRows {
 
 impl<'a> HashIndex<'a> {
     pub fn new(keys: &[ArrayRef], rows: usize, budget: &'a WorkBudget) -> Result<Self, QueryError> {
-        let buckets = (2 * rows).max(256).next_power_of_two();
-        let held = budget.hold(buckets * size_of::<u32>() + rows * size_of::<(u64, u32)>())?;
+        let held = budget.hold(KeyChains::bytes(rows))?;
+        Ok(Self { chains: KeyChains::new(keys, rows, budget)?, budget, _held: held })
+    }
+
+    pub fn probe(&self, keys: &[ArrayRef], rows: usize, found: &mut dyn FnMut(MatchedRows) -> Pushed) -> Pushed {
+        self.chains.probe(keys, rows, self.budget, found)
+    }
+}
+
+fn buckets_for(rows: usize) -> usize {
+    (2 * rows).max(256).next_power_of_two()
+}
+
+impl KeyChains {
+    /// Beside the keys.
+    pub fn bytes(rows: usize) -> usize {
+        buckets_for(rows) * size_of::<u32>() + rows * size_of::<(u64, u32)>()
+    }
+
+    pub fn new(keys: &[ArrayRef], rows: usize, budget: &WorkBudget) -> Result<Self, QueryError> {
         let keys: Vec<_> = keys.iter().map(with_one_zero).collect();
         let (entries, nulls) = (hashes(&keys, rows).into_iter().map(|hash| (hash, END)).collect(), nulls(&keys));
-        let mut index = Self { keys, buckets: vec![END; buckets], entries, budget, _held: held };
+        let mut index = Self { keys, buckets: vec![END; buckets_for(rows)], entries };
         for row in (0..rows).rev() {
             budget.check_at(row)?;
             if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) {
@@ -52,13 +76,26 @@ impl<'a> HashIndex<'a> {
         Ok(index)
     }
 
+    /// No key has more rows than this. At least one.
+    pub fn most_equal(&self) -> usize {
+        let mut hashes: Vec<u64> = self.entries.iter().map(|entry| entry.0).collect();
+        hashes.sort_unstable();
+        hashes.chunk_by(u64::eq).map(<[u64]>::len).max().unwrap_or(1)
+    }
+
     #[inline]
     fn bucket(&self, hash: u64) -> usize {
         (hash >> (64 - self.buckets.len().trailing_zeros())) as usize
     }
 
     /// Gives `found` all matches of these keys, up to `BATCH_ROWS` at a time.
-    pub fn probe(&self, keys: &[ArrayRef], rows: usize, found: &mut dyn FnMut(MatchedRows) -> Pushed) -> Pushed {
+    pub fn probe(
+        &self,
+        keys: &[ArrayRef],
+        rows: usize,
+        budget: &WorkBudget,
+        found: &mut dyn FnMut(MatchedRows) -> Pushed,
+    ) -> Pushed {
         let keys: Vec<_> = keys.iter().map(with_one_zero).collect();
         let hashes = hashes(&keys, rows);
         // All rows take one step along their chains at a time. Without branches, their cache misses overlap.
@@ -73,13 +110,13 @@ impl<'a> HashIndex<'a> {
         }
         let mut matched = MatchedRows::default();
         while !open.is_empty() {
-            self.budget.check()?;
+            budget.check()?;
             if matched.probed.len() + open.len() > BATCH_ROWS {
-                found(self.verified(&keys, std::mem::take(&mut matched))?)?;
+                found(self.verified(&keys, std::mem::take(&mut matched), budget)?)?;
             }
             self.step(&mut open, &hashes, &mut matched);
         }
-        found(self.verified(&keys, matched)?)
+        found(self.verified(&keys, matched, budget)?)
     }
 
     /// `open`: probed rows, each with the entry that it looks at next.
@@ -100,11 +137,16 @@ impl<'a> HashIndex<'a> {
     }
 
     /// Drops pairs of which only the hashes are equal.
-    fn verified(&self, keys: &[ArrayRef], mut matched: MatchedRows) -> Result<MatchedRows, QueryError> {
+    fn verified(
+        &self,
+        keys: &[ArrayRef],
+        mut matched: MatchedRows,
+        budget: &WorkBudget,
+    ) -> Result<MatchedRows, QueryError> {
         // If all other columns are equal, so are ints whose hashes are: `mix` loses nothing.
         let implied = keys.iter().position(|key| *key.data_type() == DataType::Int64);
         for column in (0..keys.len()).filter(|column| Some(*column) != implied) {
-            let values = |of: &ArrayRef, rows: &[u32]| gather(of, &UInt32Array::from(rows.to_vec()), self.budget);
+            let values = |of: &ArrayRef, rows: &[u32]| gather(of, &UInt32Array::from(rows.to_vec()), budget);
             let equal =
                 cmp::eq(&values(&keys[column], &matched.probed)?, &values(&self.keys[column], &matched.indexed)?)?;
             if equal.true_count() < equal.len() {

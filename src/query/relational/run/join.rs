@@ -89,7 +89,7 @@ pub fn key_filters<'p>(
 }
 
 /// The rows without a partner, with nulls in the columns of `other`.
-fn unmatched(rows: LazyBatch, is_matched: impl Fn(usize) -> bool, other: &LazyBatch) -> LazyBatch {
+pub fn unmatched(rows: LazyBatch, is_matched: impl Fn(usize) -> bool, other: &LazyBatch) -> LazyBatch {
     let alone = BooleanBuffer::collect_bool(rows.len(), |row| !is_matched(row));
     rows.filter(&alone).beside(other.take(UInt32Array::new_null(alone.count_set_bits())))
 }

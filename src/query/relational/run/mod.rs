@@ -12,6 +12,7 @@ mod hash_index;
 mod inner_join;
 mod join;
 mod key_filter;
+pub mod lookup_index;
 mod percentile;
 mod pipeline;
 mod sort;

@@ -1,0 +1,122 @@
+//! A query node's copy of a lookup table, partition by partition. Pure.
+//!
+//! Invariant: rows keep the record that they were read with, until an owner says that its archive is still the same. A partition that
+//! cannot be read keeps its rows, and grows old.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use holdfast_model::codec;
+use holdfast_model::id::{Key, PartitionId};
+use holdfast_model::mode::Modes;
+use holdfast_model::quality::Record;
+use holdfast_tiers::archive::ArchivedRows;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::metric_view::LookupTable;
+use crate::QueryError;
+use crate::quality::{PartitionEvidence, Quality, QueryScope, ServedBy};
+use crate::relational::plan::TableScan;
+use crate::relational::run::TableReader;
+
+/// Equal digests mean equal rows, since files never change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ArchiveDigest(u128);
+
+impl ArchiveDigest {
+    pub fn of(archived: &ArchivedRows) -> Self {
+        let waiting: Vec<_> = archived.waiting.iter().map(|rows| rows.digest().to_le_bytes()).collect();
+        Self(xxh3_128(&codec::to_bytes(&(&archived.files, waiting))))
+    }
+}
+
+/// What asking a partition's owner has found.
+pub enum PartitionNews {
+    Same(Arc<Record>),
+    /// Without a digest if the archive changed while it was read.
+    Changed {
+        record: Arc<Record>,
+        rows: RecordBatch,
+        digest: Option<ArchiveDigest>,
+    },
+    Unreadable(String),
+}
+
+#[derive(Clone, Default)]
+pub struct PartitionCopy {
+    pub record: Option<Arc<Record>>,
+    pub digest: Option<ArchiveDigest>,
+    rows: Option<RecordBatch>,
+    /// Why the last attempt to read it failed.
+    trouble: Option<String>,
+}
+
+#[derive(Clone)]
+pub struct TableCopy {
+    pub of: LookupTable,
+    pub partitions: Vec<PartitionCopy>,
+}
+
+impl PartitionCopy {
+    /// True if its rows may have changed.
+    pub fn update(&mut self, news: PartitionNews) -> bool {
+        match news {
+            PartitionNews::Same(record) => (self.record, self.trouble) = (Some(record), None),
+            PartitionNews::Unreadable(reason) => self.trouble = Some(reason),
+            PartitionNews::Changed { record, rows, digest } => {
+                *self = Self { record: Some(record), digest, rows: Some(rows), trouble: None };
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl TableCopy {
+    pub fn new(of: LookupTable, partitions: u16) -> Self {
+        Self { of, partitions: vec![PartitionCopy::default(); partitions.into()] }
+    }
+
+    fn rows(&self) -> impl Iterator<Item = &RecordBatch> {
+        self.partitions.iter().filter_map(|partition| partition.rows.as_ref())
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.rows().map(RecordBatch::get_array_memory_size).sum()
+    }
+
+    /// Any row may be looked up, so all gaps of the table count.
+    pub fn quality(&self, now_ms: i64) -> Quality {
+        let evidence = (0..).zip(&self.partitions).map(|(partition, copy)| PartitionEvidence {
+            partition: PartitionId(partition),
+            served_by: copy.record.as_ref().map(|_| ServedBy::Local),
+            record: copy.record.clone(),
+            caveat: copy.trouble.clone().filter(|_| copy.record.is_none()).map(Into::into),
+        });
+        let (metric_table, table) = (&*self.of.table.name, &*self.of.table.metric.table.name);
+        let scope = QueryScope { metric_table, table, keys: None, from_ms: i64::MIN, to_ms: i64::MAX, beside_ms: 0 };
+        let mut quality = Quality::of(&evidence.collect::<Vec<_>>(), scope, Modes::default(), now_ms);
+        let trouble = self.partitions.iter().find_map(|copy| copy.record.as_ref().and(copy.trouble.as_ref()));
+        quality.add_notes(trouble.map(|reason| format!("later changes of {metric_table} cannot be read: {reason}")));
+        quality
+    }
+}
+
+impl TableReader for Vec<TableCopy> {
+    fn is_narrow(&self, _: &TableScan) -> bool {
+        false
+    }
+
+    fn read(
+        &mut self,
+        scan: &TableScan,
+        places: &[usize],
+        _: Option<Vec<Key>>,
+    ) -> Result<Vec<RecordBatch>, QueryError> {
+        let absent = || QueryError::Internal(format!("the copy of {} lacks a column", scan.table.name));
+        let copy = self.iter().find(|copy| copy.of.table.name == scan.table.name).ok_or_else(absent)?;
+        let places = places.iter().map(|place| copy.of.columns.binary_search(place).map_err(|_| absent()));
+        let places = places.collect::<Result<Vec<_>, _>>()?;
+        copy.rows().map(|rows| Ok(rows.project(&places)?)).collect()
+    }
+}

@@ -16,6 +16,7 @@ use holdfast_gate::parse::date_form::DateOrder;
 use holdfast_gate::parse::file_form::KnownForms;
 use holdfast_gate::parse::number_form::NumberForm;
 use holdfast_gate::parse::row_options::RowOptions;
+use holdfast_gate::serve::table_description::TableDescription;
 use holdfast_model::schema::{Table, TableConfig};
 use holdfast_model::units::Millis;
 use holdfast_runtime::clock::{self, Clock};
@@ -231,8 +232,8 @@ impl Ingest {
                 answer => break answer?,
             }
         };
-        let config: TableConfig = response.json().await.map_err(|error| client.unreachable(&error))?;
-        Table::new(&config).map(Arc::new).map_err(|error| CommandFailure::failed(error.to_string()))
+        let described: TableDescription = response.json().await.map_err(|error| client.unreachable(&error))?;
+        described.table().map(Arc::new).map_err(CommandFailure::failed)
     }
 
     /// The `Idempotency-Key` of a request, from the load's name and options, the request's number and its rows.

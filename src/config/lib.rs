@@ -23,7 +23,8 @@ use holdfast_model::alert::AlertConfig;
 use holdfast_model::catalog::{Catalog, CatalogError};
 use holdfast_model::definition_set::{DefinitionSet, SourceSelection};
 use holdfast_model::metric::{MetricConfig, MetricError};
-use holdfast_model::schema::TableConfig;
+use holdfast_model::nesting;
+use holdfast_model::schema::{SchemaError, TableConfig};
 use holdfast_model::units::{ByteSize, Millis};
 use holdfast_model::view::View;
 use holdfast_model::window::Calendar;
@@ -290,10 +291,22 @@ fn check(config: &Config) -> Result<Catalog, Mistake> {
             Mistake::new(place, reason)
         })?;
     }
+    check_origins(config, &catalog)?;
     views::add(&config.views, &mut catalog)?;
     http::check_bound_tokens(&config.http, &catalog)?;
     alerts::check(config, &catalog)?;
     Ok(catalog)
+}
+
+/// Inherited columns need a source or an array.
+fn check_origins(config: &Config, catalog: &Catalog) -> Result<(), Mistake> {
+    let has_dropped_source = !config.dropped_sources.is_empty() || config.sources.iter().any(|it| it.dropped);
+    catalog.tables().iter().try_for_each(|table| {
+        nesting::check_source(catalog, table, has_dropped_source).map_err(|reason| {
+            let error = SchemaError { table: table.present_name.to_string(), field: "parent", reason: reason.into() };
+            definition_mistake(config, CatalogError::Table(error))
+        })
+    })
 }
 
 /// The source name of rows sent over HTTP ([`holdfast_model::id::SourceId::push`]).

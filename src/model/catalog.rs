@@ -78,10 +78,12 @@ impl Catalog {
         for config in tables {
             catalog.add_table(config).map_err(CatalogError::Table)?;
         }
-        for table in &catalog.tables {
+        for table in &catalog.tables.clone() {
             let wrong = |reason| SchemaError { table: table.present_name.to_string(), field: "parent", reason };
-            catalog.check_parent(table).map_err(|reason| CatalogError::Table(wrong(reason)))?;
+            let checked = catalog.check_parent(table).and_then(|()| catalog.nest(table));
+            checked.map_err(|reason| CatalogError::Table(wrong(reason)))?;
         }
+        catalog.row_tables = catalog.tables.iter().map(|table| Arc::new(MetricTable::of_rows(table))).collect();
         for config in metrics {
             let fail = |(field, error)| CatalogError::Metric { metric: config.name.clone(), field, error };
             catalog.add_metric(config).map_err(fail)?;
@@ -164,7 +166,6 @@ impl Catalog {
             self.dropped_tables.push(table);
             return Ok(());
         }
-        self.row_tables.push(Arc::new(MetricTable::of_rows(&table)));
         self.tables.push(table);
         Ok(())
     }
@@ -178,9 +179,16 @@ impl Catalog {
         }
         let Column { name, kind, .. } = &child.columns[link.column];
         match parent.key.iter().any(|column| parent.columns[*column].kind == *kind) {
+            true if link.array.is_some() => Ok(()),
             true => Inheritance::between(child, parent).map(drop),
             false => Err(format!("'{name}' is {kind}, and the key of '{}' has no such column", link.table)),
         }
+    }
+
+    fn nest(&mut self, child: &Arc<Table>) -> Result<(), String> {
+        let link = child.parent.as_ref().filter(|link| link.array.is_some());
+        let parent = link.and_then(|link| self.tables.iter_mut().find(|table| table.is_named(&link.table)));
+        parent.map_or(Ok(()), |parent| Arc::make_mut(parent).nest(child))
     }
 
     pub fn parent_of(&self, child: &Table) -> Option<&Arc<Table>> {

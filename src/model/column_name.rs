@@ -84,6 +84,7 @@ mod tests {
             first_type: None,
             added: false,
             dropped: false,
+            inherited: false,
             was: None,
             name: (*name).to_owned(),
             from: from.iter().map(|name| (*name).to_owned()).collect(),

@@ -18,7 +18,7 @@ use super::stored_meaning::{ChangeRefusal, StoredMeaning, changes};
 use super::table_config::TableConfig;
 use super::view::{self, View};
 use super::window::Calendar;
-use super::{table_filter, table_history};
+use super::{nesting, table_filter, table_history};
 
 /// All `[[table]]`s, `[[metric]]`s, `[[view]]`s and `[[alert]]`s.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -172,6 +172,7 @@ impl DefinitionSet {
         is_captured: impl Fn(&str) -> bool,
     ) -> Result<Vec<DescribedChange>, ChangeRefusal> {
         let mut changes = changes(&self.meaning(), &now.meaning(), &is_captured)?;
+        nesting::check_change(&self.tables, &now.tables)?;
         let mut say = |text: String| changes.push(DescribedChange { text, drops: false });
         for metric in &now.metrics {
             let before = self.metrics.iter().find(|before| before.name == metric.name);

@@ -28,7 +28,7 @@ impl Inheritance {
     }
 }
 
-fn origin(column: &Column, parent: &Table) -> Result<usize, String> {
+pub(crate) fn origin(column: &Column, parent: &Table) -> Result<usize, String> {
     let (name, table) = (&column.name, &parent.present_name);
     let wanted: Vec<_> = if column.from.is_empty() { column.names().collect() } else { column.from.iter().collect() };
     let renamed = |name: &String| parent.columns.iter().position(|it| !it.dropped && it.was.as_ref() == Some(name));

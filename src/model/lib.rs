@@ -35,6 +35,8 @@ mod lz4_rows;
 pub mod metric;
 pub mod mode;
 mod multiset;
+pub mod nested_items;
+pub mod nesting;
 pub mod own_clocks;
 pub mod patch;
 pub mod position;

@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::table_config::ColumnConfig;
+use super::nesting::NestedTable;
 pub use super::table_config::TableConfig;
+use super::table_config::{ColumnConfig, ParentConfig};
 use super::table_filter::TableFilter;
 use super::table_history::TableHistory;
 use super::window::UnknownZone;
@@ -212,6 +213,8 @@ pub struct ParentLink {
     pub table: String,
     /// The child's column that has the parent's key.
     pub column: usize,
+    /// The parent's column in which the rows are pushed.
+    pub array: Option<String>,
 }
 
 /// A checked table definition. Columns are in the order of the definition; those that were added later stand behind the others.
@@ -230,6 +233,8 @@ pub struct Table {
     /// Without a time, the column `NO_TIME`.
     pub time: usize,
     pub parent: Option<ParentLink>,
+    /// The tables whose rows come inside its own. A catalog sets them.
+    pub nested: Vec<NestedTable>,
     /// Only a catalog sets it, since it goes by the cluster's calendar.
     pub filter: Option<TableFilter>,
     /// The zone of times that come without one.
@@ -343,10 +348,9 @@ impl Table {
         let (partitioned_by, name) = config.partitioning().ok_or_else(|| fail("key", unpartitioned.into()))?;
         let partition_by = find(partitioned_by, name)?;
         let time = config.time.as_ref().map_or_else(|| Ok(first - 1), |name| find("time", name))?;
-        let parent = match &config.parent {
-            Some(parent) => Some(ParentLink { table: parent.table.clone(), column: find("parent", &parent.column)? }),
-            None => None,
-        };
+        let link =
+            |it: ParentConfig| Ok(ParentLink { column: find("parent", &it.column)?, table: it.table, array: it.array });
+        let parent = config.parent.clone().map(link).transpose()?;
         let version = config.version.as_ref().map(|name| find("version", name)).transpose()?;
         if let Some(column) = version {
             check_version(&columns, &key, column).map_err(|reason| fail("version", reason))?;
@@ -377,6 +381,7 @@ impl Table {
             has_owner: config.partition_by.is_some(),
             time,
             parent,
+            nested: Vec::new(),
             filter: None,
             zone,
             keep_days: config.keep_days,

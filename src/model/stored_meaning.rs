@@ -41,6 +41,8 @@ pub enum ChangeRefusal {
         "table '{table}' has a `where`, and no [[source]] captures it. For pushed rows, put the condition into the metrics"
     )]
     FilterWithoutSource { table: String },
+    #[error("table '{table}' has the items of an array: {reason}")]
+    OtherItems { table: String, reason: &'static str },
 }
 
 /// The differences between what stored rows meant and what they would mean now.

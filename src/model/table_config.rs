@@ -56,6 +56,9 @@ pub struct ParentConfig {
     pub table: String,
     /// The child's column that has the parent's key.
     pub column: String,
+    /// The parent's column in which the rows are pushed, as a JSON array.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub array: Option<String>,
 }
 
 impl From<&Table> for TableConfig {
@@ -74,7 +77,11 @@ impl From<&Table> for TableConfig {
             version: table.version.map(name),
             partition_by: table.has_owner().then(|| name(table.partition_by)),
             time: table.has_time().then(|| name(table.time)),
-            parent: table.parent.as_ref().map(|it| ParentConfig { table: it.table.clone(), column: name(it.column) }),
+            parent: table.parent.as_ref().map(|it| ParentConfig {
+                table: it.table.clone(),
+                column: name(it.column),
+                array: it.array.clone(),
+            }),
             datetime_zone: Some(table.zone.name().to_owned()),
             // These say nothing about how rows are read, and senders of earlier releases refuse them.
             filter: None,
@@ -147,7 +154,11 @@ impl TableConfig {
             version: self.version.as_ref().map(first_name),
             partition_by: self.partition_by.as_ref().map(first_name),
             time: self.time.as_ref().map(first_name),
-            parent: parent.map(|parent| ParentConfig { table: String::new(), column: first_name(&parent.column) }),
+            parent: parent.map(|parent| ParentConfig {
+                table: String::new(),
+                column: first_name(&parent.column),
+                array: None,
+            }),
             datetime_zone: None,
             filter: None,
             keep_days: None,

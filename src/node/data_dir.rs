@@ -14,6 +14,7 @@ use holdfast_config::Config;
 use holdfast_model::definition_set::DefinitionSet;
 use holdfast_model::id::Epoch;
 use holdfast_model::left_out::keep_left_out;
+use holdfast_model::nesting;
 use holdfast_model::store_claim::StoreOrigin;
 use holdfast_model::stored_meaning::{ChangeRefusal, StoredMeaning, changes};
 use holdfast_model::table_filter;
@@ -153,6 +154,7 @@ impl DataDir {
         let of_history = before.filter(|_| is_file_edited).map(|before| before.history_changes(&file));
         let refused = |refusal| DataDirError::Changed { folder: folder.to_owned(), refusal };
         let of_filters = before.filter(|_| is_file_edited).map(|before| {
+            nesting::check_change(&before.tables, &file.tables).map_err(refused)?;
             table_filter::changes(&before.tables, &file.tables, |table| config.captures(table)).map_err(refused)
         });
         let (of_filters, definitions) = (of_filters.transpose()?, in_force.unwrap_or(file));

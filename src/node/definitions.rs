@@ -220,6 +220,7 @@ impl DefinitionControl for NodeDefinitions {
                     | ChangeRefusal::UnmarkedColumns { .. }
                     | ChangeRefusal::FixedInCapturedTable { .. }
                     | ChangeRefusal::FilterWithoutSource { .. }
+                    | ChangeRefusal::OtherItems { .. }
                     | ChangeRefusal::LeftOut { .. } => refusal.to_string(),
                 })
             })?;

@@ -39,6 +39,8 @@ mod manual;
 mod merchants;
 mod model;
 mod mysql;
+mod nested;
+mod nested_model;
 mod other_sites;
 mod other_tools;
 mod outcomes;

@@ -403,6 +403,7 @@ impl CsvRows {
                     _ => error,
                 }
             }
+            AddRowError::Item(error) => RowError { line: self.line, ..*error },
             other => too_large(self.line, &other),
         }
     }
@@ -462,7 +463,7 @@ pub fn too_large(line: u64, error: &AddRowError) -> RowError {
     let message = match error {
         AddRowError::TooManyRows(limit) => format!("a request holds at most {limit} rows; send the rest in another"),
         AddRowError::TooManyBytes(limit) => format!("a request takes at most {limit} bytes once read; send less"),
-        AddRowError::Cell(..) => unreachable!("a bad cell is not a limit"),
+        AddRowError::Cell(..) | AddRowError::Item(_) => unreachable!("a bad cell is not a limit"),
     };
     RowError::too_large(line, message)
 }

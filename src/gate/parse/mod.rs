@@ -8,6 +8,7 @@ pub mod csv_lines;
 pub mod csv_rows;
 pub mod date_form;
 pub mod file_form;
+mod item_arrays;
 pub mod json_lines;
 mod json_paths;
 pub mod ndjson_rows;

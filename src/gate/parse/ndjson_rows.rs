@@ -95,8 +95,19 @@ impl NdjsonRows {
     pub fn finish(mut self, partitioned: &mut PartitionedRows) -> Result<LeftOut, RowError> {
         let line = std::mem::take(&mut self.incomplete);
         self.row(&line, partitioned)?;
-        let columns = self.names.ignored().into_iter().filter(|name| self.paths.root(name).is_none()).collect();
-        Ok(LeftOut { columns, totals: None })
+        Ok(LeftOut { columns: self.ignored(), totals: None })
+    }
+
+    /// The members so far that mean no column.
+    pub(super) fn ignored(&self) -> Vec<String> {
+        self.names.ignored().into_iter().filter(|name| self.paths.root(name).is_none()).collect()
+    }
+
+    /// Reads an element of an array as a row.
+    pub(super) fn item<'a>(&'a self, item: &'a RawValue) -> Result<JsonRow<'a>, RowError> {
+        let item = self.parse(item.get().as_bytes(), Place::Item)?;
+        let message = "an item has no operation; send all items that remain";
+        item.operation.map_or(Ok(item), |_| Err(RowError::new(self.line, message).in_column("_op")))
     }
 
     fn buffer(&mut self, bytes: &[u8], partitioned: &PartitionedRows) -> Result<(), RowError> {
@@ -203,7 +214,7 @@ impl NdjsonRows {
         partitioned.push(row, weight, changes).map_err(|error| self.rejected(row, error))
     }
 
-    fn rejected(&self, row: &JsonRow<'_>, error: AddRowError) -> RowError {
+    pub(super) fn rejected(&self, row: &JsonRow<'_>, error: AddRowError) -> RowError {
         match error {
             AddRowError::Cell(column, error) => {
                 let prefix = if row.place == Place::Before { "_before." } else { "" };
@@ -215,6 +226,7 @@ impl NdjsonRows {
                     None => told,
                 }
             }
+            AddRowError::Item(error) => RowError { line: self.line, ..*error },
             other => too_large(self.line, &other),
         }
     }
@@ -244,6 +256,7 @@ enum Operation {
 enum Place {
     Row,
     Before,
+    Item,
 }
 
 impl Place {
@@ -251,12 +264,13 @@ impl Place {
         match self {
             Self::Row => "the line",
             Self::Before => "'_before'",
+            Self::Item => "the item",
         }
     }
 }
 
 /// The members of one object, unparsed.
-struct JsonRow<'a> {
+pub(super) struct JsonRow<'a> {
     table: &'a Table,
     place: Place,
     /// For each column of the table.
@@ -276,6 +290,7 @@ impl RowCells for JsonRow<'_> {
         match (text[0], kind) {
             (b'n', _) => Ok(None),
             (b'"', _) => string(raw.get()).map(Some),
+            (b'{' | b'[' | b't' | b'f', _) if self.table.has_items_in(column) => Ok(Some(Cow::Borrowed(text))),
             (b'{', _) => mismatch("object", wanted(kind)),
             (b'[', _) => mismatch("array", wanted(kind)),
             (b't' | b'f', ColumnType::Bool) => Ok(Some(Cow::Borrowed(text))),
@@ -357,7 +372,8 @@ impl<'de: 't, 't> Visitor<'de> for RowSeed<'t> {
             if let Some(root) = root.filter(|_| value.get().starts_with(['{', '[', 'n'])) {
                 roots.push((root, value));
                 // A column of the same name may be null, but no object.
-                if value.get() != "null" {
+                let has_items = matches!(member, Member::Column(at) | Member::Loose(at) if table.has_items_in(at));
+                if value.get() != "null" && !has_items {
                     continue;
                 }
             }
@@ -422,7 +438,7 @@ impl<'t> Visitor<'_> for MemberSeed<'t> {
     fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {
         let RowSeed { table, names, paths, place } = self.0;
         let member = match (name, place) {
-            ("_op", Place::Row) => Member::Operation,
+            ("_op", Place::Row | Place::Item) => Member::Operation,
             ("_before", Place::Row) => Member::Before,
             _ => match table.column(name) {
                 Some(index) => Member::Column(index),

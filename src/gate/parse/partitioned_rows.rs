@@ -16,7 +16,9 @@ use holdfast_model::schema::{Column, ColumnType, Table};
 use super::cell_reader::{CellReader, ValueForms};
 use super::column_builders::{ColumnRows, fixed_bytes};
 use super::csv_lines::Lines;
+use super::item_arrays::{ItemReader, StoredArray};
 use super::partition_order::RowPartitions;
+use super::row_error::RowError;
 use super::row_options::{Currencies, RowOptions};
 use super::value::ValueError;
 
@@ -50,6 +52,7 @@ impl<C: RowCells> RowCells for EmptiedCells<'_, C> {
         let any: &[u8] = match self.table.columns[column].kind {
             ColumnType::Timestamp => b"2000-01-01T00:00:00Z",
             ColumnType::Date => b"2000-01-01",
+            _ if self.table.has_items_in(column) => b"[]",
             _ => b"0",
         };
         Ok(self.columns.contains(&column).then_some(any.into()))
@@ -72,6 +75,8 @@ pub struct RequestLimits {
 pub enum AddRowError {
     /// The cell of this column is not a valid value.
     Cell(usize, ValueError),
+    /// An item in one of its arrays is not valid. The line is not known here.
+    Item(Box<RowError>),
     TooManyRows(u64),
     TooManyBytes(usize),
 }
@@ -113,6 +118,9 @@ pub struct PartitionedRows {
     limits: RequestLimits,
     options: RowOptions,
     columns: Vec<ColumnRows>,
+    arrays: Vec<ItemReader>,
+    /// Items whose own time is null.
+    untimed_items: u64,
     /// For each column: has a whole row come without it?
     is_lacking: Vec<bool>,
     /// The weight of each row; empty as long as all are +1.
@@ -163,6 +171,8 @@ impl PartitionedRows {
         Self {
             mode,
             columns: table.columns.iter().map(rows).collect(),
+            arrays: table.nested.iter().map(|it| ItemReader::new(&table, it, forms, &options.currencies)).collect(),
+            untimed_items: 0,
             is_lacking: vec![false; table.columns.len()],
             options,
             weights: Vec::new(),
@@ -198,12 +208,23 @@ impl PartitionedRows {
     pub fn lacking_columns(&self) -> Vec<String> {
         let columns = self.table.columns.iter().enumerate();
         let is_lacking = |at: usize| self.is_lacking[at] && self.options.constant(at).is_none();
-        columns.filter(|(at, column)| is_lacking(*at) && !column.dropped).map(|(_, it)| it.name.clone()).collect()
+        let own = columns.filter(|(at, column)| is_lacking(*at) && !column.dropped).map(|(_, it)| it.name.clone());
+        own.chain(self.arrays.iter().flat_map(ItemReader::lacking)).collect()
+    }
+
+    /// The members of items that mean no column.
+    pub fn ignored_in_items(&self) -> impl Iterator<Item = String> {
+        self.arrays.iter().flat_map(ItemReader::ignored)
+    }
+
+    pub fn untimed_items(&self) -> u64 {
+        self.untimed_items
     }
 
     pub fn currencies(&self) -> Currencies {
         let columns = self.table.columns.iter().zip(&self.columns);
-        columns.filter_map(|(column, rows)| Some((column.name.clone(), rows.currency()?.to_owned()))).collect()
+        let own = columns.filter_map(|(column, rows)| Some((column.name.clone(), rows.currency()?.to_owned())));
+        own.chain(self.arrays.iter().flat_map(ItemReader::currencies)).collect()
     }
 
     /// The memory of all rows so far.
@@ -213,7 +234,11 @@ impl PartitionedRows {
 
     /// Adds a row with its weight. `changes`: 1, or 0 for the old row of an update.
     pub fn push(&mut self, cells: &impl RowCells, weight: i64, changes: u64) -> Result<(), AddRowError> {
+        if let Some(column) = self.missing_array(cells, weight) {
+            return Err(AddRowError::Cell(column, ValueError::NoArray));
+        }
         let text_bytes = self.push_cells(cells)?;
+        self.untimed_items += self.arrays.iter().filter(|_| weight > 0).map(|array| array.untimed).sum::<u64>();
         if weight > 0 && self.options.is_partial {
             return self.register_partial(cells, text_bytes);
         }
@@ -221,6 +246,14 @@ impl PartitionedRows {
             self.is_lacking.iter_mut().enumerate().for_each(|(column, lacks)| *lacks |= cells.lacks(column));
         }
         self.register(weight, changes, text_bytes)
+    }
+
+    /// A whole row without its array is more likely a short form of an order than an order without items.
+    fn missing_array(&self, cells: &impl RowCells, weight: i64) -> Option<usize> {
+        self.table.nested.iter().map(|nested| nested.array).find(|at| {
+            let is_whole = !self.options.is_partial && (weight > 0 || !self.replaces());
+            is_whole && cells.cell(*at) == Ok(None) && !cells.says_null(*at) && self.options.constant(*at).is_none()
+        })
     }
 
     /// The cells of a partial update are there, and valid. The columns that it empties have to stand before them.
@@ -278,13 +311,28 @@ impl PartitionedRows {
         self.columns.iter_mut().for_each(|column| column.truncate(rows));
     }
 
-    /// Gives the bytes of their texts.
+    /// Gives the bytes of their texts and items.
     fn push_cells(&mut self, cells: &impl RowCells) -> Result<usize, AddRowError> {
+        if self.arrays.is_empty() {
+            return self.push_values(cells, |_| None);
+        }
+        let arrays = self.arrays.iter_mut().filter_map(|array| array.read(cells, &self.options).transpose());
+        let arrays: Vec<StoredArray> = arrays.collect::<Result<_, _>>()?;
+        let stored = |column| arrays.iter().find(|array| array.column == column).map(|array| array.text.as_bytes());
+        Ok(self.push_values(cells, stored)? + arrays.iter().map(|array| array.row_bytes).sum::<usize>())
+    }
+
+    /// `stored`: what a column gets in place of its cell.
+    fn push_values<'a>(
+        &mut self,
+        cells: &impl RowCells,
+        stored: impl Fn(usize) -> Option<&'a [u8]>,
+    ) -> Result<usize, AddRowError> {
         let mut text_bytes = 0;
         for (index, (column, to)) in self.table.columns.iter().zip(&mut self.columns).enumerate() {
             let pushed = cells.cell(index).and_then(|cell| match (cell.as_deref(), self.options.constant(index)) {
                 (Some(cell), Some(constant)) if cell != constant => Err(ValueError::OtherThanSet),
-                (cell, constant) => to.push(column, cell.or(constant)),
+                (cell, constant) => to.push(column, stored(index).or(cell).or(constant)),
             });
             match pushed {
                 Ok(bytes) => text_bytes += bytes,
@@ -331,7 +379,7 @@ impl PartitionedRows {
     /// May `push_lines` be used for lines like these?
     pub fn takes_lines(&self, mapping: &FieldMapping) -> bool {
         let is_compared = |column: usize| mapping.columns[column].is_some() && self.options.constant(column).is_some();
-        !self.options.is_partial && !(0..self.columns.len()).any(is_compared)
+        !self.options.is_partial && self.arrays.is_empty() && !(0..self.columns.len()).any(is_compared)
     }
 
     /// Adds many lines, each one change, if all are valid and within the limits: the same as `push` for each, only faster.

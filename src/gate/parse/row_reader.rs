@@ -157,17 +157,19 @@ impl Body {
             rewriter.finish(&mut self.rewritten);
             self.rows.feed(&self.rewritten, &mut self.partitioned)?;
         }
-        let left_out = match self.rows {
+        let mut left_out = match self.rows {
             Rows::Csv(rows) => rows.finish(&mut self.partitioned)?,
             Rows::Ndjson(rows) => rows.finish(&mut self.partitioned)?,
         };
+        left_out.columns.extend(self.partitioned.ignored_in_items());
+        let untimed_items = self.partitioned.untimed_items();
         let (lacking, currencies) = (self.partitioned.lacking_columns(), self.partitioned.currencies());
         let version = table.version.filter(|_| self.partitioned.replaces());
         let parts = self.partitioned.finish();
         let changes = parts.iter().map(|part| part.changes).sum();
         let untimed = if table.has_time() { nulls(&parts, table.time, |weight| weight == 1) } else { 0 };
         let unversioned = version.map_or(0, |version| nulls(&parts, version, |weight| weight != EMPTIED_COLUMNS));
-        Ok(Parsed { parts, changes, untimed, unversioned, left_out, lacking, currencies })
+        Ok(Parsed { parts, changes, untimed: untimed + untimed_items, unversioned, left_out, lacking, currencies })
     }
 }
 

@@ -73,6 +73,17 @@ pub enum ValueError {
     JsonType { found: &'static str, wanted: &'static str },
     #[error("not a valid JSON string")]
     JsonString,
+    #[error("not a JSON array of items")]
+    NotArray,
+    #[error(
+        "the array is missing, and this row would remove all its items. Send [] for none; to keep them, use --partial, over HTTP \
+         ?partial=true. If it has another name, add that to the column's `from`"
+    )]
+    NoArray,
+    #[error("more than {0} items; split the row into several with their own keys")]
+    TooManyItems(usize),
+    #[error("longer than {0} bytes, and each item inherits it; shorten it, or join the parent in queries")]
+    TooLongToInherit(usize),
 }
 
 /// Powers of ten up to the largest that an i128 holds.

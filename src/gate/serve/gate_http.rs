@@ -14,7 +14,7 @@ use futures::future::{join_all, try_join};
 use holdfast_model::arrival::Turn;
 use holdfast_model::id::PartitionId;
 use holdfast_model::receipt::RowsDigest;
-use holdfast_model::schema::{Table, TableConfig};
+use holdfast_model::schema::Table;
 use holdfast_model::token::IngestToken;
 use holdfast_runtime::byte_budget::{ByteBudget, ByteReservation};
 use holdfast_runtime::locks::lock;
@@ -32,6 +32,7 @@ use super::ingest_service::IngestRouter;
 use super::push_mode_service::PushModes;
 use super::receipt_service::{ANSWER_TIME, TokenReceipts};
 use super::request_http::{FormParameters, RequestTerms, find_table, format, idempotency_key};
+use super::table_description::TableDescription;
 use super::visibility_service::Visibility;
 use super::visible_http::{self, outcome, receipts_once_visible, visible, visible_report};
 use super::warnings;
@@ -87,15 +88,15 @@ pub fn routes(config: &mut web::ServiceConfig) {
 #[utoipa::path(get, path = "/api/v1/ingest/{table}/columns", tag = "ingest",
     params(("table" = String, Path, description = "Name of the table")),
     responses(
-        (status = 200, description = "The keys of its `[[table]]`", body = Object),
+        (status = 200, description = "The keys of its `[[table]]`; in `nested`, those of the tables in its arrays", body = Object),
         (status = 404, description = "Unknown table", body = ProblemDocument),
         (status = 409, description = "The table's rows are captured from a database", body = ProblemDocument),
     ))]
 pub async fn ingest_columns(
     table: web::Path<String>,
     state: web::Data<IngestState>,
-) -> Result<web::Json<TableConfig>, Problem> {
-    Ok(web::Json(TableConfig::from(&*find_table(&state.catalog.now(), &table)?)))
+) -> Result<web::Json<TableDescription>, Problem> {
+    Ok(web::Json(TableDescription::of(&*find_table(&state.catalog.now(), &table)?)))
 }
 
 /// Accepts rows. A parameter `set.COLUMN=VALUE` gives all of them a value.

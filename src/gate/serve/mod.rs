@@ -13,6 +13,7 @@ pub mod ingest_service;
 pub mod push_mode_service;
 mod receipt_service;
 pub mod request_http;
+pub mod table_description;
 pub mod visibility_service;
 pub mod visible_http;
 pub mod warnings;

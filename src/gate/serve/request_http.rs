@@ -41,12 +41,23 @@ pub fn find_table(catalog: &Catalog, name: &str) -> Result<Arc<Table>, Problem> 
         };
         Problem::new(StatusCode::NOT_FOUND, "unknown-table", "Unknown table", detail).with("tables", known)
     })?;
+    if let Some((parent, array)) = catalog.parent_of(&table).zip(table.array()) {
+        let (name, parent) = (&table.present_name, &parent.present_name);
+        let detail = format!("the rows of '{name}' come inside those of '{parent}'; send them there, in '{array}'");
+        return Err(Problem::new(StatusCode::CONFLICT, "nested-table", "Nested table", detail));
+    }
     match catalog.stream(&table.name).filter(|_| table.history.captured_from().is_none()) {
         _ if table.filter.is_some() => {
             let detail = format!(
                 "'{}' has a `where`, so it takes only captured rows; for others, move that to the metrics",
                 table.present_name
             );
+            Err(Problem::new(StatusCode::CONFLICT, "captured-table", "Captured table", detail))
+        }
+        None if table.inherits() && catalog.stream(&table.name).is_none() => {
+            let name = &table.present_name;
+            let detail =
+                format!("'{name}' has inherited columns, and no source fills them; to push rows, remove the marks");
             Err(Problem::new(StatusCode::CONFLICT, "captured-table", "Captured table", detail))
         }
         None => Ok(table),

@@ -42,7 +42,8 @@ pub fn of_outcomes(table: &Table, outcomes: &RowOutcomes) -> Vec<String> {
 
 /// `replaces`: the rows replace others.
 pub fn of_missing_columns(names: &[String], replaces: bool) -> Option<String> {
-    let way_out = match replaces {
+    // Columns of items are named by their paths. A partial update does not keep those.
+    let way_out = match replaces && names.iter().any(|name| !name.contains('.')) {
         true => "; rows that they replace lose these values. To keep them, use --partial, over HTTP ?partial=true",
         false => "; if they have another name there, add it to the column's `from`",
     };

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use arrow::array::{Array, AsArray, RecordBatch};
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use arrow::datatypes::Int64Type;
 use holdfast_model::block::{Day, MetricTableId};
 use holdfast_model::expr::EvaluationError;
+use holdfast_model::id::Key;
 use holdfast_model::rows::WEIGHT;
 use holdfast_model::schema::Table;
 use holdfast_tiers::archive::rows_file;
@@ -57,13 +58,25 @@ impl Fold {
     /// Marks the blocks of these rows as changed, and counts nothing. Only time and partition key matter: with partial updates, the rows
     /// may have had any filter's values and any zone.
     pub fn mark_blocks_of(&mut self, table: &Table, rows: &RecordBatch) {
-        let (column, calendar) = (rows.column(table.time), &self.calendar);
+        let keys = rows_file::partition_keys(table, rows);
+        self.mark_blocks(table, &keys, rows.column(table.time));
+        for nested in &table.nested {
+            match nested.origins[nested.table.time] {
+                // A partial update moves items that it does not bring.
+                Some(time) => self.mark_blocks(&nested.table, &keys, rows.column(time)),
+                None => nested.rows(rows).for_each(|items| self.mark_blocks_of(&nested.table, &items)),
+            }
+        }
+    }
+
+    fn mark_blocks(&mut self, table: &Table, keys: &[Key], column: &ArrayRef) {
+        let calendar = &self.calendar;
         let times = times(column, calendar);
-        let timed = rows_file::partition_keys(table, rows).into_iter().enumerate().filter(|it| column.is_valid(it.0));
+        let timed = keys.iter().enumerate().filter(|it| column.is_valid(it.0));
         let places: BTreeSet<_> = timed.map(|(row, key)| (calendar.day_of(times[row]), key)).collect();
         for fold in self.metrics.iter_mut().filter(|fold| fold.metric.table.name == table.name && !fold.is_stopped) {
             let most = if fold.metric.zone_by.is_some() { DAYS_BETWEEN_ZONES } else { 0 };
-            for (day, key) in places.iter().flat_map(|(day, key)| (day - most..=day + most).map(move |day| (day, key)))
+            for (day, key) in places.iter().flat_map(|(day, key)| (day - most..=day + most).map(move |day| (day, *key)))
             {
                 for window in &mut fold.windows {
                     window.rows.mark_one((window.table.window.first_day(day), key.clone()));

@@ -167,15 +167,14 @@ impl Partition {
         let unavailable =
             |reason: &String| Unavailable { what: format!("partition {}", self.id), reason: reason.clone() };
         let (as_of_ms, unread) = self.watermarks.stated(&self.catalog);
+        let of_rows = gaps.into_iter().map(|gap| self.missing(gap)).chain(self.state.key_index.missing());
         QualityStatement {
             as_of_ms,
-            missing: gaps
-                .into_iter()
-                .map(|gap| self.missing(gap))
+            missing: of_rows
+                .flat_map(|gap| self.with_gaps_of_items(gap))
                 .chain(unread)
                 .chain(self.removed_days())
                 .chain(self.missing_history())
-                .chain(self.state.key_index.missing())
                 .chain(self.state.closed.missing(&self.catalog))
                 .chain(self.half_deleted_keys())
                 .chain(Missing::marking_rules(&self.catalog))
@@ -183,6 +182,13 @@ impl Partition {
             missing_more: more as u64 + self.state.uncertain_requests + deficits,
             unavailable: self.withheld_reason().into_iter().map(unavailable).collect(),
         }
+    }
+
+    fn with_gaps_of_items(&self, gap: Missing) -> Vec<Missing> {
+        let Some(table) = self.catalog.table(&gap.table) else { return vec![gap] };
+        let mut gaps: Vec<_> = table.nested.iter().map(|nested| nested.gap(table, &gap)).collect();
+        gaps.insert(0, gap);
+        gaps
     }
 
     fn removed_days(&self) -> impl Iterator<Item = Missing> {

@@ -57,7 +57,7 @@ impl AggregateState {
         outcomes.map(|outcomes| RowOutcomes { erased, ..outcomes })
     }
 
-    /// Adds rows to the metrics and to the archive. `encoded`: the same rows, if they came in that form.
+    /// Adds rows and their items to the metrics and to the archive. `encoded`: the same rows, if they came in that form.
     pub fn keep_rows(&mut self, table: &Table, rows: &RecordBatch, encoded: Option<EncodedRows>) {
         // The fold takes the blocks of deleted keys away by itself.
         self.failure = self.fold.apply_weighted(table, rows, None).err().or(self.failure.take());
@@ -66,6 +66,9 @@ impl AggregateState {
         if kept.num_rows() > 0 {
             let encoded = encoded.filter(|encoded| encoded.count as usize == kept.num_rows());
             self.archive.add(table, encoded.unwrap_or_else(|| EncodedRows::encode(table, &kept)));
+        }
+        for nested in &table.nested {
+            nested.rows(rows).for_each(|items| self.keep_rows(&nested.table, &items, None));
         }
     }
 }

@@ -27,6 +27,7 @@ CONTEXTS = {
     "tables =": (SOURCE, ""),
     "archived_after_days =": (ORDERS, SOURCE + 'tables = ["shop.orders"]'),
     '[[table]]\nname = "products"': (ORDERS, ""),
+    '[[table]]\nname = "items"\nkey = ["id"] ': (ORDERS.replace(" }", ', line_items = "text" }'), ""),
     '[[metric]]\nname = "punctuality"': (FLIGHTS, ""),
     '[[metric]]\nname = "gmv"': ("", METRIC_BODY),
 }

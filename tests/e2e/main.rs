@@ -31,6 +31,7 @@ mod hung;
 mod init;
 mod killed;
 mod long_lines;
+mod lookups;
 mod lost_folders;
 mod lost_values;
 mod lying_store;

@@ -31,6 +31,8 @@ pub struct LookupJoin {
 pub struct ViewSteps {
     pub steps: Vec<ViewStep>,
     pub joins: Vec<LookupJoin>,
+    /// The values of subqueries. They are the same for all rows, and are added first.
+    constants: ColumnSet,
 }
 
 fn reads_metric(node: &PlanNode) -> bool {
@@ -65,7 +67,9 @@ impl ViewSteps {
                 if outer.is_empty() =>
             {
                 let one_row = node.operator.clone().over([PlanNode::default(), node.inputs[1].clone()]);
+                self.constants.extend(one_row.columns());
                 self.join(&ColumnSet::new(), one_row, Vec::new(), false);
+                self.steps.rotate_right(1);
             }
             (PlanOperator::OuterJoin { .. }, _) => {
                 return Err("has no rows beside the metric's; name the metric table first, and use join or left join");
@@ -80,8 +84,20 @@ impl ViewSteps {
     }
 
     fn filter(&mut self, mut conditions: Vec<Predicate>) {
-        conditions.retain(|condition| !condition.is_hint);
+        conditions.retain(|condition| !condition.is_hint && !self.add_as_key(condition));
         self.steps.extend((!conditions.is_empty()).then_some(ViewStep::Filter(conditions)));
+    }
+
+    /// As a filter, `day = (select max(day) from rates)` would let each row meet the rates of all days first.
+    fn add_as_key(&mut self, condition: &Predicate) -> bool {
+        for join in self.joins.iter_mut().filter(|join| condition.is_safe && !join.keeps_unmatched) {
+            let own = &join.rows.columns() - &self.constants;
+            if let Some((constant, indexed)) = condition.keys(&self.constants, &own) {
+                join.keys.push((constant.clone(), indexed.clone()));
+                return true;
+            }
+        }
+        false
     }
 
     /// As in any inner join, inputs with a key come first, and conditions that can fail come last.

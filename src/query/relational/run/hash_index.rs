@@ -4,8 +4,9 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, UInt32Array};
+use arrow::array::{Array, ArrayRef, AsArray, UInt32Array, make_comparator};
 use arrow::buffer::NullBuffer;
+use arrow::compute::SortOptions;
 use arrow::compute::kernels::cmp;
 use arrow::datatypes::{DataType, Float64Type, Int64Type};
 use xxhash_rust::xxh3::xxh3_64;
@@ -117,6 +118,25 @@ impl KeyChains {
             self.step(&mut open, &hashes, &mut matched);
         }
         found(self.verified(&keys, matched, budget)?)
+    }
+
+    /// For each row the position of its first match, or null. It copies no keys, which is most of what `probe` costs for few rows.
+    pub fn first_matches(&self, keys: &[ArrayRef], rows: usize) -> Result<UInt32Array, QueryError> {
+        let keys: Vec<_> = keys.iter().map(with_one_zero).collect();
+        let orders = keys.iter().zip(&self.keys).map(|(key, own)| make_comparator(key, own, SortOptions::default()));
+        let orders = orders.collect::<Result<Vec<_>, _>>()?;
+        // No chain has a row with a null.
+        let first_match = |(row, hash): (usize, u64)| {
+            let mut entry = self.buckets[self.bucket(hash)];
+            while let Some((own, next)) = self.entries.get(entry as usize) {
+                if *own == hash && orders.iter().all(|order| order(row, entry as usize).is_eq()) {
+                    return Some(entry);
+                }
+                entry = *next;
+            }
+            None
+        };
+        Ok(hashes(&keys, rows).into_iter().enumerate().map(first_match).collect())
     }
 
     /// `open`: probed rows, each with the entry that it looks at next.

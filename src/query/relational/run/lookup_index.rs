@@ -122,12 +122,7 @@ impl Stepping<'_> {
         let keys = join.keys.iter().map(|key| self.work.values(&key.0, &mut batch)).collect::<Result<Vec<_>, _>>()?;
         if self.index.fan_out == 1 && join.conditions.is_empty() {
             // The usual lookup. Rows stay in their places, so none of their columns is copied.
-            let mut partners = vec![None; batch.len()];
-            chains.probe(&keys, batch.len(), self.work.budget, &mut |MatchedRows { probed, indexed }| {
-                probed.into_iter().zip(indexed).for_each(|(row, partner)| partners[row as usize] = Some(partner));
-                Ok(())
-            })?;
-            let partners = UInt32Array::from(partners);
+            let partners = chains.first_matches(&keys, batch.len())?;
             let passes = partners.logical_nulls().filter(|_| !join.keeps_unmatched);
             let pairs = batch.beside(rows.take(partners));
             return next(if let Some(passes) = passes { pairs.filter(passes.inner()) } else { pairs });

@@ -57,6 +57,7 @@ pub struct QueryArgs {
 enum Require {
     Any,
     Exact,
+    Consistent,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -135,8 +136,10 @@ impl QueryArgs {
     pub async fn run(self) -> Outcome {
         let client = self.server.connect()?;
         let mut body = json!({ "sql": self.sql });
-        if self.require == Require::Exact {
-            body["require"] = json!("exact");
+        match self.require {
+            Require::Any => {}
+            Require::Exact => body["require"] = json!("exact"),
+            Require::Consistent => body["require"] = json!("consistent"),
         }
         if let Some(age) = self.max_age {
             body["max_age_ms"] = json!(age.0);

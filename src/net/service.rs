@@ -36,6 +36,11 @@ pub const CHANGES_SINCE_COLD: u16 = 10;
 /// Queries over rows ask a partition's owner where they are.
 pub const ARCHIVE: u16 = 11;
 
+/// The same three, as of an earlier commit.
+pub const OWNER_READS_AT: u16 = 70;
+pub const CHANGES_SINCE_COLD_AT: u16 = 71;
+pub const ARCHIVE_AT: u16 = 72;
+
 /// A backup asks a partition's owner for a copy of its state.
 pub const COPY_STATE: u16 = 20;
 

@@ -30,7 +30,7 @@ use holdfast_rpc::counted_service::{self, CountedTables};
 use holdfast_rpc::direct_append_service::{self, ClusterGates};
 use holdfast_rpc::push_service::PushService;
 use holdfast_rpc::sources_service::{self, ClusterSources};
-use holdfast_rpc::{copy_service, state_service};
+use holdfast_rpc::{commit_reads_service, copy_service, state_service};
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_slave::serve::standby_service;
@@ -279,6 +279,7 @@ impl StartingNode {
             handlers.insert(service::OWNER_READS, state_service::handler(roles.states.clone()));
             handlers.insert(service::CHANGES_SINCE_COLD, state_service::changes_handler(roles.states.clone()));
             handlers.insert(service::ARCHIVE, state_service::archive_handler(roles.states.clone()));
+            handlers.extend(commit_reads_service::handlers(&roles.states));
             handlers.insert(service::RECEIPTS, state_service::receipts_handler(roles.states.clone()));
             handlers.insert(service::COUNTED, counted_service::handler(roles.counted.clone()));
             handlers.insert(service::LAST_SNAPSHOT, standby_service::handler(roles.local_partitions.clone()));

@@ -128,6 +128,8 @@ fn write_columns(out: &mut Vec<u8>, schema: &Schema) {
 fn write_quality(out: &mut Vec<u8>, quality: &Quality) {
     out.extend_from_slice(b"{\"exact\":");
     write_bool(out, quality.exact);
+    out.extend_from_slice(b",\"consistent\":");
+    write_bool(out, quality.is_consistent());
     out.extend_from_slice(b",\"as_of\":");
     write_or_null(out, quality.as_of_ms, write_quoted_time);
     if let Some(newest_ms) = quality.as_of_newest_ms {

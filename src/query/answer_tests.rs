@@ -29,8 +29,15 @@ fn sample() -> RecordBatch {
 }
 
 fn quality() -> Quality {
-    let asked =
-        QueryScope { metric_table: "gmv_hour", table: "orders", keys: None, from_ms: 0, to_ms: 1, beside_ms: 0 };
+    let asked = QueryScope {
+        metric_table: "gmv_hour",
+        table: "orders",
+        source: None,
+        keys: None,
+        from_ms: 0,
+        to_ms: 1,
+        beside_ms: 0,
+    };
     Quality::of(&[], asked, Modes::default(), 1_000)
 }
 
@@ -73,7 +80,7 @@ fn the_quality_contains_everything_that_is_known() {
     (known.missing_more, known.unavailable_more) = (3, 4);
     (known.modes.kv, known.modes.cold) = (Mode::Recovering, Mode::Degraded);
     let expected = value!({
-        "exact": false, "as_of": "1970-01-01T00:00:01.000Z", "as_of_newest": "1970-01-01T00:00:01.500Z",
+        "exact": false, "consistent": false, "as_of": "1970-01-01T00:00:01.000Z", "as_of_newest": "1970-01-01T00:00:01.500Z",
         "age_ms": 4_200, "served_by": ["local", "hot"], "missing_changes": 132,
         "missing": [{"table": "orders", "partition": 7, "from": "2026-11-22T10:00:00.000Z", "to": null,
                      "changes": 132, "reason": "\"shed\""}],

@@ -19,6 +19,7 @@ pub mod alerts;
 pub mod answer;
 pub mod asked_days;
 pub mod caller_view;
+pub mod consistency;
 pub mod coverage;
 pub mod engine;
 pub mod formula;

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::QueryError;
 use super::text::{day, rfc3339_ms};
 use super::unavailable_parts::UnavailableParts;
+use crate::consistency::Consistency;
 
 /// The most gaps that an answer lists. The others are counted.
 const MAX_LISTED: usize = 256;
@@ -111,6 +112,8 @@ pub struct QueryScope<'a> {
     pub metric_table: &'a str,
     /// The source table. Gaps of other tables do not matter.
     pub table: &'a str,
+    /// The one source that it is captured from.
+    pub source: Option<&'a str>,
     /// The partition keys asked for; `None`: all.
     pub keys: Option<&'a [Key]>,
     /// The time range of the windows asked for (Unix milliseconds, end exclusive); `i64::MIN` and `MAX` if open.
@@ -166,6 +169,10 @@ impl UnavailablePart {
 pub struct Quality {
     /// The answer is the metric over exactly the changes that the sources had up to `as_of`.
     pub exact: bool,
+    /// The answer is exact, and equals the database at one commit: it has no part of a transaction. Only for tables that are
+    /// captured from one source.
+    #[schema(rename = "consistent", value_type = bool)]
+    pub consistency: Consistency,
     /// The oldest of the touched partitions; null if one is unknown.
     #[schema(rename = "as_of", value_type = Option<String>, example = "2026-11-22T10:03:04.120Z")]
     pub as_of_ms: Option<i64>,
@@ -204,6 +211,7 @@ pub struct Quality {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct QualityRequirement {
     pub exact: bool,
+    pub consistent: bool,
     pub max_age_ms: Option<u64>,
     pub max_missing: Option<u64>,
 }
@@ -220,6 +228,7 @@ impl Quality {
         let mut served = [false; ServedBy::ALL.len()];
         let mut unavailable = UnavailableParts::default();
         for one in evidence {
+            quality.consistency = quality.consistency.and(Consistency::of(one, scope.source));
             if let Some(served_by) = one.served_by {
                 served[served_by as usize] = true;
             }
@@ -276,6 +285,7 @@ impl Quality {
         self.as_of_newest_ms = newest.filter(|newest| self.as_of_ms.is_some_and(|oldest| *newest > oldest));
         self.age_ms = self.age_ms.zip(other.age_ms).map(|(own, more)| own.max(more));
         self.exact &= other.exact;
+        self.consistency = self.consistency.and(other.consistency);
         // Of gaps that are not listed, nobody can tell whether they are the same.
         self.missing_unknown |= other.missing_unknown || other.missing_more > 0;
         let new: Vec<_> = other.missing.into_iter().filter(|gap| !self.missing.contains(gap)).collect();
@@ -318,6 +328,7 @@ impl Quality {
     fn complete(modes: Modes) -> Self {
         Self {
             exact: true,
+            consistency: Consistency::NothingRead,
             as_of_ms: None,
             as_of_newest_ms: None,
             age_ms: None,
@@ -380,10 +391,15 @@ impl Quality {
                 return fail(format!("{} changes are missing, max_missing is {limit}: {reason}", self.missing_changes));
             }
         }
-        if requirement.exact && !self.exact {
+        if (requirement.exact || requirement.consistent) && !self.exact {
             return fail(format!("the answer is not exact: {}", self.first_reason()));
         }
-        Ok(())
+        let obstacle = self.consistency.obstacle().filter(|_| requirement.consistent);
+        obstacle.map_or(Ok(()), |reason| fail(format!("the answer is not consistent: {reason}")))
+    }
+
+    pub fn is_consistent(&self) -> bool {
+        self.exact && self.consistency.obstacle().is_none()
     }
 
     /// Why it is not exact.

@@ -9,8 +9,15 @@ use super::*;
 
 const HOUR_MS: i64 = 3_600_000;
 
-const ASKED: QueryScope<'static> =
-    QueryScope { metric_table: "gmv_hour", table: "orders", keys: None, from_ms: 0, to_ms: 10 * HOUR_MS, beside_ms: 0 };
+const ASKED: QueryScope<'static> = QueryScope {
+    metric_table: "gmv_hour",
+    table: "orders",
+    source: None,
+    keys: None,
+    from_ms: 0,
+    to_ms: 10 * HOUR_MS,
+    beside_ms: 0,
+};
 
 fn gap(table: &str, hours_ms: Option<(i64, i64)>, changes: Option<u64>) -> Missing {
     Missing {

@@ -12,6 +12,7 @@
 //! Invariant: a role knows the message, never its receiver.
 
 pub mod caller;
+pub mod commit_reads_service;
 pub mod copy_service;
 pub mod counted_service;
 pub mod counted_table;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use actix::Message;
 use futures::future::BoxFuture;
 use holdfast_model::batch::{Batch, Chunk};
+use holdfast_model::commit::Commit;
 use holdfast_model::id::{PartitionId, Tip};
 use holdfast_model::receipt::Receipt;
 use holdfast_model::token::RowPlace;
@@ -47,6 +48,9 @@ pub struct ReadState {
     pub query: SinkQuery,
     /// Answer only if this change is counted.
     pub after: Option<RowPlace>,
+    /// See `OwnerReads::at`. It travels beside the message, whose form earlier releases know.
+    #[serde(skip)]
+    pub commit: Option<Commit>,
 }
 
 /// A query that reads cold asks a partition's owner for what cold lacks.
@@ -55,6 +59,9 @@ pub struct ReadState {
 pub struct ReadChangesSinceCold {
     pub partition: PartitionId,
     pub query: SinkQuery,
+    /// As in `ReadState`.
+    #[serde(skip)]
+    pub commit: Option<Commit>,
 }
 
 /// A query asks a partition's owner for the rows of a table.
@@ -63,6 +70,9 @@ pub struct ReadChangesSinceCold {
 pub struct ReadArchive {
     pub partition: PartitionId,
     pub table: Arc<str>,
+    /// As in `ReadState`.
+    #[serde(skip)]
+    pub commit: Option<Commit>,
 }
 
 /// A gate asks a partition's owner what became of the batches that end with these rows.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use holdfast_model::codec::CodecError;
+use holdfast_model::commit::Commit;
 use holdfast_model::id::PartitionId;
 use holdfast_model::receipt::Receipt;
 use holdfast_model::task::Task;
@@ -22,6 +23,7 @@ use holdfast_tiers::cold::ChangesSinceCold;
 use holdfast_tiers::{OwnerReads, STATE, SinkQuery, SinkRead, TierError, TierFuture};
 use tokio::sync::Semaphore;
 
+use super::commit_reads_service::OwnersAtCommit;
 use super::message::{ReadArchive, ReadChangesSinceCold, ReadReceipts, ReadState};
 use super::push_service::LocalPartition;
 
@@ -73,7 +75,7 @@ impl PlainMessage for ReadState {
     }
 }
 
-fn unavailable(reason: impl ToString) -> TierError {
+pub(crate) fn unavailable(reason: impl ToString) -> TierError {
     TierError::Unavailable { tier: STATE, reason: reason.to_string() }
 }
 
@@ -105,14 +107,15 @@ impl LocalStates {
         }
     }
 
-    async fn read(&self, read: ReadState) -> Result<SinkRead, TierError> {
-        let _slot = self.slots.acquire().await.map_err(unavailable)?;
+    pub(crate) async fn read(&self, read: ReadState) -> Result<SinkRead, TierError> {
+        let has_blocks = read.query != SinkQuery::record_only(read.query.table);
+        let _slot = if has_blocks { Some(self.slots.acquire().await.map_err(unavailable)?) } else { None };
         let owner = (self.owners)(read.partition);
         let owner = owner.ok_or_else(|| unavailable("the partition's owner is being started"))?;
         owner.send(read).await.map_err(unavailable)?
     }
 
-    async fn archive(&self, read: ReadArchive) -> Result<ArchivedRows, TierError> {
+    pub(crate) async fn archive(&self, read: ReadArchive) -> Result<ArchivedRows, TierError> {
         let owner = (self.archives)(read.partition);
         let owner = owner.ok_or_else(|| unavailable("the partition's owner is being started"))?;
         owner.send(read).await.map_err(unavailable)?
@@ -125,7 +128,7 @@ impl LocalStates {
     }
 
     /// Needs no slot: changes of a few minutes are few.
-    async fn changes(&self, read: ReadChangesSinceCold) -> Result<ChangesSinceCold, TierError> {
+    pub(crate) async fn changes(&self, read: ReadChangesSinceCold) -> Result<ChangesSinceCold, TierError> {
         let owner = (self.changes)(read.partition);
         let owner = owner.ok_or_else(|| unavailable("the partition's owner is being started"))?;
         owner.send(read).await.map_err(unavailable)?
@@ -133,6 +136,7 @@ impl LocalStates {
 }
 
 /// The owners of all partitions.
+#[derive(Clone)]
 pub struct ClusterStates {
     pub local: LocalStates,
     pub router: TaskRouter,
@@ -143,7 +147,7 @@ pub struct ClusterStates {
 impl OwnerReads for ClusterStates {
     fn read(&self, partition: PartitionId, query: SinkQuery, after: Option<RowPlace>) -> TierFuture<'_, SinkRead> {
         async move {
-            let read = ReadState { partition, query, after };
+            let read = ReadState { partition, query, after, commit: None };
             let (task, local) = (Task::Compute(partition), self.local.read(read.clone()));
             let reply = self.router.call_owner::<ReadStateRpc>(&task, || read, local, self.deadline.duration()).await;
             reply.map_err(unavailable)?
@@ -153,13 +157,17 @@ impl OwnerReads for ClusterStates {
 
     fn changes_since_cold(&self, partition: PartitionId, query: SinkQuery) -> TierFuture<'_, ChangesSinceCold> {
         async move {
-            let read = ReadChangesSinceCold { partition, query };
+            let read = ReadChangesSinceCold { partition, query, commit: None };
             let (task, local) = (Task::Compute(partition), self.local.changes(read.clone()));
             let deadline = self.deadline.duration();
             let reply = self.router.call_owner::<ReadChangesSinceColdRpc>(&task, || read, local, deadline).await;
             reply.map_err(unavailable)?
         }
         .boxed()
+    }
+
+    fn at(&self, commit: Commit) -> Arc<dyn OwnerReads> {
+        Arc::new(OwnersAtCommit { owners: self.clone(), commit })
     }
 
     fn receipts(&self, partition: PartitionId, last_rows: Vec<RowPlace>) -> TierFuture<'_, Vec<Receipt>> {
@@ -174,7 +182,7 @@ impl OwnerReads for ClusterStates {
 
     fn archive(&self, partition: PartitionId, table: Arc<str>) -> TierFuture<'_, ArchivedRows> {
         async move {
-            let read = ReadArchive { partition, table };
+            let read = ReadArchive { partition, table, commit: None };
             let (task, local) = (Task::Compute(partition), self.local.archive(read.clone()));
             let reply = self.router.call_owner::<ReadArchiveRpc>(&task, || read, local, self.deadline.duration()).await;
             reply.map_err(unavailable)?

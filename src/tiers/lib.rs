@@ -31,6 +31,7 @@ use futures::future::BoxFuture;
 use holdfast_model::applied::{Applied, AppliedDelta};
 use holdfast_model::block::{BlockKey, Day, MetricTableId, StoredBlock};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::commit::Commit;
 use holdfast_model::days::Days;
 use holdfast_model::id::{Key, PartitionId, SourceId, Tip};
 use holdfast_model::patch::BlockPatch;
@@ -118,6 +119,11 @@ pub trait OwnerReads: Send + Sync {
     /// Only the blocks that changed since the owner's last emission to cold. An error if cold does not have all others.
     fn changes_since_cold(&self, _: PartitionId, _: SinkQuery) -> TierFuture<'_, ChangesSinceCold> {
         Box::pin(std::future::ready(Err(no_owner())))
+    }
+
+    /// The same owners, who give blocks and rows as they were at this commit where they can. The record says whether they did.
+    fn at(&self, _: Commit) -> Arc<dyn OwnerReads> {
+        Arc::new(())
     }
 
     /// For the batches that end with these rows. An error until all are counted.

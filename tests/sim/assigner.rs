@@ -11,7 +11,6 @@ use holdfast::slave::partition::Partition;
 
 use crate::calls::ActorId;
 use crate::event::Event;
-use crate::shop;
 use crate::standbys::Standby;
 use crate::world::{NodeId, Role, World};
 
@@ -68,7 +67,7 @@ impl World {
         let role = match task.kind {
             Kind::Gate => Role::Gate(Box::new(self.new_gate(node, partition, epoch))),
             Kind::Slave => {
-                let core = Partition::new(partition, epoch, shop::catalog(), self.plan.slave.clone());
+                let core = Partition::new(partition, epoch, self.plan.catalog(), self.plan.slave.clone());
                 Role::Slave { core: self.with_standby(partition, core), timer_ms: None }
             }
             _ => panic!("{task:?} is not assigned"),

@@ -126,6 +126,24 @@ pub enum Bug {
     /// The masters do not know which partitions have had rows. Only a story notices it.
     EmptyIsNew,
 
+    // Whole transactions. Only the runs of `transactions` notice these.
+    /// Capture marks a commit wherever it cuts the log.
+    MarkerWithinTransaction,
+    /// A record does not say that rows after its commit are counted.
+    OpenTransactionUnstated,
+    /// An answer that lacks changes is called consistent.
+    ConsistentWithGap,
+    /// The first partition's commit is taken for that of all.
+    CommitsNotCompared,
+    /// An owner claims a commit from before its undo log, which is trimmed, or begun after a restart.
+    UndoBeyondLog,
+    /// An owner claims a commit that it has not reached.
+    UnreachedCommitShown,
+    /// Blocks that cold has in their present form are not rolled back.
+    ColdNotRolledBack,
+    /// A read of rows keeps those after its commit.
+    RowsNotRolledBack,
+
     // While kv is bypassed.
     /// A stand-in store that has dropped its oldest chunks looks complete.
     GapInStandIn,
@@ -264,6 +282,9 @@ impl World {
             }
             (Bug::StoppedMetricUnstated, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
                 record.missing.retain(|missing| !missing.reason.contains("is stopped"));
+            }
+            (Bug::OpenTransactionUnstated, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
+                record.missing.iter_mut().filter(|it| it.names_commits()).for_each(|it| it.changes = Some(0));
             }
             (Bug::RecordAsOfNow, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
                 record.as_of_ms = self.now_ms;

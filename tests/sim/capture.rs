@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use holdfast::capture::checkpoint::acks::{AckTracker, CheckpointCandidate};
+use holdfast::model::commit::CommitMarker;
 
 use holdfast::model::applied::{NewPart, Progress};
 use holdfast::model::batch::{Batch, BatchTime};
@@ -29,8 +30,8 @@ const MOST_UNDER_WAY: usize = 8;
 pub struct Capture {
     pub actor: ActorId,
     orders: Orders,
-    /// All changes; the first has the number 1.
-    log: Vec<Change>,
+    /// All changes; the first has the number 1. `None`: a commit.
+    log: Vec<Option<Change>>,
     /// The true time of each change.
     made_ms: Vec<i64>,
     cursor: u64,
@@ -44,7 +45,7 @@ pub struct Capture {
 }
 
 pub fn source() -> SourceId {
-    SourceId::Stream { name: "orders-db/shop.orders".into(), incarnation: 1 }
+    SourceId::Stream { name: shop::STREAM.into(), incarnation: 1 }
 }
 
 /// Distance between the positions of two changes. With 1, a row that is inserted right after another was deleted could
@@ -94,6 +95,16 @@ impl Capture {
         self.log.len() as u64
     }
 
+    fn is_commit(&self, number: u64) -> bool {
+        self.log[number as usize - 1].is_none()
+    }
+
+    /// The changes of all transactions that have ended by this position.
+    pub fn committed(&self, position: Position) -> impl Iterator<Item = &Change> + Clone {
+        let end = self.log[..number(position) as usize].iter().rposition(Option::is_none);
+        self.log[..end.unwrap_or(0)].iter().flatten()
+    }
+
     fn acknowledge(&mut self, partition: PartitionId, span: Span, now_ms: i64) {
         self.acknowledged[usize::from(partition.0)].add(span, now_ms);
         self.acknowledging.acknowledged(0, partition, span);
@@ -116,11 +127,14 @@ impl World {
                 for change in self.capture.orders.change(&mut self.random, 0) {
                     let position = at(self.capture.positions() + 1);
                     self.truth.changed(position, &change.order);
-                    self.capture.log.push(change);
+                    self.capture.log.push(Some(change));
                 }
-                self.capture.made_ms.resize(self.capture.log.len(), self.now_ms);
             }
         }
+        if self.plan.has_transactions && self.trouble {
+            self.capture.log.push(None);
+        }
+        self.capture.made_ms.resize(self.capture.log.len(), self.now_ms);
         let node = &self.nodes[CAPTURE_NODE];
         let busy = self.actors.get(&self.capture.actor).is_none_or(|actor| actor.under_way > MOST_UNDER_WAY);
         if !node.is_up || node.stopped_until_ms > self.now_ms || busy {
@@ -128,11 +142,17 @@ impl World {
         }
         // Faster once the faults have ended, so that the rest is published in time.
         let step = self.random.between(1, if self.trouble { 5 } else { 20 }) as u64;
+        let was_within = self.capture.cursor > 0 && !self.capture.is_commit(self.capture.cursor);
         self.capture.cursor = self.capture.positions().min(self.capture.cursor + step);
+        // Every other cut may split a transaction.
+        let ends_transaction = self.plan.has_transactions && was_within;
+        while ends_transaction && !self.capture.is_commit(self.capture.cursor) {
+            self.capture.cursor += 1;
+        }
         self.capture.cut(self.now_ms);
         for partition in shop::partitions() {
             let (sent, cursor) = (self.capture.sent[usize::from(partition.0)], self.capture.cursor);
-            if sent < cursor && self.random.percent(70) {
+            if sent < cursor && (ends_transaction || self.random.percent(70)) {
                 self.capture.sent[usize::from(partition.0)] = cursor;
                 self.publish_span(partition, sent, cursor);
             }
@@ -169,19 +189,31 @@ impl World {
     }
 
     fn publish_span(&mut self, partition: PartitionId, from: u64, to: u64) {
+        if self.capture.is_commit(to) && from + 1 < to {
+            self.send_span(partition, from, to - 1);
+            return self.send_span(partition, to - 1, to);
+        }
+        self.send_span(partition, from, to);
+    }
+
+    fn send_span(&mut self, partition: PartitionId, from: u64, to: u64) {
         let batch = self.batch_of(partition, from, to);
         self.send(Call { from: self.capture.actor, partition, operation: Operation::Capture(span(from, to), batch) });
     }
 
     fn batch_of(&self, partition: PartitionId, from: u64, to: u64) -> Batch {
         let changes: Vec<(Position, &Change)> = (from..to)
-            .map(|index| (at(index + 1), &self.capture.log[index as usize]))
+            .filter_map(|index| Some((at(index + 1), self.capture.log[index as usize].as_ref()?)))
             .filter(|(_, change)| change.order.partition() == partition)
             .collect();
         // All changes before this time are within the span.
         let next_ms = self.capture.made_ms.get(to as usize).copied().unwrap_or(self.now_ms);
         let at_ms = next_ms + self.nodes[CAPTURE_NODE].clock_off_ms;
-        shop::positioned_batch(source(), span(from, to), &changes, BatchTime::watermark(at_ms))
+        let mut batch = shop::positioned_batch(source(), span(from, to), &changes, BatchTime::watermark(at_ms));
+        if changes.is_empty() && (self.capture.is_commit(to) || self.bug == Some(Bug::MarkerWithinTransaction)) {
+            CommitMarker::new([(&source(), at(to))]).put_behind(&mut batch);
+        }
+        batch
     }
 
     pub fn captured(&mut self, partition: PartitionId, span: Span, result: Result<Offset, TierError>) {

@@ -32,5 +32,6 @@ mod stories;
 mod tier_guards;
 mod tiers;
 mod tokens;
+mod transactions;
 mod truth;
 mod world;

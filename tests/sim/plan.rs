@@ -5,6 +5,7 @@
 use std::sync::{Arc, LazyLock};
 
 use holdfast::config::{Config, Layers, Loaded};
+use holdfast::model::catalog::Catalog;
 use holdfast::model::units::{ByteSize, Millis};
 use holdfast::runtime::backoff::Backoff;
 use holdfast::tiers::guard::breaker;
@@ -13,6 +14,7 @@ use holdfast::{gate, master, query, slave};
 use crate::control::trouble::CONTROL_FAULTS;
 use crate::faults::{FAULTS, Fault};
 use crate::random::Random;
+use crate::shop;
 
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -48,6 +50,8 @@ pub struct Plan {
     pub keyed_percent: u64,
     /// Percentage of requests whose rows replace others.
     pub replaces_percent: u64,
+    /// The table is defined as captured, and its database has transactions.
+    pub has_transactions: bool,
     /// Set if masters assign the tasks.
     pub masters: Option<master::settings::Settings>,
     /// Everything must be exact this soon after the faults have ended.
@@ -115,6 +119,7 @@ impl Plan {
             pushes_lost: false,
             keyed_percent: 50,
             replaces_percent: 50,
+            has_transactions: false,
             masters: None,
             restored_within_ms: 15_000,
         }
@@ -172,6 +177,11 @@ impl Plan {
             plan.give_masters();
         }
         plan
+    }
+
+    /// The definitions, unless masters change them.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        if self.has_transactions { shop::captured_catalog() } else { shop::catalog() }
     }
 
     /// Masters assign the tasks, and can fail, too.

@@ -78,6 +78,11 @@ impl World {
         let next_ms = self.about(self.plan.ask_every_ms);
         self.after(next_ms, Event::Ask);
         self.ask_for_own_rows();
+        if self.plan.has_transactions {
+            for partition in shop::partitions() {
+                self.ask_at_commit(partition);
+            }
+        }
         let node = &self.nodes[QUERY_NODE];
         if !node.is_up || node.stopped_until_ms > self.now_ms || self.query_client.questions.len() > MOST_UNDER_WAY {
             return;
@@ -251,6 +256,7 @@ impl World {
         let mut asked = QueryScope {
             metric_table: &metric_table.name,
             table: "orders",
+            source: Some(shop::SOURCE),
             keys: keys.as_deref(),
             from_ms: i64::from(*days.start()) * DAY_MS,
             to_ms: i64::from(days.end() + 1) * DAY_MS,
@@ -263,9 +269,13 @@ impl World {
         }
         let quality = Quality::of(&evidence, asked, Modes::default(), self.clock_ms(QUERY_NODE));
         self.tally.answered(&quality);
+        let commit = self.claimed_commit(&quality, &evidence);
         for part in &question.parts {
             let read = part.done.as_ref().expect("just seen");
             let rows = self.rows_of(question.window, read);
+            if let Some(commit) = commit {
+                self.check_commit(commit, &rows, &names(question.window, &part.merchants, &part.key.days));
+            }
             if quality.exact {
                 self.check_part(question.window, part, &rows);
             }

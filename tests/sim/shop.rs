@@ -77,6 +77,14 @@ static LARGER_CATALOG: LazyLock<Arc<Catalog>> = LazyLock::new(|| {
     Arc::new(catalog)
 });
 
+pub const SOURCE: &str = "orders-db";
+pub const STREAM: &str = "orders-db/shop.orders";
+static CAPTURED_CATALOG: LazyLock<Arc<Catalog>> = LazyLock::new(|| {
+    let mut catalog = Catalog::clone(&CATALOG);
+    catalog.capture(table().name.clone(), STREAM.into());
+    Arc::new(catalog)
+});
+
 static MERCHANTS: LazyLock<[Vec<i64>; PARTITIONS as usize]> = LazyLock::new(|| {
     std::array::from_fn(|partition| {
         let here = (1..).filter(|merchant| usize::from(partition_of_int(*merchant, PARTITIONS).0) == partition);
@@ -86,6 +94,10 @@ static MERCHANTS: LazyLock<[Vec<i64>; PARTITIONS as usize]> = LazyLock::new(|| {
 
 pub fn catalog() -> Arc<Catalog> {
     CATALOG.clone()
+}
+
+pub fn captured_catalog() -> Arc<Catalog> {
+    CAPTURED_CATALOG.clone()
 }
 
 /// With the metric that comes and goes, and a staged change of the other one.

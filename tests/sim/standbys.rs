@@ -10,7 +10,6 @@ use holdfast::slave::partition::standby::WarmStandby;
 use holdfast::tiers::kv::{ChunkRead, Kv, Snapshot};
 
 use crate::calls::{Reply, Tier};
-use crate::shop;
 use crate::tiers::now;
 use crate::world::World;
 
@@ -22,7 +21,7 @@ impl World {
         let snapshot = now(self.tiers.kv.snapshot(partition)).ok()?;
         let is_outdated = self.assigner.standbys.get(&partition).is_none_or(|(from, _)| *from != snapshot);
         if is_outdated && self.now_ms % 3 != 0 {
-            let new = Partition::new(partition, Epoch::MIN, shop::catalog(), self.plan.slave.clone());
+            let new = Partition::new(partition, Epoch::MIN, self.plan.catalog(), self.plan.slave.clone());
             let standby = WarmStandby::new(self.now_ms, new, snapshot.as_ref())?;
             self.assigner.standbys.insert(partition, (snapshot, standby));
         }

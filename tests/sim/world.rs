@@ -31,6 +31,7 @@ use crate::shop;
 use crate::tier_guards::TierGuard;
 use crate::tiers::Tiers;
 use crate::tokens::Tokens;
+use crate::transactions::Transactions;
 use crate::truth::Truth;
 
 pub type NodeId = usize;
@@ -107,6 +108,7 @@ pub struct World {
     pub control: Option<Control>,
     pub clients: Clients,
     pub tokens: Tokens,
+    pub transactions: Transactions,
     pub capture: Capture,
     pub query_client: QueryClient,
     pub tally: Tally,
@@ -182,6 +184,7 @@ impl World {
             control: plan.masters.clone().map(Control::new),
             clients: Clients::default(),
             tokens: Tokens::default(),
+            transactions: Transactions::default(),
             capture: Capture::new(),
             query_client: QueryClient::new(&plan.query),
             tally: Tally::default(),

@@ -84,8 +84,11 @@ async fn evaluate_all(
     let lookups = join_all(due.iter().map(|due| service.lookups(&due.rule.prepared.plan, &due.rule.catalog))).await;
     let (empty, modes) = (plan.clone(), service.modes());
     let chosen = in_background(move || {
-        let records =
-            evidence.iter().map(|it| it.record.as_ref().map(|it| (&it.missing, it.missing_more, &it.unavailable)));
+        let records = evidence.iter().map(|it| {
+            let record = it.record.as_ref()?;
+            let gaps: Vec<_> = record.missing.iter().filter(|entry| !entry.names_commits()).collect();
+            Some((gaps, record.missing_more, &record.unavailable))
+        });
         let gaps = xxh3_64(&codec::to_bytes(&records.collect::<Vec<_>>()));
         let evidence: BTreeMap<_, _> = evidence.iter().map(|it| (it.partition, it)).collect();
         let of_one = |(DueChecks { id, rule, checks, tried }, lookups): (_, Option<Copied>)| {

@@ -104,7 +104,7 @@ impl QueryService {
         request: QueryRequest<'_>,
         caller: &Caller,
     ) -> LookupRoute {
-        if plan.view.is_some() && request.after.is_some() {
+        if plan.view.is_some() && (request.after.is_some() || request.requirement.consistent) {
             return LookupRoute::Join(None);
         }
         // The copy still ages while the metric is read.
@@ -188,11 +188,12 @@ impl Copier {
         }
         // An invalid value stays one until the rows change. Other errors may pass.
         self.index = matches!(index, Ok(_) | Err(QueryError::Value(_))).then(|| index.clone());
-        let quality =
-            self.tables.iter().map(|table| table.quality(self.reader.clock.now_ms())).reduce(|mut all, one| {
+        let quality = self.tables.iter().map(|table| table.quality(&self.catalog, self.reader.clock.now_ms())).reduce(
+            |mut all, one| {
                 all.merge(one);
                 all
-            });
+            },
+        );
         (index.map(|index| ViewLookups::new(index, quality)), PAUSE.max(began.elapsed() * PAUSE_FACTOR))
     }
 

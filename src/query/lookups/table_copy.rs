@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use holdfast_model::catalog::Catalog;
 use holdfast_model::codec;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::mode::Modes;
@@ -86,7 +87,7 @@ impl TableCopy {
     }
 
     /// Any row may be looked up, so all gaps of the table count.
-    pub fn quality(&self, now_ms: i64) -> Quality {
+    pub fn quality(&self, catalog: &Catalog, now_ms: i64) -> Quality {
         let evidence = (0..).zip(&self.partitions).map(|(partition, copy)| PartitionEvidence {
             partition: PartitionId(partition),
             served_by: copy.record.as_ref().map(|_| ServedBy::Local),
@@ -94,7 +95,9 @@ impl TableCopy {
             caveat: copy.trouble.clone().filter(|_| copy.record.is_none()).map(Into::into),
         });
         let (metric_table, table) = (&*self.of.table.name, &*self.of.table.metric.table.name);
-        let scope = QueryScope { metric_table, table, keys: None, from_ms: i64::MIN, to_ms: i64::MAX, beside_ms: 0 };
+        let source = catalog.only_source(table);
+        let scope =
+            QueryScope { metric_table, table, source, keys: None, from_ms: i64::MIN, to_ms: i64::MAX, beside_ms: 0 };
         let mut quality = Quality::of(&evidence.collect::<Vec<_>>(), scope, Modes::default(), now_ms);
         let trouble = self.partitions.iter().find_map(|copy| copy.record.as_ref().and(copy.trouble.as_ref()));
         quality.add_notes(trouble.map(|reason| format!("later changes of {metric_table} cannot be read: {reason}")));

@@ -236,8 +236,10 @@ impl SessionVariables {
         let count = || value.parse::<u64>().map_err(|_| "a whole number is needed");
         match (name, value.to_ascii_lowercase().as_str()) {
             ("autocommit", _) => self.autocommits = count()? != 0,
-            ("holdfast_require", required @ ("exact" | "any")) => self.requirement.exact = required == "exact",
-            ("holdfast_require", _) => return Err("it is 'exact' or 'any'"),
+            ("holdfast_require", required @ ("consistent" | "exact" | "any")) => {
+                (self.requirement.exact, self.requirement.consistent) = (required != "any", required == "consistent");
+            }
+            ("holdfast_require", _) => return Err("it is 'consistent', 'exact' or 'any'"),
             ("holdfast_max_age", "") => self.requirement.max_age_ms = None,
             ("holdfast_max_age", _) => {
                 self.requirement.max_age_ms =

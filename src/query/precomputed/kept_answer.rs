@@ -20,6 +20,7 @@ use sha2::{Digest, Sha256};
 
 use super::date_habit::DatedText;
 use super::{pack, unpack};
+use crate::consistency::Consistency;
 use crate::coverage::Coverage;
 use crate::quality::{MissingChanges, Quality, ServedBy, UnavailablePart};
 use crate::text;
@@ -121,6 +122,7 @@ impl KeptAnswer {
             let part = |(what, reason, first_day, last_day)| UnavailablePart { what, reason, first_day, last_day };
             let quality = Quality {
                 exact: stored.exact,
+                consistency: Consistency::Unknown,
                 as_of_ms: stored.as_of_ms.0,
                 as_of_newest_ms: stored.as_of_ms.1,
                 missing: stored.missing.0,

@@ -4,6 +4,7 @@
 
 pub mod blocks;
 pub mod cold_reading;
+pub mod commit_read_service;
 pub mod compare_service;
 pub mod comparison;
 pub mod differences;

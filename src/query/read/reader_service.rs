@@ -70,7 +70,8 @@ impl BlockReader {
                 }
                 ReadStep::Read(BlockOrigin::Cold, query) => {
                     if from_cold.is_empty() {
-                        from_cold.spawn(self.read_cold(partition, query, requirement.columns));
+                        let owners = (self.owners.clone(), self.settings.state_patience);
+                        from_cold.spawn(self.read_cold(owners, partition, query, requirement.columns));
                     }
                     match within_limit(reading.timeout(&self.settings), from_cold.join_next()).await {
                         Ok(answer) => {
@@ -100,13 +101,14 @@ impl BlockReader {
         }
     }
 
-    fn read_cold(
+    pub(super) fn read_cold(
         &self,
+        (owners, patience): (Arc<dyn OwnerReads>, Millis),
         partition: PartitionId,
         query: SinkQuery,
         columns: Columns,
     ) -> impl Future<Output = Result<ColdAnswer, TierError>> + Send + use<> {
-        let (cold, owners, patience) = (self.cold.clone(), self.owners.clone(), self.settings.state_patience);
+        let cold = self.cold.clone();
         async move {
             let mut reading = ColdReading::new(query, columns);
             let mut step = reading.start();

@@ -11,6 +11,7 @@ use arrow::array::RecordBatch;
 use bytes::Bytes;
 use holdfast_model::block::Day;
 use holdfast_model::catalog::Catalog;
+use holdfast_model::commit::Commit;
 use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_model::metric::MetricTable;
 use holdfast_model::token::IngestToken;
@@ -49,7 +50,17 @@ pub struct AskedRows<'a> {
 
 /// Pins each partition's archive at its first scan. One for each query and table.
 #[derive(Default)]
-pub struct RowsMoment(Mutex<BTreeMap<PartitionId, Arc<OnceCell<Arc<Pinned>>>>>);
+pub struct RowsMoment {
+    pins: Mutex<BTreeMap<PartitionId, Arc<OnceCell<Arc<Pinned>>>>>,
+    commit: Option<Commit>,
+}
+
+impl RowsMoment {
+    /// Owners go back to this commit where they can.
+    pub fn at(commit: Option<Commit>) -> Self {
+        Self { commit, ..Self::default() }
+    }
+}
 
 struct Pinned {
     archived: ArchivedRows,
@@ -88,10 +99,11 @@ impl BlockReader {
         let (partition, first_day) = (key.partition, asked.first_day.unwrap_or(Day::MIN));
         let request =
             Arc::new(ScanRequest::new((asked.table, columns, asked.used_as), key, first_day, asked.catalog.calendar()));
-        let pin = lock(&moment.0).entry(partition).or_default().clone();
+        let pin = lock(&moment.pins).entry(partition).or_default().clone();
         let (request, pin) = (&request, &*pin);
         let scan = |shows| async move {
-            let scanned = timeout_at(asked.until.into(), self.scan_at_pin(asked, request, pin, shows)).await;
+            let scanned =
+                timeout_at(asked.until.into(), self.scan_at_pin(asked, request, (pin, moment.commit), shows)).await;
             or_caveat(scanned.unwrap_or_else(|_| Err(Failure::File(late()))))
         };
         let scanned = match asked.after.and_then(|token| token.place_in(partition)) {
@@ -111,12 +123,12 @@ impl BlockReader {
         &self,
         asked: &AskedRows<'_>,
         request: &Arc<ScanRequest>,
-        pin: &OnceCell<Arc<Pinned>>,
+        (pin, commit): (&OnceCell<Arc<Pinned>>, Option<Commit>),
         shows: Option<(Epoch, u64)>,
     ) -> Result<Scanned, Failure> {
         let mut first = None;
         let scan_first = async {
-            let (pinned, batches) = self.scan_now(asked, request, shows).await?;
+            let (pinned, batches) = self.scan_now(asked, request, commit, shows).await?;
             first = Some(batches);
             Ok::<_, Failure>(pinned)
         };
@@ -132,12 +144,14 @@ impl BlockReader {
         &self,
         asked: &AskedRows<'_>,
         request: &Arc<ScanRequest>,
+        commit: Option<Commit>,
         shows: Option<(Epoch, u64)>,
     ) -> Result<Scanned, Failure> {
+        let owners = commit.map_or_else(|| self.owners.clone(), |commit| self.owners.at(commit));
         let mut attempt = 1;
         loop {
             let cache = self.rows.lease();
-            let archived = self.owners.archive(request.key.partition, asked.table.metric.table.name.clone()).await;
+            let archived = owners.archive(request.key.partition, asked.table.metric.table.name.clone()).await;
             let archived = archived.map_err(|error| Failure::File(error.into()))?;
             if shows.is_some_and(|state| !archived.record.shows(state)) {
                 return Err(Failure::AnotherOwner);

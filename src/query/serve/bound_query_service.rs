@@ -138,6 +138,7 @@ impl BoundQuery {
         let scope = QueryScope {
             metric_table: &table.name,
             table: &table.metric.table.name,
+            source: catalog.only_source(&table.metric.table.name),
             keys: self.bound.scan.keys.as_deref(),
             from_ms: kept_us.max(*windows_us.start()).div_euclid(1_000),
             to_ms: end_us.div_euclid(1_000).saturating_add(1),

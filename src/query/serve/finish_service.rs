@@ -101,7 +101,12 @@ impl QueryService {
         let (patience, mut skip_cache) = (started.at + DIRECTORY_PATIENCE, false);
         loop {
             let plans = self.plans();
-            let draft = self.execute(&plans, request, caller, started, skip_cache).await;
+            let draft = match self.execute(&plans, request, caller, started, skip_cache).await {
+                Ok(draft) if draft.needs_commit(request) => {
+                    Ok(Box::pin(self.repeat_at_commit(draft, (&plans, skip_cache), (request, caller), started)).await)
+                }
+                draft => draft,
+            };
             let owner = draft.as_ref().map_or(0, |draft| draft.owner);
             let is_unknown = || owner > (self.newest_epoch)();
             while is_unknown() && instant() < patience {

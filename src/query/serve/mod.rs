@@ -7,6 +7,7 @@ pub mod answer_body_http;
 pub mod bound_query_service;
 pub mod catalog_http;
 pub(crate) mod client_turns_service;
+pub(crate) mod commit_choice_service;
 pub(crate) mod deleted_keys_service;
 pub(crate) mod finish_service;
 pub(crate) mod offload_service;

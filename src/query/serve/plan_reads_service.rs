@@ -74,6 +74,10 @@ impl<'a> PlanReads<'a> {
         Ok(Self { thread, queries, has_own_clocks, results, held, quality: None, notes })
     }
 
+    pub fn scans(&self) -> &[BoundQuery] {
+        &self.queries
+    }
+
     /// A calendar and the present time: for most expressions, and for those over the windows of a metric with `zone_by`.
     pub fn clocks(&self) -> [(Calendar, i64); 2] {
         let catalog = &self.thread.catalog;

@@ -62,6 +62,7 @@ pub enum Require {
     #[default]
     Any,
     Exact,
+    Consistent,
 }
 
 /// A query.
@@ -84,7 +85,7 @@ pub struct QueryBody<'a> {
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub timezone: Option<Cow<'a, str>>,
-    /// `exact`: fail if the answer is not exact.
+    /// `exact`: fail if the answer is not exact. `consistent`: read at one commit of the database, and fail if that is not possible.
     #[serde(default)]
     pub require: Require,
     /// Fail if the answer is older.
@@ -174,7 +175,8 @@ pub async fn query(
         body_problem(error.to_string()).with("line", line).with("column", column)
     })?;
     let requirement = QualityRequirement {
-        exact: body.require == Require::Exact,
+        exact: body.require != Require::Any,
+        consistent: body.require == Require::Consistent,
         max_age_ms: body.max_age_ms,
         max_missing: body.max_missing,
     };

@@ -53,7 +53,7 @@ async fn an_answer_has_the_documented_form() {
         "columns": [{"name": "channel", "type": "text"}, {"name": "gmv", "type": "decimal(38,2)"}],
         "rows": [["app", "1234.50"], ["web", "88.00"]],
         "quality": {
-            "exact": true, "as_of": "2026-11-22T10:00:00.000Z", "age_ms": 830, "served_by": ["cache"],
+            "exact": true, "consistent": false, "as_of": "2026-11-22T10:00:00.000Z", "age_ms": 830, "served_by": ["cache"],
             "missing_changes": 0, "missing": [], "unavailable": [],
             "modes": {"mq": "normal", "kv": "normal", "hot": "normal", "cache": "normal", "cold": "normal"},
         },

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use futures::stream::{self, StreamExt};
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
+use holdfast_model::commit::Commit;
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::Modes;
 use holdfast_model::token::IngestToken;
@@ -31,6 +32,7 @@ use tokio::time::timeout;
 use super::agreements_service::Agreements;
 use super::bound_query_service::{BoundQuery, read_keys};
 use super::client_turns_service::ClientTurns;
+use super::commit_choice_service::RecentCommit;
 pub use super::finish_service::QueryResult;
 use super::finish_service::{DraftAnswer, QueryUsage};
 use crate::QueryError;
@@ -121,6 +123,7 @@ pub struct QueryService {
     /// The same for queries beyond one table.
     pub(crate) working: Arc<Semaphore>,
     pub(crate) turns: ClientTurns,
+    pub(crate) recent_commit: RecentCommit,
     unread: ByteBudget,
     log: QueryLog,
     pub(crate) agreements: Arc<Agreements>,
@@ -137,6 +140,8 @@ pub struct QueryService {
 pub(crate) struct Started {
     pub at: Instant,
     pub now_ms: i64,
+    /// An earlier run was of no single commit.
+    pub is_repeat: bool,
 }
 
 /// This part of a query's deadline is left for the answer itself.
@@ -185,6 +190,7 @@ impl QueryService {
             unread,
             log,
             agreements: Arc::default(),
+            recent_commit: RecentCommit::default(),
             lookup_copies: LookupCopies::default(),
             partitions: deps.partitions,
             modes: deps.modes,
@@ -270,7 +276,7 @@ impl QueryService {
         request: QueryRequest<'_>,
         caller: &Arc<Caller>,
     ) -> Result<QueryResult, QueryError> {
-        let started = Started { at: instant(), now_ms: self.now_ms() };
+        let started = Started { at: instant(), now_ms: self.now_ms(), is_repeat: false };
         let _permit = self.slots.acquire(request.client, started.now_ms)?;
         let limit = self.settings().deadline;
         match timeout(limit.duration(), self.run_to_end(request, caller, started)).await {
@@ -318,11 +324,12 @@ impl QueryService {
         let mut turn = if query.is_expensive(self.settings()) { self.turn(request, caller).await } else { None };
         let at_once = if turn.as_ref().is_some_and(|turn| turn.is_of_flood()) { 1 } else { MAX_PARALLEL_READS };
         let _broad = if read_requirement.is_broad { self.broad.acquire().await.ok() } else { None };
+        let commit = self.choose_commit((std::slice::from_ref(&query), catalog), request, started).await;
         let (reads, streamed) = if is_of_rows {
-            let streamed = Box::pin(self.stream_rows((&query, catalog), (request.after, until), turn.clone()));
+            let streamed = Box::pin(self.stream_rows((&query, catalog), (request.after, commit, until), turn.clone()));
             (Vec::new(), Some(streamed.await?))
         } else {
-            (self.read_results(&query, read_requirement, (request, until), at_once).await?, None)
+            (self.read_results(&query, read_requirement, (request, commit, until), at_once).await?, None)
         };
         let read = instant();
         let evidence = || reads.iter().map(|it| &it.evidence).chain(streamed.iter().flat_map(|it| &it.evidence));
@@ -381,14 +388,14 @@ impl QueryService {
         &self,
         query: &BoundQuery,
         mut requirement: ReadRequirement,
-        (request, until): (QueryRequest<'_>, Instant),
+        (request, commit, until): (QueryRequest<'_>, Option<Commit>, Instant),
         at_once: usize,
     ) -> Result<Vec<PartitionRead>, QueryError> {
         loop {
             // The slot for hot is released before the rows are processed, which costs hot nothing.
             let to_hot = self.hot_slots.lazy_permit(request.client);
             let has_older = requirement.is_broad && !requirement.accepts_old_cold;
-            match self.read_all(query, requirement, (request.after, until), &to_hot, at_once).await {
+            match self.read_all(query, requirement, (request.after, commit, until), &to_hot, at_once).await {
                 Err(error) if has_older && self.is_too_much_without_cold(&error) => requirement.accepts_old_cold = true,
                 Err(error) => return Err(self.blame_cold(query, requirement.is_broad, error)),
                 Ok(reads) => return days_only_in_cold(&reads).map_or(Ok(reads), Err),
@@ -415,7 +422,7 @@ impl QueryService {
         &self,
         query: &BoundQuery,
         requirement: ReadRequirement,
-        (after, until): (Option<&IngestToken>, Instant),
+        (after, commit, until): (Option<&IngestToken>, Option<Commit>, Instant),
         to_hot: &LazyPermit<'_>,
         at_once: usize,
     ) -> Result<Vec<PartitionRead>, QueryError> {
@@ -424,7 +431,15 @@ impl QueryService {
         let patience = until.min(instant() + self.settings().state_deadline.duration());
         let within = |bytes: usize| if bytes > limit { Err(QueryError::ScanLimit(limit)) } else { Ok(()) };
         let read = async |key: ReadKey| match after.and_then(|token| token.place_in(key.partition)) {
-            None => Ok(self.reader.read_patiently(key, requirement, patience, to_hot).await?),
+            None => {
+                if let Some(commit) = commit {
+                    to_hot.acquire(self.now_ms())?;
+                    if let Some(read) = Box::pin(self.reader.read_at(&key, requirement, commit)).await {
+                        return Ok(read);
+                    }
+                }
+                Ok(self.reader.read_patiently(key, requirement, patience, to_hot).await?)
+            }
             Some(place) => self.reader.read_after(key, requirement, (place, until), to_hot).await,
         };
         if keys.len() == 1 {

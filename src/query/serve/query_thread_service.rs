@@ -51,8 +51,8 @@ pub struct QueryThread {
 }
 
 pub enum ThreadRequest {
-    /// The client's turn, and a place among `work_in_flight`.
-    Turn(oneshot::Sender<(Option<Arc<ClientTurn>>, Option<OwnedSemaphorePermit>)>),
+    /// The client's turn, and a place among `work_in_flight`, for a plan with these scans.
+    Turn(Vec<BoundQuery>, oneshot::Sender<(Option<Arc<ClientTurn>>, Option<OwnedSemaphorePermit>)>),
     /// Rows come with only these columns; results with all, of which only these need have values.
     Read { query: BoundQuery, columns: Vec<usize>, reply: oneshot::Sender<Result<Vec<PartitionRead>, QueryError>> },
 }
@@ -132,7 +132,8 @@ impl QueryThread {
             (RecordBatch::try_new(plan.schema(), vec![Arc::new(lines)])?, Vec::new())
         } else {
             // A driver's `select 1` must not wait behind reports.
-            let _turn = plan.may_be_expensive().then(|| self.ask(ThreadRequest::Turn)).transpose()?;
+            let turn = |reply| ThreadRequest::Turn(reads.scans().to_vec(), reply);
+            let _turn = plan.may_be_expensive().then(|| self.ask(turn)).transpose()?;
             let (clocks, is_stopped) = (reads.clocks(), || self.budget.check().is_err());
             let contexts = clocks
                 .each_ref()

@@ -11,6 +11,7 @@ use arrow::datatypes::SchemaRef;
 use futures::FutureExt;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::commit::Commit;
 use holdfast_model::id::Epoch;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
@@ -45,6 +46,8 @@ struct Attempt<'a> {
     until: Instant,
     skip_cache: bool,
     budget: Arc<WorkBudget>,
+    /// All reads ask for it.
+    commit: Option<Commit>,
     moments: HashMap<Arc<str>, RowsMoment>,
     turn: Option<Arc<ClientTurn>>,
     read_bytes: usize,
@@ -79,6 +82,7 @@ impl QueryService {
             until,
             skip_cache,
             budget: Arc::new(WorkBudget::new(self.settings().work_memory.bytes())),
+            commit: None,
             moments: HashMap::new(),
             turn: None,
             read_bytes: 0,
@@ -139,9 +143,11 @@ impl Attempt<'_> {
         thread.start(done)?;
         while let Some(request) = requested.recv().await {
             match request {
-                ThreadRequest::Turn(reply) => {
+                ThreadRequest::Turn(scans, reply) => {
                     self.turn = service.turn(self.request, self.caller).await;
-                    drop(reply.send((self.turn.clone(), service.working.clone().acquire_owned().await.ok())));
+                    let place = service.working.clone().acquire_owned().await.ok();
+                    self.commit = service.choose_commit((&scans, self.catalog), self.request, started).await;
+                    drop(reply.send((self.turn.clone(), place)));
                 }
                 ThreadRequest::Read { query, columns, reply } => drop(reply.send(self.read(&query, &columns).await)),
             }
@@ -158,7 +164,8 @@ impl Attempt<'_> {
                 let mut wanted = self.service.read_requirement(query, self.request, columns.iter().copied());
                 wanted.skip_cache = self.skip_cache;
                 let _broad = if wanted.is_broad { self.service.broad.acquire().await.ok() } else { None };
-                let reads = self.service.read_results(query, wanted, (self.request, self.until), at_once).await?;
+                let reads =
+                    self.service.read_results(query, wanted, (self.request, self.commit, self.until), at_once).await?;
                 self.read_bytes += reads.iter().map(PartitionRead::stored_bytes).sum::<usize>();
                 reads
             }
@@ -185,7 +192,7 @@ impl Attempt<'_> {
             used_as: ScanUse::Whole,
             read_bytes: AtomicUsize::new(self.read_bytes),
         };
-        let moment = &*self.moments.entry(plan.table.name.clone()).or_default();
+        let moment = &*self.moments.entry(plan.table.name.clone()).or_insert_with(|| RowsMoment::at(self.commit));
         // Scans begin one by one, so that small queries on this thread, and at the owners, get in between.
         let keys = stream::iter(read_keys(plan, &query.bound.scan, self.service.partitions));
         let reads = keys.then(|key| yield_now().map(|()| key)).map(|key| async move {

@@ -10,6 +10,7 @@ use arrow::array::RecordBatch;
 use futures::future::{Either, select};
 use futures::stream::{self, StreamExt};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::commit::Commit;
 use holdfast_model::expr::EvaluationContext;
 use holdfast_model::token::IngestToken;
 use holdfast_runtime::clock::instant;
@@ -51,7 +52,7 @@ impl QueryService {
     pub(crate) async fn stream_rows(
         &self,
         (query, catalog): (&BoundQuery, &Arc<Catalog>),
-        (after, until): (Option<&IngestToken>, Instant),
+        (after, commit, until): (Option<&IngestToken>, Option<Commit>, Instant),
         turn: Option<Arc<ClientTurn>>,
     ) -> Result<StreamedRows, QueryError> {
         let (plan, waiter) = (&query.prepared.plan, Arc::new(()));
@@ -66,7 +67,7 @@ impl QueryService {
         let asked =
             &AskedRows { catalog, table, first_day, after, until, used_as: ScanUse::Stream, read_bytes: 0.into() };
         let columns = &rows.blocks.columns;
-        let scan = |key| async move { self.reader.scan_rows(asked, &RowsMoment::default(), key, columns).await };
+        let scan = |key| async move { self.reader.scan_rows(asked, &RowsMoment::at(commit), key, columns).await };
         let at_once = if turn.as_ref().is_some_and(|turn| turn.is_of_flood()) { 1 } else { PARALLEL_SCANS };
         let mut scans = stream::iter(read_keys(plan, &query.bound.scan, self.partitions)).map(scan).buffered(at_once);
         let (sender, receiver) = mpsc::channel(1);

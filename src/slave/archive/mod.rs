@@ -139,11 +139,11 @@ impl Archive {
         self.complete_from.by_table.insert(table.into(), self.complete_from(table).max(day));
     }
 
-    /// The rows that are in no file, by table.
+    /// The rows that are in no file, by table. Those of a table are in the order of counting.
     pub fn waiting(&self) -> impl Iterator<Item = (&Arc<str>, &[EncodedRows])> {
         let writing =
             self.writing.iter().filter_map(|writing| Some((&writing.table, writing.rows.as_ref()?.batches())));
-        self.waiting.iter().map(|(table, rows)| (table, rows.batches())).chain(writing)
+        writing.chain(self.waiting.iter().map(|(table, rows)| (table, rows.batches())))
     }
 
     pub fn bytes(&self) -> usize {

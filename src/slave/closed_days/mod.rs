@@ -100,7 +100,7 @@ impl ClosedDays {
     }
 
     /// May a file have this block, or get it?
-    fn has(&self, name: &BlockKey) -> bool {
+    pub fn has(&self, name: &BlockKey) -> bool {
         let Some(tree) = self.tables.get(&name.table) else { return false };
         let place = place(name);
         let is_written = |states: &Arc<BlockStates>| states.blocks.binary_search_by(|(it, _)| it.cmp(&place)).is_ok();

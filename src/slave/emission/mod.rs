@@ -288,8 +288,11 @@ impl SinkWriter {
             return false;
         }
         let Some(written) = &self.written else { return true };
-        let before = (&written.missing, written.missing_more, &written.unavailable);
-        if before != (&quality.missing, quality.missing_more, &quality.unavailable) {
+        // A later commit is no more urgent than a later watermark.
+        let [before, now] = [&written.missing, &quality.missing].map(|all| all.iter().filter(|it| !it.names_commits()));
+        if before.ne(now)
+            || (written.missing_more, &written.unavailable) != (quality.missing_more, &quality.unavailable)
+        {
             return true;
         }
         let is_withheld = !quality.unavailable.is_empty();

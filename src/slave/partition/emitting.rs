@@ -105,7 +105,8 @@ impl Partition {
                 effects.push(Effect::ReadSinkHead(name));
             }
         }
-        if !names.clone().any(|name| self.sinks[name as usize].can_write(now_ms, is_stopping)) {
+        let can_write = names.clone().any(|name| self.sinks[name as usize].can_write(now_ms, is_stopping));
+        if !can_write || now_ms < self.commit_awaited_until_ms() {
             return Vec::new();
         }
         self.collect();
@@ -178,6 +179,7 @@ impl Partition {
                 .chain(self.state.closed.missing(&self.catalog))
                 .chain(self.half_deleted_keys())
                 .chain(Missing::marking_rules(&self.catalog))
+                .chain(self.state.undo.shown())
                 .collect(),
             missing_more: more as u64 + self.state.uncertain_requests + deficits,
             unavailable: self.withheld_reason().into_iter().map(unavailable).collect(),

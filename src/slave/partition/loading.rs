@@ -281,6 +281,7 @@ impl Partition {
                 self.watermarks.counted(&batch.header.source, watermark_ms);
             }
         }
+        self.trim_undo_logs(now_ms);
         self.state.ledger.settle(&self.state.applied);
         if !is_replay {
             self.mq_offset = chunk.offset().unwrap_or(self.mq_offset);

@@ -28,6 +28,7 @@ mod snapshotting;
 mod stand_in;
 pub mod standby;
 mod state_query;
+mod undoing;
 mod upserting;
 pub mod watermarks;
 
@@ -106,6 +107,8 @@ pub struct Partition {
     known_deletions: u32,
     /// Rows were counted since the sinks were last told which blocks changed.
     uncollected: bool,
+    /// Since when the state has rows whose commit it has not counted, Unix milliseconds.
+    uncommitted_since_ms: Option<i64>,
     /// How often the sinks were told of changed blocks.
     blocks_version: u64,
     /// Queries answered from the state: each answer has a number of its own.
@@ -173,6 +176,7 @@ impl Partition {
             deleted_keys: Arc::default(),
             known_deletions: 0,
             uncollected: false,
+            uncommitted_since_ms: None,
             blocks_version: 0,
             state_reads: 0,
             snapshots: SnapshotSchedule::new(settings.retry, settings.snapshot_pause_most)
@@ -352,6 +356,7 @@ impl Partition {
         effects.extend(self.state.failure.take().map(uncomputed));
         self.open_stand_in(&mut effects);
         self.read_kv(now_ms, &mut effects);
+        self.watch_commits(now_ms);
         let begun_us = thread_us();
         let emitted = self.emit(now_ms, &mut effects);
         for name in &emitted {
@@ -382,7 +387,8 @@ impl Partition {
         // A stopping partition takes no sink over any more.
         let is_of_use = |sink: &&SinkWriter| self.phase != PartitionPhase::Stopping || sink.is_owned();
         let sinks = self.sinks.iter().filter(|sink| self.may_emit() && is_of_use(sink));
-        let sinks = sinks.filter_map(|sink| sink.wake_ms(pending));
+        let held_ms = |sink: &SinkWriter| if sink.is_owned() { self.commit_awaited_until_ms() } else { i64::MIN };
+        let sinks = sinks.filter_map(|sink| Some(sink.wake_ms(pending)?.max(held_ms(sink))));
         let saving = self.saving_wake_ms().filter(|_| self.may_save());
         let erasing = self.state.erasure.wake_ms().filter(|_| self.phase.counts());
         kv.into_iter().chain(sinks).chain(saving).chain(self.files_wake_ms()).chain(erasing).min()

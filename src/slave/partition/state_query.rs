@@ -3,10 +3,10 @@
 //! Invariant: an answer is one moment of the state, with the record that an emission of that moment would have. An owner that has not
 //! caught up, or whose state is withheld, gives none (design I1).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_model::block::{BlockKey, StoredBlock};
+use holdfast_model::commit::Commit;
 use holdfast_model::id::Tip;
 use holdfast_model::quality::{EMISSION_BITS, Missing, Record};
 use holdfast_model::receipt::Receipt;
@@ -16,6 +16,7 @@ use holdfast_tiers::{STATE, SinkName, SinkQuery, SinkRead, TierError};
 
 use super::Partition;
 use super::phase::PartitionPhase;
+use super::undoing::{RolledBack, date_back};
 
 /// The size of an answer is checked after so many blocks.
 const BLOCKS_AT_ONCE: usize = 64;
@@ -24,9 +25,27 @@ fn unavailable(reason: impl Into<String>) -> TierError {
     TierError::Unavailable { tier: STATE, reason: reason.into() }
 }
 
+/// In order, each once.
+fn with_rolled_back(mut names: Vec<BlockKey>, earlier: Option<&RolledBack>) -> Vec<BlockKey> {
+    names.extend(earlier.iter().flat_map(|earlier| &earlier.names).cloned());
+    names.sort();
+    names.dedup();
+    names
+}
+
 impl Partition {
     /// `after`: a change that the answer must have.
     pub fn read_state(&mut self, query: &SinkQuery, after: Option<&RowPlace>) -> Result<SinkRead, TierError> {
+        self.read_state_at(query, after, None)
+    }
+
+    /// The same at a commit, if that is possible.
+    pub fn read_state_at(
+        &mut self,
+        query: &SinkQuery,
+        after: Option<&RowPlace>,
+        commit: Option<Commit>,
+    ) -> Result<SinkRead, TierError> {
         self.prepare_answer(after)?;
         if after.is_some() {
             self.sinks[SinkName::Cache as usize].set_awaited();
@@ -34,7 +53,7 @@ impl Partition {
         }
         if *query == SinkQuery::record_only(query.table) {
             // All tables share the record, also those of rows.
-            return self.answer(&[]);
+            return self.answer(&[], None);
         }
         // While a changed metric changes over, owners that have it staged answer. Their records say nothing of what it lacks.
         let staged = self.catalog.counted_tables().find(|it| it.id == query.table && self.catalog.is_staged(it.id));
@@ -45,12 +64,21 @@ impl Partition {
         if self.state.closed.has_days(query.table, &query.days) {
             return Err(unavailable("the partition's owner does not have all of these days in memory"));
         }
-        let names = self.state.fold.find(query);
-        self.answer(&names)
+        let earlier = commit.and_then(|commit| self.roll_back(query, commit));
+        self.answer(&with_rolled_back(self.state.fold.find(query), earlier.as_ref()), earlier)
     }
 
     /// Only the blocks that cold does not have in their present form. An error if it may lack others, too.
     pub fn changes_since_cold(&mut self, query: &SinkQuery) -> Result<ChangesSinceCold, TierError> {
+        self.changes_since_cold_at(query, None)
+    }
+
+    /// The same at a commit, if that is possible. Cold may have later forms of blocks, so those are given, too.
+    pub fn changes_since_cold_at(
+        &mut self,
+        query: &SinkQuery,
+        commit: Option<Commit>,
+    ) -> Result<ChangesSinceCold, TierError> {
         self.prepare_answer(None)?;
         let late = &self.state.closed.late();
         if late.iter().any(|name| name.table == query.table && query.days.contains(&name.day)) {
@@ -63,9 +91,9 @@ impl Partition {
             let has_key = query.keys.as_ref().is_none_or(|keys| keys.contains(&name.key));
             name.table == query.table && query.days.contains(&name.day) && has_key
         };
-        let names: BTreeSet<BlockKey> = names.filter(is_asked).cloned().collect();
-        let names: Vec<BlockKey> = names.into_iter().collect();
-        let state = self.answer(&names)?;
+        let earlier = commit.and_then(|commit| self.roll_back(query, commit));
+        let names = with_rolled_back(names.filter(is_asked).cloned().collect(), earlier.as_ref());
+        let state = self.answer(&names, earlier)?;
         let places = names.into_iter().map(|name| (name.day, name.key)).collect();
         Ok(ChangesSinceCold { state, newer: NewerBlocks { than, places } })
     }
@@ -81,7 +109,7 @@ impl Partition {
     /// The record of this moment, as an answer would have it.
     pub(super) fn read_record(&mut self) -> Result<Record, TierError> {
         self.prepare_answer(None)?;
-        let read = self.answer(&[])?;
+        let read = self.answer(&[], None)?;
         Ok(Arc::unwrap_or_clone(read.record.expect("an answer has a record")))
     }
 
@@ -108,15 +136,19 @@ impl Partition {
         Ok(())
     }
 
-    /// These blocks, with the record of this moment. `names` are in order.
-    fn answer(&mut self, names: &[BlockKey]) -> Result<SinkRead, TierError> {
+    /// These blocks, with the record of this moment or of the earlier one. `names` are in order.
+    fn answer(&mut self, names: &[BlockKey], mut earlier: Option<RolledBack>) -> Result<SinkRead, TierError> {
         let quality = self.quality_statement();
         if quality.as_of_ms == 0 {
             return Err(unavailable("the partition's owner has no watermark from some source yet"));
         }
         let (mut blocks, mut bytes, most) = (Vec::new(), 0, self.settings.state_bytes);
         for names in names.chunks(BLOCKS_AT_ONCE) {
-            for (name, rows) in names.iter().zip(self.state.fold.encode(names)) {
+            let encoded = match &mut earlier {
+                Some(earlier) => earlier.encode(names, &mut self.state.fold),
+                None => self.state.fold.encode(names),
+            };
+            for (name, rows) in names.iter().zip(encoded) {
                 let Some(rows) = rows else { continue };
                 bytes += rows.len();
                 // No version: caches of queries tell these blocks apart by their bytes.
@@ -128,7 +160,7 @@ impl Partition {
             }
         }
         self.state_reads += 1;
-        let record = Record {
+        let mut record = Record {
             version: Tip::new(self.epoch, (self.blocks_version << EMISSION_BITS) + self.state_reads),
             base: Tip::default(),
             as_of_ms: quality.as_of_ms,
@@ -136,6 +168,9 @@ impl Partition {
             missing_more: quality.missing_more,
             unavailable: quality.unavailable,
         };
+        if let Some(RolledBack { source, commit, .. }) = earlier {
+            date_back(&mut record, source, commit);
+        }
         Ok(SinkRead { record: Some(record.into()), blocks, ..SinkRead::default() })
     }
 }

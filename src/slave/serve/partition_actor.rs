@@ -435,7 +435,7 @@ impl Handler<ReadState> for PartitionActor {
 
     fn handle(&mut self, read: ReadState, context: &mut Context<Self>) -> Self::Result {
         assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
-        let state = self.core.read_state(&read.query, read.after.as_ref());
+        let state = self.core.read_state_at(&read.query, read.after.as_ref(), read.commit);
         // An emission that is awaited may be due sooner.
         self.set_timer(context);
         state
@@ -447,7 +447,7 @@ impl Handler<ReadChangesSinceCold> for PartitionActor {
 
     fn handle(&mut self, read: ReadChangesSinceCold, _: &mut Context<Self>) -> Self::Result {
         assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
-        self.core.changes_since_cold(&read.query)
+        self.core.changes_since_cold_at(&read.query, read.commit)
     }
 }
 
@@ -456,7 +456,10 @@ impl Handler<ReadArchive> for PartitionActor {
 
     fn handle(&mut self, read: ReadArchive, _: &mut Context<Self>) -> Self::Result {
         assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
-        self.core.archived_rows(&read.table)
+        match read.commit {
+            Some(commit) => self.core.archived_rows_at(&read.table, commit),
+            None => self.core.archived_rows(&read.table),
+        }
     }
 }
 

@@ -8,6 +8,7 @@ pub mod erasure;
 pub mod gap_ledger;
 mod new_metrics;
 pub mod receipts;
+pub mod undo_log;
 pub mod upserts;
 mod zone_changes;
 
@@ -37,6 +38,7 @@ use receipts::Receipts;
 use thiserror::Error;
 use upserts::upsert_table;
 
+use self::undo_log::UndoLogs;
 use crate::archive::Archive;
 use crate::archive::backfill::Backfill;
 use crate::closed_days::ClosedDays;
@@ -74,6 +76,8 @@ pub struct AggregateState {
     pub rows: u64,
     /// These rows themselves.
     pub archive: Archive,
+    /// The latest captured ones, with their positions.
+    pub undo: UndoLogs,
     /// What metrics that were defined later still lack of them.
     pub backfill: Backfill,
     /// Metric tables whose blocks go to no sink yet: they are staged, or rows from before would change them again and again.
@@ -133,6 +137,7 @@ impl AggregateState {
             uncertain_requests: 0,
             rows: 0,
             archive: Archive::default(),
+            undo: UndoLogs::default(),
             backfill: Backfill::default(),
             unpublished: catalog.counted_tables().map(|table| table.id).filter(|id| catalog.is_staged(*id)).collect(),
             key_index: KeyIndex::default(),
@@ -181,7 +186,7 @@ impl AggregateState {
 
     /// An estimate of the memory held.
     pub fn bytes(&self) -> usize {
-        self.fold.bytes() + self.archive.bytes() + self.key_index.bytes() + self.closed.bytes()
+        self.fold.bytes() + self.archive.bytes() + self.key_index.bytes() + self.closed.bytes() + self.undo.bytes()
     }
 
     /// The names of all published blocks that are whole, and of those that were emptied. To be called after `settle`: what was counted since may have
@@ -253,6 +258,7 @@ impl AggregateState {
         }
         self.applied.add(&header.source, header.span, header.seen_ms(replay.at_ms));
         self.is_rewritten |= replay.is_inherited && self.is_sealed(&header.source);
+        self.undo.counted(catalog, batch, &self.applied);
         self.rows += new;
         Ok(Some(new))
     }
@@ -339,6 +345,7 @@ impl AggregateState {
         };
         self.ledger.counted(&header.source, header.span, |span| changes(&rows, span));
         let rows = self.set_unreadable_aside(catalog, header, rows);
+        self.undo.add_rows(table, (batch, &rows), &self.deleted_keys);
         self.keep_rows(table, &rows, Some(EncodedRows::new(header, batch.body.clone())));
         Ok(rows.num_rows() as u64)
     }
@@ -351,6 +358,7 @@ impl AggregateState {
         };
         let sum = weights.iter().filter_map(|weight| as_unreadable(*weight)).sum();
         self.ledger.note_unreadable(catalog, (&header.source, header.span), &header.table, sum);
+        self.undo.end(&header.source);
         let mask: Vec<bool> = weights.iter().map(|weight| as_unreadable(*weight).is_none()).collect();
         filter_record_batch(&rows, &mask.into()).expect("the mask has one bit for each row")
     }

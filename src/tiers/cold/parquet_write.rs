@@ -19,7 +19,7 @@ use super::parquet_objects::{
     Committed, NumberedRoot, REQUESTS, ReadError, file_path, root_number, root_path, unavailable,
 };
 use super::parquet_store::{ParquetStore, decoded};
-use super::root::{Commit, Root, Staged};
+use super::root::{Root, RootChange, Staged};
 use super::{BlockPlace, TIER};
 use crate::{SinkHead, SinkWrite, TierError, check_chain};
 
@@ -107,14 +107,14 @@ impl ParquetStore {
         sink_write: &SinkWrite,
         made: &mut Vec<FileEntry>,
     ) -> Result<Root, ReadError> {
-        let commit = Commit::of(before, sink_write.record.as_ref());
+        let commit = RootChange::of(before, sink_write.record.as_ref());
         let version = sink_write.record.as_ref().map(|record| record.version);
         let version = version.or(sink_write.blocks.first().map(|(_, block)| block.version)).unwrap_or(sink_write.tip);
         let staged = before.staged(version).to_vec();
         let (mut files, earlier) = match commit {
-            Commit::Stage | Commit::Replace => (staged, Vec::new()),
+            RootChange::Stage | RootChange::Replace => (staged, Vec::new()),
             // Files of a metric that is not defined any more are of no use.
-            Commit::Merge => {
+            RootChange::Merge => {
                 let is_of_use =
                     |file: &&FileEntry| self.table(file.table).is_ok() && !sink_write.anew.contains(&file.table);
                 (before.files.iter().filter(is_of_use).cloned().collect(), staged)
@@ -128,7 +128,7 @@ impl ParquetStore {
         for (table, changes) in self.changes(sink_write).await? {
             files = self.apply(partition, files, table, changes, (sink_write, made)).await?;
         }
-        if commit == Commit::Merge {
+        if commit == RootChange::Merge {
             for file in files.iter_mut().filter(|file| !file.has_checksum()).take(SEALED_AT_ONCE) {
                 *file = self.seal(partition, file, sink_write.tip).await?;
                 made.push(file.clone());
@@ -136,9 +136,9 @@ impl ParquetStore {
         }
         let mut root = Root { state: before.state.clone(), base: before.base, ..Root::default() };
         match commit {
-            Commit::Stage => (root.files, root.staged) = (before.files.clone(), Staged { version, files }),
-            Commit::Merge => root.files = files,
-            Commit::Replace => {
+            RootChange::Stage => (root.files, root.staged) = (before.files.clone(), Staged { version, files }),
+            RootChange::Merge => root.files = files,
+            RootChange::Replace => {
                 root.files = files;
                 root.base = sink_write.record.as_ref().map_or(before.base, |record| record.base);
             }

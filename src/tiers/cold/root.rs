@@ -81,7 +81,7 @@ pub struct Staged {
 
 /// What a write does with the blocks of its emission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Commit {
+pub enum RootChange {
     /// Nothing yet: more writes follow.
     Stage,
     /// They take the place of their older forms.
@@ -90,7 +90,7 @@ pub enum Commit {
     Replace,
 }
 
-impl Commit {
+impl RootChange {
     pub fn of(root: &Root, record: Option<&Record>) -> Self {
         match record {
             None => Self::Stage,
@@ -130,12 +130,12 @@ mod tests {
     fn an_emission_replaces_everything_only_if_its_owner_has_written_every_block() {
         let root = Root { base: Tip::new(3, 1), ..Root::default() };
         for (record, expected) in [
-            (None, Commit::Stage),
-            (Some(record(Tip::new(3, 1))), Commit::Merge),
-            (Some(record(Tip::default())), Commit::Merge),
-            (Some(record(Tip::new(4, 1))), Commit::Replace),
+            (None, RootChange::Stage),
+            (Some(record(Tip::new(3, 1))), RootChange::Merge),
+            (Some(record(Tip::default())), RootChange::Merge),
+            (Some(record(Tip::new(4, 1))), RootChange::Replace),
         ] {
-            assert_eq!(Commit::of(&root, record.as_ref()), expected);
+            assert_eq!(RootChange::of(&root, record.as_ref()), expected);
         }
     }
 }

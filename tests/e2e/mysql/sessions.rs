@@ -18,6 +18,8 @@ fn an_answer_that_is_not_exact_is_an_error_unless_the_session_allows_it() {
         (is_exact, "NULL"),
         ("set holdfast_require = 'any', holdfast_max_age = 5", "error 1231"),
         (sql, "error 1644"),
+        ("set holdfast_require = 'consistent'", ""),
+        ("select sum(orders) from gmv_day", "error 1644: the answer is not consistent: it reads pushed tables"),
         ("set holdfast_require = any, holdfast_max_age = '1h'", ""),
         (sql, "0"),
     ]);

@@ -1,0 +1,154 @@
+//! The part of `query_service` that chooses the commit at which a query reads: the lowest that its partitions have reached.
+//!
+//! Invariant: a query that does not require consistency never fails for it, and asks no owner for the metrics of several partitions.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use futures::stream::{self, StreamExt};
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::commit::{Commit, ShownCommits};
+use holdfast_model::id::PartitionId;
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::instant;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::SinkQuery;
+use tokio::time::{sleep, timeout_at};
+
+use super::bound_query_service::{BoundQuery, read_keys};
+use super::finish_service::DraftAnswer;
+use super::query_service::{QueryRequest, QueryService, Started};
+use crate::consistency::Consistency;
+use crate::sql::plan_cache::PlanCache;
+
+/// Unasked, consistency may make an answer so much older.
+const MOST_LAG_MS: i64 = 2_000;
+/// So long a query that requires consistency is repeated.
+const PATIENCE: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_millis(100);
+const OWNERS_AT_ONCE: usize = 64;
+/// A failure is remembered so many times as long as it took, so that an owner who hangs delays few queries.
+const FAILURE_PAUSES: u32 = 10;
+
+#[derive(Debug, Clone, Copy)]
+struct ReachedCommit {
+    commit: Commit,
+    /// How much older it is than the partitions' `as_of`.
+    lag_ms: i64,
+}
+
+/// What all partitions last said of a source, for the queries that follow immediately.
+#[derive(Debug, Default)]
+pub(crate) struct RecentCommit(Mutex<Option<(String, Instant, Option<ReachedCommit>)>>);
+
+impl RecentCommit {
+    fn get(&self, source: &str) -> Option<Option<ReachedCommit>> {
+        let known = lock(&self.0);
+        known.as_ref().filter(|(of, until, _)| of == source && instant() < *until).map(|(.., reached)| *reached)
+    }
+}
+
+impl QueryService {
+    /// For all reads of one query. `None`: each reads the present.
+    pub(crate) async fn choose_commit(
+        &self,
+        (queries, catalog): (&[BoundQuery], &Catalog),
+        request: QueryRequest<'_>,
+        started: Started,
+    ) -> Option<Commit> {
+        let tables = || queries.iter().map(|query| &query.prepared.plan.table);
+        let (is_required, are_rows) = (request.requirement.consistent, tables().all(|table| table.is_of_rows()));
+        if !(is_required || are_rows || started.is_repeat) || request.after.is_some() {
+            return None;
+        }
+        let mut sources = tables().map(|table| catalog.only_source(&table.metric.table.name));
+        let source = sources.next()?.filter(|first| sources.all(|other| other == Some(first)))?;
+        let reads = queries.iter().flat_map(|it| read_keys(&it.prepared.plan, &it.bound.scan, self.partitions));
+        let partitions: BTreeSet<PartitionId> = reads.map(|read| read.partition).collect();
+        // One partition is mostly at a commit anyway.
+        if !(started.is_repeat || partitions.len() > 1 || are_rows && queries.len() > 1) {
+            return None;
+        }
+        // Boxed, since every query's future would have room for it otherwise.
+        let reached = Box::pin(self.reached_commit((source, tables().next()?.id), partitions, started));
+        let ReachedCommit { commit, lag_ms } = reached.await?;
+        let age_ms = u64::try_from(self.now_ms() - commit.as_of_ms).unwrap_or(0);
+        // The query itself takes time, too.
+        let is_recent = lag_ms <= MOST_LAG_MS && request.requirement.max_age_ms.is_none_or(|most| age_ms < most / 2);
+        (is_required || is_recent).then_some(commit)
+    }
+
+    async fn reached_commit(
+        &self,
+        (source, table): (&str, MetricTableId),
+        partitions: BTreeSet<PartitionId>,
+        started: Started,
+    ) -> Option<ReachedCommit> {
+        let (is_of_all, began) = (partitions.len() == usize::from(self.partitions), instant());
+        if let Some(recent) = self.recent_commit.get(source).filter(|_| is_of_all && !started.is_repeat) {
+            return recent;
+        }
+        let reached = self.ask_owners((source, table), partitions).await;
+        if is_of_all {
+            let kept = reached.map_or(began.elapsed() * FAILURE_PAUSES, |_| self.settings().local_max_age.duration());
+            *lock(&self.recent_commit.0) = Some((source.to_owned(), instant() + kept, reached));
+        }
+        reached
+    }
+
+    async fn ask_owners(
+        &self,
+        (source, table): (&str, MetricTableId),
+        partitions: BTreeSet<PartitionId>,
+    ) -> Option<ReachedCommit> {
+        let ask = |partition| self.reader.owners.read(partition, SinkQuery::record_only(table), None);
+        let mut answers = stream::iter(partitions).map(ask).buffer_unordered(OWNERS_AT_ONCE);
+        let (mut shared, mut as_of_ms) = (None, i64::MAX);
+        while let Some(answer) = answers.next().await {
+            let record = answer.ok()?.record?;
+            let shown = ShownCommits::of(&record, source)?;
+            (shared, as_of_ms) = (Some(shown.shared_with(shared.unwrap_or(shown))?), as_of_ms.min(record.as_of_ms));
+        }
+        shared
+            .map(|ShownCommits { reached, .. }| ReachedCommit { commit: reached, lag_ms: as_of_ms - reached.as_of_ms })
+    }
+
+    /// Runs the query again at one commit; more than once only if that is required. Gives `first` if that does not help.
+    pub(crate) async fn repeat_at_commit(
+        &self,
+        mut first: DraftAnswer,
+        (plans, skip_cache): (&Arc<PlanCache>, bool),
+        (request, caller): (QueryRequest<'_>, &Arc<Caller>),
+        started: Started,
+    ) -> DraftAnswer {
+        // The next run needs it.
+        first.turn = None;
+        let until = self.end_of_waits(started).min(instant() + started.at.elapsed() + PATIENCE);
+        let repeat = async {
+            loop {
+                let draft =
+                    self.execute(plans, request, caller, Started { is_repeat: true, ..started }, skip_cache).await;
+                let draft = draft.ok().filter(|draft| draft.quality.is_consistent());
+                if draft.is_some() || !request.requirement.consistent {
+                    return draft;
+                }
+                sleep(PAUSE).await;
+            }
+        };
+        timeout_at(until.into(), repeat).await.ok().flatten().unwrap_or(first)
+    }
+}
+
+impl DraftAnswer {
+    /// Is it of no single commit, and is another run worth its cost?
+    pub(crate) fn needs_commit(&self, request: QueryRequest<'_>) -> bool {
+        let is_worth_it = match self.quality.consistency {
+            Consistency::NothingRead | Consistency::NoSingleSource => false,
+            Consistency::Known { partition: Some(_), .. } if request.after.is_none() => true,
+            Consistency::Known { .. } | Consistency::Unknown => request.requirement.consistent,
+        };
+        is_worth_it && self.quality.exact && !self.quality.is_consistent()
+    }
+}

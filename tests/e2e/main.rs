@@ -58,5 +58,6 @@ mod store_away;
 mod typed_files;
 mod upserts;
 mod verification;
+mod whole_transactions;
 mod without_owner;
 mod zones;

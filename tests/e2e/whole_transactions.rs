@@ -27,6 +27,7 @@ owner = "shop"
 
 [[table]]
 name = "visits"
+key = ["shop"]
 partition_by = "shop"
 time = "at"
 columns = { shop = "int", at = "timestamp" }
@@ -58,7 +59,11 @@ fn answers_that_require_consistency_have_whole_transactions() {
                 // On a busy machine, owners may not answer in time.
                 let Some(reply) = Some(ask(&shop, sql)).filter(|reply| reply.status != 503) else { continue };
                 let answer = reply.answer();
-                assert_eq!((number(&answer.rows[0][0]), &answer.quality["consistent"]), (10_000, &json!(true)), "{sql}");
+                assert_eq!(
+                    (number(&answer.rows[0][0]), &answer.quality["consistent"]),
+                    (10_000, &json!(true)),
+                    "{sql}"
+                );
                 seen[index].insert(number(&answer.rows[0][1]));
             }
         });

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use holdfast::model::commit::{Commit, ShownCommits};
-use holdfast::model::id::PartitionId;
+use holdfast::model::id::{Key, PartitionId};
 use holdfast::model::quality::Record;
 use holdfast::model::rows::decode_rows;
 use holdfast::model::window::{Calendar, WindowKind};
@@ -15,6 +15,7 @@ use holdfast::query::quality::{PartitionEvidence, Quality};
 use holdfast::query::read::cold_reading::{ColdReading, ColdStep};
 use holdfast::slave::fold::Fold;
 use holdfast::slave::partition::Partition;
+use holdfast::slave::partition::events::Input;
 use holdfast::tiers::SinkQuery;
 use holdfast::tiers::cold::block_rows::find_runs;
 use holdfast::tiers::cold::{Cold, Columns};
@@ -145,10 +146,14 @@ impl World {
     }
 }
 
-fn run(seed: u64, plan: Plan, bug: Option<Bug>) -> Result<Transactions, Violation> {
+fn world(seed: u64, plan: Plan) -> World {
     let plan =
         Plan { has_transactions: true, push_every_ms: NEVER_MS, capture_every_ms: 200, ask_every_ms: 200, ..plan };
-    let mut world = World::with_plan(seed, plan);
+    World::with_plan(seed, plan)
+}
+
+fn run(seed: u64, plan: Plan, bug: Option<Bug>) -> Result<Transactions, Violation> {
+    let mut world = world(seed, plan);
     world.bug = bug;
     world.run().map(|_| world.transactions)
 }
@@ -190,4 +195,16 @@ fn i18_every_planted_bug_is_noticed() {
         let noticed = plans().find_map(|(seed, plan)| run(seed, plan, Some(bug)).err());
         assert_eq!(noticed.as_ref().map(|it| it.rule), Some("I18"), "{bug:?}: {noticed:?}");
     }
+}
+
+#[test]
+fn i18_an_erasure_ends_the_undo_log() {
+    let (mut world, here) = (world(0, Plan::calm()), PartitionId(0));
+    world.run_for(3_000).expect("no rule is broken");
+    let (now_ms, owner) = (world.now_ms, world.some_owner(here).expect("it has one"));
+    let shown = |owner: &mut Partition| ShownCommits::of(&owner.archived_rows("orders").expect("rows").record, SOURCE);
+    assert!(shown(owner).is_some());
+    owner.set_deleted_keys(&[Key::int(shop::merchants(here)[0])].into(), shop::PARTITIONS);
+    owner.step(now_ms, Input::Tick);
+    assert_eq!(shown(owner), None);
 }

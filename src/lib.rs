@@ -33,7 +33,7 @@
 //!
 //! # Invariants
 //!
-//! `docs/architecture.md` defines I1 to I13. Most of them rest on two places:
+//! `docs/architecture.md` defines I1 to I18. Most of them rest on two places:
 //!
 //! - [`model::applied`] decides which rows are new, so that each counts once (I3), and shows gaps (I2).
 //! - [`tiers::check_chain`] lets only the newest owner write to kv and the sinks (I5).

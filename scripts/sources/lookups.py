@@ -22,7 +22,7 @@ from pathlib import Path
 
 from database import Database
 from harness import FailureError, Server
-from wire import Connection
+from wire import Connection, RefusedError
 
 TODAY = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0, tzinfo=None)
 SINCE = TODAY - timedelta(days=30)
@@ -189,7 +189,15 @@ class Marketplace:
 
     def times_ms(self, view: str, seller: str) -> tuple[float, float]:
         """Of holdfast, and of the source."""
-        own_ms, own = timed(self.connection, OF_VIEW.format(view, seller, SINCE))
+        sql = OF_VIEW.format(view, seller, SINCE)
+        try:
+            own_ms, own = timed(self.connection, sql)
+        except RefusedError as error:
+            # Just after the first reading, a partition may still be writing its old days.
+            print(f"asks again once it is exact: {error}")
+            self.server.exact(sql, every=1)
+            time.sleep(1)
+            own_ms, own = timed(self.connection, sql)
         source_ms, expected = timed(self.database.root, OF_SOURCE.format(RATE_DAYS[view], seller, SINCE))
         if own != expected:
             raise FailureError(f"{view} of seller {seller} is {own}, and {expected} on the source")

@@ -81,7 +81,8 @@ async fn evaluate_all(
     let evidence = join_all(partitions.into_iter().map(|it| best_record(service, rule, it, until_ms))).await;
     let is_stale = |it: &PartitionEvidence| it.record.as_ref().is_none_or(|it| now_ms - it.as_of_ms > 2 * STALE_MS);
     let pause = if evidence.iter().any(is_stale) { SLOW_POLL } else { POLL };
-    let lookups = join_all(due.iter().map(|due| service.lookups(&due.rule.prepared.plan, &due.rule.catalog))).await;
+    let lookups =
+        join_all(due.iter().map(|due| service.lookups.latest(&due.rule.prepared.plan, &due.rule.catalog))).await;
     let (empty, modes) = (plan.clone(), service.modes());
     let chosen = in_background(move || {
         let records = evidence.iter().map(|it| {

@@ -32,7 +32,7 @@ use crate::read::scan_service::{AskedRows, RowsMoment, ScanUse};
 use crate::relational::budget::WorkBudget;
 use crate::relational::run::lookup_index::LookupIndex;
 use crate::serve::offload_service::off_thread;
-use crate::serve::query_service::{MAX_PARALLEL_READS, QueryRequest, QueryService};
+use crate::serve::query_service::{MAX_PARALLEL_READS, QueryRequest};
 use crate::sql::plan::QueryPlan;
 use crate::sql::plan_cache::PLANNER_STACK_BYTES;
 
@@ -47,11 +47,15 @@ const KEPT_UNUSED: Duration = Duration::from_secs(600);
 const MEMORY_PART: usize = 2;
 const UNKNOWN_OWNER: &str = "this node has not heard of the partition's owner yet";
 
+type NewestEpoch = Arc<dyn Fn() -> Epoch + Send + Sync>;
 pub type Copied = Result<ViewLookups, QueryError>;
 
 /// The copies of one query node.
-#[derive(Default)]
 pub struct LookupCopies {
+    present: PresentCatalog,
+    reader: Arc<BlockReader>,
+    newest_epoch: NewestEpoch,
+    partitions: u16,
     by_view: Mutex<HashMap<Arc<str>, Subscription>>,
     bytes: Arc<AtomicUsize>,
 }
@@ -68,7 +72,7 @@ struct Copier {
     catalog: Arc<Catalog>,
     present: PresentCatalog,
     reader: Arc<BlockReader>,
-    newest_epoch: Arc<dyn Fn() -> Epoch + Send + Sync>,
+    newest_epoch: NewestEpoch,
     partitions: u16,
     tables: Vec<TableCopy>,
     /// Of `tables` as they are.
@@ -87,9 +91,13 @@ pub enum LookupRoute {
     Join(Option<String>),
 }
 
-impl QueryService {
+impl LookupCopies {
+    pub fn new(present: PresentCatalog, reader: Arc<BlockReader>, newest_epoch: NewestEpoch, partitions: u16) -> Self {
+        Self { present, reader, newest_epoch, partitions, by_view: Mutex::default(), bytes: Arc::default() }
+    }
+
     /// The latest copy for a plan of `catalog`. `None`: it is not over a metric view.
-    pub(crate) async fn lookups(&self, plan: &QueryPlan, catalog: &Arc<Catalog>) -> Option<Copied> {
+    pub async fn latest(&self, plan: &QueryPlan, catalog: &Arc<Catalog>) -> Option<Copied> {
         let copied = match self.subscribe(&plan.view.as_ref()?.view, catalog) {
             Some(mut latest) => latest.wait_for(Option::is_some).await.ok().and_then(|copied| copied.clone()),
             None => None,
@@ -98,7 +106,7 @@ impl QueryService {
     }
 
     /// A request that the copy is not good enough for asks the owners itself.
-    pub(crate) async fn lookup_route(
+    pub async fn route(
         &self,
         (plan, catalog): (&QueryPlan, &Arc<Catalog>),
         request: QueryRequest<'_>,
@@ -108,8 +116,8 @@ impl QueryService {
             return LookupRoute::Join(None);
         }
         // The copy still ages while the metric is read.
-        let answered_ms = || self.now_ms() + self.settings().state_patience.as_i64();
-        match self.lookups(plan, catalog).await {
+        let answered_ms = || self.reader.clock.now_ms() + self.reader.settings.state_patience.as_i64();
+        match self.latest(plan, catalog).await {
             None => LookupRoute::Copy(None),
             Some(Ok(copy)) if copy.quality(answered_ms()).is_none_or(|it| it.check(request.requirement).is_ok()) => {
                 LookupRoute::Copy(Some(copy.for_caller(caller)))
@@ -120,13 +128,13 @@ impl QueryService {
     }
 
     fn subscribe(&self, view: &Arc<MetricView>, catalog: &Arc<Catalog>) -> Option<watch::Receiver<Option<Copied>>> {
-        let mut all = lock(&self.lookup_copies.by_view);
+        let mut all = lock(&self.by_view);
         let is_kept = |it: &Subscription| Arc::ptr_eq(&it.catalog, catalog) && it.latest.has_changed().is_ok();
         if let Some(known) = all.get(&view.table.name).filter(|it| is_kept(it)) {
             known.is_used.store(true, Ordering::Relaxed);
             return Some(known.latest.clone());
         }
-        if !Arc::ptr_eq(catalog, &self.catalog()) {
+        if !Arc::ptr_eq(catalog, &self.present.now()) {
             return None;
         }
         all.retain(|_, known| is_kept(known));
@@ -142,7 +150,7 @@ impl QueryService {
             index: None,
             scans: Semaphore::new(MAX_PARALLEL_READS),
             bytes: 0,
-            all_bytes: self.lookup_copies.bytes.clone(),
+            all_bytes: self.bytes.clone(),
         };
         tokio::spawn(copier.run(published, is_used.clone()));
         all.insert(view.table.name.clone(), Subscription { catalog: catalog.clone(), latest: latest.clone(), is_used });
@@ -188,12 +196,11 @@ impl Copier {
         }
         // An invalid value stays one until the rows change. Other errors may pass.
         self.index = matches!(index, Ok(_) | Err(QueryError::Value(_))).then(|| index.clone());
-        let quality = self.tables.iter().map(|table| table.quality(&self.catalog, self.reader.clock.now_ms())).reduce(
-            |mut all, one| {
-                all.merge(one);
-                all
-            },
-        );
+        let qualities = self.tables.iter().map(|table| table.quality(&self.catalog, self.reader.clock.now_ms()));
+        let quality = qualities.reduce(|mut all, one| {
+            all.merge(one);
+            all
+        });
         (index.map(|index| ViewLookups::new(index, quality)), PAUSE.max(began.elapsed() * PAUSE_FACTOR))
     }
 

@@ -290,7 +290,7 @@ async fn the_latest_day_is_a_key_of_the_lookup_so_that_earlier_days_cost_nothing
         shop.define(view(&format!("fee from gmv_hour g join fees on kind = channel where {condition}"))).unwrap();
         let plans = shop.world.service.plans();
         let lookups =
-            shop.world.service.lookups(&plans.prepare("select * from v").unwrap().plan, plans.catalog()).await;
+            shop.world.service.lookups.latest(&plans.prepare("select * from v").unwrap().plan, plans.catalog()).await;
         assert_eq!(lookups.unwrap().unwrap().multiplies_rows(), multiplies);
     }
 }

@@ -63,7 +63,7 @@ pub async fn compute(
     .await?;
     for of_one in &mut variants {
         let Some((_, first)) = of_one.first() else { continue };
-        match service.lookups(&first.prepared.plan, &catalog).await {
+        match service.lookups.latest(&first.prepared.plan, &catalog).await {
             Some(Ok(lookups)) if !lookups.is_whole() => {
                 return Err(QueryError::QualityNotMet("not all lookup tables can be read".into()));
             }

@@ -112,7 +112,7 @@ pub struct QueryService {
     pub(crate) present: PresentCatalog,
     pub(crate) plans: RwLock<Arc<PlanCache>>,
     pub(crate) reader: Arc<BlockReader>,
-    pub(crate) lookup_copies: LookupCopies,
+    pub(crate) lookups: LookupCopies,
     comparer: Arc<Comparer>,
     pub(crate) partitions: u16,
     pub(crate) slots: QuerySlots,
@@ -191,7 +191,12 @@ impl QueryService {
             log,
             agreements: Arc::default(),
             recent_commit: RecentCommit::default(),
-            lookup_copies: LookupCopies::default(),
+            lookups: LookupCopies::new(
+                deps.catalog.clone(),
+                reader.clone(),
+                deps.newest_epoch.clone(),
+                deps.partitions,
+            ),
             partitions: deps.partitions,
             modes: deps.modes,
             table_since: deps.table_since,
@@ -308,7 +313,7 @@ impl QueryService {
         };
         let CallerView { bound, cut, now_us, own_calendar, days } =
             CallerView::of(&prepared, catalog, caller, started.now_ms.saturating_mul(1_000))?;
-        let lookups = match self.lookup_route((&prepared.plan, catalog), request, caller).await {
+        let lookups = match self.lookups.route((&prepared.plan, catalog), request, caller).await {
             LookupRoute::Copy(lookups) => lookups,
             LookupRoute::Join(note) => return Ok(join(None).await?.with_note(note)),
         };

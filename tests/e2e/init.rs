@@ -233,7 +233,38 @@ fn a_database_gives_a_right_metric_in_three_commands_with_just_the_rights_that_a
         let row = |row: &Value| row.to_string().replace(['[', ']', '"'], "").replace(',', "\t");
         let rows: Vec<String> = rows.as_array().expect("rows").iter().map(row).collect();
         assert_eq!((rows.len(), rows.join("\n")), (4, truth.trim().to_owned()));
-        assert_says(&shell(&sandbox, printed(&said, "holdfast query")[0], 0), &["99.90"]);
+        assert_says(&shell(&sandbox, printed(&said, "holdfast query")[1], 0), &["99.90"]);
+    }
+}
+
+#[test]
+fn a_marketplace_gives_each_sellers_revenue_by_the_orders_day_and_currency() {
+    let Some(server) = MariaDb::start_if_installed() else { return };
+    server.sql(
+        "use shop;
+        create table `Order` (id int primary key, status varchar(20), currency char(3), email varchar(50), createdAt int);
+        create table OrderItem (id int primary key, orderId int not null, sellerId int, shipBy date, price decimal(6,2));
+        insert into `Order` select seq, elt(seq, 'paid', 'paid', 'Rejected', null, 'paid'), if(seq = 2, 'JPY', 'EUR'), 'a@b', 1795341784
+            from seq_1_to_5;
+        insert into OrderItem select id, id, 7, '2026-11-29', pow(2, id) from `Order`;
+        insert into OrderItem values (6, 1, 8, null, 1), (7, 1, null, null, 100)",
+    );
+    let sandbox = Sandbox::new("");
+    fs::write(sandbox.path("password"), PASSWORD).expect("writing the file");
+    let init =
+        format!("holdfast init mysql://holdfast@127.0.0.1:{}/shop --password-file password --force", server.port());
+    let said = shell(&sandbox, &init, 0);
+    assert_says(&said, &["Order.status is not 'Rejected'", "'email'  (it may hold personal data)", "--keep"]);
+    let (running, queries) = (sandbox.start(), printed(&said, "holdfast query"));
+    let revenue = queries[0].split('"').nth(1).expect("it is quoted").replace("window_start desc", "2, 3");
+    let day = "2026-11-22T00:00:00Z";
+    for (change, euros) in [("do 0", "50.00"), ("update shop.`Order` set status = 'CANCELLED' where id = 5", "18.00")] {
+        server.sql(change);
+        let right = json!([[day, 7, "EUR", euros], [day, 7, "JPY", "4.00"], [day, 8, "EUR", "1.00"]]);
+        assert_eq!(json!(running.client.settled(&revenue, now_ms()).rows), right);
+    }
+    for query in queries {
+        shell(&sandbox, query, 0);
     }
 }
 

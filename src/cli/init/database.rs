@@ -1,28 +1,29 @@
 //! Looks at the tables of a MySQL or MariaDB server, and says which rights capture needs there.
 //!
-//! Invariant: it takes no lock, and reads no more than a few rows of a table. Types are those that capture converts to.
+//! Invariant: it takes no lock, and reads only the first and last rows of the tables that it proposes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use holdfast_capture::blocking_error::WorkError;
 use holdfast_capture::capture_service::open_source;
 use holdfast_capture::mysql::SourceClient;
 use holdfast_capture::mysql::tables::{describe, quoted};
-use holdfast_capture::rows::column_conversion::{ColumnConversion, DeclaredColumn};
+use holdfast_capture::rows::column_conversion::DeclaredColumn;
 use holdfast_capture::rows::table_names::TableName;
 use holdfast_capture::source_settings::{SourceSettings, captured_tables};
 use holdfast_config::{Layers, Loaded, Secret};
-use holdfast_model::schema::{ColumnType, MAX_COLUMN_PRECISION};
 use holdfast_runtime::clock::Clock;
 use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable};
 
 use super::address::DatabaseAddress;
-use super::meaning;
-use super::proposal::{ColumnChoices, TableProposal, means};
-use super::related::TableRelations;
-use super::survey::{SurveyedColumn, TableSurvey};
+use super::declared::declared;
+use super::proposal::{ColumnChoices, means};
+use super::schema::{DeclaredReference, ShopSchema};
+use super::shop::ShopProposal;
+use super::survey::TableSurvey;
+use super::{cancelled, meaning};
 use crate::failure::{CommandFailure, Exit};
 use crate::ingest_file::listed;
 
@@ -117,8 +118,6 @@ pub struct SourceDatabase {
     is_maria: bool,
     /// `'user'@'host'`, as the server knows it.
     account: String,
-    /// Known after `survey`.
-    pub relations: TableRelations,
 }
 
 impl SourceDatabase {
@@ -146,14 +145,7 @@ impl SourceDatabase {
         let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
         let account = format!("'{}'@'{}'", user.replace('\'', "''"), host.replace('\'', "''"));
         let is_maria = version.to_lowercase().contains("mariadb");
-        Ok(Self {
-            client,
-            conn,
-            database: access.database.clone(),
-            is_maria,
-            account,
-            relations: TableRelations::default(),
-        })
+        Ok(Self { client, conn, database: access.database.clone(), is_maria, account })
     }
 
     async fn rows<T: FromRow + Send + 'static>(
@@ -181,65 +173,62 @@ impl SourceDatabase {
         grants
     }
 
-    /// The tables that are named, or else the one that looks most like sales and those around it.
-    pub async fn survey(
+    /// Proposes the tables that are named, or else the one that looks most like sales and those around it.
+    pub async fn propose(
         &mut self,
+        database: &str,
         named: &[String],
         choices: &ColumnChoices,
-        remarks: &mut Vec<String>,
-    ) -> Result<Vec<(TableName, TableSurvey)>, CommandFailure> {
-        let database = self.database().await?;
-        let mut tables = self.tables(&database).await?;
-        let mut chosen = Vec::new();
-        for name in named {
+    ) -> Result<(ShopSchema, ShopProposal), CommandFailure> {
+        let mut schema = self.schema(database).await?;
+        let find = |name: &String| {
             let name = name.strip_prefix(&format!("{database}.")).unwrap_or(name);
-            let found =
-                tables.keys().filter(|known| known.eq_ignore_ascii_case(name)).max_by_key(|known| *known == name);
-            let Some(found) = found else {
-                let known = listed(&tables.keys().collect::<Vec<_>>());
-                let reason = format!(
+            let found = (0..schema.tables.len()).filter(|at| schema.name(*at).eq_ignore_ascii_case(name));
+            found.max_by_key(|at| schema.name(*at) == name).ok_or_else(|| {
+                let known = listed(&schema.tables.iter().map(|table| &table.name).collect::<Vec<_>>());
+                CommandFailure::failed(format!(
                     "{database} has no table '{name}' that the user may see; a view cannot be captured. It has {known}"
-                );
-                return Err(CommandFailure::failed(reason));
-            };
-            if !chosen.contains(found) {
-                chosen.push(found.clone());
+                ))
+            })
+        };
+        let (named, mut sampled) = (named.iter().map(find).collect::<Result<Vec<_>, _>>()?, BTreeSet::new());
+        // What the rows show may change the choice of tables. Each is sampled once, so this ends.
+        loop {
+            let shop = ShopProposal::new(&schema, &named, choices).map_err(CommandFailure::failed)?;
+            let new: Vec<usize> = shop.tables.iter().map(|(at, _)| *at).filter(|at| sampled.insert(*at)).collect();
+            if new.is_empty() {
+                return Ok((schema, shop));
+            }
+            for table in new {
+                self.sample(database, &mut schema.tables[table], choices).await?;
             }
         }
-        for table in tables.keys().filter(|table| named.is_empty() || chosen.contains(table)) {
-            let name = TableName::new(&database, table);
-            // The user may have a right to some of its columns only. Then it is not proposed.
-            if let Ok(created) = describe(&self.client, &mut self.conn, &name, None).await {
-                self.relations.0.insert(name, created.foreign_keys);
-            }
+    }
+
+    async fn schema(&mut self, database: &str) -> Result<ShopSchema, CommandFailure> {
+        let all = self.tables(database).await?;
+        let names: Vec<TableName> = all.keys().map(|table| TableName::new(database, table)).collect();
+        let (mut tables, mut references) = (Vec::new(), Vec::new());
+        for (child, (name, columns)) in names.iter().zip(all.values()).enumerate() {
+            let query = "select column_name from information_schema.statistics where table_schema = ? and table_name = ? and \
+                index_name = 'PRIMARY' order by seq_in_index";
+            tables.push(declared(&name.table, columns, self.rows(query, &[database, &name.table]).await?));
+            // The user may have a right to some of its columns only.
+            let created = describe(&self.client, &mut self.conn, name, None).await;
+            references.extend(created.into_iter().flat_map(|it| it.foreign_keys).map(|key| DeclaredReference {
+                child,
+                parent: names.binary_search(&key.parent_of(name)).ok(),
+                on_delete: key.on_delete,
+                acts: key.acts(),
+                name: key.name,
+                columns: key.columns.into_iter().zip(key.parent_columns).collect(),
+            }));
         }
-        if named.is_empty() {
-            chosen.extend(
-                tables.iter().min_by_key(|(name, columns)| rank(name, columns, choices)).map(|(name, _)| name.clone()),
-            );
-            let around = self.relations.around(&TableName::new(&database, &chosen[0]));
-            chosen.extend(around.into_iter().map(|name| name.table).filter(|name| !name.contains(['`', '%'])));
-            let others: Vec<&String> = tables.keys().filter(|name| !chosen.contains(name)).collect();
-            if !others.is_empty() {
-                remarks.push(format!(
-                    "'{}' looks most like sales; --table takes others: {}",
-                    chosen[0],
-                    listed(&others)
-                ));
-            }
-        }
-        let mut surveys = Vec::new();
-        for table in chosen {
-            let columns = tables.remove(&table).unwrap_or_default();
-            let name = TableName::new(database.clone(), table);
-            let survey = self.survey_table(&name, &columns, choices).await?;
-            surveys.push((name, survey));
-        }
-        Ok(surveys)
+        Ok(ShopSchema::new(tables, references))
     }
 
     /// The one in the address, or the only one.
-    async fn database(&mut self) -> Result<String, CommandFailure> {
+    pub async fn name(&mut self) -> Result<String, CommandFailure> {
         let query = format!(
             "select distinct table_schema from information_schema.tables where table_schema not in {SYSTEM_DATABASES}"
         );
@@ -285,29 +274,55 @@ impl SourceDatabase {
         }
     }
 
-    async fn survey_table(
+    /// Adds what only rows can show.
+    async fn sample(
         &mut self,
-        name: &TableName,
-        columns: &[(DeclaredColumn, bool)],
+        database: &str,
+        survey: &mut TableSurvey,
         choices: &ColumnChoices,
-    ) -> Result<TableSurvey, CommandFailure> {
+    ) -> Result<(), CommandFailure> {
+        let name = &TableName::new(database, &survey.name);
         if name.to_string().contains(['`', '%']) {
             return Err(CommandFailure::failed(format!(
                 "{name} cannot be named in `tables`, where ` and % have a meaning; rename it"
             )));
         }
-        let mut survey = declared(&name.table, columns);
-        let query = "select column_name from information_schema.statistics where table_schema = ? and table_name = ? and \
-            index_name = 'PRIMARY' order by seq_in_index";
-        let key: Vec<String> = self.rows(query, &[&name.database, &name.table]).await?;
-        // That of a table with a history of its rows has a hidden column, too.
-        survey.declared_key =
-            Some(key.into_iter().filter(|name| columns.iter().any(|(it, _)| it.name == *name)).collect());
+        let time = choices.time.as_deref();
+        let is_time = |column: &str| {
+            meaning::is_time(column) || means(time, column) || means(time.and_then(|it| it.rsplit('.').next()), column)
+        };
         for column in survey.columns.iter_mut().filter(|column| column.may_be_time) {
-            column.may_be_time = (meaning::is_time(&column.name) || means(choices.time.as_deref(), &column.name))
-                && self.has_unix_times(name, &column.name).await?;
+            column.may_be_time = is_time(&column.name) && self.has_unix_times(name, &column.name).await?;
         }
-        Ok(survey)
+        for at in 0..survey.columns.len() {
+            let column = &survey.columns[at];
+            if !column.has_all_values && cancelled::needs_values(survey, column) {
+                survey.columns[at].values = self.values(name, &column.name, survey.key().first()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The different texts in the first and the last rows.
+    async fn values(
+        &mut self,
+        table: &TableName,
+        column: &str,
+        key: Option<&String>,
+    ) -> Result<Vec<String>, CommandFailure> {
+        let (column, table) = (quoted(column), format!("{}.{}", quoted(&table.database), quoted(&table.table)));
+        let mut values = BTreeSet::new();
+        for direction in ["asc", "desc"] {
+            let order = key.map(|key| format!("order by {} {direction}", quoted(key))).unwrap_or_default();
+            // As bytes, since holdfast tells apart what a collation may not.
+            let query = format!(
+                "select distinct cast(convert(v using utf8mb4) as binary) from (select {column} as v from {table} {order} limit 10000) \
+                 as some_rows where char_length(v) <= 100 limit 100"
+            );
+            let found: Vec<Option<Vec<u8>>> = self.rows(&query, &[]).await?;
+            values.extend(found.into_iter().flatten().filter_map(|bytes| String::from_utf8(bytes).ok()));
+        }
+        Ok(values.into_iter().collect())
     }
 
     /// Whether the first rows have times of these decades, or none. `20261122` would be a day in 1970.
@@ -326,52 +341,4 @@ impl SourceDatabase {
 
 fn failed(error: WorkError) -> CommandFailure {
     CommandFailure::failed(reason(error))
-}
-
-/// How unlike sales a table looks.
-fn rank(name: &str, columns: &[(DeclaredColumn, bool)], choices: &ColumnChoices) -> impl Ord + use<> {
-    let proposal = TableProposal::new(declared(name, columns), choices, &[]).ok();
-    let has_sum = proposal.as_ref().is_some_and(|proposal| proposal.select.value.len() > 1);
-    let has_merchant = columns.iter().any(|(column, _)| meaning::merchant(&column.name).is_some());
-    (meaning::sales_table(name).unwrap_or(usize::MAX), proposal.is_none(), !has_sum, !has_merchant)
-}
-
-/// What the declarations alone show.
-fn declared(table: &str, columns: &[(DeclaredColumn, bool)]) -> TableSurvey {
-    let column = |(declared, may_be_null): &(DeclaredColumn, bool)| {
-        let (kind, remark) = column_type(declared);
-        let is_unwanted = match declared.base() {
-            _ if meaning::is_secret(&declared.name) => Some("it may hold secrets"),
-            "text" | "mediumtext" | "longtext" => Some("it holds long texts"),
-            _ => None,
-        };
-        let may_be_time = ["int", "bigint"].contains(&declared.base());
-        let kind = kind.map_err(|reason| format!("{}: {reason}", declared.base()));
-        SurveyedColumn {
-            may_be_null: *may_be_null,
-            may_be_time,
-            is_unwanted,
-            remark,
-            ..SurveyedColumn::new(declared.name.clone(), kind)
-        }
-    };
-    let columns = columns.iter().map(column).collect();
-    TableSurvey { name: table.to_owned(), columns, declared_key: Some(Vec::new()), remarks: Vec::new() }
-}
-
-/// The type that holds a column's values, and a remark if it may not hold all.
-fn column_type(declared: &DeclaredColumn) -> (Result<ColumnType, String>, Option<String>) {
-    let mut digits = declared.arguments().unwrap_or("").split(',').map(|part| part.trim().parse::<u8>().ok());
-    let (precision, scale) = (digits.next().flatten().unwrap_or(10), digits.next().flatten().unwrap_or(0));
-    // Of more digits than a column has, ten stay before the point, as far as there were as many.
-    let fitting_scale = scale.min(MAX_COLUMN_PRECISION - precision.saturating_sub(scale).min(10));
-    let decimal = ColumnType::Decimal { precision: precision.min(MAX_COLUMN_PRECISION), scale: fitting_scale };
-    let conversion = ColumnConversion::of(declared);
-    let kinds =
-        [ColumnType::Int, decimal, ColumnType::Double, ColumnType::Text, ColumnType::Timestamp, ColumnType::Date];
-    let kind = kinds.into_iter().find(|kind| conversion.check_type(*kind).is_ok());
-    let remark = (kind == Some(decimal) && precision > MAX_COLUMN_PRECISION).then(|| {
-        format!("is {}, and read as {decimal}; answers state a row with more digits as missing", declared.sql_type)
-    });
-    (kind.ok_or_else(|| conversion.check_type(ColumnType::Text).err().unwrap_or_default()), remark)
 }

@@ -105,7 +105,7 @@ impl<'a> FileScan<'a> {
         if self.names.len() == MOST_COLUMNS {
             return Err(format!("it has more than {MOST_COLUMNS} columns; export those that are needed"));
         }
-        let ColumnChoices { merchant, time, key, amount } = self.hints.choices;
+        let ColumnChoices { merchant, time, key, amount, .. } = self.hints.choices;
         let mut named = key.iter().flatten().chain(merchant);
         let ranks = [meaning::merchant(name), meaning::division(name), meaning::row_id(name, &self.table)];
         let role = ColumnRole {

@@ -13,30 +13,46 @@ const DIVISIONS: &str = "region country market channel platform city land 地区
 const BUYERS: &str = "customer buyer user client member kunde kunden 买家 用户 客户";
 const ROWS: &str = "lineitem orderitem orderline line transaction payment order sale invoice receipt booking event bestellung bestell \
     订单 row";
-const AMOUNTS: &str = "grandtotal ordertotal totalamount totalprice linetotal total amount revenue sales gmv turnover subtotal summe \
+const AMOUNTS: &str = "grandtotal ordertotal totalamount totalprice totalpricetaxincl linetotal rowtotal total amount revenue sales gmv turnover subtotal summe \
     gesamt betrag umsatz montant importe 金额 合计";
 /// Parts of names: of other amounts, and of what is no sale though it is called an amount or a total.
 const AMOUNT_PARTS: &str = "amount total revenue betrag 金额";
 const NO_AMOUNT_PARTS: &str =
-    "tax vat discount count refund cancel ship fee qty quantity item weight cost due 退款 优惠";
-const QUANTITIES: &str = "quantity qty units menge anzahl 数量";
-const PRICES: &str = "unitprice price itemprice pricecents preis einzelpreis 单价";
+    "tax vat discount count refund cancel ship fee qty quantity item weight cost due adjust promo commission 退款 优惠";
+const QUANTITIES: &str =
+    "quantity qty qtyordered quantityordered orderqty productquantity productqty itemquantity units menge anzahl 数量";
+const PRICES: &str =
+    "unitprice price itemprice pricecents unitpricecents priceeach productprice preis einzelpreis 单价";
 const TIME_WORDS: &str = "at on time date datetime ts timestamp day created datum zeit am";
-const TIME_PARTS: &str = "order bestell 下单 placed creat 创建 sold sale purchase paid pay bezahlt 付款";
-const LATER_TIME_PARTS: &str = "updat modif chang delet cancel ship deliver expir birth refund due 更新 发货";
+const TIME_PARTS: &str = "order bestell 下单 placed creat dateadd 创建 sold sale purchase paid pay bezahlt 付款";
+const LATER_TIME_PARTS: &str = "updat modif chang delet cancel ship deliver expir birth refund due approv 更新 发货";
 const CODE_WORDS: &str = "zip postal postcode zipcode plz phone sku";
 const SECRET_WORDS: &str = "password passwd pwd secret token salt cvv cvc iban ssn";
-const SALES_TABLES: &str = "orders order sales salesorder payments transactions invoices bookings purchases";
+const SECRET_PARTS: &str =
+    "apikey securekey privatekey accesskey activationkey orderkey protectcode userpass cardnumber ccnumber";
+/// Words of personal columns: of any type, and of texts only, unlike `email_sent`.
+const PERSONAL_WORDS: &str = "phone telephone ip dob birth birthday birthdate gender zip zipcode postcode postal latitude longitude lat lng passport cpf";
+const PERSONAL_TEXT_WORDS: &str =
+    "mail mobile tel fax addr street note notes comment message cc login forwarded contact recipient";
+const PERSONAL_TEXT_PARTS: &str = "email address firstname lastname middlename fullname surname nickname username useragent taxvat \
+    vatnumber 姓名 电话 手机 地址 邮箱";
+const ADDRESSEES: &str = "billing shipping ship bill delivery receiver holder owner given family";
+/// Of tables, in the singular.
+const SALES_TABLES: &str = "order sale salesorder orderheader bestellung bestellungen pedido commande payment transaction invoice booking purchase";
+const LINES_TABLES: &str = "item line detail position positionen";
+const UNSOLD_TABLES: &str = "refund return creditmemo slip cart quote shipment tax";
+const PEOPLE_TABLES: &str =
+    "staff employee clerk user member person people contact customer buyer client kunden address";
 
-fn squashed(name: &str) -> String {
+pub fn squashed(name: &str) -> String {
     words(name).concat()
 }
 
-fn place(list: &str, name: &str) -> Option<usize> {
+pub fn place(list: &str, name: &str) -> Option<usize> {
     list.split(' ').position(|known| known == name)
 }
 
-fn part(list: &str, name: &str) -> Option<usize> {
+pub fn part(list: &str, name: &str) -> Option<usize> {
     list.split(' ').position(|known| name.contains(known))
 }
 
@@ -108,7 +124,10 @@ pub fn status(name: &str) -> Option<usize> {
 }
 
 pub fn currency(name: &str) -> Option<usize> {
-    identifying("currency ordercurrency währung waehrung 币种", name)
+    let has = |list: &str| words(name).iter().any(|word| place(list, word).is_some());
+    let is_other = || has("currency ccy") && !has("rate value amount total price precision decimals is");
+    identifying("currency ordercurrency curr währung waehrung devise moneda moeda 币种 货币", name)
+        .or_else(|| is_other().then_some(10_000))
 }
 
 /// Is it a text, even where a file has only digits?
@@ -117,10 +136,90 @@ pub fn is_code(name: &str) -> bool {
 }
 
 pub fn is_secret(name: &str) -> bool {
-    words(name).iter().any(|word| place(SECRET_WORDS, word).is_some())
+    words(name).iter().any(|word| place(SECRET_WORDS, word).is_some()) || part(SECRET_PARTS, &squashed(name)).is_some()
 }
 
-/// Of a table, perhaps with a prefix: `wp_orders`.
+/// Does it tell who somebody is, or how to reach them? An id does not.
+pub fn is_personal(table: &str, name: &str, is_text: bool) -> bool {
+    let words = words(name);
+    let has = |list: &str| words.iter().any(|word| place(list, word.trim_end_matches(char::is_numeric)).is_some());
+    let is_name = has("name") && (has(BUYERS) || has(ADDRESSEES) || people_table(table).is_some());
+    let is_personal_text = is_name || has(PERSONAL_TEXT_WORDS) || part(PERSONAL_TEXT_PARTS, &words.concat()).is_some();
+    !has("id type status method") && (has(PERSONAL_WORDS) || is_text && is_personal_text)
+}
+
+pub fn is_utc(name: &str) -> bool {
+    words(name).iter().any(|word| word == "utc" || word == "gmt")
+}
+
+pub fn is_modification(name: &str) -> bool {
+    part("upd modif chang delet 更新", &squashed(name)).is_some()
+}
+
+pub fn is_completion(name: &str) -> bool {
+    part("complet placed checkout", &squashed(name)).is_some()
+}
+
+/// Of a column that tells orders from other rows in their table, such as refunds.
+pub fn is_row_type(name: &str) -> bool {
+    place("type ordertype transactiontype", &squashed(name)).is_some()
+}
+
+pub fn is_id(name: &str) -> bool {
+    words(name).iter().any(|word| word == "id")
+}
+
+/// The words of a name, each in the singular.
+pub fn nouns(name: &str) -> Vec<String> {
+    let singular = |word: String| {
+        let endings = [
+            ("ies", "y"),
+            ("sses", "ss"),
+            ("tuses", "tus"),
+            ("ches", "ch"),
+            ("xes", "x"),
+            ("ss", "ss"),
+            ("tus", "tus"),
+            ("s", ""),
+        ];
+        endings.iter().find_map(|(plural, one)| Some(format!("{}{one}", word.strip_suffix(plural)?))).unwrap_or(word)
+    };
+    words(name).into_iter().map(singular).collect()
+}
+
+/// The nouns of what `order_id`, `id_order` or `orderNumber` refers to.
+pub fn referred_thing(name: &str) -> Option<Vec<String>> {
+    let thing = match nouns(name).as_slice() {
+        [thing @ .., last] if place(IDS, last).is_some() => thing.to_vec(),
+        [first, thing @ ..] if first == "id" || first == "fk" => thing.to_vec(),
+        [only] => vec![only.strip_suffix("id")?.to_owned()],
+        _ => Vec::new(),
+    };
+    (!thing.is_empty()).then_some(thing)
+}
+
+/// Of a table, whatever its prefix: an order ranks before its payments.
+pub fn sales_kind(name: &str) -> Option<usize> {
+    let nouns = nouns(name);
+    (0..nouns.len()).rev().find_map(|prefix| place(SALES_TABLES, &nouns[prefix..].concat()))
+}
+
+/// Of a table. One with a prefix, such as `wp_orders`, is less likely.
 pub fn sales_table(name: &str) -> Option<usize> {
-    place(SALES_TABLES, &squashed(name)).or_else(|| Some(100 + place(SALES_TABLES, words(name).last()?)?))
+    let nouns = nouns(name);
+    place(SALES_TABLES, &nouns.concat()).or_else(|| Some(100 * (1 + sales_kind(name)?) + nouns.len()))
+}
+
+pub fn is_lines_table(name: &str) -> bool {
+    nouns(name).last().is_some_and(|last| LINES_TABLES.split(' ').any(|it| last.ends_with(it)))
+}
+
+/// Of items that are not those of the sale.
+pub fn is_unsold_table(name: &str) -> bool {
+    nouns(name).iter().any(|noun| place(UNSOLD_TABLES, noun).is_some())
+}
+
+/// Those who sell rank before those who buy.
+pub fn people_table(name: &str) -> Option<usize> {
+    place(PEOPLE_TABLES, nouns(name).iter().rfind(|noun| place("entity lookup profile info", noun).is_none())?)
 }

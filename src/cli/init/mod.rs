@@ -4,22 +4,31 @@
 //! only read.
 
 mod address;
+mod cancelled;
 mod database;
+mod declared;
+mod family;
 mod file;
 mod meaning;
 mod names;
 mod profile;
 mod proposal;
-mod related;
+mod roles;
+mod schema;
+mod shop;
+#[cfg(test)]
+mod shop_tests;
 mod survey;
 mod text;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use encoding_rs::Encoding;
+use holdfast_capture::rows::table_names::TableName;
 use holdfast_config::{ConfigFile, Layers, Loaded};
 use holdfast_gate::parse::date_form::DateOrder;
 use holdfast_gate::parse::file_form::KnownForms;
@@ -30,13 +39,15 @@ use self::address::DatabaseAddress;
 use self::database::{CaptureAccess, SourceDatabase};
 use self::file::FileHints;
 use self::proposal::{ColumnChoices, TableProposal};
+use self::shop::ShopProposal;
+use self::survey::{PERSONAL, SECRET, keep_columns};
 use self::text::shell_word;
 use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output};
 
 /// Write a configuration for a database or a file: columns, key, merchant, time and a first metric.
 ///
-/// Each guess is printed with the flag that overrides it. A database's password is read from HOLDFAST_DB_PASSWORD, or from
+/// Each guess is printed with the flag that overrides it. Flags name a parent table's column as TABLE.COLUMN. A database's password is read from HOLDFAST_DB_PASSWORD, or from
 /// --password-file; it is never written to the configuration.
 #[derive(Debug, Args)]
 pub struct Init {
@@ -122,7 +133,8 @@ impl Init {
         };
         let told = KnownForms { encoding: self.encoding, numbers: self.numbers, dates: self.dates };
         let hints = FileHints { sheets: &self.sheet, told, zone: self.zone(), choices: &self.choices };
-        let (survey, flags) = file::survey(path, name, &hints)?;
+        let (mut survey, flags) = file::survey(path, name, &hints)?;
+        keep_columns(&mut [&mut survey], &self.choices.keep).map_err(CommandFailure::failed)?;
         let table = TableProposal::new(survey, &self.choices, &[]).map_err(CommandFailure::failed)?;
         let ingest = format!("holdfast ingest {} {}{flags}", table.name, shell_word(&self.source));
         let draft =
@@ -140,25 +152,12 @@ impl Init {
             |file: &Option<PathBuf>| file.as_ref().map(|file| std::path::absolute(file).unwrap_or(file.clone()));
         let access = CaptureAccess::new(address, absolute(&self.password_file), self.tls, absolute(&self.tls_roots))?;
         let mut database = SourceDatabase::connect(&access).await?;
-        let mut remarks = Vec::new();
-        let (mut tables, mut names) = (Vec::<TableProposal>::new(), Vec::new());
-        for (name, survey) in database.survey(&self.table, &self.choices, &mut remarks).await? {
-            let taken: Vec<&str> = tables.iter().map(|table| table.name.as_str()).collect();
-            let is_optional = self.table.is_empty() && !tables.is_empty();
-            let table = match is_optional || database.relations.is_tied(&name, &names) {
-                true => database.relations.propose((&name, survey), (&names, &tables), &self.choices, is_optional),
-                false => TableProposal::new(survey, &self.choices, &taken),
-            };
-            match table {
-                Ok(table) => {
-                    tables.push(table);
-                    names.push(name);
-                }
-                Err(reason) if is_optional => remarks.push(format!("'{}' is left out: {reason}", name.table)),
-                Err(reason) => return Err(CommandFailure::failed(format!("{name}: {reason}\n{}", remarks.join("\n")))),
-            }
-        }
-        let grants = database.grants(&names);
+        let name = database.name().await?;
+        let (schema, ShopProposal { tables, remarks }) = database.propose(&name, &self.table, &self.choices).await?;
+        let (places, tables): (Vec<usize>, Vec<TableProposal>) = tables.into_iter().unzip();
+        let named =
+            |places: &[usize]| places.iter().map(|at| TableName::new(&name, schema.name(*at))).collect::<Vec<_>>();
+        let (names, grants) = (named(&places), database.grants(&named(&schema.with_cascading(&places))));
         let sources = text::sources(&access, &names, &tables, &grants);
         let mut draft = Draft { cluster: names::plain_name(&names[0].database, "shop"), sources, tables, remarks };
         let loaded = self.write(&draft)?;
@@ -203,7 +202,13 @@ impl Init {
         let zone = "days begin in UTC, and times without a zone are read as UTC; --timezone names another, and a data folder keeps it";
         let zone = self.timezone.is_none().then_some(zone);
         let of_tables = draft.tables.iter().flat_map(|table| &table.remarks);
-        let remarks: Vec<&str> = of_tables.chain(&draft.remarks).map(String::as_str).chain(zone).collect();
+        let mut left_out = draft.tables.iter().flat_map(|table| &table.left_out);
+        let keep = left_out.any(|(_, reason)| reason == SECRET || reason == PERSONAL).then_some(
+            "secrets and personal data are recognised by their names alone; --keep COLUMN takes one that is left out",
+        );
+        let mut seen = BTreeSet::new();
+        let remarks = of_tables.chain(&draft.remarks).map(String::as_str).chain(keep).chain(zone);
+        let remarks: Vec<&str> = remarks.filter(|remark| seen.insert(*remark)).collect();
         if !remarks.is_empty() {
             text.push_str(&format!("\nGood to know:\n  - {}\n", remarks.join("\n  - ")));
         }
@@ -216,12 +221,11 @@ impl Init {
 
     fn next_commands(&self, draft: &Draft, before: Option<String>, load: Option<String>) -> String {
         let up = format!("holdfast up --config {} --data {}-data", self.config_word(), draft.cluster);
-        let query = |table: &TableProposal| match table.has_metric() {
-            false => format!("holdfast query \"select * from {} limit 20\"", table.name),
-            true => format!("holdfast query \"select * from {}_day order by window_start desc limit 20\"", table.name),
-        };
+        let revenue = text::revenue_query(&draft.tables[0]).filter(|_| load.is_none());
+        let queries = revenue.into_iter().chain(draft.tables.iter().map(text::rows_query));
+        let queries = queries.map(|sql| format!("holdfast query \"{}\"", sql.replace('"', "\\\"")));
         let first: Vec<String> = before.into_iter().chain([up]).collect();
-        let then: Vec<String> = load.into_iter().chain(draft.tables.iter().map(query)).collect();
+        let then: Vec<String> = load.into_iter().chain(queries).collect();
         format!("\nNext:\n  {}\nand in another terminal:\n  {}\n", first.join("\n  "), then.join("\n  "))
     }
 

@@ -12,7 +12,7 @@ use holdfast_model::schema::{ColumnType, MAX_COLUMN_PRECISION};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::meaning;
-use super::survey::SurveyedColumn;
+use super::survey::{SECRET, SurveyedColumn};
 use crate::ingest_source::cells::TypedCell;
 
 const FORMS: [NumberForm; 2] = [NumberForm::Point, NumberForm::Comma];
@@ -197,7 +197,7 @@ impl ColumnProfile {
         SurveyedColumn {
             may_be_time: is_number && is_time,
             may_be_null: self.has_nulls,
-            is_unwanted: meaning::is_secret(&self.name).then_some("it may hold secrets"),
+            is_unwanted: meaning::is_secret(&self.name).then_some(SECRET),
             hashes: self.hashes.unwrap_or_default(),
             remark,
             ..SurveyedColumn::new(self.name, Ok(kind))

@@ -1,18 +1,20 @@
 //! Proposes a table and its first metric from a survey. Pure.
 //!
 //! Invariant: a flag beats a guess, and each guess is marked as one. A file's key is proposed only if no row that was seen repeats it: a
-//! wrong key would let rows replace each other. The metric leaves no row out by its values.
+//! wrong key would let rows replace each other. The metric keeps currencies apart.
 
 use clap::Args;
 use holdfast_model::schema::ColumnType;
 
 use super::meaning;
-use super::names::{plain_name, sql_name, unique};
-use super::survey::{SurveyedColumn, TableSurvey};
+use super::names::{plain_name, sql_name, unique, words};
+use super::survey::{PERSONAL, SECRET, SurveyedColumn, TableSurvey};
 use crate::ingest_file::listed;
 
+const MOST_OTHERS: usize = 5;
+
 /// What the user decides.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct ColumnChoices {
     /// The column that says whose row it is: metrics are kept for each of its values. "" for none [default: guessed].
     #[arg(long, value_name = "COLUMN")]
@@ -26,6 +28,15 @@ pub struct ColumnChoices {
     /// What the first metric adds up: a column, or an expression such as "quantity * price" [default: guessed].
     #[arg(long, value_name = "COLUMN")]
     pub amount: Option<String>,
+    /// The column with the amount's currency, or "" if there is only one [default: guessed].
+    #[arg(long, value_name = "COLUMN")]
+    pub currency: Option<String>,
+    /// Which rows the first metric counts, such as "status = 'paid'", or "" for all [default: in a database, all but cancelled orders].
+    #[arg(long = "where", value_name = "CONDITION")]
+    pub filter: Option<String>,
+    /// Columns to read although they look like secrets, personal data or long texts.
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
+    pub keep: Vec<String>,
 }
 
 /// Does a flag's value mean this column?
@@ -43,8 +54,9 @@ pub struct Decided<T> {
 
 pub struct ProposedColumn {
     pub name: String,
-    /// Its name in the source.
+    /// Its name in the source, or in the parent.
     pub from: String,
+    pub is_inherited: bool,
     pub kind: ColumnType,
 }
 
@@ -57,7 +69,20 @@ pub struct TableProposal {
     pub merchant: Decided<Option<String>>,
     pub time: Decided<Option<String>>,
     /// The parent's table, and the column that names its row.
-    pub parent: Option<(String, String)>,
+    pub parent: Option<Decided<(String, String)>>,
+    /// The table's `where`.
+    pub rows: Option<String>,
+    /// The name of its time says so.
+    pub is_utc: bool,
+    /// If not, the shop's revenue is the sum over all of them.
+    pub has_real_merchant: bool,
+    /// The metric's name.
+    pub metric: String,
+    /// The metric's `where`, and the same for a reader.
+    pub filter: Decided<Option<String>>,
+    pub counted: String,
+    /// Groups across which the sum must not be added up.
+    pub currencies: Decided<Vec<String>>,
     pub select: Decided<Vec<String>>,
     pub group_by: Vec<String>,
     pub has_hours: bool,
@@ -71,7 +96,13 @@ struct Proposer<'a> {
     choices: &'a ColumnChoices,
 }
 
-fn decided<T>(value: T, reason: impl Into<String>) -> Decided<T> {
+pub fn guessed(flag: &str, others: &[impl AsRef<str>]) -> String {
+    let shown = &others[..others.len().min(MOST_OTHERS)];
+    let others = if shown.is_empty() { String::new() } else { format!(", such as {}", listed(shown)) };
+    format!("guessed; --{flag} names another{others}")
+}
+
+pub fn decided<T>(value: T, reason: impl Into<String>) -> Decided<T> {
     Decided { value, reason: reason.into() }
 }
 
@@ -100,9 +131,11 @@ impl TableProposal {
         let time = unless_empty("time", choices.time.as_deref(), || proposer.time())?;
         let merchant = unless_empty("merchant", choices.merchant.as_deref(), || proposer.merchant())?;
         let key = proposer.key(merchant.value)?;
-        let groups = proposer.groups(merchant.value);
-        let group_names = |name: &str| groups.iter().chain(&merchant.value).any(|at| proposer.names[*at] == name);
         let (sum, reason) = proposer.sum()?;
+        let currencies = proposer.currencies(sum.as_ref().map_or("", |(argument, _)| argument))?;
+        let groups = proposer.groups(merchant.value, &currencies.value);
+        let filter = choices.filter.clone().filter(|text| !text.trim().is_empty());
+        let group_names = |name: &str| groups.iter().chain(&merchant.value).any(|at| proposer.names[*at] == name);
         let mut select = vec![format!("count(*) as {}", unique("row_count", group_names))];
         select.extend(
             sum.map(|(argument, alias)| format!("sum({argument}) as {}", sql_name(&unique(&alias, group_names)))),
@@ -110,7 +143,17 @@ impl TableProposal {
         let Proposer { survey, names, .. } = proposer;
         let named = |columns: &[usize]| columns.iter().map(|at| names[*at].clone()).collect::<Vec<_>>();
         let mut proposal = Self {
+            metric: name.clone(),
             name,
+            rows: None,
+            is_utc: time.value.is_some_and(|at| meaning::is_utc(&survey.columns[at].name)),
+            has_real_merchant: true,
+            counted: filter.clone().unwrap_or("all rows".into()),
+            filter: decided(
+                filter,
+                if choices.filter.is_some() { "as --where says" } else { "--where names a condition" },
+            ),
+            currencies: decided(named(&currencies.value), currencies.reason),
             columns: Vec::new(),
             left_out: Vec::new(),
             has_hours: time.value.is_some_and(|at| survey.columns[at].kind == Ok(ColumnType::Timestamp)),
@@ -123,13 +166,21 @@ impl TableProposal {
             remarks: survey.remarks,
         };
         for (at, (column, name)) in survey.columns.into_iter().zip(names).enumerate() {
-            let is_needed = key.value.contains(&at) || [merchant.value, time.value].contains(&Some(at));
+            let is_needed = column.is_needed
+                || groups.contains(&at)
+                || key.value.contains(&at)
+                || [merchant.value, time.value].contains(&Some(at));
             match (column.kind, column.is_unwanted.filter(|_| !is_needed)) {
                 (Err(reason), _) => proposal.left_out.push((column.name, reason)),
                 (_, Some(reason)) => proposal.left_out.push((column.name, reason.into())),
                 (Ok(kind), None) => {
                     proposal.remarks.extend(column.remark.map(|remark| format!("'{}' {remark}", column.name)));
-                    proposal.columns.push(ProposedColumn { name, from: column.name, kind });
+                    if let Some(reason) = column.is_unwanted.filter(|reason| [SECRET, PERSONAL].contains(reason)) {
+                        proposal.remarks.push(format!("'{}' is needed, although {reason}", column.name));
+                    }
+                    let is_inherited = column.inherited_from.is_some();
+                    let from = column.inherited_from.unwrap_or(column.name);
+                    proposal.columns.push(ProposedColumn { name, from, is_inherited, kind });
                 }
             }
         }
@@ -138,7 +189,7 @@ impl TableProposal {
 }
 
 /// Plain names keep theirs, so that none of the others takes it.
-fn column_names(columns: &[SurveyedColumn]) -> Vec<String> {
+pub fn column_names(columns: &[SurveyedColumn]) -> Vec<String> {
     let mut names: Vec<String> = Vec::new();
     for (at, column) in columns.iter().enumerate() {
         let is_others = |name: &str| name != column.name && columns.iter().any(|other| other.name == name);
@@ -193,16 +244,13 @@ impl Proposer<'_> {
     }
 
     fn guessed(&self, flag: &str, others: &[usize]) -> String {
-        let others: Vec<&str> = others.iter().map(|at| self.names[*at].as_str()).collect();
-        let others = if others.is_empty() { String::new() } else { format!(", such as {}", listed(&others)) };
-        format!("guessed; --{flag} names another{others}")
+        guessed(flag, &others.iter().map(|at| &self.names[*at]).collect::<Vec<_>>())
     }
 
     fn time(&mut self) -> Result<Decided<usize>, String> {
         let ranked = self.ranked(|column| {
             let rank = meaning::time(&column.name);
-            let is_time = column.is_time() || column.may_be_time && meaning::is_time(&column.name);
-            is_time.then_some((rank == meaning::LATER_TIME, column.may_be_null, rank))
+            column.looks_like_time().then_some((rank == meaning::LATER_TIME, column.may_be_null, rank))
         });
         let time = match (&self.choices.time, ranked.as_slice()) {
             (Some(name), _) => decided(self.named("time", name)?, "as --time says"),
@@ -227,10 +275,7 @@ impl Proposer<'_> {
             let why = column.remark.as_ref().map(|remark| format!(" (it {remark})")).unwrap_or_default();
             return Err(format!("--time: '{}' has no dates or times{why}; these have: {times}", column.name));
         }
-        if !column.is_time() {
-            (column.kind, column.remark) =
-                (Ok(ColumnType::Timestamp), Some("has numbers, which are read as times".into()));
-        }
+        column.read_as_time();
         if column.may_be_null {
             self.survey.remarks.push(format!("rows without '{}' are in no metric", column.name));
         }
@@ -272,13 +317,10 @@ impl Proposer<'_> {
                 column.name
             ));
         }
-        if column.may_be_null {
-            self.survey.remarks.push(match self.survey.declared_key {
-                Some(_) => format!("'{}' may be null; answers state rows without it as missing", column.name),
-                None => {
-                    format!("rows without '{}' are refused; ingest's --skip-bad FILE loads the others", column.name)
-                }
-            });
+        if column.may_be_null && self.survey.declared_key.is_none() {
+            let remark =
+                format!("rows without '{}' are refused; ingest's --skip-bad FILE loads the others", column.name);
+            self.survey.remarks.push(remark);
         }
         Ok(merchant)
     }
@@ -323,16 +365,25 @@ impl Proposer<'_> {
         })
     }
 
-    /// Refunds and other currencies are kept apart, rather than left out by a guess.
-    fn groups(&self, merchant: Option<usize>) -> Vec<usize> {
-        let first = |rank: fn(&str) -> Option<usize>| {
-            self.ranked(|column| rank(&column.name).filter(|_| column.is_int_or_text())).first().copied()
+    /// With that of the amount itself, if it has one: `base_currency` for `base_total`.
+    fn currencies(&self, amount: &str) -> Result<Decided<Vec<usize>>, String> {
+        let ranked = self.ranked(|column| meaning::currency(&column.name).filter(|_| column.is_int_or_text()));
+        let mut found = match (self.choices.currency.as_deref(), ranked.as_slice()) {
+            (Some(""), _) => return Ok(decided(Vec::new(), "as --currency says")),
+            (Some(name), _) => decided(vec![self.named("currency", name)?], "as --currency says"),
+            (None, [first, others @ ..]) => decided(vec![*first], self.guessed("currency", others)),
+            (None, []) => decided(Vec::new(), "no column looks like one; --currency names it"),
         };
-        [first(meaning::status), first(meaning::currency)]
-            .into_iter()
-            .flatten()
-            .filter(|at| Some(*at) != merchant)
-            .collect()
+        let is_its = |at: &usize| words(&self.names[*at]).first().is_some_and(|word| words(amount).contains(word));
+        found.value.extend(ranked.into_iter().find(is_its));
+        found.value.dedup();
+        Ok(found)
+    }
+
+    /// Refunds and other currencies are kept apart, rather than left out by a guess.
+    fn groups(&self, merchant: Option<usize>, currencies: &[usize]) -> Vec<usize> {
+        let statuses = self.ranked(|column| meaning::status(&column.name).filter(|_| column.is_int_or_text()));
+        statuses.iter().take(1).chain(currencies).copied().filter(|at| Some(*at) != merchant).collect()
     }
 
     /// The argument of the sum and its name, and how they came about.
@@ -365,7 +416,12 @@ impl Proposer<'_> {
                 Some((format!("{} * {}", term(*quantity), term(*price)), "amount".into())),
                 self.guessed("amount", &[]),
             ),
-            ([], None, Some(price)) => (of_column(*price), self.guessed("amount", &[])),
+            ([], None, Some(price)) => {
+                let mut others =
+                    self.ranked(|column| matches!(column.kind, Ok(ColumnType::Decimal { .. })).then_some(()));
+                others.retain(|at| at != price);
+                (of_column(*price), self.guessed("amount", &others))
+            }
             ([], _, None) => (None, "no column looks like an amount; --amount names one".into()),
         })
     }

@@ -4,6 +4,13 @@
 
 use holdfast_model::schema::ColumnType;
 
+use super::meaning;
+use super::proposal::means;
+use crate::ingest_file::listed;
+
+pub const SECRET: &str = "it may hold secrets";
+pub const PERSONAL: &str = "it may hold personal data";
+
 #[derive(Clone)]
 pub struct TableSurvey {
     pub name: String,
@@ -24,6 +31,13 @@ pub struct SurveyedColumn {
     pub may_be_null: bool,
     /// Why it is left out, unless a flag names it.
     pub is_unwanted: Option<&'static str>,
+    /// It is read even if it is unwanted.
+    pub is_needed: bool,
+    /// The column of the parent's `[[table]]` that has its values.
+    pub inherited_from: Option<String>,
+    /// Of a status: those that were seen, or all that its type allows.
+    pub values: Vec<String>,
+    pub has_all_values: bool,
     /// A hash of each row's value, if it may be part of a file's key.
     pub hashes: Vec<u64>,
     /// What to know of it, if it is read.
@@ -32,7 +46,19 @@ pub struct SurveyedColumn {
 
 impl SurveyedColumn {
     pub fn new(name: String, kind: Result<ColumnType, String>) -> Self {
-        Self { name, kind, may_be_time: false, may_be_null: false, is_unwanted: None, hashes: Vec::new(), remark: None }
+        Self {
+            name,
+            kind,
+            may_be_time: false,
+            may_be_null: false,
+            is_unwanted: None,
+            is_needed: false,
+            inherited_from: None,
+            values: Vec::new(),
+            has_all_values: false,
+            hashes: Vec::new(),
+            remark: None,
+        }
     }
 
     pub fn is_int_or_text(&self) -> bool {
@@ -46,9 +72,45 @@ impl SurveyedColumn {
     pub fn is_time(&self) -> bool {
         matches!(self.kind, Ok(ColumnType::Timestamp | ColumnType::Date))
     }
+
+    pub fn looks_like_time(&self) -> bool {
+        self.is_time() || self.may_be_time && meaning::is_time(&self.name)
+    }
+
+    pub fn read_as_time(&mut self) {
+        if self.may_be_time && !self.is_time() {
+            (self.kind, self.remark) = (Ok(ColumnType::Timestamp), Some("has numbers, which are read as times".into()));
+        }
+    }
+}
+
+/// Takes the columns that `--keep` names, as `name` or `table.name`.
+pub fn keep_columns(tables: &mut [&mut TableSurvey], kept: &[String]) -> Result<(), String> {
+    for flag in kept {
+        let mut is_found = false;
+        for table in tables.iter_mut() {
+            let own = flag
+                .rsplit_once('.')
+                .filter(|(name, _)| means(Some(name), &table.name))
+                .map_or(flag.as_str(), |it| it.1);
+            for column in table.columns.iter_mut().filter(|column| means(Some(own), &column.name)) {
+                column.kind.as_ref().map_err(|reason| format!("--keep: '{flag}' cannot be read: {reason}"))?;
+                (column.is_unwanted, is_found) = (None, true);
+            }
+        }
+        if !is_found {
+            let names: Vec<&String> = tables.iter().map(|table| &table.name).collect();
+            return Err(format!("--keep: there is no column '{flag}' in {}", listed(&names)));
+        }
+    }
+    Ok(())
 }
 
 impl TableSurvey {
+    pub fn key(&self) -> &[String] {
+        self.declared_key.as_deref().unwrap_or_default()
+    }
+
     /// Do two rows of a file have the same values in all these columns?
     pub fn repeats(&self, columns: &[usize]) -> bool {
         let rows = columns.iter().map(|column| self.columns[*column].hashes.len()).min().unwrap_or(0);

@@ -6,11 +6,12 @@ use holdfast_capture::rows::table_names::TableName;
 use holdfast_config::Secret;
 
 use super::database::CaptureAccess;
-use super::names::words;
-use super::proposal::{ProposedColumn, TableProposal};
+use super::names::sql_name;
+use super::proposal::{Decided, ProposedColumn, TableProposal};
 
 /// Where comments behind values begin.
 const COMMENT_COLUMN: usize = 36;
+const LATEST: &str = "order by window_start desc limit 20";
 
 fn string(text: &str) -> String {
     // JSON's escapes are TOML's, and keep it on one line.
@@ -53,12 +54,15 @@ pub fn configuration(cluster: &str, zone: &str, sources: &str, tables: &[TablePr
     text
 }
 
-/// A source for each table: each can then be changed or stopped by itself, and its name in the database may be any. Children are
-/// in the source of their parent, which comes before them.
+/// One source, since only its tables inherit from each other and are read at one position. A table with another name than in the
+/// database needs its own.
 pub fn sources(access: &CaptureAccess, names: &[TableName], tables: &[TableProposal], grants: &[String]) -> String {
     let mut text = format!("\n{}", comment("Capture needs these rights:"));
     text.extend(grants.iter().map(|grant| comment(&format!("  {grant}"))));
-    for (name, table) in names.iter().zip(tables).filter(|(_, table)| table.parent.is_none()) {
+    let (shared, renamed): (Vec<_>, Vec<_>) =
+        names.iter().zip(tables).partition(|(name, table)| table.name.eq_ignore_ascii_case(&name.table));
+    for family in [shared.as_slice()].into_iter().chain(renamed.chunks(1)) {
+        let Some((name, table)) = family.first() else { continue };
         // That name is of rows that come over HTTP.
         let source = if table.name == "push" { "push_table" } else { &table.name };
         text.push_str("\n[[source]]\n");
@@ -82,15 +86,11 @@ pub fn sources(access: &CaptureAccess, names: &[TableName], tables: &[TablePropo
             false => format!("`{part}`"),
         };
         let pattern = |name: &TableName| format!("{}.{}", part(&name.database), part(&name.table));
-        let (mut family, mut patterns) = (vec![&table.name], vec![pattern(name)]);
-        for (name, child) in names.iter().zip(tables) {
-            if child.parent.as_ref().is_some_and(|(parent, _)| family.contains(&parent)) {
-                family.push(&child.name);
-                patterns.push(pattern(name));
-            }
-        }
+        let patterns: Vec<String> = family.iter().map(|(name, _)| pattern(name)).collect();
         text.push_str(&format!("tables = {}\n", list(&patterns)));
-        text.extend((family.len() == 1).then(|| format!("into = {}\n", string(&table.name))));
+        text.extend(
+            (!table.name.eq_ignore_ascii_case(&name.table)).then(|| format!("into = {}\n", string(&table.name))),
+        );
     }
     text
 }
@@ -107,12 +107,12 @@ fn table(proposal: &TableProposal) -> String {
             None => comment(&format!("No {key}: {}.", column.reason)),
         });
     }
-    if let Some((parent, column)) = &proposal.parent {
+    if let Some(Decided { value: (parent, column), reason }) = &proposal.parent {
         let value = format!("{{ table = {}, column = {} }}", string(parent), string(column));
-        text.push_str(&setting("parent", value, "As its foreign key says."));
+        text.push_str(&setting("parent", value, &format!("The row that each belongs to: {reason}.")));
     }
-    let says_utc = |column: &ProposedColumn| words(&column.from).iter().any(|word| word == "utc" || word == "gmt");
-    if proposal.columns.iter().any(|column| Some(&column.name) == time.value.as_ref() && says_utc(column)) {
+    text.extend(proposal.rows.iter().map(|rows| setting("where", string(rows), "Other rows belong to nobody.")));
+    if proposal.is_utc {
         text.push_str(&setting(
             "datetime_zone",
             string("UTC"),
@@ -120,8 +120,12 @@ fn table(proposal: &TableProposal) -> String {
         ));
     }
     text.push_str("\n[table.columns]\n");
-    for ProposedColumn { name, from, kind } in &proposal.columns {
+    for ProposedColumn { name, from, is_inherited, kind } in &proposal.columns {
         text.push_str(&match name == from {
+            true if *is_inherited => format!("{name} = {{ type = \"{kind}\", inherited = true }}\n"),
+            false if *is_inherited => {
+                format!("{name} = {{ type = \"{kind}\", inherited = true, from = {} }}\n", string(from))
+            }
             true => format!("{name} = \"{kind}\"\n"),
             false => format!("{name} = {{ type = \"{kind}\", from = {} }}\n", list(&[from])),
         });
@@ -131,14 +135,17 @@ fn table(proposal: &TableProposal) -> String {
 }
 
 fn metric(proposal: &TableProposal) -> String {
-    let name = &proposal.name;
+    let name = &proposal.metric;
     let windows: &[&str] = if proposal.has_hours { &["hour", "day"] } else { &["day"] };
     let queried = windows.iter().map(|window| format!("{name}_{window}")).collect::<Vec<_>>().join(" and ");
     [
         "\n[[metric]]\n".to_owned(),
         setting("name", string(name), &format!("Queried as {queried}.")),
-        format!("table = {}\n", string(name)),
-        comment("All rows count. To count some only: where = \"status = 'paid'\""),
+        format!("table = {}\n", string(&proposal.name)),
+        match &proposal.filter.value {
+            Some(filter) => format!("where = {}\n", string(filter)),
+            None => comment("All rows count. To count some only: where = \"status = 'paid'\""),
+        },
         setting("group_by", list(&proposal.group_by), "The merchant always comes first, by itself."),
         format!("select = {}\n", list(&proposal.select.value)),
         setting("windows", list(windows), "One or more of minute, hour, day, week, month."),
@@ -155,8 +162,37 @@ pub fn summary(proposal: &TableProposal) -> String {
     text.push_str(&line("merchant", merchant.value.as_deref().unwrap_or("none"), &merchant.reason));
     text.push_str(&line("time", time.value.as_deref().unwrap_or("none"), &time.reason));
     text.push_str(&line("key", &if key.value.is_empty() { "none".into() } else { key.value.join(", ") }, &key.reason));
-    text.extend(proposal.parent.iter().map(|(parent, column)| line("parent", parent, &format!("by {column}"))));
-    text.extend(proposal.has_metric().then(|| line("metric", &metric, &select.reason)));
+    if let Some(Decided { value: (parent, column), reason }) = &proposal.parent {
+        text.push_str(&line("parent", parent, &format!("by {column}, {reason}")));
+    }
+    if proposal.has_metric() {
+        text.push_str(&line("metric", &metric, &select.reason));
+        text.push_str(&line("counts", &proposal.counted, &proposal.filter.reason));
+    }
+    if proposal.has_metric() && select.value.len() > 1 {
+        let Decided { value, reason } = &proposal.currencies;
+        text.push_str(&line("currency", &if value.is_empty() { "one".into() } else { value.join(", ") }, reason));
+    }
     text.extend(proposal.left_out.iter().map(|(name, reason)| line("left out", &format!("'{name}'"), reason)));
     text
+}
+
+/// The sum by day, with merchants and currencies apart.
+pub fn revenue_query(proposal: &TableProposal) -> Option<String> {
+    let (_, sum) = proposal.select.value.get(1).filter(|_| proposal.has_metric())?.rsplit_once(" as ")?;
+    let merchant = proposal.merchant.value.iter().filter(|_| proposal.has_real_merchant);
+    let mut groups: Vec<String> =
+        merchant.chain(&proposal.currencies.value).map(|it| format!(", {}", sql_name(it))).collect();
+    groups.dedup();
+    let (groups, metric) = (groups.concat(), &proposal.metric);
+    Some(format!(
+        "select window_start{groups}, sum({sum}) as revenue from {metric}_day group by window_start{groups} {LATEST}"
+    ))
+}
+
+pub fn rows_query(proposal: &TableProposal) -> String {
+    match proposal.has_metric() {
+        true => format!("select * from {}_day {LATEST}", proposal.metric),
+        false => format!("select * from {} limit 20", sql_name(&proposal.name)),
+    }
 }

@@ -25,6 +25,7 @@ pub mod blocking_error;
 pub mod cascade;
 pub mod checkpoint;
 pub mod compare;
+pub mod join;
 
 pub mod interface;
 pub mod mysql;

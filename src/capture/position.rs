@@ -79,6 +79,17 @@ pub fn without_time(position: Position) -> Position {
     if position.0 & ROWS == 0 { LogPlace::of(position).position() } else { position }
 }
 
+/// A row's number leaves so many bits of its position free.
+pub const SPREAD_BITS: u32 = 15;
+
+/// The position of a joined row. One parent's change may give more rows than a batch holds, so they need many positions.
+/// They get those of the second byte of its event, where no event begins or ends. A snapshot's rows keep theirs.
+pub fn joined_position(cause: Position, spread: u16) -> Position {
+    let LogPlace { file: file @ 1.., offset } = LogPlace::of(cause) else { return cause };
+    let within = u128::from(cause.0 as u32) << SPREAD_BITS | u128::from(spread);
+    Position(LogPlace::new(file, offset + 1).position().0 | ROWS | within)
+}
+
 impl LogName {
     /// Splits a file's name into the log's name and the file's number.
     pub fn parse(name: &str) -> Result<(Self, u32), LogNameError> {

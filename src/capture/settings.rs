@@ -9,6 +9,7 @@ use holdfast_model::units::{ByteSize, Millis};
 use holdfast_runtime::backoff::Backoff;
 use serde::{Deserialize, Serialize};
 
+use super::join::JoinLimits;
 use super::rows::row_buffer::BufferSize;
 
 /// How sources are read. Each key names a good value.
@@ -51,6 +52,8 @@ pub struct Settings {
     pub verify_every: Millis,
     /// The most rows a second that a verification reads from the database (50000; 0: no limit).
     pub verify_rate: u64,
+    /// For the joins of a source's inherited columns ("512MiB"): filters, memtables, and the rows of one cut.
+    pub join_memory: ByteSize,
 }
 
 impl Settings {
@@ -74,6 +77,16 @@ impl Settings {
     /// The least time in which a verification may read so many rows.
     pub fn time_to_verify(&self, rows: u64) -> Duration {
         Duration::from_millis(rows.saturating_mul(1_000).checked_div(self.verify_rate).unwrap_or(0))
+    }
+
+    /// For each of a source's joins. A cut's rows are copied twice on their way into batches.
+    pub fn join_limits(&self, joins: usize) -> JoinLimits {
+        let all = self.join_memory.bytes();
+        JoinLimits { memtable_bytes: all / 16 / joins.max(1), changed_bytes: all / 4 }
+    }
+
+    pub fn join_filter_bytes(&self) -> usize {
+        self.join_memory.bytes() / 8
     }
 
     pub fn retry(&self) -> Backoff {
@@ -101,6 +114,7 @@ impl Settings {
             log_kept: Millis(24 * 3_600_000),
             verify_every: Millis(6 * 3_600_000),
             verify_rate: 50_000,
+            join_memory: ByteSize(512 << 20),
         }
     }
 }

@@ -6,13 +6,14 @@ use std::path::PathBuf;
 
 use holdfast_model::catalog::Catalog;
 use holdfast_model::definition_set::SourceSelection;
+use holdfast_model::schema::{ColumnType, is_plain_name};
 use holdfast_model::zone::Tz;
 use holdfast_runtime::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::shard::SourceShard;
-use crate::rows::table_names::TablePattern;
+use crate::rows::table_names::{NameCase, TablePattern};
 
 /// One database whose changes are captured.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +32,7 @@ pub struct SourceSettings {
     /// PEM file with the root certificates to trust; default: the public ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_roots: Option<PathBuf>,
-    /// `shop.orders`, or with `%` for any text. Without `into`, the rows go to the `[[table]]` with the same name.
+    /// `shop.orders`, or with `%` for any text. Without `as` or `into`, the rows go to the `[[table]]` with the same name.
     pub tables: Vec<String>,
     /// The `[[table]]` that gets the rows of all `tables`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -87,9 +88,12 @@ impl SourceSettings {
 
     /// Does it bring rows to the `[[table]]` of this name?
     pub fn captures(&self, table: &str) -> bool {
-        let mut chosen =
-            self.tables.iter().filter_map(|text| TablePattern::parse(text).ok()).filter(|it| !it.is_excluded);
-        !self.dropped && chosen.any(|it| self.into.as_ref().unwrap_or(&it.name.table).eq_ignore_ascii_case(table))
+        let mut chosen = self.tables.iter().filter_map(|text| read_entry(text).ok()).filter(|(it, _)| !it.is_excluded);
+        !self.dropped && chosen.any(|(pattern, named)| self.target(&pattern, named).eq_ignore_ascii_case(table))
+    }
+
+    fn target<'a>(&'a self, pattern: &'a TablePattern, named: Option<&'a str>) -> &'a str {
+        named.or(self.into.as_deref()).unwrap_or(&pattern.name.table)
     }
 
     /// The configured id, or one derived from the name: the same at every start, and far above the ids that people
@@ -124,20 +128,17 @@ pub fn captured_tables(
         return Err(("datetime_zone", "it is not an IANA time zone".to_owned()));
     }
     let mut tables: Vec<CapturedTable> = Vec::new();
-    let (excluded, chosen): (Vec<_>, Vec<_>) = (source.tables.iter())
-        .map(|text| TablePattern::parse(text).map_err(wrong))
-        .collect::<Result<Vec<_>, _>>()?
-        .into_iter()
-        .partition(|pattern| pattern.is_excluded);
-    for pattern in chosen {
-        let name = source.into.as_ref().unwrap_or(&pattern.name.table);
+    let (excluded, chosen): (Vec<_>, Vec<_>) =
+        read_entries(source).map_err(wrong)?.into_iter().partition(|(it, _)| it.is_excluded);
+    for (pattern, named) in chosen {
+        let name = source.target(&pattern, named);
         let table = catalog.table(name).ok_or_else(|| match &source.into {
             _ if catalog.is_dropped(name) => wrong(format!(
                 "[[table]] '{name}' is dropped; take it out of `tables`, or mark source '{}' with dropped = true",
                 source.name
             )),
-            Some(into) => ("into", format!("there is no [[table]] named '{into}'")),
-            None => wrong(format!(
+            Some(into) if named.is_none() => ("into", format!("there is no [[table]] named '{into}'")),
+            _ => wrong(format!(
                 "there is no [[table]] named '{name}' for '{}'; `into` names the [[table]] of tables with other names",
                 pattern.text
             )),
@@ -160,8 +161,68 @@ pub fn captured_tables(
     if tables.is_empty() {
         return Err(wrong("no table is named; to end a source, mark it with dropped = true".into()));
     }
-    tables.iter_mut().for_each(|table| table.patterns.extend(excluded.iter().cloned()));
-    Ok(tables.iter().map(|table| with_ancestors(table, &tables, catalog)).collect())
+    tables.iter_mut().for_each(|table| table.patterns.extend(excluded.iter().map(|(pattern, _)| pattern.clone())));
+    let tables: Vec<_> = tables.iter().map(|table| with_ancestors(table, &tables, catalog)).collect();
+    for child in tables.iter().filter(|child| child.table.inherits()) {
+        let name = &child.table.present_name;
+        check_join(source, child).map_err(|(key, need)| (key, format!("'{name}' has inherited columns, so {need}")))?;
+    }
+    Ok(tables)
+}
+
+fn check_join(source: &SourceSettings, child: &CapturedTable) -> Result<(), (&'static str, String)> {
+    let (Some(parent), Some(inheritance)) = (&child.parent, child.inheritance()) else {
+        return Err(("tables", "this [[source]] must capture its parent, too".into()));
+    };
+    let (child, parent) = (&child.table, &parent.table);
+    let (name, owner) = (&parent.present_name, &parent.columns[parent.partition_by].name);
+    let has_other_owner =
+        inheritance.columns.iter().any(|it| it.child == child.partition_by && it.parent != parent.partition_by);
+    let need = match () {
+        () if !source.snapshot => return Err(("snapshot", "it needs snapshot = true".into())),
+        () if child.history.outlives_source() || parent.history.outlives_source() => {
+            format!("neither it nor '{name}' can have archived_after_days or captured_from")
+        }
+        // Otherwise a merchant's values would be out of the reach of its token and its erasure.
+        () if parent.has_owner() && (!child.has_owner() || has_other_owner) => {
+            format!("it needs an owner, as '{name}' has: inherit '{owner}', and name it in `partition_by`")
+        }
+        () if inheritance
+            .join
+            .iter()
+            .any(|it| !matches!(child.columns[it.child].kind, ColumnType::Int | ColumnType::Text)) =>
+        {
+            format!("the key of '{name}' must be int or text")
+        }
+        () => return Ok(()),
+    };
+    Err(("tables", need))
+}
+
+/// An entry of `tables`, and the `[[table]]` that it names behind `as`.
+fn read_entry(text: &str) -> Result<(TablePattern, Option<&str>), String> {
+    match text.rsplit_once(" as ").filter(|(_, name)| is_plain_name(name)) {
+        Some((pattern, name)) => Ok((TablePattern::parse(pattern)?, Some(name))),
+        None => Ok((TablePattern::parse(text)?, None)),
+    }
+}
+
+/// Within a source, a table of the database has one `[[table]]`.
+fn read_entries(source: &SourceSettings) -> Result<Vec<(TablePattern, Option<&str>)>, String> {
+    let entries = source.tables.iter().map(|text| read_entry(text)).collect::<Result<Vec<_>, _>>()?;
+    for (at, (pattern, _)) in entries.iter().enumerate().filter(|(_, (_, named))| named.is_some()) {
+        let mut others = entries.iter().enumerate().filter(|(other, _)| *other != at);
+        let text = &source.tables[at];
+        if !pattern.is_exact() {
+            return Err(format!("'{text}': `as` needs the name of one table; for a pattern, use `into`"));
+        }
+        if others.any(|(_, (other, _))| other.matches(&pattern.name, NameCase::Ignored)) {
+            return Err(format!(
+                "'{text}': another entry names that table, too; move one into a second [[source]] with the same url"
+            ));
+        }
+    }
+    Ok(entries)
 }
 
 fn with_ancestors(child: &CapturedTable, all: &[CapturedTable], catalog: &Catalog) -> CapturedTable {

@@ -13,6 +13,7 @@ use holdfast_capture::blocking_error::WorkError;
 use holdfast_capture::capture_service::{self, CaptureHandle, CaptureParts, CaptureReport};
 use holdfast_capture::checkpoint::{Checkpoint, CheckpointStore};
 use holdfast_capture::compare::counted_service::CountedSide;
+use holdfast_capture::join::folder_service::JoinFolder;
 use holdfast_capture::rows::captured_table::CapturedTable;
 use holdfast_capture::settings::Settings;
 use holdfast_capture::source::by_difference_service::check_pushed_rows;
@@ -62,6 +63,7 @@ struct Shared {
     owners: OnceLock<Arc<CountedTables>>,
     cold: Arc<dyn Cold>,
     folder: PathBuf,
+    join_folder: Arc<JoinFolder>,
     clock: Clock,
     metrics: Metrics,
     running: Mutex<BTreeMap<Arc<str>, RunningCapture>>,
@@ -127,6 +129,7 @@ impl Captures {
             checkpoints: Arc::default(),
             gates: OnceLock::new(),
             owners: OnceLock::new(),
+            join_folder: JoinFolder::new(folder, cold.clone(), config.capture.join_filter_bytes()),
             cold,
             folder: folder.to_owned(),
             clock,
@@ -146,8 +149,28 @@ impl Captures {
 
     /// Captures of sources whose tables have changed begin again from their checkpoints, with the new ones.
     pub fn redefine(&self, config: &Config, catalog: &Catalog) {
+        let mut ended = lock(&self.shared.sources).joining();
         let changed = lock(&self.shared.sources).redefine(config, catalog);
         changed.iter().for_each(|name| self.begin_again(name));
+        ended.retain(|name| lock(&self.shared.sources).get(name).is_none());
+        if !ended.is_empty() {
+            let (folder, stop) = (self.shared.join_folder.clone(), self.shared.settings.answer.duration());
+            tokio::spawn(async move {
+                // A capture saves once more while it stops.
+                tokio::time::sleep(stop).await;
+                folder
+                    .forget(ended)
+                    .await
+                    .unwrap_or_else(|error| error!(%error, "cannot remove a dropped source's join index"));
+            });
+        }
+    }
+
+    /// Fails while a join's index may have rows of the first `erased` deleted keys.
+    pub async fn erase(&self, erased: usize) -> Result<(), String> {
+        let joining = lock(&self.shared.sources).joining();
+        let here = joining.iter().filter(|name| lock(&self.shared.running).contains_key(*name)).cloned().collect();
+        self.shared.join_folder.erase(erased, joining, here).await.map_err(|error| format!("{error:#}"))
     }
 
     fn reload(&self, name: &Arc<str>) {
@@ -220,6 +243,7 @@ impl Captures {
             known_zones: BTreeMap::new(),
             known: KnownTables::default(),
             counted: self.counted(name, configured.catalog),
+            join_folder: Some(shared.join_folder.clone()),
         }))
     }
 

@@ -48,6 +48,12 @@ impl ConfiguredSources {
         self.sources.get(name).cloned()
     }
 
+    /// Those with inherited columns.
+    pub fn joining(&self) -> Vec<Arc<str>> {
+        let joining = self.sources.iter().filter(|(_, source)| source.tables.iter().any(|it| it.table.inherits()));
+        joining.map(|(name, _)| name.clone()).collect()
+    }
+
     fn resolved(&self, source: SourceSettings) -> Result<(SourceSettings, Option<String>), SecretError> {
         let password = source.password.as_ref().map(|password| password.reveal(&self.secrets)).transpose()?;
         Ok((SourceSettings { tls_roots: source.tls_roots.map(|file| self.secrets.join(file)), ..source }, password))

@@ -10,6 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use holdfast_capture::join::folder_service::JOIN_FOLDER;
 use holdfast_config::Config;
 use holdfast_model::definition_set::DefinitionSet;
 use holdfast_model::id::Epoch;
@@ -39,8 +40,8 @@ const BEFORE_CHECKSUM: &str = "{\n  \"checksum\": \"";
 pub const LOCK_FILE: &str = "lock";
 /// Of the embedded cold tier. It may be all that is left of a data folder.
 pub const COLD_FOLDER: &str = "cold";
-const OWN_FOLDERS: [&str; 10] =
-    ["mq", "kv", "hot", COLD_FOLDER, WAS_MARKED, "master", "spool", "key-cache", "query-log", "alerts"];
+const OWN_FOLDERS: [&str; 11] =
+    ["mq", "kv", "hot", COLD_FOLDER, WAS_MARKED, "master", "spool", "key-cache", "query-log", "alerts", JOIN_FOLDER];
 
 /// Why a folder cannot be used.
 #[derive(Debug, Error)]

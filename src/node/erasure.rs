@@ -27,13 +27,14 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::captures::Captures;
 use super::erasure_ledger::{ErasureLedger, NotErased, PartitionLook};
 use super::observe::Observer;
 use super::queries::QueryRole;
 use super::tiers::Tiers;
 
 /// Nodes with these roles have something of a key.
-pub const ROLES: [Role; 3] = [Role::Store, Role::Slave, Role::Query];
+pub const ROLES: [Role; 4] = [Role::Store, Role::Slave, Role::Query, Role::Capture];
 /// For another node's answer.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const LEDGER_FILE: &str = "erasure";
@@ -87,6 +88,7 @@ pub struct ErasureParts {
     pub tiers: Tiers,
     pub partitions: u16,
     pub is_slave: bool,
+    pub captures: Option<Captures>,
     /// The node's data folder.
     pub folder: PathBuf,
     pub clock: Clock,
@@ -179,9 +181,12 @@ impl NodeErasure {
 
     async fn purge(&self, keys: &[Key], queries: Option<&QueryRole>) -> Result<(), KeyPlace> {
         let partitions = keys.iter().map(|key| key.partition(self.parts.partitions)).collect();
-        let purged = self.parts.tiers.purge(&partitions, self.parts.is_slave).await;
         let failed = |what| KeyPlace::new(format!("node {}", self.parts.router.me), format!("it cannot clear {what}"));
-        purged.map_err(|error| failed(error.to_string()))?;
+        if let Some(captures) = &self.parts.captures {
+            let erased = self.parts.router.directories.borrow().deleted_keys.len();
+            captures.erase(erased).await.map_err(|reason| failed(format!("the join index yet: {reason}")))?;
+        }
+        self.parts.tiers.purge(&partitions, self.parts.is_slave).await.map_err(|error| failed(error.to_string()))?;
         if let Some(queries) = queries {
             let has_store =
                 self.parts.router.directories.borrow().nodes.iter().any(|(it, _)| it.roles.contains(&Role::Store));

@@ -327,6 +327,7 @@ impl StartingNode {
             tiers: tiers.clone(),
             partitions: config.cluster.partitions,
             is_slave: identity.has(Role::Slave),
+            captures: self.captures.clone(),
             folder: data.path().to_owned(),
             clock: clock.clone(),
         });

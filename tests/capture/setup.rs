@@ -158,6 +158,7 @@ impl Setup {
             known_zones: BTreeMap::new(),
             known: Default::default(),
             counted: None,
+            join_folder: None,
         });
         self.reports.push(capture.reports());
         capture

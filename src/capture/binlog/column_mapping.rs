@@ -36,11 +36,16 @@ impl ColumnMapping {
     pub fn new(table: &Table, source: &TableName, definition: TableDefinition) -> Result<Self, BlockingError> {
         let (mut used, mut wrong) = (Vec::new(), Vec::new());
         let names: Vec<&str> = definition.columns.iter().map(|column| column.name.as_str()).collect();
-        let found = assign_names(&table.columns, &names).unwrap_or_else(|error| {
+        // The names of an inherited column are the parent's, and may mean another column here.
+        let mut columns = table.columns.clone();
+        for column in columns.iter_mut().filter(|column| column.inherited) {
+            (column.name, column.was, column.from, column.dropped) = (String::new(), None, Vec::new(), true);
+        }
+        let found = assign_names(&columns, &names).unwrap_or_else(|error| {
             wrong.push(format!("{source}: {error}"));
             Vec::new()
         });
-        let is_read = |at: &usize| !table.columns[*at].dropped && !table.columns[*at].is_source_name();
+        let is_read = |at: &usize| !columns[*at].dropped && !columns[*at].is_source_name();
         for at in 0..found.len() {
             // Another column keeps the place of one that is not read among a row's cells.
             let at = [at, table.partition_by].into_iter().chain(0..found.len()).find(is_read).unwrap_or(at);

@@ -394,10 +394,10 @@ impl TableMapping {
         };
         let mut reader = RowDecoder::new(&layout.columns, &layout.indexes, rows).map_err(changed)?;
         let mut cascading = self.parent_events(*target, (event, action), unit.place.position());
+        let has_heirs = self.targets.iter().any(|it| it.captured.inherits_from(&self.targets[*target].captured));
         let buffer = &mut self.targets[*target].buffer;
-        let before = buffer.size();
         // If a row cannot be decoded, the rows before it are never cut: the event was not passed.
-        let (mut failed, mut was_captured) = (None, None);
+        let (before, mut failed, mut was_captured) = (buffer.size(), None, None);
         while let Some((is_after, mut cells)) = reader.read_next().unwrap_or_else(|error| {
             failed = Some(error);
             None
@@ -430,26 +430,23 @@ impl TableMapping {
                 self.notable.unreadable = Some(unreadable_row(name, buffer.table(), cells, column, &error));
             }
             let is_captured = buffer.ends_at(position);
-            if action == Action::Update && !is_after {
-                was_captured = Some(is_captured);
-            } else if was_captured.take() == Some(!is_captured) {
-                self.notable.crossing = Some((buffer.table().name.clone(), row_name(name, buffer.table(), cells)));
-            }
-            if action == Action::Delete {
-                buffer.forget_if_archived(position, event.timestamp);
+            match (action, was_captured.take()) {
+                (Action::Update, _) if !is_after => was_captured = Some(is_captured),
+                (Action::Delete, _) => buffer.forget_if_archived(position, event.timestamp),
+                (_, Some(was)) if was != is_captured => {
+                    self.notable.crossing = Some((buffer.table().name.clone(), row_name(name, buffer.table(), cells)))
+                }
+                (_, Some(true)) if has_heirs => buffer.merge_update(),
+                _ => {}
             }
             self.changes += u64::from(action != Action::Update || is_after);
         }
         let after = buffer.size();
         self.size.rows += after.rows - before.rows;
         self.size.bytes += after.bytes - before.bytes;
-        match failed {
-            Some(error) => {
-                let reason = unreadable_event(name, self.targets[*target].buffer.table(), &error);
-                Err(self.read_again(RowsChanged { targets: vec![*target], reason }))
-            }
-            None => self.check_children(name, &cascading).map(|()| true),
-        }
+        let Some(error) = failed else { return self.check_children(name, &cascading).map(|()| true) };
+        let reason = unreadable_event(name, self.targets[*target].buffer.table(), &error);
+        Err(self.read_again(RowsChanged { targets: vec![*target], reason }))
     }
 }
 

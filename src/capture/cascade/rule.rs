@@ -49,6 +49,10 @@ impl CascadeRule {
             known.fits(column).is_some() && known.kind == kind && matches!(kind, ColumnType::Int | ColumnType::Text)
         };
         let parent_column = parent.table.key.iter().copied().find(is_referenced)?;
+        // An index finds children only by the whole key.
+        if parent.table.columns[parent_column].inherited || child.inheritance().is_some_and(|it| it.join.len() > 1) {
+            return None;
+        }
         let [on_delete, on_update] = [key.on_delete, key.on_update].map(|it| it != ReferentialAction::Restrict);
         Some(Self { parent_column, on_delete, on_update })
     }

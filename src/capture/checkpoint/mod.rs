@@ -126,6 +126,17 @@ pub struct LogCheckpoint {
     pub zones: BTreeMap<String, String>,
 
     pub readings: TableReadings,
+    /// As of `position`, or of their tables' snapshot if that is later.
+    pub joins: JoinRuns,
+}
+
+/// By the name of a `[[table]]` with inherited columns: its index.
+pub type JoinRuns = BTreeMap<String, Vec<NamedRun>>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedRun {
+    pub name: String,
+    pub files: usize,
 }
 
 /// The id of the rows of a source's `[[table]]` in mq.

@@ -48,6 +48,9 @@ const READING: &str = "/reading";
 /// Among the zones: the log's identity and whether its server was promoted, as JSON.
 const LOG: &str = "/log";
 
+/// Among the zones: the `JoinRuns`, as JSON.
+const JOINS: &str = "/joins";
+
 #[derive(Serialize, Deserialize)]
 struct StoredLog {
     log: LogName,
@@ -65,9 +68,11 @@ struct StoredLog {
 
 impl From<LogCheckpoint> for StoredLog {
     fn from(checkpoint: LogCheckpoint) -> Self {
-        let LogCheckpoint { position, at_ms, resume, mq_from, direct_path_used, mut zones, readings } = checkpoint;
+        let LogCheckpoint { position, at_ms, resume, mq_from, direct_path_used, mut zones, readings, joins } =
+            checkpoint;
         let Resume { log, place, skip_to, tables, gtids, identity, is_promoted } = resume;
         zones.extend(readings.into_iter().map(|(table, reading)| (table + READING, json(&reading))));
+        zones.extend((!joins.is_empty()).then(|| (JOINS.to_owned(), json(&joins))));
         zones.extend(identity.map(|_| (LOG.to_owned(), json(&(identity, is_promoted)))));
         Self { log, position, at_ms, place, skip_to, tables, gtids, mq_from, direct_path_used, zones }
     }
@@ -83,13 +88,14 @@ impl From<StoredLog> for LogCheckpoint {
             stored;
         let (identity, is_promoted) =
             zones.remove(LOG).and_then(|it| serde_json::from_str(&it).ok()).unwrap_or_default();
+        let joins = zones.remove(JOINS).and_then(|it| serde_json::from_str(&it).ok()).unwrap_or_default();
         let reading = |(key, value): (&String, &String)| {
             Some((key.strip_suffix(READING)?.to_owned(), serde_json::from_str(value).unwrap_or_default()))
         };
         let readings = zones.iter().filter_map(reading).collect();
         zones.retain(|key, _| !key.ends_with(READING));
         let resume = Resume { log, place, skip_to, tables, gtids, identity, is_promoted };
-        Self { position, at_ms, resume, mq_from, direct_path_used, zones, readings }
+        Self { position, at_ms, resume, mq_from, direct_path_used, zones, readings, joins }
     }
 }
 

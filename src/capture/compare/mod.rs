@@ -14,7 +14,6 @@ pub mod archiving_rule;
 pub mod compared_rows;
 pub mod comparison_service;
 pub mod counted_service;
-pub mod database_service;
 pub mod difference;
 pub mod later_changes;
 pub mod range_sums;

@@ -83,12 +83,17 @@ impl BatchCutter {
         }
         let mut outgoing = Vec::new();
         for (index, (sent, parts)) in self.tables.iter_mut().zip(parts).enumerate() {
-            for part in parts {
-                let span = sent.advance(part.partition, to).expect("rows lie beyond what was sent before");
+            for (at, part) in parts.iter().enumerate() {
+                // Joined rows may fill several batches. Within a compressed transaction they lie beyond `to`.
+                let last = part.positions().last().map_or(to, |last| Position(*last as u128));
+                let has_more = parts.get(at + 1).is_some_and(|next| next.partition == part.partition);
+                let span = sent
+                    .advance(part.partition, if has_more { last } else { last.max(to) })
+                    .expect("rows lie beyond what was sent before");
                 outgoing.push(OutgoingBatch {
                     table: index,
                     partition: part.partition,
-                    batch: sent.batch(span, at_ms, Some(&part)),
+                    batch: sent.batch(span, at_ms, Some(part)),
                     changes: part.changes,
                 });
             }

@@ -1,9 +1,12 @@
 //! The `[[table]]`s of a source, and which tables of the database bring their rows. Pure.
 //!
-//! Invariant: the name of a `[[table]]`'s stream never changes while its first entry in `tables` and its `where` stay the same.
+//! Invariant: the name of a `[[table]]`'s stream never changes while its first entry in `tables`, its `where` and what it
+//! inherits stay the same.
 
 use std::sync::Arc;
 
+use arrow::datatypes::{Fields, Schema};
+use holdfast_model::inheritance::Inheritance;
 use holdfast_model::schema::Table;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -26,7 +29,40 @@ impl CapturedTable {
     /// The name of the rows' stream, after that of the source. Another `where` gives another one, so answers say that it was not read yet.
     pub fn stream(&self) -> String {
         let filter = self.table.filter.as_ref().map(|it| format!(" where {:016x}", xxh3_64(it.meaning().as_bytes())));
-        self.patterns[0].text.clone() + &filter.unwrap_or_default()
+        let join = self.inheritance().zip(self.parent.as_ref()).map(|(Inheritance { join, columns }, parent)| {
+            let pairs: String = join.iter().chain(&columns).map(|it| format!(" {}={}", it.child, it.parent)).collect();
+            format!(" join {:016x}", xxh3_64((parent.stream() + &pairs).as_bytes()))
+        });
+        self.patterns[0].text.clone() + &join.unwrap_or_default() + &filter.unwrap_or_default()
+    }
+
+    pub fn inheritance(&self) -> Option<Inheritance> {
+        Inheritance::between(&self.table, &self.parent.as_ref()?.table).ok()?
+    }
+
+    pub fn inherits_from(&self, parent: &Self) -> bool {
+        self.lineage().nth(1).is_some_and(|it| it.table.name == parent.table.name)
+    }
+
+    /// Itself, then each table that the one before inherits from.
+    pub fn lineage(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(Some(self), |it| it.parent.as_deref().filter(|_| it.table.inherits()))
+    }
+
+    /// The table as its rows come from the database. If it inherits, its `where` and its keys apply only after the join.
+    pub fn unjoined(&self) -> Arc<Table> {
+        if !self.table.inherits() {
+            return self.table.clone();
+        }
+        let mut table = Table::clone(&self.table);
+        table
+            .columns
+            .iter_mut()
+            .for_each(|column| (column.nullable, column.dropped) = (true, column.dropped || column.inherited));
+        let fields: Fields =
+            table.schema.fields().iter().map(|field| field.as_ref().clone().with_nullable(true)).collect();
+        (table.schema, table.filter) = (Schema::new(fields).into(), None);
+        table.into()
     }
 
     pub fn ancestors(&self) -> impl Iterator<Item = &Self> {

@@ -38,7 +38,13 @@ pub fn row_name(name: &TableName, table: &Table, cells: &[SourceCell<'_>]) -> St
     let key = |index: &usize| format!("{}={}", table.columns[*index].name, cells[*index].shown());
     format!(
         "{name}, {}",
-        table.key.iter().filter(|at| !table.columns[**at].is_source_name()).map(key).collect::<Vec<_>>().join(", ")
+        table
+            .key
+            .iter()
+            .filter(|at| !table.columns[**at].is_source_name() && !table.columns[**at].inherited)
+            .map(key)
+            .collect::<Vec<_>>()
+            .join(", ")
     )
 }
 

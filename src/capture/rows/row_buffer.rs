@@ -6,8 +6,9 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, Decimal128Array, Int64Array, RecordBatch, UInt32Array};
+use arrow::array::{ArrayRef, AsArray, Decimal128Array, Int64Array, RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
+use arrow::datatypes::Decimal128Type;
 use holdfast_model::batch::hours;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::position::{FULL_SPAN, Position};
@@ -65,6 +66,17 @@ pub struct PartitionBuffer {
     pub changes: u32,
     /// The first and last hour of the rows' times (hours since the Unix epoch, UTC).
     pub hours: Option<(i32, i32)>,
+}
+
+impl PartitionBuffer {
+    pub fn new(table: &Table, partition: PartitionId, rows: RecordBatch) -> Self {
+        let changes = changes(&rows, FULL_SPAN).expect("the rows have positions") as u32;
+        Self { partition, changes, hours: hours(rows.column(table.time)), rows }
+    }
+
+    pub fn positions(&self) -> &[i128] {
+        self.rows.column(self.rows.num_columns() - 1).as_primitive::<Decimal128Type>().values()
+    }
 }
 
 impl RowBuffer {
@@ -184,6 +196,13 @@ impl RowBuffer {
         self.positions.last() == Some(&(position.0 as i128))
     }
 
+    /// The last two rows are an update's. At one position they are one change to a join, wherever the log is cut.
+    pub fn merge_update(&mut self) {
+        if let [.., old, new] = &mut self.positions[..] {
+            *old = *new;
+        }
+    }
+
     /// The last row was deleted from the database at this time (Unix seconds). Forgets it if that was archiving.
     pub fn forget_if_archived(&mut self, position: Position, deleted_s: u32) {
         // A row that cannot be read counts nowhere, so there is nothing of it to keep.
@@ -208,9 +227,9 @@ impl RowBuffer {
 
     /// Gives the rows new positions, at this place of the log; `number` counts on.
     pub fn reposition(&mut self, place: LogPlace, number: &mut u32) {
-        for position in &mut self.positions {
-            *number += 1;
-            *position = place.row_position(*number).0 as i128;
+        for same in self.positions.chunk_by_mut(|a, b| a == b) {
+            *number += same.len() as u32;
+            same.fill(place.row_position(*number).0 as i128);
         }
     }
 
@@ -247,23 +266,35 @@ impl RowBuffer {
         let fresh = Self { source: self.source.clone(), ..Self::new(self.table.clone(), self.partitions, self.zone) };
         let Self { table, columns, mut weights, positions, partition_of, .. } = std::mem::replace(self, fresh);
         let kinds = table.columns.iter().map(|column| column.kind);
-        let mut arrays: Vec<ArrayRef> =
-            columns.into_iter().zip(kinds).map(|(values, kind)| values.array(kind)).collect();
+        let arrays: Vec<ArrayRef> = columns.into_iter().zip(kinds).map(|(values, kind)| values.array(kind)).collect();
         self.filter(&arrays, &mut weights);
+        UncutRows { columns: arrays, weights, positions, partition_of }.by_partition(&table, self.partitions)
+    }
+}
+
+/// In the order of their positions.
+pub struct UncutRows {
+    pub columns: Vec<ArrayRef>,
+    /// Rows with 0 are left out.
+    pub weights: Vec<i64>,
+    pub positions: Vec<i128>,
+    pub partition_of: Vec<u16>,
+}
+
+impl UncutRows {
+    pub fn by_partition(self, table: &Table, partitions: u16) -> Vec<PartitionBuffer> {
+        let Self { columns: mut arrays, weights, positions, partition_of } = self;
         let kept = partition_of.iter().copied().enumerate().filter(|(row, _)| weights[*row] != LEFT_OUT);
-        let (order, starts) = order(kept, self.partitions);
+        let (order, starts) = order(kept, partitions);
         arrays.push(Arc::new(Int64Array::from(weights)));
         let positions = Decimal128Array::from(positions).with_precision_and_scale(38, 0);
         arrays.push(Arc::new(positions.expect("a position has at most 38 digits")));
-        let rows = RecordBatch::try_new(body_schema(&table, true, true), arrays)
+        let rows = RecordBatch::try_new(body_schema(table, true, true), arrays)
             .expect("columns were made by the schema, one value each per row");
         let rows = take_record_batch(&rows, &UInt32Array::from(order)).expect("every index is that of a row");
         let ranges = starts.windows(2).map(|ends| ends[0] as usize..ends[1] as usize).enumerate();
         let part = |(index, range): (usize, std::ops::Range<usize>)| {
-            let rows = rows.slice(range.start, range.len());
-            let (partition, hours) = (PartitionId(index as u16), hours(rows.column(table.time)));
-            let changes = changes(&rows, FULL_SPAN).expect("the rows have positions") as u32;
-            PartitionBuffer { partition, rows, changes, hours }
+            PartitionBuffer::new(table, PartitionId(index as u16), rows.slice(range.start, range.len()))
         };
         ranges.filter(|(_, range)| !range.is_empty()).map(part).collect()
     }

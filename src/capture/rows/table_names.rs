@@ -85,7 +85,7 @@ impl TablePattern {
         !self.is_excluded && !self.name.database.contains('%') && !self.name.table.contains('%')
     }
 
-    fn matches(&self, name: &TableName, case: NameCase) -> bool {
+    pub fn matches(&self, name: &TableName, case: NameCase) -> bool {
         fits(&self.name.database, &name.database, case) && fits(&self.name.table, &name.table, case)
     }
 

@@ -21,6 +21,7 @@ use holdfast_tiers::cold::PartitionFiles;
 use holdfast_tiers::mq::Offset;
 
 use super::by_difference_service::{COUNTING_WAIT, progress};
+use super::joining_service::GrowingCut;
 use super::parts_service::CaptureParts;
 use super::retraction_service::partitions;
 use crate::blocking_error::BlockingError;
@@ -41,8 +42,6 @@ const GAP_WAIT: Duration = Duration::from_secs(3);
 pub struct CascadingCut<'a> {
     pub parts: &'a CaptureParts,
     pub links: &'a [CascadeLink],
-    /// By table: its snapshot has all changes before this position.
-    pub since: &'a [Position],
     pub cutter: &'a BatchCutter,
     /// By partition: if the cut was published before, mq has it from here on.
     pub mq_from: &'a [Offset],
@@ -58,24 +57,15 @@ struct ChildLookup<'a> {
 }
 
 impl CascadingCut<'_> {
-    /// `rows`: by table. An error names the table that has to be read again.
-    pub async fn complete(
-        &self,
-        rows: &mut [Vec<PartitionBuffer>],
-        mut deletes: Vec<ParentDelete>,
-    ) -> Result<(), BlockingError> {
-        for link in self.links {
-            let mut own: Vec<_> = deletes.extract_if(.., |delete| delete.child == link.child).collect();
-            own.retain(|delete| delete.position >= self.since[link.child]);
-            if own.is_empty() {
-                continue;
-            }
-            let name = &self.parts.tables[link.child].table.name;
-            deletes.extend(self.remove_children(link, own, &mut rows[link.child]).await.map_err(|error| {
-                let reason = format!("it is not known which rows of '{name}' were deleted with their parents: {error}");
-                BlockingError::read_again(vec![name.clone()], &reason)
-            })?);
-        }
+    /// Its parent's rows are complete. After an error the child has to be read again.
+    pub async fn complete(&self, child: usize, cut: &mut GrowingCut) -> Result<(), BlockingError> {
+        let own: Vec<_> = cut.deletes.extract_if(.., |delete| delete.child == child).collect();
+        let Some(link) = self.links.iter().find(|link| link.child == child && !own.is_empty()) else { return Ok(()) };
+        let name = &self.parts.tables[child].table.name;
+        cut.deletes.extend(self.remove_children(link, own, &mut cut.rows[child]).await.map_err(|error| {
+            let reason = format!("it is not known which rows of '{name}' were deleted with their parents: {error}");
+            BlockingError::read_again(vec![name.clone()], &reason)
+        })?);
         Ok(())
     }
 

@@ -34,6 +34,11 @@ pub fn rules(captured: &CapturedTable) -> u64 {
     described.extend(captured.shard.iter().flat_map(|shard| shard.names.join("/").into_bytes()));
     described.extend(captured.table.widened().bytes());
     described.extend(captured.table.filter.iter().flat_map(|filter| filter.meaning().bytes()));
+    if captured.table.inherits() {
+        // Its index has whole rows.
+        let dropped = captured.table.columns.iter().filter(|column| column.dropped).count();
+        described.extend(format!("{} {} {dropped}", captured.stream(), captured.table.fingerprint).bytes());
+    }
     xxh3_64(&described)
 }
 
@@ -136,6 +141,7 @@ mod tests {
             direct_path_used: false,
             zones: ["orders", "items"].map(|table| (table.to_owned(), "UTC".to_owned())).into(),
             readings: TableReadings::new(),
+            joins: Default::default(),
         }
     }
 

@@ -20,11 +20,11 @@ pub async fn misfit(
         Err(WorkError::Blocked(error)) => return Ok(Some(error)),
         actions => actions?,
     };
-    let cascade = actions.cascade;
+    let cascade = actions.cascade.map(|_| "its rows are deleted with those of");
+    let dependence = captured.table.inherits().then_some("it inherits from").or(cascade);
     parts.known.change(&captured.table.name, |table| table.found_actions = actions);
-    if let Some(parent) = captured.parent.as_ref().filter(|parent| cascade.is_some() && parts.is_parked(parent)) {
-        let reason =
-            format!("its rows are deleted with those of '{}', which cannot be captured", parent.table.present_name);
+    if let Some((how, parent)) = dependence.zip(captured.parent.as_ref().filter(|parent| parts.is_parked(parent))) {
+        let reason = format!("{how} '{}', which cannot be captured", parent.table.present_name);
         return Ok(Some(BlockingError::new(BlockingErrorKind::Server, reason, "repair that table")));
     }
     Ok(None)

@@ -12,20 +12,21 @@ use tokio::task::{JoinError, JoinSet};
 use tracing::warn;
 
 use super::cascade_service::CascadingCut;
+use super::index_copy_service::IndexCopies;
+use super::joining_service::{GrowingCut, SourceJoins, join_failure};
 use super::parts_service::{CaptureParts, CaptureReport};
 use super::publishing_service::{AckedBatch, BatchPublisher};
 use super::retraction_service::{StreamIncarnation, close_gaps};
 use crate::blocking_error::BlockingError;
-use crate::cascade::parent_deletes::{CascadeLink, ParentDelete, cascade_links};
+use crate::cascade::parent_deletes::{CascadeLink, cascade_links};
 use crate::checkpoint::acks::{AckTracker, CheckpointCandidate};
 use crate::checkpoint::rewind_offsets::RewindOffsets;
-use crate::checkpoint::{Checkpoint, Generations, LogCheckpoint, Stage, source_id};
+use crate::checkpoint::{Checkpoint, Generations, JoinRuns, LogCheckpoint, Stage, source_id};
 use crate::interface::{CutChanges, FollowedTable, LogEndMark, LoggedTables, SourceLog, SourceSession};
 use crate::position::{LogPlace, without_time};
 use crate::rows::batch_cutter::{BatchCutter, OutgoingBatch};
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::notable::UNREADABLE_ROW;
-use crate::rows::row_buffer::PartitionBuffer;
 
 /// An idle source saves a checkpoint only after this many save intervals: about once a minute.
 const IDLE_SAVE_FACTOR: i64 = 60;
@@ -37,6 +38,8 @@ pub struct LogFollower {
     pub publisher: BatchPublisher,
     pub log: Box<dyn SourceLog>,
     links: Vec<CascadeLink>,
+    joins: SourceJoins,
+    copies: IndexCopies,
     /// By table: its snapshot has all changes before this position.
     since: Vec<Position>,
     incarnation: u64,
@@ -68,12 +71,16 @@ pub struct LogFollower {
     pub is_fenced: bool,
     /// Rows that the database had by this time may have taken the direct path (Unix milliseconds).
     direct_until_ms: i64,
-    /// A cut was lost, since its cascades are not known. Nothing later may be published: the next follower begins at the checkpoint.
+    /// A cut was lost, since its cascades or joins are not known. Nothing later may be published: the next follower begins at the checkpoint.
     lost_cut: Option<BlockingError>,
 }
 
 /// The outcome of saving a checkpoint.
 type Saved = Result<Result<Checkpoint, TierError>, JoinError>;
+
+async fn save_to_masters(parts: CaptureParts, checkpoint: Checkpoint) -> Result<Checkpoint, TierError> {
+    parts.checkpoints.save(&parts.source.name, parts.epoch, checkpoint.clone()).await.map(|()| checkpoint)
+}
 
 /// A cutter for these `[[table]]`s, of which everything up to a position was published.
 pub fn batch_cutter<'a>(
@@ -99,7 +106,7 @@ pub fn followed_tables(parts: &CaptureParts) -> Vec<FollowedTable> {
 
 impl LogFollower {
     /// Starts at a checkpoint.
-    pub fn new(
+    pub async fn new(
         parts: &CaptureParts,
         session: &dyn SourceSession,
         checkpoint: &Checkpoint,
@@ -128,6 +135,8 @@ impl LogFollower {
             end_seen: None,
             log,
             links,
+            joins: SourceJoins::open(parts, &at.joins).await?,
+            copies: IndexCopies::new(&at.joins),
             since,
             unreadable: None,
             unreported_changes: 0,
@@ -135,7 +144,8 @@ impl LogFollower {
             acked_candidate: None,
             saving: JoinSet::new(),
             saved: checkpoint.clone(),
-            saved_ms: parts.clock.now_ms(),
+            // A save also copies the indexes of a reading to cold.
+            saved_ms: if at.joins.is_empty() { parts.clock.now_ms() } else { 0 },
             blocked_at: None,
             is_fenced: false,
             lost_cut: None,
@@ -184,11 +194,16 @@ impl LogFollower {
             );
             parts.known.change(&table, |table| table.difference = Some((now_ms, what)));
         }
-        let Some(rows) = self.with_cascades(parts, rows, deletes).await else { return };
+        let mut cut = GrowingCut { rows, deletes, ..GrowingCut::default() };
+        let completed = self.complete(parts, &mut cut, is_commit, all).await;
+        self.lost_cut = completed.clone().err();
+        let (Ok(can_save), GrowingCut { rows, unreadable, .. }) = (completed, cut) else { return };
+        self.unreadable = unreadable.or(self.unreadable.take());
         let (outgoing, resume) = (self.cutter.cut_log(now_ms, (to, is_commit), at_ms, rows, all), self.log.resume());
         let mq_from = self.rewind.offsets_for(resume.place);
         // Once the log must be read again, no later checkpoint is valid.
-        if !self.publisher.must_reread() {
+        if can_save && !self.publisher.must_reread() {
+            self.joins.add_candidate(to);
             self.acks.add_candidate(CheckpointCandidate { to, at_ms, resume, mq_from });
         }
         for batch in outgoing {
@@ -199,25 +214,37 @@ impl LogFollower {
         }
     }
 
-    /// Adds the rows that went with deleted parents.
-    async fn with_cascades(
+    /// Adds the rows that went with deleted parents, and the inherited columns. Can a checkpoint lie at this cut?
+    async fn complete(
         &mut self,
         parts: &CaptureParts,
-        mut rows: Vec<Vec<PartitionBuffer>>,
-        deletes: Vec<ParentDelete>,
-    ) -> Option<Vec<Vec<PartitionBuffer>>> {
-        let Some(first) = deletes.first() else { return Some(rows) };
-        // Set before the wait, since this future may be dropped.
-        let child = parts.tables[first.child].table.name.clone();
-        self.lost_cut = Some(BlockingError::read_again(vec![child], "the search for deleted rows was interrupted"));
-        let mq_from = self.rewind.current();
-        let cut = CascadingCut { parts, links: &self.links, since: &self.since, cutter: &self.cutter, mq_from };
-        self.lost_cut = cut.complete(&mut rows, deletes).await.err();
-        self.lost_cut.is_none().then_some(rows)
+        cut: &mut GrowingCut,
+        is_commit: bool,
+        is_last: bool,
+    ) -> Result<bool, BlockingError> {
+        let is_child = |table: &usize| self.joins.has(*table) || self.links.iter().any(|link| link.child == *table);
+        let mut children: Vec<usize> = (0..parts.tables.len()).filter(is_child).collect();
+        children.sort_by_key(|child| parts.tables[*child].ancestors().count());
+        // Set before any wait, since this future may be dropped.
+        let names = children.iter().map(|child| parts.tables[*child].table.name.clone()).collect();
+        self.lost_cut = Some(BlockingError::read_again(names, "the search for changed children was interrupted"));
+        let cascades = CascadingCut { parts, links: &self.links, cutter: &self.cutter, mq_from: self.rewind.current() };
+        for child in children {
+            cut.deletes.retain(|delete| delete.position >= self.since[delete.child]);
+            if self.joins.has(child) {
+                self.joins
+                    .join(parts, &self.links, child, cut)
+                    .await
+                    .map_err(|error| join_failure(parts, child, &error))?;
+            } else {
+                cascades.complete(child, cut).await?;
+            }
+        }
+        self.joins.end_cut(parts, is_commit, is_last).await
     }
 
     /// Fails if a child has to be read again before the log can be followed further.
-    pub fn check_cascades(&self) -> Result<(), BlockingError> {
+    pub fn check_children(&self) -> Result<(), BlockingError> {
         self.lost_cut.clone().map_or(Ok(()), Err)
     }
 
@@ -254,7 +281,7 @@ impl LogFollower {
         }
     }
 
-    fn checkpoint(&self, parts: &CaptureParts, candidate: &CheckpointCandidate) -> Checkpoint {
+    fn checkpoint(&self, parts: &CaptureParts, candidate: &CheckpointCandidate, joins: JoinRuns) -> Checkpoint {
         let log = LogCheckpoint {
             position: candidate.to,
             at_ms: candidate.at_ms,
@@ -262,6 +289,7 @@ impl LogFollower {
             mq_from: candidate.mq_from.to_vec(),
             zones: parts.zones(),
             readings: parts.known.readings(),
+            joins,
             direct_path_used: candidate.at_ms <= self.direct_until_ms || !self.publisher.close_direct_path_if_clean(),
         };
         let (server, generations, open_gaps) =
@@ -277,28 +305,16 @@ impl LogFollower {
     /// Starts to save the newest acknowledged checkpoint, unless a save is running.
     pub fn save(&mut self, parts: &CaptureParts) {
         self.acked_candidate = self.acks.take_complete().or(self.acked_candidate.take());
-        let (is_idle, saved, now_ms) =
-            (self.saving.is_empty(), without_time(self.saved_position()), parts.clock.now_ms());
+        let (Some(candidate), Stage::Log(saved)) = (&self.acked_candidate, &self.saved.stage) else { return };
+        let (runs, now_ms) = (self.joins.runs_at(candidate.to), parts.clock.now_ms());
         // An advanced time alone is not worth a save, until mq might trim the offsets that the last checkpoint names.
         let is_old = now_ms - self.saved_ms >= IDLE_SAVE_FACTOR * parts.settings.save.as_i64();
-        let is_new = |candidate: &mut CheckpointCandidate| is_idle && (is_old || without_time(candidate.to) > saved);
-        if let Some(candidate) = self.acked_candidate.take_if(is_new) {
-            self.saved_ms = now_ms;
-            self.start_saving(parts, self.checkpoint(parts, &candidate));
+        let is_new = without_time(candidate.to) > without_time(saved.position) || runs.named() != saved.joins;
+        if self.saving.is_empty() && (is_old || is_new) {
+            let save = save_to_masters(parts.clone(), self.checkpoint(parts, candidate, runs.named()));
+            self.saving.spawn(self.copies.clone().around(parts.clone(), runs, save));
+            (self.saved_ms, self.acked_candidate) = (now_ms, None);
         }
-    }
-
-    fn start_saving(&mut self, parts: &CaptureParts, checkpoint: Checkpoint) {
-        let parts = parts.clone();
-        self.saving.spawn(async move {
-            parts.checkpoints.save(&parts.source.name, parts.epoch, checkpoint.clone()).await?;
-            Ok(checkpoint)
-        });
-    }
-
-    /// The position of the last saved checkpoint.
-    fn saved_position(&self) -> Position {
-        if let Stage::Log(log) = &self.saved.stage { log.position } else { Position::ZERO }
     }
 
     /// Starts to record in the checkpoint that the direct path is in use, if it is needed.
@@ -311,7 +327,7 @@ impl LogFollower {
             if let Stage::Log(log) = &mut checkpoint.stage {
                 log.direct_path_used = true;
             }
-            self.start_saving(parts, checkpoint);
+            self.saving.spawn(save_to_masters(parts.clone(), checkpoint));
         }
     }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use anyhow::Context;
 use holdfast_model::id::Epoch;
 use holdfast_model::position::Position;
 use holdfast_model::zone::Tz;
@@ -20,6 +21,9 @@ use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::cascade::rule::CascadeRule;
 use crate::checkpoint::CheckpointStore;
 use crate::compare::counted_service::CountedSide;
+use crate::join::JoinLimits;
+use crate::join::erased_owners::ErasedOwners;
+use crate::join::folder_service::{JoinFolder, SourceJoinFiles};
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::row_buffer::RowBuffer;
@@ -48,6 +52,8 @@ pub struct CaptureParts {
     pub known: KnownTables,
     /// `None`: nothing is verified, and a table that is read again begins from scratch.
     pub counted: Option<CountedSide>,
+    /// `None`: no table can inherit.
+    pub join_folder: Option<Arc<JoinFolder>>,
 }
 
 impl CaptureParts {
@@ -57,7 +63,32 @@ impl CaptureParts {
     }
 
     pub fn buffer(&self, captured: &CapturedTable) -> RowBuffer {
-        RowBuffer::new(captured.table.clone(), self.partitions, self.zone(captured)).of_source(&self.source.name)
+        // The join says which partition a row is in.
+        let partitions = if captured.table.inherits() { 1 } else { self.partitions };
+        RowBuffer::new(captured.unjoined(), partitions, self.zone(captured)).of_source(&self.source.name)
+    }
+
+    /// Both by their index in `tables`.
+    pub fn parent_of(&self, child: usize) -> Option<usize> {
+        self.tables.iter().position(|parent| self.tables[child].inherits_from(parent))
+    }
+
+    /// Has a join's index its rows?
+    pub fn is_joined(&self, captured: &CapturedTable) -> bool {
+        captured.table.inherits() || self.tables.iter().any(|heir| heir.inherits_from(captured))
+    }
+
+    pub fn join_files(&self) -> anyhow::Result<SourceJoinFiles> {
+        Ok(self.join_folder.as_ref().context("the node has no folder for it")?.of_source(&self.source.name, self.epoch))
+    }
+
+    pub fn join_limits(&self) -> JoinLimits {
+        self.settings.join_limits(self.tables.iter().filter(|captured| captured.table.inherits()).count())
+    }
+
+    pub fn erased_owners(&self) -> ErasedOwners {
+        let known = |counted: &CountedSide| ErasedOwners::new(&counted.owners.router.directories.borrow().deleted_keys);
+        self.counted.as_ref().map(known).unwrap_or_default()
     }
 
     pub fn is_parked(&self, captured: &CapturedTable) -> bool {

@@ -90,8 +90,8 @@ impl SourceWorker {
         let Some(checkpoint @ Checkpoint { stage: Stage::Log(log), .. }) = &self.checkpoint else {
             return Err(WorkError::Failed("the source has no checkpoint in a log".into()));
         };
-        let session = self.checked_session(&checkpoint.server).await?;
-        Ok(session.map(|session| LogFollower::new(&self.parts, &*session, checkpoint, log)).transpose()?)
+        let Some(session) = self.checked_session(&checkpoint.server).await? else { return Ok(None) };
+        Ok(Some(LogFollower::new(&self.parts, &*session, checkpoint, log).await?))
     }
 
     /// Reloads the checkpoint after the follower was given up. If the masters do not answer, the last one that they
@@ -124,41 +124,41 @@ impl SourceWorker {
         let mut last_event = connected;
         while !follower.is_fenced {
             tokio::select! {
-                            biased;
-                            Some(acked) = follower.publisher.next_acked() => follower.acknowledged(acked),
-                            Some(saved) = follower.saving.join_next() => follower.on_saved(&self.parts.source.name, saved),
-                            _ = save.tick() => follower.save(&self.parts),
-                            _ = flush.tick() => {
-                                let (end, trouble) = follower.log.end()?;
+                biased;
+                Some(acked) = follower.publisher.next_acked() => follower.acknowledged(acked),
+                Some(saved) = follower.saving.join_next() => follower.on_saved(&self.parts.source.name, saved),
+                _ = save.tick() => follower.save(&self.parts),
+                _ = flush.tick() => {
+                    let (end, trouble) = follower.log.end()?;
                     follower.end_seen = follower.end_seen.or(end);
                     if last_event.elapsed() > settings.silence.duration() {
                         return Err(WorkError::silence());
                     }
                     if follower.should_reread() {
-                                    return Ok(SourceWork::Follow);
-                                }
-                                self.check_wanted_readings()?;
-                                follower.note_direct_path(&self.parts);
-                                let started = instant();
-                                follower.flush(&self.parts, false).await;
-            follower.check_cascades()?;
-                                // Waiting for mq must not count as the server's silence.
-                                last_event += started.elapsed();
-                                follower.report(&self.report, trouble);
-                            }
-                            is_full = follower.log.read() => {
-                                last_event = instant();
-                                let is_full = is_full?;
-                                // An answer from the server is not enough: the source may fail at the same event each time.
-                                self.made_progress |= without_time(follower.log.position()) > before
-                                    || connected.elapsed() > settings.silence.duration();
-                                if is_full {
-                                    follower.flush(&self.parts, false).await;
-            follower.check_cascades()?;
-                                    last_event = instant();
-                                }
-                            }
-                        }
+                        return Ok(SourceWork::Follow);
+                    }
+                    self.check_wanted_readings()?;
+                    follower.note_direct_path(&self.parts);
+                    let started = instant();
+                    follower.flush(&self.parts, false).await;
+                    follower.check_children()?;
+                    // Waiting for mq must not count as the server's silence.
+                    last_event += started.elapsed();
+                    follower.report(&self.report, trouble);
+                }
+                is_full = follower.log.read() => {
+                    last_event = instant();
+                    let is_full = is_full?;
+                    // An answer from the server is not enough: the source may fail at the same event each time.
+                    self.made_progress |= without_time(follower.log.position()) > before
+                        || connected.elapsed() > settings.silence.duration();
+                    if is_full {
+                        follower.flush(&self.parts, false).await;
+                        follower.check_children()?;
+                        last_event = instant();
+                    }
+                }
+            }
         }
         Err(WorkError::Fenced)
     }

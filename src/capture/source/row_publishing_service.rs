@@ -2,9 +2,12 @@
 //!
 //! Invariant: a table's gap opens before any of its rows is published, and closes after mq has the last. That of a parked table stays open.
 
+use std::sync::Arc;
+
 use arrow::array::RecordBatch;
 use holdfast_model::id::PartitionId;
 use holdfast_model::position::Position;
+use holdfast_model::schema::Table;
 use holdfast_rpc::counted_table::CountedTable;
 use holdfast_runtime::metrics::SourceLabel;
 use tracing::warn;
@@ -14,6 +17,7 @@ use super::log_follower_service::batch_cutter;
 use super::parts_service::CaptureParts;
 use super::publishing_service::BatchPublisher;
 use super::retraction_service::{StreamIncarnation, partitions};
+use super::snapshot_rows_service::{SnapshotConsumer, SnapshotPart};
 use super::snapshot_service::save_checkpoint;
 use super::source_service::SourceWorker;
 use super::verification_service::{arrow_failure, deleted_until_us};
@@ -23,14 +27,11 @@ use crate::checkpoint::retraction::{CLOSING_SPAN, OPENING_SPAN};
 use crate::compare::compared_rows::ComparedSide;
 use crate::compare::comparison_service::TableComparison;
 use crate::compare::difference;
-use crate::interface::{SnapshotSink, SourceSnapshot, Work};
+use crate::interface::Work;
 use crate::rows::batch_cutter::BatchCutter;
 use crate::rows::captured_table::CapturedTable;
-use crate::rows::cell::SourceCell;
-use crate::rows::column_conversion::UsedColumn;
-use crate::rows::notable::{UNREADABLE_ROW, unreadable_row};
-use crate::rows::row_buffer::{PartitionBuffer, RowBuffer};
-use crate::rows::table_names::TableName;
+use crate::rows::notable::UNREADABLE_ROW;
+use crate::rows::row_buffer::PartitionBuffer;
 
 /// A snapshot that is being published.
 pub struct RowPublishing {
@@ -45,7 +46,7 @@ pub struct RowPublishing {
 
 struct ReadTable {
     way: ReadingWay,
-    buffer: RowBuffer,
+    table: Arc<Table>,
     /// If it is read by difference.
     comparison: Option<TableComparison>,
 }
@@ -65,15 +66,14 @@ impl RowPublishing {
                 let counted = parts.counted.as_ref().filter(|_| *is_comparable);
                 let (way, generation) = by_difference_service::choose(&parts, counted, (captured, &before)).await?;
                 begun.generations.insert(captured.table.name.to_string(), generation);
-                let buffer = parts.buffer(captured);
-                tables.push(ReadTable { way, buffer, comparison: None });
+                tables.push(ReadTable { way, table: captured.table.clone(), comparison: None });
             }
             // Save before publishing: the next attempt must use other ids.
             save_checkpoint(worker, begun.clone()).await?;
             let note_ids = |tables: &[ReadTable], are_unused: bool| {
-                for ReadTable { way, buffer, .. } in tables {
+                for ReadTable { way, table, .. } in tables {
                     let are_unused = are_unused && *way != ReadingWay::Anew;
-                    parts.known.change(&buffer.table().name, |table| table.has_unused_ids = are_unused);
+                    parts.known.change(&table.name, |table| table.has_unused_ids = are_unused);
                 }
             };
             note_ids(&tables, true);
@@ -103,32 +103,17 @@ impl RowPublishing {
         }
     }
 
-    /// Reads the snapshot's table `number` for the `[[table]]` with this index.
-    pub async fn read(
-        &mut self,
-        worker: &SourceWorker,
-        (snapshot, number): (&mut dyn SourceSnapshot, usize),
-        index: usize,
-    ) -> Result<(), WorkError> {
-        let may_remove = self.tables[index].comparison.is_some();
-        snapshot
-            .read(number, &mut PublishingSink { publishing: self, worker, index, unreadable: None }, may_remove)
-            .await
-    }
-
-    async fn cut(&mut self, worker: &SourceWorker, index: usize, unreadable: Option<String>) -> Result<(), WorkError> {
-        let ReadTable { buffer, comparison, .. } = &mut self.tables[index];
-        let rows = buffer.size().rows as u64;
+    async fn add(&mut self, worker: &SourceWorker, index: usize, part: SnapshotPart) -> Result<(), WorkError> {
+        let SnapshotPart { rows: cut, to, fetched, unreadable, .. } = part;
+        self.last = to;
         let label = SourceLabel { source: worker.parts.source.name.clone() };
-        worker.parts.metrics.changes_ingested.get_or_create(&label).inc_by(rows);
-        let cut = buffer.cut();
-        let unreadable = unreadable.or(buffer.take_filter_error());
+        worker.parts.metrics.changes_ingested.get_or_create(&label).inc_by(fetched);
         unreadable.iter().for_each(|row| warn!(row, "{UNREADABLE_ROW}"));
         worker.report.send_modify(|report| {
-            report.changes += rows;
+            report.changes += fetched;
             report.unreadable = unreadable.or(report.unreadable.take());
         });
-        match comparison {
+        match &self.tables[index].comparison {
             Some(comparison) => {
                 comparison
                     .add(ComparedSide::Database, cut.into_iter().map(|it| (it.partition, it.rows)).collect())
@@ -155,7 +140,7 @@ impl RowPublishing {
         index: usize,
         comparison: &TableComparison,
     ) -> Result<(), WorkError> {
-        let table = self.tables[index].buffer.table().clone();
+        let table = self.tables[index].table.clone();
         let archived = comparison.archiving_rule(deleted_until_us(parts)).await?;
         let (mut held, mut published) = (Vec::new(), Vec::new());
         for partition in partitions(parts) {
@@ -194,7 +179,7 @@ impl RowPublishing {
         index: usize,
         (partition, rows): (PartitionId, &RecordBatch),
     ) -> Result<(), WorkError> {
-        let table = self.tables[index].buffer.table().clone();
+        let table = self.tables[index].table.clone();
         for rows in difference::parts(&table, rows, parts.settings.rows_of_a_batch(rows)).map_err(arrow_failure)? {
             self.last = self.last.plus(1);
             let rows = difference::at_position(&table, (partition, &rows), self.last).map_err(arrow_failure)?;
@@ -220,26 +205,19 @@ impl RowPublishing {
     }
 }
 
-struct PublishingSink<'a> {
-    publishing: &'a mut RowPublishing,
-    worker: &'a SourceWorker,
-    index: usize,
-    /// The last such row since the last cut.
-    unreadable: Option<String>,
+pub struct PublishedSnapshot<'a> {
+    pub publishing: &'a mut RowPublishing,
+    pub worker: &'a SourceWorker,
+    /// For each table of the snapshot, its index in the reading. Parked ones are not among them.
+    pub indexes: Vec<usize>,
 }
 
-impl SnapshotSink for PublishingSink<'_> {
-    fn push(&mut self, table: &TableName, used: &[UsedColumn], cells: &[SourceCell<'_>]) -> bool {
-        let RowPublishing { tables, last, .. } = self.publishing;
-        *last = last.plus(1);
-        let buffer = &mut tables[self.index].buffer;
-        if let Err((column, error)) = buffer.push(used, cells, 1, *last) {
-            self.unreadable = Some(unreadable_row(table, buffer.table(), cells, column, &error));
-        }
-        self.worker.parts.settings.is_full(buffer.size())
+impl SnapshotConsumer for PublishedSnapshot<'_> {
+    fn must_count(&self, table: usize) -> bool {
+        self.publishing.tables[self.indexes[table]].comparison.is_some()
     }
 
-    fn flush(&mut self) -> Work<'_, ()> {
-        Box::pin(self.publishing.cut(self.worker, self.index, self.unreadable.take()))
+    fn take(&mut self, part: SnapshotPart) -> Work<'_, ()> {
+        Box::pin(self.publishing.add(self.worker, self.indexes[part.table], part))
     }
 }

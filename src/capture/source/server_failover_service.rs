@@ -18,7 +18,8 @@ use super::source_service::SourceWorker;
 use super::state::SourceWork;
 use crate::binlog::resume::other_definition;
 use crate::blocking_error::{BlockingError, WorkError};
-use crate::checkpoint::{Checkpoint, DefinedTable, LogCheckpoint, Resume, Stage, TableReadings};
+use crate::checkpoint::{Checkpoint, DefinedTable, JoinRuns, LogCheckpoint, Resume, Stage, TableReadings};
+use crate::position::without_time;
 use crate::rows::table_names::NameCase;
 
 /// Records in the checkpoint that a failover has started.
@@ -76,8 +77,10 @@ pub async fn fail_over(worker: &mut SourceWorker) -> Result<SourceWork, WorkErro
     // once more: what of its changes is counted ends at a place that this log does not have.
     let since = |table: &DefinedTable| if table.since > log.position { Position::LAST } else { Position::ZERO };
     let tables = log.resume.tables.iter().map(|table| DefinedTable { since: since(table), ..table.clone() }).collect();
-    let log =
-        LogCheckpoint { position, resume: Resume { tables: Arc::new(tables), ..found }, mq_from, readings, ..log };
+    // An index cannot go back to an XA transaction that was prepared before the checkpoint.
+    let joins = if without_time(log.position) == log.resume.place.position() { log.joins } else { JoinRuns::new() };
+    let resume = Resume { tables: Arc::new(tables), ..found };
+    let log = LogCheckpoint { position, resume, mq_from, readings, joins, ..log };
     let (server, stage) = (session.server(), Stage::Log(log));
     save_checkpoint(worker, Checkpoint { server, stage, open_gaps: vec![from], ..begun }).await?;
     (worker.follower, worker.made_progress) = (None, true);

@@ -14,17 +14,19 @@ use tracing::{info, warn};
 
 use super::changed_settings::{Refresh, rules};
 use super::fitness_service::{hidden_table, park_misfits};
+use super::index_copy_service::clear_indexes;
 use super::log_follower_service::batch_cutter;
 use super::lost_log_service::LostLog;
 use super::parts_service::{CaptureParts, tier_failure};
 use super::publishing_service::BatchPublisher;
 use super::retraction_service::{self, StreamIncarnation, furthest_published};
-use super::row_publishing_service::RowPublishing;
+use super::row_publishing_service::{PublishedSnapshot, RowPublishing};
+use super::snapshot_rows_service::SnapshotRows;
 use super::source_service::SourceWorker;
 use super::state::SourceWork;
 use crate::blocking_error::WorkError;
 use crate::cascade::rule::KeyActions;
-use crate::checkpoint::{Checkpoint, DefinedTable, Generations, LogCheckpoint, Resume, Stage, TableReading};
+use crate::checkpoint::{Checkpoint, DefinedTable, Generations, JoinRuns, LogCheckpoint, Resume, Stage, TableReading};
 use crate::interface::SourceSession;
 use crate::position::without_time;
 use crate::rows::captured_table::CapturedTable;
@@ -45,6 +47,7 @@ pub async fn snapshot(worker: &mut SourceWorker) -> Result<SourceWork, WorkError
     let mq_from = retraction_service::mq_ends(&worker.parts).await?;
     park_misfits(&worker.parts, &mut *session, &all).await?;
     let log = if worker.parts.source.snapshot {
+        clear_indexes(&worker.parts, &JoinRuns::new(), false).await;
         read_tables(worker, session, before, &all).await?
     } else {
         save_checkpoint(worker, before.clone()).await?;
@@ -101,7 +104,7 @@ async fn has_same_log(
 /// snapshot it has nothing new of these tables. If it is another log, all tables are read.
 pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<SourceWork, WorkError> {
     let Some(checkpoint) = worker.checkpoint.clone() else { return Ok(SourceWork::LoadCheckpoint) };
-    let (Stage::Log(log) | Stage::FailingOver { log, .. }) = checkpoint.stage.clone() else {
+    let (Stage::Log(mut log) | Stage::FailingOver { mut log, .. }) = checkpoint.stage.clone() else {
         return Ok(SourceWork::LoadCheckpoint);
     };
     let (Refresh { tables, reason }, parts) = (refresh, worker.parts.clone());
@@ -120,16 +123,15 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
         is_promoted = lost.check_current(&parts, &mut *session, is_promoted).await?;
     }
     warn!(source = parts.source.name, ?tables, reason, "reads tables again");
-    // The log's deletes of a parent are skipped up to its snapshot, so its children need one, too.
-    let is_named = |captured: &CapturedTable| !is_same_log || tables.contains(&captured.table.name);
-    let meant: Vec<CapturedTable> =
-        parts.tables.iter().filter(|it| is_named(it) || it.ancestors().any(is_named)).cloned().collect();
+    let meant = with_relatives(&parts.tables, |captured| !is_same_log || tables.contains(&captured.table.name));
+    let had_indexes = meant.iter().filter_map(|captured| log.joins.remove(&*captured.table.name)).count() > 0;
     park_misfits(&parts, &mut *session, &meant).await?;
     let is_meant = |table: &DefinedTable| meant.iter().any(|captured| captured.has(&table.name, case));
     let resume = log.resume.clone().with_tables_of(&unread(&parts, &meant), is_meant);
     let stage = Stage::Log(LogCheckpoint { readings: parts.known.readings(), resume, ..log.clone() });
     let before = Checkpoint { stage, ..checkpoint };
     save_checkpoint(worker, before.clone()).await?;
+    clear_indexes(&parts, &log.joins, had_indexes).await;
     meant.iter().for_each(|it| parts.known.change(&it.table.name, |table| table.wants_reading = None));
     let mq_from = retraction_service::mq_ends(&parts).await?;
     let (read, now_ms) = (read_tables(worker, session, before, &meant).await, parts.clock.now_ms());
@@ -137,12 +139,22 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
     let busy_ms = now_ms - read.as_ref().map_or(begun_ms, |read| read.at_ms.max(begun_ms));
     worker.refresh_after_ms = now_ms + busy_ms * REFRESH_PAUSES;
     let read = read?;
+    log.joins.extend(read.joins.clone());
     let log = match meant.len() == parts.tables.len() {
         true => LogCheckpoint { mq_from, resume: Resume { is_promoted, ..read.resume }, ..read },
         false => LogCheckpoint { resume: log.resume.with_tables_of(&read.resume, is_meant), ..log },
     };
     info!(source = parts.source.name, "the tables are read again");
     continue_in_log(worker, Some(server), log).await
+}
+
+/// A join needs both its sides from one snapshot. The log's changes of a parent are skipped up to its snapshot, so its other
+/// children need one, too.
+fn with_relatives(all: &[CapturedTable], is_named: impl Fn(&CapturedTable) -> bool) -> Vec<CapturedTable> {
+    let read: Vec<_> =
+        all.iter().filter(|it| is_named(it)).flat_map(CapturedTable::lineage).map(|it| &it.table.name).collect();
+    let is_read = |captured: &CapturedTable| read.contains(&&captured.table.name);
+    all.iter().filter(|it| is_read(it) || it.ancestors().any(is_read)).cloned().collect()
 }
 
 /// Marks these tables, so that whoever goes on after a crash reads them in any case.
@@ -202,21 +214,21 @@ async fn read_tables(
     let mut reading = RowPublishing::begin(worker, before, captured, watermark_ms(&worker.parts, &*session)).await?;
     let parts = &worker.parts;
     let (begun_ms, at_ms) = (parts.clock.now_ms(), watermark_ms(parts, &*session));
-    let (indexes, wanted): (Vec<_>, _) =
+    let (indexes, wanted): (_, Vec<_>) =
         captured.iter().cloned().enumerate().filter(|(_, it)| !parts.is_parked(it)).unzip();
-    let mut snapshot = session.snapshot(wanted, false).await?;
+    let mut snapshot = session.snapshot(wanted.clone(), false).await?;
     let (resume, position) = (snapshot.resume().await?, snapshot.place().position());
-    for (number, index) in indexes.into_iter().enumerate() {
-        reading.read(worker, (&mut *snapshot, number), index).await?;
-    }
+    let mut consumer = PublishedSnapshot { publishing: &mut reading, worker, indexes };
+    let rows = SnapshotRows::read(parts, (&mut *snapshot, &wanted), &mut consumer).await?;
     // Migrations wait for the transaction.
     snapshot.end().await?;
+    let joins = rows.join().await?.named();
     check_still_readable(worker, captured).await?;
     // On an idle server, heartbeats have moved the log's follower past the snapshot's place. It goes on from there.
     let to = if without_time(followed_to) == position { followed_to } else { position };
     reading.finish(parts, to, at_ms).await?;
     note_readings(parts, captured, Some(begun_ms));
-    Ok(LogCheckpoint { position, at_ms, resume, ..LogCheckpoint::default() })
+    Ok(LogCheckpoint { position, at_ms, resume, joins, ..LogCheckpoint::default() })
 }
 
 /// A right may have been revoked while the counted rows were fetched.

@@ -28,12 +28,13 @@ use super::known_tables::KnownTable;
 use super::parts_service::{CaptureParts, tier_failure};
 use super::publishing_service::BatchPublisher;
 use super::retraction_service::{mq_ends, partitions};
+use super::snapshot_rows_service::SnapshotRows;
+use super::verified_snapshot_service::VerifiedSnapshot;
 use crate::blocking_error::WorkError;
 use crate::checkpoint::{Checkpoint, correction_id, source_id};
 use crate::compare::compared_rows::ComparedSide;
 use crate::compare::comparison_service::TableComparison;
 use crate::compare::counted_service::CountedSide;
-use crate::compare::database_service::ComparedSink;
 use crate::compare::difference;
 use crate::compare::later_changes::LaterChanges;
 use crate::interface::ChangeSource;
@@ -167,12 +168,13 @@ impl TableWatcher {
         if session.server() != self.followed.server {
             return Err(WorkError::Failed("the url leads to another server than the one whose log is followed".into()));
         }
-        if let Some(error) = hidden_table(parts, &mut *session, captured).await? {
-            return Err(error.into());
+        let lineage: Vec<_> = captured.lineage().cloned().collect();
+        for captured in &lineage {
+            hidden_table(parts, &mut *session, captured).await?.map_or(Ok(()), Err)?;
         }
         // Changes after the snapshot are published later than this.
         let mq_from = mq_ends(parts).await?;
-        let mut snapshot = session.snapshot(vec![captured.clone()], true).await?;
+        let mut snapshot = session.snapshot(lineage.clone(), true).await?;
         let (comparison, place, mut corrected) = (counted.comparison(table)?, snapshot.place(), Vec::new());
         for (partition, offset) in partitions(parts).zip(mq_from) {
             match self.add_counted((counted, &comparison), captured, (partition, offset), place).await? {
@@ -184,9 +186,10 @@ impl TableWatcher {
             self.open_gap(captured, &corrected).await;
             return Ok(Some(format!("the database has {name} otherwise than its log says")));
         }
-        let mut sink = ComparedSink::new(&comparison, parts.buffer(captured), &parts.settings, &mut found.rows);
-        snapshot.read(0, &mut sink, true).await?;
+        let mut consumer = VerifiedSnapshot::new(&comparison, &parts.settings, &mut found.rows);
+        let rows = SnapshotRows::read(parts, (&mut *snapshot, &lineage), &mut consumer).await?;
         snapshot.end().await?;
+        rows.join().await?;
         self.correct((counted, &comparison), captured, &corrected, found).await
     }
 
@@ -255,8 +258,9 @@ impl TableWatcher {
         let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
         let archived = comparison.archiving_rule(deleted_until_us(parts)).await?;
         let way_to_remove = self.way_to_remove(counted, table).await?;
-        // A cascade takes back what is counted at its time, so a difference from before it may be none any more.
-        let cascades = parts.cascade(captured).is_some();
+        // A cascade takes back what is counted at its time, so a difference from before it may be none any more. A join's
+        // index has the same difference, and only a reading replaces it.
+        let needs_reading = parts.cascade(captured).is_some() || parts.is_joined(captured);
         let (mut published, mut removed) = (Vec::new(), 0);
         for (partition, last) in partitions(parts).zip(corrected) {
             let (mut difference, mut all) = (comparison.difference(partition, &archived).await?, Vec::new());
@@ -270,7 +274,7 @@ impl TableWatcher {
                 let named = difference::described(table, &rows, MOST_NAMED - found.differences.len());
                 found.differences.extend(named.map_err(arrow_failure)?);
                 all.extend((rows.num_rows() > 0).then_some(rows));
-                if !parts.settings.fit_one_batch(&all) || cascades && !all.is_empty() {
+                if !parts.settings.fit_one_batch(&all) || needs_reading && !all.is_empty() {
                     self.open_gap(captured, corrected).await;
                     return Ok(Some("verification has found differences that one batch cannot correct".into()));
                 }

@@ -4,9 +4,9 @@ use arrow::array::{BooleanArray, Date32Array, Decimal128Array, Float64Array};
 
 use super::*;
 use crate::files::run::RunFile;
-use crate::key_index::key_filter::KeyFilter;
 use crate::key_index::packed_rows::RowPacker;
 use crate::key_index::row_key::{KeyColumns, hash};
+use holdfast_tiers::archive::key_filter::KeyFilter;
 
 /// A file and its entry in a snapshot as they were written in December 2026, in hexadecimal digits.
 const SAMPLE: &str = include_str!("file_sample.txt");

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::rows::decode_table_rows;
 use holdfast_model::schema::Table;
+use holdfast_tiers::archive::key_filter::KeyFilter;
 use serde::{Deserialize, Serialize};
 
-use super::key_filter::KeyFilter;
 use super::latest_rows::{latest_schema, parts};
 use super::packed_rows::{self, RowPacker};
 use super::row_key::{KeyColumns, KeyHash, hash};

@@ -10,7 +10,6 @@
 mod change_log;
 mod deferred_rows;
 mod index_cache;
-pub mod key_filter;
 mod keyed_table;
 pub mod latest_file;
 pub mod latest_rows;

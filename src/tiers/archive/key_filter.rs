@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::row_key::KeyHash;
+type KeyHash = u128;
 
 const WORDS: usize = 8;
 const BITS_OF_KEY: usize = 24;
@@ -55,7 +55,7 @@ fn mask(key: KeyHash) -> impl Iterator<Item = u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::key_index::row_key::hash;
+    use xxhash_rust::xxh3::xxh3_128 as hash;
 
     #[test]
     fn it_has_its_keys_and_hardly_any_other() {

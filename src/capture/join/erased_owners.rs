@@ -1,0 +1,38 @@
+//! The deleted partition keys, as a join's entries know their owners. Pure.
+//!
+//! Invariant: keys are never undeleted, so their number tells which of them a file was made without.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use holdfast_model::id::{Key, KeyValue};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::entry::{JoinEntry, RowState};
+
+#[derive(Debug, Clone, Default)]
+pub struct ErasedOwners(Arc<[u64]>);
+
+pub fn owner_hash(owner: KeyValue<'_>) -> u64 {
+    match owner {
+        KeyValue::Int(number) => xxh3_64_with_seed(&number.to_le_bytes(), 1),
+        KeyValue::Text(text) => xxh3_64_with_seed(text.as_bytes(), 2),
+    }
+}
+
+impl ErasedOwners {
+    pub fn new(keys: &BTreeSet<Key>) -> Self {
+        let mut hashes: Vec<u64> = keys.iter().map(|key| owner_hash(key.value())).collect();
+        hashes.sort_unstable();
+        Self(hashes.into())
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn covers(&self, entry: JoinEntry<'_>) -> bool {
+        let tag = entry.tag();
+        tag.state == RowState::Erased || self.0.binary_search(&tag.owner).is_ok()
+    }
+}

@@ -1,0 +1,125 @@
+//! Collects a join's rows, and decides which of them the table has. Pure.
+//!
+//! Invariant: that depends on the row alone, so a row is retracted exactly if it was counted.
+
+use std::ops::Range;
+
+use anyhow::{Result, ensure};
+use arrow::array::{Array, make_array};
+use holdfast_model::position::Position;
+use holdfast_model::schema::Table;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::entry::{JoinEntry, RowState};
+use super::layout::JoinLayout;
+use super::left_join::JoinSide;
+use super::marked_rows::{MarkedRows, RowMark};
+use crate::position::SPREAD_BITS;
+use crate::rows::notable::converted_row_name;
+use crate::rows::row_buffer::BufferSize;
+
+pub const TOO_MANY_CHILDREN: &str = "more children have changed at once than [capture] join_memory allows";
+
+/// The change that a row follows from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct JoinCause {
+    pub position: Position,
+    pub side: JoinSide,
+}
+
+struct OutputRow {
+    mark: RowMark,
+    own: Range<usize>,
+    /// Of the inherited values, which follow. There are none without a parent.
+    end: usize,
+}
+
+pub struct JoinOutput {
+    rows: Vec<OutputRow>,
+    bytes: Vec<u8>,
+    most_bytes: usize,
+    /// Where the last row with a doubtful parent ends, and why.
+    trouble: Option<(usize, &'static str)>,
+}
+
+impl JoinOutput {
+    pub fn new(most_bytes: usize) -> Self {
+        Self { rows: Vec::new(), bytes: Vec::new(), most_bytes, trouble: None }
+    }
+
+    pub fn push(&mut self, (child, parent): (JoinEntry<'_>, Option<JoinEntry<'_>>), state: RowState, cause: JoinCause) {
+        let own = self.bytes.len()..self.bytes.len() + child.values().len();
+        self.bytes.extend_from_slice(child.values());
+        self.bytes.extend_from_slice(parent.map_or(&[], JoinEntry::values));
+        let spread = if cause.side == JoinSide::Child { 0 } else { (xxh3_64(child.row) >> (64 - SPREAD_BITS)) as u16 };
+        let mark = RowMark { weight: child.weight, state, cause, spread };
+        self.rows.push(OutputRow { mark, own, end: self.bytes.len() });
+    }
+
+    pub fn explain_last(&mut self, trouble: &'static str) {
+        self.trouble = Some((self.bytes.len(), trouble));
+    }
+
+    pub fn size(&self) -> BufferSize {
+        BufferSize { rows: self.rows.len(), bytes: self.bytes.len() + size_of_val(&self.rows[..]) }
+    }
+
+    pub fn check_size(&self) -> Result<()> {
+        ensure!(self.size().bytes <= self.most_bytes, TOO_MANY_CHILDREN);
+        Ok(())
+    }
+
+    /// Also names one of the rows that have become unreadable here.
+    pub fn finish(mut self, layout: &JoinLayout) -> Result<(MarkedRows, Option<String>)> {
+        self.rows.sort_by_key(|row| (row.mark.cause.position, row.mark.spread));
+        let values = self.rows.iter().map(|row| (&self.bytes[row.own.clone()], &self.bytes[row.own.end..row.end]));
+        let mut rows =
+            MarkedRows { columns: layout.decode(values)?, marks: self.rows.iter().map(|it| it.mark).collect() };
+        let doubtful =
+            |(end, why): (usize, &str)| Some((self.rows.iter().position(|it| it.end == end)?, why.to_owned()));
+        let table = layout.table();
+        let troubles = [self.trouble.and_then(doubtful), filter(table, &mut rows), check_nulls(table, &mut rows)?];
+        let trouble = troubles.into_iter().flatten().find(|(row, _)| rows.marks[*row].weight > 0);
+        let trouble = trouble.map(|(row, why)| format!("{}: {why}", converted_row_name(table, &rows.columns, row)));
+        Ok((rows, trouble))
+    }
+}
+
+/// A row's index, and why it is unreadable.
+type Trouble = Option<(usize, String)>;
+
+fn filter(table: &Table, MarkedRows { columns, marks }: &mut MarkedRows) -> Trouble {
+    let (filter, mut trouble) = (table.filter.as_ref()?, None);
+    let needed = filter.columns();
+    filter.evaluate(columns, |row, matches| match (marks[row].state, matches) {
+        (RowState::Readable, Ok(false)) => marks[row].weight = 0,
+        (RowState::Readable, Err(error)) => {
+            marks[row].state = RowState::Unreadable;
+            trouble = Some((row, format!("where: {error}")));
+        }
+        // A value that cannot be read is null.
+        (RowState::Unreadable, Ok(false)) if needed.iter().all(|at| columns[*at].is_valid(row)) => {
+            marks[row].weight = 0
+        }
+        _ => {}
+    });
+    trouble
+}
+
+/// A row that inherits no owner is nobody's yet. One that lacks a key of its own is wrong.
+fn check_nulls(table: &Table, MarkedRows { columns, marks }: &mut MarkedRows) -> Result<Trouble> {
+    let mut trouble = None;
+    for (column, values) in table.columns.iter().zip(columns).filter(|(it, all)| !it.nullable && all.null_count() > 0) {
+        let readable = marks.iter_mut().enumerate().filter(|(_, it)| it.state == RowState::Readable && it.weight != 0);
+        for (row, mark) in readable.filter(|(row, _)| values.is_null(*row)) {
+            if column.inherited {
+                mark.weight = 0;
+            } else {
+                mark.state = RowState::Unreadable;
+                trouble = Some((row, format!("{}: it is null", column.name)));
+            }
+        }
+        *values = make_array(values.to_data().into_builder().nulls(None).build()?);
+    }
+    Ok(trouble)
+}

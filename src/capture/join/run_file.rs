@@ -1,0 +1,127 @@
+//! One file of a join's index. Pure.
+//!
+//! Format: blocks of sorted entries, each LZ4 with a CRC-32; the `JoinFooter`; its offset; a CRC-32 of all that. An entry is its
+//! slot, weight and length, then its row.
+//!
+//! Invariant: damaged bytes are an error, never an entry.
+
+use std::ops::Range;
+
+use anyhow::{Context, Result};
+use bytes::Buf;
+use holdfast_model::codec;
+use holdfast_tiers::archive::key_filter::KeyFilter;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::entry::{EntryList, FamilySlot, JoinEntry};
+
+const WHAT: &str = "a file of a join's index";
+/// Before compression. A lookup decodes a whole block.
+const BLOCK_BYTES: usize = if cfg!(test) { 200 } else { 8 << 10 };
+const FILE_BYTES: usize = if cfg!(test) { 1_000 } else { 8 << 20 };
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct JoinFooter {
+    /// By block.
+    last_slots: Vec<FamilySlot>,
+    ends: Vec<u32>,
+    /// Of its slots. A reader may drop it.
+    pub filter: Option<KeyFilter>,
+}
+
+pub fn slot_hash(slot: FamilySlot) -> u128 {
+    xxh3_128(&slot.0.to_le_bytes())
+}
+
+impl JoinFooter {
+    /// Checks the whole file.
+    pub fn of_file(bytes: &[u8]) -> Result<Self> {
+        let (body, offset) = codec::unseal(WHAT, bytes)?.split_last_chunk().context(WHAT)?;
+        Ok(codec::from_bytes(WHAT, body.get(u32::from_le_bytes(*offset) as usize..).context(WHAT)?)?)
+    }
+
+    pub fn blocks(&self) -> usize {
+        self.ends.len()
+    }
+
+    pub fn place(&self, block: usize) -> Range<usize> {
+        block.checked_sub(1).map_or(0, |before| self.ends[before] as usize)..self.ends[block] as usize
+    }
+
+    pub fn last_slot(&self) -> FamilySlot {
+        self.last_slots[self.blocks() - 1]
+    }
+
+    /// Those that may have the slot.
+    pub fn blocks_of(&self, slot: FamilySlot, hash: u128) -> Range<usize> {
+        if self.filter.as_ref().is_some_and(|filter| !filter.may_have(hash)) {
+            return 0..0;
+        }
+        let first = self.last_slots.partition_point(|last| *last < slot);
+        let ending_in_it = self.last_slots[first..].iter().take_while(|last| **last == slot).count();
+        first..self.blocks().min(first + ending_in_it + 1)
+    }
+}
+
+pub fn decode_block(bytes: &[u8], entries: &mut EntryList) -> Result<()> {
+    let block = lz4_flex::decompress_size_prepended(codec::unseal(WHAT, bytes)?).ok().context(WHAT)?;
+    let mut rest = &block[..];
+    entries.clear();
+    while !rest.is_empty() {
+        let (slot, weight, length) =
+            (FamilySlot(rest.try_get_u128_le()?), rest.try_get_i32_le()?, rest.try_get_u32_le()?);
+        let row;
+        (row, rest) = rest.split_at_checked(length as usize).context(WHAT)?;
+        entries.push(JoinEntry { slot, row, weight });
+    }
+    Ok(())
+}
+
+/// Takes entries in their order.
+#[derive(Default)]
+pub struct JoinFileEncoder {
+    bytes: Vec<u8>,
+    block: Vec<u8>,
+    slots: Vec<FamilySlot>,
+    footer: JoinFooter,
+}
+
+impl JoinFileEncoder {
+    /// Is the file full?
+    pub fn push(&mut self, JoinEntry { slot, row, weight }: JoinEntry<'_>) -> bool {
+        if self.slots.last() != Some(&slot) {
+            self.slots.push(slot);
+        }
+        self.block.extend_from_slice(&slot.0.to_le_bytes());
+        self.block.extend_from_slice(&weight.to_le_bytes());
+        self.block.extend_from_slice(&(row.len() as u32).to_le_bytes());
+        self.block.extend_from_slice(row);
+        if self.block.len() >= BLOCK_BYTES {
+            self.end_block();
+        }
+        self.bytes.len() >= FILE_BYTES
+    }
+
+    fn end_block(&mut self) {
+        let mut packed = lz4_flex::compress_prepend_size(&self.block);
+        codec::seal(&mut packed);
+        self.bytes.extend(packed);
+        self.footer.ends.push(self.bytes.len() as u32);
+        self.footer.last_slots.extend(self.slots.last());
+        self.block.clear();
+    }
+
+    /// `None`: it has no entry.
+    pub fn finish(mut self) -> Option<(Vec<u8>, JoinFooter)> {
+        if !self.block.is_empty() {
+            self.end_block();
+        }
+        let offset = *self.footer.ends.last()?;
+        self.footer.filter = Some(KeyFilter::new(self.slots.into_iter().map(slot_hash)));
+        codec::write_bytes(&mut self.bytes, &self.footer);
+        self.bytes.extend(offset.to_le_bytes());
+        codec::seal(&mut self.bytes);
+        Some((self.bytes, self.footer))
+    }
+}

@@ -1,0 +1,201 @@
+//! Runs the joins of a source while its log is followed, and tells each checkpoint the indexes of its position.
+//!
+//! Invariant: a checkpoint lies at a commit at which the runs had all of each index. A table and all that it inherits from are
+//! read from one snapshot, so the log skips the same changes of both.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_model::position::Position;
+use holdfast_runtime::clock::instant;
+use holdfast_tiers::TierError;
+use holdfast_tiers::archive::file_service::{Compute, OffThread};
+
+use super::parts_service::CaptureParts;
+use crate::blocking_error::BlockingError;
+use crate::cascade::child_rows::keys;
+use crate::cascade::parent_deletes::{CascadeLink, ParentDelete};
+use crate::checkpoint::{JoinRuns, NamedRun};
+use crate::join::erased_owners::ErasedOwners;
+use crate::join::index_service::JoinIndex;
+use crate::join::layout::JoinLayout;
+use crate::join::left_join::{JoinChanges, JoinSide};
+use crate::join::marked_rows::MarkedRows;
+use crate::join::output::JoinOutput;
+use crate::join::run_service::JoinRun;
+use crate::rows::row_buffer::PartitionBuffer;
+
+/// A changing index is saved at every so many saves of the checkpoint: each time costs a file in cold storage.
+const SAVE_FACTOR: i64 = 5;
+
+/// By the name of a `[[table]]`. Their files stay while they are held.
+#[derive(Clone, Default)]
+pub struct HeldRuns(pub BTreeMap<String, Vec<Arc<JoinRun>>>);
+
+impl HeldRuns {
+    pub fn named(&self) -> JoinRuns {
+        self.0.iter().map(|(table, runs)| (table.clone(), runs.iter().map(|run| run.named()).collect())).collect()
+    }
+}
+
+struct TableJoin {
+    layout: Arc<JoinLayout>,
+    index: JoinIndex,
+}
+
+/// A cut of the log, while the rows that follow from others are added. Tables go by their index in the source.
+#[derive(Default)]
+pub struct GrowingCut {
+    pub rows: Vec<Vec<PartitionBuffer>>,
+    pub deletes: Vec<ParentDelete>,
+    /// For the joins of their children.
+    pub joined: BTreeMap<usize, MarkedRows>,
+    pub unreadable: Option<String>,
+}
+
+pub struct SourceJoins {
+    /// By table. One is lost if its work is interrupted.
+    joins: BTreeMap<usize, TableJoin>,
+    erased: ErasedOwners,
+    /// Each holds for the checkpoints from its position on.
+    versions: VecDeque<(Position, HeldRuns)>,
+    flushed_ms: i64,
+}
+
+pub fn join_failure(parts: &CaptureParts, table: usize, error: &anyhow::Error) -> BlockingError {
+    let table = &parts.tables[table].table;
+    let reason = format!("'{}' cannot be joined with its parent: {error:#}", table.present_name);
+    BlockingError::read_again(vec![table.name.clone()], &reason)
+}
+
+async fn open_index(parts: &CaptureParts, layout: Arc<JoinLayout>, named: Option<&Vec<NamedRun>>) -> Result<TableJoin> {
+    let (files, mut runs) = (parts.join_files()?, Vec::new());
+    for named in named.context("the checkpoint has no index")? {
+        let lease = files.open(named);
+        let mut run = JoinRun::new(lease.clone());
+        for file in 0..named.files {
+            let begun = instant();
+            run.add_file(loop {
+                match lease.fetch(file).await {
+                    // Cold may be starting, too. But today's numbers do not wait for it (design I12).
+                    Err(error) if error.is::<TierError>() && begun.elapsed() < parts.settings.answer.duration() => {}
+                    fetched => break fetched?,
+                }
+                tokio::time::sleep(parts.settings.retry_first.duration()).await;
+            });
+        }
+        runs.push(Arc::new(run));
+    }
+    Ok(TableJoin { index: JoinIndex::new(layout.clone(), files, parts.join_limits(), runs), layout })
+}
+
+impl SourceJoins {
+    pub async fn open(parts: &CaptureParts, saved: &JoinRuns) -> Result<Self, BlockingError> {
+        let mut joins = BTreeMap::new();
+        for (at, captured) in parts.tables.iter().enumerate().filter(|(_, captured)| !parts.is_parked(captured)) {
+            let Some(layout) = JoinLayout::new(captured) else { continue };
+            let opened = open_index(parts, layout.into(), saved.get(&*captured.table.name)).await;
+            joins.insert(at, opened.map_err(|error| join_failure(parts, at, &error))?);
+        }
+        Ok(Self { joins, erased: parts.erased_owners(), versions: VecDeque::new(), flushed_ms: parts.clock.now_ms() })
+    }
+
+    pub fn has(&self, table: usize) -> bool {
+        self.joins.contains_key(&table)
+    }
+
+    async fn work_on<T: Send + 'static>(
+        &mut self,
+        table: usize,
+        work: impl FnOnce(&mut TableJoin, &ErasedOwners) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (mut join, erased) = (self.joins.remove(&table).context("it was interrupted")?, self.erased.clone());
+        let run = move || join.index.erase(&erased).and_then(|()| work(&mut join, &erased)).map(|done| (join, done));
+        let (join, done) = OffThread.run(run).await?;
+        self.joins.insert(table, join);
+        Ok(done)
+    }
+
+    /// Replaces the table's own rows by joined ones. Its parent's are complete.
+    pub async fn join(
+        &mut self,
+        parts: &CaptureParts,
+        links: &[CascadeLink],
+        table: usize,
+        cut: &mut GrowingCut,
+    ) -> Result<()> {
+        let parent = parts.parent_of(table).context("its parent is not captured")?;
+        let deletes: Vec<_> = cut.deletes.extract_if(.., |delete| delete.child == table).collect();
+        let (own, joined) = (std::mem::take(&mut cut.rows[table]), cut.joined.get(&parent).cloned());
+        if own.is_empty() && deletes.is_empty() && joined.is_none() && cut.rows[parent].is_empty() {
+            return Ok(());
+        }
+        let further: Vec<_> =
+            links.iter().filter(|it| !deletes.is_empty() && it.parent == table && it.rule.on_delete).collect();
+        let is_complete = self.erased.count() == 0 || !parts.tables[table].table.has_owner();
+        ensure!(is_complete || further.iter().all(|it| self.has(it.child)), "its erased rows may have children");
+        let parents = joined.map_or_else(|| MarkedRows::of_cut(&parts.tables[parent].table, &cut.rows[parent]), Ok)?;
+        let (settings, partitions, limits) = (parts.settings.clone(), parts.partitions, parts.join_limits());
+        let work = move |TableJoin { layout, index }: &mut TableJoin, erased: &ErasedOwners| {
+            let (mut changes, mut out) = (JoinChanges::default(), JoinOutput::new(limits.changed_bytes));
+            layout.add_parents(&parents, &mut changes)?;
+            layout.add_children(&MarkedRows::of_cut(layout.table(), &own)?, &mut changes)?;
+            deletes.iter().try_for_each(|delete| layout.add_cascade(delete, &mut changes))?;
+            layout.join(erased).apply(&changes, index, &mut out)?;
+            index.flush_if_full()?;
+            let (joined, unreadable) = out.finish(layout)?;
+            Ok((joined.cut(layout.table(), partitions, &settings), joined, unreadable))
+        };
+        let (rows, joined, unreadable) = self.work_on(table, work).await?;
+        cut.deletes.extend(further.into_iter().flat_map(|link| cascaded(&joined, link)));
+        (cut.rows[table], cut.unreadable) = (rows, unreadable.or(cut.unreadable.take()));
+        cut.joined.insert(table, joined);
+        Ok(())
+    }
+
+    /// Call it after each cut. Can a checkpoint lie there?
+    pub async fn end_cut(
+        &mut self,
+        parts: &CaptureParts,
+        is_commit: bool,
+        is_last: bool,
+    ) -> Result<bool, BlockingError> {
+        if self.joins.is_empty() {
+            return Ok(true);
+        }
+        let now_ms = parts.clock.now_ms();
+        if is_last || is_commit && (now_ms - self.flushed_ms).abs() >= SAVE_FACTOR * parts.settings.save.as_i64() {
+            let erased = std::cmp::max_by_key(parts.erased_owners(), self.erased.clone(), ErasedOwners::count);
+            (self.flushed_ms, self.erased) = (now_ms, erased);
+            for table in Vec::from_iter(self.joins.keys().copied()) {
+                let flushed = self.work_on(table, |join, _| join.index.flush().and_then(|()| join.index.merge())).await;
+                flushed.map_err(|error| join_failure(parts, table, &error))?;
+            }
+        }
+        Ok(is_commit && self.joins.values().all(|join| join.index.is_flushed()))
+    }
+
+    /// A checkpoint may be saved at the last cut.
+    pub fn add_candidate(&mut self, at: Position) {
+        let runs =
+            HeldRuns(self.joins.values().map(|it| (it.layout.table().name.to_string(), it.index.runs())).collect());
+        if self.versions.back().is_none_or(|(_, last)| last.named() != runs.named()) {
+            self.versions.push_back((at, runs));
+        }
+    }
+
+    /// Those of a candidate. Earlier ones are given up.
+    pub fn runs_at(&mut self, candidate: Position) -> HeldRuns {
+        let reached = self.versions.partition_point(|(from, _)| *from <= candidate);
+        self.versions.drain(..reached - 1);
+        self.versions[0].1.clone()
+    }
+}
+
+/// The deletes that follow for the children of rows that a cascade has removed.
+fn cascaded<'a>(rows: &'a MarkedRows, link: &'a CascadeLink) -> impl Iterator<Item = ParentDelete> + 'a {
+    let keyed = keys(&rows.columns[link.rule.parent_column]).into_iter().zip(&rows.marks);
+    let removed = keyed.filter(|(_, mark)| mark.cause.side == JoinSide::Cascade);
+    removed.filter_map(|(key, mark)| Some(ParentDelete { child: link.child, key: key?, position: mark.cause.position }))
+}

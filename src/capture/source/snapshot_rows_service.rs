@@ -1,0 +1,205 @@
+//! Reads a snapshot as the `[[table]]`s have it: converted, joined with their parents, and cut by partition.
+//!
+//! Invariant: publishing and verification get the same rows. Each has a higher position than those before it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use holdfast_model::position::Position;
+use holdfast_tiers::archive::file_service::{Compute, OffThread};
+
+use super::joining_service::HeldRuns;
+use super::parts_service::CaptureParts;
+use crate::blocking_error::WorkError;
+use crate::checkpoint::retraction::OPENING_SPAN;
+use crate::interface::{SnapshotSink, SourceSnapshot, Work};
+use crate::join::entry::JoinEntries;
+use crate::join::erased_owners::ErasedOwners;
+use crate::join::index_service::JoinIndex;
+use crate::join::layout::JoinLayout;
+use crate::join::left_join::{JoinChanges, JoinSide};
+use crate::join::marked_rows::MarkedRows;
+use crate::join::output::JoinOutput;
+use crate::join::run_service::MergedEntries;
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::cell::SourceCell;
+use crate::rows::column_conversion::UsedColumn;
+use crate::rows::notable::unreadable_row;
+use crate::rows::row_buffer::{PartitionBuffer, RowBuffer};
+use crate::rows::table_names::TableName;
+
+/// Some rows of the snapshot's table with this index.
+pub struct SnapshotPart {
+    pub table: usize,
+    pub rows: Vec<PartitionBuffer>,
+    /// The last position that was given out.
+    pub to: Position,
+    /// Rows that the database has sent since the last part.
+    pub fetched: u64,
+    pub unreadable: Option<String>,
+}
+
+pub trait SnapshotConsumer: Send {
+    /// Would a row that the server leaves out be removed?
+    fn must_count(&self, table: usize) -> bool;
+
+    fn take(&mut self, part: SnapshotPart) -> Work<'_, ()>;
+}
+
+pub struct SnapshotRows<'a> {
+    parts: &'a CaptureParts,
+    /// Those of the snapshot, with all that they inherit from.
+    tables: &'a [CapturedTable],
+    consumer: &'a mut dyn SnapshotConsumer,
+    joins: BTreeMap<usize, (Arc<JoinLayout>, JoinIndex)>,
+    erased: ErasedOwners,
+    last: Position,
+}
+
+fn failure(error: anyhow::Error) -> WorkError {
+    WorkError::Failed(format!("rows cannot be joined with their parents: {error:#}"))
+}
+
+impl<'a> SnapshotRows<'a> {
+    pub async fn read(
+        parts: &'a CaptureParts,
+        (snapshot, tables): (&mut dyn SourceSnapshot, &'a [CapturedTable]),
+        consumer: &'a mut dyn SnapshotConsumer,
+    ) -> Result<Self, WorkError> {
+        let mut joins = BTreeMap::new();
+        for (table, captured) in tables.iter().enumerate() {
+            let Some(layout) = JoinLayout::new(captured).map(Arc::new) else { continue };
+            let files = parts.join_files().map_err(failure)?;
+            joins.insert(table, (layout.clone(), JoinIndex::new(layout, files, parts.join_limits(), Vec::new())));
+        }
+        let mut rows = Self { parts, tables, consumer, joins, erased: parts.erased_owners(), last: OPENING_SPAN.to };
+        for (table, captured) in tables.iter().enumerate() {
+            let (must_count, buffer) = (rows.consumer.must_count(table), parts.buffer(captured));
+            let mut sink = TableSink { rows: &mut rows, table, buffer, fetched: 0, unreadable: None };
+            snapshot.read(table, &mut sink, must_count).await?;
+        }
+        Ok(rows)
+    }
+
+    /// Gives the consumer the rows of tables that inherit. That needs the database no more.
+    pub async fn join(mut self) -> Result<HeldRuns, WorkError> {
+        let (mut parents_first, mut held) = (Vec::from_iter(self.joins.keys().copied()), HeldRuns::default());
+        parents_first.sort_by_key(|table| self.tables[*table].ancestors().count());
+        for table in parents_first {
+            let runs = self.work_on(table, |_, index| index.flush().map(|()| index.runs())).await.map_err(failure)?;
+            self.merge_join(table, MergedEntries::new(&runs).map_err(failure)?).await?;
+            let erased = self.erased.clone();
+            // Before any of it is copied to cold.
+            let purge = move |_: &JoinLayout, index: &mut JoinIndex| {
+                if erased.count() > 0 {
+                    index.erase(&erased)?;
+                    index.merge_and_wait()?;
+                }
+                Ok(index.runs())
+            };
+            held.0
+                .insert(self.tables[table].table.name.to_string(), self.work_on(table, purge).await.map_err(failure)?);
+            self.joins.remove(&table);
+        }
+        Ok(held)
+    }
+
+    async fn merge_join(&mut self, table: usize, entries: MergedEntries) -> Result<(), WorkError> {
+        let mut pass = Some((entries, self.joins[&table].0.join(&self.erased)));
+        while let Some((mut entries, mut join)) = pass {
+            let (settings, partitions, mut to) = (self.parts.settings.clone(), self.parts.partitions, self.last);
+            let next = move |layout: &JoinLayout, _: &mut JoinIndex| {
+                let mut out = JoinOutput::new(usize::MAX);
+                while !settings.is_full(out.size())
+                    && let Some(entry) = entries.next_entry()?
+                {
+                    join.scan(entry, &mut to, &mut out);
+                }
+                let rest = settings.is_full(out.size()).then_some((entries, join));
+                let (joined, unreadable) = out.finish(layout)?;
+                let rows = joined.cut(layout.table(), partitions, &settings);
+                Ok((SnapshotPart { table, rows, to, fetched: 0, unreadable }, joined, rest))
+            };
+            let (part, joined, rest) = self.work_on(table, next).await.map_err(failure)?;
+            (self.last, pass) = (part.to, rest);
+            for heir in self.heirs(table) {
+                self.store(heir, JoinSide::Parent, joined.clone()).await.map_err(failure)?;
+            }
+            self.consumer.take(part).await?;
+        }
+        Ok(())
+    }
+
+    fn heirs(&self, parent: usize) -> Vec<usize> {
+        self.joins.keys().copied().filter(|heir| self.tables[*heir].inherits_from(&self.tables[parent])).collect()
+    }
+
+    async fn work_on<T: Send + 'static>(
+        &mut self,
+        table: usize,
+        work: impl FnOnce(&JoinLayout, &mut JoinIndex) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let mut join = self.joins.remove(&table).context("it was interrupted")?;
+        let (done, join) = OffThread.run(move || (work(&join.0, &mut join.1), join)).await;
+        self.joins.insert(table, join);
+        done
+    }
+
+    async fn store(&mut self, table: usize, side: JoinSide, rows: MarkedRows) -> Result<()> {
+        let erased = self.erased.clone();
+        let store = move |layout: &JoinLayout, index: &mut JoinIndex| {
+            let (mut changes, join) = (JoinChanges::default(), layout.join(&erased));
+            if side == JoinSide::Parent {
+                layout.add_parents(&rows, &mut changes)?;
+                changes.entries.iter().for_each(|parent| index.add(join.as_stored(parent)));
+            } else {
+                layout.add_children(&rows, &mut changes)?;
+                changes.entries.iter().for_each(|child| index.add(child));
+            }
+            index.flush_if_full()
+        };
+        self.work_on(table, store).await
+    }
+
+    /// Gives the rows that are complete already.
+    async fn add(&mut self, table: usize, rows: Vec<PartitionBuffer>) -> Result<Vec<PartitionBuffer>> {
+        let marked = |all: &Self| MarkedRows::of_cut(&all.tables[table].table, &rows);
+        if self.joins.contains_key(&table) {
+            return self.store(table, JoinSide::Child, marked(self)?).await.map(|()| Vec::new());
+        }
+        for heir in self.heirs(table) {
+            self.store(heir, JoinSide::Parent, marked(self)?).await?;
+        }
+        Ok(rows)
+    }
+}
+
+struct TableSink<'a, 'b> {
+    rows: &'a mut SnapshotRows<'b>,
+    table: usize,
+    buffer: RowBuffer,
+    /// Both since the last flush.
+    fetched: u64,
+    unreadable: Option<String>,
+}
+
+impl SnapshotSink for TableSink<'_, '_> {
+    fn push(&mut self, table: &TableName, used: &[UsedColumn], cells: &[SourceCell<'_>]) -> bool {
+        (self.rows.last, self.fetched) = (self.rows.last.plus(1), self.fetched + 1);
+        if let Err((column, error)) = self.buffer.push(used, cells, 1, self.rows.last) {
+            self.unreadable = Some(unreadable_row(table, self.buffer.table(), cells, column, &error));
+        }
+        let settings = &self.rows.parts.settings;
+        self.fetched >= settings.batch_rows as u64 || settings.is_full(self.buffer.size())
+    }
+
+    fn flush(&mut self) -> Work<'_, ()> {
+        Box::pin(async move {
+            let (table, to, fetched) = (self.table, self.rows.last, std::mem::take(&mut self.fetched));
+            let rows = self.rows.add(table, self.buffer.cut()).await.map_err(failure)?;
+            let unreadable = self.unreadable.take().or(self.buffer.take_filter_error());
+            self.rows.consumer.take(SnapshotPart { table, rows, to, fetched, unreadable }).await
+        })
+    }
+}

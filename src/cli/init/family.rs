@@ -22,6 +22,8 @@ pub struct TableFamily<'a> {
 
 struct FamilyMember {
     table: usize,
+    /// Of its `[[table]]`.
+    name: String,
     parent: Option<TableLink>,
     /// With the inherited columns behind its own.
     survey: TableSurvey,
@@ -72,7 +74,8 @@ impl<'a> TableFamily<'a> {
         }
         let (survey, parent) = (self.schema.tables[table].clone(), chain.first().copied());
         let (roles, choices, groups) = Default::default();
-        self.members.push(FamilyMember { table, parent, survey, roles, choices, groups });
+        let name = unique(&plain_name(&survey.name, "orders"), |name| self.members.iter().any(|it| it.name == name));
+        self.members.push(FamilyMember { table, name, parent, survey, roles, choices, groups });
         if let Some(link) = parent {
             self.survey(table).columns[link.column].is_needed = true;
             self.add(link.parent, &chain[1..]);
@@ -151,34 +154,25 @@ impl<'a> TableFamily<'a> {
 
     pub fn proposals(&mut self) -> Result<Vec<(usize, TableProposal)>, String> {
         keep_columns(&mut self.members.iter_mut().map(|it| &mut it.survey).collect::<Vec<_>>(), self.kept)?;
-        let shared: Vec<usize> = self.tables().filter(|table| self.schema.can_share_source(*table)).collect();
-        let shared_name = |table: usize| {
-            (shared.len() > 1 && shared.contains(&table)).then(|| self.schema.name(table).to_lowercase())
+        let propose = |member: &FamilyMember| match self.proposal(member.table) {
+            Ok(proposal) => Ok((member.table, proposal)),
+            Err(reason) => Err([&[format!("'{}': {reason}", member.survey.name)], member.roles.remarks.as_slice()]
+                .concat()
+                .join("\n")),
         };
-        let mut proposals: Vec<(usize, TableProposal)> = Vec::new();
-        for member in &self.members {
-            let reserved: Vec<String> =
-                self.tables().filter(|it| *it != member.table).filter_map(shared_name).collect();
-            let taken: Vec<&str> =
-                proposals.iter().map(|(_, it)| &it.metric).chain(&reserved).map(String::as_str).collect();
-            let mut proposal = self.proposal(member.table, &taken).map_err(|reason| {
-                [&[format!("'{}': {reason}", member.survey.name)], member.roles.remarks.as_slice()].concat().join("\n")
-            })?;
-            proposal.name = shared_name(member.table).unwrap_or(proposal.name);
-            proposals.push((member.table, proposal));
-        }
-        Ok(proposals)
+        self.members.iter().map(propose).collect()
     }
 
-    pub fn proposal(&self, table: usize, taken: &[&str]) -> Result<TableProposal, String> {
+    pub fn proposal(&self, table: usize) -> Result<TableProposal, String> {
         let (schema, member) = (self.schema, &self.members[self.place(table)]);
         let FamilyMember { survey, roles, .. } = member;
         let (mut proposal, names) =
-            (TableProposal::new(survey.clone(), &member.choices, taken)?, column_names(&survey.columns));
+            (TableProposal::new(survey.clone(), &member.choices)?, column_names(&survey.columns));
+        proposal.name.clone_from(&member.name);
         proposal.parent = member.parent.map(|link| {
             let reason =
                 if link.reference.is_some() { "as its foreign key says" } else { "guessed from names and types" };
-            decided((schema.name(link.parent).to_lowercase(), names[link.column].clone()), reason)
+            decided((self.members[self.place(link.parent)].name.clone(), names[link.column].clone()), reason)
         });
         let mut times = self.members.iter().filter_map(|it| it.roles.time.as_ref());
         proposal.is_utc |= times.any(|it| it.value.table == table && meaning::is_utc(&schema.column(&it.value).name));
@@ -267,9 +261,5 @@ impl<'a> TableFamily<'a> {
             };
         }
         proposal.remarks.extend(roles.remarks.iter().cloned());
-        if !schema.can_share_source(member.table) && schema.references.iter().any(|key| key.child == member.table) {
-            let name = &member.survey.name;
-            proposal.remarks.push(format!("'{name}' inherits nothing: with such a name it needs a source of its own"));
-        }
     }
 }

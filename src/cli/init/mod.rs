@@ -95,8 +95,8 @@ const OF_FILES: [&str; 4] = ["sheet", "dates", "numbers", "encoding"];
 /// A configuration, and what is to be said with it.
 struct Draft {
     cluster: String,
-    /// The `[[source]]`s.
-    sources: String,
+    /// The `[[source]]`.
+    source: String,
     tables: Vec<TableProposal>,
     remarks: Vec<String>,
 }
@@ -135,10 +135,10 @@ impl Init {
         let hints = FileHints { sheets: &self.sheet, told, zone: self.zone(), choices: &self.choices };
         let (mut survey, flags) = file::survey(path, name, &hints)?;
         keep_columns(&mut [&mut survey], &self.choices.keep).map_err(CommandFailure::failed)?;
-        let table = TableProposal::new(survey, &self.choices, &[]).map_err(CommandFailure::failed)?;
+        let table = TableProposal::new(survey, &self.choices).map_err(CommandFailure::failed)?;
         let ingest = format!("holdfast ingest {} {}{flags}", table.name, shell_word(&self.source));
         let draft =
-            Draft { cluster: table.name.clone(), sources: String::new(), tables: vec![table], remarks: Vec::new() };
+            Draft { cluster: table.name.clone(), source: String::new(), tables: vec![table], remarks: Vec::new() };
         self.write(&draft)?;
         self.say(&format!("{}{}", self.summary(&draft), self.next_commands(&draft, None, Some(ingest))))
     }
@@ -158,8 +158,8 @@ impl Init {
         let named =
             |places: &[usize]| places.iter().map(|at| TableName::new(&name, schema.name(*at))).collect::<Vec<_>>();
         let (names, grants) = (named(&places), database.grants(&named(&schema.with_cascading(&places))));
-        let sources = text::sources(&access, &names, &tables, &grants);
-        let mut draft = Draft { cluster: names::plain_name(&names[0].database, "shop"), sources, tables, remarks };
+        let source = text::source(&access, &names, &tables, &grants);
+        let mut draft = Draft { cluster: names::plain_name(&names[0].database, "shop"), source, tables, remarks };
         let loaded = self.write(&draft)?;
         let readiness = access.check(&loaded).await;
         draft.remarks.extend(readiness.iter().flatten().cloned().chain(access.remark()));
@@ -174,7 +174,7 @@ impl Init {
 
     /// Checks the configuration as `up` will, and writes it.
     fn write(&self, draft: &Draft) -> Result<Loaded, CommandFailure> {
-        let text = text::configuration(&draft.cluster, self.zone(), &draft.sources, &draft.tables);
+        let text = text::configuration(&draft.cluster, self.zone(), &draft.source, &draft.tables);
         let file = ConfigFile { file: self.output.clone(), text: text.clone() };
         let loaded = Loaded::new(Layers::new(Some(file), [])).map_err(|error| {
             CommandFailure::new(Exit::InvalidConfig, format!("nothing was written, since it would not run: {error}"))

@@ -76,8 +76,6 @@ pub struct TableProposal {
     pub is_utc: bool,
     /// If not, the shop's revenue is the sum over all of them.
     pub has_real_merchant: bool,
-    /// The metric's name.
-    pub metric: String,
     /// The metric's `where`, and the same for a reader.
     pub filter: Decided<Option<String>>,
     pub counted: String,
@@ -124,9 +122,8 @@ impl TableProposal {
         self.merchant.value.is_some() && self.time.value.is_some()
     }
 
-    /// `taken`: the names of other tables.
-    pub fn new(survey: TableSurvey, choices: &ColumnChoices, taken: &[&str]) -> Result<Self, String> {
-        let name = unique(&plain_name(&survey.name, "orders"), |name| taken.contains(&name));
+    pub fn new(survey: TableSurvey, choices: &ColumnChoices) -> Result<Self, String> {
+        let name = plain_name(&survey.name, "orders");
         let mut proposer = Proposer { names: column_names(&survey.columns), survey, choices };
         let time = unless_empty("time", choices.time.as_deref(), || proposer.time())?;
         let merchant = unless_empty("merchant", choices.merchant.as_deref(), || proposer.merchant())?;
@@ -143,7 +140,6 @@ impl TableProposal {
         let Proposer { survey, names, .. } = proposer;
         let named = |columns: &[usize]| columns.iter().map(|at| names[*at].clone()).collect::<Vec<_>>();
         let mut proposal = Self {
-            metric: name.clone(),
             name,
             rows: None,
             is_utc: time.value.is_some_and(|at| meaning::is_utc(&survey.columns[at].name)),

@@ -6,7 +6,6 @@
 use std::cmp::Reverse;
 
 use holdfast_capture::cascade::foreign_key::ReferentialAction;
-use holdfast_model::schema::is_plain_name;
 
 use super::meaning;
 use super::survey::{SurveyedColumn, TableSurvey};
@@ -76,12 +75,6 @@ impl ShopSchema {
         &self.tables[reached.table].columns[reached.column]
     }
 
-    /// A source with several tables finds each `[[table]]` by its name in the database.
-    pub fn can_share_source(&self, table: usize) -> bool {
-        let name = self.name(table);
-        is_plain_name(name) && !self.tables[..table].iter().any(|other| other.name.eq_ignore_ascii_case(name))
-    }
-
     pub fn refers(&self, child: usize, parent: usize) -> bool {
         child != parent && self.references.iter().any(|it| it.child == child && it.parent == Some(parent))
     }
@@ -96,7 +89,7 @@ impl ShopSchema {
                     id.name.eq_ignore_ascii_case(&own.name) || meaning::is_id(&id.name) && meaning::is_id(&own.name)
                 }
             };
-            let fits = is_meant && id.kind == own.kind && [child, parent].iter().all(|it| self.can_share_source(*it));
+            let fits = is_meant && id.kind == own.kind;
             (fits && child != parent).then_some(TableLink { child, column, parent, scope, reference })
         };
         let has_it = |key: &DeclaredReference| key.child == child && key.columns.iter().any(|it| it.0 == own.name);

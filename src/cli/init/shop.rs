@@ -94,7 +94,7 @@ fn find_sales(schema: &ShopSchema, named: &[usize], choices: &ColumnChoices) -> 
             let mut family = TableFamily::new(schema, &[]);
             family.add(table, &roles.chain);
             family.assign(table, roles, choices.clone());
-            family.proposal(table, &[]).ok()
+            family.proposal(table).ok()
         });
         let likeness = named.is_empty().then(|| unlikeness(schema, table));
         // An amount by a flag may have any name.
@@ -237,7 +237,7 @@ impl ShopPlanner<'_> {
         let fits = !is_tied
             && self.parent(table, true).is_none()
             && (roles.has_real_merchant || has_money(schema, table))
-            && TableProposal::new(schema.tables[table].clone(), self.choices, &[]).is_ok();
+            && TableProposal::new(schema.tables[table].clone(), self.choices).is_ok();
         if fits {
             self.family.add(table, &[]);
             self.family.assign(table, roles, self.choices.clone());

@@ -278,7 +278,7 @@ fn in_a_schema_like_sprees_orders_begin_as_carts() {
 }
 
 #[test]
-fn a_schema_like_prismas_keeps_its_names_in_one_source() {
+fn a_schema_like_prismas_gets_plain_names() {
     let prisma = "User *id:s name:s; Store *id:s; Product *id:s sellerId:s price:m createdAt:t;
         Order *id:s soldBy:s>Store userId:s>User status:enum('PAID','CANCELLED') createdAt:t deletedAt?:t;
         OrderItem *id:s orderId:s>Order productId:s>Product quantity unitPrice:m createdAt:t;";
@@ -286,7 +286,7 @@ fn a_schema_like_prismas_keeps_its_names_in_one_source() {
         prisma,
         &[],
         &[
-            "table orderitem,",
+            "table order_item,",
             "from order_item_day",
             "sold_by  (from Order",
             "not (status in ('CANCELLED')) and deleted_at is null",

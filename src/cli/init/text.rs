@@ -36,7 +36,7 @@ pub fn shell_word(text: &str) -> String {
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-pub fn configuration(cluster: &str, zone: &str, sources: &str, tables: &[TableProposal]) -> String {
+pub fn configuration(cluster: &str, zone: &str, source: &str, tables: &[TableProposal]) -> String {
     let mut text = comment(
         "Written by `holdfast init`. It holds only what differs from the defaults; `holdfast config show` prints all.",
     );
@@ -46,7 +46,7 @@ pub fn configuration(cluster: &str, zone: &str, sources: &str, tables: &[TablePr
         string(zone),
         "Where days begin, and the zone of times without one. Fixed for a data folder.",
     ));
-    text.push_str(sources);
+    text.push_str(source);
     for proposal in tables {
         text.push_str(&table(proposal));
         text.extend(proposal.has_metric().then(|| metric(proposal)));
@@ -54,44 +54,38 @@ pub fn configuration(cluster: &str, zone: &str, sources: &str, tables: &[TablePr
     text
 }
 
-/// One source, since only its tables inherit from each other and are read at one position. A table with another name than in the
-/// database needs its own.
-pub fn sources(access: &CaptureAccess, names: &[TableName], tables: &[TableProposal], grants: &[String]) -> String {
+/// One source, since only its tables inherit from each other and are read at one position.
+pub fn source(access: &CaptureAccess, names: &[TableName], tables: &[TableProposal], grants: &[String]) -> String {
     let mut text = format!("\n{}", comment("Capture needs these rights:"));
     text.extend(grants.iter().map(|grant| comment(&format!("  {grant}"))));
-    let (shared, renamed): (Vec<_>, Vec<_>) =
-        names.iter().zip(tables).partition(|(name, table)| table.name.eq_ignore_ascii_case(&name.table));
-    for family in [shared.as_slice()].into_iter().chain(renamed.chunks(1)) {
-        let Some((name, table)) = family.first() else { continue };
-        // That name is of rows that come over HTTP.
-        let source = if table.name == "push" { "push_table" } else { &table.name };
-        text.push_str("\n[[source]]\n");
-        text.push_str(&setting("name", string(source), "Keep it: under another name its rows would count once more."));
-        text.push_str(&format!("kind = \"mysql\"\nurl = {}\n", string(&access.settings.url)));
-        match &access.secret {
-            Some(Secret::Variable(name)) => text.push_str(&format!("password = {{ env = {} }}\n", string(name))),
-            Some(Secret::File(file)) => {
-                text.push_str(&format!("password = {{ file = {} }}\n", string(&file.to_string_lossy())))
-            }
-            Some(Secret::Text(_)) | None => {}
+    // That name is of rows that come over HTTP.
+    let source = if tables[0].name == "push" { "push_table" } else { &tables[0].name };
+    text.push_str("\n[[source]]\n");
+    text.push_str(&setting("name", string(source), "Keep it: under another name its rows would count once more."));
+    text.push_str(&format!("kind = \"mysql\"\nurl = {}\n", string(&access.settings.url)));
+    match &access.secret {
+        Some(Secret::Variable(name)) => text.push_str(&format!("password = {{ env = {} }}\n", string(name))),
+        Some(Secret::File(file)) => {
+            text.push_str(&format!("password = {{ file = {} }}\n", string(&file.to_string_lossy())))
         }
-        if access.settings.tls {
-            text.push_str("tls = true\n");
-        }
-        text.extend(
-            access.settings.tls_roots.iter().map(|file| format!("tls_roots = {}\n", string(&file.to_string_lossy()))),
-        );
-        let part = |part: &str| match part.chars().all(|c| c.is_alphanumeric() || c == '_') {
-            true => part.to_owned(),
-            false => format!("`{part}`"),
-        };
-        let pattern = |name: &TableName| format!("{}.{}", part(&name.database), part(&name.table));
-        let patterns: Vec<String> = family.iter().map(|(name, _)| pattern(name)).collect();
-        text.push_str(&format!("tables = {}\n", list(&patterns)));
-        text.extend(
-            (!table.name.eq_ignore_ascii_case(&name.table)).then(|| format!("into = {}\n", string(&table.name))),
-        );
+        Some(Secret::Text(_)) | None => {}
     }
+    if access.settings.tls {
+        text.push_str("tls = true\n");
+    }
+    text.extend(
+        access.settings.tls_roots.iter().map(|file| format!("tls_roots = {}\n", string(&file.to_string_lossy()))),
+    );
+    let part = |part: &str| match part.chars().all(|c| c.is_alphanumeric() || c == '_') {
+        true => part.to_owned(),
+        false => format!("`{part}`"),
+    };
+    let pattern = |name: &TableName| format!("{}.{}", part(&name.database), part(&name.table));
+    let entry = |(name, table): (&TableName, &TableProposal)| match table.name == name.table {
+        true => pattern(name),
+        false => format!("{} as {}", pattern(name), table.name),
+    };
+    text.push_str(&format!("tables = {}\n", list(&names.iter().zip(tables).map(entry).collect::<Vec<_>>())));
     text
 }
 
@@ -135,13 +129,13 @@ fn table(proposal: &TableProposal) -> String {
 }
 
 fn metric(proposal: &TableProposal) -> String {
-    let name = &proposal.metric;
+    let name = &proposal.name;
     let windows: &[&str] = if proposal.has_hours { &["hour", "day"] } else { &["day"] };
     let queried = windows.iter().map(|window| format!("{name}_{window}")).collect::<Vec<_>>().join(" and ");
     [
         "\n[[metric]]\n".to_owned(),
         setting("name", string(name), &format!("Queried as {queried}.")),
-        format!("table = {}\n", string(&proposal.name)),
+        format!("table = {}\n", string(name)),
         match &proposal.filter.value {
             Some(filter) => format!("where = {}\n", string(filter)),
             None => comment("All rows count. To count some only: where = \"status = 'paid'\""),
@@ -184,7 +178,7 @@ pub fn revenue_query(proposal: &TableProposal) -> Option<String> {
     let mut groups: Vec<String> =
         merchant.chain(&proposal.currencies.value).map(|it| format!(", {}", sql_name(it))).collect();
     groups.dedup();
-    let (groups, metric) = (groups.concat(), &proposal.metric);
+    let (groups, metric) = (groups.concat(), &proposal.name);
     Some(format!(
         "select window_start{groups}, sum({sum}) as revenue from {metric}_day group by window_start{groups} {LATEST}"
     ))
@@ -192,7 +186,7 @@ pub fn revenue_query(proposal: &TableProposal) -> Option<String> {
 
 pub fn rows_query(proposal: &TableProposal) -> String {
     match proposal.has_metric() {
-        true => format!("select * from {}_day {LATEST}", proposal.metric),
+        true => format!("select * from {}_day {LATEST}", proposal.name),
         false => format!("select * from {} limit 20", sql_name(&proposal.name)),
     }
 }

@@ -50,6 +50,11 @@ impl RecentCommit {
     }
 }
 
+/// Those that these reads may touch, of so many.
+pub(crate) fn partitions_of(queries: &[BoundQuery], all: u16) -> BTreeSet<PartitionId> {
+    queries.iter().flat_map(|it| read_keys(&it.prepared.plan, &it.bound.scan, all)).map(|read| read.partition).collect()
+}
+
 impl QueryService {
     /// For all reads of one query. `None`: each reads the present.
     pub(crate) async fn choose_commit(
@@ -65,8 +70,7 @@ impl QueryService {
         }
         let mut sources = tables().map(|table| catalog.only_source(&table.metric.table.name));
         let source = sources.next()?.filter(|first| sources.all(|other| other == Some(first)))?;
-        let reads = queries.iter().flat_map(|it| read_keys(&it.prepared.plan, &it.bound.scan, self.partitions));
-        let partitions: BTreeSet<PartitionId> = reads.map(|read| read.partition).collect();
+        let partitions = partitions_of(queries, self.partitions);
         // One partition is mostly at a commit anyway.
         if !(started.is_repeat || partitions.len() > 1 || are_rows && queries.len() > 1) {
             return None;

@@ -8,11 +8,13 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use holdfast_model::block::Day;
+use holdfast_model::commit::{Commit, ShownCommits};
 use holdfast_model::id::Key;
 use holdfast_model::window::Calendar;
 use holdfast_rpc::caller::Caller;
 
 use super::bound_query_service::{BoundQuery, GROUPED_RUN_BYTES, read_keys};
+use super::commit_choice_service::partitions_of;
 use super::query_thread_service::{QueryThread, ThreadRequest};
 use crate::asked_days::AskedDays;
 use crate::caller_view::note_on_clocks;
@@ -36,6 +38,8 @@ pub struct PlanReads<'a> {
     results: HashMap<Arc<str>, Arc<TableRead>>,
     /// For the decoded `results`.
     held: HeldMemory<'a>,
+    /// The commit of `results`, if rows are to be read at it.
+    shown: Option<Commit>,
     quality: Option<Quality>,
     notes: Vec<String>,
 }
@@ -71,11 +75,25 @@ impl<'a> PlanReads<'a> {
             queries.push(BoundQuery { deadline: thread.deadline, ..query });
         }
         let (results, held) = (HashMap::new(), thread.budget.nothing());
-        Ok(Self { thread, queries, has_own_clocks, results, held, quality: None, notes })
+        Ok(Self { thread, queries, has_own_clocks, results, held, shown: None, quality: None, notes })
     }
 
     pub fn scans(&self) -> &[BoundQuery] {
         &self.queries
+    }
+
+    /// Within one partition, rows go back to the commit that its cached results show. Otherwise the two would hardly ever agree, and
+    /// the query would run twice.
+    pub fn read_results_first(&mut self, plan: &RelationalPlan) -> Result<(), QueryError> {
+        let thread = self.thread;
+        if let Some(scan) = plan.scans().find(|scan| !scan.table.is_of_rows())
+            && let Some(source) = thread.catalog.only_source(&scan.table.metric.table.name)
+            && partitions_of(&self.queries, thread.partitions).len() == 1
+            && let Some(record) = self.results(scan)?.evidence.first().and_then(|it| it.record.as_ref())
+        {
+            self.shown = ShownCommits::of(record, source).and_then(|shown| shown.whole_from.and(Some(shown.reached)));
+        }
+        Ok(())
     }
 
     /// A calendar and the present time: for most expressions, and for those over the windows of a metric with `zone_by`.
@@ -133,7 +151,12 @@ impl<'a> PlanReads<'a> {
     }
 
     fn fetch(&mut self, query: &BoundQuery, columns: Vec<usize>) -> Result<Arc<TableRead>, QueryError> {
-        let reads = self.thread.ask(|reply| ThreadRequest::Read { query: query.clone(), columns, reply })??;
+        let reads = self.thread.ask(|reply| ThreadRequest::Read {
+            query: query.clone(),
+            columns,
+            shown: self.shown,
+            reply,
+        })??;
         let mut rows = Vec::new();
         for read in &reads {
             query.each_block(read, &self.thread.reader, GROUPED_RUN_BYTES, |block| {

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use arrow::array::{RecordBatch, StringArray};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::commit::Commit;
 use holdfast_model::expr::EvaluationContext;
 use holdfast_model::mode::Modes;
 use holdfast_model::schema::Table;
@@ -54,7 +55,13 @@ pub enum ThreadRequest {
     /// The client's turn, and a place among `work_in_flight`, for a plan with these scans.
     Turn(Vec<BoundQuery>, oneshot::Sender<(Option<Arc<ClientTurn>>, Option<OwnedSemaphorePermit>)>),
     /// Rows come with only these columns; results with all, of which only these need have values.
-    Read { query: BoundQuery, columns: Vec<usize>, reply: oneshot::Sender<Result<Vec<PartitionRead>, QueryError>> },
+    Read {
+        query: BoundQuery,
+        columns: Vec<usize>,
+        /// The commit of the results that were read before.
+        shown: Option<Commit>,
+        reply: oneshot::Sender<Result<Vec<PartitionRead>, QueryError>>,
+    },
 }
 
 pub struct ComputedAnswer {
@@ -134,6 +141,7 @@ impl QueryThread {
             // A driver's `select 1` must not wait behind reports.
             let turn = |reply| ThreadRequest::Turn(reads.scans().to_vec(), reply);
             let _turn = plan.may_be_expensive().then(|| self.ask(turn)).transpose()?;
+            reads.read_results_first(plan)?;
             let (clocks, is_stopped) = (reads.clocks(), || self.budget.check().is_err());
             let contexts = clocks
                 .each_ref()

@@ -149,7 +149,14 @@ impl Attempt<'_> {
                     self.commit = service.choose_commit((&scans, self.catalog), self.request, started).await;
                     drop(reply.send((self.turn.clone(), place)));
                 }
-                ThreadRequest::Read { query, columns, reply } => drop(reply.send(self.read(&query, &columns).await)),
+                ThreadRequest::Read { query, columns, shown, reply } => {
+                    if query.prepared.plan.table.is_of_rows() && self.request.after.is_none() {
+                        self.moments
+                            .entry(query.prepared.plan.table.name.clone())
+                            .or_insert_with(|| RowsMoment::at(self.commit.or(shown)));
+                    }
+                    drop(reply.send(self.read(&query, &columns).await));
+                }
             }
         }
         answer.await.map_err(|_| QueryError::Internal("the query's thread has panicked".into()))?
@@ -192,7 +199,7 @@ impl Attempt<'_> {
             used_as: ScanUse::Whole,
             read_bytes: AtomicUsize::new(self.read_bytes),
         };
-        let moment = &*self.moments.entry(plan.table.name.clone()).or_insert_with(|| RowsMoment::at(self.commit));
+        let moment = &*self.moments.entry(plan.table.name.clone()).or_default();
         // Scans begin one by one, so that small queries on this thread, and at the owners, get in between.
         let keys = stream::iter(read_keys(plan, &query.bound.scan, self.service.partitions));
         let reads = keys.then(|key| yield_now().map(|()| key)).map(|key| async move {

@@ -105,9 +105,15 @@ impl TableConfig {
 
     /// The column that decides a row's partition, with the setting that names it.
     pub(super) fn partitioning(&self) -> Option<(&'static str, &String)> {
-        let by_parent = || Some(("parent", &self.parent.as_ref()?.column));
+        let by_parent = || Some(("parent", &self.partitioning_parent()?.column));
         let by_key = || Some(("key", self.partitioning_key()?));
         self.partition_by.as_ref().map(|name| ("partition_by", name)).or_else(by_parent).or_else(by_key)
+    }
+
+    /// A captured table that has always inherited goes by its key. So its rows need no parent, as a guest's order has no customer.
+    fn partitioning_parent(&self) -> Option<&ParentConfig> {
+        let inherits = self.columns.values().any(|it| ColumnConfig::read(it).is_ok_and(|it| it.inherited && !it.added));
+        self.parent.as_ref().filter(|parent| !inherits || parent.array.is_some() || self.partitioning_key().is_none())
     }
 
     fn partitioning_key(&self) -> Option<&String> {
@@ -144,7 +150,7 @@ impl TableConfig {
         };
         // It matters only as far as it decides the rows' partitions.
         let decides = |it: &&ParentConfig| self.partition_by.is_none() && Some(&it.column) != self.partitioning_key();
-        let parent = self.parent.as_ref().filter(decides);
+        let parent = self.partitioning_parent().filter(decides);
         let (added, first): (Vec<_>, Vec<_>) = self.columns.iter().partition(|(_, column)| is_added(column));
         Self {
             name: self.first_name().to_owned(),

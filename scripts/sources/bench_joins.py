@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Compares items that inherit from their orders with the same rows in a flat table.
 
-It measures the first reading, the log's rate, and the capture node's memory. Then one order with very many items changes,
-and it measures the age of another seller's answers. Each sum is checked against the database.
+It measures the first reading, the log's rate, and the capture node's memory. Then one order with very many items
+changes, and it measures the age of another seller's answers. Each sum is checked against the database.
 """
 
 import argparse
@@ -112,17 +112,24 @@ class Bench:
 
     def start_capture(self, holdfast: Server) -> None:
         earlier, budget = len(holdfast.log("capture")), ["env", f"HOLDFAST_NODE__MEMORY={self.options.memory}"]
-        holdfast.spawn("capture", "node", "--role", "capture", "--data", "capture", "--http", free_address(), wrapper=budget)
+        holdfast.spawn(
+            "capture", "node", "--role", "capture", "--data", "capture", "--http", free_address(), wrapper=budget
+        )
         holdfast.until("capture", lambda: "capture continues" in holdfast.log("capture")[earlier:], 0.01)
 
     def write_log(self, form: str) -> None:
         """Orders come as new, and are paid 30,000 orders later."""
         start, end = self.next[form], self.next[form] + self.options.logged // ITEMS_OF_ORDER
-        table, key, factor = ("flat.items", "id", ITEMS_OF_ORDER) if form == "flat" else ("inherited.orders", "number", 1)
+        table, key, factor = (
+            ("flat.items", "id", ITEMS_OF_ORDER) if form == "flat" else ("inherited.orders", "number", 1)
+        )
         for first in range(start, end + 30_000, TRANSACTION):
             new = self.inserts(form, first, min(first + TRANSACTION, end)) if first < end else []
             paid = f"{key} >= {(first - 30_000) * factor} and {key} < {(first - 30_000 + TRANSACTION) * factor}"
-            statements = [*(it.replace("'paid'", "'new'") for it in new), f"update {table} set status = 'paid' where {paid}"]
+            statements = [
+                *(it.replace("'paid'", "'new'") for it in new),
+                f"update {table} set status = 'paid' where {paid}",
+            ]
             self.database.sql("begin", *statements, "commit")
         self.next[form] = end
 
@@ -158,7 +165,7 @@ class Bench:
             [[before]] = holdfast.exact(count, 0.1)
             self.database.sql(f"update inherited.orders set status = '{status}' where number = 0")
             self.figures["the same while the large order changes, ms"].append(oldest_answer())
-            if abs(holdfast.exact(count, 0.1)[0][0] - before) < self.options.children:
+            if abs(int(holdfast.exact(count, 0.1)[0][0]) - int(before)) < self.options.children:
                 raise FailureError("the large order has not changed within three seconds")
 
     def report(self) -> None:
@@ -181,7 +188,11 @@ def main() -> None:
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder, Database("mariadb", Path(folder) / "db") as database:
         kill(database.process)
-        database.command += ["--innodb-buffer-pool-size=3G", "--innodb-log-file-size=1G", "--innodb-flush-log-at-trx-commit=0"]
+        database.command += [
+            "--innodb-buffer-pool-size=3G",
+            "--innodb-log-file-size=1G",
+            "--innodb-flush-log-at-trx-commit=0",
+        ]
         database.start()
         bench = Bench(options, database)
         for form in list(TABLES) * options.rounds:

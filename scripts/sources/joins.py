@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Random lives of a captured shop whose items inherit from orders, and those from customers.
 
-Nodes are killed, indexes are lost, the source fails over, and a merchant is erased. Each consistent answer must equal the
-database at some commit, and all answers must converge. A seed decides the shop and the events, but not their timing.
+Nodes are killed, indexes are lost, the source fails over, and a merchant is erased. Each consistent answer must
+equal the database at some commit, and all must converge. A seed decides the shop and the events, not their timing.
 """
 
 import argparse
@@ -63,7 +63,9 @@ class Life:
             if self.dice.random() < 0.6:
                 self.settle()
         self.settle()
-        self.holdfast.wait("a verification", lambda: str(it) if (it := self.holdfast.run("verify")).returncode else None)
+        self.holdfast.wait(
+            "a verification", lambda: str(it) if (it := self.holdfast.run("verify")).returncode else None
+        )
         self.check_log()
 
     def check_log(self) -> None:
@@ -80,7 +82,9 @@ class Life:
         for database in (self.primary, self.replica):
             database.replication("stop slave", "reset slave all")
         for database in (self.primary, self.replica):
-            database.unlogged("drop database if exists shop", f"create user if not exists {READER} identified by 'reader'")
+            database.unlogged(
+                "drop database if exists shop", f"create user if not exists {READER} identified by 'reader'"
+            )
             database.unlogged(f"grant all on *.* to {READER}")
             History.end_sessions(database)
             database.replication("reset master")
@@ -101,7 +105,9 @@ class Life:
     def start(self, name: str) -> None:
         node = self.holdfast
         http, listen = (node.address, node.peer_address) if name == "up" else (free_address(), free_address())
-        node.spawn(name, "node", "--name", name, "--role", ROLES[name], "--data", name, "--http", http, "--listen", listen)
+        node.spawn(
+            name, "node", "--name", name, "--role", ROLES[name], "--data", name, "--http", http, "--listen", listen
+        )
 
     def ask(self, query: str, **more: str) -> bool:
         """Judges the answer. Is it exact, and of the last state?"""
@@ -174,7 +180,9 @@ class Life:
 
     def erase(self) -> None:
         self.shop.erased = str(self.dice.randrange(SHOPS))
-        self.holdfast.until("the deletion", lambda: not self.holdfast.run("delete-key", self.shop.erased, "--yes").returncode)
+        self.holdfast.until(
+            "the deletion", lambda: not self.holdfast.run("delete-key", self.shop.erased, "--yes").returncode
+        )
 
 
 def live(options: argparse.Namespace, job: int) -> Counter[str]:
@@ -189,7 +197,12 @@ def live(options: argparse.Namespace, job: int) -> Counter[str]:
                     life.run()
                 except FailureError as error:
                     counts["failed seeds"] += 1
-                    print(f"seed {seed}: {life.shop}; {life.events}: {error}", holdfast.log("capture")[-2500:], sep="\n", flush=True)
+                    print(
+                        f"seed {seed}: {life.shop}; {life.events}: {error}",
+                        holdfast.log("capture")[-2500:],
+                        sep="\n",
+                        flush=True,
+                    )
             counts += life.counts + Counter(["seeds"])
             shutil.rmtree(holdfast.folder)
     return counts

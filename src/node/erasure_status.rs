@@ -101,7 +101,10 @@ fn out_of_reach(config: &Config) -> Vec<KeyPlace> {
         ("backups", "those made before the erasure was done, and folders of nodes that no longer run"),
         ("sources", "databases and files that the rows came from"),
         ("later rows", "rows that come after the deletion are ignored, but pass through mq and kv like all others"),
-        ("tables without an owner", "their rows have no partition key; delete them at their source"),
+        (
+            "tables without an owner",
+            "their rows, and those that inherit none, have no partition key; delete them at their source",
+        ),
         ("disks", "the blocks of deleted files, until the file system uses them again"),
         ("logs", "they may quote a row that could not be counted"),
         ("the key", "masters and nodes keep its value, to refuse its rows"),

@@ -41,8 +41,8 @@ select = ["count(*) as orders"]
 windows = ["day"]
 "#;
 /// Buyers of the deleted merchant and of another. They repeat nothing, so that a text that is only packed by LZ4 shows as it is.
-const ERASED: &str = "Zq7Xw9Jane8Doe3Kp";
-const KEPT: &str = "Vb2Ym5John4Roe6Ht";
+pub const ERASED: &str = "Zq7Xw9Jane8Doe3Kp";
+pub const KEPT: &str = "Vb2Ym5John4Roe6Ht";
 const PATIENCE: Duration = Duration::from_secs(90);
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// Snapshots are packed, and so are the logs that they may pass through.
@@ -82,7 +82,7 @@ fn has_value(bytes: Vec<u8>, text: &str) -> bool {
     })
 }
 
-fn files_with(folder: &Path, text: &str) -> Vec<PathBuf> {
+pub fn files_with(folder: &Path, text: &str) -> Vec<PathBuf> {
     // Files come and go meanwhile.
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let found = |path: PathBuf| match std::fs::read(&path) {

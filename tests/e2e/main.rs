@@ -28,6 +28,7 @@ mod fuzz;
 mod history;
 mod hot_servers;
 mod hung;
+mod inherited_columns;
 mod init;
 mod killed;
 mod long_lines;

@@ -25,7 +25,7 @@ impl FamilySlot {
 
 /// A joined row has the greater state of its two sides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RowState {
+pub enum JoinedState {
     Readable,
     Unreadable,
     /// Its owner is a deleted key.
@@ -35,7 +35,7 @@ pub enum RowState {
 /// What the join needs to know of a row, whose values it never decodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RowTag {
-    pub state: RowState,
+    pub state: JoinedState,
     /// A hash of the key as it is written. The slot ignores case and trailing spaces, as most collations do.
     pub spelling: u32,
     /// A hash; 0 without an owner.
@@ -55,13 +55,13 @@ pub struct JoinEntry<'a> {
 impl<'a> JoinEntry<'a> {
     /// All that stays of an erased parent.
     pub fn tombstone(slot: FamilySlot) -> Self {
-        const ROW: [u8; TAG_BYTES] = [RowState::Erased as u8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+        const ROW: [u8; TAG_BYTES] = [JoinedState::Erased as u8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
         Self { slot: slot.parents(), row: &ROW, weight: 1 }
     }
 
     pub fn tag(self) -> RowTag {
         let [state, a, b, c, d, owner @ ..] = *self.row.first_chunk::<TAG_BYTES>().expect("a row begins with its tag");
-        let state = [RowState::Readable, RowState::Unreadable, RowState::Erased][usize::from(state)];
+        let state = [JoinedState::Readable, JoinedState::Unreadable, JoinedState::Erased][usize::from(state)];
         RowTag { state, spelling: u32::from_le_bytes([a, b, c, d]), owner: u64::from_le_bytes(owner) }
     }
 

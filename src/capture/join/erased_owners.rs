@@ -8,7 +8,7 @@ use std::sync::Arc;
 use holdfast_model::id::{Key, KeyValue};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::entry::{JoinEntry, RowState};
+use super::entry::{JoinEntry, JoinedState};
 
 #[derive(Debug, Clone, Default)]
 pub struct ErasedOwners(Arc<[u64]>);
@@ -33,6 +33,6 @@ impl ErasedOwners {
 
     pub fn covers(&self, entry: JoinEntry<'_>) -> bool {
         let tag = entry.tag();
-        tag.state == RowState::Erased || self.0.binary_search(&tag.owner).is_ok()
+        tag.state == JoinedState::Erased || self.0.binary_search(&tag.owner).is_ok()
     }
 }

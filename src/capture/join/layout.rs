@@ -15,7 +15,7 @@ use holdfast_model::inheritance::ColumnPair;
 use holdfast_model::schema::Table;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
-use super::entry::{FamilySlot, RowState, RowTag};
+use super::entry::{FamilySlot, JoinedState, RowTag};
 use super::erased_owners::{ErasedOwners, owner_hash};
 use super::left_join::{JoinChanges, JoinSide, LeftJoin};
 use super::marked_rows::MarkedRows;
@@ -155,7 +155,7 @@ impl JoinLayout {
         // Which other keys the database takes for the same is not known.
         ensure!(!matches!(key, KeyValue::Text(text) if !text.is_ascii()), "a deleted key has other letters than ASCII");
         let (slot, spelling) = family(&[key], &mut Vec::new());
-        changes.entries.push_row(slot, RowTag { state: RowState::Readable, spelling, owner: 0 }, &[], -1);
+        changes.entries.push_row(slot, RowTag { state: JoinedState::Readable, spelling, owner: 0 }, &[], -1);
         changes.causes.push((delete.position, JoinSide::Cascade));
         Ok(())
     }

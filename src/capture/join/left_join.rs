@@ -6,7 +6,7 @@
 use anyhow::{Result, ensure};
 use holdfast_model::position::Position;
 
-use super::entry::{EntryList, FamilySlot, JoinEntries, JoinEntry, RowState};
+use super::entry::{EntryList, FamilySlot, JoinEntries, JoinEntry, JoinedState};
 use super::erased_owners::ErasedOwners;
 use super::output::{JoinCause, JoinOutput};
 
@@ -54,7 +54,7 @@ impl Parents {
     fn add(&mut self, parent: JoinEntry<'_>, erased: &ErasedOwners) {
         if erased.covers(parent) {
             self.has_tombstone = true;
-            self.has_erased_row |= parent.tag().state != RowState::Erased;
+            self.has_erased_row |= parent.tag().state != JoinedState::Erased;
         } else {
             self.rows.push(parent);
         }
@@ -202,7 +202,7 @@ impl LeftJoin {
         let (tag, Parents { rows, has_tombstone, .. }) = (child.tag(), &self.parents);
         let mut named = rows.iter().filter(|parent| parent.tag().spelling == tag.spelling);
         let trouble = match (named.next(), named.next()) {
-            _ if self.is_erased(child) => return out.push((child, None), RowState::Erased, cause),
+            _ if self.is_erased(child) => return out.push((child, None), JoinedState::Erased, cause),
             (Some(parent), None) if parent.weight == 1 => {
                 return out.push((child, Some(parent)), tag.state.max(parent.tag().state), cause);
             }
@@ -213,7 +213,7 @@ impl LeftJoin {
         };
         // Each owner who may lack the row is told.
         for parent in rows.iter().map(Some).chain(rows.is_empty().then_some(None)) {
-            out.push((child, parent), RowState::Unreadable, cause);
+            out.push((child, parent), JoinedState::Unreadable, cause);
         }
         out.explain_last(trouble);
     }

@@ -13,7 +13,7 @@ use holdfast_model::position::Position;
 use holdfast_model::rows::{as_unreadable, body_schema, unreadable};
 use holdfast_model::schema::Table;
 
-use super::entry::RowState;
+use super::entry::JoinedState;
 use super::left_join::JoinSide;
 use super::output::JoinCause;
 use crate::position::joined_position;
@@ -24,7 +24,7 @@ use crate::settings::Settings;
 pub struct RowMark {
     /// 0: the table does not have the row.
     pub weight: i32,
-    pub state: RowState,
+    pub state: JoinedState,
     pub cause: JoinCause,
     /// Spreads the rows of one cause over many positions, so that they can be split into batches.
     pub spread: u16,
@@ -44,7 +44,7 @@ impl MarkedRows {
         let more = columns.split_off(table.columns.len());
         let mark = |(weight, position): (&i64, &i128)| RowMark {
             weight: as_unreadable(*weight).unwrap_or(*weight) as i32,
-            state: if as_unreadable(*weight).is_some() { RowState::Unreadable } else { RowState::Readable },
+            state: if as_unreadable(*weight).is_some() { JoinedState::Unreadable } else { JoinedState::Readable },
             cause: JoinCause { position: Position(*position as u128), side: JoinSide::Child },
             spread: 0,
         };
@@ -55,9 +55,9 @@ impl MarkedRows {
     /// A partition may get several parts, one after the other.
     pub fn cut(&self, table: &Table, partitions: u16, settings: &Settings) -> Vec<PartitionBuffer> {
         let weight = |mark: &RowMark| match mark.state {
-            RowState::Readable => mark.weight.into(),
-            RowState::Unreadable => unreadable(mark.weight.into()),
-            RowState::Erased => 0,
+            JoinedState::Readable => mark.weight.into(),
+            JoinedState::Unreadable => unreadable(mark.weight.into()),
+            JoinedState::Erased => 0,
         };
         let rows = UncutRows {
             columns: self.columns.clone(),

@@ -10,7 +10,7 @@ use holdfast_model::position::Position;
 use holdfast_model::schema::Table;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::entry::{JoinEntry, RowState};
+use super::entry::{JoinEntry, JoinedState};
 use super::layout::JoinLayout;
 use super::left_join::JoinSide;
 use super::marked_rows::{MarkedRows, RowMark};
@@ -47,7 +47,12 @@ impl JoinOutput {
         Self { rows: Vec::new(), bytes: Vec::new(), most_bytes, trouble: None }
     }
 
-    pub fn push(&mut self, (child, parent): (JoinEntry<'_>, Option<JoinEntry<'_>>), state: RowState, cause: JoinCause) {
+    pub fn push(
+        &mut self,
+        (child, parent): (JoinEntry<'_>, Option<JoinEntry<'_>>),
+        state: JoinedState,
+        cause: JoinCause,
+    ) {
         let own = self.bytes.len()..self.bytes.len() + child.values().len();
         self.bytes.extend_from_slice(child.values());
         self.bytes.extend_from_slice(parent.map_or(&[], JoinEntry::values));
@@ -92,13 +97,13 @@ fn filter(table: &Table, MarkedRows { columns, marks }: &mut MarkedRows) -> Trou
     let (filter, mut trouble) = (table.filter.as_ref()?, None);
     let needed = filter.columns();
     filter.evaluate(columns, |row, matches| match (marks[row].state, matches) {
-        (RowState::Readable, Ok(false)) => marks[row].weight = 0,
-        (RowState::Readable, Err(error)) => {
-            marks[row].state = RowState::Unreadable;
+        (JoinedState::Readable, Ok(false)) => marks[row].weight = 0,
+        (JoinedState::Readable, Err(error)) => {
+            marks[row].state = JoinedState::Unreadable;
             trouble = Some((row, format!("where: {error}")));
         }
         // A value that cannot be read is null.
-        (RowState::Unreadable, Ok(false)) if needed.iter().all(|at| columns[*at].is_valid(row)) => {
+        (JoinedState::Unreadable, Ok(false)) if needed.iter().all(|at| columns[*at].is_valid(row)) => {
             marks[row].weight = 0
         }
         _ => {}
@@ -110,12 +115,13 @@ fn filter(table: &Table, MarkedRows { columns, marks }: &mut MarkedRows) -> Trou
 fn check_nulls(table: &Table, MarkedRows { columns, marks }: &mut MarkedRows) -> Result<Trouble> {
     let mut trouble = None;
     for (column, values) in table.columns.iter().zip(columns).filter(|(it, all)| !it.nullable && all.null_count() > 0) {
-        let readable = marks.iter_mut().enumerate().filter(|(_, it)| it.state == RowState::Readable && it.weight != 0);
+        let readable =
+            marks.iter_mut().enumerate().filter(|(_, it)| it.state == JoinedState::Readable && it.weight != 0);
         for (row, mark) in readable.filter(|(row, _)| values.is_null(*row)) {
             if column.inherited {
                 mark.weight = 0;
             } else {
-                mark.state = RowState::Unreadable;
+                mark.state = JoinedState::Unreadable;
                 trouble = Some((row, format!("{}: it is null", column.name)));
             }
         }

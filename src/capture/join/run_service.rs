@@ -8,6 +8,8 @@ use std::collections::binary_heap::PeekMut;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_runtime::byte_budget::ByteReservation;
@@ -22,11 +24,22 @@ pub struct JoinRun {
     lease: RunLease,
     files: Vec<(JoinFooter, Option<ByteReservation>)>,
     pub bytes: usize,
+    /// A checkpoint may have it. Otherwise its files go with it: those of a snapshot have erased merchants' rows, too.
+    is_named: AtomicBool,
+}
+
+impl Drop for JoinRun {
+    fn drop(&mut self) {
+        if !self.is_named.load(Relaxed) {
+            // The next checkpoint removes what is left.
+            (0..=self.files.len()).for_each(|file| _ = std::fs::remove_file(self.lease.path(file)));
+        }
+    }
 }
 
 impl JoinRun {
-    pub fn new(lease: RunLease) -> Self {
-        Self { lease, files: Vec::new(), bytes: 0 }
+    pub fn of_checkpoint(lease: RunLease) -> Self {
+        Self { lease, files: Vec::new(), bytes: 0, is_named: true.into() }
     }
 
     /// Without memory for its filter, each lookup reads a block.
@@ -37,7 +50,9 @@ impl JoinRun {
         self.files.push((footer, memory));
     }
 
+    /// For a checkpoint. From now on its files outlive it.
     pub fn named(&self) -> NamedRun {
+        self.is_named.store(true, Relaxed);
         NamedRun { name: self.lease.name().to_owned(), files: self.files.len() }
     }
 
@@ -54,7 +69,8 @@ pub struct JoinRunWriter {
 
 impl JoinRunWriter {
     pub fn new(files: &SourceJoinFiles, erased: usize) -> Self {
-        Self { run: JoinRun::new(files.new_run(erased)), encoder: JoinFileEncoder::default() }
+        let run = JoinRun { lease: files.new_run(erased), files: Vec::new(), bytes: 0, is_named: false.into() };
+        Self { run, encoder: JoinFileEncoder::default() }
     }
 
     pub fn push(&mut self, entry: JoinEntry<'_>) -> Result<()> {

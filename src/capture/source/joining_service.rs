@@ -73,7 +73,7 @@ async fn open_index(parts: &CaptureParts, layout: Arc<JoinLayout>, named: Option
     let (files, mut runs) = (parts.join_files()?, Vec::new());
     for named in named.context("the checkpoint has no index")? {
         let lease = files.open(named);
-        let mut run = JoinRun::new(lease.clone());
+        let mut run = JoinRun::of_checkpoint(lease.clone());
         for file in 0..named.files {
             let begun = instant();
             run.add_file(loop {
@@ -133,8 +133,11 @@ impl SourceJoins {
         }
         let further: Vec<_> =
             links.iter().filter(|it| !deletes.is_empty() && it.parent == table && it.rule.on_delete).collect();
-        let is_complete = self.erased.count() == 0 || !parts.tables[table].table.has_owner();
-        ensure!(is_complete || further.iter().all(|it| self.has(it.child)), "its erased rows may have children");
+        // A child's own join knows which parents are erased, unless a `where` has hidden them.
+        let definition = &parts.tables[table].table;
+        let is_told = |link: &&CascadeLink| self.has(link.child) && definition.filter.is_none();
+        let has_all = self.erased.count() == 0 || !definition.has_owner();
+        ensure!(has_all || further.iter().all(is_told), "its erased rows may have children");
         let parents = joined.map_or_else(|| MarkedRows::of_cut(&parts.tables[parent].table, &cut.rows[parent]), Ok)?;
         let (settings, partitions, limits) = (parts.settings.clone(), parts.partitions, parts.join_limits());
         let work = move |TableJoin { layout, index }: &mut TableJoin, erased: &ErasedOwners| {

@@ -8,6 +8,7 @@ mod dead_gate_leaves_a_gap;
 mod every_tier_is_down;
 mod group_vanishes;
 mod hot_is_away;
+mod inherited_columns;
 mod kv_is_away_for_long;
 mod kv_is_bypassed;
 mod kv_is_full;

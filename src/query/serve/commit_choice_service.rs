@@ -1,33 +1,26 @@
-//! The part of `query_service` that chooses the commit at which a query reads: the lowest that its partitions have reached.
+//! Chooses the commit at which a query reads: the lowest that its partitions have reached.
 //!
 //! Invariant: a query that does not require consistency never fails for it, and asks no owner for the metrics of several partitions.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::stream::{self, StreamExt};
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::commit::{Commit, ShownCommits};
 use holdfast_model::id::PartitionId;
-use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::SinkQuery;
-use tokio::time::{sleep, timeout_at};
 
 use super::bound_query_service::{BoundQuery, read_keys};
-use super::finish_service::DraftAnswer;
-use super::query_service::{QueryRequest, QueryService, Started};
-use crate::consistency::Consistency;
-use crate::sql::plan_cache::PlanCache;
+use super::query_service::{QueryRequest, Started};
+use crate::read::reader_service::BlockReader;
 
 /// Unasked, consistency may make an answer so much older.
 const MOST_LAG_MS: i64 = 2_000;
-/// So long a query that requires consistency is repeated.
-const PATIENCE: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(100);
 const OWNERS_AT_ONCE: usize = 64;
 /// A failure is remembered so many times as long as it took, so that an owner who hangs delays few queries.
 const FAILURE_PAUSES: u32 = 10;
@@ -41,7 +34,7 @@ struct ReachedCommit {
 
 /// What all partitions last said of a source, for the queries that follow immediately.
 #[derive(Debug, Default)]
-pub(crate) struct RecentCommit(Mutex<Option<(String, Instant, Option<ReachedCommit>)>>);
+struct RecentCommit(Mutex<Option<(String, Instant, Option<ReachedCommit>)>>);
 
 impl RecentCommit {
     fn get(&self, source: &str) -> Option<Option<ReachedCommit>> {
@@ -55,9 +48,19 @@ pub(crate) fn partitions_of(queries: &[BoundQuery], all: u16) -> BTreeSet<Partit
     queries.iter().flat_map(|it| read_keys(&it.prepared.plan, &it.bound.scan, all)).map(|read| read.partition).collect()
 }
 
-impl QueryService {
+pub(crate) struct CommitChooser {
+    reader: Arc<BlockReader>,
+    partitions: u16,
+    recent_commit: RecentCommit,
+}
+
+impl CommitChooser {
+    pub fn new(reader: Arc<BlockReader>, partitions: u16) -> Self {
+        Self { reader, partitions, recent_commit: RecentCommit::default() }
+    }
+
     /// For all reads of one query. `None`: each reads the present.
-    pub(crate) async fn choose_commit(
+    pub async fn choose(
         &self,
         (queries, catalog): (&[BoundQuery], &Catalog),
         request: QueryRequest<'_>,
@@ -78,7 +81,7 @@ impl QueryService {
         // Boxed, since every query's future would have room for it otherwise.
         let reached = Box::pin(self.reached_commit((source, tables().next()?.id), partitions, started));
         let ReachedCommit { commit, lag_ms } = reached.await?;
-        let age_ms = u64::try_from(self.now_ms() - commit.as_of_ms).unwrap_or(0);
+        let age_ms = u64::try_from(self.reader.clock.now_ms() - commit.as_of_ms).unwrap_or(0);
         // The query itself takes time, too.
         let is_recent = lag_ms <= MOST_LAG_MS && request.requirement.max_age_ms.is_none_or(|most| age_ms < most / 2);
         (is_required || is_recent).then_some(commit)
@@ -96,7 +99,8 @@ impl QueryService {
         }
         let reached = self.ask_owners((source, table), partitions).await;
         if is_of_all {
-            let kept = reached.map_or(began.elapsed() * FAILURE_PAUSES, |_| self.settings().local_max_age.duration());
+            let kept =
+                reached.map_or(began.elapsed() * FAILURE_PAUSES, |_| self.reader.settings.local_max_age.duration());
             *lock(&self.recent_commit.0) = Some((source.to_owned(), instant() + kept, reached));
         }
         reached
@@ -117,42 +121,5 @@ impl QueryService {
         }
         shared
             .map(|ShownCommits { reached, .. }| ReachedCommit { commit: reached, lag_ms: as_of_ms - reached.as_of_ms })
-    }
-
-    /// Runs the query again at one commit; more than once only if that is required. Gives `first` if that does not help.
-    pub(crate) async fn repeat_at_commit(
-        &self,
-        mut first: DraftAnswer,
-        (plans, skip_cache): (&Arc<PlanCache>, bool),
-        (request, caller): (QueryRequest<'_>, &Arc<Caller>),
-        started: Started,
-    ) -> DraftAnswer {
-        // The next run needs it.
-        first.turn = None;
-        let until = self.end_of_waits(started).min(instant() + started.at.elapsed() + PATIENCE);
-        let repeat = async {
-            loop {
-                let draft =
-                    self.execute(plans, request, caller, Started { is_repeat: true, ..started }, skip_cache).await;
-                let draft = draft.ok().filter(|draft| draft.quality.is_consistent());
-                if draft.is_some() || !request.requirement.consistent {
-                    return draft;
-                }
-                sleep(PAUSE).await;
-            }
-        };
-        timeout_at(until.into(), repeat).await.ok().flatten().unwrap_or(first)
-    }
-}
-
-impl DraftAnswer {
-    /// Is it of no single commit, and is another run worth its cost?
-    pub(crate) fn needs_commit(&self, request: QueryRequest<'_>) -> bool {
-        let is_worth_it = match self.quality.consistency {
-            Consistency::NothingRead | Consistency::NoSingleSource => false,
-            Consistency::Known { partition: Some(_), .. } if request.after.is_none() => true,
-            Consistency::Known { .. } | Consistency::Unknown => request.requirement.consistent,
-        };
-        is_worth_it && self.quality.exact && !self.quality.is_consistent()
     }
 }

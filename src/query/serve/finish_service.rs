@@ -12,21 +12,26 @@ use holdfast_model::id::Epoch;
 use holdfast_model::schema::Table;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout_at};
 
 use super::agreements_service::Agreements;
 use super::client_turns_service::ClientTurn;
 use super::query_service::{QueryRequest, QueryService, QueryTiming, Started};
 use crate::QueryError;
 use crate::asked_days::AskedDays;
+use crate::consistency::Consistency;
 use crate::quality::{Quality, ServedBy};
 use crate::query_log::AnsweredQuery;
 use crate::read::waiting_service::{pause_unless_late, rows_that_wait};
+use crate::sql::plan_cache::PlanCache;
 use crate::sql::query_form::QueryForm;
 
 /// A directory arrives within milliseconds, unless this node has lost the masters.
 const DIRECTORY_PATIENCE: Duration = Duration::from_secs(1);
 const DIRECTORY_POLL: Duration = Duration::from_millis(5);
+/// So long a query that requires consistency is repeated.
+const COMMIT_PATIENCE: Duration = Duration::from_secs(3);
+const COMMIT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The rows, and their quality as the caller may know it.
 #[derive(Debug)]
@@ -76,6 +81,16 @@ impl DraftAnswer {
         self
     }
 
+    /// Is it of no single commit, and is another run worth its cost?
+    fn needs_commit(&self, request: QueryRequest<'_>) -> bool {
+        let is_worth_it = match self.quality.consistency {
+            Consistency::NothingRead | Consistency::NoSingleSource => false,
+            Consistency::Known { partition: Some(_), .. } if request.after.is_none() => true,
+            Consistency::Known { .. } | Consistency::Unknown => request.requirement.consistent,
+        };
+        is_worth_it && self.quality.exact && !self.quality.is_consistent()
+    }
+
     pub fn for_caller(self, caller: &Caller, catalog: &Catalog, agreements: &Agreements) -> QueryResult {
         let Self { rows, mut quality, tables, timing, turn, .. } = self;
         // A verification may have corrected rows since a precomputed answer was made.
@@ -91,6 +106,31 @@ impl DraftAnswer {
 }
 
 impl QueryService {
+    /// Runs the query again at one commit; more than once only if that is required. Gives `first` if that does not help.
+    async fn repeat_at_commit(
+        &self,
+        mut first: DraftAnswer,
+        (plans, skip_cache): (&Arc<PlanCache>, bool),
+        (request, caller): (QueryRequest<'_>, &Arc<Caller>),
+        started: Started,
+    ) -> DraftAnswer {
+        // The next run needs it.
+        first.turn = None;
+        let until = self.end_of_waits(started).min(instant() + started.at.elapsed() + COMMIT_PATIENCE);
+        let repeat = async {
+            loop {
+                let draft =
+                    self.execute(plans, request, caller, Started { is_repeat: true, ..started }, skip_cache).await;
+                let draft = draft.ok().filter(|draft| draft.quality.is_consistent());
+                if draft.is_some() || !request.requirement.consistent {
+                    return draft;
+                }
+                sleep(COMMIT_PAUSE).await;
+            }
+        };
+        timeout_at(until.into(), repeat).await.ok().flatten().unwrap_or(first)
+    }
+
     /// Runs a query until it has an answer by the definitions in force. The deadline ends that.
     pub(crate) async fn run_to_end(
         &self,

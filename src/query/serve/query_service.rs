@@ -32,7 +32,7 @@ use tokio::time::timeout;
 use super::agreements_service::Agreements;
 use super::bound_query_service::{BoundQuery, read_keys};
 use super::client_turns_service::ClientTurns;
-use super::commit_choice_service::RecentCommit;
+use super::commit_choice_service::CommitChooser;
 pub use super::finish_service::QueryResult;
 use super::finish_service::{DraftAnswer, QueryUsage};
 use crate::QueryError;
@@ -123,7 +123,7 @@ pub struct QueryService {
     /// The same for queries beyond one table.
     pub(crate) working: Arc<Semaphore>,
     pub(crate) turns: ClientTurns,
-    pub(crate) recent_commit: RecentCommit,
+    pub(crate) commits: CommitChooser,
     unread: ByteBudget,
     log: QueryLog,
     pub(crate) agreements: Arc<Agreements>,
@@ -190,7 +190,7 @@ impl QueryService {
             unread,
             log,
             agreements: Arc::default(),
-            recent_commit: RecentCommit::default(),
+            commits: CommitChooser::new(reader.clone(), deps.partitions),
             lookups: LookupCopies::new(
                 deps.catalog.clone(),
                 reader.clone(),
@@ -329,7 +329,7 @@ impl QueryService {
         let mut turn = if query.is_expensive(self.settings()) { self.turn(request, caller).await } else { None };
         let at_once = if turn.as_ref().is_some_and(|turn| turn.is_of_flood()) { 1 } else { MAX_PARALLEL_READS };
         let _broad = if read_requirement.is_broad { self.broad.acquire().await.ok() } else { None };
-        let commit = self.choose_commit((std::slice::from_ref(&query), catalog), request, started).await;
+        let commit = self.commits.choose((std::slice::from_ref(&query), catalog), request, started).await;
         let (reads, streamed) = if is_of_rows {
             let streamed = Box::pin(self.stream_rows((&query, catalog), (request.after, commit, until), turn.clone()));
             (Vec::new(), Some(streamed.await?))

@@ -146,7 +146,7 @@ impl Attempt<'_> {
                 ThreadRequest::Turn(scans, reply) => {
                     self.turn = service.turn(self.request, self.caller).await;
                     let place = service.working.clone().acquire_owned().await.ok();
-                    self.commit = service.choose_commit((&scans, self.catalog), self.request, started).await;
+                    self.commit = service.commits.choose((&scans, self.catalog), self.request, started).await;
                     drop(reply.send((self.turn.clone(), place)));
                 }
                 ThreadRequest::Read { query, columns, shown, reply } => {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use holdfast_model::block::Day;
+use holdfast_model::commit::Commit;
 use holdfast_model::id::SourceId;
 use holdfast_model::metric::MetricTable;
 use holdfast_model::quality::Missing;
@@ -17,6 +18,7 @@ use holdfast_tiers::archive::{ArchivedRows, FileError};
 
 use super::Partition;
 use super::file_tasks::FileTask;
+use super::rolled_back::date_back;
 use crate::archive::Limits;
 use crate::state::AggregateState;
 
@@ -99,6 +101,19 @@ impl Partition {
         }
         let CountedPlaces { files, waiting, deleted_keys } = self.row_places(table);
         Ok(ArchivedRows { record: record.into(), files, waiting, deleted_keys })
+    }
+
+    /// As `archived_rows`, at this commit if that is possible.
+    pub fn archived_rows_at(&mut self, table: &str, commit: Commit) -> Result<ArchivedRows, TierError> {
+        let mut archived = self.archived_rows(table)?;
+        if let Some(source) = self.catalog.only_source(table)
+            && let Some(table) = self.catalog.tables().iter().find(|known| *known.name == *table)
+            && let Some(later) = self.state.undo.after(commit, source, table)
+        {
+            later.undo_in(&mut archived.waiting);
+            date_back(Arc::make_mut(&mut archived.record), source.into(), commit);
+        }
+        Ok(archived)
     }
 
     fn row_places(&self, table: &str) -> CountedPlaces {

@@ -24,8 +24,11 @@ use crate::emission::{EmissionInput, OwnerState, QualityStatement, SinkWriter, W
 use crate::fold::Fold;
 use crate::fold::states::BlockStates;
 use crate::state::gap_ledger::Gap;
+use crate::state::undo_log::UndoLogs;
 
 const HOUR_MS: i64 = 3_600_000;
+/// So long emissions wait for the rest of a transaction.
+const COMMIT_WAIT_MS: i64 = 2_000;
 
 impl Partition {
     pub(super) fn on_sink_head(&mut self, now_ms: i64, name: SinkName, result: Result<SinkHead, TierError>) {
@@ -83,6 +86,23 @@ impl Partition {
         let emits_reason = self.withheld_reason().is_some() && matches!(self.kv_read, KvRead::None);
         let is_settled = !self.is_comparing() || emits_reason;
         self.phase.emits() && (is_settled || matches!(self.phase, PartitionPhase::Stalled { .. }))
+    }
+
+    /// Before each emission.
+    pub(super) fn watch_commits(&mut self, now_ms: i64) {
+        // Until all of a deleted key's blocks are gone, the state is of no commit.
+        if !self.deleted_keys.is_empty() && self.removed_keys().len() < self.deleted_keys.len() {
+            self.state.undo = UndoLogs::default();
+        }
+        let since_ms = self.uncommitted_since_ms.unwrap_or(now_ms).min(now_ms);
+        self.uncommitted_since_ms = self.state.undo.has_open_transaction().then_some(since_ms);
+    }
+
+    /// No emission begins before this time, Unix milliseconds.
+    pub(super) fn commit_awaited_until_ms(&self) -> i64 {
+        // While days are being closed, counting waits for emissions.
+        let can_come = self.phase == PartitionPhase::Counting && !self.closing.holds_counting;
+        self.uncommitted_since_ms.filter(|_| can_come).map_or(i64::MIN, |since_ms| since_ms + COMMIT_WAIT_MS)
     }
 
     /// Begins emissions that are due; gives their sinks.

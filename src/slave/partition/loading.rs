@@ -18,6 +18,9 @@ use super::stand_in::no_baseline;
 use super::{KvRead, Partition};
 use crate::state::{OffsetCoverage, ReplayContext};
 
+/// Undo logs may take so many times `archive_memory`.
+const UNDO_MEMORY_FACTOR: usize = 2;
+
 impl Partition {
     pub(super) fn on_snapshot(&mut self, now_ms: i64, result: Result<Option<Snapshot>, TierError>) {
         match result {
@@ -281,7 +284,7 @@ impl Partition {
                 self.watermarks.counted(&batch.header.source, watermark_ms);
             }
         }
-        self.trim_undo_logs(now_ms);
+        self.state.undo.trim(now_ms, self.settings.archive_memory.bytes() * UNDO_MEMORY_FACTOR);
         self.state.ledger.settle(&self.state.applied);
         if !is_replay {
             self.mq_offset = chunk.offset().unwrap_or(self.mq_offset);

@@ -20,6 +20,7 @@ mod loss;
 mod pause;
 pub mod phase;
 mod reconciliation;
+mod rolled_back;
 mod sink_removal;
 pub mod snapshot;
 mod snapshot_forms;
@@ -28,7 +29,6 @@ mod snapshotting;
 mod stand_in;
 pub mod standby;
 mod state_query;
-mod undoing;
 mod upserting;
 pub mod watermarks;
 

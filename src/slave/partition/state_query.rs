@@ -16,7 +16,7 @@ use holdfast_tiers::{STATE, SinkName, SinkQuery, SinkRead, TierError};
 
 use super::Partition;
 use super::phase::PartitionPhase;
-use super::undoing::{RolledBack, date_back};
+use super::rolled_back::{RolledBack, date_back};
 
 /// The size of an answer is checked after so many blocks.
 const BLOCKS_AT_ONCE: usize = 64;
@@ -64,7 +64,7 @@ impl Partition {
         if self.state.closed.has_days(query.table, &query.days) {
             return Err(unavailable("the partition's owner does not have all of these days in memory"));
         }
-        let earlier = commit.and_then(|commit| self.roll_back(query, commit));
+        let earlier = commit.and_then(|commit| RolledBack::new(&self.state, &self.catalog, query, commit));
         self.answer(&with_rolled_back(self.state.fold.find(query), earlier.as_ref()), earlier)
     }
 
@@ -91,7 +91,7 @@ impl Partition {
             let has_key = query.keys.as_ref().is_none_or(|keys| keys.contains(&name.key));
             name.table == query.table && query.days.contains(&name.day) && has_key
         };
-        let earlier = commit.and_then(|commit| self.roll_back(query, commit));
+        let earlier = commit.and_then(|commit| RolledBack::new(&self.state, &self.catalog, query, commit));
         let names = with_rolled_back(names.filter(is_asked).cloned().collect(), earlier.as_ref());
         let state = self.answer(&names, earlier)?;
         let places = names.into_iter().map(|name| (name.day, name.key)).collect();

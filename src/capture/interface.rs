@@ -121,7 +121,7 @@ pub struct LoggedTables {
 /// The changes up to a position, and what was noticed beside them.
 pub struct CutChanges {
     pub to: Position,
-    /// `to` lies between two transactions, and is no row's position.
+    /// `to` lies between two transactions.
     pub is_commit: bool,
     /// By table.
     pub rows: Vec<Vec<PartitionBuffer>>,

@@ -1,13 +1,13 @@
 //! Commits of a source's database: how capture marks them for a partition, and how a record says which of them it shows. Pure.
 //!
-//! A *commit marker* is a heartbeat whose span ends between two transactions. Its body is a digest of how far each stream of the source
-//! was published to the partition. An owner with the same digest has no part of a later transaction, and lacks only what its gaps say.
+//! A *commit marker* stands behind the rows of a batch whose span ends between two transactions. It is a digest of how far each stream of
+//! the source was published to the partition. An owner with the same digest has no part of a later transaction, and lacks only what its
+//! gaps say.
 //!
 //! Invariant: positions are compared only within one timeline. Earlier releases ignore markers, and what records say of commits.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -16,6 +16,7 @@ use crate::catalog::Catalog;
 use crate::id::SourceId;
 use crate::position::{Position, Span};
 use crate::quality::{Missing, Record};
+use crate::rows::split_message;
 
 /// A record has no field for commits. They stand in it as expired days of this table, which cannot exist.
 const COMMITS: &str = "/commits";
@@ -35,24 +36,20 @@ impl CommitMarker {
         Self(streams.into_iter().map(digest).fold(0, u64::wrapping_add))
     }
 
-    /// `batch`: one of a captured stream.
-    pub fn of(batch: &Batch) -> Option<Self> {
-        let body = batch.body[..].try_into().ok().filter(|_| batch.header.rows == 0)?;
-        Some(Self(u64::from_le_bytes(body)))
+    pub fn of(Batch { header, body }: &Batch) -> Option<Self> {
+        header.source.captured()?;
+        let mut rest = &body[..];
+        if let Ok((message, _, buffers_at)) = split_message(body) {
+            rest = rest[buffers_at..].get(usize::try_from(message.bodyLength()).ok()?..)?;
+        }
+        Some(Self(u64::from_le_bytes(rest.try_into().ok()?)))
     }
 
-    /// Marks the end of a partition's last batch. One with rows gives up its last position, which no row may have, to the heartbeat
-    /// that is returned.
-    pub fn put_behind(self, last: &mut Batch) -> Option<Batch> {
-        let body = Bytes::copy_from_slice(&self.0.to_le_bytes());
-        if last.header.rows == 0 {
-            last.body = body;
-            return None;
-        }
-        let mut header = last.header.clone();
-        last.header.span.to.0 -= 1;
-        (header.span.from, header.rows, header.hours) = (last.header.span.to, 0, None);
-        Some(Batch { header, body })
+    /// `last`: a partition's last batch up to the commit.
+    pub fn put_behind(self, last: &mut Batch) {
+        let mut body = Vec::from(std::mem::take(&mut last.body));
+        body.extend(self.0.to_le_bytes());
+        last.body = body.into();
     }
 }
 

@@ -189,14 +189,6 @@ impl World {
     }
 
     fn publish_span(&mut self, partition: PartitionId, from: u64, to: u64) {
-        if self.capture.is_commit(to) && from + 1 < to {
-            self.send_span(partition, from, to - 1);
-            return self.send_span(partition, to - 1, to);
-        }
-        self.send_span(partition, from, to);
-    }
-
-    fn send_span(&mut self, partition: PartitionId, from: u64, to: u64) {
         let batch = self.batch_of(partition, from, to);
         self.send(Call { from: self.capture.actor, partition, operation: Operation::Capture(span(from, to), batch) });
     }
@@ -210,7 +202,7 @@ impl World {
         let next_ms = self.capture.made_ms.get(to as usize).copied().unwrap_or(self.now_ms);
         let at_ms = next_ms + self.nodes[CAPTURE_NODE].clock_off_ms;
         let mut batch = shop::positioned_batch(source(), span(from, to), &changes, BatchTime::watermark(at_ms));
-        if changes.is_empty() && (self.capture.is_commit(to) || self.bug == Some(Bug::MarkerWithinTransaction)) {
+        if self.capture.is_commit(to) || self.bug == Some(Bug::MarkerWithinTransaction) {
             CommitMarker::new([(&source(), at(to))]).put_behind(&mut batch);
         }
         batch

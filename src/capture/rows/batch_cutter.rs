@@ -41,7 +41,7 @@ pub struct BatchCutter {
     tables: Vec<SentTable>,
     heartbeat_ms: i64,
     last_heartbeat_ms: i64,
-    /// Each partition's last batch is a commit marker.
+    /// Each partition's last batch has a commit marker.
     is_marked: bool,
 }
 
@@ -133,16 +133,11 @@ impl BatchCutter {
         }
         // Side by side, a partition's batches mostly reach its owner in one chunk.
         batches.sort_by_key(|batch| batch.partition);
-        let (mut batches, mut marked) = (batches.into_iter().peekable(), Vec::new());
-        while let Some(mut next) = batches.next() {
-            let OutgoingBatch { table, partition, .. } = next;
-            let is_last = batches.peek().is_none_or(|following| following.partition != partition);
-            let streams = self.tables.iter().map(|sent| (&sent.source, sent.sent_to[usize::from(partition.0)]));
-            let marker = is_last.then(|| CommitMarker::new(streams).put_behind(&mut next.batch)).flatten();
-            marked.push(next);
-            marked.extend(marker.map(|batch| OutgoingBatch { table, partition, batch, changes: 0 }));
+        for last in batches.chunk_by_mut(|one, next| one.partition == next.partition).filter_map(<[_]>::last_mut) {
+            let streams = self.tables.iter().map(|sent| (&sent.source, sent.sent_to[usize::from(last.partition.0)]));
+            CommitMarker::new(streams).put_behind(&mut last.batch);
         }
-        marked
+        batches
     }
 
     /// An empty batch with this span for every table and partition. It does not change where the next span begins.

@@ -69,8 +69,12 @@ pub fn condition(table: &TableSurvey, column: &SurveyedColumn, name: &str) -> Op
         Ok(ColumnType::Text) if is_status(table, column) => status_condition(column, name),
         Ok(ColumnType::Int) if word == "valid" => Some(format!("coalesce({name}, 1) <> 0")),
         Ok(ColumnType::Int) if is_flag => Some(format!("coalesce({name}, 0) = 0")),
-        _ if is_flag && word != "test" && column.is_time() && column.may_be_null && !status_decides() => {
-            Some(format!("{name} is null"))
+        Ok(ColumnType::Text) if is_flag => {
+            Some(format!("lower(coalesce({name}, '')) not in ('1', 'y', 'yes', 't', 'true')"))
+        }
+        // For the sake of a unique key, many shops write the first or last possible day for "never".
+        _ if is_flag && word != "test" && column.is_time() && !status_decides() => {
+            Some(format!("({name} is null or {name} < '1971-01-01' or {name} >= '2100-01-01')"))
         }
         _ => None,
     }
@@ -94,7 +98,7 @@ fn status_condition(column: &SurveyedColumn, name: &str) -> Option<String> {
 /// The condition for a reader. `label`: the column as a flag names it.
 pub fn described(table: &TableSurvey, column: &SurveyedColumn, label: &str) -> Option<String> {
     let condition = condition(table, column, label)?;
-    if column.kind != Ok(ColumnType::Text) {
+    if column.kind != Ok(ColumnType::Text) || !is_status(table, column) {
         return Some(condition);
     }
     let (left_out, kept): (Vec<&String>, Vec<&String>) = column.values.iter().partition(|it| is_cancelled(it));

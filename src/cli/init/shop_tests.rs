@@ -289,7 +289,7 @@ fn a_schema_like_prismas_gets_plain_names() {
             "table order_item,",
             "from order_item_day",
             "sold_by  (from Order",
-            "not (status in ('CANCELLED')) and deleted_at is null",
+            "not (status in ('CANCELLED')) and (deleted_at is null or deleted_at < '1971-01-01' or",
             "order_created_at = { type = \"timestamp\", inherited = true, from = \"created_at\" }",
         ],
     );

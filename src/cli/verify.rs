@@ -121,7 +121,7 @@ fn said(found: &Verification, most: usize) -> String {
     let mut text = match &found.error {
         Some(error) => format!("not verified: {error}"),
         None if found.is_read_again => {
-            format!("differed too much to be corrected row by row, and was read again ({took})")
+            format!("differed, and was read again ({took})")
         }
         None if found.has_differences() => {
             format!(

@@ -125,3 +125,33 @@ fn erasure_covers_the_index_its_copies_and_later_children_without_reading_the_da
     agrees(&shop, "items", "shop <> 4");
     assert_eq!(in_index(erased), 0);
 }
+
+#[test]
+fn a_parents_new_zone_reaches_its_children_and_a_contradicting_foreign_key_is_refused() {
+    let Some((shop, config)) = shop_with_items(|config| config) else { return };
+    shop.database.sql("use shop; alter table orders modify at datetime; update orders set at = '2026-01-02 12:00'");
+    for (zone, hour) in [("datetime_zone = 'Asia/Tokyo'", 3), ("", 12)] {
+        shop.edit_and_apply(&config.replacen("time = \"at\"", &format!("time = \"at\"\n{zone}"), 1));
+        let count = format!("select count(*) from items where at = '2026-01-02T{hour:02}:00:00Z'");
+        eventually(&count, LONG, || shop.server.client.settled_number(&count) == 3_000);
+    }
+    shop.database.sql(
+        "use shop; set foreign_key_checks = 0; create index net on orders (net); \
+         alter table items add foreign key (order_id) references orders (net)",
+    );
+    let (code, said) = shop.apply(&config.replace("from = \"amount\"", "from = \"id\""));
+    assert!(code != 0 && said.contains("'net'"), "{said}");
+}
+
+#[test]
+fn the_gap_for_a_merchants_unreadable_rows_ends_with_its_erasure() {
+    let Some((shop, _)) = shop_with_items(|config| config) else { return };
+    shop.database.sql(
+        "alter table shop.items modify amount bigint unsigned; update shop.items set amount = ~0 where order_id = 4",
+    );
+    eventually("the gap", LONG, || {
+        shop.server.client.query("select count(*) from items").body.to_string().contains("mend them")
+    });
+    assert_eq!(shop.run(&["delete-key", "4", "--yes"]).0, 0);
+    agrees(&shop, "items", "shop <> 4");
+}

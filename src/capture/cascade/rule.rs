@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::foreign_key::{ForeignKey, ReferentialAction};
 use super::watched::WatchedTable;
 use crate::binlog::created_table::CreatedTable;
+use crate::blocking_error::{BlockingError, BlockingErrorKind};
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::{NameCase, TableName};
 
@@ -31,6 +32,27 @@ pub struct KeyActions {
 pub fn parent_key<'a>(table: &Table, created: &'a CreatedTable) -> Option<&'a ForeignKey> {
     let column = &table.columns[table.parent.as_ref()?.column];
     created.foreign_keys.iter().find(|key| key.acts() && key.columns.iter().any(|name| column.fits(name).is_some()))
+}
+
+/// Refuses to inherit by the parent's key if the foreign key refers to another of its columns.
+pub fn check_parent_key(
+    child: &CapturedTable,
+    (name, created): (&TableName, &CreatedTable),
+    case: NameCase,
+) -> Result<(), BlockingError> {
+    let Some((parent, inheritance)) = child.parent.as_ref().zip(child.inheritance()) else { return Ok(()) };
+    let (own, id) =
+        (&child.table.columns[inheritance.join[0].child], &parent.table.columns[inheritance.join[0].parent]);
+    let keys = created.foreign_keys.iter().filter(|key| parent.has(&key.parent_of(name), case));
+    let mut pairs = keys.flat_map(|key| key.columns.iter().zip(&key.parent_columns));
+    let Some((column, referred)) =
+        pairs.find(|(column, referred)| own.fits(column).is_some() && id.fits(referred).is_none())
+    else {
+        return Ok(());
+    };
+    let reason = format!("{name}.{column} refers to '{referred}', and would inherit by '{}'", id.name);
+    let remedy = format!("give [[table]] '{}' key = [\"{referred}\"]", parent.table.present_name);
+    Err(BlockingError::new(BlockingErrorKind::Server, reason, remedy))
 }
 
 impl CascadeRule {

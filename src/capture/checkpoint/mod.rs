@@ -78,6 +78,9 @@ pub type TableReadings = BTreeMap<String, TableReading>;
 pub struct TableReading {
     /// A hash of its configuration. `None`: it has to be read.
     pub rules: Option<u64>,
+    /// The `[[table]]`'s zone. Only a change of it replaces the zone in which the table was read so far.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table_zone: Option<String>,
     /// Some reading has come to its end.
     pub was_read: bool,
     /// No captured row of an earlier day counts.

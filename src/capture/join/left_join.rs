@@ -38,6 +38,7 @@ struct Parents {
     has_tombstone: bool,
     /// Its values are still in the index.
     has_erased_row: bool,
+    has_unreadable: bool,
 }
 
 impl Parents {
@@ -46,12 +47,13 @@ impl Parents {
         let is_other = self.slot.replace(slot.parents()) != Some(slot.parents());
         if is_other {
             self.rows.clear();
-            (self.has_tombstone, self.has_erased_row) = (false, false);
+            (self.has_tombstone, self.has_erased_row, self.has_unreadable) = (false, false, false);
         }
         is_other
     }
 
     fn add(&mut self, parent: JoinEntry<'_>, erased: &ErasedOwners) {
+        self.has_unreadable |= parent.tag().state == JoinedState::Unreadable;
         if erased.covers(parent) {
             self.has_tombstone = true;
             self.has_erased_row |= parent.tag().state != JoinedState::Erased;
@@ -236,7 +238,8 @@ impl LeftJoin {
     }
 
     /// What stays of the next entry of a pass that removes the erased owners.
-    pub fn purge<'a>(&mut self, entry: JoinEntry<'a>) -> Result<Option<JoinEntry<'a>>> {
+    /// `was_published`: their rows were, since the snapshot did not know of them.
+    pub fn purge<'a>(&mut self, entry: JoinEntry<'a>, was_published: bool) -> Result<Option<JoinEntry<'a>>> {
         let had_tombstone = self.parents.has_tombstone && self.parents.slot == Some(entry.slot);
         if !self.pass(entry) {
             let is_mixed = self.parents.has_erased_row && !self.parents.rows.is_empty();
@@ -245,6 +248,9 @@ impl LeftJoin {
         }
         // Such a child was published with its parent's values.
         ensure!(self.is_erased(entry) || !self.parents.has_erased_row, NEEDS_ERASED);
+        // Partitions keep only the number of such rows, and no repair would take this one back.
+        let is_missing = was_published && (self.parents.has_unreadable || entry.tag().state == JoinedState::Unreadable);
+        ensure!(!is_missing || !self.is_erased(entry), "a deleted merchant has unreadable rows");
         Ok((!self.is_erased(entry)).then_some(entry))
     }
 }

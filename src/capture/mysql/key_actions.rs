@@ -10,7 +10,7 @@ use crate::binlog::column_definition::TableDefinition;
 use crate::binlog::created_table::CreatedTable;
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::cascade::foreign_key::ForeignKey;
-use crate::cascade::rule::{CascadeRule, KeyActions, parent_key};
+use crate::cascade::rule::{CascadeRule, KeyActions, check_parent_key, parent_key};
 use crate::cascade::watched::WatchedTable;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::TableName;
@@ -21,6 +21,9 @@ pub async fn find(
     found: &[FoundTable],
 ) -> Result<KeyActions, WorkError> {
     let (mut cascade, mut open, mut watched) = (None, Vec::new(), BTreeSet::new());
+    found
+        .iter()
+        .try_for_each(|table| check_parent_key(captured, (&table.name, &table.created), session.facts.name_case()))?;
     if session.facts.logs_cascades() {
         return Ok(KeyActions::default());
     }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: any change of what a table's rows or columns are read from reads it again.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_model::position::Position;
@@ -60,10 +61,25 @@ pub fn readings(log: &LogCheckpoint, tables: &[CapturedTable]) -> TableReadings 
             let is_same = was_followed && captured.table.history.captured_from().is_none();
             let reading =
                 TableReading { rules: is_same.then(|| rules(captured)), was_read: true, ..Default::default() };
-            readings.entry(name.to_owned()).or_insert(reading);
+            readings
+                .entry(name.to_owned())
+                .or_insert(reading)
+                .table_zone
+                .get_or_insert_with(|| captured.table.zone.name().to_owned());
         }
     }
     readings
+}
+
+/// By `[[table]]`: the zone in which it is read unless its source has one.
+pub fn kept_zones(log: &LogCheckpoint, tables: &[CapturedTable]) -> BTreeMap<String, String> {
+    let kept = |CapturedTable { table, .. }: &CapturedTable| {
+        let configured = log.readings.get(&*table.name).and_then(|reading| reading.table_zone.as_deref());
+        // The first release kept no zones, and read all in UTC.
+        let zone = if log.zones.is_empty() { "UTC" } else { log.zones.get(&*table.name)? };
+        configured.is_none_or(|it| it == table.zone.name()).then(|| (table.name.to_string(), zone.to_owned()))
+    };
+    tables.iter().filter_map(kept).collect()
 }
 
 /// `zone`: in which the table's `datetime` values are read now. `can_read`: the source counts the rows that are there.

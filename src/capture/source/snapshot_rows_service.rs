@@ -91,13 +91,8 @@ impl<'a> SnapshotRows<'a> {
             self.merge_join(table, MergedEntries::new(&runs).map_err(failure)?).await?;
             let erased = self.erased.clone();
             // Before any of it is copied to cold.
-            let purge = move |_: &JoinLayout, index: &mut JoinIndex| {
-                if erased.count() > 0 {
-                    index.erase(&erased)?;
-                    index.merge_and_wait()?;
-                }
-                Ok(index.runs())
-            };
+            let purge =
+                move |_: &JoinLayout, index: &mut JoinIndex| index.purge_snapshot(&erased).map(|()| index.runs());
             held.0
                 .insert(self.tables[table].table.name.to_string(), self.work_on(table, purge).await.map_err(failure)?);
             self.joins.remove(&table);

@@ -59,7 +59,9 @@ pub async fn snapshot(worker: &mut SourceWorker) -> Result<SourceWork, WorkError
 /// These tables are read to their end, apart from those that are parked.
 fn note_readings(parts: &CaptureParts, tables: &[CapturedTable], agreed_ms: Option<i64>) {
     for captured in tables {
-        let unread = TableReading { captured_from: captured.table.history.captured_from(), ..TableReading::default() };
+        let (captured_from, table_zone) =
+            (captured.table.history.captured_from(), Some(captured.table.zone.name().into()));
+        let unread = TableReading { captured_from, table_zone, ..TableReading::default() };
         parts.known.change(&captured.table.name, |table| {
             let KeyActions { cascade, watched } = table.found_actions.clone();
             table.reading = Some(match table.trouble {

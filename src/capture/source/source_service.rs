@@ -330,13 +330,7 @@ impl SourceWorker {
                 SourceWork::Snapshot
             }
             Some(stage @ (Stage::Log(log) | Stage::FailingOver { log, .. })) => {
-                // The first release kept no zones, and read all in UTC unless the source had one.
-                let first = |captured: &CapturedTable| (captured.table.name.to_string(), "UTC".to_owned());
-                self.parts.known_zones = if log.zones.is_empty() {
-                    self.parts.tables.iter().map(first).collect()
-                } else {
-                    log.zones.clone()
-                };
+                self.parts.known_zones = changed_settings::kept_zones(log, &self.parts.tables);
                 let parts = &self.parts;
                 parts.known.resume(&changed_settings::readings(log, &parts.tables));
                 for captured in &parts.tables {

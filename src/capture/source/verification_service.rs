@@ -276,7 +276,7 @@ impl TableWatcher {
                 all.extend((rows.num_rows() > 0).then_some(rows));
                 if !parts.settings.fit_one_batch(&all) || needs_reading && !all.is_empty() {
                     self.open_gap(captured, corrected).await;
-                    return Ok(Some("verification has found differences that one batch cannot correct".into()));
+                    return Ok(Some("verification has found differences that only a reading can correct".into()));
                 }
             }
             let Some(schema) = all.first().map(RecordBatch::schema).filter(|_| removed <= MOST_REMOVED) else {

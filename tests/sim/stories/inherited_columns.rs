@@ -249,7 +249,7 @@ impl Story {
         for at in (0..2).filter(|_| self.bug != Some(JoinBug::NoPurge)) {
             let (mut join, all) = (self.layout(at + 1).join(&self.erased), self.joined.1[at].sorted());
             self.joined.1[at].entries = JoinMemtable::default();
-            all.iter().filter_map(|it| join.purge(it).ok()?).for_each(|kept| self.joined.1[at].entries.add(kept));
+            all.iter().filter_map(|it| join.purge(it, true).ok()?).for_each(|kept| self.joined.1[at].entries.add(kept));
         }
     }
 

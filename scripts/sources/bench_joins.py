@@ -2,7 +2,7 @@
 """Compares items that inherit from their orders with the same rows in a flat table.
 
 It measures the first reading, the log's rate, and the capture node's memory. Then one order with very many items
-changes, and it measures the age of another seller's answers. Each sum is checked against the database.
+changes, and it measures the age of other sellers' answers. Each sum is checked against the database.
 """
 
 import argparse
@@ -152,15 +152,20 @@ class Bench:
 
     def change_large_order(self, holdfast: Server) -> None:
         def oldest_answer() -> float:
-            ages, query = [], "select sum(n) from sales_day where window_start >= current_date and seller = {}"
-            for seller in range(1, 150):
-                ages.append(holdfast.query(query.format(seller), require="exact")["quality"]["age_ms"])
-                time.sleep(0.02)
+            """All other sellers go on selling: idle partitions renew their answers less often."""
+            ages, sellers = [], ", ".join(map(str, range(1, 500)))
+            query = f"select sum(n) from sales_day where window_start >= current_date and seller in ({sellers})"
+            for _ in range(50):
+                first = self.next["inherited"]
+                self.next["inherited"] += TRANSACTION
+                self.database.sql("begin", *self.inserts("inherited", first, first + TRANSACTION), "commit")
+                ages.append(holdfast.query(query, require="exact")["quality"]["age_ms"])
+                time.sleep(0.05)
             return float(max(ages))
 
-        self.catch_up(holdfast)
-        self.figures["other sellers' oldest answer when idle, ms"].append(oldest_answer())
-        count = "select sum(n) from sales_day where seller = 0"
+        oldest_answer()
+        self.figures["other sellers' oldest answer, ms"].append(oldest_answer())
+        count = "select sum(n) from sales_day where seller = 0 and window_start < current_date - 300"
         for status in ("new", "paid"):
             [[before]] = holdfast.exact(count, 0.1)
             self.database.sql(f"update inherited.orders set status = '{status}' where number = 0")

@@ -82,7 +82,7 @@ impl Settings {
     /// For each of a source's joins. A cut's rows are copied twice on their way into batches.
     pub fn join_limits(&self, joins: usize) -> JoinLimits {
         let all = self.join_memory.bytes();
-        JoinLimits { memtable_bytes: all / 16 / joins.max(1), changed_bytes: all / 4 }
+        JoinLimits { memtable_bytes: all / 16 / joins.max(1), changed_bytes: all / 3 }
     }
 
     pub fn join_filter_bytes(&self) -> usize {

@@ -31,7 +31,8 @@ const HOME: PartitionId = PartitionId(0);
 pub struct JoinFolder {
     path: PathBuf,
     cold: Arc<dyn PartitionFiles>,
-    filter_memory: ByteBudget,
+    /// For small runs, and for large ones.
+    filter_memory: [ByteBudget; 2],
     /// The names of the runs in use.
     leased: Mutex<Vec<Weak<str>>>,
 }
@@ -69,7 +70,7 @@ fn file_names(runs: &JoinRuns) -> BTreeSet<String> {
 
 impl JoinFolder {
     pub fn new(data: &Path, cold: Arc<dyn PartitionFiles>, filter_bytes: usize) -> Arc<Self> {
-        let filter_memory = ByteBudget::new(filter_bytes);
+        let filter_memory = [1, 2].map(|thirds| ByteBudget::new(filter_bytes / 3 * thirds));
         Arc::new(Self { path: data.join(JOIN_FOLDER), cold, filter_memory, leased: Mutex::default() })
     }
 
@@ -203,8 +204,8 @@ impl RunLease {
     }
 
     /// Memory for a filter.
-    pub fn reserve(&self, bytes: usize) -> Option<ByteReservation> {
-        self.folder.filter_memory.try_reserve(bytes)
+    pub fn reserve(&self, bytes: usize, is_large_run: bool) -> Option<ByteReservation> {
+        self.folder.filter_memory[usize::from(is_large_run)].try_reserve(bytes)
     }
 
     pub fn write(&self, file: usize, bytes: &[u8]) -> Result<()> {

@@ -77,21 +77,16 @@ impl JoinIndex {
 
     pub fn flush(&mut self) -> Result<()> {
         if !self.is_flushed() {
-            let mut writer = JoinRunWriter::new(&self.files, self.erased_count());
+            let mut writer = self.writer();
             self.memtable.drain(|entry| writer.push(entry))?;
             self.readers.extend(writer.finish()?.map(JoinRunReader::new));
         }
         if self.readers.len() > MOST_RUNS { self.merge().and_then(|()| self.finish_merge()) } else { Ok(()) }
     }
 
-    /// Removes the owners whose rows a snapshot has left out.
-    pub fn purge_snapshot(&mut self, erased: &ErasedOwners) -> Result<()> {
-        self.erase(erased)?;
-        if self.needs_purge() { self.start_merge(false).and_then(|()| self.finish_merge()) } else { Ok(()) }
-    }
-
-    fn needs_purge(&self) -> bool {
-        self.readers.iter().any(|reader| reader.run.erased() < self.erased_count())
+    /// For a run that has nothing of the erased owners.
+    pub fn writer(&self) -> JoinRunWriter {
+        JoinRunWriter::new(&self.files, self.erased_count())
     }
 
     /// Takes the result of a merge that has ended, and starts the next. It never waits.
@@ -100,15 +95,11 @@ impl JoinIndex {
             return Ok(());
         }
         self.finish_merge()?;
-        self.start_merge(true)
-    }
-
-    fn start_merge(&mut self, was_published: bool) -> Result<()> {
         let (runs, count) = (self.runs(), self.erased_count());
         // Only the sum of all runs says whose a child is.
-        let purge = self.needs_purge().then(|| (self.layout.join(&self.erased), was_published));
+        let purge = runs.iter().any(|run| run.erased() < count).then(|| self.layout.join(&self.erased));
         let Some(inputs) = (if purge.is_some() { Some(runs) } else { of_one_size(runs) }) else { return Ok(()) };
-        let (entries, writer) = (MergedEntries::new(&inputs)?, JoinRunWriter::new(&self.files, count));
+        let (entries, writer) = (MergedEntries::new(&inputs)?, self.writer());
         let inputs: Arc<[_]> = inputs.into();
         let wanted = Arc::downgrade(&inputs);
         let thread = std::thread::Builder::new().name("join-merge".into());
@@ -135,15 +126,13 @@ fn of_one_size(runs: Vec<Arc<JoinRun>>) -> Option<Vec<Arc<JoinRun>>> {
 
 fn merge(
     mut entries: MergedEntries,
-    mut purge: Option<(LeftJoin, bool)>,
+    mut purge: Option<LeftJoin>,
     mut writer: JoinRunWriter,
     wanted: &Weak<[Arc<JoinRun>]>,
 ) -> Result<Option<Arc<JoinRun>>> {
     while let Some(entry) = entries.next_entry()? {
         ensure!(wanted.strong_count() > 0, "its index is closed");
-        if let Some(kept) =
-            purge.as_mut().map_or(Ok(Some(entry)), |(join, was_published)| join.purge(entry, *was_published))?
-        {
+        if let Some(kept) = purge.as_mut().map_or(Ok(Some(entry)), |join| join.purge(entry))? {
             writer.push(kept)?;
         }
     }

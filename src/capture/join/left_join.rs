@@ -229,17 +229,18 @@ impl LeftJoin {
         entry.slot.has_children()
     }
 
-    /// A merge join, for snapshots. Rows get the positions after `last`.
-    pub fn scan(&mut self, entry: JoinEntry<'_>, last: &mut Position, out: &mut JoinOutput) {
-        if self.pass(entry) {
-            *last = last.plus(1);
-            self.join(entry, JoinCause { position: *last, side: JoinSide::Child }, out);
+    /// A merge join, for snapshots. Rows get the positions after `last`. Does the index keep the entry?
+    pub fn scan(&mut self, entry: JoinEntry<'_>, last: &mut Position, out: &mut JoinOutput) -> bool {
+        if !self.pass(entry) {
+            return true;
         }
+        *last = last.plus(1);
+        self.join(entry, JoinCause { position: *last, side: JoinSide::Child }, out);
+        !self.is_erased(entry)
     }
 
     /// What stays of the next entry of a pass that removes the erased owners.
-    /// `was_published`: their rows were, since the snapshot did not know of them.
-    pub fn purge<'a>(&mut self, entry: JoinEntry<'a>, was_published: bool) -> Result<Option<JoinEntry<'a>>> {
+    pub fn purge<'a>(&mut self, entry: JoinEntry<'a>) -> Result<Option<JoinEntry<'a>>> {
         let had_tombstone = self.parents.has_tombstone && self.parents.slot == Some(entry.slot);
         if !self.pass(entry) {
             let is_mixed = self.parents.has_erased_row && !self.parents.rows.is_empty();
@@ -249,7 +250,7 @@ impl LeftJoin {
         // Such a child was published with its parent's values.
         ensure!(self.is_erased(entry) || !self.parents.has_erased_row, NEEDS_ERASED);
         // Partitions keep only the number of such rows, and no repair would take this one back.
-        let is_missing = was_published && (self.parents.has_unreadable || entry.tag().state == JoinedState::Unreadable);
+        let is_missing = self.parents.has_unreadable || entry.tag().state == JoinedState::Unreadable;
         ensure!(!is_missing || !self.is_erased(entry), "a deleted merchant has unreadable rows");
         Ok((!self.is_erased(entry)).then_some(entry))
     }

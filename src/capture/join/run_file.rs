@@ -26,12 +26,12 @@ pub struct JoinFooter {
     /// By block.
     last_slots: Vec<FamilySlot>,
     ends: Vec<u32>,
-    /// Of its slots. A reader may drop it.
+    /// Of its families. A reader may drop it.
     pub filter: Option<KeyFilter>,
 }
 
 pub fn slot_hash(slot: FamilySlot) -> u128 {
-    xxh3_128(&slot.0.to_le_bytes())
+    xxh3_128(&slot.parents().0.to_le_bytes())
 }
 
 impl JoinFooter {
@@ -118,6 +118,7 @@ impl JoinFileEncoder {
             self.end_block();
         }
         let offset = *self.footer.ends.last()?;
+        self.slots.dedup_by_key(|slot| slot.parents());
         self.footer.filter = Some(KeyFilter::new(self.slots.into_iter().map(slot_hash)));
         codec::write_bytes(&mut self.bytes, &self.footer);
         self.bytes.extend(offset.to_le_bytes());

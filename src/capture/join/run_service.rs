@@ -42,9 +42,9 @@ impl JoinRun {
         Self { lease, files: Vec::new(), bytes: 0, is_named: true.into() }
     }
 
-    /// Without memory for its filter, each lookup reads a block.
+    /// Without memory for its filter, each lookup reads a block. That costs the same in any run, so large ones give way.
     pub fn add_file(&mut self, mut footer: JoinFooter) {
-        let memory = footer.filter.as_ref().and_then(|filter| self.lease.reserve(filter.bytes()));
+        let memory = footer.filter.as_ref().and_then(|filter| self.lease.reserve(filter.bytes(), self.files.len() > 2));
         footer.filter.take_if(|_| memory.is_none());
         self.bytes += footer.place(footer.blocks() - 1).end;
         self.files.push((footer, memory));

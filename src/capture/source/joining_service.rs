@@ -146,7 +146,7 @@ impl SourceJoins {
             layout.add_children(&MarkedRows::of_cut(layout.table(), &own)?, &mut changes)?;
             deletes.iter().try_for_each(|delete| layout.add_cascade(delete, &mut changes))?;
             layout.join(erased).apply(&changes, index, &mut out)?;
-            index.flush_if_full()?;
+            index.flush_if_full().and_then(|()| index.merge())?;
             let (joined, unreadable) = out.finish(layout)?;
             Ok((joined.cut(layout.table(), partitions, &settings), joined, unreadable))
         };

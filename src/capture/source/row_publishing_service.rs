@@ -217,6 +217,10 @@ impl SnapshotConsumer for PublishedSnapshot<'_> {
         self.publishing.tables[self.indexes[table]].comparison.is_some()
     }
 
+    fn needs_index(&self) -> bool {
+        true
+    }
+
     fn take(&mut self, part: SnapshotPart) -> Work<'_, ()> {
         Box::pin(self.publishing.add(self.worker, self.indexes[part.table], part))
     }

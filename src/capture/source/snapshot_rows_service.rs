@@ -21,7 +21,7 @@ use crate::join::layout::JoinLayout;
 use crate::join::left_join::{JoinChanges, JoinSide};
 use crate::join::marked_rows::MarkedRows;
 use crate::join::output::JoinOutput;
-use crate::join::run_service::MergedEntries;
+use crate::join::run_service::{JoinRunWriter, MergedEntries};
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::cell::SourceCell;
 use crate::rows::column_conversion::UsedColumn;
@@ -43,6 +43,9 @@ pub struct SnapshotPart {
 pub trait SnapshotConsumer: Send {
     /// Would a row that the server leaves out be removed?
     fn must_count(&self, table: usize) -> bool;
+
+    /// Is the log followed from this snapshot on?
+    fn needs_index(&self) -> bool;
 
     fn take(&mut self, part: SnapshotPart) -> Work<'_, ()>;
 }
@@ -87,43 +90,47 @@ impl<'a> SnapshotRows<'a> {
         let (mut parents_first, mut held) = (Vec::from_iter(self.joins.keys().copied()), HeldRuns::default());
         parents_first.sort_by_key(|table| self.tables[*table].ancestors().count());
         for table in parents_first {
-            let runs = self.work_on(table, |_, index| index.flush().map(|()| index.runs())).await.map_err(failure)?;
-            self.merge_join(table, MergedEntries::new(&runs).map_err(failure)?).await?;
-            let erased = self.erased.clone();
-            // Before any of it is copied to cold.
-            let purge =
-                move |_: &JoinLayout, index: &mut JoinIndex| index.purge_snapshot(&erased).map(|()| index.runs());
-            held.0
-                .insert(self.tables[table].table.name.to_string(), self.work_on(table, purge).await.map_err(failure)?);
+            let run = self.merge_join(table).await?.finish().map_err(failure)?;
+            held.0.insert(self.tables[table].table.name.to_string(), Vec::from_iter(run));
             self.joins.remove(&table);
         }
         Ok(held)
     }
 
-    async fn merge_join(&mut self, table: usize, entries: MergedEntries) -> Result<(), WorkError> {
-        let mut pass = Some((entries, self.joins[&table].0.join(&self.erased)));
-        while let Some((mut entries, mut join)) = pass {
+    /// Also merges the runs into one, so that the log's first lookups are fast.
+    async fn merge_join(&mut self, table: usize) -> Result<JoinRunWriter, WorkError> {
+        let (erased, needs_index) = (self.erased.clone(), self.consumer.needs_index());
+        let begin = move |layout: &JoinLayout, index: &mut JoinIndex| {
+            index.flush().and_then(|()| index.erase(&erased))?;
+            Ok((MergedEntries::new(&index.runs())?, layout.join(&erased), index.writer()))
+        };
+        let mut pass = self.work_on(table, begin).await.map_err(failure)?;
+        loop {
             let (settings, partitions, mut to) = (self.parts.settings.clone(), self.parts.partitions, self.last);
             let next = move |layout: &JoinLayout, _: &mut JoinIndex| {
-                let mut out = JoinOutput::new(usize::MAX);
-                while !settings.is_full(out.size())
-                    && let Some(entry) = entries.next_entry()?
-                {
-                    join.scan(entry, &mut to, &mut out);
+                let ((entries, join, writer), mut out) = (&mut pass, JoinOutput::new(usize::MAX));
+                while let Some(entry) = entries.next_entry()? {
+                    if join.scan(entry, &mut to, &mut out) && needs_index {
+                        writer.push(entry)?;
+                    }
+                    if entry.slot.has_children() && settings.is_full(out.size()) {
+                        break;
+                    }
                 }
-                let rest = settings.is_full(out.size()).then_some((entries, join));
                 let (joined, unreadable) = out.finish(layout)?;
                 let rows = joined.cut(layout.table(), partitions, &settings);
-                Ok((SnapshotPart { table, rows, to, fetched: 0, unreadable }, joined, rest))
+                Ok((SnapshotPart { table, rows, to, fetched: 0, unreadable }, joined, pass))
             };
             let (part, joined, rest) = self.work_on(table, next).await.map_err(failure)?;
             (self.last, pass) = (part.to, rest);
+            if joined.marks.is_empty() {
+                return Ok(pass.2);
+            }
             for heir in self.heirs(table) {
                 self.store(heir, JoinSide::Parent, joined.clone()).await.map_err(failure)?;
             }
             self.consumer.take(part).await?;
         }
-        Ok(())
     }
 
     fn heirs(&self, parent: usize) -> Vec<usize> {

@@ -35,6 +35,10 @@ impl SnapshotConsumer for VerifiedSnapshot<'_> {
         true
     }
 
+    fn needs_index(&self) -> bool {
+        false
+    }
+
     fn take(&mut self, part: SnapshotPart) -> Work<'_, ()> {
         Box::pin(async move {
             self.fetched += part.fetched;

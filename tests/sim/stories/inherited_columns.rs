@@ -191,7 +191,7 @@ impl Story {
             layout.add_children(own, &mut changes)?;
             if to.is_none() {
                 changes.entries.iter().for_each(|entry| index.add(join.as_stored(entry)));
-                index.sorted().iter().for_each(|entry| join.scan(entry, &mut Position(0), &mut out));
+                index.sorted().iter().for_each(|entry| _ = join.scan(entry, &mut Position(0), &mut out));
             } else if join.apply(&changes, index, &mut out).is_err() && self.bug != Some(JoinBug::NoReading) {
                 anyhow::bail!("the tables have to be read again");
             }
@@ -249,7 +249,7 @@ impl Story {
         for at in (0..2).filter(|_| self.bug != Some(JoinBug::NoPurge)) {
             let (mut join, all) = (self.layout(at + 1).join(&self.erased), self.joined.1[at].sorted());
             self.joined.1[at].entries = JoinMemtable::default();
-            all.iter().filter_map(|it| join.purge(it, true).ok()?).for_each(|kept| self.joined.1[at].entries.add(kept));
+            all.iter().filter_map(|it| join.purge(it).ok()?).for_each(|kept| self.joined.1[at].entries.add(kept));
         }
     }
 

@@ -8,6 +8,7 @@ use std::cell::Cell;
 use holdfast_model::block::Day;
 use holdfast_model::expr::{EvaluationContext, Expr, TimeSpan};
 
+use super::lookups::metric_view::ViewUse;
 use super::quality::Quality;
 use super::sql::matching_days::{STEPS, ends_of};
 use super::sql::plan::{Grouping, QueryPlan};
@@ -35,7 +36,8 @@ impl RetentionCut {
             scan.narrow(&(first_day..=Day::MAX), context.calendar);
         }
         let in_groups = || plan.grouping.as_ref().is_some_and(|it| groups_ask_for_days(plan, it, first_day, context));
-        Some(Self { first_day, is_asked_for: plan.pruning.has_time_condition() || in_groups() })
+        let in_view = || plan.view.as_ref().is_some_and(ViewUse::asks_for_days);
+        Some(Self { first_day, is_asked_for: plan.pruning.has_time_condition() || in_view() || in_groups() })
     }
 
     pub fn state(&self, plan: &QueryPlan, quality: &mut Quality) {

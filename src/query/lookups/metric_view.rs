@@ -117,6 +117,14 @@ impl ViewUse {
         Self { view, needed }
     }
 
+    /// Has the view a condition on its metric's time, or is a column read that is computed from it? Only known with `keep_days`.
+    pub fn asks_for_days(&self) -> bool {
+        let MetricView { plan, metric, columns, .. } = &*self.view;
+        let mut read = columns[1..].iter().filter(|column| self.needed.contains(column));
+        plan.facts.asks_for_days_of.contains(&metric.table.name)
+            || read.any(|it| !plan.facts.columns[*it].time_of.is_empty())
+    }
+
     /// The metric table's columns that are read, with their places.
     pub fn metric_columns(&self) -> impl Iterator<Item = (usize, ColumnNumber)> {
         self.view.metric.columns.iter().copied().enumerate().filter(|(_, column)| self.needed.contains(column))

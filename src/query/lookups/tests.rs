@@ -294,3 +294,25 @@ async fn the_latest_day_is_a_key_of_the_lookup_so_that_earlier_days_cost_nothing
         assert_eq!(lookups.unwrap().unwrap().multiplies_rows(), multiplies);
     }
 }
+
+#[actix_web::test]
+async fn a_view_that_joins_on_time_asks_for_days_that_are_not_kept() {
+    let shop = Shop::new(|_| {}).await;
+    let definitions = [&DEFINITIONS.replace("group_by =", "keep_days = 5\ngroup_by ="), TABLES].concat();
+    let daily = "fee as n from gmv_hour g join fees on day = date(window_start)";
+    for (rest, condition, is_exact) in [
+        (BY_KIND, "", true),
+        (daily, "and window_start >= '2026-11-20'", true),
+        (daily, "", false),
+        ("fee as n from gmv_hour g join fees on date(window_start) between day - 20 and day", "", false),
+        ("fee as n, day - date(window_start) as age from gmv_hour g cross join fees", "and age < 20", false),
+    ] {
+        let mut catalog = catalog_of(&definitions, Calendar::utc());
+        catalog.add_view(view(rest)).unwrap();
+        shop.world.service.present.put(catalog.into());
+        let sql = format!("select sum(n) from v where merchant_id = 1 {condition}");
+        for sql in [&sql, &format!("({sql})")] {
+            assert_eq!(shop.ask(sql).await.quality.exact, is_exact, "{rest}: {sql}");
+        }
+    }
+}

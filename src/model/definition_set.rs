@@ -191,7 +191,8 @@ impl DefinitionSet {
                 let when = if is_captured(table.first_name()) { ", and is read again" } else { " from now on" };
                 say(format!("table '{}' reads rows in another way{when}", table.name));
             }
-            if before.parent != table.parent {
+            // The link of items in an array is fixed, so only its names can have changed.
+            if before.parent != table.parent && table.parent.as_ref().is_none_or(|it| it.array.is_none()) {
                 let parent =
                     table.parent.as_ref().map_or("no parent".into(), |it| format!("the parent '{}'", it.table));
                 say(format!("table '{}' has {parent}", table.name));

@@ -205,7 +205,7 @@ impl Metric {
         let zone_by = config.zone_by.as_ref().map(zone).transpose()?;
         let (name, keep_days) =
             (config.name.as_str().into(), config.keep_days.into_iter().chain(table.keep_days).min());
-        Ok(Self {
+        Self {
             name,
             table: table.clone(),
             filter,
@@ -215,7 +215,17 @@ impl Metric {
             windows,
             keep_days,
             zone_by,
-        })
+        }
+        .without_arrays()
+    }
+
+    /// As in queries, their stored text must not show.
+    fn without_arrays(self) -> Result<Self, FieldError> {
+        let selected = self.aggregates.iter().flat_map(|it| it.argument.iter().chain(&it.filter));
+        let read = selected.chain(&self.filter).flat_map(Expr::columns).chain(self.zone_by);
+        let array = read.chain(self.group.iter().copied()).find(|column| self.table.has_items_in(*column));
+        let Some(name) = array.map(|column| &self.table.columns[column].name) else { return Ok(self) };
+        Err(plain("table", format!("'{name}' is an array; define the metric over the table of its items")))
     }
 
     /// The metric's tables, one for each of its windows, in a time zone.

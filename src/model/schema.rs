@@ -315,10 +315,12 @@ impl Table {
         self.key.iter().copied().chain(partition_by)
     }
 
-    /// The order in which queries see the columns of rows: time and partition key first, as in every metric table.
+    /// The order in which queries see the columns of rows: time and partition key first, as in every metric table. Arrays are
+    /// left out: their stored text has marks, and the values of dropped columns.
     pub fn columns_of_rows(&self) -> Vec<usize> {
         let first = [self.time, self.partition_by];
-        let is_other = |column: &usize| !first.contains(column) && !self.columns[*column].dropped;
+        let is_other =
+            |column: &usize| !first.contains(column) && !self.columns[*column].dropped && !self.has_items_in(*column);
         first.into_iter().chain((0..self.columns.len()).filter(is_other)).collect()
     }
 

@@ -42,6 +42,7 @@ shop = { type = "int", inherited = true }
 status = { type = "text", inherited = true }
 day = { type = "date", inherited = true }
 "#;
+const OF_ORDERS: &str = "[[metric]]\nname = 'placed'\ntable = 'orders'\nwindows = ['day']\n";
 
 pub fn run(sandbox: &Sandbox, command: &str, succeeds: bool) -> String {
     let output = sandbox.run(&command.split(' ').collect::<Vec<_>>());
@@ -83,8 +84,10 @@ fn a_token_and_an_idempotency_key_cover_the_items() {
     assert_eq!(revenue(&first), json!([["3.00"]]));
     let told = json!([first.body["ignored_columns"], first.body["missing_columns"]]);
     assert_eq!(told, json!([["line_items.status"], ["line_items.quantity"]]));
-    let stored = r#"[{"id":1,"quantity":2,"price":1.50},{"id":2,"price":4.00}]"#;
-    assert_eq!(rows(&running, "select line_items from orders"), json!([[stored]]));
+    assert_eq!(
+        rows(&running, "select id, quantity, price from items order by 1"),
+        json!([[1, 2, "1.50"], [2, null, "4.00"]])
+    );
     assert_eq!(push(&running, Some("a"), order(1, 1, items)).receipt().duplicate, 1);
     push(&running, Some("a"), order(1, 1, &items.replace("1.5", "1.6"))).assert_problem(422, "another item");
     assert_eq!(revenue(&push(&running, None, order(1, 2, r#"[{"id":2,"quantity":1,"price":4}]"#))), json!([["4.00"]]));
@@ -100,7 +103,7 @@ fn a_bad_array_fails_its_request_and_a_load_can_skip_its_order() {
         (order(2, 1, r#"[{"id":1},{"id":"1"}]"#), "line_items.1", "the key of item 0"),
         (order(2, 1, r#"[{"sku":1}]"#), "line_items.0.id", "'sku'"),
         (order(2, 1, r#"[{"id":1,"_op":"delete"}]"#), "line_items.0._op", "all items that remain"),
-        (order(2, 1, "[null]"), "line_items.0", "a JSON object"),
+        (order(2, 1, "[null]"), "line_items.0", "must be a JSON object"),
         (order(2, 1, r#"{"id":1}"#), "line_items", "not a JSON array"),
         (order(2, 1, &json!(vec![0; 10_001]).to_string()), "line_items", "more than 10000"),
         (order(2, 1, "[]").replace("line_items", "lines"), "line_items", "partial=true"),
@@ -187,9 +190,107 @@ fn definitions_of_items_that_cannot_be_right_are_refused() {
         (SHOP.replace(r#"["order_id", "id"]"#, "['status']"), "may be null"),
         (SHOP.replace("'shop'", "'shop'\nversion = 'quantity'"), "follow their parent"),
         ([SHOP, "line_items = { type = 'text', inherited = true }"].concat(), "cannot be inherited"),
+        (format!("{SHOP}{OF_ORDERS}select = ['count(*) as n']\ngroup_by = ['line_items']"), "is an array"),
+        (format!("{SHOP}{OF_ORDERS}select = ['count(line_items) as n']"), "is an array"),
         ([SHOP, source].concat(), "is for pushed rows"),
     ] {
         let said = apply(&sandbox, &config, false);
         assert!(said.contains(reason), "{reason}: {said}");
     }
+}
+
+/// `-1` inserts, `12` updates and `2-` deletes. A row is a quantity with the note "x"; `a` and `n` are 1 with another note and with none.
+fn lines_of(shop: usize, changes: &str) -> String {
+    let row = |name: char, ids: [i64; 2]| {
+        let note = (name != 'n').then_some(if name == 'a' { "a" } else { "x" });
+        let items =
+            ids.map(|id| json!({ "id": id, "quantity": name.to_digit(10).unwrap_or(1), "price": id, "note": note }));
+        json!({ "id": 1, "shop": shop, "version": 1, "day": "2020-01-01", "note": note, "line_items": items })
+    };
+    let line = |change: &str| {
+        let [old, new] = [0, 1].map(|at| char::from(change.as_bytes()[at]));
+        let mut sent = row(if new == '-' { old } else { new }, [1, 2]);
+        match (old, new) {
+            ('-', _) => {}
+            (_, '-') => sent["_op"] = json!("delete"),
+            _ => (sent["_op"], sent["_before"]) = (json!("update"), row(old, [2, 1])),
+        }
+        sent.to_string() + "\n"
+    };
+    changes.split_whitespace().map(line).collect()
+}
+
+#[test]
+fn old_rows_cancel_their_rows_whatever_the_order_of_items_and_across_changes_of_columns() {
+    let shop = SHOP.replace("version = \"version\"", "").replace("quantity * price", "quantity");
+    let note = "note = { type = 'text', added = true }";
+    for next in [
+        format!("{shop}{note}"),
+        format!("{shop}version = {{ type = 'int', added = true, inherited = true }}"),
+        shop.replace(r#"line_items = "text""#, &format!("line_items = 'text', {note}")),
+        shop.replace(r#"from = "price_set.shop_money.amount""#, "dropped = true"),
+    ] {
+        let sandbox = Sandbox::new(&shop);
+        let running = sandbox.start();
+        // Before the change of columns, after it, and the quantities if they are exact.
+        let histories = [
+            ("-1 23 12", "", Some(json!([[3]]))),
+            ("-1 23", "12", Some(json!([[3]]))),
+            ("-1 2-", "12", Some(json!([]))),
+            ("-1", "12 21", Some(json!([[1]]))),
+            ("-2 13", "2a a1", Some(json!([[3]]))),
+            ("-1 12 23", "12", None),
+            ("-1 12 23", "12 -3", Some(json!([[3]]))),
+            ("", "-n a2 na", Some(json!([[2]]))),
+            ("-1", "an na", None),
+        ];
+        let histories = || histories.iter().enumerate().filter(|(_, it)| next.contains(note) || !it.1.contains('a'));
+        let send = |lines: String| running.client.ingest("orders?wait=20s", NDJSON, None, lines).receipt();
+        send(histories().map(|(shop, it)| lines_of(shop, it.0)).collect());
+        fs::write(sandbox.path("next.toml"), &next).expect("writing the file");
+        run(&sandbox, "definitions apply --yes --config next.toml", true);
+        send(histories().map(|(shop, it)| lines_of(shop, it.1)).collect());
+        for (shop, (before, after, expected)) in histories() {
+            let found = exact_rows(&running, &format!("select quantity from items where shop = {shop} and id = 1"));
+            assert_eq!(found, *expected, "{before}, then {after}: {next}");
+        }
+    }
+}
+
+fn exact_rows(running: &Running, sql: &str) -> Option<Value> {
+    let reply =
+        running.client.block_on(running.client.http.post_query(json!({ "sql": sql }).to_string())).expect("it runs");
+    reply.body["quality"]["exact"].as_bool().expect(sql).then(|| reply.body["rows"].clone())
+}
+
+#[test]
+fn the_forms_of_a_file_apply_to_its_items_only_if_those_agree() {
+    let sandbox =
+        Sandbox::new(&(SHOP.replace("status = \"text\",", "status = 'text', total = 'double',") + "sent = 'date'"));
+    let running = sandbox.start();
+    let load = |prices: [&str; 2], succeeds| {
+        let items = json!([{ "id": 1, "price": prices[0], "sent": "03/04/2020" }, { "id": 2, "price": prices[1], "sent": "23/04/2020" }]);
+        let items = items.to_string().replace('"', "\"\"");
+        let file = format!("id;shop;version;day;total;line_items\n1;42;1;2020-01-01;12,50;\"{items}\"\n");
+        fs::write(sandbox.path("a.csv"), file).expect("it is ours");
+        run(&sandbox, "ingest orders a.csv", succeeds)
+    };
+    assert!(load(["12.500", "1"], false).contains("line_items.0.price"));
+    for (prices, first) in [(["12.500", "1,50"], "12500.00"), (["12.50", "1"], "12.50")] {
+        load(prices, true);
+        assert_eq!(rows(&running, "select price, sent from items where id = 1"), json!([[first, "2020-04-03"]]));
+    }
+}
+
+#[test]
+fn an_array_shows_only_as_its_items_and_can_be_renamed() {
+    let sandbox = Sandbox::new(SHOP);
+    let running = sandbox.start();
+    push(&running, None, order(1, 1, r#"[{"id":1}]"#)).receipt();
+    assert_eq!(rows(&running, "select * from orders"), json!([["2020-01-01", 42, 1, 1, "paid"]]));
+    let renamed = SHOP
+        .replace("line_items", "lines")
+        .replace(r#"lines = "text""#, "lines = { type = 'text', was = 'line_items' }");
+    let said = apply(&sandbox, &renamed, true);
+    assert!(said.contains("renamed to 'lines'") && !said.contains("parent"), "{said}");
 }

@@ -9,7 +9,9 @@ use holdfast_model::schema::{Column, ColumnType, Table};
 
 use super::cell_reader::ValueForms;
 use super::date_form::{DateOrder, possible_orders};
+use super::item_arrays::ItemReader;
 use super::number_form::{NumberForm, possible_forms};
+use super::row_options::Currencies;
 use super::timestamp;
 
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
@@ -65,7 +67,9 @@ impl FileForm {
         let is_spaced = header.len() > 1 && header.iter().skip(1).all(|name| name.starts_with(' '));
         let numbers_are_plain = separator == b',' && !text.contains('"');
         let mut finder = ValueFinder { numbers: [!numbers_are_plain; 2], dates: [true; 3], has_dates: false };
+        let mut in_items = None;
         if let Ok(columns) = assign_names(&table.columns, &header.iter().collect::<Vec<_>>()) {
+            in_items = ValueFinder::of_items(table, &columns, &text[header_at..], separator);
             let used: Vec<_> =
                 columns.iter().zip(&table.columns).filter_map(|(at, c)| Some((c.kind, (*at)?))).collect();
             for (_, record) in records {
@@ -75,6 +79,7 @@ impl FileForm {
                 }
             }
         }
+        let found = finder.forms(separator, in_items);
         Self {
             encoding,
             separator,
@@ -83,10 +88,7 @@ impl FileForm {
             header_at,
             header_line: above.bytes().filter(|byte| *byte == line_end).count() + 1,
             names: header.iter().map(str::to_owned).collect(),
-            values: ValueForms {
-                numbers: known.numbers.unwrap_or_else(|| finder.numbers(separator)),
-                dates: known.dates.or_else(|| finder.dates()),
-            },
+            values: ValueForms { numbers: known.numbers.unwrap_or(found.numbers), dates: known.dates.or(found.dates) },
         }
     }
 
@@ -158,6 +160,31 @@ struct ValueFinder {
 }
 
 impl ValueFinder {
+    /// `fields`: for each column. `text` begins with the header. `None`: the file has no arrays.
+    fn of_items(table: &Table, fields: &[Option<usize>], text: &str, separator: u8) -> Option<Self> {
+        let mut found = None;
+        for (nested, field) in table.nested.iter().filter_map(|nested| Some((nested, fields[nested.array]?))) {
+            let finder = found.get_or_insert(Self { numbers: [true; 2], dates: [true; 3], has_dates: false });
+            let reader = ItemReader::new(table, nested, ValueForms::default(), &Currencies::default());
+            let strings = records(text, separator)
+                .skip(1)
+                .flat_map(|(_, row)| reader.strings(row.get(field).unwrap_or_default()));
+            strings.for_each(|(kind, value)| finder.look_at(kind, &value));
+        }
+        found
+    }
+
+    /// A spreadsheet writes a file's numbers in its own form, and leaves JSON as it is. So a decimal comma must show in both.
+    fn forms(mut self, separator: u8, in_items: Option<Self>) -> ValueForms {
+        let mut numbers = self.numbers(separator);
+        if let Some(Self { numbers: [point, comma], dates, .. }) = in_items {
+            let agree = if numbers == NumberForm::Comma { comma && !point } else { point };
+            numbers = if agree { numbers } else { NumberForm::Open };
+            (0..3).for_each(|order| self.dates[order] &= dates[order]);
+        }
+        ValueForms { numbers, dates: self.dates() }
+    }
+
     fn look_at(&mut self, kind: ColumnType, value: &str) {
         match kind {
             ColumnType::Int | ColumnType::Decimal { .. } | ColumnType::Double => {

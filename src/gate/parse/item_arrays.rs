@@ -85,6 +85,13 @@ impl ItemReader {
         Ok(Some(StoredArray { column, text, row_bytes: items.len() * item_bytes }))
     }
 
+    /// The strings in an array's items, with the types of their columns. What is not valid is left for `read` to report.
+    pub fn strings(&self, array: &str) -> Vec<(ColumnType, String)> {
+        let items: Vec<&RawValue> = serde_json::from_str(array).unwrap_or_default();
+        let items = items.into_iter().filter_map(|item| self.objects.item(item).ok());
+        items.flat_map(|item| Vec::from_iter(item.strings())).collect()
+    }
+
     /// An error has the index of its item.
     fn rewrite(&mut self, items: &[&RawValue]) -> Result<String, (usize, RowError)> {
         let (table, mut text, mut keys) = (self.nested.table.clone(), String::from("["), HashMap::new());

@@ -105,6 +105,9 @@ impl NdjsonRows {
 
     /// Reads an element of an array as a row.
     pub(super) fn item<'a>(&'a self, item: &'a RawValue) -> Result<JsonRow<'a>, RowError> {
+        if !item.get().starts_with('{') {
+            return Err(RowError::new(self.line, "an item must be a JSON object").showing(item.get().as_bytes()));
+        }
         let item = self.parse(item.get().as_bytes(), Place::Item)?;
         let message = "an item has no operation; send all items that remain";
         item.operation.map_or(Ok(item), |_| Err(RowError::new(self.line, message).in_column("_op")))
@@ -277,6 +280,14 @@ pub(super) struct JsonRow<'a> {
     values: Vec<Option<&'a RawValue>>,
     operation: Option<&'a RawValue>,
     before: Option<&'a RawValue>,
+}
+
+impl JsonRow<'_> {
+    /// The values that are JSON strings, with the types of their columns.
+    pub(super) fn strings(&self) -> impl Iterator<Item = (ColumnType, String)> {
+        let values = self.table.columns.iter().zip(&self.values);
+        values.filter_map(|(column, value)| Some((column.kind, serde_json::from_str((*value)?.get()).ok()?)))
+    }
 }
 
 impl RowCells for JsonRow<'_> {

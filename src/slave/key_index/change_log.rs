@@ -127,7 +127,7 @@ impl<V: Copy + Ord> ChangeLog<V> {
     }
 
     /// Is this entry the first half of an update? CSV writes one as a removal and, in the next line, a row.
-    fn is_replaced(&self, at: usize) -> bool {
+    pub fn is_replaced(&self, at: usize) -> bool {
         let entry = &self.entries[at];
         let follows = |next: &LoggedChange<V>| next.row().is_some() && next.arrival == entry.arrival.plus(1);
         !entry.is_new || entry.cancels && self.entries.get(at + 1).is_some_and(follows)
@@ -168,6 +168,13 @@ impl<V: Copy + Ord> ChangeLog<V> {
         let is_plain =
             !self.entries[last].cancels && self.update(last).is_none() && self.entries[last].row() == verdict.row;
         LogVerdict { is_doubtful: verdict.is_doubtful || self.cut.is_doubtful && !is_plain, ..verdict }
+    }
+
+    /// Do all entries make one history? It may begin with a row that was never sent.
+    pub fn is_complete(&self) -> bool {
+        let mut balance = Balance::default();
+        (0..self.entries.len()).for_each(|at| self.count(&mut balance, at));
+        matches!(balance.awaited[..], [] | [0]) && balance.left.len() == 1 && !balance.had_rivals
     }
 
     fn verdict_of_entries(&self, last: usize) -> LogVerdict<V> {

@@ -4,14 +4,13 @@
 //! whole rows, as `change_log` keeps them, and the partial updates that are higher than all of those. With versions only the highest whole row is kept.
 //!
 //! Invariant: what counts follows from the set of changes. A partial update is dropped only once it cannot show again, so a key has no more of
-//! them than columns, and one. Rows are equal if they are in all columns that are not dropped.
+//! them than columns, and one.
 
-use std::cmp::Ordering;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, Int64Array, RecordBatch, UInt32Array};
+use arrow::array::{Int64Array, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, take_record_batch};
-use arrow::row::{Row, RowConverter, Rows, SortField};
+use arrow::row::Row;
 use holdfast_model::arrival::Moment;
 use holdfast_model::id::Key;
 use holdfast_model::rows::body_schema;
@@ -21,6 +20,7 @@ use holdfast_tiers::archive::rows_file;
 use super::change_log::{ChangeLog, LogCut, LoggedChange};
 use super::latest_rows::{ChangeKind, RowState, latest_schema, states_of, with_states};
 use super::patched_row::{PatchSource, PatchedRow};
+use super::row_equality::{Placed, RowEquality};
 use super::row_key::KeyColumns;
 use super::tally::{ChangeResult, Tally};
 use super::upsert_batch::{Rank, has_more_than_key, rank, version};
@@ -34,29 +34,7 @@ pub struct LoggedKeys {
     pub doubts: Vec<(Key, bool)>,
 }
 
-/// The values of a row, and where it is. Its place does not count in comparisons.
-#[derive(Debug, Clone, Copy)]
-struct Values<'a>(Row<'a>, u32);
-
-impl Ord for Values<'_> {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.0.cmp(&other.0)
-    }
-}
-
-impl PartialOrd for Values<'_> {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Values<'_> {
-    fn eq(&self, other: &Self) -> bool {
-        self.0 == other.0
-    }
-}
-
-impl Eq for Values<'_> {}
+type Values<'a> = Placed<Row<'a>>;
 
 /// The known rows of some keys, then their new ones.
 struct AllRows<'a> {
@@ -64,7 +42,7 @@ struct AllRows<'a> {
     rows: &'a RecordBatch,
     known: u32,
     states: Vec<(RowState, Moment)>,
-    values: Rows,
+    values: RowEquality,
     cells: PatchSource<'a>,
 }
 
@@ -91,7 +69,7 @@ pub fn apply(table: &Table, (known, new): (&RecordBatch, &RecordBatch), tally: &
     let mut order: Vec<u32> = (0..rows.num_rows() as u32).collect();
     // Stable, so that known rows stay first, and in their order.
     order.sort_by_key(key);
-    let (states, values) = (states_of(table, rows).collect(), comparable(table, rows));
+    let (states, values) = (states_of(table, rows).collect(), RowEquality::new(table, rows));
     let cells = PatchSource::new(table, rows);
     let all = AllRows { table, rows, known: known.num_rows() as u32, states, values, cells };
     let mut places = Places::default();
@@ -99,17 +77,9 @@ pub fn apply(table: &Table, (known, new): (&RecordBatch, &RecordBatch), tally: &
     all.take(places)
 }
 
-fn comparable(table: &Table, rows: &RecordBatch) -> Rows {
-    let columns = table.columns.iter().zip(rows.columns()).filter(|(column, _)| !column.dropped);
-    let columns: Vec<ArrayRef> = columns.map(|(_, values)| values.clone()).collect();
-    let fields = columns.iter().map(|column| SortField::new(column.data_type().clone())).collect();
-    let converter = RowConverter::new(fields).expect("columns of tables can be compared");
-    converter.convert_columns(&columns).expect("it was made for them")
-}
-
 impl AllRows<'_> {
     fn values(&self, row: u32) -> Values<'_> {
-        Values(self.values.row(row as usize), row)
+        self.values.row(row)
     }
 
     fn state(&self, row: u32) -> RowState {
@@ -175,7 +145,7 @@ impl AllRows<'_> {
     fn verdict(&self, KeyLog { whole, partial }: &mut KeyLog<'_>) -> (Option<PatchedRow>, bool) {
         let highest = whole.entries().last().map(|entry| self.rank(entry.values.1));
         partial.retain(|row| Some(self.rank(*row)) > highest);
-        let (verdict, last) = (whole.verdict(), partial.last().copied());
+        let (verdict, last) = (self.values.verdict(whole), partial.last().copied());
         let mut row = verdict.row.map(|row| row.1).or(last).map(PatchedRow::of);
         if let Some(row) = &mut row {
             partial.reverse();
@@ -210,7 +180,7 @@ impl AllRows<'_> {
     fn decide(&self, rows: &[u32], places: &mut Places, tally: &mut Tally) {
         let (known, new) = rows.split_at(rows.partition_point(|row| *row < self.known));
         let mut log = self.log(known);
-        let was_doubtful = log.whole.verdict().is_doubtful;
+        let was_doubtful = self.values.verdict(&log.whole).is_doubtful;
         let old = known.first().filter(|row| self.state(**row) == RowState::Counted).map(|row| PatchedRow::of(*row));
         let (mut shown, mut earlier) = (old.clone(), known.last().copied());
         for &row in new {

@@ -18,6 +18,7 @@ pub mod lookup_service;
 mod packed_rows;
 mod patched_row;
 pub mod recent_rows;
+mod row_equality;
 pub mod row_key;
 pub mod run_merge;
 pub mod run_service;

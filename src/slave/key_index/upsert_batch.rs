@@ -89,6 +89,7 @@ impl UpsertBatch {
         if without_old_rows(&rows) != header.rows as usize {
             return Err(malformed("another number of rows than the header says"));
         }
+        table.check_items(&rows)?;
         let first = Moment::first(arrival, turn);
         let arrivals = match weights(&rows).filter(|weights| weights.len() != header.rows as usize) {
             Some(weights) => {

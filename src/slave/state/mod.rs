@@ -335,7 +335,8 @@ impl AggregateState {
         if !table.has_rows(header.schema) {
             return Err(CountError::OtherSchema { table: header.table.clone() });
         }
-        let rows = decode(table, batch).map_err(|error| CountError::Damaged { table: header.table.clone(), error })?;
+        let rows = decode(table, batch).and_then(|rows| table.check_items(&rows).map(|()| rows));
+        let rows = rows.map_err(|error| CountError::Damaged { table: header.table.clone(), error })?;
         if *new_part == NewPart::All {
             self.note_added(table, batch, &rows);
         }

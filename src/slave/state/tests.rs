@@ -217,3 +217,28 @@ fn i3_a_table_that_is_read_from_scratch_under_another_name_counts_once() {
         assert_eq!(read(&catalog, &mut state), sample::truth(&catalog, changes[counted].iter()));
     }
 }
+
+#[test]
+fn a_batch_with_items_that_cannot_be_read_is_damaged_and_counts_nothing() {
+    use holdfast_model::rows::{Compression, encode_rows};
+    let items = "name = 'items'\nkey = ['id']\npartition_by = 'merchant_id'\n\
+        parent = { table = 'orders', column = 'order_id', array = 'channel' }\n\
+        columns = { id = 'int', order_id = 'int', p = 'decimal(5,2)', merchant_id = { type = 'int', inherited = true } }";
+    let tables = [sample::TABLE, items].map(|it| toml::from_str(it).expect("a table"));
+    let catalog = Catalog::new(&tables, &[], sample::catalog().calendar().clone()).expect("they fit");
+    let (changes, good) = ([Change::simple(1, 5)], r#"[{"id":1,"p":1.50}]"#);
+    for text in [good, "app", "[null]", "[{}]", r#"[{"id":"x"}]"#, r#"[{"id":1,"p":1.5}]"#] {
+        let (schema, mut columns, _) = sample::rows(&catalog, &changes).into_parts();
+        columns[3] = Arc::new(arrow::array::StringArray::from(vec![text]));
+        let body = encode_rows(&RecordBatch::try_new(schema, columns).expect("its columns"), Compression::Lz4);
+        let added = Batch { body: body.clone().into(), ..sample::batch(&catalog, &source(), 0, &changes) };
+        let mut upsert = Batch { body: holdfast_model::arrival::with_arrival(body, Some(1)), ..added.clone() };
+        upsert.header.schema = sample::table(&catalog).upsert_fingerprint.expect("it has a key");
+        for batch in [added, upsert] {
+            let mut state = AggregateState::new(&catalog);
+            let counted = state.count(&catalog, (&batch, None), NEW_CHUNK);
+            let is_reported = counted.is_err_and(|error| error.to_string().contains("the items in 'channel'"));
+            assert_eq!((is_reported, state.folded), if text == good { (false, 2) } else { (true, 0) }, "{text}");
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Which rows of a change log are the same row. Pure.
+//!
+//! Dropped columns and the order of items do not count. A change from before a column was added has null in it, and the same row may
+//! come again with a value. Nothing stored tells that null from one that was sent, so such a log is read in both ways.
+//!
+//! Invariant: the verdict follows from the log's entries alone. If both readings are plausible and differ, it is in doubt.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use arrow::array::{Array, ArrayRef, RecordBatch};
+use arrow::row::{Row, RowConverter, Rows, SortField};
+use holdfast_model::schema::Table;
+
+use super::change_log::{ChangeLog, LogVerdict, LoggedChange};
+use super::latest_rows::ChangeKind;
+
+/// The values of a row, and where it is. Its place does not count in comparisons.
+#[derive(Debug, Clone, Copy)]
+pub struct Placed<V>(V, pub u32);
+
+impl<V: Ord> Ord for Placed<V> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.0.cmp(&other.0)
+    }
+}
+
+impl<V: Ord> PartialOrd for Placed<V> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl<V: Ord> PartialEq for Placed<V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+impl<V: Ord> Eq for Placed<V> {}
+
+pub struct RowEquality {
+    whole: Rows,
+    /// Without added columns. `None`: there are none.
+    original: Option<Rows>,
+    added: Vec<(ArrayRef, Rows)>,
+}
+
+fn comparable<'a>(columns: impl IntoIterator<Item = &'a ArrayRef>) -> Rows {
+    let columns: Vec<ArrayRef> = columns.into_iter().cloned().collect();
+    let fields = columns.iter().map(|column| SortField::new(column.data_type().clone())).collect();
+    let converter = RowConverter::new(fields).expect("columns of tables can be compared");
+    converter.convert_columns(&columns).expect("it was made for them")
+}
+
+/// Equal values get equal numbers.
+fn numbered<V: Ord>(values: impl Iterator<Item = V>) -> Vec<usize> {
+    let mut numbers = BTreeMap::new();
+    values.enumerate().map(|(at, value)| *numbers.entry(value).or_insert(at)).collect()
+}
+
+impl RowEquality {
+    pub fn new(table: &Table, rows: &RecordBatch) -> Self {
+        let mut columns = Vec::new();
+        for (at, column) in table.columns.iter().enumerate().filter(|(_, column)| !column.dropped) {
+            // With versions no row cancels another, so items need not be read.
+            match table.nested.iter().find(|nested| nested.array == at && table.version.is_none()) {
+                Some(nested) => {
+                    columns.extend(nested.comparable(rows).into_iter().map(|it| (it.0 || column.added, it.1)))
+                }
+                None => columns.push((column.added, rows.column(at).clone())),
+            }
+        }
+        let those = |are_added: bool| columns.iter().filter(move |it| it.0 == are_added).map(|it| &it.1);
+        Self {
+            whole: comparable(columns.iter().map(|it| &it.1)),
+            original: those(true).next().map(|_| comparable(those(false))),
+            added: those(true).map(|values| (values.clone(), comparable([values]))).collect(),
+        }
+    }
+
+    pub fn row(&self, place: u32) -> Placed<Row<'_>> {
+        Placed(self.whole.row(place as usize), place)
+    }
+
+    pub fn verdict<'a>(&'a self, log: &ChangeLog<Placed<Row<'a>>>) -> LogVerdict<Placed<Row<'a>>> {
+        let as_stored = log.verdict();
+        let Some(filled) = self.filled(log).map(|log| log.verdict()) else { return as_stored };
+        let row = filled.row.map(|row| self.row(row.1));
+        let (row, is_doubtful) = match log.is_complete() {
+            true => (as_stored.row, row != as_stored.row),
+            false => (row, filled.is_doubtful),
+        };
+        // Earlier releases have counted the doubts of the log as it is stored. Those must be seen to end.
+        LogVerdict { row, is_doubtful: is_doubtful || as_stored.is_doubtful }
+    }
+
+    /// The log as if each column was added just before its first value. `None`: no change is from before that.
+    fn filled(&self, log: &ChangeLog<Placed<Row<'_>>>) -> Option<ChangeLog<Placed<usize>>> {
+        let (original, entries) = (self.original.as_ref()?, log.entries());
+        let places = || entries.iter().map(|entry| entry.values.1 as usize);
+        let added = self.added.iter().filter_map(|(column, values)| {
+            let first = places().position(|place| column.is_valid(place))?;
+            Some((first - usize::from(first > 0 && log.is_replaced(first - 1)), values))
+        });
+        let mut added: Vec<_> = added.collect();
+        added.sort_by_key(|(since, _)| *since);
+        added.last().filter(|(since, _)| *since > 0)?;
+        let weights =
+            Vec::from_iter(entries.iter().map(|it| i32::from(it.kind == ChangeKind::Row) - i32::from(it.cancels)));
+        let mut rows = numbered(places().map(|place| original.row(place)));
+        for (since, values) in added {
+            let wider = numbered(rows.iter().zip(places().map(|place| values.row(place))));
+            rows = with_partners(&rows, &wider, &weights, since);
+        }
+        let entries = entries
+            .iter()
+            .zip(rows)
+            .map(|(it, row)| LoggedChange::new(it.arrival, it.kind, Placed(row, it.values.1), it.cancels));
+        Some(ChangeLog::restore(entries.collect(), log.cut()))
+    }
+}
+
+/// `narrow` and `wide` number the entries' rows without and with a column. Gives `wide`, with each entry before `since` taken for a
+/// later one that differs only in that column: one that cancels out with it, or else the first.
+fn with_partners(narrow: &[usize], wide: &[usize], weights: &[i32], since: usize) -> Vec<usize> {
+    let (mut earlier, mut later) = (vec![0; wide.len()], vec![0; wide.len()]);
+    (0..since).for_each(|at| earlier[wide[at]] += weights[at]);
+    (since..wide.len()).for_each(|at| later[wide[at]] += weights[at]);
+    let partner = |at: usize| {
+        let alike = (since..wide.len()).filter(|other| narrow[*other] == narrow[at]).map(|other| wide[other]);
+        alike.min_by_key(|row| earlier[wide[at]] * later[*row] >= 0).unwrap_or(wide[at])
+    };
+    (0..since).map(partner).chain(wide[since..].iter().copied()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow::array::Int64Array;
+    use holdfast_model::arrival::Moment;
+    use proptest::prelude::*;
+
+    use super::super::change_log::LogCut;
+    use super::*;
+
+    /// The changes that lead through `history` come in `order`. The first `early` of them lose the added column.
+    fn shown(history: &[(i64, Option<i64>)], order: &[usize], early: usize) -> (Option<i64>, bool) {
+        let mut sent = Vec::new();
+        for (arrival, &change) in order.iter().enumerate() {
+            let old = change.checked_sub(1).map(|old| (ChangeKind::OldRow, history[old]));
+            let rows = old.into_iter().chain([(ChangeKind::Row, history[change])]);
+            sent.extend(rows.map(|(kind, row)| (arrival as i64, kind, row.0, row.1.filter(|_| arrival >= early))));
+        }
+        let original: ArrayRef = Arc::new(Int64Array::from_iter_values(sent.iter().map(|it| it.2)));
+        let added: ArrayRef = Arc::new(Int64Array::from_iter(sent.iter().map(|it| it.3)));
+        let rows = RowEquality {
+            whole: comparable([&original, &added]),
+            original: Some(comparable([&original])),
+            added: vec![(added.clone(), comparable([&added]))],
+        };
+        let entries = (0..).zip(&sent).map(|(at, it)| LoggedChange::new(Moment::at(it.0), it.1, rows.row(at), true));
+        let verdict = rows.verdict(&ChangeLog::restore(entries.collect(), LogCut::NONE));
+        (verdict.row.map(|row| sent[row.1 as usize].2), verdict.is_doubtful)
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(3_000))]
+
+        #[test]
+        fn the_last_row_counts_in_any_order_whenever_a_column_is_added(
+            added in prop::collection::vec(prop::option::of(0..2i64), 5),
+            order in Just(Vec::from_iter(0..5usize)).prop_shuffle(),
+            early in 0..5usize,
+        ) {
+            prop_assert_eq!(shown(&Vec::from_iter((0..).zip(added)), &order, early).0, Some(4));
+        }
+
+        #[test]
+        fn nulls_that_were_sent_cause_no_wrong_row_and_in_order_no_doubt(
+            history in prop::collection::vec((0..3i64, prop::option::of(0..2i64)), 5),
+            order in Just(Vec::from_iter(0..5usize)).prop_shuffle(),
+        ) {
+            let (last, (row, is_doubtful)) = (Some(history[4].0), shown(&history, &order, 0));
+            prop_assert_eq!(shown(&history, &[0, 1, 2, 3, 4], 0), (last, false));
+            prop_assert!(row == last || is_doubtful);
+        }
+    }
+}

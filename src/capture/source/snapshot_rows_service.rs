@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use futures::future::OptionFuture;
 use holdfast_model::position::Position;
 use holdfast_tiers::archive::file_service::{Compute, OffThread};
+use tokio::task::JoinHandle;
 
 use super::joining_service::HeldRuns;
 use super::parts_service::CaptureParts;
@@ -50,12 +52,15 @@ pub trait SnapshotConsumer: Send {
     fn take(&mut self, part: SnapshotPart) -> Work<'_, ()>;
 }
 
+type BuiltIndex = (Arc<JoinLayout>, JoinIndex);
+
 pub struct SnapshotRows<'a> {
     parts: &'a CaptureParts,
     /// Those of the snapshot, with all that they inherit from.
     tables: &'a [CapturedTable],
     consumer: &'a mut dyn SnapshotConsumer,
-    joins: BTreeMap<usize, (Arc<JoinLayout>, JoinIndex)>,
+    /// Each stores its last rows while the next ones are read.
+    joins: BTreeMap<usize, JoinHandle<Result<BuiltIndex>>>,
     erased: ErasedOwners,
     last: Position,
 }
@@ -74,7 +79,8 @@ impl<'a> SnapshotRows<'a> {
         for (table, captured) in tables.iter().enumerate() {
             let Some(layout) = JoinLayout::new(captured).map(Arc::new) else { continue };
             let files = parts.join_files().map_err(failure)?;
-            joins.insert(table, (layout.clone(), JoinIndex::new(layout, files, parts.join_limits(), Vec::new())));
+            let index = JoinIndex::new(layout.clone(), files, parts.join_limits(), Vec::new());
+            joins.insert(table, tokio::spawn(async { Ok((layout, index)) }));
         }
         let mut rows = Self { parts, tables, consumer, joins, erased: parts.erased_owners(), last: OPENING_SPAN.to };
         for (table, captured) in tables.iter().enumerate() {
@@ -92,7 +98,6 @@ impl<'a> SnapshotRows<'a> {
         for table in parents_first {
             let run = self.merge_join(table).await?.finish().map_err(failure)?;
             held.0.insert(self.tables[table].table.name.to_string(), Vec::from_iter(run));
-            self.joins.remove(&table);
         }
         Ok(held)
     }
@@ -100,14 +105,17 @@ impl<'a> SnapshotRows<'a> {
     /// Also merges the runs into one, so that the log's first lookups are fast.
     async fn merge_join(&mut self, table: usize) -> Result<JoinRunWriter, WorkError> {
         let (erased, needs_index) = (self.erased.clone(), self.consumer.needs_index());
-        let begin = move |layout: &JoinLayout, index: &mut JoinIndex| {
+        let (layout, mut index) = self.take_index(table).await.map_err(failure)?;
+        let join = layout.join(&erased);
+        let begin = move || {
             index.flush().and_then(|()| index.erase(&erased))?;
-            Ok((MergedEntries::new(&index.runs())?, layout.join(&erased), index.writer()))
+            Ok((MergedEntries::new(&index.runs())?, join, index.writer()))
         };
-        let mut pass = self.work_on(table, begin).await.map_err(failure)?;
+        let (mut pass, mut previous) = (OffThread.run(begin).await.map_err(failure)?, None);
         loop {
             let (settings, partitions, mut to) = (self.parts.settings.clone(), self.parts.partitions, self.last);
-            let next = move |layout: &JoinLayout, _: &mut JoinIndex| {
+            let layout = layout.clone();
+            let next = move || {
                 let ((entries, join, writer), mut out) = (&mut pass, JoinOutput::new(usize::MAX));
                 while let Some(entry) = entries.next_entry()? {
                     if join.scan(entry, &mut to, &mut out) && needs_index {
@@ -117,19 +125,21 @@ impl<'a> SnapshotRows<'a> {
                         break;
                     }
                 }
-                let (joined, unreadable) = out.finish(layout)?;
+                let (joined, unreadable) = out.finish(&layout)?;
                 let rows = joined.cut(layout.table(), partitions, &settings);
                 Ok((SnapshotPart { table, rows, to, fetched: 0, unreadable }, joined, pass))
             };
-            let (part, joined, rest) = self.work_on(table, next).await.map_err(failure)?;
-            (self.last, pass) = (part.to, rest);
+            let taking = OptionFuture::from(previous.map(|part| self.consumer.take(part)));
+            let (next, taken) = futures::join!(OffThread.run(next), taking);
+            taken.transpose()?;
+            let (part, joined, rest) = next.map_err(failure)?;
+            (self.last, pass, previous) = (part.to, rest, Some(part));
             if joined.marks.is_empty() {
                 return Ok(pass.2);
             }
             for heir in self.heirs(table) {
                 self.store(heir, JoinSide::Parent, joined.clone()).await.map_err(failure)?;
             }
-            self.consumer.take(part).await?;
         }
     }
 
@@ -137,20 +147,13 @@ impl<'a> SnapshotRows<'a> {
         self.joins.keys().copied().filter(|heir| self.tables[*heir].inherits_from(&self.tables[parent])).collect()
     }
 
-    async fn work_on<T: Send + 'static>(
-        &mut self,
-        table: usize,
-        work: impl FnOnce(&JoinLayout, &mut JoinIndex) -> Result<T> + Send + 'static,
-    ) -> Result<T> {
-        let mut join = self.joins.remove(&table).context("it was interrupted")?;
-        let (done, join) = OffThread.run(move || (work(&join.0, &mut join.1), join)).await;
-        self.joins.insert(table, join);
-        done
+    async fn take_index(&mut self, table: usize) -> Result<BuiltIndex> {
+        self.joins.remove(&table).context("it was interrupted")?.await?
     }
 
     async fn store(&mut self, table: usize, side: JoinSide, rows: MarkedRows) -> Result<()> {
-        let erased = self.erased.clone();
-        let store = move |layout: &JoinLayout, index: &mut JoinIndex| {
+        let ((layout, mut index), erased) = (self.take_index(table).await?, self.erased.clone());
+        let store = move || {
             let (mut changes, join) = (JoinChanges::default(), layout.join(&erased));
             if side == JoinSide::Parent {
                 layout.add_parents(&rows, &mut changes)?;
@@ -159,9 +162,12 @@ impl<'a> SnapshotRows<'a> {
                 layout.add_children(&rows, &mut changes)?;
                 changes.entries.iter().for_each(|child| index.add(child));
             }
-            index.flush_if_full()
+            index.flush_if_full().map(|()| (layout, index))
         };
-        self.work_on(table, store).await
+        self.joins.insert(table, tokio::spawn(OffThread.run(store)));
+        // The caller's rows may all be there already, and then nothing else lets the task begin.
+        tokio::task::yield_now().await;
+        Ok(())
     }
 
     /// Gives the rows that are complete already.

@@ -44,7 +44,7 @@ pub(crate) fn origin(column: &Column, parent: &Table) -> Result<usize, String> {
     }
 }
 
-/// The parent's key is one column, or one beside its owner. Rows are only joined within one source.
+/// The parent's key is one column, or that and its owner. Rows are only joined within one source.
 fn join(child: &Table, link: usize, parent: &Table) -> Result<Vec<ColumnPair>, String> {
     let key: Vec<usize> = parent.key.iter().copied().filter(|at| Some(*at) != parent.source_column()).collect();
     let owners = ColumnPair { child: child.partition_by, parent: parent.partition_by };

@@ -111,7 +111,7 @@ fn filter(table: &Table, MarkedRows { columns, marks }: &mut MarkedRows) -> Trou
     trouble
 }
 
-/// A row that inherits no owner is nobody's yet. One that lacks a key of its own is wrong.
+/// A null in an inherited owner or key leaves the row out. One in its own makes it unreadable.
 fn check_nulls(table: &Table, MarkedRows { columns, marks }: &mut MarkedRows) -> Result<Trouble> {
     let mut trouble = None;
     for (column, values) in table.columns.iter().zip(columns).filter(|(it, all)| !it.nullable && all.null_count() > 0) {

@@ -188,7 +188,7 @@ impl SourceJoins {
         }
     }
 
-    /// Those of a candidate. Earlier ones are given up.
+    /// The runs as of a checkpoint candidate. Earlier versions are released.
     pub fn runs_at(&mut self, candidate: Position) -> HeldRuns {
         let reached = self.versions.partition_point(|(from, _)| *from <= candidate);
         self.versions.drain(..reached - 1);

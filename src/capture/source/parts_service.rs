@@ -73,7 +73,7 @@ impl CaptureParts {
         self.tables.iter().position(|parent| self.tables[child].inherits_from(parent))
     }
 
-    /// Has a join's index its rows?
+    /// Is it the child or the parent of a join?
     pub fn is_joined(&self, captured: &CapturedTable) -> bool {
         captured.table.inherits() || self.tables.iter().any(|heir| heir.inherits_from(captured))
     }
@@ -105,7 +105,7 @@ impl CaptureParts {
         self.source.snapshot && self.counted.is_some()
     }
 
-    /// The zone of the table's `datetime` values, which carry none. Without a setting it stays what it was.
+    /// The zone of the table's `datetime` values, which carry none. It stays until the source or the table sets another.
     pub fn zone(&self, captured: &CapturedTable) -> Tz {
         let known = self.source.datetime_zone.as_ref().or_else(|| self.known_zones.get(&*captured.table.name));
         known.and_then(|zone| Tz::of_name_with_rules(zone)).unwrap_or(captured.table.zone)

@@ -165,7 +165,7 @@ impl<'a> SnapshotRows<'a> {
             index.flush_if_full().map(|()| (layout, index))
         };
         self.joins.insert(table, tokio::spawn(OffThread.run(store)));
-        // The caller's rows may all be there already, and then nothing else lets the task begin.
+        // The caller never yields while its socket has rows, so the task would start late.
         tokio::task::yield_now().await;
         Ok(())
     }

@@ -184,6 +184,7 @@ mod tests {
         assert_eq!(reader(NumberForm::Usual).decimal(b"1.23457E+11", 14, 2), Err(ValueError::LostDigits));
         assert_eq!(CellReader::text(b"1.23457E+17", true), Err(ValueError::LostDigits));
         assert_eq!(CellReader::text(b"12345e67", true), Ok(&b"12345e67"[..]));
+        assert!(CellReader::text(b"96275881-7254-7140-1725-6879e5027768", true).is_ok());
         assert_eq!(CellReader::text(b"1.23457E+17", false), Ok(&b"1.23457E+17"[..]));
         assert_eq!(reader(NumberForm::Usual).int(b"1.2e1"), Ok(Some(12)));
         for kept in [&b"00123\t"[..], b"\t00123", b"=\"00123\""] {

@@ -127,7 +127,9 @@ pub fn int(text: &[u8]) -> Result<i64, ValueError> {
 pub fn has_lost_digits(text: &[u8]) -> bool {
     const LONG: i64 = 11;
     let Some(at) = text.iter().position(|byte| matches!(byte, b'e' | b'E')) else { return false };
-    let is_number = text[..at].iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b',' | b'-'));
+    // A dash after the first place is no sign: some UUIDs have only digits, dashes and one `e`.
+    let digits = text[..at].strip_prefix(b"-").unwrap_or(&text[..at]);
+    let is_number = digits.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b','));
     at > 0 && is_number && exponent(&text[at + 1..]).is_ok_and(|exponent| exponent >= LONG)
 }
 

@@ -90,8 +90,8 @@ impl<'a> ChangeReader<'_, 'a> {
                 return Ok(());
             }
         };
-        let (key, mut stays) = (self.key_of(new)?, false);
-        if let Some(old) = old {
+        let (key, mut stays) = (self.key_of(new)?, old.is_some_and(|old| self.has_same_key(old, new)));
+        if let Some(old) = old.filter(|_| !stays) {
             let mut old = self.old_key(old)?;
             table.version.iter().for_each(|at| old[*at] = key[*at].clone());
             stays = old == key;
@@ -103,6 +103,13 @@ impl<'a> ChangeReader<'_, 'a> {
         })
     }
 
+    /// False if the texts alone do not show it.
+    fn has_same_key(&self, old: &RawObject<'a>, new: &RawObject<'a>) -> bool {
+        let table = &self.rules.table;
+        let mut columns = table.row_key().chain(table.version).map(|at| &table.columns[at]);
+        !self.may_invent && columns.all(|column| find(old, column) == find(new, column))
+    }
+
     /// `stays`: the row was there before, under the same merchant and key.
     fn upsert(
         &mut self,
@@ -111,8 +118,9 @@ impl<'a> ChangeReader<'_, 'a> {
         rows: &mut Vec<(i64, ColumnValues<'a>)>,
     ) -> Result<(), String> {
         let RowRules { table, format, .. } = self.rules;
-        let is_known =
-            |(_, json): &(&str, RawJson<'_>)| !UNAVAILABLE.contains(&json.raw().trim_matches(['"', '[', ']']));
+        let is_known = |(_, json): &(&str, RawJson<'_>)| {
+            json.raw().len() < UNAVAILABLE[0].len() || !UNAVAILABLE.contains(&json.raw().trim_matches(['"', '[', ']']))
+        };
         let (mut values, mut unchanged) = (vec![ColumnValue::NULL; table.columns.len()], Vec::new());
         for (at, column) in table.columns.iter().enumerate().filter(|(_, column)| !column.dropped) {
             let Some(field) = find(new, column) else {
@@ -197,6 +205,11 @@ impl<'a> ChangeReader<'_, 'a> {
 
 /// A column's field, with its name. If the row has the start of one of its paths, it is read only through those.
 fn find<'r, 'a>(row: &'r RawObject<'a>, column: &'r Column) -> Option<(&'r str, RawJson<'a>)> {
+    if column.from.is_empty()
+        && let Some(json) = row.get(&column.name)
+    {
+        return Some((&column.name, json));
+    }
     let paths = column.from.iter().filter_map(|path| path.split_once('.'));
     let mut paths = paths.filter_map(|(start, rest)| Some((row.get(start)?, rest))).peekable();
     if paths.peek().is_some() {

@@ -262,8 +262,11 @@ impl TopicProgress {
 
 impl TableProgress {
     pub fn topic(&mut self, name: &str) -> &mut TopicProgress {
-        let number = self.topics.len() as u16;
-        self.topics.entry(name.to_owned()).or_insert_with(|| TopicProgress { number, ..TopicProgress::default() })
+        if !self.topics.contains_key(name) {
+            let number = self.topics.len() as u16;
+            self.topics.insert(name.to_owned(), TopicProgress { number, ..TopicProgress::default() });
+        }
+        self.topics.get_mut(name).expect("it is there now")
     }
 
     /// Counts from scratch if the topics have the whole table. Otherwise their messages replace only their own rows.

@@ -120,9 +120,9 @@ impl TopicReader {
 
     /// A key that is no object is the value of the table's only key column.
     fn key_fields<'a>(&self, part: &'a MessagePart<'_>) -> Option<RawObject<'a>> {
-        let (table, json) = (&self.rules.table, RawJson::parse(&part.json)?);
-        json.object().or_else(|| match table.key[..] {
-            [only] => Some(RawObject(vec![(table.columns[only].name.clone().into(), json)])),
+        let table = &self.rules.table;
+        RawObject::parse(&part.json).ok().or_else(|| match table.key[..] {
+            [only] => Some(RawObject(vec![(table.columns[only].name.clone().into(), RawJson::parse(&part.json)?)])),
             _ => None,
         })
     }
@@ -213,6 +213,11 @@ impl TopicReader {
 
     // --- batches ---
 
+    /// Memory of the rows that are not cut yet.
+    pub fn uncut_bytes(&self) -> usize {
+        self.lanes.values().map(|lane| lane.buffer.size().bytes).sum()
+    }
+
     /// The rows that were read. With `all`, partitions without rows get an empty batch, so that a checkpoint can follow.
     pub fn cut(&mut self, all: bool) -> Vec<OutgoingBatch> {
         let mut spans = Vec::new();
@@ -282,7 +287,11 @@ fn mark(topic: &mut TopicProgress, place: MessagePlace, decoded: &DecodedMessage
     if decoded.statement.is_some() {
         return Err("a statement has dropped, renamed or exchanged the table or a part of it");
     }
-    if let Some(origin) = decoded.table.as_ref().map(|name| xxh3_64(name.to_string().as_bytes())) {
+    if let Some(origin) = decoded
+        .table
+        .as_ref()
+        .map(|name| xxh3_64([name.database.as_str(), ".", name.table.as_str()].concat().as_bytes()))
+    {
         topic.has_several_origins |= *topic.origin.get_or_insert(origin) != origin;
     }
     if decoded.truncates && topic.floor.is_none_or(|it| (it.partition, it.offset) != (place.partition, place.offset)) {

@@ -112,9 +112,13 @@ impl<'a> TableFollower<'a> {
                 if !is_stated && (self.has_reached() || instant() >= until) {
                     self.heartbeat().await;
                     is_stated = true;
+                } else {
+                    self.read(&extents).await?;
                 }
-                self.read(&extents).await?;
             }
+            // The next round may move lanes.
+            let batches = lock(&self.reader).cut(false);
+            self.publisher.publish_all(batches).await;
             known.change(self.table, |table| table.trouble = None);
         }
     }
@@ -224,13 +228,14 @@ impl<'a> TableFollower<'a> {
                 registry.supply(&mut decoder, first).await?;
                 lock(&self.reader).decoder = decoder;
             }
-            let batches;
             let (reader, has_registry) = (self.reader.clone(), self.registry.is_some());
-            (batches, messages) =
-                OffThread.run(move || (decode(&mut lock(&reader), &mut messages, has_registry), messages)).await;
-            self.publisher.publish_all(batches).await;
+            messages = OffThread.run(move || decode(&mut lock(&reader), messages, has_registry)).await;
         }
         fetched.reached.iter().for_each(|(name, at, offset)| lock(&self.reader).skip_to(name, *at, *offset));
+        if self.are_rows_due(extents) {
+            let reader = self.reader.clone();
+            self.publisher.publish_all(OffThread.run(move || lock(&reader).cut(false)).await).await;
+        }
         self.report();
         if fetched.is_truncated {
             for topic in lock(&self.reader).progress.topics.values_mut() {
@@ -242,6 +247,17 @@ impl<'a> TableFollower<'a> {
             return Err("a topic no longer has the offset that was to be read".into());
         }
         Ok(())
+    }
+
+    /// A fetch has only a few rows for each lane and partition. So those of a backlog wait for others, until the next heartbeat.
+    fn are_rows_due(&self, extents: &Extents) -> bool {
+        let (settings, reader) = (&self.source.parts.settings, lock(&self.reader));
+        let mut unread = 0;
+        for (name, extent) in extents {
+            let lanes = &reader.progress.topics[name].lanes;
+            unread += extent.offsets.iter().map(|(at, (_, end))| end.saturating_sub(lanes[at].next)).sum::<u64>();
+        }
+        reader.uncut_bytes() > if unread > settings.batch_rows as u64 { settings.batch_bytes.bytes() / 2 } else { 0 }
     }
 
     fn report(&self) {
@@ -301,19 +317,19 @@ impl<'a> TableFollower<'a> {
     }
 }
 
-/// Reads up to a message whose schema has to be fetched.
+/// Reads up to a message whose schema has to be fetched. Gives the rest.
 fn decode(
     reader: &mut TopicReader,
-    messages: &mut std::vec::IntoIter<TopicMessage>,
+    mut messages: std::vec::IntoIter<TopicMessage>,
     has_registry: bool,
-) -> Vec<OutgoingBatch> {
+) -> std::vec::IntoIter<TopicMessage> {
     while let Some(message) =
         messages.as_slice().first().filter(|it| !has_registry || reader.decoder.lacks(it).is_none())
     {
         reader.read(message);
         messages.next();
     }
-    reader.cut(false)
+    messages
 }
 
 /// The checkpoint's progress, if the counted rows are its own. Otherwise a new one.

@@ -16,7 +16,7 @@ use super::decode::avro::AvroSchema;
 use super::decode::field::{FieldForm, ValueUnit};
 use super::decode::json::RawJson;
 use super::decode::value::FieldReader;
-use super::decode::{MessageFormat, TopicMessage};
+use super::decode::{MessageDecoder, MessageFormat, TopicMessage};
 use super::entry::TopicEntry;
 use super::keyed_rows::RowRules;
 use super::progress::TableProgress;
@@ -167,6 +167,18 @@ fn avro_becomes_json_unless_it_is_endless_or_lies_about_lengths() {
 }
 
 #[test]
+fn a_known_schema_is_skipped_only_if_just_a_payload_follows_it() {
+    let mut decoder = MessageDecoder::default();
+    for (field, rest, is_payload) in
+        [("a", "1", true), ("a", r#"{"a":2}"#, true), ("b", "3", true), ("a", r#"{"a":4},"c":5"#, false)]
+    {
+        let text = format!(r#"{{"schema":{{"fields":[{{"field":"{field}"}}]}},"payload":{rest}}}"#);
+        let part = decoder.part(text.as_bytes()).expect("it is JSON");
+        assert_eq!((&*part.json, part.types.contains_key(field)), (if is_payload { rest } else { &text }, is_payload));
+    }
+}
+
+#[test]
 fn a_value_is_read_exactly_or_refused() {
     let read = |format, json, kind: &str, form: Option<FieldForm>, unit| {
         let reader = FieldReader { format, form: form.as_ref(), unit, zone: "Europe/Berlin".parse().expect("a zone") };
@@ -178,6 +190,7 @@ fn a_value_is_read_exactly_or_refused() {
         (r#""gAE=""#, "int", Some(FieldForm::Bits), None, Ok("384")),
         (r#""1234""#, "int", None, Some(ValueUnit::Digits), Ok("1234")),
         (r#""1234""#, "int", None, None, Err("Base64")),
+        ("-1", "int", None, Some(ValueUnit::Unsigned), Err("overflowed")),
         ("1.005", "decimal(9,2)", None, None, Err("more digits")),
         ("1e7", "decimal(9,2)", None, None, Err("can hold")),
         (r#""NaN""#, "double", None, None, Err("can hold")),

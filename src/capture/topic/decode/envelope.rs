@@ -68,8 +68,10 @@ fn of_table<'a>(database: Option<Cow<'_, str>>, table: Option<Cow<'_, str>>) -> 
     DecodedMessage { table, ..DecodedMessage::default() }
 }
 
-pub fn debezium<'a>(message: &RawObject<'a>) -> Decoded<'a> {
-    let source = message.object("source").unwrap_or_default();
+pub const DEBEZIUM_OBJECTS: [&str; 3] = ["source", "before", "after"];
+
+pub fn debezium<'a>(message: &RawObject<'a>, [source, old, new]: [Option<RawObject<'a>>; 3]) -> Decoded<'a> {
+    let (source, new) = (source.unwrap_or_default(), new.ok_or(NO_ROW));
     let mut decoded = of_table(source.text("schema").or_else(|| source.text("db")), source.text("table"));
     decoded.made_us = message.number("ts_us").or_else(|| message.number("ts_ms")?.checked_mul(1_000));
     decoded.may_invent = !matches!(source.text("connector").as_deref(), Some("mysql" | "mariadb"));
@@ -80,7 +82,6 @@ pub fn debezium<'a>(message: &RawObject<'a>) -> Decoded<'a> {
         // The log is followed during an incremental one, so no delete is left out.
         _ => None,
     };
-    let (old, new) = (message.object("before"), message.object("after").ok_or(NO_ROW));
     match message.text("op").as_deref() {
         Some("c" | "r") => decoded.changes.push(MessageChange::Insert(new?)),
         Some("u") => decoded.changes.push(MessageChange::Update { old, new: new? }),

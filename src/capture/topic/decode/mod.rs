@@ -3,13 +3,14 @@
 //! Invariant: what is not understood is an error, never an empty message. Memory is bounded by the message's size.
 
 pub mod avro;
+mod compact_json;
 mod envelope;
 pub mod field;
 pub mod json;
 pub mod value;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,8 @@ use self::json::{RawJson, RawObject};
 const MOST_MESSAGE_BYTES: usize = 16 << 20;
 /// Of the texts of remembered schemas.
 const MOST_SCHEMA_BYTES: usize = 4 << 20;
+/// For keys and values, before and after a migration.
+const MOST_HEADS: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -65,6 +68,8 @@ pub struct MessageDecoder {
     /// Those within messages, by a hash of their text.
     inline: BTreeMap<u64, Arc<FieldTypes>>,
     inline_bytes: usize,
+    /// How the latest of those messages began, up to their payload. A schema is most of a message, and is not parsed again.
+    heads: VecDeque<(String, Arc<FieldTypes>)>,
 }
 
 impl MessageDecoder {
@@ -93,10 +98,19 @@ impl MessageDecoder {
             return Ok(MessagePart { json: json.into(), types: schema.fields.clone() });
         }
         let text = std::str::from_utf8(bytes).map_err(|_| "it is neither JSON nor Avro")?;
+        for (head, types) in &self.heads {
+            if let Some(payload) = text.strip_prefix(head.as_str()).and_then(|it| RawJson::parse(it.strip_suffix('}')?))
+            {
+                return Ok(MessagePart { json: payload.raw().into(), types: types.clone() });
+            }
+        }
         let outer = text.contains("\"payload\"").then(|| RawObject::parse(text).ok()).flatten();
         Ok(match outer.filter(|it| it.0.len() == 2).and_then(|it| it.get("schema").zip(it.get("payload"))) {
             Some((schema, payload)) => {
-                MessagePart { json: payload.raw().into(), types: self.types(schema, of_connect)? }
+                let types = self.types(schema, of_connect)?;
+                self.heads.truncate(MOST_HEADS - 1);
+                self.heads.push_front((format!(r#"{{"schema":{},"payload":"#, schema.raw()), types.clone()));
+                MessagePart { json: payload.raw().into(), types }
             }
             None => MessagePart { json: text.into(), types: Arc::default() },
         })
@@ -107,13 +121,13 @@ impl MessageDecoder {
         format: MessageFormat,
         value: &'a MessagePart<'_>,
     ) -> Result<DecodedMessage<'a>, String> {
-        let object = RawObject::parse(&value.json)?;
+        let (object, children) = RawObject::parse_with(&value.json, envelope::DEBEZIUM_OBJECTS)?;
         let types = match object.get("mysqlType").filter(|_| format == MessageFormat::Canal) {
             Some(declared) => self.types(declared, of_canal)?,
             None => value.types.clone(),
         };
         let decoded = match format {
-            MessageFormat::Debezium => envelope::debezium(&object),
+            MessageFormat::Debezium => envelope::debezium(&object, children),
             MessageFormat::Canal => envelope::canal(&object, !types.is_empty()),
             MessageFormat::Maxwell => envelope::maxwell(&object),
             MessageFormat::Json => envelope::plain(object),

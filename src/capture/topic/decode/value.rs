@@ -66,6 +66,13 @@ impl FieldReader<'_> {
         if json.is_null() {
             return Ok(ColumnValue::NULL);
         }
+        // The most common value needs none of the steps below.
+        if kind == ColumnType::Int
+            && matches!(self.form, None | Some(FieldForm::Plain(_)))
+            && let Ok(number @ 0..) = json.raw().parse::<i64>()
+        {
+            return Ok(ColumnValue::Cell(SourceCell::Int(number)));
+        }
         let text = json.text().ok_or("it is not Unicode")?;
         Ok(ColumnValue::Cell(match kind {
             ColumnType::Text => return self.text(json, text).map(ColumnValue::Text),
@@ -149,7 +156,7 @@ impl FieldReader<'_> {
 
     fn may_be_base64(&self, text: &str) -> bool {
         let is_declared = self.unit == Some(ValueUnit::Digits) && exact_number(text).is_some();
-        self.format == MessageFormat::Debezium && !is_declared && bytes(text).is_ok()
+        self.format == MessageFormat::Debezium && !is_declared && !text.contains('.') && bytes(text).is_ok()
     }
 
     fn double(&self, json: RawJson<'_>, text: &str) -> Result<f64, &'static str> {
@@ -162,7 +169,7 @@ impl FieldReader<'_> {
     }
 
     fn time(&self, text: &str, zone: Tz) -> Result<NaiveDateTime, &'static str> {
-        let time = match exact_number(text) {
+        let time = match text.parse::<i64>().ok().map(|whole| (whole.into(), 0)).or_else(|| exact_number(text)) {
             Some(number) => since_1970(number, self.unit())?,
             None => parsed_time(text).ok_or(NO_TIME)?,
         };
@@ -192,6 +199,9 @@ fn since_1970((digits, scale): (i128, i32), unit: Option<ValueUnit>) -> Result<P
 
 /// The digits at another scale.
 fn scaled((digits, has): (i128, i32), scale: u8) -> Result<i128, &'static str> {
+    if has == i32::from(scale) {
+        return Ok(digits);
+    }
     let factor = 10i128.checked_pow(has.abs_diff(scale.into())).ok_or(NO_NUMBER)?;
     match has <= i32::from(scale) {
         true => digits.checked_mul(factor).ok_or(NO_NUMBER),

@@ -104,6 +104,10 @@ impl<F, N> RunTree<F, N> {
         self.runs_mut().iter_mut().for_each(|run| run.deleted_keys = 0);
     }
 
+    pub fn is_writing(&self, name: &str) -> bool {
+        self.writing.as_ref().is_some_and(|writing| *writing.job.name == *name)
+    }
+
     pub fn is_making(&self, name: &str) -> bool {
         let merging = self.merging.as_ref().map(|(_, making)| making);
         self.writing.iter().chain(merging).any(|making| *making.job.name == *name)

@@ -4,7 +4,7 @@ use arrow::array::{BooleanArray, Date32Array, Decimal128Array, Float64Array};
 
 use super::*;
 use crate::files::run::RunFile;
-use crate::key_index::packed_rows::RowPacker;
+use crate::key_index::packed_rows::{RowPacker, RowUnpacker};
 use crate::key_index::row_key::{KeyColumns, hash};
 use holdfast_tiers::archive::key_filter::KeyFilter;
 
@@ -42,9 +42,9 @@ proptest! {
         let (table, values) = (table_of_all_types(""), Vec::from_iter(values.iter().map(|it| it.map(|it| it >> shift))));
         let rows = rows_of_all_types(&table, &values).slice(from, values.len() - from);
         let bytes = RowPacker::default().encode(&rows);
-        prop_assert_eq!(packed_rows::decode(&table, &bytes), Ok(rows.clone()));
+        prop_assert_eq!(RowUnpacker::default().decode(&table, &bytes), Ok(rows.clone()));
         let wider = table_of_all_types(", f = { type = 'text', added = true }");
-        let mut read = packed_rows::decode(&wider, &bytes).expect("it is whole");
+        let mut read = RowUnpacker::default().decode(&wider, &bytes).expect("it is whole");
         prop_assert_eq!(read.remove_column(7).null_count(), rows.num_rows());
         prop_assert_eq!(read, rows);
     }
@@ -151,7 +151,7 @@ fn a_file_of_an_earlier_release_is_read_and_then_written_again_with_its_index() 
     let mut world = World::new();
     world.count(&growing(0), 0);
     let (table, name) = (world.table(), "orders/0-1-0.latest");
-    let rows = world.key_index.tables["orders"].recent().sorted(&table);
+    let rows = world.key_index.tables["orders"].sorted_recent(&table);
     let (keys, mut bytes) = (KeyColumns::of(&table, &rows).all(50), encode_rows(&rows, Compression::Lz4));
     codec::seal(&mut bytes);
     let filter = KeyFilter::new((0..50).map(|row| hash(keys.get(row))));
@@ -169,5 +169,49 @@ fn a_file_of_an_earlier_release_is_read_and_then_written_again_with_its_index() 
         world.count(&growing(0)[rows.clone()], 100);
         assert_eq!(world.numbers(), [0, 0, 0, rows.len() as u64, 0, 0]);
         world.make_runs(&Arc::default());
+    }
+}
+
+#[test]
+fn ascending_keys_need_no_memory_of_their_own_until_one_comes_again() {
+    let mut world = World::new();
+    [2, 0, 1].into_iter().for_each(|number| world.count(&growing(number), number * 100));
+    let bytes = world.key_index.bytes();
+    // They are on their way into a run. The first row is older than the one there, the second is new.
+    let job = world.key_index.jobs(100, 3_000, (&mut world.names, &Arc::default())).remove(0);
+    world.count(&[(0, 298, None, 2, 1), (0, 300, None, 2, 1)], 247);
+    assert_eq!(world.numbers(), [1, 0, 0, 0, 1, 0]);
+    assert!(world.key_index.bytes() > bytes * 2, "{bytes}");
+    let made = now(run_service::make(&world.store.access(PARTITION, &world.catalog), job.clone()));
+    world.key_index.on_made(100, &job.name, made, BACKOFF);
+    world.count(&Vec::from_iter((0..3).flat_map(growing)), 1_000);
+    assert_eq!(world.numbers(), [0, 0, 0, 150, 0, 0]);
+}
+
+#[test]
+fn a_lookup_outlasts_a_new_run_unless_that_has_one_of_its_keys() {
+    for (written, outcome) in [(1, Some(LookupFor::DeferredRows)), (0, None)] {
+        let mut world = World::with_runs(2);
+        let table = world.table();
+        let mut wanted = WantedRows { table: table.name.clone(), ..WantedRows::default() };
+        let mut upsert = UpsertBatch::new(&table, &batch(&table, &growing(0), 500, None)).expect("it is whole");
+        world.key_index.find_unread(&mut upsert, &mut wanted);
+        world.count(&growing(written), 1_000);
+        let wanted = world.key_index.begin_lookup(wanted, LookupFor::DeferredRows);
+        world.make_runs(&Arc::default());
+        assert_eq!(world.key_index.on_found(100, &table, (&wanted, &FoundRows::default()), BACKOFF), outcome);
+    }
+}
+
+#[test]
+fn a_key_of_two_ints_is_the_same_alone_and_among_all() {
+    let config = "name = 't'\nkey = ['id']\npartition_by = 'shop'\ntime = 'at'\ncolumns = { id = 'int', shop = 'int', at = 'date' }";
+    let table = Table::new(&toml::from_str(config).expect("a table")).expect("it is consistent");
+    let ints = |values: [i64; 2]| Arc::new(Int64Array::from(values.to_vec())) as ArrayRef;
+    let rows = RecordBatch::try_from_iter([("id", ints([-3, 1 << 40])), ("shop", ints([7, -1]))]).expect("two rows");
+    let (columns, mut key) = (KeyColumns::of(&table, &rows), Vec::new());
+    for row in 0..2 {
+        columns.write(row, &mut key);
+        assert_eq!(columns.all(2).get(row), key);
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: rows stay in memory until a run in the store has them. Only runs that follow one another are merged, so the latest one that has
 //! a key has the row that counts.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, Int64Array, RecordBatch, UInt32Array};
@@ -21,9 +21,10 @@ use super::index_cache;
 use super::latest_file::LatestFile;
 use super::latest_rows::{FoundRows, LatestRun, LatestRunJob, RowState, WantedBlock, WantedRows, with_states};
 use super::logged_keys::{self, LoggedKeys};
-use super::recent_rows::{RecentRow, RecentRows};
+use super::recent_rows::{KeySet, RecentRow, RecentRows};
 use super::row_key::KeyHash;
 use super::tally::{ChangeResult, Tally};
+use super::unwritten_rows::UnwrittenRows;
 use super::upsert_batch::{CountedRows, UpsertBatch, rank, version};
 use crate::file_names::FileNames;
 use crate::files::key_share::KeyShare;
@@ -34,14 +35,14 @@ const MEMORY_FACTOR: usize = 4;
 
 #[derive(Debug, Default)]
 pub struct KeyedTable {
-    recent: RecentRows,
+    recent: UnwrittenRows,
     /// All others.
-    pub tree: RunTree<LatestFile, Arc<RecentRows>>,
+    pub tree: RunTree<LatestFile, Arc<UnwrittenRows>>,
     pub deferred: DeferredRows,
     /// What lookups have found for rows that wait: latest rows, keys that no run has, and keys whose runs cannot be read.
     read: RecentRows,
-    absent: HashSet<KeyHash>,
-    unknown: HashSet<KeyHash>,
+    absent: KeySet,
+    unknown: KeySet,
     /// Why some rows are lost.
     pub lost: Option<String>,
     /// For each partition key, how many of its rows are in doubt.
@@ -74,19 +75,16 @@ impl KeyedTable {
         lost: Option<String>,
         doubts: BTreeMap<Key, u64>,
     ) -> Self {
-        Self { recent, tree: RunTree::new(runs), deferred, lost, doubts, ..Self::default() }
+        Self { recent: recent.into(), tree: RunTree::new(runs), deferred, lost, doubts, ..Self::default() }
     }
 
-    /// The rows that are in no run.
-    pub fn recent(&self) -> RecentRows {
-        match self.tree.writing() {
-            None => self.recent.clone(),
-            Some(writing) => {
-                let mut all = (**writing).clone();
-                all.extend(&self.recent);
-                all
-            }
-        }
+    /// The rows that are in no run, as `RecentRows::sorted` gives them.
+    pub fn sorted_recent(&self, table: &Table) -> RecordBatch {
+        let recent = self.recent.sorted(table);
+        let Some(writing) = self.tree.writing() else { return recent };
+        let mut all = RecentRows::of(table, &writing.sorted(table));
+        all.add(table, &recent);
+        all.sorted(table)
     }
 
     pub fn bytes(&self) -> usize {
@@ -97,13 +95,13 @@ impl KeyedTable {
 
     pub fn erase(&mut self, table: &Table, keys: &BTreeSet<Key>) {
         let kept = rows_file::without_keys(table, &self.recent.sorted(table), keys);
-        self.recent = RecentRows::of(table, &kept.expect("it has the table's columns"));
+        self.recent = RecentRows::of(table, &kept.expect("it has the table's columns")).into();
         self.deferred.erase(table, keys);
         self.doubts.retain(|key, _| !keys.contains(key));
     }
 
     pub fn keep_share(&mut self, table: &Table, share: KeyShare) {
-        self.recent = RecentRows::of(table, &share.rows(table, &self.recent.sorted(table)));
+        self.recent = RecentRows::of(table, &share.rows(table, &self.recent.sorted(table))).into();
         let deferred: Vec<_> = self.deferred.batches().map(|rows| share.rows(table, rows)).collect();
         self.deferred = DeferredRows::restore(table, &deferred, BTreeSet::new());
         self.doubts.retain(|key, _| share.has(key));
@@ -113,16 +111,17 @@ impl KeyedTable {
 
     /// What memory has of a key.
     #[inline(always)]
-    fn known(&self, key: KeyHash) -> Option<(Origin, RecentRow)> {
-        let recent = self.recent.get(key).map(|place| (Origin::Recent, place));
-        let written = || Some((Origin::Writing, self.tree.writing()?.get(key)?));
+    fn known(&self, table: &Table, key: KeyHash) -> Option<(Origin, RecentRow)> {
+        let recent = self.recent.by_key(table).get(key).map(|place| (Origin::Recent, place));
+        let written = || Some((Origin::Writing, self.tree.writing()?.by_key(table).get(key)?));
         recent.or_else(written).or_else(|| Some((Origin::Read, self.read.get(key)?)))
     }
 
+    /// `None`: `known` has found nothing there, and it has no logs.
     fn memory(&self, origin: Origin) -> Option<&RecentRows> {
         match origin {
-            Origin::Recent => Some(&self.recent),
-            Origin::Writing => self.tree.writing().map(|writing| &**writing),
+            Origin::Recent => self.recent.if_by_key(),
+            Origin::Writing => self.tree.writing()?.if_by_key(),
             Origin::Read => Some(&self.read),
         }
     }
@@ -137,25 +136,25 @@ impl KeyedTable {
         let Some((first, last)) = batch.keys.bounds() else { return unread };
         // New rows often have higher keys than all before.
         let runs = self.tree.runs().iter().rev().enumerate();
-        let runs: Vec<_> = runs.filter(|(_, run)| !run.overlapping(first, last).is_empty()).collect();
-        if runs.is_empty() {
-            return unread;
-        }
-        for (row, hash) in batch.hashes.iter().enumerate() {
-            let key = batch.keys.get(row);
-            let mut found = runs.iter().filter_map(|&(age, run)| Some((age, run, run.find(key, *hash)?))).peekable();
-            if found.peek().is_none() || self.absent.contains(hash) || self.known(*hash).is_some() {
-                continue;
-            }
-            unread.push(row as u32);
-            for (age, run, (file, bytes)) in found.filter(|_| !self.unknown.contains(hash)) {
-                let block = wanted.blocks.entry((age, file, bytes.start)).or_insert_with(|| {
-                    let file = run.files[file].clone();
-                    WantedBlock { file, bytes, keys: Vec::new() }
-                });
-                block.keys.push((*hash, key.into()));
+        // Run by run, so that its filters stay in the processor's cache.
+        for (age, run) in runs.filter(|(_, run)| !run.overlapping(first, last).is_empty()) {
+            for (row, hash) in batch.hashes.iter().enumerate() {
+                let key = batch.keys.get(row);
+                let Some((file, bytes)) = run.find(key, *hash) else { continue };
+                if self.absent.contains(hash) || self.known(&batch.table, *hash).is_some() {
+                    continue;
+                }
+                unread.push(row as u32);
+                if !self.unknown.contains(hash) {
+                    let block = wanted.blocks.entry((age, file, bytes.start));
+                    let block =
+                        block.or_insert_with(|| WantedBlock { file: run.files[file].clone(), bytes, keys: Vec::new() });
+                    block.keys.push((*hash, key.into()));
+                }
             }
         }
+        unread.sort_unstable();
+        unread.dedup();
         unread
     }
 
@@ -163,12 +162,17 @@ impl KeyedTable {
         if !found.indexes.is_empty() {
             index_cache::add(self.tree.runs_mut(), &found.indexes);
         }
-        found.rows.iter().for_each(|rows| self.read.extend(&RecentRows::of(table, rows)));
-        let unknown: HashSet<KeyHash> = found.unknown.iter().copied().collect();
+        found.rows.iter().for_each(|rows| self.read.add(table, rows));
+        let unknown: KeySet = found.unknown.iter().copied().collect();
         self.absent.extend(wanted.keys().filter(|key| self.read.get(*key).is_none() && !unknown.contains(key)));
         if !found.was_busy() {
             self.unknown.extend(unknown);
         }
+    }
+
+    /// Is this the run of rows that leave memory, and has it none of these keys? Then their lookup stays right.
+    pub fn writes_none_of(&self, run: &str, wanted: &WantedRows) -> bool {
+        self.tree.is_writing(run) && self.memory(Origin::Writing).is_some_and(|rows| !rows.has_any(wanted.keys()))
     }
 
     pub fn forget_read(&mut self) {
@@ -176,6 +180,11 @@ impl KeyedTable {
     }
 
     pub fn apply(&mut self, batch: &UpsertBatch, tally: &mut Tally) -> Vec<CountedRows> {
+        let is_in_runs = self.read.has_any(batch.hashes.iter().copied());
+        if !is_in_runs && self.recent.add_if_new(batch, self.tree.writing().map(Arc::as_ref)) {
+            tally.outcomes.new += batch.keys.len() as u64;
+            return vec![batch.all_rows()];
+        }
         let Some(is_logged) = self.logged_rows(batch) else { return vec![self.replace(batch, tally)] };
         let (plain, logged) = batch.split(&is_logged);
         let keys = is_logged.values().set_indices().map(|row| batch.hashes[row]).collect();
@@ -189,7 +198,7 @@ impl KeyedTable {
         {
             return None;
         }
-        let has_log = |key: KeyHash| Some(self.memory(self.known(key)?.0)?.has_log(key));
+        let has_log = |key: KeyHash| Some(self.memory(self.known(&batch.table, key)?.0)?.has_log(key));
         let is_logged = batch.hashes.iter().map(|key| beginning.contains(key) || has_log(*key) == Some(true));
         Some(BooleanArray::new(is_logged.collect(), None)).filter(|is_logged| is_logged.true_count() > 0)
     }
@@ -202,14 +211,14 @@ impl KeyedTable {
         tally: &mut Tally,
     ) -> CountedRows {
         let with_log = |key: &KeyHash| {
-            let (origin, place) = self.known(*key)?;
+            let (origin, place) = self.known(table, *key)?;
             Some(self.memory(origin)?.with_log(*key, place).map(move |place| (origin, place)))
         };
         let places: Vec<(Origin, RecentRow)> = keys.iter().filter_map(with_log).flatten().collect();
         let known = self.gather(places.iter(), &RecordBatch::new_empty(table.schema.clone()));
         let known = with_states(table, known.columns(), places.iter().map(|(_, place)| (place.state, place.arrival)));
         let LoggedKeys { latest, counted, doubts } = logged_keys::apply(table, (&known, rows), tally);
-        self.recent.add(table, &latest);
+        self.recent.by_key_mut(table).add(table, &latest);
         for (key, is_doubtful) in doubts {
             let count = self.doubts.remove(&key).unwrap_or(0).saturating_add_signed(if is_doubtful { 1 } else { -1 });
             self.doubts.extend((count > 0).then_some((key, count)));
@@ -219,13 +228,14 @@ impl KeyedTable {
 
     /// Of keys without a log, the highest row counts.
     fn replace(&mut self, batch: &UpsertBatch, tally: &mut Tally) -> CountedRows {
-        let (table, number, is_deleted) = (&batch.table, self.recent.next_batch(), batch.deleted());
+        let (table, is_deleted) = (&batch.table, batch.deleted());
+        let number = self.recent.by_key(table).next_batch();
         let (mut counts, mut contests) = (vec![false; batch.hashes.len()], Vec::new());
-        self.recent.reserve(batch.hashes.len());
+        self.recent.by_key_mut(table).reserve(batch.hashes.len());
         for (row, key) in batch.hashes.iter().enumerate() {
             let (deleted, arrival) = (is_deleted(row), batch.arrival(row));
             let (mut wins, mut had_row) = (true, false);
-            if let Some((origin, place)) = self.known(*key) {
+            if let Some((origin, place)) = self.known(table, *key) {
                 let is_here = origin == Origin::Recent && place.batch == number;
                 let known = if is_here { &batch.rows } else { &self.rows(origin)[place.batch as usize] };
                 let known_row = place.row as usize;
@@ -243,7 +253,7 @@ impl KeyedTable {
             }
             if wins {
                 let state = if deleted { RowState::Deleted } else { RowState::Counted };
-                self.recent.set(*key, RecentRow { batch: number, row: row as u32, arrival, state });
+                self.recent.by_key_mut(table).set(*key, RecentRow { batch: number, row: row as u32, arrival, state });
                 counts[row] = !deleted;
             }
             if !had_row {
@@ -251,9 +261,8 @@ impl KeyedTable {
             }
         }
         let difference = self.difference(batch, (counts, &contests), tally);
-        self.recent.push(table, &batch.rows);
-        let all = || CountedRows { rows: batch.rows.clone(), encoded: batch.encoded.clone(), passed_over: Vec::new() };
-        difference.unwrap_or_else(all)
+        self.recent.by_key_mut(table).push(table, &batch.rows);
+        difference.unwrap_or_else(|| batch.all_rows())
     }
 
     /// The rows to count: without those that take the place of equal ones. `None`: all of the batch, since its keys are new.
@@ -282,7 +291,7 @@ impl KeyedTable {
                 tally.repeats(table, &rows, row);
             }
             // A row of this batch has not been counted yet.
-            let replaces = wins && (origin, place.batch) != (Origin::Recent, self.recent.next_batch());
+            let replaces = wins && (origin, place.batch) != (Origin::Recent, self.recent.by_key(table).next_batch());
             let stays = replaces && is_same && counts[row];
             counts[row] &= !stays;
             is_taken_back.push(replaces && !stays);
@@ -304,13 +313,14 @@ impl KeyedTable {
 
     /// The rows at these places. `next`: the batch that recent rows are about to get.
     fn gather<'a>(&self, places: impl Iterator<Item = &'a (Origin, RecentRow)>, next: &RecordBatch) -> RecordBatch {
-        let (mut batches, mut starts) = (Vec::new(), [0; ORIGINS.len()]);
-        for origin in ORIGINS {
-            starts[origin as usize] = batches.len();
-            batches.extend(self.rows(origin).iter().chain((origin == Origin::Recent).then_some(next)));
-        }
+        // Each batch costs time, so only those with such rows take part.
+        let (mut batches, mut numbers) = (Vec::new(), ORIGINS.map(|origin| vec![None; self.rows(origin).len() + 1]));
         let index = |(origin, place): &(Origin, RecentRow)| {
-            (starts[*origin as usize] + place.batch as usize, place.row as usize)
+            let number = numbers[*origin as usize][place.batch as usize].get_or_insert_with(|| {
+                batches.push(self.rows(*origin).get(place.batch as usize).unwrap_or(next));
+                batches.len() - 1
+            });
+            (*number, place.row as usize)
         };
         match places.map(index).collect::<Vec<_>>().as_slice() {
             [] => next.slice(0, 0),

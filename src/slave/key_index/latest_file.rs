@@ -18,8 +18,8 @@ use holdfast_tiers::archive::key_filter::KeyFilter;
 use serde::{Deserialize, Serialize};
 
 use super::latest_rows::{latest_schema, parts};
-use super::packed_rows::{self, RowPacker};
-use super::row_key::{KeyColumns, KeyHash, hash};
+use super::packed_rows::{RowPacker, RowUnpacker};
+use super::row_key::{KeyColumns, KeyHash, hash, is_less};
 use crate::file_names::KEY_FILE;
 use crate::files::run::{Run, RunFile};
 
@@ -113,7 +113,7 @@ impl BlockIndex {
         if !self.filter.may_have(hash) {
             return None;
         }
-        Some(self.block(self.blocks.partition_point(|(first, _)| **first <= *key).checked_sub(1)?))
+        Some(self.block(self.blocks.partition_point(|(first, _)| !is_less(key, first)).checked_sub(1)?))
     }
 
     fn block(&self, number: usize) -> Range<usize> {
@@ -154,13 +154,20 @@ impl LatestFile {
             Some(index) if self.is_outdated() => index.clone(),
             _ => codec::unseal(WHAT, bytes).and_then(|_| BlockIndex::decode(part(self.index_bytes())?))?,
         };
-        (0..index.blocks.len()).map(|it| self.decode_block(table, &bytes.slice_ref(part(index.block(it))?))).collect()
+        let mut unpacker = RowUnpacker::default();
+        let block = |it| self.decode_block(table, &bytes.slice_ref(part(index.block(it))?), &mut unpacker);
+        (0..index.blocks.len()).map(block).collect()
     }
 
-    pub fn decode_block(&self, table: &Table, block: &Bytes) -> Result<RecordBatch, CodecError> {
+    pub fn decode_block(
+        &self,
+        table: &Table,
+        block: &Bytes,
+        unpacker: &mut RowUnpacker,
+    ) -> Result<RecordBatch, CodecError> {
         match self.is_outdated() {
             true => decode_table_rows(table, &latest_schema(table), &block.slice_ref(codec::unseal(WHAT, block)?)),
-            false => packed_rows::decode(table, block),
+            false => unpacker.decode(table, block),
         }
     }
 
@@ -183,8 +190,8 @@ impl Run<LatestFile> {
     /// If the run may have the key: the number of its file, and what to read of that. It is the key's block, or the file's index.
     #[inline]
     pub fn find(&self, key: &[u8], hash: KeyHash) -> Option<(usize, Range<usize>)> {
-        let number = self.files.partition_point(|file| *file.last < *key);
-        let file = self.files.get(number).filter(|file| *file.first <= *key)?;
+        let number = self.files.partition_point(|file| is_less(&file.last, key));
+        let file = self.files.get(number).filter(|file| !is_less(key, &file.first))?;
         Some((number, file.index.as_ref().map_or(Some(file.index_bytes()), |index| index.find(key, hash))?))
     }
 }

@@ -16,8 +16,8 @@ use holdfast_tiers::TierError;
 use holdfast_tiers::archive::FileError;
 
 use super::latest_file::{BlockIndex, LatestFile};
-use super::recent_rows::RecentRows;
 use super::row_key::KeyHash;
+use super::unwritten_rows::UnwrittenRows;
 use crate::files::run::{Run, RunJob};
 
 const ARRIVAL: &str = "_arrival";
@@ -97,8 +97,9 @@ pub(super) fn with_states(
     states: impl Iterator<Item = (RowState, Moment)>,
 ) -> RecordBatch {
     let states = states.map(|(state, moment)| ((moment.turn << STATE_BITS) + state.weight(), moment.as_of));
-    let (states, arrivals): (Vec<i64>, Vec<i64>) = states.unzip();
-    let more = [states, arrivals].map(|values| Arc::new(Int64Array::from(values)) as ArrayRef);
+    let mut more = (Vec::<i64>::with_capacity(rows[0].len()), Vec::<i64>::with_capacity(rows[0].len()));
+    more.extend(states);
+    let more = [more.0, more.1].map(|values| Arc::new(Int64Array::from(values)) as ArrayRef);
     let columns = rows.iter().take(table.columns.len()).cloned().chain(more).collect();
     RecordBatch::try_new(latest_schema(table), columns).expect("columns of the table, and one value each per row")
 }
@@ -134,7 +135,7 @@ pub(super) fn parts(table: &Table, rows: &RecordBatch, size: usize) -> impl Iter
 }
 
 pub type LatestRun = Run<LatestFile>;
-pub type LatestRunJob = RunJob<LatestFile, Arc<RecentRows>>;
+pub type LatestRunJob = RunJob<LatestFile, Arc<UnwrittenRows>>;
 
 /// Keys whose latest rows are to be read.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -2,11 +2,11 @@
 //!
 //! Invariant: a key whose latest run cannot be read is not answered from an earlier one.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::UInt32Array;
-use arrow::compute::take_record_batch;
+use arrow::compute::{concat_batches, take_record_batch};
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_model::schema::Table;
@@ -14,12 +14,16 @@ use holdfast_tiers::archive::FileError;
 use holdfast_tiers::archive::file_service::{Compute, find_table};
 
 use super::latest_file::BlockIndex;
-use super::latest_rows::{FoundRows, WantedBlock, WantedRows};
-use super::row_key::{KeyColumns, KeyHash};
+use super::latest_rows::{FoundRows, WantedBlock, WantedRows, latest_schema};
+use super::packed_rows::RowUnpacker;
+use super::recent_rows::KeySet;
+use super::row_key::KeyColumns;
 use crate::files::access_service::FileAccess;
 
 /// Parts of files that are read at once.
 const READS: usize = 16;
+/// Blocks of a file within so many bytes are one read.
+const READ_BYTES: usize = if cfg!(test) { 500 } else { 128 << 10 };
 /// One lookup gives its partition so many indexes at most, of about 100 KB each.
 const MOST_INDEXES: usize = 128;
 
@@ -31,12 +35,23 @@ type Candidate = (WantedBlock, Option<FileError>);
 struct Search {
     found: FoundRows,
     /// Keys that a later run has, or may have.
-    decided: HashSet<KeyHash>,
+    decided: KeySet,
 }
 
 impl Search {
-    fn add(&mut self, table: &Table, block: &WantedBlock, bytes: Result<Bytes, FileError>) {
-        let decode = |bytes: Bytes| block.file.decode_block(table, &bytes);
+    /// Of a key that several runs have, the first one found is the latest.
+    fn add_all(mut self, table: &Table, read: Vec<(WantedBlock, Result<Bytes, FileError>)>) -> Self {
+        let (before, mut unpacker) = (self.found.rows.len(), RowUnpacker::default());
+        read.into_iter().for_each(|(block, bytes)| self.add(table, &block, bytes, &mut unpacker));
+        // If their texts are too long for one column, they stay as they are.
+        if let Ok(joined) = concat_batches(&latest_schema(table), &self.found.rows[before..]) {
+            self.found.rows.splice(before.., [joined]);
+        }
+        self
+    }
+
+    fn add(&mut self, table: &Table, block: &WantedBlock, bytes: Result<Bytes, FileError>, unpacker: &mut RowUnpacker) {
+        let mut decode = |bytes: Bytes| block.file.decode_block(table, &bytes, unpacker);
         match bytes.and_then(|bytes| decode(bytes).map_err(|error| FileError::unreadable(&block.file.name, error))) {
             Ok(rows) => {
                 let all = KeyColumns::of(table, &rows).all(rows.num_rows());
@@ -65,23 +80,37 @@ pub async fn find(access: &FileAccess<'_, impl Compute>, wanted: &WantedRows) ->
     let mut search = Search::default();
     let mut candidates = candidates(access, wanted, &mut search.found).await.into_iter();
     while !candidates.as_slice().is_empty() {
-        let reads = candidates.by_ref().take(READS).map(|(block, error)| async move {
-            let bytes = if let Some(error) = error { Err(error) } else { read(access, &block).await };
-            (block, bytes)
-        });
-        let (table, read) = (table.clone(), join_all(reads).await);
-        // Of a key that several runs have, the first one found is the latest.
-        let go_on = move || {
-            read.into_iter().for_each(|(block, bytes)| search.add(&table, &block, bytes));
-            search
-        };
-        search = access.compute.run(go_on).await;
+        let groups: Vec<_> = std::iter::from_fn(|| next_neighbours(&mut candidates)).take(READS).collect();
+        let read = join_all(groups.into_iter().map(|group| read_neighbours(access, group))).await;
+        let (table, read) = (table.clone(), read.into_iter().flatten().collect());
+        search = access.compute.run(move || search.add_all(&table, read)).await;
     }
     search.found
 }
 
-async fn read(access: &FileAccess<'_, impl Compute>, part: &WantedBlock) -> Result<Bytes, FileError> {
-    access.read_part(&part.file.name, part.bytes.start as u64..part.bytes.end as u64).await
+/// The next candidate, and those that are read with it.
+fn next_neighbours(candidates: &mut std::vec::IntoIter<Candidate>) -> Option<Vec<Candidate>> {
+    let ((first, _), others) = candidates.as_slice().split_first()?;
+    let is_near = |(it, _): &&Candidate| it.file == first.file && it.bytes.end <= first.bytes.start + READ_BYTES;
+    let count = 1 + others.iter().take_while(is_near).count();
+    Some(candidates.take(count).collect())
+}
+
+/// `group`: blocks of one file, in order; or its index alone, with an error.
+async fn read_neighbours(
+    access: &FileAccess<'_, impl Compute>,
+    group: Vec<Candidate>,
+) -> Vec<(WantedBlock, Result<Bytes, FileError>)> {
+    let (from, to) = (group[0].0.bytes.start, group[group.len() - 1].0.bytes.end);
+    let all = match &group[0] {
+        (_, Some(error)) => Err(error.clone()),
+        (first, None) => access.read_part(&first.file.name, from as u64..to as u64).await,
+    };
+    let with_bytes = |(block, _): Candidate| {
+        let bytes = all.clone().map(|all| all.slice(block.bytes.start - from..block.bytes.end - from));
+        (block, bytes)
+    };
+    group.into_iter().map(with_bytes).collect()
 }
 
 /// Puts blocks in the place of each wanted index, and the index into `found`.
@@ -114,7 +143,7 @@ async fn read_index(
     if part.bytes != part.file.index_bytes() {
         return Ok(None);
     }
-    let bytes = read(access, part).await?;
+    let bytes = access.read_part(&part.file.name, part.bytes.start as u64..part.bytes.end as u64).await?;
     BlockIndex::decode(&bytes).map(Some).map_err(|error| FileError::unreadable(&part.file.name, error))
 }
 

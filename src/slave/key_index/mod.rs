@@ -23,6 +23,7 @@ pub mod row_key;
 pub mod run_merge;
 pub mod run_service;
 mod tally;
+mod unwritten_rows;
 mod upsert_batch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -326,7 +327,9 @@ impl KeyIndex {
         if result.is_ok() {
             // Rows may have left memory: what was read before says nothing of them.
             self.forget_read();
-            self.lookup = None;
+            let holds =
+                |it: &WantedRows| self.tables.get(&it.table).is_some_and(|table| table.writes_none_of(name, it));
+            self.lookup.take_if(|lookup| !holds(&lookup.wanted));
         }
         if let Some(table) = self.tables.values_mut().find(|table| table.tree.is_making(name)) {
             return table.tree.on_made(now_ms, name, result, backoff);
@@ -384,7 +387,7 @@ impl KeyIndex {
         let (mut tables, mut all_deferred, mut doubts) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
         for table in catalog.tables() {
             let Some(keyed) = self.tables.get(&table.name) else { continue };
-            let recent = encode_rows(&keyed.recent().sorted(table), Compression::Lz4);
+            let recent = encode_rows(&keyed.sorted_recent(table), Compression::Lz4);
             let (runs, lost) = (index_cache::for_snapshot(keyed.tree.runs()), keyed.lost.clone());
             tables.push(TableSnapshot { table: table.name.clone(), recent: recent.into(), runs, lost });
             let deferred = keyed.deferred.batches().map(|rows| encode_rows(rows, Compression::Lz4)).collect();

@@ -17,7 +17,7 @@ use holdfast_model::codec::{self, CodecError};
 use holdfast_model::rows::missing_columns;
 use holdfast_model::schema::Table;
 use serde::{Deserialize, Serialize};
-use zstd::bulk::{Compressor, decompress};
+use zstd::bulk::{Compressor, Decompressor};
 
 use super::latest_rows::latest_schema;
 
@@ -122,39 +122,52 @@ impl RowPacker {
     }
 }
 
-/// Gives rows as `latest_schema` describes them.
-pub fn decode(table: &Table, bytes: &[u8]) -> Result<RecordBatch, CodecError> {
-    let (count, packed): (u32, Vec<PackedColumn>) = codec::decode(WHAT, bytes)?;
-    let (schema, misfit) = (latest_schema(table), || CodecError::malformed(WHAT, "its columns are not the table's"));
-    let missing = missing_columns(table, &schema, packed.len()).ok_or_else(misfit)?;
-    let mut packed = packed.into_iter();
-    let columns = schema.fields().iter().enumerate().map(|(column, field)| match missing.contains(&column) {
-        true => Some(new_null_array(field.data_type(), count as usize)),
-        false => unpack(packed.next()?, field.data_type(), count as usize),
-    });
-    let columns = columns.collect::<Option<_>>().ok_or_else(misfit)?;
-    RecordBatch::try_new(schema, columns).map_err(|error| CodecError::malformed(WHAT, error))
-}
+/// Decodes blocks with one decompressor.
+#[derive(Default)]
+pub struct RowUnpacker(Decompressor<'static>);
 
-fn unpack(PackedColumn { validity, values }: PackedColumn, kind: &DataType, count: usize) -> Option<ArrayRef> {
-    let nulls = match validity.len() {
-        0 => None,
-        bytes if bytes * 8 < count => return None,
-        _ => Some(NullBuffer::new(BooleanBuffer::new(validity.into(), 0, count))),
-    };
-    match (&values, kind) {
-        (PackedValues::Numbers(numbers), _) => number_column(numbers.unpack(count)?, kind, nulls),
-        (PackedValues::Decimals { low, high }, DataType::Decimal128(..)) => {
-            let halves = low.unpack(count)?.zip(high.unpack(count)?);
-            let values = halves.map(|(low, high)| (i128::from(high) << 64).wrapping_add(low.into()));
-            Some(Arc::new(Decimal128Array::new(values.collect(), nulls).with_data_type(kind.clone())))
+impl RowUnpacker {
+    /// Gives rows as `latest_schema` describes them.
+    pub fn decode(&mut self, table: &Table, bytes: &[u8]) -> Result<RecordBatch, CodecError> {
+        let (count, packed): (u32, Vec<PackedColumn>) = codec::decode(WHAT, bytes)?;
+        let (schema, misfit) =
+            (latest_schema(table), || CodecError::malformed(WHAT, "its columns are not the table's"));
+        let missing = missing_columns(table, &schema, packed.len()).ok_or_else(misfit)?;
+        let mut packed = packed.into_iter();
+        let columns = schema.fields().iter().enumerate().map(|(column, field)| match missing.contains(&column) {
+            true => Some(new_null_array(field.data_type(), count as usize)),
+            false => self.unpack(packed.next()?, field.data_type(), count as usize),
+        });
+        let columns = columns.collect::<Option<_>>().ok_or_else(misfit)?;
+        RecordBatch::try_new(schema, columns).map_err(|error| CodecError::malformed(WHAT, error))
+    }
+
+    fn unpack(
+        &mut self,
+        PackedColumn { validity, values }: PackedColumn,
+        kind: &DataType,
+        count: usize,
+    ) -> Option<ArrayRef> {
+        let nulls = match validity.len() {
+            0 => None,
+            bytes if bytes * 8 < count => return None,
+            _ => Some(NullBuffer::new(BooleanBuffer::new(validity.into(), 0, count))),
+        };
+        match (&values, kind) {
+            (PackedValues::Numbers(numbers), _) => number_column(numbers.unpack(count)?, kind, nulls),
+            (PackedValues::Decimals { low, high }, DataType::Decimal128(..)) => {
+                let halves = low.unpack(count)?.zip(high.unpack(count)?);
+                let values = halves.map(|(low, high)| (i128::from(high) << 64).wrapping_add(low.into()));
+                Some(Arc::new(Decimal128Array::new(values.collect(), nulls).with_data_type(kind.clone())))
+            }
+            (PackedValues::Texts { lengths, bytes }, DataType::Utf8) => {
+                let lengths: Vec<usize> = lengths.unpack(count)?.map(|length| length as u32 as usize).collect();
+                let texts =
+                    self.0.decompress(bytes, i32::try_from(lengths.iter().sum::<usize>()).ok()? as usize).ok()?;
+                Some(Arc::new(StringArray::try_new(OffsetBuffer::from_lengths(lengths), texts.into(), nulls).ok()?))
+            }
+            _ => None,
         }
-        (PackedValues::Texts { lengths, bytes }, DataType::Utf8) => {
-            let lengths: Vec<usize> = lengths.unpack(count)?.map(|length| length as u32 as usize).collect();
-            let texts = decompress(bytes, i32::try_from(lengths.iter().sum::<usize>()).ok()? as usize).ok()?;
-            Some(Arc::new(StringArray::try_new(OffsetBuffer::from_lengths(lengths), texts.into(), nulls).ok()?))
-        }
-        _ => None,
     }
 }
 

@@ -7,7 +7,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::compute::{concat_batches, interleave_record_batch};
 use hashbrown::hash_table::Entry;
-use hashbrown::{HashMap, HashTable};
+use hashbrown::{HashMap, HashSet, HashTable};
 use holdfast_model::arrival::Moment;
 use holdfast_model::growth::reserve_for;
 use holdfast_model::schema::Table;
@@ -48,6 +48,8 @@ pub struct RecentRow {
     pub state: RowState,
 }
 
+pub type KeySet = HashSet<KeyHash, BuildHasherDefault<Hashed>>;
+
 /// Keys are hashes already.
 #[derive(Debug, Default)]
 pub struct Hashed(u64);
@@ -64,6 +66,13 @@ impl Hasher for Hashed {
     fn write_u128(&mut self, hash: u128) {
         self.0 = hash as u64;
     }
+}
+
+/// The table's columns of these rows, and their memory.
+pub fn kept_columns(table: &Table, rows: &RecordBatch) -> (RecordBatch, usize) {
+    let columns: Vec<ArrayRef> = rows.columns()[..table.columns.len()].to_vec();
+    let bytes: usize = columns.iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or(0)).sum();
+    (RecordBatch::try_new(table.schema.clone(), columns).expect("it has the table's columns"), bytes + BATCH_BYTES)
 }
 
 impl RecentRows {
@@ -87,6 +96,10 @@ impl RecentRows {
     #[inline]
     fn number(&self, key: KeyHash) -> Option<usize> {
         self.numbers.find(key as u64, |at| self.places[*at as usize].0 == key).map(|at| *at as usize)
+    }
+
+    pub fn has_any(&self, mut keys: impl Iterator<Item = KeyHash>) -> bool {
+        !self.is_empty() && keys.any(|key| self.number(key).is_some())
     }
 
     pub fn reserve(&mut self, keys: usize) {
@@ -139,11 +152,9 @@ impl RecentRows {
 
     /// Adds the rows to which places refer. They may have columns beyond the table's.
     pub fn push(&mut self, table: &Table, rows: &RecordBatch) {
-        let columns: Vec<ArrayRef> = rows.columns()[..table.columns.len()].to_vec();
-        let bytes: usize = columns.iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or(0)).sum();
-        self.bytes += bytes + BATCH_BYTES;
+        let (rows, bytes) = kept_columns(table, rows);
+        self.bytes += bytes;
         self.small = if rows.num_rows() < SMALL { self.small + 1 } else { 0 };
-        let rows = RecordBatch::try_new(table.schema.clone(), columns).expect("it has the table's columns");
         self.batches.push(rows);
         if self.small >= JOINED {
             self.join(table);
@@ -203,6 +214,7 @@ impl RecentRows {
     /// Replaces what is known of these keys. `rows`: as `latest_schema` describes them.
     pub fn add(&mut self, table: &Table, rows: &RecordBatch) {
         let (columns, mut key, batch) = (KeyColumns::of(table, rows), Vec::new(), self.next_batch());
+        self.reserve(rows.num_rows());
         for (row, (state, arrival)) in states_of(table, rows).enumerate() {
             columns.write(row, &mut key);
             let key = hash(&key);
@@ -215,17 +227,5 @@ impl RecentRows {
             }
         }
         self.push(table, rows);
-    }
-
-    /// Adds the rows of a later one.
-    pub fn extend(&mut self, later: &Self) {
-        let before = self.next_batch();
-        self.batches.extend(later.batches.iter().cloned());
-        later.places.iter().for_each(|(key, _)| drop(self.logs.remove(key)));
-        self.logs.extend(later.logs.clone());
-        let places = later.places.iter();
-        places.for_each(|(key, place)| self.set(*key, RecentRow { batch: place.batch + before, ..*place }));
-        self.bytes += later.bytes - later.len() * KEY_BYTES;
-        self.small = 0;
     }
 }

@@ -74,7 +74,17 @@ impl<'a> KeyColumns<'a> {
 
     /// The keys of all rows, one after the other.
     pub fn all(&self, rows: usize) -> Keys {
-        let bytes = Vec::with_capacity(rows * self.0.len() * size_of::<i64>());
+        // The most common key: an id, and its merchant.
+        if let [KeyColumn::Int(ids), KeyColumn::Int(owners)] = self.0[..] {
+            let key = |(id, owner): (&i64, &i64)| [(id ^ i64::MIN).to_be_bytes(), (owner ^ i64::MIN).to_be_bytes()];
+            let bytes = Vec::from_iter(ids[..rows].iter().zip(owners).map(key)).into_flattened().into_flattened();
+            return Keys { bytes, ends: (0..rows).map(|row| (row + 1) * size_of::<[i64; 2]>()).collect() };
+        }
+        let size = |column: &KeyColumn<'_>| match column {
+            KeyColumn::Text(texts) => (texts.value_offsets()[rows] - texts.value_offsets()[0]) as usize + 2 * rows,
+            _ => rows * size_of::<i64>(),
+        };
+        let bytes = Vec::with_capacity(self.0.iter().map(size).sum());
         let mut keys = Keys { bytes, ends: Vec::with_capacity(rows) };
         for row in 0..rows {
             self.append(row, &mut keys.bytes);
@@ -107,6 +117,13 @@ pub fn prefix(key: &[u8]) -> u64 {
     u64::from_be_bytes(key.first_chunk().copied().unwrap_or_else(padded))
 }
 
+/// As `<`, mostly without a call.
+#[inline(always)]
+pub fn is_less(one: &[u8], other: &[u8]) -> bool {
+    let (ones, others) = (prefix(one), prefix(other));
+    if ones == others { one < other } else { ones < others }
+}
+
 #[derive(Debug)]
 pub struct Keys {
     bytes: Vec<u8>,
@@ -116,6 +133,10 @@ pub struct Keys {
 impl Keys {
     pub fn len(&self) -> usize {
         self.ends.len()
+    }
+
+    pub fn ascend(&self) -> bool {
+        (1..self.len()).all(|row| is_less(self.get(row - 1), self.get(row)))
     }
 
     /// The least and the greatest.
@@ -136,7 +157,7 @@ impl Keys {
         let (mut from, mut to) = (0, self.len());
         while from < to {
             let middle = from.midpoint(to);
-            if self.get(middle) < key { from = middle + 1 } else { to = middle }
+            if is_less(self.get(middle), key) { from = middle + 1 } else { to = middle }
         }
         from..(from..self.len()).find(|row| self.get(*row) != key).unwrap_or(self.len())
     }

@@ -14,7 +14,7 @@ use holdfast_tiers::archive::rows_file;
 
 use super::latest_file::LatestFile;
 use super::latest_rows::{LatestRun, is_logged, latest_schema, parts};
-use super::row_key::{KeyColumns, Keys};
+use super::row_key::{KeyColumns, Keys, prefix};
 use crate::files::run::RunFile;
 
 /// Rows of one file, about.
@@ -86,11 +86,7 @@ impl RunMerge {
         let bound = open.map(|run| run.keys.get(run.keys.len() - 1).to_vec()).min();
         let mut parts = Vec::new();
         for run in self.runs.iter_mut().filter(|run| !run.is_empty()) {
-            let is_within = |row: usize| bound.as_ref().is_none_or(|bound| run.keys.get(row) <= bound.as_slice());
-            let mut to = run.from;
-            while to < run.rows.num_rows() && is_within(to) {
-                to += 1;
-            }
+            let to = bound.as_ref().map_or(run.keys.len(), |bound| run.keys.find(bound).end.max(run.from));
             parts.push(run.rows.slice(run.from, to - run.from));
             run.from = to;
         }
@@ -107,14 +103,16 @@ impl RunMerge {
     fn latest_of(&self, parts: &[RecordBatch]) -> Result<RecordBatch, ArrowError> {
         let rows = concat_batches(&latest_schema(&self.table), parts)?;
         let keys = KeyColumns::of(&self.table, &rows).all(rows.num_rows());
-        let mut order: Vec<u32> = (0..rows.num_rows() as u32).collect();
+        let key = |row: u32| keys.get(row as usize);
+        let mut order: Vec<(u64, u32)> = (0..rows.num_rows() as u32).map(|row| (prefix(key(row)), row)).collect();
+        let compare =
+            |one: &(u64, u32), other: &(u64, u32)| one.0.cmp(&other.0).then_with(|| key(one.1).cmp(key(other.1)));
         // Stable, so that of equal keys the later row stands last.
-        order.sort_by(|one, other| keys.get(*one as usize).cmp(keys.get(*other as usize)));
-        let same = |one: &u32, other: &u32| keys.get(*one as usize) == keys.get(*other as usize);
+        order.sort_by(compare);
         let is_logged = is_logged(&self.table, &rows);
-        let from = |same: &[u32]| same.iter().rposition(|row| !is_logged(*row as usize)).unwrap_or(0);
-        let latest = order.chunk_by(same).flat_map(|same| &same[from(same)..]).copied();
-        let rows = take_record_batch(&rows, &latest.collect::<UInt32Array>())?;
+        let from = |same: &[(u64, u32)]| same.iter().rposition(|(_, row)| !is_logged(*row as usize)).unwrap_or(0);
+        let latest = order.chunk_by(|one, other| compare(one, other).is_eq()).flat_map(|same| &same[from(same)..]);
+        let rows = take_record_batch(&rows, &UInt32Array::from_iter_values(latest.map(|(_, row)| *row)))?;
         rows_file::without_keys(&self.table, &rows, &self.deleted_keys)
     }
 
@@ -132,13 +130,13 @@ impl RunMerge {
     }
 }
 
-/// Large files that overlap no other. So keys that grow are written twice, and not once more at each level.
+/// Large files that overlap no other. So keys that grow are written once or twice, and not once more at each level.
 fn kept_files(runs: &[LatestRun], deleted_keys: usize) -> Vec<Arc<LatestFile>> {
     let is_alone =
         |it: &LatestFile| runs.iter().map(|run| run.overlapping(&it.first, &it.last).len()).sum::<usize>() == 1;
     let files = runs.iter().filter(|run| run.deleted_keys as usize >= deleted_keys).flat_map(|run| &run.files);
     let mut kept: Vec<_> = files
-        .filter(|file| file.rows as usize >= FILE_ROWS / 2 && !file.is_outdated() && is_alone(file))
+        .filter(|file| file.rows as usize >= FILE_ROWS / 3 && !file.is_outdated() && is_alone(file))
         .cloned()
         .collect();
     kept.sort_unstable_by(|one, other| one.first.cmp(&other.first));

@@ -145,6 +145,16 @@ impl UpsertBatch {
         }
     }
 
+    /// Is each row one to count, which came one after the row before?
+    pub fn has_only_whole_rows_in_turn(&self) -> bool {
+        matches!(self.arrivals, Arrivals::From(_)) && weights(&self.rows).unwrap_or_default().iter().all(|it| *it == 1)
+    }
+
+    /// What to count if all keys are new.
+    pub fn all_rows(&self) -> CountedRows {
+        CountedRows { rows: self.rows.clone(), encoded: self.encoded.clone(), passed_over: Vec::new() }
+    }
+
     /// The same without these rows, and these rows as `latest_schema` describes them.
     pub fn split(&self, is_taken: &BooleanArray) -> (Self, RecordBatch) {
         let weights = weights(&self.rows);

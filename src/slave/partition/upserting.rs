@@ -44,8 +44,9 @@ impl Partition {
     /// For each batch of a chunk its keys, if its rows replace others; `None`: some of those must be looked up first.
     pub(super) fn prepare_upserts(&self, chunk: &Chunk) -> Option<Vec<Option<UpsertBatch>>> {
         let mut wanted = WantedRows::default();
-        let prepared = chunk.batches.iter().map(|it| self.state.upsert_batch(&self.catalog, it, &mut wanted)).collect();
-        wanted.blocks.is_empty().then_some(prepared)
+        let prepare =
+            |it| Some(self.state.upsert_batch(&self.catalog, it, &mut wanted)).filter(|_| wanted.blocks.is_empty());
+        chunk.batches.iter().map(prepare).collect()
     }
 
     /// The latest rows that these chunks need, of one table.

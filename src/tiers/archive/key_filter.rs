@@ -39,7 +39,8 @@ impl KeyFilter {
     #[inline]
     pub fn may_have(&self, key: KeyHash) -> bool {
         let block = self.0.get(self.block(key));
-        block.is_none_or(|block| block.iter().zip(mask(key)).all(|(word, bit)| word & bit != 0))
+        // Without a branch for each word, the processor fetches the blocks of several keys at once.
+        block.is_none_or(|block| block.iter().zip(mask(key)).fold(0, |unset, (word, bit)| unset | (bit & !word)) == 0)
     }
 
     pub fn bytes(&self) -> usize {

@@ -5,9 +5,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::key_bytes::KeyBytes;
 
 /// One of the cluster's `partitions`. mq, gates, kv and slaves all partition rows in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -193,7 +194,7 @@ impl fmt::Display for SourceId {
 /// A value of the partition key (a merchant) in its canonical bytes: a tag, then an int as eight big-endian bytes with
 /// the sign bit flipped (so that byte order is number order), or a text as UTF-8.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Key(#[serde(with = "super::codec::byte_string")] Bytes);
+pub struct Key(KeyBytes);
 
 const INT_TAG: u8 = 1;
 const TEXT_TAG: u8 = 2;
@@ -206,23 +207,16 @@ pub enum KeyValue<'a> {
 }
 
 impl Key {
-    /// Its first bytes. They nearly always decide its order, and are compared faster.
     #[inline]
-    pub fn prefix(&self) -> u128 {
-        let (mut bytes, len) = ([0; 16], self.0.len().min(16));
-        bytes[..len].copy_from_slice(&self.0[..len]);
-        u128::from_be_bytes(bytes)
-    }
-
     pub fn int(value: i64) -> Self {
-        Self(Bytes::copy_from_slice(&int_key(value)))
+        Self(KeyBytes::new(&int_key(value)))
     }
 
     pub fn text(value: &str) -> Self {
         let mut bytes = Vec::with_capacity(value.len() + 1);
         bytes.push(TEXT_TAG);
         bytes.extend_from_slice(value.as_bytes());
-        Self(bytes.into())
+        Self(KeyBytes::new(&bytes))
     }
 
     /// The keys that a person may mean: tables may have the same merchant as a text and as a number.
@@ -231,8 +225,8 @@ impl Key {
     }
 
     /// Takes bytes that `as_bytes` gave; `None` if they are not a key.
-    pub fn from_bytes(bytes: Bytes) -> Option<Self> {
-        let key = Self(bytes);
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let key = Self(KeyBytes::new(bytes));
         let well_formed = match key.0.first() {
             Some(&INT_TAG) => key.0.len() == 9,
             Some(&TEXT_TAG) => std::str::from_utf8(&key.0[1..]).is_ok(),
@@ -241,7 +235,8 @@ impl Key {
         well_formed.then_some(key)
     }
 
-    pub fn as_bytes(&self) -> &Bytes {
+    #[inline]
+    pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
@@ -315,12 +310,12 @@ mod tests {
     fn a_key_gives_back_its_value_and_its_bytes() {
         for value in [0, 1, -1, i64::MIN, i64::MAX] {
             assert_eq!(Key::int(value).value(), KeyValue::Int(value));
-            assert_eq!(Key::from_bytes(Key::int(value).as_bytes().clone()), Some(Key::int(value)));
+            assert_eq!(Key::from_bytes(Key::int(value).as_bytes()), Some(Key::int(value)));
         }
         assert_eq!(Key::text("größe").value(), KeyValue::Text("größe"));
         assert!(Key::int(-5) < Key::int(3));
-        assert_eq!(Key::from_bytes(Bytes::from_static(&[INT_TAG, 0])), None);
-        assert_eq!(Key::from_bytes(Bytes::from_static(&[TEXT_TAG, 0xff])), None);
+        assert_eq!(Key::from_bytes(&[INT_TAG, 0]), None);
+        assert_eq!(Key::from_bytes(&[TEXT_TAG, 0xff]), None);
     }
 
     #[test]

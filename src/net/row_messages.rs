@@ -117,7 +117,7 @@ fn check_span(span: Span) -> Result<(), CodecError> {
 }
 
 pub fn check_key(key: &Key) -> Result<(), CodecError> {
-    ensure(Key::from_bytes(key.as_bytes().clone()).is_some(), "block key", "not a partition key")
+    ensure(Key::from_bytes(key.as_bytes()).is_some(), "block key", "not a partition key")
 }
 
 pub fn check_record(record: &Record) -> Result<(), CodecError> {

@@ -12,6 +12,7 @@ pub mod emission;
 pub mod file_names;
 pub mod files;
 pub mod fold;
+pub mod history_load;
 pub mod key_index;
 pub mod partition;
 #[cfg(test)]

@@ -80,6 +80,9 @@ pub struct Settings {
     /// kv and the embedded sinks start empty after each move of the store. Filled in from `[tiers.mq]`.
     #[serde(skip)]
     pub is_kv_volatile: bool,
+    /// Filled in from `[tiers.hot]`. 0: all.
+    #[serde(skip)]
+    pub hot_keep_days: u32,
 }
 
 impl Settings {
@@ -99,6 +102,7 @@ impl Settings {
     pub fn for_tests() -> Self {
         Self {
             is_kv_volatile: false,
+            hot_keep_days: 0,
             threads: 1,
             mailbox: 64,
             emit_interval: Millis(10),

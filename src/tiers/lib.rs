@@ -34,6 +34,7 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::commit::Commit;
 use holdfast_model::days::Days;
 use holdfast_model::id::{Key, PartitionId, SourceId, Tip};
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::patch::BlockPatch;
 use holdfast_model::quality::Record;
 use holdfast_model::receipt::Receipt;
@@ -103,7 +104,7 @@ pub trait Sink: Send + Sync {
         std::future::ready(Ok(())).boxed()
     }
 
-    /// The bytes that it holds of one partition, if it understands `SinkWrite::omitted`.
+    /// The bytes that it holds of one partition, if that is known.
     fn partition_capacity(&self) -> Option<usize> {
         None
     }
@@ -188,9 +189,6 @@ pub struct SinkWrite {
     /// Metric tables that have begun from scratch with this emission, or are gone: what earlier owners wrote of them counts no more. Only beside a
     /// record. Cold must drop it at once. Other sinks may, since queries ignore their blocks that are too old.
     pub anew: Vec<MetricTableId>,
-    /// Metric tables whose blocks up to this day the record's base leaves out, as if they were evicted. Only beside a record, and only
-    /// to a sink with a `partition_capacity`.
-    pub omitted: Vec<(MetricTableId, Day)>,
     pub record: Option<Record>,
 }
 
@@ -232,6 +230,16 @@ impl SinkRead {
         if let Some(record) = &self.record {
             self.blocks.retain(|(_, block)| block.version >= record.base);
         }
+    }
+
+    /// Makes the days absent that the record omits: blocks of them are outdated. Until then the record has them as gaps.
+    pub fn drop_omitted(&mut self, table: MetricTableId, days: &RangeInclusive<Day>) {
+        let Some((omitted, record)) = self.record.as_deref().and_then(OmittedDays::split_off) else { return };
+        self.blocks.retain(|(name, _)| !omitted.include(name));
+        if let Some(last) = omitted.first_written(table).checked_sub(1) {
+            self.absent.add(*days.start()..=last.min(*days.end()));
+        }
+        self.record = Some(record.into());
     }
 
     /// Does the record vouch for every block that was read?

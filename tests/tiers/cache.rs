@@ -204,26 +204,3 @@ fn i4_reads_are_complete_again_once_an_owner_has_written_everything() {
     assert_eq!((all.blocks.len(), all.is_incomplete(), cache.usage().blocks), (1, false, 1));
     assert!(!read(&cache, Some(&[77_777]), 0..=9).is_incomplete());
 }
-
-#[test]
-fn i1_days_that_a_base_omits_are_absent_until_the_next_base() {
-    let cache = MemoryCache::new(PARTITIONS, 64 << 20);
-    let write = |number, base, omitted| {
-        let (expect, tip) = (wait(cache.head(P0)).unwrap().tip, Tip::new(1, number));
-        let record = Record {
-            version: tip,
-            base: Tip::new(1, base),
-            as_of_ms: 1,
-            missing: vec![],
-            missing_more: 0,
-            unavailable: vec![],
-        };
-        wait(cache.write(P0, SinkWrite { expect, tip, omitted, record: Some(record), ..SinkWrite::default() }))
-            .unwrap();
-        let query = holdfast::tiers::SinkQuery { table: TABLE, keys: None, days: 3..=9 };
-        Vec::from_iter(wait(cache.read(P0, query)).unwrap().absent.ranges())
-    };
-    assert_eq!(write(1, 1, vec![(TABLE, 5)]), [(3, 5)]);
-    assert_eq!(write(2, 1, vec![]), [(3, 5)]);
-    assert_eq!(write(3, 3, vec![]), []);
-}

@@ -116,6 +116,7 @@ impl Comparer {
         let limit = self.reader.settings.deadline.duration();
         let mut read = timeout(limit, self.reader.read_origin(origin, key.partition, query)).await.ok()?.ok()?;
         read.drop_superseded();
+        read.drop_omitted(key.table, &key.days);
         Some(read)
     }
 

@@ -255,7 +255,7 @@ impl PartitionReading {
         self.attempts += 1;
         // An owner answers only for metrics that it has.
         let since = if self.origin == BlockOrigin::State { 0 } else { self.requirement.since };
-        let result = ReadResult::of(answer, ReadRequirement { since, ..self.requirement });
+        let result = ReadResult::of(answer, &self.key, ReadRequirement { since, ..self.requirement });
         if let ReadResult::Uncommitted(read) = &result
             && self.attempts <= settings.settle_tries
             && !read.is_incomplete()
@@ -381,12 +381,13 @@ impl PartitionReading {
 }
 
 impl ReadResult {
-    fn of(answer: Result<SinkRead, TierError>, requirement: ReadRequirement) -> Self {
+    fn of(answer: Result<SinkRead, TierError>, key: &ReadKey, requirement: ReadRequirement) -> Self {
         let mut read = match answer {
             Ok(read) => read,
             Err(error) => return Self::Failed(error.to_string()),
         };
         read.drop_superseded();
+        read.drop_omitted(key.table, &key.days);
         read.blocks.retain(|(_, block)| block.version.epoch >= requirement.since);
         match () {
             () if !read.record.as_ref().is_some_and(|record| requirement.is_shown_by(record)) => Self::Absent,

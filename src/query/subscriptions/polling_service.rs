@@ -86,5 +86,8 @@ async fn newest_record(service: &QueryService, partition: PartitionId) -> Option
 
 async fn record_in(sink: &dyn Sink, service: &QueryService, partition: PartitionId) -> Option<Arc<Record>> {
     let table = service.catalog().metric_tables().first()?.id;
-    sink.read(partition, SinkQuery::record_only(table)).await.ok()?.record
+    let query = SinkQuery::record_only(table);
+    let mut read = sink.read(partition, query.clone()).await.ok()?;
+    read.drop_omitted(table, &query.days);
+    read.record
 }

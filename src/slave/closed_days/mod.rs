@@ -17,6 +17,7 @@ use std::sync::Arc;
 use holdfast_model::block::{BlockKey, Day, MetricTableId};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::id::Key;
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::quality::{LATE_CHANGES_WAIT, Missing};
 use holdfast_runtime::backoff::Backoff;
 use holdfast_tiers::archive::FileError;
@@ -36,7 +37,7 @@ use state_merge::StateMerge;
 use state_runs::{StateReader, StateRun, StateRunJob, WantedStates};
 
 /// Late blocks that are read at once.
-const WANTED_BLOCKS: usize = 256;
+const WANTED_BLOCKS: usize = 4_096;
 /// While their states cannot be read, so many blocks may be late. Then counting waits.
 const MOST_LATE: usize = 1 << 16;
 /// So long an emission waits for late blocks.
@@ -386,26 +387,31 @@ impl ClosedDays {
 
     // --- all blocks ---
 
-    /// The last closed day of each table, if a cache needs more than `bytes` for all blocks. Otherwise nothing.
-    pub fn last_days_if_above(&self, bytes: usize) -> Vec<(MetricTableId, Day)> {
+    /// The closed days of each table, if a cache needs more than `bytes` for all blocks. Otherwise nothing.
+    pub fn days_if_above(&self, bytes: usize) -> OmittedDays {
         let rows: u64 = self.tables.values().flat_map(|tree| tree.runs()).map(StateRun::rows).sum();
-        let last_day = |runs: &[StateRun]| runs.iter().flat_map(|run| &run.files).map(|file| file.days().end - 1).max();
+        let end = |runs: &[StateRun]| runs.iter().flat_map(|run| &run.files).map(|file| file.days().end).max();
         let tables = self.tables.iter().filter(|_| rows * CACHED_ROW_BYTES > bytes as u64);
-        tables.filter_map(|(table, tree)| Some((*table, last_day(tree.runs())?))).collect()
+        tables.filter_map(|(table, tree)| Some((*table, end(tree.runs())?))).collect()
     }
 
     /// Reads all blocks.
     pub fn reader(&self) -> StateReader {
-        self.reader_of(|_, _, _| true)
+        self.reader_without(&OmittedDays::default())
     }
 
-    fn reader_of(&self, is_wanted: impl Fn(MetricTableId, &StateRun, Day) -> bool) -> StateReader {
+    /// Blocks of these days may come, too, but not in their latest state.
+    pub fn reader_without(&self, omitted: &OmittedDays) -> StateReader {
+        self.reader_of(|table, _, days| *days.end() >= omitted.first_written(table))
+    }
+
+    fn reader_of(&self, is_wanted: impl Fn(MetricTableId, &StateRun, &RangeInclusive<Day>) -> bool) -> StateReader {
         let merge = |(table, tree): (&MetricTableId, &RunTree<StateFile, _>)| {
             let pages = |run: &StateRun| -> VecDeque<StatePage> {
                 let files = run.files.iter().filter(|file| !self.lost.contains_key(&file.name));
                 files
                     .flat_map(|file| file.pages())
-                    .filter(|(_, first)| is_wanted(*table, run, *first))
+                    .filter(|(_, days)| is_wanted(*table, run, days))
                     .map(|(page, _)| page)
                     .collect()
             };
@@ -418,8 +424,9 @@ impl ClosedDays {
     /// Reads the blocks that may have something that is not kept any more.
     pub fn reader_of_removed(&self, removals: &Removals) -> StateReader {
         let deleted_keys = removals.keys().len();
-        self.reader_of(|table, run, day| {
-            (run.deleted_keys as usize) < deleted_keys || removals.first_day(table).is_some_and(|first| day < first)
+        self.reader_of(|table, run, days| {
+            (run.deleted_keys as usize) < deleted_keys
+                || removals.first_day(table).is_some_and(|first| *days.start() < first)
         })
     }
 

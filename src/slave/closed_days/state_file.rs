@@ -5,18 +5,21 @@
 //!
 //! Invariant: whoever needs a block reads one page of a file, or none.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hashbrown::HashSet;
 use holdfast_model::block::{Day, MetricTableId};
 use holdfast_tiers::cold::BlockPlace;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::files::run::{Run, RunFile};
 use crate::fold::states::BlockStates;
 
 const PAGE_ROWS: usize = if cfg!(test) { 8 } else { 2_048 };
+const OUTLINE_BYTES: usize = 8 << 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateFile {
@@ -28,6 +31,40 @@ pub struct StateFile {
     pages: Vec<(BlockPlace, u32)>,
     last: BlockPlace,
     bytes: u32,
+    /// Only the owner that wrote the file knows it.
+    #[serde(skip)]
+    outline: Option<Outline>,
+}
+
+/// The days and partition keys of a file, in order. In a load by merchant, each new block lies between those of all earlier files.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Outline {
+    days: Box<[Day]>,
+    key_hashes: Box<[u32]>,
+}
+
+fn key_hash((_, key): &BlockPlace) -> u32 {
+    xxh3_64(key.as_bytes()) as u32
+}
+
+impl Outline {
+    /// `None`: it would take too much memory.
+    fn of(blocks: &[(BlockPlace, u32)]) -> Option<Self> {
+        let days = blocks.chunk_by(|(one, _), (next, _)| one.0 == next.0).map(|same| same[0].0.0).collect();
+        let mut hashes = HashSet::new();
+        blocks.iter().for_each(|(place, _)| _ = hashes.insert(key_hash(place)));
+        let mut outline = Self { days, key_hashes: hashes.into_iter().collect() };
+        outline.key_hashes.sort_unstable();
+        (outline.bytes() <= OUTLINE_BYTES).then_some(outline)
+    }
+
+    fn may_have(&self, place: &BlockPlace) -> bool {
+        self.key_hashes.binary_search(&key_hash(place)).is_ok() && self.days.binary_search(&place.0).is_ok()
+    }
+
+    fn bytes(&self) -> usize {
+        size_of_val(&*self.days) + size_of_val(&*self.key_hashes)
+    }
 }
 
 /// A part of a file.
@@ -70,13 +107,13 @@ impl StateFile {
             pages.extend(page.blocks.first().map(|(first, _)| (first.clone(), bytes.len() as u32)));
             bytes.extend(page.encode());
         }
-        let rows = states.rows.num_rows() as u32;
-        Some((Self { name, table: states.table, rows, pages, last, bytes: bytes.len() as u32 }, bytes.into()))
+        let (rows, outline) = (states.rows.num_rows() as u32, Outline::of(&states.blocks));
+        Some((Self { name, table: states.table, rows, pages, last, bytes: bytes.len() as u32, outline }, bytes.into()))
     }
 
     /// The page that has the block if the file has it.
     fn find(&self, place: &BlockPlace) -> Option<StatePage> {
-        if *place > self.last {
+        if *place > self.last || self.outline.as_ref().is_some_and(|outline| !outline.may_have(place)) {
             return None;
         }
         let after = self.pages.partition_point(|(first, _)| first <= place);
@@ -88,9 +125,10 @@ impl StateFile {
         StatePage { file: self.name.clone(), bytes: self.pages[number].1.into()..to.into() }
     }
 
-    /// All pages, each with its first day.
-    pub fn pages(&self) -> impl Iterator<Item = (StatePage, Day)> {
-        self.pages.iter().enumerate().map(|(number, ((first, _), _))| (self.page(number), *first))
+    /// All pages, each with the days that it may have.
+    pub fn pages(&self) -> impl Iterator<Item = (StatePage, RangeInclusive<Day>)> {
+        let last = |number: usize| self.pages.get(number + 1).map_or(&self.last, |(next, _)| next).0;
+        self.pages.iter().enumerate().map(move |(number, ((first, _), _))| (self.page(number), *first..=last(number)))
     }
 
     pub fn days(&self) -> Range<Day> {
@@ -106,6 +144,6 @@ impl StateFile {
     }
 
     pub fn memory(&self) -> usize {
-        self.pages.len() * (size_of::<(BlockPlace, u32)>() + 48) + 128
+        self.pages.len() * (size_of::<(BlockPlace, u32)>() + 48) + self.outline.as_ref().map_or(0, Outline::bytes) + 128
     }
 }

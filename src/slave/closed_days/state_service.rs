@@ -63,7 +63,10 @@ async fn write(
 ) -> Result<(), FileError> {
     let encode = move |name| {
         let parts: Vec<&BlockStates> = parts.iter().map(|part| &**part).collect();
-        StateFile::encode(name, &BlockStates::join(&parts)?)
+        match parts[..] {
+            [states] => StateFile::encode(name, states),
+            _ => StateFile::encode(name, &BlockStates::join(&parts)?),
+        }
     };
     access.extend_run(run, encode).await
 }
@@ -109,8 +112,9 @@ pub async fn find(
     let (mut found, mut left) = (Vec::new(), wanted.blocks.clone());
     for page in &wanted.pages {
         let states = read_page(access, wanted.table, page).await?;
-        found.push(states.filter(|(place, _)| left.contains(place)));
-        left.retain(|place| !states.blocks.iter().any(|(found, _)| found == place));
+        let states = states.filter(|(place, _)| left.contains(place));
+        states.blocks.iter().for_each(|(place, _)| _ = left.remove(place));
+        found.push(states);
     }
     let mut places: Vec<_> = found
         .iter()

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use holdfast_model::block::{BlockKey, StoredBlock};
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_tiers::SinkWrite;
 
 use super::{InFlight, SinkWriter, WriteOutcome};
@@ -19,6 +20,26 @@ impl SinkWriter {
     /// Is the next emission one of all blocks?
     pub fn lacks_any(&self) -> bool {
         self.lacks_any
+    }
+
+    pub fn omitted(&self) -> &OmittedDays {
+        &self.omitted
+    }
+
+    /// From the next emission on, whose record must say so. Fewer days than before need an emission of all blocks.
+    pub fn omit(&mut self, days: OmittedDays) {
+        assert!(!self.lacks_closed(), "the record of this emission is made");
+        if days != self.omitted {
+            self.omitted = days;
+            self.patches.end_all();
+        }
+    }
+
+    /// Forgets the dirty blocks of omitted days, unless they are to be removed.
+    pub fn drop_omitted(&mut self, has_rows: impl Fn(&BlockKey) -> bool) {
+        if !self.omitted.is_empty() {
+            self.dirty.retain(|name| !self.omitted.include(name) || !has_rows(name));
+        }
     }
 
     /// Does the sink need this block from memory?
@@ -39,7 +60,7 @@ impl SinkWriter {
         flight.lacks_closed = blocks.is_some();
         if let Some(mut blocks) = blocks {
             // Memory has them in a later form.
-            blocks.retain(|(name, _)| !flight.names.contains(name));
+            blocks.retain(|(name, _)| !flight.names.contains(name) && !self.omitted.include(name));
             if blocks.is_empty() {
                 return WriteOutcome::ReadClosed;
             }
@@ -53,6 +74,11 @@ impl SinkWriter {
     /// Changes are written as soon as the sink's pace allows, without regard to the interval.
     pub fn hurry(&mut self) {
         self.pacer.hurry();
+    }
+
+    /// As `EmissionPacer::set_deadline`.
+    pub fn set_deadline(&mut self, at_ms: Option<i64>) {
+        self.pacer.set_deadline(at_ms);
     }
 
     /// Changes are written now, whatever that costs.

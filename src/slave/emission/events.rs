@@ -6,8 +6,9 @@ use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 use holdfast_model::applied::Applied;
-use holdfast_model::block::{BlockKey, Day, MetricTableId};
+use holdfast_model::block::{BlockKey, MetricTableId};
 use holdfast_model::id::Tip;
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::quality::{Missing, Unavailable};
 use holdfast_tiers::{SinkHead, SinkWrite};
 use serde::{Deserialize, Serialize};
@@ -52,8 +53,8 @@ pub struct EmissionInput<'a> {
     pub blocks: Option<&'a HashMap<BlockKey, Option<Bytes>>>,
     /// There are others that are not in memory.
     pub has_closed: bool,
-    /// If not empty, the sink gets this in their place: the last closed day of each table.
-    pub omitted: &'a [(MetricTableId, Day)],
+    /// `blocks` has only what the sink needs, with the rows of neighbours under the first one's name.
+    pub are_joined: bool,
 }
 
 /// How far an owner had written to a sink when its state was saved. The next owner goes on from there.
@@ -67,6 +68,9 @@ pub struct SinkCheckpoint {
     /// Metric tables that have come or gone. What the sink has of them is of an earlier time. Snapshots have them in another place.
     #[serde(skip)]
     pub anew: Vec<MetricTableId>,
+    /// Snapshots have them in another place, too.
+    #[serde(skip)]
+    pub omitted: OmittedDays,
 }
 
 impl SinkCheckpoint {

@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 use holdfast_model::applied::Applied;
 use holdfast_model::block::{BlockKey, MetricTableId};
 use holdfast_model::id::{Epoch, SourceId, Tip};
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::quality::{EMISSION_BITS, Record};
 use holdfast_model::units::Millis;
 use holdfast_runtime::backoff::Retry;
@@ -69,6 +70,8 @@ pub struct SinkWriter {
     /// Blocks that the sink does not have in their present form.
     dirty: BTreeSet<BlockKey>,
     patches: PatchChains,
+    /// Of these days the sink gets only removals, so that nothing of a deleted key stays.
+    omitted: OmittedDays,
     /// Sources of which more was counted than announced.
     unannounced: BTreeSet<SourceId>,
     /// Requests that were announced and need not be remembered any more.
@@ -126,6 +129,7 @@ impl SinkWriter {
             in_flight: InFlight::Nothing,
             dirty: BTreeSet::new(),
             patches: PatchChains::new(usize::MAX),
+            omitted: OmittedDays::default(),
             unannounced: BTreeSet::new(),
             forgotten: BTreeSet::new(),
             waiting_ms: Vec::new(),
@@ -165,7 +169,10 @@ impl SinkWriter {
     /// `withheld`: changes that the sink must not get yet. Later patches cannot skip them.
     pub fn on_settled(&mut self, changed: &[ChangedBlock], withheld: &[ChangedBlock]) {
         withheld.iter().for_each(|block| self.patches.end(&block.name));
-        for ChangedBlock { name, rows, .. } in changed {
+        for ChangedBlock { name, rows, is_empty, .. } in changed {
+            if self.omitted.include(name) && !is_empty {
+                continue;
+            }
             match rows {
                 Some(rows) => self.patches.extend(name, rows),
                 None => self.patches.end(name),
@@ -317,8 +324,10 @@ impl SinkWriter {
             ..SinkWrite::default()
         };
         let is_all = input.blocks.is_some() && std::mem::take(&mut self.lacks_any);
-        let has_closed = is_all && input.has_closed && input.omitted.is_empty();
-        let mut cut = |first| cut(first, &names, &mut self.patches, input.blocks, settings.emit_bytes.bytes());
+        let has_closed = is_all && input.has_closed;
+        let entries = input.blocks.filter(|_| input.are_joined).map(|blocks| blocks.keys().cloned().collect());
+        let entries = entries.as_ref().unwrap_or(&names);
+        let mut cut = |first| cut(first, entries, &mut self.patches, input.blocks, settings.emit_bytes.bytes());
         // What is announced goes first. Closed blocks follow, and then those in memory, with the record.
         let mut rest = if has_closed { cut(SinkWrite::default()) } else { cut(first.clone()) };
         if has_closed {
@@ -345,7 +354,6 @@ impl SinkWriter {
         let last = rest.back_mut().expect("there is at least one write");
         last.record = Some(record.clone());
         last.anew.clone_from(&self.anew);
-        last.omitted.extend(input.omitted.iter().filter(|_| is_all));
         let mut flight = InFlightWrite {
             names,
             announced,
@@ -460,7 +468,7 @@ impl SinkWriter {
 
     pub fn report(&self) -> EmissionReport {
         let dirty_blocks = match &self.in_flight {
-            InFlight::Writing(flight) => self.dirty.union(&flight.names).count(),
+            InFlight::Writing(flight) => flight.names.len() + self.dirty.difference(&flight.names).count(),
             _ => self.dirty.len(),
         };
         EmissionReport {

@@ -56,6 +56,7 @@ pub struct EmissionPacer {
     awaited_quiet: Millis,
     /// When it may begin without regard to the interval.
     affordable_ms: i64,
+    deadline_ms: i64,
     /// When rows were last counted.
     counted_ms: i64,
     /// A caller waits for rows that no emission has taken yet.
@@ -75,6 +76,7 @@ impl EmissionPacer {
             awaited_ms: i64::MAX,
             awaited_quiet: interval,
             affordable_ms: never_ms,
+            deadline_ms: i64::MAX,
             counted_ms: never_ms,
             is_awaited: false,
             share,
@@ -132,6 +134,11 @@ impl EmissionPacer {
         self.due_ms = self.awaited_ms.max(started_ms.saturating_add(patient_ms));
     }
 
+    /// Emissions wait no longer than until then, Unix milliseconds.
+    pub fn set_deadline(&mut self, at_ms: Option<i64>) {
+        self.deadline_ms = at_ms.unwrap_or(i64::MAX);
+    }
+
     /// The next emission waits for nothing.
     pub fn skip_pause(&mut self) {
         self.due_ms = i64::MIN;
@@ -155,7 +162,7 @@ impl EmissionPacer {
                 self.due_ms,
             ),
         };
-        due_ms.min(self.least_pause_ms.max(self.counted_ms.saturating_add(quiet_ms)))
+        due_ms.min(self.least_pause_ms.max(self.counted_ms.saturating_add(quiet_ms))).min(self.deadline_ms)
     }
 }
 

@@ -32,6 +32,7 @@ impl SinkWriter {
     pub fn resume_from(&mut self, checkpoint: Option<SinkCheckpoint>) {
         // They are of an earlier snapshot. In this one they may have left memory, and would be taken for empty.
         self.dirty.clear();
+        self.omitted = checkpoint.as_ref().map(|checkpoint| checkpoint.omitted.clone()).unwrap_or_default();
         self.inherited = checkpoint;
     }
 
@@ -54,7 +55,7 @@ impl SinkWriter {
             }
             dirty.extend(flight.names.iter().cloned());
         }
-        Some(SinkCheckpoint { tip, base, dirty, anew: self.anew.clone() })
+        Some(SinkCheckpoint { tip, base, dirty, anew: self.anew.clone(), omitted: self.omitted.clone() })
     }
 
     pub fn on_sink_head(&mut self, now_ms: i64, result: Result<SinkHead, TierError>, owner: OwnerState<'_>) {

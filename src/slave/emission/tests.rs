@@ -80,7 +80,7 @@ impl Owner {
         let quality = quality(now_ms);
         assert!(self.emission.should_write(now_ms, &quality, false));
         let input = EmissionInput {
-            omitted: &[],
+            are_joined: false,
             applied: &self.state.applied,
             quality: &quality,
             blocks_version: 0,
@@ -355,7 +355,7 @@ fn a_withheld_state_writes_its_reason_and_no_block() {
     let quality = QualityStatement { unavailable: vec![reason.clone()], ..QualityStatement::default() };
     assert!(owner.emission.should_write(10, &quality, false));
     let input = EmissionInput {
-        omitted: &[],
+        are_joined: false,
         applied: &owner.state.applied,
         quality: &quality,
         blocks_version: 0,
@@ -381,7 +381,7 @@ fn i6_requests_that_come_and_go_while_a_sink_is_away_are_not_announced_there() {
     }
     owner.read_head(0, head(Tip::default(), Applied::default()));
     let input = EmissionInput {
-        omitted: &[],
+        are_joined: false,
         applied: &owner.state.applied,
         quality: &QualityStatement::default(),
         blocks_version: 0,

@@ -24,7 +24,7 @@ impl Fold {
     /// All blocks, with the numbers of their rows.
     pub fn sizes(&self) -> impl Iterator<Item = (BlockKey, usize)> {
         self.metrics.iter().flat_map(|fold| &fold.windows).flat_map(|window| {
-            let name = |(day, key): &BlockPlace| BlockKey { table: window.table.id, day: *day, key: key.clone() };
+            let name = |(day, key)| BlockKey { table: window.table.id, day, key };
             window.rows.sizes().map(move |(place, rows)| (name(place), rows))
         })
     }
@@ -50,7 +50,7 @@ impl Fold {
         for place @ (day, key) in places {
             window.large.forget(place);
             let freed = window.rows.take_out(*day, key, groups);
-            freed.iter().for_each(|slot| window.states.iter_mut().for_each(|state| state.clear(*slot)));
+            freed.all().iter().for_each(|slot| window.states.iter_mut().for_each(|state| state.clear(*slot)));
         }
         self.metrics[*metric].shrink(&self.calendar, &mut self.scratch);
     }
@@ -92,8 +92,9 @@ impl MetricFold {
 
     /// Moves all rows together if most of the memory is free. No block may have changed since the last `settle`.
     fn shrink(&mut self, calendar: &Calendar, scratch: &mut Scratch) {
-        let is_sparse = |rows: &MetricRows| rows.capacity() > MANY_SLOTS && rows.len() * USED_PART < rows.capacity();
-        if !self.windows.iter().any(|window| is_sparse(&window.rows)) {
+        let sum =
+            |count: fn(&MetricRows) -> usize| self.windows.iter().map(|window| count(&window.rows)).sum::<usize>();
+        if sum(MetricRows::capacity) <= MANY_SLOTS.max(sum(MetricRows::len) * USED_PART) {
             return;
         }
         let tables = self.windows.iter().map(|window| window.table.clone());

@@ -13,6 +13,7 @@ use holdfast_model::patch::RowChanges;
 use holdfast_model::split_rows::PartEncoder;
 use holdfast_tiers::cold::BlockPlace;
 
+use super::Fold;
 use super::metric_fold::{MetricFold, WindowFold};
 use super::plan::ResultOrigin;
 
@@ -57,7 +58,55 @@ struct Gathered<'a> {
     blocks: Vec<(&'a BlockKey, usize)>,
 }
 
+impl Fold {
+    /// As `encode`, for readers that find blocks by their rows: neighbours stand together under the first one's name. A small block's
+    /// own encoding costs many times its rows. `names` are in order.
+    pub fn encode_joined<'a>(
+        &mut self,
+        names: impl IntoIterator<Item = &'a BlockKey>,
+    ) -> Vec<(BlockKey, Option<Bytes>)> {
+        let (mut encoded, mut names) = (Vec::new(), names.into_iter().peekable());
+        while let Some(table) = names.peek().map(|name| name.table) {
+            let run = std::iter::from_fn(|| names.next_if(|name| name.table == table));
+            match self.windows.get(&table) {
+                Some(&(metric, window)) => self.metrics[metric].encode_joined(window, run, &mut encoded),
+                None => encoded.extend(run.map(|name| (name.clone(), None))),
+            }
+        }
+        encoded
+    }
+
+    /// Is this block in memory?
+    pub fn has(&self, name: &BlockKey) -> bool {
+        let rows = self.windows.get(&name.table).map(|(metric, window)| &self.metrics[*metric].windows[*window].rows);
+        rows.is_some_and(|rows| !rows.slots_of(name.day, &name.key).is_empty())
+    }
+}
+
 impl MetricFold {
+    /// Takes as many of the names as go together.
+    fn encode_joined<'a>(
+        &mut self,
+        window: usize,
+        names: impl Iterator<Item = &'a BlockKey>,
+        encoded: &mut Vec<(BlockKey, Option<Bytes>)>,
+    ) {
+        let (mut slots, mut first) = (Vec::new(), None);
+        for name in names {
+            let before = slots.len();
+            self.windows[window].rows.rows_of(name.day, &name.key, &self.groups, &mut slots);
+            match slots.len() > before {
+                true => first = first.or(Some(name)),
+                false => encoded.push((name.clone(), None)),
+            }
+            if slots.len() >= ENCODED_AT_ONCE {
+                break;
+            }
+        }
+        let rows = || PartEncoder::new(&self.rows(window, &slots)).encode(0..slots.len());
+        encoded.extend(first.map(|name| (name.clone(), Some(rows().into()))));
+    }
+
     /// Builds the columns of many blocks at once and cuts them into blocks afterwards. The number of rows is limited, because an owner that
     /// takes a sink over encodes every block that it has.
     pub(super) fn encode<'a>(

@@ -4,10 +4,9 @@
 //! Invariant: a slot belongs to the one block of its table, day and key; a block with a changed slot is dirty. A slot is freed only when
 //! its values are those of a new one, so freeing loses nothing.
 
-use std::collections::HashMap;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
-use hashbrown::HashTable;
+use hashbrown::{HashMap, HashTable};
 use holdfast_model::block::Day;
 use holdfast_model::id::Key;
 use holdfast_model::window::Calendar;
@@ -82,6 +81,8 @@ pub struct MetricRows {
     last_blocks: Vec<LastBlock>,
     /// By group: its last slot. Most rows fall into the same slot again, which saves the search.
     last_slots: Vec<LastSlot>,
+    /// With the time that it spans.
+    last_day: (Day, Range<i64>),
     dirty: Vec<u32>,
 }
 
@@ -208,13 +209,16 @@ impl MetricRows {
         if (last.from_us..last.to_us).contains(&start_us) {
             return last.block;
         }
-        let day = calendar.day_of(start_us);
+        if !self.last_day.1.contains(&start_us) {
+            let day = calendar.day_of(start_us);
+            self.last_day = (day, calendar.day_start(day)..calendar.day_start(day.saturating_add(1)));
+        }
+        let (day, Range { start: from_us, end: to_us }) = self.last_day;
         let key = groups.key(group);
         let block = match self.names.get(&(day, key.clone())) {
             Some(index) => *index,
             None => self.insert_block(day, key),
         };
-        let (from_us, to_us) = (calendar.day_start(day), calendar.day_start(day.saturating_add(1)));
         self.last_blocks[group as usize] = LastBlock { from_us, to_us, block };
         block
     }
@@ -385,13 +389,13 @@ impl MetricRows {
     }
 
     /// Takes a block out that did not change since the last `settle`; gives its slots. Their aggregate states must be cleared, too.
-    pub fn take_out(&mut self, day: Day, key: &Key, groups: &mut GroupNumbers) -> Vec<u32> {
-        let Some(index) = self.names.remove(&(day, key.clone())) else { return Vec::new() };
+    pub(super) fn take_out(&mut self, day: Day, key: &Key, groups: &mut GroupNumbers) -> SlotOrder {
+        let Some(index) = self.names.remove(&(day, key.clone())) else { return SlotOrder::default() };
         let block = self.blocks[index as usize].take().expect("a named block is there");
         assert!(!block.dirty, "a change would be lost");
         self.free_blocks.push(index);
         block.slots.all().iter().for_each(|slot| self.free_slot(*slot, groups));
-        block.slots.all().to_vec()
+        block.slots
     }
 
     /// What this block had before is in it now.
@@ -407,9 +411,8 @@ impl MetricRows {
     }
 
     /// All blocks with their numbers of slots.
-    pub fn sizes(&self) -> impl Iterator<Item = (&BlockPlace, usize)> {
-        let size = |index: u32| self.blocks[index as usize].as_ref().map_or(0, |block| block.slots.all().len());
-        self.names.iter().map(move |(place, index)| (place, size(*index)))
+    pub fn sizes(&self) -> impl Iterator<Item = (BlockPlace, usize)> {
+        self.blocks.iter().flatten().map(|block| ((block.day, block.key.clone()), block.slots.all().len()))
     }
 
     /// The blocks of these days and keys. `keys` are sorted; `None`: all keys.
@@ -475,13 +478,8 @@ impl MetricRows {
     pub fn bytes(&self) -> usize {
         let slots =
             self.hot.capacity() * (size_of::<HotSlot>() + 8 + 4) + self.entries.capacity() * (size_of::<u32>() + 1);
-        // A name and its block share the key's bytes: about 64 with their header.
         let blocks =
             self.names.capacity() * (size_of::<(Day, Key)>() + 5) + self.blocks.capacity() * size_of::<Block>();
-        slots
-            + blocks
-            + self.last_blocks.capacity() * (size_of::<LastBlock>() + size_of::<LastSlot>())
-            + self.names.len() * 64
-            + self.len() * 4
+        slots + blocks + self.last_blocks.capacity() * (size_of::<LastBlock>() + size_of::<LastSlot>()) + self.len() * 4
     }
 }

@@ -4,9 +4,12 @@
 
 use std::cmp::Ordering;
 
+use smallvec::SmallVec;
+
 #[derive(Debug, Default)]
 pub struct SlotOrder {
-    slots: Vec<u32>,
+    /// Most blocks of a small merchant have one or two.
+    slots: SmallVec<[u32; 4]>,
     /// So many at the start are in order.
     sorted: usize,
 }
@@ -22,7 +25,7 @@ impl SlotOrder {
     }
 
     pub fn retain(&mut self, mut is_kept: impl FnMut(u32) -> bool) {
-        let new = self.slots.split_off(self.sorted);
+        let new: SmallVec<[u32; 4]> = self.slots.drain(self.sorted..).collect();
         self.slots.retain(|slot| is_kept(*slot));
         self.sorted = self.slots.len();
         self.slots.extend(new.into_iter().filter(|slot| is_kept(*slot)));
@@ -30,6 +33,9 @@ impl SlotOrder {
 
     pub fn sort(&mut self, compare: impl Fn(u32, u32) -> Ordering) {
         let mut end = std::mem::replace(&mut self.sorted, self.slots.len());
+        if end == 0 {
+            return self.slots.sort_unstable_by(|one, other| compare(*one, *other));
+        }
         let mut new = self.slots[end..].to_vec();
         new.sort_unstable_by(|one, other| compare(*one, *other));
         // From the back, so that each slot moves once.

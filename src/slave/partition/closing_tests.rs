@@ -5,20 +5,23 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use holdfast_model::batch::Chunk;
-use holdfast_model::block::Day;
+use holdfast_model::block::{Day, StoredBlock};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::id::{Epoch, Key, PartitionId, SourceId, Tip};
+use holdfast_model::rows::{Compression, decode_rows, encode_rows};
 use holdfast_model::units::{ByteSize, Millis};
 use holdfast_tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
 use holdfast_tiers::cold::PartitionFiles;
+use holdfast_tiers::cold::block_rows::find_runs;
 use holdfast_tiers::hot::memory::MemoryHot;
 use holdfast_tiers::kv::{ChunkRead, Head, Snapshot};
-use holdfast_tiers::{Sink, SinkQuery};
+use holdfast_tiers::{Sink, SinkQuery, SinkRead};
 use proptest::prelude::*;
 
 use super::*;
 use crate::closed_days::state_runs::ReadStates;
 use crate::closed_days::state_service;
+use crate::history_load::HistoryLoad;
 use crate::partition::events::{Effect, Input};
 use crate::partition::file_tasks::FileResult;
 use crate::sample::{self, Change, RowName, RowValues, Store, now};
@@ -43,11 +46,12 @@ struct World {
     found: usize,
     /// The most rows that were in memory.
     peak: usize,
+    load: HistoryLoad,
 }
 
 fn settings() -> Settings {
     let cold_interval = Millis(40);
-    Settings { cold_interval, open_days: 0, archive_memory: ByteSize(1_500), ..Settings::for_tests() }
+    Settings { cold_interval, open_days: 0, hot_keep_days: 1, archive_memory: ByteSize(1_500), ..Settings::for_tests() }
 }
 
 impl World {
@@ -64,6 +68,7 @@ impl World {
             closed: 0,
             found: 0,
             peak: 0,
+            load: HistoryLoad::default(),
             catalog,
         };
         world.step(Input::Tick);
@@ -75,6 +80,7 @@ impl World {
         let rows = self.owner.state.fold.rows();
         self.peak = self.peak.max(rows);
         let is_made = matches!(input, Input::File(FileResult::StatesMade(_, Ok(_))));
+        self.owner.follow_load(self.now_ms, &mut self.load);
         self.waiting.extend(self.owner.step(self.now_ms, input));
         self.closed += if is_made { rows.saturating_sub(self.owner.state.fold.rows()) } else { 0 };
     }
@@ -99,7 +105,13 @@ impl World {
                 Input::ChunksRead(Ok(ChunkRead::Next(later)))
             }
             Effect::ReadSinkHead(name) => Input::SinkHead(name, now(self.sinks[name as usize].head(PARTITION))),
-            Effect::Write(name, write) => Input::Written(name, now(self.sinks[name as usize].write(PARTITION, write))),
+            Effect::Write(name, mut write) => {
+                if name == SinkName::Cold {
+                    write.blocks =
+                        write.blocks.iter().flat_map(|(name, block)| self.split(name.table, block)).collect();
+                }
+                Input::Written(name, now(self.sinks[name as usize].write(PARTITION, write)))
+            }
             Effect::CopySnapshot(copy) => Input::SnapshotCopied(Some(copy.made_ms)),
             Effect::PutSnapshot(snapshot) => {
                 self.snapshot = Some(snapshot);
@@ -114,6 +126,39 @@ impl World {
             Effect::Trim { through, before_ms } => Input::Trimmed { through, before_ms },
             _ => return None,
         })
+    }
+
+    /// As cold finds the blocks in an entry.
+    fn split(&self, table: MetricTableId, block: &StoredBlock) -> Vec<(BlockKey, StoredBlock)> {
+        let schema = &self.catalog.counted_tables().find(|it| it.id == table).expect("it is defined").schema;
+        let all = decode_rows(schema, &block.rows).expect("whole rows");
+        let runs = find_runs(&all, self.catalog.calendar()).expect("results").into_iter();
+        runs.map(|run| {
+            let rows = encode_rows(&all.slice(run.rows.start, run.rows.len()), Compression::Plain).into();
+            (BlockKey { table, day: run.place.0, key: run.place.1 }, StoredBlock { version: block.version, rows })
+        })
+        .collect()
+    }
+
+    fn read(&self, sink: SinkName, table: MetricTableId) -> SinkRead {
+        let all = SinkQuery { table, keys: None, days: Day::MIN..=Day::MAX };
+        now(self.sinks[sink as usize].read(PARTITION, all)).expect("it is in memory")
+    }
+
+    /// Does the sink have one of these truths, on the days that it does not omit? `None`: it does not claim that.
+    fn shows_any(&self, sink: SinkName, truths: &[BTreeMap<RowName, RowValues>]) -> Option<bool> {
+        let (mut blocks, mut truths) = (Vec::new(), truths.to_vec());
+        for table in self.catalog.metric_tables() {
+            let mut read = self.read(sink, table.id);
+            read.drop_superseded();
+            read.drop_omitted(table.id, &(Day::MIN..=Day::MAX));
+            read.record.as_ref().filter(|record| record.is_complete() && read.is_covered())?;
+            let is_absent =
+                |name: &RowName| name.0 == table.window && read.absent.contains(self.catalog.calendar().day_of(name.1));
+            truths.iter_mut().for_each(|truth| truth.retain(|name, _| !is_absent(name)));
+            blocks.extend(read.blocks);
+        }
+        Some(truths.contains(&sample::read(&self.catalog, blocks.iter().map(|(name, block)| (name, &block.rows)))))
     }
 
     /// One chunk with these changes comes.
@@ -672,20 +717,88 @@ fn an_empty_cache_gets_the_closed_days_only_if_they_fit_and_is_told_which_it_lac
         world.sinks.iter().for_each(|sink| sink.clear(PARTITION));
         world.restart();
         world.owner.set_cache_capacity(Some(capacity));
-        let mut omitted = BTreeMap::new();
-        while let Some(effect) = world.waiting.front() {
-            if let Effect::Write(_, write) = effect {
-                omitted.extend(write.omitted.clone());
-            }
-            world.run(1);
-        }
-        let cached = world.exact_rows(SinkName::Cache).expect("it has a record");
-        assert_eq!((cached == truth, omitted.is_empty()), (fits, fits));
-        for (window, start_us, ..) in truth.keys().filter(|name| !cached.contains_key(name)) {
-            let table =
-                world.catalog.metric_tables().iter().find(|table| table.window == *window).expect("it is defined");
-            assert!(world.catalog.calendar().day_of(*start_us) <= omitted[&table.id]);
-        }
+        world.run(usize::MAX);
+        assert_eq!(world.exact_rows(SinkName::Cache).as_ref(), fits.then_some(&truth));
+        assert_eq!(world.shows_any(SinkName::Cache, std::slice::from_ref(&truth)), Some(true));
         assert_eq!(world.exact_rows(SinkName::Hot).as_ref(), Some(&truth));
+    }
+}
+
+/// A row of so many days ago.
+fn days_ago(days: i64, merchant: i64) -> Change {
+    Change { at_us: Some((NOW_MS - days * 86_400_000) * 1_000), ..Change::simple(merchant, 5) }
+}
+
+#[test]
+fn a_large_load_of_history_goes_to_cold_alone_and_erasure_still_reaches_what_hot_got_before() {
+    let (mut world, mut all) = (World::new(sample::catalog()), vec![days_ago(30, 2)]);
+    let days = world.catalog.metric_table("gmv_day").expect("it is defined").id;
+    world.push(&all);
+    world.pass(50);
+    // Other partitions load, too.
+    world.load.add(world.now_ms, 1_000_000);
+    all.extend((0..50).flat_map(|day| [days_ago(day, 1), days_ago(day, 2)]));
+    world.push(&all[1..]);
+    (0..20).for_each(|_| world.pass(50));
+    let truth = sample::truth(&world.catalog, &all);
+    assert_eq!(world.exact_rows(SinkName::Cold).as_ref(), Some(&truth));
+    assert_eq!(world.exact_rows(SinkName::Hot), None, "to an earlier release the days are a gap");
+    assert_eq!(world.shows_any(SinkName::Hot, &[truth]), Some(true));
+    assert_eq!(world.read(SinkName::Hot, days).blocks.len(), 1 + 2 * 2);
+
+    world.restart();
+    world.owner.deleted_keys = Arc::new(BTreeSet::from([Key::int(2)]));
+    (0..20).for_each(|_| world.pass(50));
+    let left = world.read(SinkName::Hot, days).blocks.into_iter().map(|(name, _)| name.key);
+    assert_eq!(Vec::from_iter(left), [Key::int(1), Key::int(1)]);
+}
+
+#[test]
+fn a_load_by_merchant_reads_no_closed_day() {
+    let mut world = World::new(sample::catalog());
+    for merchant in 0..10 {
+        world.push(&Vec::from_iter((2..40).map(|day| days_ago(day, merchant))));
+        (0..5).for_each(|_| world.pass(50));
+    }
+    assert_eq!((world.closed, world.found), (10 * 38 * 2, 0));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    #[test]
+    fn i1_sinks_say_which_days_they_lack_though_loads_begin_and_owners_die(
+        steps in prop::collection::vec((0u8..16, any::<u64>()), 1..60),
+    ) {
+        let (mut world, mut all, mut truths) = (World::new(sample::catalog()), Vec::new(), vec![BTreeMap::new()]);
+        for (kind, seed) in steps.into_iter().chain([(0, 1)]) {
+            match kind {
+                0..=5 => {
+                    let new = (0..seed % 9).map(|row| seed >> (row * 5));
+                    let new = Vec::from_iter(new.map(|it| days_ago((it % 7) as i64, (it % 3) as i64)));
+                    world.push(&new);
+                    all.extend(new);
+                    truths.push(sample::truth(&world.catalog, &all));
+                    world.run((seed >> 50) as usize % 30);
+                }
+                6 => _ = world.load.add(world.now_ms, 1_000_000),
+                7 | 8 => {
+                    world.restart();
+                    world.load = HistoryLoad::default();
+                    world.owner.set_cache_capacity([None, Some(100), Some(1 << 20)][(seed % 3) as usize]);
+                }
+                9 => world.sinks[(seed % 3) as usize].clear(PARTITION),
+                10 => world.sinks[(seed % 3) as usize].lose_last_writes(PARTITION, (seed >> 8) as usize % 4),
+                _ => world.pass((seed % 300) as i64),
+            }
+            for sink in SINKS.into_iter().filter(|_| world.waiting.is_empty()) {
+                prop_assert_ne!(world.shows_any(sink, &truths), Some(false), "{:?}", sink);
+            }
+        }
+        (0..40).for_each(|_| world.pass(50));
+        for sink in SINKS {
+            prop_assert_eq!(world.shows_any(sink, &truths[truths.len() - 1..]), Some(true), "{:?}", sink);
+        }
+        prop_assert_eq!(world.exact_rows(SinkName::Cold), truths.pop());
     }
 }

@@ -6,9 +6,10 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
-use holdfast_model::block::BlockKey;
+use holdfast_model::block::{BlockKey, Day};
 use holdfast_model::gap_note::{GapNote, GapReason};
 use holdfast_model::id::BatchKind;
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::position::{Position, Span};
 use holdfast_model::quality::{Missing, Unavailable};
 use holdfast_model::topic_gap::TopicGap;
@@ -126,34 +127,80 @@ impl Partition {
                 effects.push(Effect::ReadSinkHead(name));
             }
         }
+        self.sinks[SinkName::Cold as usize].set_deadline(self.history.load_ends_ms());
         let can_write = names.clone().any(|name| self.sinks[name as usize].can_write(now_ms, is_stopping));
         if !can_write || now_ms < self.commit_awaited_until_ms() {
             return Vec::new();
         }
+        self.omit_history(today);
         self.collect();
         if self.state.closed.hold_emission(now_ms) {
             return Vec::new();
         }
-        let quality = self.quality_statement();
-        let is_due = |name: &SinkName| self.sinks[*name as usize].should_write(now_ms, &quality, is_stopping);
-        let names: Vec<SinkName> = names.filter(is_due).collect();
-        let blocks = self.encode(&names);
-        let (applied, blocks_version, blocks) = (&self.state.applied, self.blocks_version, blocks.as_ref());
-        let has_closed = !self.state.closed.is_empty();
-        for name in &names {
-            // Each restart empties the embedded cache. It must not cost a read of all the years, which would only evict each other.
-            let capacity =
-                self.cache_capacity.filter(|_| *name == SinkName::Cache && self.sinks[*name as usize].lacks_any());
-            let omitted = &capacity.map(|bytes| self.state.closed.last_days_if_above(bytes)).unwrap_or_default();
-            let input = EmissionInput { applied, quality: &quality, blocks_version, blocks, has_closed, omitted };
-            let write = self.sinks[*name as usize].begin(now_ms, input, &self.settings);
-            effects.push(Effect::Write(*name, write));
-            if self.sinks[*name as usize].lacks_closed() {
-                // All blocks of an emission are of one moment.
-                self.closed_readers[*name as usize] = Some(self.state.closed.reader());
+        let (stated, mut due) = (self.quality_statement(), Vec::new());
+        for name in names {
+            let (sink, mut quality) = (&mut self.sinks[name as usize], stated.clone());
+            if !sink.can_write(now_ms, is_stopping) {
+                continue;
+            }
+            quality.missing.extend(sink.omitted().entries(&self.catalog));
+            if sink.should_write(now_ms, &quality, is_stopping) {
+                sink.drop_omitted(|name| self.state.fold.has(name));
+                due.push((name, quality));
             }
         }
-        names
+        self.begin_emissions(now_ms, &due, effects);
+        due.into_iter().map(|(name, _)| name).collect()
+    }
+
+    fn begin_emissions(&mut self, now_ms: i64, due: &[(SinkName, QualityStatement)], effects: &mut Vec<Effect>) {
+        let single = self.encode(due.iter().map(|(name, _)| *name).filter(|name| *name != SinkName::Cold));
+        for (name, quality) in due {
+            let (sink, are_joined, mut joined) = (&mut self.sinks[*name as usize], *name == SinkName::Cold, None);
+            if are_joined {
+                joined = single.is_some().then(|| HashMap::from_iter(self.state.fold.encode_joined(sink.dirty())));
+                self.history.on_emitted_to_cold();
+            }
+            // All blocks of an emission are of one moment.
+            let closed = sink.lacks_any().then(|| self.state.closed.reader_without(sink.omitted()));
+            let input = EmissionInput {
+                applied: &self.state.applied,
+                quality,
+                blocks_version: self.blocks_version,
+                blocks: joined.as_ref().or(single.as_ref()),
+                has_closed: closed.as_ref().is_some_and(|reader| !reader.0.is_empty()),
+                are_joined,
+            };
+            effects.push(Effect::Write(*name, sink.begin(now_ms, input, &self.settings)));
+            self.closed_readers[*name as usize] = closed.filter(|_| sink.lacks_closed());
+        }
+    }
+
+    /// Decides which days hot and the cache do not get.
+    fn omit_history(&mut self, today: Day) {
+        let kept = Some(self.settings.hot_keep_days).filter(|days| *days > 0 && self.has_cold);
+        self.history.set_first_kept(&self.catalog, kept.map(|days| today.saturating_sub_unsigned(days)));
+        for (name, capacity) in [(SinkName::Hot, None), (SinkName::Cache, self.cache_capacity)] {
+            let sink = &self.sinks[name as usize];
+            let is_loading = self.history.load_ends_ms().is_some();
+            if !sink.is_owned() || sink.lacks_closed() || !(sink.lacks_any() || is_loading) {
+                continue;
+            }
+            let mut days: OmittedDays = match capacity {
+                _ if !sink.lacks_any() => sink.omitted().clone(),
+                // Each restart empties the embedded cache. It must not cost a read of all the years, which would only evict each other.
+                Some(bytes) => self.state.closed.days_if_above(bytes),
+                None => sink.omitted().intersection(self.history.days()),
+            };
+            if is_loading {
+                days = days.union(self.history.days());
+            }
+            if days.union(sink.omitted()) != days {
+                self.collect();
+                self.sinks[name as usize].mark_dirty(self.state.whole_blocks());
+            }
+            self.sinks[name as usize].omit(days);
+        }
     }
 
     /// Marks blocks that changed since the last call as dirty in all sinks.
@@ -163,6 +210,7 @@ impl Partition {
             let are_ours = self.sinks.iter().all(SinkWriter::has_written);
             let (changed, withheld) = self.state.settle(&self.catalog, are_ours, self.settings.patch_rows);
             self.sinks.iter_mut().for_each(|sink| sink.on_settled(&changed, &withheld));
+            self.history.on_settled(&changed);
             self.state.journal.note_blocks(changed.iter().chain(&withheld).map(|block| &block.name));
             self.state.journal.close_state((self.epoch, self.blocks_version));
         }
@@ -179,12 +227,11 @@ impl Partition {
     }
 
     /// The blocks that these sinks need whole, each encoded once. `None`: the state is withheld.
-    fn encode(&mut self, names: &[SinkName]) -> Option<HashMap<BlockKey, Option<Bytes>>> {
+    fn encode(&mut self, names: impl Iterator<Item = SinkName>) -> Option<HashMap<BlockKey, Option<Bytes>>> {
         if self.withheld_reason().is_some() {
             return None;
         }
-        let dirty: BTreeSet<_> =
-            names.iter().flat_map(|name| self.sinks[*name as usize].needs_whole()).cloned().collect();
+        let dirty: BTreeSet<_> = names.flat_map(|name| self.sinks[name as usize].needs_whole()).cloned().collect();
         let encoded = self.state.fold.encode(&dirty);
         Some(dirty.into_iter().zip(encoded).collect())
     }

@@ -48,6 +48,7 @@ use super::closed_days::state_runs::StateReader;
 use super::emission::cpu_contention::CpuShare;
 use super::emission::{PendingWork, SinkWriter};
 use super::file_names::FileNames;
+use super::history_load::{HistoryLoad, NewHistory};
 use super::settings::Settings;
 use super::state::AggregateState;
 use chunk_cursor::ChunkCursor;
@@ -124,6 +125,7 @@ pub struct Partition {
     file_names: FileNames,
     knows_orphans: bool,
     closing: Closing,
+    history: NewHistory,
     /// For sinks that get all blocks: what they still need of those that are not in memory.
     closed_readers: [Option<StateReader>; SINKS.len()],
     removal: SinkRemoval,
@@ -187,6 +189,7 @@ impl Partition {
             file_names: FileNames::new(epoch),
             knows_orphans: false,
             closing: Closing::default(),
+            history: NewHistory::default(),
             closed_readers: Default::default(),
             removal: SinkRemoval::default(),
             catalog,
@@ -219,6 +222,11 @@ impl Partition {
 
     pub fn set_cache_capacity(&mut self, bytes: Option<usize>) {
         self.cache_capacity = bytes;
+    }
+
+    /// Before each step. `load`: shared by the partitions of a process.
+    pub fn follow_load(&mut self, now_ms: i64, load: &mut HistoryLoad) {
+        self.history.report(now_ms, load);
     }
 
     pub fn set_has_cold(&mut self, has_cold: bool) {

@@ -113,11 +113,13 @@ pub fn encode(
             let rows = Rows { tables: state.fold.tables(), archive, backfill: state.backfill.clone() };
             let (removed, closed) = (state.fold.removals.removed(), state.closed.snapshot());
             let anew = checkpoints.each_ref().map(|sink| sink.iter().flat_map(|it| it.anew.clone()).collect());
+            let omitted =
+                checkpoints.each_ref().map(|sink| sink.as_ref().map(|it| it.omitted.clone()).unwrap_or_default());
             let publication = UnsentDefinitions { unpublished: state.unpublished.clone(), anew };
             let (uncomputed, erasure) = (state.fold.uncomputed.clone(), state.erasure.clone());
             let pending = Pending { file_days, deferred, uncomputed, erasure };
             let parts = (checkpoints, removed, rows, key_index, closed, body, publication, pending);
-            let parts = (parts, (doubts, &state.receipts), state.fold.zones.snapshot(catalog));
+            let parts = (parts, (doubts, &state.receipts), state.fold.zones.snapshot(catalog), omitted);
             (FORM, compressed(number, &parts).expect("compressing in memory does not fail"))
         }
         Err(reason) => (FORM_WITHHELD, codec::to_bytes(&(reason, body))),

@@ -10,6 +10,7 @@ use holdfast_model::applied::Applied;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::id::SourceId;
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_tiers::SINKS;
 use holdfast_tiers::archive::RowDays;
 use serde::de::DeserializeOwned;
@@ -31,7 +32,9 @@ use crate::state::receipts::Receipts;
 
 /// Grows with every change of the form; frames have a version of their own. The snapshot's number, then `Parts` in their order, compressed
 /// by zstd.
-pub(super) const FORM: u32 = 14;
+pub(super) const FORM: u32 = 15;
+/// Every sink got all days.
+const FORM_WITHOUT_OMISSIONS: u32 = 14;
 /// It had the filters of all keys, since their files had none.
 const FORM_WITH_ALL_FILTERS: u32 = 13;
 /// Time zones had the rules of `zone_rules::FIRST_VERSION`.
@@ -179,7 +182,7 @@ impl Parts {
             FORM_WITHOUT_DOUBTS..=FORM_WITH_ALL_FILTERS => {
                 Self::with_pending(header.form, &unpacked()?, KeyIndexSnapshot::of_earlier)?
             }
-            FORM => Self::with_pending(header.form, &unpacked()?, std::convert::identity)?,
+            FORM_WITHOUT_OMISSIONS..=FORM => Self::with_pending(header.form, &unpacked()?, std::convert::identity)?,
             found => return Err(SnapshotError::Form { found }),
         })
     }
@@ -190,12 +193,20 @@ impl Parts {
         bytes: &[u8],
         convert: fn(K) -> KeyIndexSnapshot,
     ) -> Result<Self, CodecError> {
-        let (parts, (doubts, receipts), zones) = match form {
-            FORM_WITHOUT_DOUBTS => (read(bytes)?, Default::default(), None),
-            FORM_WITHOUT_ZONES => read(bytes).map(|(parts, pushed)| (parts, pushed, None))?,
-            _ => read(bytes).map(|(parts, pushed, zones)| (parts, pushed, Some(zones)))?,
+        let none = <[OmittedDays; SINKS.len()]>::default();
+        let (parts, (doubts, receipts), zones, omitted) = match form {
+            FORM_WITHOUT_DOUBTS => (read(bytes)?, Default::default(), None, none),
+            FORM_WITHOUT_ZONES => read(bytes).map(|(parts, pushed)| (parts, pushed, None, none))?,
+            FORM => read(bytes).map(|(parts, pushed, zones, omitted)| (parts, pushed, Some(zones), omitted))?,
+            _ => read(bytes).map(|(parts, pushed, zones)| (parts, pushed, Some(zones), none))?,
         };
         let (checkpoints, removed, rows, key_index, closed, body, publication, pending) = parts;
+        let mut checkpoints: SinkCheckpoints = checkpoints;
+        for (checkpoint, omitted) in checkpoints.iter_mut().zip(omitted) {
+            if let Some(checkpoint) = checkpoint {
+                checkpoint.omitted = omitted;
+            }
+        }
         let (checkpoints, rows, key_index) = (Ok(checkpoints), Some(rows), convert(key_index));
         Ok(Self { checkpoints, removed, rows, key_index, closed, body, publication, pending, doubts, receipts, zones })
     }

@@ -95,7 +95,13 @@ fn closed_days(aggregates: &AggregateState) -> ClosedDays {
 #[test]
 fn i4_snapshots_of_earlier_releases_are_read() {
     let dirty = [BlockKey { table: MetricTableId(7), day: 20_000, key: Key::int(3) }].into();
-    let checkpoint = SinkCheckpoint { tip: Tip::new(5, 9), base: Tip::new(4, 1), dirty, anew: Vec::new() };
+    let checkpoint = SinkCheckpoint {
+        tip: Tip::new(5, 9),
+        base: Tip::new(4, 1),
+        dirty,
+        anew: Vec::new(),
+        omitted: Default::default(),
+    };
     let before =
         [Ok(SinkCheckpoints::default()), Err("its beginning".to_owned()), Ok([Some(checkpoint.clone()), None, None])];
     let with_cold = Ok([Some(checkpoint.clone()), None, Some(checkpoint)]);

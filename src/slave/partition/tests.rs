@@ -727,7 +727,13 @@ fn i1_an_owner_corrects_the_blocks_that_the_one_before_made_of_batches_in_anothe
         };
         let mut before = counting(0);
         before.step(0, Input::Push(version(1, 0)));
-        let checkpoint = SinkCheckpoint { tip: tip(1), base: tip(1), dirty: BTreeSet::new(), anew: Vec::new() };
+        let checkpoint = SinkCheckpoint {
+            tip: tip(1),
+            base: tip(1),
+            dirty: BTreeSet::new(),
+            anew: Vec::new(),
+            omitted: Default::default(),
+        };
         let checkpoints = Ok(SINKS.map(|_| Some(checkpoint.clone())));
         let state =
             snapshot::encode(&catalog, (1, before.chunk_position()), checkpoints, &before.watermarks, &before.state);

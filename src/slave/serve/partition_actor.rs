@@ -44,6 +44,7 @@ use super::first_rows_service::FirstRowsClient;
 use super::linux_thread::SharedThread;
 use super::result_memory::ResultMemory;
 use super::snapshot_service::{self, SnapshotCopies};
+use crate::history_load::HistoryLoad;
 use crate::partition::Partition;
 use crate::partition::events::{Effect, Input, PartitionReport};
 use crate::partition::phase::PartitionPhase;
@@ -74,6 +75,7 @@ pub struct PartitionParts {
     pub reads: Arc<Semaphore>,
     pub files: FileWorker,
     pub memory: Arc<Mutex<ResultMemory>>,
+    pub load: Arc<Mutex<HistoryLoad>>,
     pub copies: SnapshotCopies,
     pub first_rows: Arc<FirstRowsClient>,
 }
@@ -143,9 +145,11 @@ impl PartitionActor {
         self.core.set_deleted_keys(&deleted_keys, self.parts.partitions);
         self.core.set_has_cold(self.parts.files.has_cold());
         self.core.set_cache_capacity(self.parts.cache.partition_capacity());
+        let now_ms = self.parts.clock.now_ms();
+        self.core.follow_load(now_ms, &mut lock(&self.parts.load));
         let thread_us = || clock::thread_time().as_micros() as i64;
         let had_rows = self.core.first_rows().is_some();
-        for effect in self.core.step_timed(self.parts.clock.now_ms(), input, thread_us) {
+        for effect in self.core.step_timed(now_ms, input, thread_us) {
             self.run(effect, context);
         }
         if let Some(rows) = self.core.first_rows().filter(|_| !had_rows) {

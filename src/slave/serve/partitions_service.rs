@@ -24,6 +24,7 @@ use super::partition_actor::{ObservePartition, PartitionActor, PartitionParts, S
 use super::result_memory::ResultMemory;
 use super::snapshot_service::SnapshotCopies;
 use super::standby_service::WarmStandbys;
+use crate::history_load::HistoryLoad;
 use crate::partition::events::PartitionReport;
 use crate::settings::Settings;
 
@@ -55,6 +56,7 @@ pub struct ComputeTask {
     reads: Arc<Semaphore>,
     files: FileWorker,
     memory: Arc<Mutex<ResultMemory>>,
+    load: Arc<Mutex<HistoryLoad>>,
     copies: SnapshotCopies,
 }
 
@@ -73,6 +75,7 @@ impl ComputeTask {
             reads: Arc::new(Semaphore::new(permits as usize)),
             files: FileWorker::start(parts.files.clone(), parts.directories.clone(), threads.into()),
             memory: Arc::new(Mutex::new(ResultMemory::new(results_memory))),
+            load: Arc::default(),
             copies: SnapshotCopies::new(parts.files.cold.clone()),
             parts,
         };
@@ -107,6 +110,7 @@ impl PartitionTask for ComputeTask {
             reads: self.reads.clone(),
             files: self.files.clone(),
             memory: self.memory.clone(),
+            load: self.load.clone(),
             copies: self.copies.clone(),
             first_rows: self.parts.first_rows.clone(),
         };

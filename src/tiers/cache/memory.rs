@@ -60,8 +60,6 @@ struct Partition {
     lost_version: Option<Tip>,
     /// The `base` of the last record.
     base: Tip,
-    /// The last day of each table that this base has left out.
-    omitted: BTreeMap<MetricTableId, Day>,
 }
 
 #[derive(Debug, Default)]
@@ -167,9 +165,6 @@ impl MemoryCache {
             if let Some(record) = &sink_write.record {
                 partition.drop_obsolete(record.base);
             }
-            for (table, day) in sink_write.omitted {
-                partition.omitted.entry(table).and_modify(|last| *last = day.max(*last)).or_insert(day);
-            }
             partition.state.accept(sink_write.tip, sink_write.record, &sink_write.forget);
             partition.limit_directory(self.directory_limit());
             self.publish_sizes(cell, &partition);
@@ -254,9 +249,6 @@ impl Partition {
             // Some days were dropped, so any day that is not listed may have had blocks.
             found.absent.add_others(&query.days, self.days_in(query).map(|(day, _)| day));
         }
-        if let Some(last) = self.omitted.get(&query.table).filter(|_| query.keys.as_deref() != Some(&[])) {
-            found.absent.add(*query.days.start()..=*last.min(query.days.end()));
-        }
         found
     }
 
@@ -301,8 +293,8 @@ impl Partition {
         if day.evicted.remove(&key.key).is_some() {
             self.directory_bytes -= marker_size(&key.key);
         }
-        let owned = Key::from_bytes(Bytes::copy_from_slice(key.key.as_bytes())).expect("it was a key");
-        let cached = CachedBlock { key: BlockKey { key: owned.clone(), ..key }, block, patches: Vec::new() };
+        let owned = key.key.clone();
+        let cached = CachedBlock { key, block, patches: Vec::new() };
         self.block_bytes += cached.size();
         day.cached.insert(owned, self.values.insert(cached));
     }
@@ -372,7 +364,6 @@ impl Partition {
             return;
         }
         self.base = base;
-        self.omitted.clear();
         let settled = |lost: Option<Tip>| lost.filter(|version| *version >= base);
         self.lost_version = settled(self.lost_version);
         self.days.retain(|_, day| {
@@ -416,11 +407,11 @@ impl Partition {
             if blocks.lost_version.is_some() || !blocks.evicted.is_empty() {
                 found.absent.add(day..=day);
             }
-            let mut sorted: Vec<_> = blocks.cached.iter().map(|(key, slot)| (key.prefix(), key, *slot)).collect();
-            sorted.sort_unstable_by_key(|(prefix, key, _)| (*prefix, *key));
+            let mut sorted: Vec<_> = blocks.cached.iter().map(|(key, slot)| (key, *slot)).collect();
+            sorted.sort_unstable_by_key(|(key, _)| *key);
             found.blocks.reserve(sorted.len());
             // Do not mark them as used: reads of whole days would mark everything.
-            sorted.into_iter().for_each(|(.., slot)| self.values.peek(slot).add_to(found, patches));
+            sorted.into_iter().for_each(|(_, slot)| self.values.peek(slot).add_to(found, patches));
         }
     }
 }

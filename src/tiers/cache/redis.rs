@@ -247,7 +247,7 @@ fn groups(write: SinkWrite) -> BTreeMap<(MetricTableId, Day), Group> {
 }
 
 fn key_field(key: &Key) -> Bytes {
-    key.as_bytes().clone()
+    Bytes::copy_from_slice(key.as_bytes())
 }
 
 fn parse_head(found: Value) -> Result<SinkHead, CodecError> {

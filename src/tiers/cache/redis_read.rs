@@ -43,7 +43,7 @@ impl CacheQuery {
         let which = if self.keys.is_some() { "some" } else { "all" };
         let mut args: Vec<Bytes> = [field_from, PIECE_BYTES].map(|number| number.to_string().into()).into();
         args.push(Bytes::from_static(which.as_bytes()));
-        args.extend(self.keys.iter().flatten().map(|key| key.as_bytes().clone()));
+        args.extend(self.keys.iter().flatten().map(|key| Bytes::copy_from_slice(key.as_bytes())));
         args
     }
 }
@@ -161,7 +161,7 @@ impl Group {
         match &asked.keys {
             None => {
                 while values.len() > 0 {
-                    let key = Key::from_bytes(values.bytes()?.unwrap_or_default());
+                    let key = Key::from_bytes(&values.bytes()?.unwrap_or_default());
                     let key = key.ok_or_else(|| CodecError::malformed("block key", "not a partition key"))?;
                     add(key, read_block(&values.bytes()?.unwrap_or_default(), &mut values)?);
                 }

@@ -16,6 +16,11 @@ use holdfast_model::window::{Calendar, WindowKind};
 
 use super::BlockPlace;
 
+/// Fewer rows are not worth another file.
+const LOADED_ROWS: usize = 1_024;
+/// So large a part of the days that a write adds is expected to change again.
+const TAIL_PART: Day = 4;
+
 /// A block's rows within a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlockRun {
@@ -127,6 +132,17 @@ impl SortedBlocks {
             }
         }
         merged.finish(&self.rows.schema())
+    }
+
+    /// For `old` with `new` in it. If a load goes forward in time, its next write changes the last days again. So they get a file of
+    /// their own, and the others are not written twice.
+    pub fn with_tail(self, old: &Self, new: &Self) -> Vec<Self> {
+        let Some(((from, _), (to, _))) = old.last().or(new.first()).zip(new.last()) else { return vec![self] };
+        if to - from < TAIL_PART || new.rows.num_rows() < LOADED_ROWS {
+            return vec![self];
+        }
+        let tail = self.runs.partition_point(|run| run.place.0 <= to - (to - from) / TAIL_PART);
+        vec![self.slice(0..tail), self.slice(tail..self.runs.len())]
     }
 
     /// Cuts between blocks, so that a part has about `most` rows at most.

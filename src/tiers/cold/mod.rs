@@ -77,7 +77,8 @@ pub trait Cold: PartitionFiles {
     /// As `Sink::head`.
     fn head(&self, partition: PartitionId) -> TierFuture<'_, SinkHead>;
 
-    /// As `Sink::write`, but readers see an emission as a whole, with its record.
+    /// As `Sink::write`, but readers see an emission as a whole, with its record. One entry of `blocks` may also have the rows of the
+    /// blocks that follow it, up to the next entry.
     fn write(&self, partition: PartitionId, write: SinkWrite) -> TierFuture<'_, ()>;
 
     fn read(&self, partition: PartitionId, query: ColdQuery) -> TierFuture<'_, ColdRead>;

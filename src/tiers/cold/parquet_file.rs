@@ -52,6 +52,8 @@ pub enum Effort {
     Small,
     /// That it is written fast: counting may wait for it, and it is replaced soon.
     Quick,
+    /// That it is written and read fast, and other tools can skip it by window and partition key.
+    Results,
 }
 
 fn properties(schema: &SchemaRef, effort: Effort) -> Result<WriterProperties, ParquetError> {
@@ -72,11 +74,25 @@ fn properties(schema: &SchemaRef, effort: Effort) -> Result<WriterProperties, Pa
             _ => quick.set_column_dictionary_enabled(column(), true).set_column_compression(column(), zstd),
         };
     }
+    if effort == Effort::Results {
+        quick = quick.set_data_page_row_count_limit(PAGE_ROWS).set_write_batch_size(PAGE_ROWS);
+        for (index, field) in schema.fields().iter().enumerate() {
+            let column = || field.name().as_str().into();
+            quick = quick.set_column_dictionary_enabled(column(), *field.data_type() == DataType::Utf8);
+            if index < 2 {
+                quick = quick.set_column_statistics_enabled(column(), EnabledStatistics::Chunk);
+            }
+            if index == 0 {
+                quick =
+                    quick.set_column_encoding(column(), Encoding::PLAIN).set_column_dictionary_enabled(column(), true);
+            }
+        }
+    }
     Ok(quick.build())
 }
 
 pub fn encode(rows: &RecordBatch) -> Result<Bytes, ParquetError> {
-    encode_with(rows, Effort::Small)
+    encode_with(rows, Effort::Results)
 }
 
 pub fn encode_with(rows: &RecordBatch, effort: Effort) -> Result<Bytes, ParquetError> {

@@ -220,7 +220,12 @@ impl ParquetStore {
                     Ok(bytes) => Ok((part, bytes)),
                     Err(error) => Err(unavailable(format!("cannot make a Parquet file: {error}"))),
                 };
-                merged.cut(file_rows).into_iter().map(encode).collect::<Result<Vec<_>, TierError>>()
+                merged
+                    .with_tail(&old, &new)
+                    .into_iter()
+                    .flat_map(|part| part.cut(file_rows))
+                    .map(encode)
+                    .collect::<Result<Vec<_>, TierError>>()
             };
             let parts = self.compute(merge).await??;
             let mut entries = Vec::with_capacity(parts.len());

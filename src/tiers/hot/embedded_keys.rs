@@ -2,7 +2,6 @@
 //!
 //! Invariant: the byte order of blocks' keys is the order of `BlockKey`.
 
-use bytes::Bytes;
 use holdfast_model::block::{BlockKey, Day, MetricTableId};
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::id::{Key, PartitionId, SourceId, Tip};
@@ -44,7 +43,7 @@ pub fn read_day_key(key: &[u8]) -> Result<(MetricTableId, Day, &[u8]), CodecErro
 
 pub fn read_block_key(key: &[u8]) -> Result<BlockKey, CodecError> {
     let (table, day, key) = read_day_key(key)?;
-    let key = Key::from_bytes(Bytes::copy_from_slice(key));
+    let key = Key::from_bytes(key);
     let key = key.ok_or_else(|| CodecError::malformed("block key", "not a partition key"))?;
     Ok(BlockKey { table, day, key })
 }

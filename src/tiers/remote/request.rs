@@ -147,10 +147,8 @@ impl Message for SinkWrite {
 
     fn split(self, bodies: &mut Vec<Bytes>) -> SinkWriteMeta {
         // Embedded sinks skip no rows, so they need no `begins_base`.
-        let Self { expect, tip, announce, forget, blocks, patches, begins_base: _, remove, anew, omitted, record } =
-            self;
+        let Self { expect, tip, announce, forget, blocks, patches, begins_base: _, remove, anew, record } = self;
         assert!(patches.is_empty(), "patches travel beside the write");
-        assert!(omitted.is_empty(), "a remote sink names no capacity");
         let blocks = blocks.into_iter().map(|block| block.split(bodies)).collect();
         SinkWriteMeta { expect, tip, announce, forget, blocks, remove, anew, record }
     }

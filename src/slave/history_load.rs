@@ -1,0 +1,99 @@
+//! Notices that a process loads more history than hot and the cache would keep. Such days go to cold alone. Pure.
+//!
+//! Invariant: only blocks that are new count, so late changes and small loads reach every sink.
+
+use holdfast_model::block::Day;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::omitted_days::OmittedDays;
+
+use crate::fold::ChangedBlock;
+
+/// Even small blocks are then more than the embedded hot tier takes before it drops old days.
+const LEAST_BLOCKS: usize = 50_000;
+const WINDOW_MS: i64 = 300_000;
+/// So long a pause ends a load.
+const PAUSE_MS: i64 = 1_000;
+
+/// Of all partitions of a process. Times are Unix milliseconds.
+#[derive(Debug, Default)]
+pub struct HistoryLoad {
+    since_ms: i64,
+    blocks: usize,
+    until_ms: Option<i64>,
+}
+
+impl HistoryLoad {
+    /// Gives when the latest load ends, or has ended.
+    pub fn add(&mut self, now_ms: i64, blocks: usize) -> Option<i64> {
+        if !(self.since_ms..self.since_ms + WINDOW_MS).contains(&now_ms) {
+            let goes_on = self.until_ms.is_some_and(|until_ms| now_ms < until_ms) && self.blocks >= 2 * LEAST_BLOCKS;
+            (self.since_ms, self.blocks) = (now_ms, if goes_on { LEAST_BLOCKS } else { 0 });
+        }
+        self.blocks += blocks;
+        if blocks > 0 && self.blocks >= LEAST_BLOCKS {
+            self.until_ms = Some(now_ms + PAUSE_MS);
+        }
+        self.until_ms
+    }
+}
+
+/// A partition's part in it.
+#[derive(Debug, Default)]
+pub struct NewHistory {
+    /// The days that hot need not keep.
+    days: OmittedDays,
+    first_kept: Option<Day>,
+    unreported: usize,
+    /// Cold lacks new blocks of such days.
+    is_unwritten: bool,
+    /// It has some of a load that ends then.
+    until_ms: Option<i64>,
+}
+
+impl NewHistory {
+    /// `None`: hot is to have all days.
+    pub fn set_first_kept(&mut self, catalog: &Catalog, day: Option<Day>) {
+        if std::mem::replace(&mut self.first_kept, day) != day {
+            self.days = day.map(|day| OmittedDays::before(catalog, day)).unwrap_or_default();
+        }
+    }
+
+    pub fn days(&self) -> &OmittedDays {
+        &self.days
+    }
+
+    pub fn on_settled(&mut self, changed: &[ChangedBlock]) {
+        let new = changed.iter().filter(|block| block.is_new && self.days.include(&block.name)).count();
+        self.unreported += new;
+        self.is_unwritten |= new > 0;
+    }
+
+    pub fn report(&mut self, now_ms: i64, load: &mut HistoryLoad) {
+        let until_ms = load.add(now_ms, std::mem::take(&mut self.unreported));
+        self.until_ms = until_ms.filter(|until_ms| self.is_unwritten && now_ms < *until_ms).or(self.until_ms);
+    }
+
+    /// `None`: cold has all that a load has brought.
+    pub fn load_ends_ms(&self) -> Option<i64> {
+        self.until_ms
+    }
+
+    pub fn on_emitted_to_cold(&mut self) {
+        (self.is_unwritten, self.until_ms) = (false, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trickle_of_old_blocks_is_no_load_and_does_not_prolong_one() {
+        let (mut load, start_ms) = (HistoryLoad::default(), 1_000_000);
+        assert!((0..20_000).all(|step| load.add(start_ms + step * 500, 10).is_none()));
+        let start_ms = 100 * start_ms;
+        assert_eq!(load.add(start_ms, 10 * LEAST_BLOCKS), Some(start_ms + PAUSE_MS));
+        let last_ms = (1..20_000).filter_map(|step| load.add(start_ms + step * 500, 10)).max();
+        assert!(last_ms <= Some(start_ms + 2 * WINDOW_MS + PAUSE_MS));
+    }
+}

@@ -14,6 +14,11 @@ const WINDOW_MS: i64 = 300_000;
 /// So long a pause ends a load.
 const PAUSE_MS: i64 = 1_000;
 
+/// A partition that has had rows of a load expects more for so long.
+const TURN_MS: i64 = 30_000;
+/// So many new blocks in a partition may be the start of a load.
+const FIRST_BLOCKS: usize = 64;
+
 /// Of all partitions of a process. Times are Unix milliseconds.
 #[derive(Debug, Default)]
 pub struct HistoryLoad {
@@ -48,6 +53,7 @@ pub struct NewHistory {
     is_unwritten: bool,
     /// It has some of a load that ends then.
     until_ms: Option<i64>,
+    expected_until_ms: i64,
 }
 
 impl NewHistory {
@@ -70,7 +76,18 @@ impl NewHistory {
 
     pub fn report(&mut self, now_ms: i64, load: &mut HistoryLoad) {
         let until_ms = load.add(now_ms, std::mem::take(&mut self.unreported));
-        self.until_ms = until_ms.filter(|until_ms| self.is_unwritten && now_ms < *until_ms).or(self.until_ms);
+        if let Some(until_ms) = until_ms.filter(|until_ms| self.is_unwritten && now_ms < *until_ms) {
+            (self.until_ms, self.expected_until_ms) = (Some(until_ms), now_ms + TURN_MS);
+        }
+    }
+
+    pub fn is_loading(&self, now_ms: i64) -> bool {
+        now_ms < self.expected_until_ms
+    }
+
+    /// Are there many blocks of which it is not known yet whether they belong to a load?
+    pub fn may_begin_load(&self, now_ms: i64) -> bool {
+        self.unreported >= FIRST_BLOCKS && !self.is_loading(now_ms)
     }
 
     /// `None`: cold has all that a load has brought.

@@ -76,6 +76,11 @@ impl SinkWriter {
         self.pacer.hurry();
     }
 
+    /// As `EmissionPacer::delay`.
+    pub fn delay(&mut self, until_ms: i64) {
+        self.pacer.delay(until_ms);
+    }
+
     /// As `EmissionPacer::set_deadline`.
     pub fn set_deadline(&mut self, at_ms: Option<i64>) {
         self.pacer.set_deadline(at_ms);

@@ -109,6 +109,8 @@ pub struct SinkWriter {
 
 /// Samples of waiting changes; more would not make the histogram better.
 const MAX_WAITING: usize = 256;
+/// Writes of joined blocks are so many times larger: cold stores all but the last write of an emission twice.
+const JOINED_FACTOR: usize = 2;
 
 impl SinkWriter {
     /// The first emission of a new owner waits this long. For a sink that nobody waits for: partitions take turns.
@@ -169,15 +171,19 @@ impl SinkWriter {
     /// `withheld`: changes that the sink must not get yet. Later patches cannot skip them.
     pub fn on_settled(&mut self, changed: &[ChangedBlock], withheld: &[ChangedBlock]) {
         withheld.iter().for_each(|block| self.patches.end(&block.name));
-        for ChangedBlock { name, rows, is_empty, .. } in changed {
-            if self.omitted.include(name) && !is_empty {
-                continue;
-            }
+        let written = changed.iter().filter(|block| !self.omitted.include(&block.name) || block.is_empty);
+        for ChangedBlock { name, rows, .. } in written.clone() {
             match rows {
                 Some(rows) => self.patches.extend(name, rows),
                 None => self.patches.end(name),
             }
-            self.dirty.insert(name.clone());
+        }
+        let names = written.map(|block| block.name.clone());
+        // Sorting many names costs less than inserting each.
+        if changed.len() > self.dirty.len() {
+            self.dirty.append(&mut names.collect());
+        } else {
+            self.dirty.extend(names);
         }
     }
 
@@ -327,7 +333,8 @@ impl SinkWriter {
         let has_closed = is_all && input.has_closed;
         let entries = input.blocks.filter(|_| input.are_joined).map(|blocks| blocks.keys().cloned().collect());
         let entries = entries.as_ref().unwrap_or(&names);
-        let mut cut = |first| cut(first, entries, &mut self.patches, input.blocks, settings.emit_bytes.bytes());
+        let most_bytes = settings.emit_bytes.bytes() * if input.are_joined { JOINED_FACTOR } else { 1 };
+        let mut cut = |first| cut(first, entries, &mut self.patches, input.blocks, most_bytes);
         // What is announced goes first. Closed blocks follow, and then those in memory, with the record.
         let mut rest = if has_closed { cut(SinkWrite::default()) } else { cut(first.clone()) };
         if has_closed {

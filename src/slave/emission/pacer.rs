@@ -57,6 +57,7 @@ pub struct EmissionPacer {
     /// When it may begin without regard to the interval.
     affordable_ms: i64,
     deadline_ms: i64,
+    delayed_ms: Option<i64>,
     /// When rows were last counted.
     counted_ms: i64,
     /// A caller waits for rows that no emission has taken yet.
@@ -77,6 +78,7 @@ impl EmissionPacer {
             awaited_quiet: interval,
             affordable_ms: never_ms,
             deadline_ms: i64::MAX,
+            delayed_ms: None,
             counted_ms: never_ms,
             is_awaited: false,
             share,
@@ -107,7 +109,7 @@ impl EmissionPacer {
     pub fn emitted(&mut self, started_ms: i64, cost: EmissionCost, settings: &Settings, share: CpuShare) {
         let percent = |configured: u8| u32::from(configured.clamp(1, 100));
         self.average = self.average.smoothed(cost);
-        self.share = share;
+        (self.share, self.delayed_ms) = (share, None);
         let pause = |took_ms: i64, percent: u32, most: Millis| {
             (took_ms.saturating_mul(100) / i64::from(percent)).min(most.as_i64())
         };
@@ -134,6 +136,11 @@ impl EmissionPacer {
         self.due_ms = self.awaited_ms.max(started_ms.saturating_add(patient_ms));
     }
 
+    /// The next emission waits until then, unless it is awaited or was delayed before. Unix milliseconds.
+    pub fn delay(&mut self, until_ms: i64) {
+        self.delayed_ms.get_or_insert(until_ms);
+    }
+
     /// Emissions wait no longer than until then, Unix milliseconds.
     pub fn set_deadline(&mut self, at_ms: Option<i64>) {
         self.deadline_ms = at_ms.unwrap_or(i64::MAX);
@@ -141,7 +148,7 @@ impl EmissionPacer {
 
     /// The next emission waits for nothing.
     pub fn skip_pause(&mut self) {
-        self.due_ms = i64::MIN;
+        (self.due_ms, self.delayed_ms) = (i64::MIN, Some(i64::MIN));
     }
 
     /// The next emission does not wait for the interval.
@@ -162,7 +169,8 @@ impl EmissionPacer {
                 self.due_ms,
             ),
         };
-        due_ms.min(self.least_pause_ms.max(self.counted_ms.saturating_add(quiet_ms))).min(self.deadline_ms)
+        let paced_ms = due_ms.min(self.least_pause_ms.max(self.counted_ms.saturating_add(quiet_ms)));
+        paced_ms.max(self.delayed_ms.filter(|_| !self.is_awaited).unwrap_or(i64::MIN)).min(self.deadline_ms)
     }
 }
 

@@ -16,6 +16,9 @@ use holdfast_model::rows::{Compression, WEIGHT, compress, decode_rows, decompres
 use holdfast_tiers::cold::BlockPlace;
 use serde::{Deserialize, Serialize};
 
+/// About, before compression.
+const STORED_ROW_BYTES: usize = 64;
+
 #[derive(Debug, Clone, PartialEq)]
 pub struct BlockStates {
     pub table: MetricTableId,
@@ -103,7 +106,10 @@ impl BlockStates {
 
     pub fn encode(&self) -> Vec<u8> {
         let rows = encode_rows(&self.rows, Compression::Lz4).into();
-        let rest = compress(&codec::to_bytes(&(&self.blocks, &self.states))).into();
+        // In one pass: measuring the states first would cost as much as writing them.
+        let mut plain = Vec::with_capacity(self.rows.num_rows() * STORED_ROW_BYTES);
+        codec::write_bytes(&mut plain, &(&self.blocks, &self.states));
+        let rest = compress(&plain).into();
         codec::encode(&StoredStates { rows, rest })
     }
 

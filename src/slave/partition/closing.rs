@@ -3,11 +3,10 @@
 //! Invariant: no sink gets a block that is not whole. Counting and emissions wait for states that are read, but not for a store that is unavailable:
 //! then answers over these days say what they lack.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_model::block::{BlockKey, MetricTableId};
-use holdfast_model::window::WindowKind;
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_tiers::archive::FileError;
 use holdfast_tiers::cold::BlockPlace;
 use holdfast_tiers::{SINKS, SinkName};
@@ -26,6 +25,8 @@ const CLOSED_ROWS: usize = 1 << 15;
 const GROWTH: usize = 8;
 /// Each row that came back from a file lets memory grow by so many more. A load in no order of time would read its days again and again.
 const GROWTH_PER_RETURNED: usize = 4;
+/// In a large load only a few partitions count at a time. So each may grow by so many times more, and writes fewer and larger files.
+const TURN_GROWTH: usize = 8;
 /// So long counting waits for days to leave memory.
 const MOST_WAIT_MS: i64 = 10_000;
 
@@ -36,6 +37,8 @@ pub struct Closing {
     is_due: bool,
     /// The fewest rows that memory has had since its growth was last looked into.
     kept_rows: usize,
+    /// Those of days that are over, at that time.
+    over_rows: usize,
     /// Rows that were read from files since the last emission to cold.
     returned_rows: usize,
     /// Memory has many days that are over, and sinks were not hurried yet.
@@ -111,9 +114,8 @@ impl Partition {
     fn is_over(&self, now_ms: i64) -> impl Fn(&BlockKey) -> bool + use<> {
         let today = self.catalog.calendar().day_of(now_ms.saturating_mul(1_000));
         let open_from = today.saturating_sub(self.settings.open_days.into());
-        let tables = self.catalog.metric_tables().iter();
-        let windows: BTreeMap<MetricTableId, WindowKind> = tables.map(|table| (table.id, table.window)).collect();
-        move |name| windows.get(&name.table).is_some_and(|window| window.next_first_day(name.day) <= open_from)
+        let over = OmittedDays::before(&self.catalog, open_from);
+        move |name| over.include(name)
     }
 
     /// In a load of history, or while a new metric is computed, days cannot wait for cold's interval.
@@ -129,7 +131,8 @@ impl Partition {
         let is_over = self.is_over(now_ms);
         let over: usize = self.state.fold.sizes().filter(|(name, _)| is_over(name)).map(|(_, rows)| rows + 1).sum();
         self.closing.needs_room |= over >= growth / 2;
-        if over >= growth * 2 {
+        self.closing.over_rows = over;
+        if over >= growth * 2 || self.closing.needs_room && self.history.is_loading(now_ms) {
             self.closing.full_until_ms.get_or_insert(now_ms + MOST_WAIT_MS);
         }
     }
@@ -138,10 +141,26 @@ impl Partition {
     pub(super) fn must_close_days(&mut self, now_ms: i64) -> bool {
         self.notice_growth(now_ms);
         self.update_hold(now_ms);
-        self.closing.holds_counting
+        let has_room =
+            self.history.is_loading(now_ms) && self.closing.over_rows < self.rows_worth_a_file() * GROWTH * TURN_GROWTH;
+        self.closing.holds_counting && !has_room
+    }
+
+    /// Do reads of chunks take turns with those of other partitions?
+    pub fn is_loading_history(&self, now_ms: i64) -> bool {
+        self.history.is_loading(now_ms)
+    }
+
+    /// Is what the last read has brought still on its way out of memory?
+    pub fn needs_its_turn(&self) -> bool {
+        self.phase.counts() && (self.closing.holds_counting || self.waiting.is_some())
     }
 
     fn make_room(&mut self) {
+        // The rest of a read follows its lookups.
+        if self.closing.holds_counting && self.waiting.is_some() {
+            return;
+        }
         // An emission under way sets the next pause, and so does a takeover.
         if !self.closing.needs_room || !self.sinks.iter().all(|sink| sink.is_idle() && sink.is_owned()) {
             return;
@@ -150,9 +169,11 @@ impl Partition {
         self.catalog.metric_tables().iter().for_each(|table| self.state.publish(table.id));
         self.uncollected = true;
         self.collect();
+        self.sinks.iter_mut().for_each(|sink| sink.drop_omitted(|name| self.state.fold.has(name)));
         self.closing.hurried = self.sinks.each_ref().map(|sink| !sink.dirty().is_empty());
         self.sinks.iter_mut().filter(|sink| !sink.dirty().is_empty()).for_each(SinkWriter::skip_pause);
-        (self.closing.needs_room, self.closing.is_due) = (false, true);
+        self.closing.needs_room = false;
+        self.closing.is_due |= !self.closing.hurried.contains(&true);
     }
 
     /// Counting does not wait for a sink that has failed, and only once for one that hangs.
@@ -183,17 +204,14 @@ impl Partition {
                 && !self.state.closed.late().contains(name)
                 && !self.is_needed(name)
         };
-        let emptied = self.state.closed.emptied().iter().map(|name| (name.clone(), 0));
-        let mut found: BTreeMap<MetricTableId, (usize, Vec<(BlockPlace, usize)>)> = BTreeMap::new();
-        for (name, rows) in self.state.fold.sizes().chain(emptied).filter(|(name, _)| may_close(name)) {
-            let (all, places) = found.entry(name.table).or_default();
-            *all += rows;
-            places.push(((name.day, name.key), rows));
-        }
-        let (table, (rows, mut places)) = found.into_iter().max_by_key(|(_, (rows, _))| *rows)?;
-        if rows < self.rows_worth_a_file() {
-            return None;
-        }
+        let closable = |table: MetricTableId| {
+            let emptied = self.state.closed.emptied().iter().map(|name| (name.clone(), 0));
+            let blocks =
+                self.state.fold.sizes().chain(emptied).filter(|(name, _)| name.table == table && may_close(name));
+            let places: Vec<(BlockPlace, usize)> = blocks.map(|(name, rows)| ((name.day, name.key), rows)).collect();
+            (places.iter().map(|(_, rows)| rows).sum::<usize>() >= self.rows_worth_a_file()).then_some((table, places))
+        };
+        let (table, mut places) = self.catalog.metric_tables().iter().find_map(|table| closable(table.id))?;
         places.sort_unstable();
         let mut left = CLOSED_ROWS;
         let fits = |(_, rows): &(BlockPlace, usize)| {

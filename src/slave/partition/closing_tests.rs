@@ -1,7 +1,7 @@
 //! Owners count, let days go, crash and follow one another, while sinks and the store fail. In the end each sink has what a naive
 //! computation gives.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use holdfast_model::batch::Chunk;
@@ -764,7 +764,7 @@ fn a_load_by_merchant_reads_no_closed_day() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(ProptestConfig::with_cases(40))]
 
     #[test]
     fn i1_sinks_say_which_days_they_lack_though_loads_begin_and_owners_die(

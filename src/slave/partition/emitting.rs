@@ -31,6 +31,8 @@ use crate::state::undo_log::UndoLogs;
 const HOUR_MS: i64 = 3_600_000;
 /// So long emissions wait for the rest of a transaction.
 const COMMIT_WAIT_MS: i64 = 2_000;
+/// So long hot and the cache wait to see whether a load of history has begun, unless a caller waits for them.
+const LOAD_WAIT_MS: i64 = 500;
 
 impl Partition {
     pub(super) fn on_sink_head(&mut self, now_ms: i64, name: SinkName, result: Result<SinkHead, TierError>) {
@@ -140,6 +142,9 @@ impl Partition {
         let (stated, mut due) = (self.quality_statement(), Vec::new());
         for name in names {
             let (sink, mut quality) = (&mut self.sinks[name as usize], stated.clone());
+            if name != SinkName::Cold && self.history.may_begin_load(now_ms) {
+                sink.delay(now_ms + LOAD_WAIT_MS);
+            }
             if !sink.can_write(now_ms, is_stopping) {
                 continue;
             }

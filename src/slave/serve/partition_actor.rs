@@ -11,6 +11,7 @@ use actix::{
     Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, MessageResult, ResponseFuture, SpawnHandle,
     WrapFuture,
 };
+use futures::future::OptionFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use holdfast_model::actor_epoch::ActorEpoch;
@@ -36,7 +37,7 @@ use holdfast_tiers::kv::{Kv, seeded};
 use holdfast_tiers::mq::Offset;
 use holdfast_tiers::stand_in::active_kv::ActiveKv;
 use holdfast_tiers::{Sink, SinkName, SinkRead, SinkWrite, TierError};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tracing::{debug, info, warn};
 
 use super::file_worker_service::FileWorker;
@@ -76,6 +77,8 @@ pub struct PartitionParts {
     pub files: FileWorker,
     pub memory: Arc<Mutex<ResultMemory>>,
     pub load: Arc<Mutex<HistoryLoad>>,
+    /// Limits the partitions that have much of a load of history in memory.
+    pub load_turns: Arc<Semaphore>,
     pub copies: SnapshotCopies,
     pub first_rows: Arc<FirstRowsClient>,
 }
@@ -106,6 +109,7 @@ pub struct PartitionActor {
     measured_rows: u64,
     /// How often kv, hot, cache and cold came back, up to the last input about it.
     returns: [u64; 4],
+    load_turn: Option<OwnedSemaphorePermit>,
 }
 
 /// As owners and standbys begin.
@@ -135,6 +139,7 @@ impl PartitionActor {
             rows: 0,
             measured_rows: 0,
             returns: [0; 4],
+            load_turn: None,
             parts,
         }
     }
@@ -155,6 +160,7 @@ impl PartitionActor {
         if let Some(rows) = self.core.first_rows().filter(|_| !had_rows) {
             context.spawn(self.parts.first_rows.clone().save(self.parts.partition, rows.clone()).into_actor(self));
         }
+        self.load_turn.take_if(|_| !self.core.needs_its_turn());
         self.publish_progress();
         self.set_timer(context);
         if self.core.rows_folded().abs_diff(self.measured_rows) >= MEASURED_ROWS {
@@ -264,12 +270,15 @@ impl PartitionActor {
         let partition = self.parts.partition;
         let (most_bytes, reads) = (self.parts.settings.kv_read_bytes.bytes(), self.parts.reads.clone());
         let (kv, generation) = self.kv.current();
+        let turns = self.core.is_loading_history(self.parts.clock.now_ms()).then(|| self.parts.load_turns.clone());
         let read = async move {
+            let turn = OptionFuture::from(turns.map(Semaphore::acquire_owned)).await.and_then(Result::ok);
             // The semaphore is never closed; and a read without a permit would still be correct.
             let permit = reads.acquire_owned().await.ok();
-            (kv.chunks(partition, after, most_bytes).await, permit)
+            (kv.chunks(partition, after, most_bytes).await, permit, turn)
         };
-        context.spawn(read.into_actor(self).map(move |(read, permit), actor, context| {
+        context.spawn(read.into_actor(self).map(move |(read, permit, turn), actor, context| {
+            actor.load_turn = turn;
             let read = actor.kv.while_current(generation, read);
             actor.step(Input::ChunksRead(read), context);
             // The chunks are counted and their memory is free only now.

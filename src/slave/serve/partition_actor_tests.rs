@@ -213,6 +213,7 @@ async fn an_older_owner_is_fenced_and_the_newer_one_is_right() {
             memory: Arc::new(Mutex::new(ResultMemory::new(usize::MAX))),
             copies,
             load: Arc::default(),
+            load_turns: Arc::new(Semaphore::new(1)),
             first_rows: sample::masters_without_rows(),
         };
         PartitionActor::new(parts, None).start()

@@ -28,6 +28,9 @@ use crate::history_load::HistoryLoad;
 use crate::partition::events::PartitionReport;
 use crate::settings::Settings;
 
+/// For each thread. While one partition counts, the others wait for their files.
+const LOAD_TURNS: usize = 3;
+
 /// What all partitions of a process work with.
 #[derive(Clone)]
 pub struct SlaveParts {
@@ -57,6 +60,7 @@ pub struct ComputeTask {
     files: FileWorker,
     memory: Arc<Mutex<ResultMemory>>,
     load: Arc<Mutex<HistoryLoad>>,
+    load_turns: Arc<Semaphore>,
     copies: SnapshotCopies,
 }
 
@@ -76,6 +80,7 @@ impl ComputeTask {
             files: FileWorker::start(parts.files.clone(), parts.directories.clone(), threads.into()),
             memory: Arc::new(Mutex::new(ResultMemory::new(results_memory))),
             load: Arc::default(),
+            load_turns: Arc::new(Semaphore::new(usize::from(threads) * LOAD_TURNS)),
             copies: SnapshotCopies::new(parts.files.cold.clone()),
             parts,
         };
@@ -111,6 +116,7 @@ impl PartitionTask for ComputeTask {
             files: self.files.clone(),
             memory: self.memory.clone(),
             load: self.load.clone(),
+            load_turns: self.load_turns.clone(),
             copies: self.copies.clone(),
             first_rows: self.parts.first_rows.clone(),
         };

@@ -56,6 +56,12 @@ impl From<RecordBatch> for Block {
 }
 
 impl Block {
+    /// Without dictionaries: to make one costs more than it saves a single query.
+    pub fn for_one_query(rows: RecordBatch) -> Self {
+        let facts = |_| ColumnFacts { dictionary: OnceLock::from(None), ..ColumnFacts::default() };
+        Self { facts: (0..rows.num_columns()).map(facts).collect(), rows }
+    }
+
     /// Size in memory, including all facts that may be computed.
     pub fn size(&self) -> usize {
         let rows = self.rows.num_rows();

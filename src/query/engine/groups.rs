@@ -5,7 +5,7 @@
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::buffer::NullBuffer;
-use arrow::datatypes::DataType;
+use arrow::datatypes::{DataType, Int64Type};
 
 use super::block::Dictionary;
 use super::codes::{self, LongTexts};
@@ -58,6 +58,10 @@ impl GroupColumn {
 
     #[cold]
     fn id_at(&mut self, array: &dyn Array, row: usize) -> u32 {
+        // Partition keys are mostly ints, and a block has hundreds of them.
+        if let Some(ints) = array.as_primitive_opt::<Int64Type>().filter(|ints| ints.is_valid(row)) {
+            return self.ids.id_of(ints.value(row).into());
+        }
         let value = array.slice(row, 1);
         if value.logical_nulls().is_some_and(|nulls| nulls.null_count() > 0) {
             return self.ids.null_id();

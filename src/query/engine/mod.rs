@@ -390,7 +390,7 @@ impl Grouped {
         self.groups.assign(&keys, &selected, &mut self.group_ids)?;
         let mut kept = 0;
         count_grouped(&mut kept, self.groups.bytes(), limit)?;
-        let counts = count_by_group(&self.group_ids, self.groups.len());
+        let counts = self.group_sizes();
         let grouped_rows = GroupedRows { selected: &selected, group_ids: &self.group_ids, group_sizes: &counts };
         for (place, (call, accumulator)) in grouping.aggregates.iter().zip(&mut self.accumulators).enumerate() {
             let filter = call.filter.as_ref().map(|filter| filter.evaluate_filter(&rows, context)).transpose()?;
@@ -400,6 +400,7 @@ impl Grouped {
             };
             let argument = call.argument.as_ref().map(argument).transpose()?;
             let small = || argument.as_ref().is_some_and(|argument| block::is_small(argument));
+            accumulator.resize(self.groups.len());
             accumulator.update(grouped_rows, argument.as_deref(), small, filter.as_ref())?;
             if let (Some(currency), Some(amounts)) = (call.currency, argument.as_deref()) {
                 let currencies = currency.column().map(|column| rows.column(column).as_ref());
@@ -421,11 +422,12 @@ impl Grouped {
         self.groups.assign(&keys, selected, &mut self.group_ids)?;
         let mut kept = 0;
         count_grouped(&mut kept, self.groups.bytes(), limit)?;
-        let counts = count_by_group(&self.group_ids, self.groups.len());
+        let counts = self.group_sizes();
         let grouped_rows = GroupedRows { selected, group_ids: &self.group_ids, group_sizes: &counts };
         for (place, (call, accumulator)) in grouping.aggregates.iter().zip(&mut self.accumulators).enumerate() {
             let argument = call.argument.as_ref().map(column);
             let small = || argument.is_some_and(|argument| argument.is_small());
+            accumulator.resize(self.groups.len());
             accumulator.update(grouped_rows, argument.map(|argument| argument.array.as_ref()), small, None)?;
             if let (Some(currency), Some(amounts)) = (call.currency, argument) {
                 let currencies = currency.column().map(|column| block.rows.column(plan.read_columns[column]).as_ref());
@@ -436,6 +438,12 @@ impl Grouped {
             count_grouped(&mut kept, accumulator.bytes(), limit)?;
         }
         Ok(())
+    }
+
+    /// As `GroupedRows` has them. A small block must not cost a pass over all groups.
+    fn group_sizes(&self) -> Vec<i64> {
+        let groups = self.groups.len();
+        if groups <= self.group_ids.len() { count_by_group(&self.group_ids, groups) } else { Vec::new() }
     }
 
     /// The groups that meet `having`.

@@ -142,6 +142,11 @@ impl LocalBlocks {
         Ok(decoded)
     }
 
+    pub fn clear(&self) {
+        self.decoded.clear();
+        self.recent.clear();
+    }
+
     /// An equal read that is not older than `not_before_ms`.
     pub fn recent_read(&self, key: &ReadKey, not_before_ms: i64) -> Option<Arc<RecentRead>> {
         self.recent.get(key).filter(|read| read.read_at_ms >= not_before_ms)

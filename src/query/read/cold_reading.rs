@@ -10,7 +10,7 @@ use arrow::array::RecordBatch;
 use holdfast_model::block::{BlockKey, StoredBlock};
 use holdfast_model::id::Epoch;
 use holdfast_model::quality::Record;
-use holdfast_tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, Columns, TIER};
+use holdfast_tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, Columns, READS_EARLIER_RESULTS, TIER};
 use holdfast_tiers::{SinkQuery, TierError};
 
 /// How often to ask again if an emission to cold ended in between.
@@ -27,13 +27,15 @@ pub struct ColdAnswer {
     pub newer: NamedBlocks,
     /// The owner's changes are in it, so no tier has anything newer.
     pub is_current: bool,
+    /// Its changes are not in it, but it may give them in a moment.
+    pub is_owner_busy: bool,
 }
 
 type NamedBlocks = Vec<(BlockKey, StoredBlock)>;
 
 #[derive(Debug)]
 pub enum ColdStep {
-    /// Ask the owner, then call `on_changes`.
+    /// Ask the owner, then call `on_changes` or `on_timeout`.
     AskOwner(SinkQuery),
     /// Read cold, then call `on_read`.
     Read(ColdQuery),
@@ -47,11 +49,12 @@ pub struct ColdReading {
     /// From the owner: the record of its state, and the blocks that changed.
     newer: Option<(Arc<Record>, NamedBlocks)>,
     attempts: u32,
+    is_owner_busy: bool,
 }
 
 impl ColdReading {
     pub fn new(blocks: SinkQuery, columns: Columns) -> Self {
-        Self { blocks, columns, newer: None, attempts: 0 }
+        Self { blocks, columns, newer: None, attempts: 0, is_owner_busy: false }
     }
 
     pub fn start(&self) -> ColdStep {
@@ -60,6 +63,8 @@ impl ColdReading {
 
     pub fn on_changes(&mut self, changes: Result<ChangesSinceCold, TierError>) -> ColdStep {
         self.attempts += 1;
+        self.is_owner_busy =
+            matches!(&changes, Err(TierError::Unavailable { reason, .. }) if reason == READS_EARLIER_RESULTS);
         let (blocks, columns) = (self.blocks.clone(), self.columns);
         let newer = match changes {
             Ok(ChangesSinceCold { state, newer }) => {
@@ -70,6 +75,12 @@ impl ColdReading {
             Err(_) => None,
         };
         ColdStep::Read(ColdQuery { blocks, columns, newer })
+    }
+
+    /// The owner has not given the changes since cold's record in time.
+    pub fn on_timeout(&mut self) -> ColdStep {
+        self.is_owner_busy = true;
+        ColdStep::Read(ColdQuery { blocks: self.blocks.clone(), columns: self.columns, newer: None })
     }
 
     /// `query`: what was read.
@@ -84,13 +95,11 @@ impl ColdReading {
         let (record, newer, is_current) = match (self.newer.take(), &query.newer) {
             (Some((state, blocks)), Some(newer)) if newer.than == record.version => (state, blocks, true),
             (Some(_), _) if self.attempts < ATTEMPTS => return self.start(),
-            (Some(_), _) => {
-                let (blocks, columns) = (self.blocks.clone(), self.columns);
-                return ColdStep::Read(ColdQuery { blocks, columns, newer: None });
-            }
+            (Some(_), _) => return self.on_timeout(),
             (None, _) => (record, Vec::new(), false),
         };
-        ColdStep::Done(Ok(ColdAnswer { record, rows: read.rows, written_by, newer, is_current }))
+        let is_owner_busy = self.is_owner_busy;
+        ColdStep::Done(Ok(ColdAnswer { record, rows: read.rows, written_by, newer, is_current, is_owner_busy }))
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::blocks::{BlockOrigin, DecodedBlock, LocalBlocks, ReadKey};
 use super::cold_reading::{ColdAnswer, ColdReading, ColdStep};
 use super::permit::LazyPermit;
-use super::reading::{self, PartitionRead, PartitionReading, ReadRequirement, ReadStep, no_answer};
+use super::reading::{self, PartitionRead, PartitionReading, ReadRequirement, ReadStep};
 use super::scan::cache::RowsCache;
 use super::single_flight::{self, SingleFlight};
 use crate::admission::QueryRefusal;
@@ -48,13 +48,24 @@ impl BlockReader {
         requirement: ReadRequirement,
         to_hot: &LazyPermit<'_>,
     ) -> Result<PartitionRead, QueryRefusal> {
+        Ok(self.read_once(key, requirement, self.settings.state_patience, to_hot).await?.0)
+    }
+
+    /// `for_changes`: the owner's time to say what cold lacks. Also gives whether the read is worth repeating.
+    pub(super) async fn read_once(
+        &self,
+        key: ReadKey,
+        requirement: ReadRequirement,
+        for_changes: Millis,
+        to_hot: &LazyPermit<'_>,
+    ) -> Result<(PartitionRead, bool), QueryRefusal> {
         let now_ms = self.clock.now_ms();
         let within = match self.cache_failed.load(Ordering::Relaxed) {
             true => self.settings.uncached_max_age.max(self.settings.local_max_age),
             false => self.settings.local_max_age,
         };
         if let Some(read) = reading::recent_read(&self.blocks, now_ms, &key, requirement, within) {
-            return Ok(read);
+            return Ok((read, false));
         }
         let partition = key.partition;
         let mut reading = PartitionReading::new(now_ms, key, requirement);
@@ -70,7 +81,7 @@ impl BlockReader {
                 }
                 ReadStep::Read(BlockOrigin::Cold, query) => {
                     if from_cold.is_empty() {
-                        let owners = (self.owners.clone(), self.settings.state_patience);
+                        let owners = (self.owners.clone(), for_changes);
                         from_cold.spawn(self.read_cold(owners, partition, query, requirement.columns));
                     }
                     match within_limit(reading.timeout(&self.settings), from_cold.join_next()).await {
@@ -95,7 +106,7 @@ impl BlockReader {
                     sleep(std::time::Duration::from_millis(pause_ms)).await;
                     reading.after_pause()
                 }
-                ReadStep::Done(read) => return Ok(read),
+                ReadStep::Done(read) => return Ok((read, reading.is_worth_repeating())),
                 ReadStep::Refused(refusal) => return Err(refusal),
             };
         }
@@ -116,8 +127,10 @@ impl BlockReader {
                 step = match step {
                     // Cold can answer without the owner, who may be gone.
                     ColdStep::AskOwner(query) => {
-                        let changes = timeout(patience.duration(), owners.changes_since_cold(partition, query)).await;
-                        reading.on_changes(changes.unwrap_or_else(|_| Err(no_answer(patience))))
+                        match timeout(patience.duration(), owners.changes_since_cold(partition, query)).await {
+                            Ok(changes) => reading.on_changes(changes),
+                            Err(_) => reading.on_timeout(),
+                        }
                     }
                     ColdStep::Read(query) => {
                         let read = cold.read(partition, query.clone()).await;

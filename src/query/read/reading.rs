@@ -153,6 +153,7 @@ pub struct PartitionReading {
     /// `None`: it has not answered.
     from_cold: Option<Result<ColdAnswer, String>>,
     from_state: ReadResult,
+    is_worth_repeating: bool,
 }
 
 impl PartitionReading {
@@ -169,6 +170,7 @@ impl PartitionReading {
             from_hot: ReadResult::Absent,
             from_cold: None,
             from_state: ReadResult::Absent,
+            is_worth_repeating: false,
         }
     }
 
@@ -176,10 +178,15 @@ impl PartitionReading {
         &self.key
     }
 
+    /// Once it is done: has cold answered alone, and behind the other tiers, only because the owner was busy?
+    pub fn is_worth_repeating(&self) -> bool {
+        self.is_worth_repeating
+    }
+
     /// The timeout of the current origin; `None`: wait as long as it takes. Cold and the owner get little time if another answer will do,
     /// since they may hang.
     pub fn timeout(&self, settings: &Settings) -> Option<Millis> {
-        let has_something = |result: &ReadResult| matches!(result, ReadResult::Uncommitted(_) | ReadResult::Partial(_));
+        let has_something = |result: &ReadResult| result.incomplete().is_some();
         let is_of_use =
             !self.requirement.must_be_complete && [&self.from_cache, &self.from_hot].into_iter().any(has_something);
         let has_alternative = match self.origin {
@@ -307,6 +314,9 @@ impl PartitionReading {
             Some(Ok(cold)) => {
                 let complete = [&from_state, &from_hot, &from_cache].into_iter().filter_map(ReadResult::complete);
                 if complete.map(as_of_ms).max().is_none_or(|as_of_ms| as_of_ms < cold.record.as_of_ms) {
+                    let mut partial = [&from_hot, &from_cache].into_iter().filter_map(ReadResult::incomplete);
+                    self.is_worth_repeating =
+                        cold.is_owner_busy && partial.any(|read| as_of_ms(read) > cold.record.as_of_ms);
                     return self.cold_read(cold);
                 }
                 None
@@ -397,6 +407,10 @@ impl ReadResult {
         }
     }
 
+    fn incomplete(&self) -> Option<&SinkRead> {
+        if let Self::Uncommitted(read) | Self::Partial(read) = self { Some(read) } else { None }
+    }
+
     fn complete(&self) -> Option<&SinkRead> {
         if let Self::Complete(read) = self { Some(read) } else { None }
     }
@@ -407,7 +421,7 @@ pub fn no_answer(limit: Millis) -> TierError {
 }
 
 fn as_of_ms(read: &SinkRead) -> i64 {
-    read.record.as_ref().expect("a complete read has a record").as_of_ms
+    read.record.as_ref().expect("a read without a record is absent").as_of_ms
 }
 
 fn evidence(

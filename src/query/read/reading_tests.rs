@@ -150,7 +150,7 @@ fn with_hot_at_its_limit_a_complete_cache_suffices_and_other_reads_are_refused()
 /// With the owner's changes.
 fn cold(as_of_ms: i64) -> ColdAnswer {
     let record = crate::fixture::record(7, as_of_ms).into();
-    ColdAnswer { record, rows: Vec::new(), written_by: 1, newer: Vec::new(), is_current: true }
+    ColdAnswer { record, rows: Vec::new(), written_by: 1, newer: Vec::new(), is_current: true, is_owner_busy: false }
 }
 
 fn cold_alone(as_of_ms: i64) -> ColdAnswer {

@@ -47,18 +47,25 @@ pub async fn pause_unless_late(until: Instant, error: QueryError) -> Result<(), 
 
 impl BlockReader {
     /// Like `read`, but finds nothing only if there is still nothing after a moment: tiers and owners may just be changing.
+    /// Until `busy_until` a busy owner is no reason for cold's older answer.
     pub async fn read_patiently(
         &self,
         key: ReadKey,
         requirement: ReadRequirement,
-        until: Instant,
+        (until, busy_until): (Instant, Instant),
         to_hot: &LazyPermit<'_>,
     ) -> Result<PartitionRead, QueryRefusal> {
         let pause = PAUSES.most.duration();
+        let mut for_changes = self.settings.state_patience;
         loop {
-            let read = self.read(key.clone(), requirement, to_hot).await?;
-            if read.evidence.record.is_some() || instant() + pause >= until {
+            let (read, is_worth_repeating) = self.read_once(key.clone(), requirement, for_changes, to_hot).await?;
+            let until = if is_worth_repeating { busy_until } else { until };
+            if (read.evidence.record.is_some() && !is_worth_repeating) || instant() + pause >= until {
                 return Ok(read);
+            }
+            if is_worth_repeating {
+                // Less than the call's own deadline, whose error would look like that of an owner that is gone.
+                for_changes = for_changes.max(Millis(self.settings.state_deadline.0 * 3 / 4));
             }
             sleep(pause).await;
         }

@@ -249,7 +249,7 @@ impl BoundQuery {
             ReadBlocks::Cold { rows, newer } => {
                 for rows in rows {
                     self.check_deadline(reader)?;
-                    if push(&Block::from(rows.clone()))? == BlocksNeeded::Enough {
+                    if push(&Block::for_one_query(rows.clone()))? == BlocksNeeded::Enough {
                         return Ok(BlocksNeeded::Enough);
                     }
                 }

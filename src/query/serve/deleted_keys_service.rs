@@ -16,6 +16,7 @@ impl QueryService {
         };
         self.log().forget_examples(is_about);
         self.reader.rows.purge();
+        self.reader.blocks.clear();
     }
 }
 

@@ -19,3 +19,6 @@ pub(crate) mod query_thread_service;
 pub(crate) mod relational_service;
 pub(crate) mod row_stream_service;
 pub mod shared_scan_service;
+
+#[cfg(test)]
+mod cold_query_tests;

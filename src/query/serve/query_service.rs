@@ -52,6 +52,7 @@ use crate::read::scan::cache::RowsCache;
 use crate::read::single_flight::SingleFlight;
 use crate::settings::Settings;
 use crate::sql::catalog_listing;
+use crate::sql::cold_columns::cold_columns;
 use crate::sql::parameters::{self, QueryText};
 use crate::sql::plan_cache::{PlanCache, PreparedQuery};
 use crate::sql::read_rights;
@@ -347,7 +348,8 @@ impl QueryService {
         if is_of_rows && !caller.sees_rows {
             return Err(QueryError::RowsForbidden);
         }
-        let mut read_requirement = self.read_requirement(&query, request, query.prepared.plan.columns());
+        let mut read_requirement =
+            self.read_requirement(&query, request, cold_columns(&query.prepared.plan, &query.bound.scan));
         read_requirement.skip_cache = skip_cache;
         let mut turn = if query.is_expensive(self.settings()) { self.turn(request, caller).await } else { None };
         let at_once = if turn.as_ref().is_some_and(|turn| turn.is_of_flood()) { 1 } else { MAX_PARALLEL_READS };
@@ -397,7 +399,7 @@ impl QueryService {
         &self,
         query: &BoundQuery,
         request: QueryRequest<'_>,
-        columns: impl Iterator<Item = usize>,
+        columns: Columns,
     ) -> ReadRequirement {
         let (table, required) = (&query.prepared.plan.table, request.requirement);
         ReadRequirement {
@@ -408,7 +410,7 @@ impl QueryService {
             since: (self.table_since)(table.id),
             is_broad: !table.is_of_rows() && query.is_broad(self.settings()),
             accepts_old_cold: false,
-            columns: Columns::of(columns),
+            columns,
         }
     }
 
@@ -457,7 +459,10 @@ impl QueryService {
     ) -> Result<Vec<PartitionRead>, QueryError> {
         let limit = self.settings().scan_limit.bytes();
         let mut keys = read_keys(&query.prepared.plan, &query.bound.scan, self.partitions);
-        let patience = until.min(instant() + self.settings().state_deadline.duration());
+        let now = instant();
+        // The other half is for the partitions that are read later.
+        let busy_until = now + until.saturating_duration_since(now) / 2;
+        let patience = (until.min(now + self.settings().state_deadline.duration()), busy_until);
         let within = |bytes: usize| if bytes > limit { Err(QueryError::ScanLimit(limit)) } else { Ok(()) };
         let read = async |key: ReadKey| match after.and_then(|token| token.place_in(key.partition)) {
             None => {

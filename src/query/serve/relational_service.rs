@@ -15,6 +15,7 @@ use holdfast_model::commit::Commit;
 use holdfast_model::id::Epoch;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
+use holdfast_tiers::cold::Columns;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 use tokio::time::sleep_until;
@@ -169,7 +170,8 @@ impl Attempt<'_> {
         let reads = match query.prepared.plan.table.is_of_rows() {
             true => self.read_rows(query, columns, at_once).await?,
             false => {
-                let mut wanted = self.service.read_requirement(query, self.request, columns.iter().copied());
+                let mut wanted =
+                    self.service.read_requirement(query, self.request, Columns::of(columns.iter().copied()));
                 wanted.skip_cache = self.skip_cache;
                 let _broad = if wanted.is_broad { self.service.broad.acquire().await.ok() } else { None };
                 let reads =

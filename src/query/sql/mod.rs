@@ -4,6 +4,7 @@
 
 pub mod amounts;
 pub mod catalog_listing;
+pub mod cold_columns;
 pub mod column_meaning;
 pub mod information_schema;
 pub mod matching_days;

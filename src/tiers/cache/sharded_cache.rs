@@ -71,6 +71,15 @@ impl<K: Hash + Eq, V: Clone> ShardedCache<K, V> {
         self.make_room(home);
     }
 
+    pub fn clear(&self) {
+        for shard in &self.shards {
+            let mut shard = write(shard);
+            while let Some(freed) = shard.evict() {
+                self.bytes.fetch_sub(freed, Ordering::Relaxed);
+            }
+        }
+    }
+
     /// Evicts until the total is within the limit, starting at the shard that grew.
     fn make_room(&self, grown: usize) {
         for index in (grown..SHARDS).chain(0..grown) {

@@ -3,7 +3,7 @@
 //! Invariant: the rows of a block stand together. Blocks are in order, each there once.
 
 use std::cmp::Ordering;
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::concat_batches;
@@ -192,27 +192,6 @@ impl<'a> Merged<'a> {
             self.parts.iter().map(|(batch, rows)| self.batches[*batch].slice(rows.start, rows.len())).collect();
         Ok(SortedBlocks { rows: concat_batches(schema, &slices)?, runs: self.runs })
     }
-}
-
-/// The rows of the blocks that are asked for, as few ranges. `keys` and `left_out` are in order.
-pub fn wanted_rows(
-    runs: &[BlockRun],
-    days: &RangeInclusive<Day>,
-    keys: Option<&[Key]>,
-    left_out: &[BlockPlace],
-) -> Vec<Range<usize>> {
-    let mut wanted: Vec<Range<usize>> = Vec::new();
-    for BlockRun { place, rows } in runs {
-        let is_wanted = days.contains(&place.0)
-            && keys.is_none_or(|keys| keys.binary_search(&place.1).is_ok())
-            && left_out.binary_search(place).is_err();
-        match wanted.last_mut() {
-            _ if !is_wanted => {}
-            Some(last) if last.end == rows.start => last.end = rows.end,
-            _ => wanted.push(rows.clone()),
-        }
-    }
-    wanted
 }
 
 #[cfg(test)]

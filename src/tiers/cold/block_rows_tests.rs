@@ -8,6 +8,7 @@ use holdfast_model::window::DAY_US;
 use proptest::prelude::*;
 
 use super::*;
+use crate::cold::block_search::Wanted;
 
 /// Blocks by day and key, each with its numbers.
 type Blocks = BTreeMap<(Day, i64), Vec<i64>>;
@@ -73,7 +74,8 @@ proptest! {
         let (rows, days) = (block_rows(&blocks), from..=from + 2);
         let places: Vec<BlockPlace> = left_out.iter().map(|(day, key)| (*day, Key::int(*key))).collect();
         let wanted_keys: Option<Vec<Key>> = keys.as_ref().map(|keys| keys.iter().map(|key| Key::int(*key)).collect());
-        let ranges = wanted_rows(&rows.runs, &days, wanted_keys.as_deref(), &places);
+        let wanted = Wanted { days: &days, keys: wanted_keys.as_deref(), left_out: &places };
+        let ranges = wanted.find(rows.rows.column(0), rows.rows.column(1), &Calendar::utc()).expect("rows of a metric");
         let column = rows.rows.column(2).as_primitive::<Int64Type>().values();
         let found: Vec<i64> = ranges.iter().flat_map(|range| column[range.clone()].to_vec()).collect();
         let is_wanted = |(day, key): &(Day, i64)| {

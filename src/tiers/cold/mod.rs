@@ -7,6 +7,7 @@
 //! Invariant: a read gives what the record vouches for, and nothing of an emission that is not complete.
 
 pub mod block_rows;
+pub mod block_search;
 pub mod bulk_actions;
 pub mod cut_files;
 pub mod document_store;
@@ -18,12 +19,14 @@ pub mod embedded;
 pub mod embedded_files;
 pub mod file_index;
 pub mod file_store;
+mod file_totals;
 pub mod hbase;
 pub mod parquet_documents;
 pub mod parquet_file;
 pub mod parquet_folder;
 pub mod parquet_objects;
 mod parquet_purge;
+mod parquet_read;
 pub mod parquet_store;
 mod parquet_write;
 pub mod root;
@@ -92,6 +95,10 @@ pub trait Cold: PartitionFiles {
     }
 }
 
+/// In a table with no more columns, the bits from here on mark those that are only summed. Earlier releases ignore these bits, and give
+/// single rows.
+const SUMMED_FROM: usize = 64;
+
 /// Columns of a metric table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Columns(u128);
@@ -102,6 +109,18 @@ impl Columns {
     /// `columns`: their numbers.
     pub fn of(columns: impl IntoIterator<Item = usize>) -> Self {
         Self(columns.into_iter().fold(0, |all, column| all | 1u128.checked_shl(column as u32).unwrap_or(0)))
+    }
+
+    /// Allows cold to add up these columns of rows that are equal in the others.
+    pub fn summing(self, summed: impl IntoIterator<Item = usize>, table: &Schema) -> Self {
+        let marks = summed.into_iter().filter(|_| table.fields().len() <= SUMMED_FROM);
+        Self(self.0 | Self::of(marks.map(|column| SUMMED_FROM + column)).0)
+    }
+
+    /// What `summing` was given.
+    pub fn summed(self, table: &Schema) -> Vec<usize> {
+        let has_marks = self != Self::ALL && table.fields().len() <= SUMMED_FROM;
+        (0..table.fields().len()).filter(|column| has_marks && self.contains(SUMMED_FROM + column)).collect()
     }
 
     /// Columns far behind are always there.
@@ -147,10 +166,14 @@ pub fn read_schema(schema: &SchemaRef, columns: Columns) -> SchemaRef {
     Arc::new(Schema::new(schema.fields().iter().enumerate().map(field).collect::<Vec<_>>()))
 }
 
+/// An owner's refusal that passes within a moment. Earlier releases have the same words.
+pub const READS_EARLIER_RESULTS: &str = "the partition's owner reads earlier results of a day that has changed";
+
 /// What a partition's owner has counted since its last emission to cold.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ChangesSinceCold {
-    /// The changed blocks that have rows, and the record of the owner's present state.
+    /// The changed blocks that have rows, and the record of the owner's present state. Many blocks may be joined, under
+    /// the name of one of them.
     pub state: SinkRead,
     /// All changed blocks.
     pub newer: NewerBlocks,

@@ -3,16 +3,14 @@
 //! Invariant: rows that were written come back as they were, types included. Of a file only the pages are decoded that hold wanted
 //! rows.
 
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Decimal128Array, NullArray, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::compute::concat_batches;
 use arrow::datatypes::{DataType, Field, SchemaRef};
 use bytes::Bytes;
-use holdfast_model::block::Day;
 use holdfast_model::codec::CodecError;
-use holdfast_model::id::Key;
 use holdfast_model::rows::{body_schema, missing_columns};
 use holdfast_model::schema::Table;
 use holdfast_model::window::Calendar;
@@ -25,21 +23,11 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::PageIndexPolicy;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 
-use super::block_rows::{find_runs, wanted_rows};
-use super::{BlockPlace, Columns, read_schema};
+use super::block_search::Wanted;
+use super::{Columns, read_schema};
 
 /// Rows of a page, which is decoded as a whole: few, so that a single merchant's rows cost little.
-const PAGE_ROWS: usize = 2_048;
-
-/// Which rows of a file to read.
-#[derive(Debug, Clone, Copy)]
-pub struct Wanted<'a> {
-    pub days: &'a RangeInclusive<Day>,
-    /// In order; `None`: all.
-    pub keys: Option<&'a [Key]>,
-    /// In order.
-    pub left_out: &'a [BlockPlace],
-}
+pub(super) const PAGE_ROWS: usize = 2_048;
 
 fn malformed(error: impl ToString) -> CodecError {
     CodecError::malformed("Parquet file", error)
@@ -158,8 +146,7 @@ impl ParquetFile {
     /// The wanted rows. Columns other than `columns` are there, but without values.
     pub fn rows(&self, columns: Columns, wanted: Wanted<'_>, calendar: &Calendar) -> Result<RecordBatch, CodecError> {
         let places = self.read(Columns::of([0, 1]), None)?;
-        let runs = find_runs(&places, calendar)?;
-        let ranges = wanted_rows(&runs, wanted.days, wanted.keys, wanted.left_out);
+        let ranges = wanted.find(places.column(0), places.column(1), calendar)?;
         let is_all = matches!(ranges.as_slice(), [all] if all.len() == places.num_rows());
         self.read(columns, if is_all { None } else { Some(ranges) })
     }

@@ -2,6 +2,7 @@
 
 use arrow::array::{Array, Decimal128Array, Float64Array, Int64Array, StringArray, TimestampMicrosecondArray};
 use arrow::datatypes::DataType;
+use holdfast_model::id::Key;
 use holdfast_model::window::DAY_US;
 
 use super::*;

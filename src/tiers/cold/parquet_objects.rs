@@ -24,6 +24,7 @@ use tracing::{debug, warn};
 use super::TIER;
 use super::file_index::FileEntry;
 use super::file_store::{FileStore, ListedFile};
+use super::parquet_read::DecodedFiles;
 use super::root::Root;
 use crate::TierError;
 use crate::cache::sharded_cache::ShardedCache;
@@ -54,6 +55,7 @@ pub struct Objects {
     pub options: FileStoreOptions,
     partitions: Vec<Partition>,
     recent: ShardedCache<String, Bytes>,
+    pub(super) decoded: DecodedFiles,
 }
 
 #[derive(Default)]
@@ -112,12 +114,20 @@ pub fn unavailable(reason: impl ToString) -> TierError {
 
 impl Objects {
     pub fn new(store: Arc<dyn FileStore>, options: FileStoreOptions, partitions: u16) -> Self {
+        // The system's page cache has the bytes of local files.
+        let undecoded_bytes = if options.is_shared { options.memory_bytes / 2 } else { 0 };
         Self {
             store,
             options,
             partitions: (0..partitions).map(|_| Partition::default()).collect(),
-            recent: ShardedCache::new(options.memory_bytes),
+            recent: ShardedCache::new(undecoded_bytes),
+            decoded: DecodedFiles::new(options.memory_bytes - undecoded_bytes, options.workers),
         }
+    }
+
+    pub fn forget_files(&self) {
+        self.recent.clear();
+        self.decoded.clear();
     }
 
     /// The newest roots that this process has seen.

@@ -1,4 +1,4 @@
-//! The cold tier as Parquet files in a folder, a bucket or another store. Reads are here, writes in `parquet_write`.
+//! The cold tier as Parquet files in a folder, a bucket or another store. Files are read in `parquet_read`, and written in `parquet_write`.
 //!
 //! Invariant: a read is of one root. If a file is gone, there is a newer root, and the read begins again. No file is decoded before its
 //! checksum is checked. If one is damaged or missing, the error names it, the partition begins from scratch, and its owner writes everything again.
@@ -7,10 +7,8 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::codec::CodecError;
@@ -21,15 +19,15 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
-use super::file_index::{self, FileEntry};
+use super::file_index::FileEntry;
 use super::file_store::FileStore;
 use super::parquet_documents::DocumentMirror;
-use super::parquet_file::{ParquetFile, Wanted};
 use super::parquet_folder::ObjectFolder;
 use super::parquet_objects::{
-    Committed, FILE_ROWS, FileStoreOptions, NumberedRoot, Objects, READ_ATTEMPTS, REQUESTS, ReadError, archive_path,
-    file_path, unavailable,
+    Committed, FILE_ROWS, FileStoreOptions, NumberedRoot, Objects, READ_ATTEMPTS, ReadError, archive_path, file_path,
+    unavailable,
 };
+use super::parquet_read::FilesRead;
 use super::root::{DocumentState, DocumentsNote, Root};
 use super::{Cold, ColdQuery, ColdRead, PartitionFiles};
 use crate::metric_tables::MetricTables;
@@ -80,7 +78,7 @@ impl ParquetStore {
 
     /// In this process's memory, without threads or timers.
     pub fn in_memory(partitions: u16, catalog: &Catalog) -> Self {
-        let options = FileStoreOptions { is_shared: false, memory_bytes: 0, workers: 0, file_rows: FILE_ROWS };
+        let options = FileStoreOptions { is_shared: false, memory_bytes: 1 << 20, workers: 0, file_rows: FILE_ROWS };
         let folder = ObjectFolder::new(object_store::memory::InMemory::new(), None);
         Self::new(Arc::new(folder), options, partitions, catalog)
     }
@@ -148,7 +146,7 @@ impl ParquetStore {
             if record.is_none() || expected.is_some_and(|expected| version(&known) != Some(expected)) {
                 return Ok(ColdRead { record, rows: Vec::new() });
             }
-            let error = match self.read_files(partition, &known.root, &query).await {
+            let error = match FilesRead::rows(self, partition, &known.root, &query).await {
                 Ok(rows) => return Ok(ColdRead { record, rows }),
                 Err(ReadError::Tier(error)) => return Err(error),
                 Err(error) => error.of_tier(),
@@ -164,53 +162,9 @@ impl ParquetStore {
         Err(unavailable("its files change too fast to be read"))
     }
 
-    async fn read_files(
-        &self,
-        partition: PartitionId,
-        root: &Root,
-        query: &ColdQuery,
-    ) -> Result<Vec<RecordBatch>, ReadError> {
-        let ColdQuery { blocks, columns, newer } = query;
-        let mut keys = blocks.keys.clone();
-        if let Some(keys) = &mut keys {
-            keys.sort_unstable();
-            keys.dedup();
-        }
-        let has_keys = |file: &&FileEntry| match &keys {
-            Some(keys) if file.first.0 == file.last.0 => {
-                keys.iter().any(|key| (&file.first.1..=&file.last.1).contains(&key))
-            }
-            Some(keys) => !keys.is_empty(),
-            None => true,
-        };
-        let files: Vec<FileEntry> =
-            file_index::within(&root.files, blocks.table, &blocks.days).filter(has_keys).cloned().collect();
-        if files.is_empty() {
-            return Ok(Vec::new());
-        }
-        let contents = stream::iter(files.clone()).map(|file| async move { self.content(partition, &file).await });
-        let contents: Vec<(String, Bytes)> = contents.buffered(REQUESTS).try_collect().await?;
-        let (schema, calendar) = (self.table(blocks.table)?.schema.clone(), self.calendar.clone());
-        let (columns, days) = (*columns, blocks.days.clone());
-        let left_out = newer.as_ref().map(|newer| newer.places.clone()).unwrap_or_default();
-        let decode = move || {
-            let decode_one = |file: FileEntry, bytes: Bytes| {
-                let opened = ParquetFile::open(bytes, &schema)?;
-                let first_left_out = left_out.partition_point(|place| *place < file.first);
-                let has_left_out = left_out.get(first_left_out).is_some_and(|place| *place <= file.last);
-                let is_within = days.contains(&file.first.0) && days.contains(&file.last.0);
-                if keys.is_none() && is_within && !has_left_out {
-                    return opened.columns(columns);
-                }
-                let wanted = Wanted { days: &days, keys: keys.as_deref(), left_out: &left_out };
-                opened.rows(columns, wanted, &calendar)
-            };
-            let files = files.into_iter().zip(contents);
-            files.map(|(file, (path, bytes))| decoded(path, || decode_one(file, bytes))).collect::<Result<Vec<_>, _>>()
-        };
-        let mut rows = self.compute(decode).await??;
-        rows.retain(|rows| rows.num_rows() > 0);
-        Ok(rows)
+    /// Drops what memory has of files: they may hold rows of a key that is erased.
+    pub fn forget_files(&self) {
+        self.objects.forget_files();
     }
 }
 

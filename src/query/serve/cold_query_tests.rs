@@ -1,0 +1,107 @@
+//! Whole queries that cold answers: from totals, from kept columns, and with a busy owner.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures::FutureExt;
+use futures::future::{pending, ready};
+use holdfast_model::id::{PartitionId, Tip, partition_of_int};
+use holdfast_model::token::RowPlace;
+use holdfast_model::units::ByteSize;
+use holdfast_tiers::cold::{ChangesSinceCold, NewerBlocks, READS_EARLIER_RESULTS};
+use holdfast_tiers::{OwnerReads, STATE, SinkQuery, SinkRead, TierError, TierFuture};
+
+use crate::QueryError;
+use crate::fixture::{NOW_MS, PARTITIONS, Row, World, record, request, row};
+use crate::quality::ServedBy;
+
+/// Twenty days of nine merchants.
+fn rows() -> Vec<Row> {
+    let one = |n: i64| Row {
+        channel: [Some("app"), Some("web"), None][(n % 7 % 3) as usize].map(str::to_owned),
+        gmv: (n % 9 > 0 && n % 5 > 0).then_some(i128::from(n % 11) - 3),
+        ..row(-n / 4, n % 9, "", n % 4, 0)
+    };
+    (0..1_900).rev().map(one).collect()
+}
+
+#[actix_web::test]
+async fn totals_and_kept_columns_give_the_answers_that_blocks_give() {
+    let (of_blocks, of_files) = (World::started().await, World::new(|_| {}));
+    let queries = [
+        "select merchant_id, sum(gmv), sum(orders) from gmv_hour group by 1",
+        "select merchant_id, sum(gmv), max(orders) from gmv_hour group by 1",
+        "select sum(gmv) from gmv_hour",
+        "select count(*) from gmv_hour",
+        "select sum(gmv), count(*) from gmv_hour",
+        "select sum(gmv), avg(orders) from gmv_hour",
+        "select sum(gmv), max(gmv) from gmv_hour",
+        "select sum(gmv), sum(orders + 1) from gmv_hour",
+        "select sum(gmv) from gmv_hour where gmv > 0",
+        "select sum(gmv) filter (where orders > 1), sum(orders) from gmv_hour",
+        "select orders, sum(orders) from gmv_hour group by 1",
+        "select upper(channel), sum(gmv), count(distinct merchant_id) from gmv_hour where orders > 0 group by 1",
+        "select channel, sum(gmv) from gmv_hour where window_start >= '2026-01-01' group by 1",
+        "select channel, sum(gmv) from gmv_hour where window_start >= '2026-11-10' group by 1",
+        "select channel, sum(gmv) from gmv_hour where window_start < '2026-11-21 10:00:00' group by 1",
+        "select window_start, sum(gmv) from gmv_hour where merchant_id = 3 group by 1",
+        "select * from gmv_hour where merchant_id in (1, 4, 99) and window_start >= '2026-11-10'",
+    ];
+    for emission in 0..2 {
+        let rows: Vec<Row> = rows().into_iter().map(|row| Row { orders: row.orders + emission, ..row }).collect();
+        of_blocks.emit_all(emission as u64 + 1, &rows).await;
+        of_files.emit_to_cold(emission as u64, &rows).await;
+        for sql in queries.repeat(2) {
+            let expected = of_blocks.service.answer(request(sql)).await.expect(sql);
+            let found = of_files.service.answer(request(sql)).await.expect(sql);
+            assert_eq!((found.rows, found.quality.served_by), (expected.rows, vec![ServedBy::Cold]), "{sql}");
+        }
+    }
+}
+
+#[actix_web::test]
+async fn sums_over_all_keys_read_far_less_than_the_rows() {
+    let world = World::new(|settings| settings.scan_limit = ByteSize(8_000));
+    world.emit_to_cold(0, &rows()).await;
+    let sql = "select merchant_id, sum(gmv) from gmv_hour where window_start >= '2026-01-01' group by 1";
+    assert_eq!(world.service.answer(request(sql)).await.expect(sql).rows.num_rows(), 9);
+    let of_rows = world.service.answer(request(&sql.replace("sum", "avg"))).await;
+    assert_eq!(of_rows.err(), Some(QueryError::ScanLimit(8_000)));
+}
+
+/// Gives its changes only when it is asked again.
+struct SlowOwner {
+    /// `None`: at first it does not answer.
+    refusal: Option<&'static str>,
+    asked: AtomicUsize,
+}
+
+impl OwnerReads for SlowOwner {
+    fn read(&self, partition: PartitionId, query: SinkQuery, after: Option<RowPlace>) -> TierFuture<'_, SinkRead> {
+        OwnerReads::read(&(), partition, query, after)
+    }
+
+    fn changes_since_cold(&self, _: PartitionId, _: SinkQuery) -> TierFuture<'_, ChangesSinceCold> {
+        let state = SinkRead { record: Some(record(9, NOW_MS + 9).into()), ..SinkRead::default() };
+        let newer = NewerBlocks { than: Tip::new(1, 1), places: Vec::new() };
+        match (self.asked.fetch_add(1, Ordering::Relaxed), self.refusal) {
+            (0, None) => pending().boxed(),
+            (0, Some(reason)) => ready(Err(TierError::Unavailable { tier: STATE, reason: reason.into() })).boxed(),
+            _ => ready(Ok(ChangesSinceCold { state, newer })).boxed(),
+        }
+    }
+}
+
+#[actix_web::test]
+async fn a_busy_owner_is_awaited_before_cold_answers_alone_but_one_that_is_gone_is_not() {
+    for (refusal, as_of_ms) in [(None, NOW_MS + 9), (Some(READS_EARLIER_RESULTS), NOW_MS + 9), (Some("gone"), NOW_MS)] {
+        let world = World::with_owners(Arc::new(SlowOwner { refusal, asked: 0.into() }), |it| it.deadline.0 = 60_000);
+        let (partition, rows) = (partition_of_int(3, PARTITIONS), [row(1, 3, "app", 1, 100)]);
+        world.emit_to_cold(0, &rows).await;
+        // Newer than cold, but not whole.
+        world.emit(&*world.cache, partition, 0, &[], Some(record(1, NOW_MS + 5))).await;
+        world.emit(&*world.cache, partition, 1, &rows, None).await;
+        let answer = world.service.answer(request("select sum(gmv) from gmv_hour where merchant_id = 3")).await;
+        assert_eq!(answer.expect("an answer").quality.as_of_ms, Some(as_of_ms), "{refusal:?}");
+    }
+}

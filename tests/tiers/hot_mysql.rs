@@ -767,6 +767,33 @@ fn a_write_is_retried_after_a_deadlock() {
 }
 
 #[test]
+fn records_of_idle_partitions_share_a_statement_and_are_refused_one_by_one() {
+    if !crate::services::is_there("mariadb", MariaDb::installed()) {
+        return;
+    }
+    let (server, catalog) = (MariaDb::start_with(&[]), gmv(&GMV));
+    let hot = connect(&server, "idle", &catalog).unwrap();
+    let both = |expect, to| {
+        let write = |partition| hot.write(partition, put(expect, to, tip(1, 1), Vec::new()));
+        wait(futures::future::join(write(P0), write(P1)))
+    };
+    let updates = || -> u64 {
+        server.sql("show global status like 'Com_update'").split_whitespace().last().unwrap().parse().unwrap()
+    };
+    assert!(matches!(both(Tip::default(), tip(1, 1)), (Ok(()), Ok(()))));
+    let before = updates();
+    (1..11).for_each(|number| assert!(matches!(both(tip(1, number), tip(1, number + 1)), (Ok(()), Ok(())))));
+    assert!(updates() - before < 20);
+    server.sql("update idle.holdfast_place set holdfast_epoch = 2 where holdfast_partition = 1");
+    assert!(matches!(both(tip(1, 11), tip(1, 12)), (Ok(()), Err(TierError::Fenced { .. }))));
+    let versions = [P0, P1].map(|partition| wait(hot.head(partition)).unwrap().record.unwrap().0);
+    assert_eq!(versions, [tip(1, 12), tip(1, 11)]);
+    assert!(both(tip(1, 12), tip(1, 13)).0.is_ok());
+    server.sql("update idle.holdfast_place set holdfast_number = 12 where holdfast_partition = 0");
+    assert!(matches!(both(tip(1, 13), tip(1, 14)).0, Err(TierError::Moved { .. })), "a write was lost");
+}
+
+#[test]
 fn a_full_server_is_unavailable_and_keeps_complete_data() {
     if !crate::services::is_there("mariadb", MariaDb::installed()) {
         return;

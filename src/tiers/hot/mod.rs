@@ -14,6 +14,7 @@ mod mysql_definitions;
 mod mysql_error;
 mod mysql_migration;
 mod mysql_read;
+mod mysql_records;
 pub mod mysql_settings;
 mod mysql_table;
 mod mysql_value;

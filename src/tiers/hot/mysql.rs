@@ -34,6 +34,7 @@ use tracing::warn;
 use super::mysql_definitions::sql_tables;
 use super::mysql_error::{MysqlFailure, Remedy, TIER};
 use super::mysql_migration::{CheckedServer, create_database, prepare};
+use super::mysql_records::{self, LINGER, RecordWrite, RecordWrites, WaitingRecords};
 use super::mysql_settings::Settings;
 use super::mysql_table::SqlTable;
 use super::mysql_write::{self as writing, KnownRows, StatementLimits};
@@ -83,6 +84,7 @@ pub(super) struct ServingDatabase {
     prepared: Arc<tokio::sync::Mutex<Option<CheckedServer>>>,
     /// The rows that this process has written.
     pub(super) written: WrittenRows,
+    records: WaitingRecords,
     /// For each partition, the `base` below which obsolete rows have been deleted or are being deleted.
     swept_base: Mutex<HashMap<PartitionId, Tip>>,
 }
@@ -96,6 +98,8 @@ impl fmt::Debug for ServingDatabase {
 enum Request {
     Head,
     Write(SinkWrite),
+    /// Of any partitions.
+    Records(Arc<RecordWrites>),
     Read(SinkQuery),
 }
 
@@ -112,6 +116,7 @@ impl Request {
 enum Reply {
     Head(SinkHead),
     Written,
+    Records(Vec<PartitionId>),
     Read(SinkRead),
 }
 
@@ -142,6 +147,7 @@ impl MysqlHot {
             connector,
             prepared: Arc::default(),
             written: WrittenRows::new(settings.row_memory.bytes()),
+            records: WaitingRecords::default(),
             swept_base: Mutex::default(),
             settings,
         });
@@ -204,6 +210,19 @@ impl MysqlHot {
         Ok(TierUsage { disk_bytes, memory_bytes: 0 })
     }
 
+    /// Writes a record together with those of other partitions. False: it is not written, and a transaction must do that or find
+    /// out why not.
+    async fn write_in_group(&self, partition: PartitionId, write: &SinkWrite) -> Result<bool, TierError> {
+        // A partition in trouble stays alone: its row may be locked.
+        let record = RecordWrite::of(write).filter(|_| self.database.written.ends_at(partition, write.expect));
+        let Some(record) = record else { return Ok(false) };
+        let (caller, outcome) = oneshot::channel();
+        if self.database.records.add(partition, record, caller) {
+            self.runtime.spawn(write_next_group(Arc::clone(&self.database), partition));
+        }
+        outcome.await.unwrap_or_else(|_| shutting_down().map_err(MysqlFailure::into_tier))
+    }
+
     /// Runs a request on the adapter's thread, within the deadline.
     fn call(&self, partition: PartitionId, request: Request) -> TierFuture<'_, Reply> {
         async move {
@@ -229,6 +248,30 @@ impl MysqlHot {
             task_result(called.await).unwrap_or_else(shutting_down).map_err(MysqlFailure::into_tier)
         }
         .boxed()
+    }
+}
+
+async fn write_next_group(database: Arc<ServingDatabase>, first: PartitionId) {
+    sleep(LINGER).await;
+    let (records, callers) = database.records.take();
+    let (records, limit) = (Arc::new(records), database.settings.deadline.duration());
+    let written = match timeout(limit, database.call_with_retries(first, &Request::Records(records.clone()))).await {
+        Ok(Ok(Reply::Records(written))) => Ok(written),
+        Ok(Ok(_)) => Err(wrong_reply()),
+        Ok(Err(failure)) => Err(failure.into_tier()),
+        Err(_) => Err(MysqlFailure::from(MysqlError::Deadline(limit)).into_tier()),
+    };
+    for (partition, caller) in callers {
+        let outcome = written.as_ref().map(|written| written.contains(&partition)).map_err(TierError::clone);
+        let RecordWrite { expect, tip, base, .. } = records[&partition];
+        if matches!(outcome, Ok(true)) {
+            database.written.moved(partition, expect, tip);
+            sweep_in_background(&database, partition, base);
+        } else {
+            database.written.forget(partition);
+        }
+        // The caller may have given up.
+        let _ = caller.send(outcome);
     }
 }
 
@@ -385,7 +428,7 @@ impl ServingDatabase {
     async fn attempt(self: &Arc<Self>, partition: PartitionId, request: &Request) -> Result<Reply, MysqlFailure> {
         let CheckedServer { packet } = self.checked_server().await?;
         let pool = match request {
-            Request::Write(_) => &self.writers,
+            Request::Write(_) | Request::Records(_) => &self.writers,
             Request::Read(SinkQuery { keys: Some(keys), .. }) if keys.is_empty() => &self.record_readers,
             Request::Read(_) | Request::Head => &self.readers,
         };
@@ -427,6 +470,7 @@ impl ServingDatabase {
                 writing::write(conn, &self.tables.all(), partition, write, limits, known).await?;
                 Reply::Written
             }
+            Request::Records(records) => Reply::Records(mysql_records::write(conn, records).await?),
             Request::Read(query) => {
                 if query.keys.as_ref().is_some_and(Vec::is_empty) {
                     // Only probes ask for the record alone. A server that takes no writes is no serving database.
@@ -487,7 +531,13 @@ impl Sink for MysqlHot {
     }
 
     fn write(&self, partition: PartitionId, write: SinkWrite) -> TierFuture<'_, ()> {
-        async move { self.call(partition, Request::Write(write)).await.map(drop) }.boxed()
+        async move {
+            if self.write_in_group(partition, &write).await? {
+                return Ok(());
+            }
+            self.call(partition, Request::Write(write)).await.map(drop)
+        }
+        .boxed()
     }
 
     fn read(&self, partition: PartitionId, query: SinkQuery) -> TierFuture<'_, SinkRead> {

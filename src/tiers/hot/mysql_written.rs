@@ -144,6 +144,20 @@ impl WrittenRows {
         WriteChain { partition, chain }
     }
 
+    /// Has this process's last write to the partition succeeded, with this tip?
+    pub fn ends_at(&self, partition: PartitionId, tip: Tip) -> bool {
+        lock(&self.inner).chains.get(&partition).is_some_and(|(current, _)| *current == tip)
+    }
+
+    /// A write without rows has succeeded.
+    pub fn moved(&self, partition: PartitionId, expect: Tip, tip: Tip) {
+        if let Some((current, _)) =
+            lock(&self.inner).chains.get_mut(&partition).filter(|(current, _)| *current == expect)
+        {
+            *current = tip;
+        }
+    }
+
     /// The block's stored rows, sorted by number; `None` if they are unknown.
     pub fn rows(&self, write_chain: WriteChain, block: &BlockKey) -> Option<Arc<[RowFingerprint]>> {
         let inner = &*lock(&self.inner);

@@ -41,6 +41,9 @@ use super::waits::{WaitId, Waits};
 use super::{Mq, MqRead, Offset};
 use crate::{TierError, TierFuture, TierUsage};
 
+/// librdkafka's work for a query grows with the square of its partitions.
+const LEADERS_AT_ONCE: usize = 128;
+
 /// The message queue in Kafka.
 pub struct KafkaMq {
     publisher: KafkaPublisher,
@@ -116,10 +119,13 @@ impl KafkaMq {
     pub async fn reach_leaders(&self, timeout: Duration) -> Result<(), TierError> {
         let (clients, settings) = (self.reader.current.get(), self.reader.settings.clone());
         let asked = self.reader.runtime.spawn_blocking(move || {
-            let partitions = (0..clients.readers.len() as u16).map(PartitionId);
-            query_ends(&clients.metadata_consumer, &settings.topic, partitions, timeout)
+            let partitions: Vec<_> = (0..clients.readers.len() as u16).map(PartitionId).collect();
+            partitions.chunks(LEADERS_AT_ONCE).try_for_each(|some| {
+                let found = query_ends(&clients.metadata_consumer, &settings.topic, some.iter().copied(), timeout);
+                found.map_err(unavailable)?.into_values().try_for_each(|ends| ends.map(drop))
+            })
         });
-        asked.await.map_err(unavailable)?.map_err(unavailable)?.into_values().try_for_each(|ends| ends.map(drop))
+        asked.await.map_err(unavailable)?
     }
 
     /// Memory of this process only; brokers report their own usage.
@@ -132,7 +138,7 @@ impl KafkaMq {
         let id = lock(&self.waits).add(partition, from, waiter);
         let _open = CancelWaitOnDrop { waits: &self.waits, partition, id };
         let closed = || unavailable("Kafka's clients have ended");
-        self.metadata.send(MetadataCommand::CheckWaits).map_err(|_| closed())?;
+        self.metadata.send(MetadataCommand::CheckWaits(partition)).map_err(|_| closed())?;
         arrived.await.unwrap_or_else(|_| Err(closed()))
     }
 

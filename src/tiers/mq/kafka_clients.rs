@@ -9,6 +9,7 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Instant;
 
+use holdfast_model::id::PartitionId;
 use holdfast_runtime::byte_budget::ByteReservation;
 use holdfast_runtime::locks::{lock, read, write};
 use rdkafka::ClientContext;
@@ -77,6 +78,8 @@ impl KafkaContext {
             return Err(unavailable("Kafka's log lost its end; the outcome is unknown"));
         }
         *highest = Some(offset);
+        // The metadata worker ends last, so this cannot fail.
+        let _ = self.metadata.send(MetadataCommand::Published(PartitionId(partition as u16)));
         Ok(offset)
     }
 

@@ -25,6 +25,7 @@ use tracing::{error, info, warn};
 use super::Offset;
 use super::kafka_clients::{ActiveClients, KafkaClients, KafkaContext, Suspicion};
 use super::kafka_error::{KafkaMqError, error_text, unavailable};
+use super::kafka_polls::EndPolls;
 use super::kafka_reader::KafkaReader;
 use super::kafka_settings::Settings;
 use super::kafka_topic::{self, TopicMetadata};
@@ -78,7 +79,9 @@ pub enum MetadataCommand {
     /// The result of a separate query.
     SeparateResult(PartitionId, EndsReply),
     /// A batch has arrived, or a caller has begun to wait.
-    CheckWaits,
+    CheckWaits(PartitionId),
+    /// Kafka has acknowledged a batch of this process.
+    Published(PartitionId),
     Suspect(Suspicion),
     Verify(UnverifiedAppend),
     Stop,
@@ -104,6 +107,7 @@ pub struct MetadataState {
     separate_permits: Arc<Semaphore>,
     /// The last known end of each log.
     ends: BTreeMap<PartitionId, Offset>,
+    polls: EndPolls,
     suspicion: Option<Suspicion>,
     topic_checked: Option<Instant>,
     consumers_replaced: Option<Instant>,
@@ -120,6 +124,7 @@ impl Default for MetadataState {
             separate: BTreeMap::new(),
             separate_permits: Arc::new(Semaphore::new(MAX_SEPARATE_QUERIES)),
             ends: BTreeMap::new(),
+            polls: EndPolls::default(),
             suspicion: None,
             topic_checked: None,
             consumers_replaced: None,
@@ -135,7 +140,8 @@ impl Default for MetadataState {
 struct PendingCommands {
     queries: BTreeMap<PartitionId, EndsCallers>,
     unverified: UnverifiedAppends,
-    check_waits: bool,
+    /// Partitions whose waits may be over.
+    checked: BTreeSet<PartitionId>,
     stop: bool,
 }
 
@@ -164,7 +170,10 @@ impl MetadataWorker {
         let mut pending = PendingCommands::default();
         let patience = match lock(&self.waits).is_empty() {
             true => IDLE_TICK,
-            false => self.settings.watch_interval.duration().min(IDLE_TICK),
+            false => {
+                let passed = self.state.waits_checked.map_or(Duration::ZERO, |checked| checked.elapsed());
+                self.settings.watch_interval.duration().saturating_sub(passed).min(IDLE_TICK)
+            }
         };
         match self.commands.recv_timeout(patience) {
             Ok(first) => self.add_command(first, &mut pending),
@@ -187,7 +196,11 @@ impl MetadataWorker {
                     pending.queries.entry(partition).or_default().extend(too_late);
                 }
             }
-            MetadataCommand::CheckWaits => pending.check_waits = true,
+            MetadataCommand::CheckWaits(partition) => {
+                self.state.polls.stirred(partition);
+                pending.checked.insert(partition);
+            }
+            MetadataCommand::Published(partition) => self.state.polls.stirred(partition),
             MetadataCommand::Suspect(suspicion) => self.state.suspicion = self.state.suspicion.max(Some(suspicion)),
             MetadataCommand::Verify(unverified) => {
                 pending.unverified.entry(unverified.partition()).or_default().push(unverified)
@@ -198,17 +211,19 @@ impl MetadataWorker {
 
     /// Queries the ends once for all callers.
     fn process(&mut self, pending: PendingCommands) {
-        let PendingCommands { mut queries, unverified, check_waits, .. } = pending;
+        let PendingCommands { mut queries, unverified, checked, .. } = pending;
         for (partition, unverified) in unverified {
             self.runtime.spawn(verify(self.reader(), partition, unverified));
         }
         // Skip partitions whose callers have all stopped waiting.
         queries.retain(|_, waiting| waiting.iter().any(|answer| !answer.is_closed()));
-        if check_waits || is_due(self.state.waits_checked, self.settings.watch_interval.duration()) {
+        let mut awaited: Vec<_> = checked.into_iter().filter(|partition| lock(&self.waits).has(*partition)).collect();
+        if is_due(self.state.waits_checked, self.settings.watch_interval.duration()) {
             self.state.waits_checked = Some(instant());
-            for partition in lock(&self.waits).partitions() {
-                queries.entry(partition).or_default();
-            }
+            awaited.extend(self.state.polls.next_round(lock(&self.waits).partitions()));
+        }
+        for partition in awaited {
+            queries.entry(partition).or_default();
         }
         let (separate, combined): (BTreeMap<_, _>, BTreeMap<_, _>) =
             queries.into_iter().partition(|(partition, _)| self.state.failing.contains(partition));
@@ -285,6 +300,7 @@ impl MetadataWorker {
         match &ends_reply {
             Ok(LogEnds { end, .. }) => {
                 self.state.failing.remove(&partition);
+                self.state.polls.asked(partition);
                 let previous = self.state.ends.insert(partition, *end);
                 if let Some(previous) = previous.filter(|previous| end < previous) {
                     error!(%partition, previous, end, "kafka's log lost its end; replacing the clients");

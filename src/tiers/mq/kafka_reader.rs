@@ -231,7 +231,7 @@ impl PartitionReader {
         queue.set_nonempty_callback(move || {
             notifier.notify_one();
             // The metadata worker ends last, so this cannot fail.
-            let _ = metadata.send(MetadataCommand::CheckWaits);
+            let _ = metadata.send(MetadataCommand::CheckWaits(partition));
         });
         let mut list = TopicPartitionList::with_capacity(1);
         list.add_partition_offset(topic, number, rdkafka::Offset::Offset(from as i64))?;

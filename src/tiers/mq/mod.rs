@@ -10,6 +10,7 @@ mod kafka_connection;
 mod kafka_error;
 mod kafka_hints;
 mod kafka_metadata;
+mod kafka_polls;
 mod kafka_publisher;
 mod kafka_reader;
 mod kafka_settings;

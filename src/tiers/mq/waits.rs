@@ -68,17 +68,20 @@ impl<T> Waits<T> {
 
     fn remove(&mut self, partition: PartitionId, is_over: impl Fn(&Wait<T>) -> bool) -> Vec<T> {
         let Some(waits) = self.waits.get_mut(&partition) else { return Vec::new() };
-        let (over, kept) = std::mem::take(waits).into_iter().partition(is_over);
-        *waits = kept;
+        let over = waits.extract_if(.., |wait| is_over(wait)).map(|wait| wait.waiter).collect();
         if waits.is_empty() {
             self.waits.remove(&partition);
         }
         self.unsynced.insert(partition);
-        over.into_iter().map(|wait: Wait<T>| wait.waiter).collect()
+        over
     }
 
     pub fn is_empty(&self) -> bool {
         self.waits.is_empty()
+    }
+
+    pub fn has(&self, partition: PartitionId) -> bool {
+        self.waits.contains_key(&partition)
     }
 
     /// Partitions with waiting callers.

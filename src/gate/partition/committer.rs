@@ -66,6 +66,8 @@ pub struct ChunkCommitter {
     head_requested_ms: i64,
     /// When the head was requested that came last.
     head_read_ms: Option<i64>,
+    /// The head was verified, and no probe of mq has ended since.
+    owes_probe: bool,
     /// Since when kv has a chunk of this gate. Earlier gates notice it when they next read the head.
     fenced_predecessor_ms: Option<i64>,
     keys: IdempotencyKeys,
@@ -97,6 +99,7 @@ impl ChunkCommitter {
             kv_error: None,
             head_requested_ms: i64::MIN,
             head_read_ms: None,
+            owes_probe: false,
             fenced_predecessor_ms: None,
             arrivals_ms: i64::MIN,
             keys: IdempotencyKeys::new(limits.keys_remembered, limits.keys_remembered_for_ms),
@@ -188,6 +191,7 @@ impl ChunkCommitter {
     }
 
     pub fn step(&mut self, now_ms: i64, input: Input) -> Vec<Effect> {
+        self.owes_probe &= !matches!(input, Input::Probed { .. } | Input::Head(_) | Input::Appended(_));
         let effects = self.handle(now_ms, input);
         if effects.iter().any(|effect| matches!(effect, Effect::ReadHead | Effect::ReadTip)) {
             self.head_requested_ms = now_ms;
@@ -289,7 +293,7 @@ impl ChunkCommitter {
     }
 
     fn head_verified(&mut self) -> Vec<Effect> {
-        self.head_read_ms = Some(self.head_requested_ms);
+        (self.head_read_ms, self.owes_probe) = (Some(self.head_requested_ms), true);
         self.read_mq()
     }
 

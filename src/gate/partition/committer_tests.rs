@@ -227,10 +227,28 @@ fn i4_a_kv_that_went_back_while_the_gate_was_idle_is_filled_again() {
     assert_eq!(committer.step(1_000, Input::Tip(Ok(Tip::new(7, 1)))), [Effect::ReadMq { from: 1 }]);
     committer.step(1_000, read(1, vec![]));
     assert!(matches!(committer.step(1_500, Input::Heartbeat)[..], [Effect::Probe { .. }]));
+    committer.step(1_500, Input::Probed { at_ms: 1_500, read: Ok(MqRead { batches: vec![], low: 0, end: 1 }) });
     assert_eq!(committer.step(2_000, Input::Heartbeat), [Effect::ReadTip]);
     assert_eq!(committer.step(2_000, Input::Tip(Ok(Tip::default()))), [Effect::ReadHead]);
     let effects = committer.step(2_000, Input::Head(Ok(Head::default())));
     assert_eq!(effects[1], Effect::ReadMq { from: 0 });
+}
+
+#[test]
+fn slow_tiers_still_move_the_watermark_but_only_to_the_last_check_of_the_head() {
+    let mut committer = following(LIMITS);
+    committer.step(0, read(0, vec![push(0, 5)]));
+    committer.step(0, Input::Appended(Ok(())));
+    committer.step(0, read(1, vec![]));
+    let (tip, at_ms) = (Tip::new(7, 1), 995);
+    assert_eq!(committer.step(at_ms, Input::Heartbeat), [Effect::ReadTip]);
+    committer.step(1_700, Input::Tip(Ok(tip)));
+    committer.step(2_400, read(1, vec![]));
+    assert_eq!(committer.step(2_500, Input::Heartbeat), [Effect::Probe { at_ms, from: 1 }]);
+    committer.step(3_000, Input::Heartbeat);
+    let probed = Input::Probed { at_ms, read: Ok(MqRead { batches: vec![], low: 0, end: 1 }) };
+    assert_eq!(committer.step(3_200, probed), [Effect::CaughtUp { tip, at_ms }]);
+    assert_eq!(committer.step(3_500, Input::Heartbeat), [Effect::ReadTip]);
 }
 
 #[test]

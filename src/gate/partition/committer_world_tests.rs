@@ -63,12 +63,15 @@ impl World {
                 let result = self.append(append);
                 Some(Input::Appended(if failed { Err(unavailable()) } else { result }))
             }
+            Effect::Probe { at_ms, .. } => {
+                let read = MqRead { batches: vec![], low: 0, end: self.mq.len() as u64 };
+                Some(Input::Probed { at_ms, read: if failed { Err(unavailable()) } else { Ok(read) } })
+            }
             Effect::RetryAfter { .. } => Some(Input::Retry),
             Effect::AwaitMq { .. }
             | Effect::Committed(_)
             | Effect::Acknowledge(_)
             | Effect::Note(_)
-            | Effect::Probe { .. }
             | Effect::CaughtUp { .. } => None,
         }
     }

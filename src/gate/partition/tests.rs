@@ -529,6 +529,8 @@ fn i2_mq_forgets_nothing_while_kv_is_bypassed() {
     for now_ms in (0..1_000).step_by(100) {
         gate.step(now_ms, Input::Committer(committer::Input::Head(head(5))));
         gate.step(now_ms, drained());
+        let read = Ok(MqRead { low: 0, end: 5, ..MqRead::default() });
+        gate.step(now_ms, Input::Committer(committer::Input::Probed { at_ms: now_ms, read }));
         let effects = gate.step(now_ms + 100, Input::Heartbeat);
         assert!(!effects.iter().any(|effect| matches!(effect, Effect::Trim { .. })), "the stand-in drops old chunks");
     }

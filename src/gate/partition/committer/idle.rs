@@ -27,7 +27,8 @@ impl ChunkCommitter {
         if self.can_acknowledge(now_ms) {
             return IdleTask::Acknowledge;
         }
-        if is_caught_up && self.is_head_check_due(now_ms) {
+        // Where a check takes longer than a heartbeat, the next one is always due, and answers would age for ever.
+        if is_caught_up && !self.owes_probe && self.is_head_check_due(now_ms) {
             return IdleTask::VerifyHead;
         }
         // Watermarks and the repair of gaps are valid only once this gate has fenced its predecessors.
@@ -57,7 +58,9 @@ impl ChunkCommitter {
             }
             IdleTask::AppendEmptyChunk => self.append(now_ms, ChunkBuilder::default(), 0),
             IdleTask::ProbeMq => {
-                let probe = Effect::Probe { at_ms: now_ms, from: self.head.offset };
+                // Another gate may have appended rows since a check that is too old.
+                let checked_ms = self.head_read_ms.filter(|_| self.is_head_check_due(now_ms));
+                let probe = Effect::Probe { at_ms: checked_ms.unwrap_or(now_ms).min(now_ms), from: self.head.offset };
                 self.enter(state, vec![probe])
             }
             IdleTask::Nothing => self.enter(state, vec![]),
@@ -65,7 +68,9 @@ impl ChunkCommitter {
     }
 
     fn is_head_check_due(&self, now_ms: i64) -> bool {
-        self.head_read_ms.is_none_or(|read_ms| (now_ms - read_ms).abs() >= self.limits.head_check_ms)
+        // A heartbeat that is a little early counts, so that checks and probes keep their turns.
+        let pause_ms = self.limits.head_check_ms - self.limits.head_check_ms / 10;
+        self.head_read_ms.is_none_or(|read_ms| (now_ms - read_ms).abs() >= pause_ms)
     }
 
     /// Are there committed direct appends to acknowledge, and has every earlier gate noticed that it is fenced? A gate that was replaced

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a task that does not answer in time delays nothing else.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -49,7 +50,9 @@ pub struct Observer {
     sampled: Mutex<Sampled>,
     known: Mutex<KnownReports>,
     /// How many deleted keys each partition had erased at the last sample.
-    erased: Mutex<HashMap<PartitionId, u32>>,
+    erased: Mutex<BTreeMap<PartitionId, u32>>,
+    /// A report has seen to the sample since `sample` last looked.
+    is_sampled: AtomicBool,
 }
 
 /// The last sample, and the rates since the one before.
@@ -75,7 +78,14 @@ struct Sampled {
 impl Observer {
     pub fn new(observed: Observed) -> Self {
         let started_ms = observed.clock.now_ms();
-        Self { observed, started_ms, sampled: Mutex::default(), known: Mutex::default(), erased: Mutex::default() }
+        Self {
+            observed,
+            started_ms,
+            sampled: Mutex::default(),
+            known: Mutex::default(),
+            erased: Mutex::default(),
+            is_sampled: AtomicBool::new(false),
+        }
     }
 
     async fn ask(&self) -> Reports {
@@ -98,7 +108,7 @@ impl Observer {
             let reading = matches!(report.standing, PartitionPhase::Loading(_) | PartitionPhase::CatchingUp { .. });
             !reading && [&report.hot, &report.cache].iter().any(|sink| sink.last_emission_ms.is_some())
         };
-        let partitions: HashMap<_, _> =
+        let partitions: BTreeMap<_, _> =
             reports.partitions.running.iter().map(|report| (report.partition, caught_up(report))).collect();
         self.own_tasks().iter().all(|(task, _)| match task {
             Task::Compute(partition) => partitions.get(partition) == Some(&true),
@@ -123,6 +133,12 @@ impl Observer {
     /// This node's report to the masters, as of now.
     pub async fn report(&self) -> NodeReport {
         let reports = self.ask().await;
+        let tasks = self.tasks(&reports);
+        let age_ms = self.observed.clock.now_ms().abs_diff(lock(&self.sampled).at_ms);
+        if Duration::from_millis(age_ms) >= SAMPLE_EVERY / 2 {
+            self.note(&reports, &tasks);
+        }
+        self.is_sampled.store(true, Ordering::Relaxed);
         let sampled = lock(&self.sampled).clone();
         let mut tiers = self.observed.tiers.reports();
         tiers.iter_mut().zip(sampled.call_rates).for_each(|(tier, calls)| tier.calls = calls);
@@ -137,7 +153,7 @@ impl Observer {
             resident_bytes: linux_process::resident_bytes().unwrap_or(0),
             rates: sampled.rates,
             freshness: sampled.freshness,
-            tasks: self.tasks(&reports),
+            tasks,
             tiers,
             differences,
         }
@@ -153,20 +169,25 @@ impl Observer {
         lock(&self.known).renew(self.observed.clock.now_ms(), tasks)
     }
 
-    /// Keeps rates and gauges up to date, for as long as the node runs.
+    /// Keeps rates and gauges up to date, for as long as the node runs. While a master wants reports, those do it.
     pub async fn sample(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(SAMPLE_EVERY);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let reports = self.ask().await;
-            let state_bytes = reports.partitions.running.iter().map(|report| report.state_bytes as u64).sum();
-            self.observed.metrics.state_bytes.set(state_bytes);
-            *lock(&self.erased) = reports.partitions.running.iter().map(|it| (it.partition, it.erased_keys)).collect();
-            let tasks = self.tasks(&reports);
-            self.take_sample(&tasks);
-            self.set_gauges(&tasks);
+            if !self.is_sampled.swap(false, Ordering::Relaxed) {
+                let reports = self.ask().await;
+                self.note(&reports, &self.tasks(&reports));
+            }
         }
+    }
+
+    fn note(&self, reports: &Reports, tasks: &[TaskReport]) {
+        let state_bytes = reports.partitions.running.iter().map(|report| report.state_bytes as u64).sum();
+        self.observed.metrics.state_bytes.set(state_bytes);
+        *lock(&self.erased) = reports.partitions.running.iter().map(|it| (it.partition, it.erased_keys)).collect();
+        self.take_sample(tasks);
+        self.set_gauges(tasks);
     }
 
     fn take_sample(&self, tasks: &[TaskReport]) {

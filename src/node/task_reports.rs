@@ -3,7 +3,7 @@
 //! Invariant: a report says what users of the task get: the answers' age is that of the place where queries find them, and
 //! a gate names the tier that keeps new rows. A busy task stands as it last did.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_capture::capture_service::CaptureReport;
@@ -38,13 +38,13 @@ pub struct AwayTiers {
 
 /// The last report of each task of this node.
 #[derive(Debug, Default)]
-pub struct KnownReports(HashMap<Task, TaskReport>);
+pub struct KnownReports(BTreeMap<Task, TaskReport>);
 
 impl Reports {
     /// One report for each task; one whose actor does not answer is silent. A busy one has the epoch of its assignment.
     pub fn of_tasks(&self, tasks: Vec<(Task, Epoch)>, away: AwayTiers) -> Vec<TaskReport> {
-        let gates: HashMap<_, _> = self.gates.running.iter().map(|report| (report.partition, report)).collect();
-        let partitions: HashMap<_, _> =
+        let gates: BTreeMap<_, _> = self.gates.running.iter().map(|report| (report.partition, report)).collect();
+        let partitions: BTreeMap<_, _> =
             self.partitions.running.iter().map(|report| (report.partition, report)).collect();
         let report = |(task, epoch): (Task, Epoch)| {
             // Only an actor that has taken the task up can be busy.

@@ -96,15 +96,18 @@ impl Alarms {
     pub fn not_started(&mut self, now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> Condition {
         let owned = |task: &Task| group.catalog.task(task).and_then(|now| Some((now.owner.as_ref()?, now.epoch)));
         // Owners without a fresh report do not count: the failure detector deals with them.
-        let (mut reporting, mut started) = (BTreeSet::new(), BTreeSet::new());
+        let mut reporting = BTreeMap::new();
         for (node, report, _) in sessions.reports(now_ms, group.catalog) {
-            reporting.insert(node);
-            let is_own = |reported: &&TaskReport| owned(&reported.task) == Some((node, reported.epoch));
-            started.extend(report.tasks.iter().filter(is_own).map(|reported| &reported.task));
+            let mut started: Vec<_> = report.tasks.iter().map(|reported| (&reported.task, reported.epoch)).collect();
+            started.sort_unstable();
+            reporting.insert(node, started.into_iter().peekable());
         }
         let before = std::mem::take(&mut self.not_started);
+        // All are in the order of their tasks, which spares thousands of searches.
         for (task, now) in group.catalog.tasks() {
-            if started.contains(task) || now.owner.as_ref().is_none_or(|owner| !reporting.contains(owner)) {
+            let Some(started) = now.owner.as_ref().and_then(|owner| reporting.get_mut(owner)) else { continue };
+            while started.next_if(|it| *it < (task, now.epoch)).is_some() {}
+            if started.next_if_eq(&(task, now.epoch)).is_some() {
                 continue;
             }
             let known = before.get(task).filter(|(epoch, since_ms)| *epoch == now.epoch && *since_ms <= now_ms);
@@ -182,9 +185,16 @@ fn unowned(group: &GroupView<'_>, required: &BTreeSet<Task>) -> Vec<Condition> {
         Task::Store => 3,
     };
     let mut counts = [0; KINDS.len()];
-    let has_owner = |task: &Task| group.catalog.task(task).is_some_and(|now| now.owner.is_some());
-    let others = group.catalog.tasks().map(|(task, _)| task).filter(|task| !required.contains(*task));
-    required.iter().chain(others).filter(|task| !has_owner(task)).for_each(|task| counts[kind(task)] += 1);
+    let mut required = required.iter().peekable();
+    // Both are in the order of their tasks.
+    for (task, now) in group.catalog.tasks() {
+        while let Some(unknown) = required.next_if(|it| *it < task) {
+            counts[kind(unknown)] += 1;
+        }
+        required.next_if_eq(&task);
+        counts[kind(task)] += usize::from(now.owner.is_none());
+    }
+    required.for_each(|unknown| counts[kind(unknown)] += 1);
     let condition = |((subject, role), count): ((&str, &str), usize)| Condition {
         kind: IncidentKind::Unowned,
         subject: subject.to_owned(),
@@ -214,7 +224,9 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
     };
     for (node, report, _) in sessions.reports(now_ms, group.catalog) {
         differences.extend(&report.differences);
-        for reported in &report.tasks {
+        for reported in
+            report.tasks.iter().filter(|it| it.state != TaskState::Running || it.gaps > 0 || it.inexact.is_some())
+        {
             let TaskReport { task, epoch, state, detail, .. } = reported;
             let now = group.catalog.task(task);
             if now.is_none_or(|now| now.owner.as_ref() != Some(node) || now.epoch != *epoch) {
@@ -270,13 +282,17 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
 /// Whatever the cause: it may have no incident of its own.
 fn old_answers(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> Condition {
     let (mut old, mut reported, mut detail) = (BTreeSet::new(), 0, None);
+    let open = group.catalog.incidents().find(IncidentKind::Other, OLD_ANSWERS);
     for (node, report, _) in sessions.reports(now_ms, group.catalog) {
-        for said in &report.tasks {
+        // All times are by the node's clock. One that has just started has its time to catch up.
+        let is_old =
+            |said: &TaskReport| report.at_ms - said.as_of_ms.unwrap_or(said.since_ms).max(report.started_ms) > OLD_MS;
+        let computations = report.tasks.iter().filter(|said| matches!(said.task, Task::Compute(_)));
+        for said in computations.filter(|said| open.is_some() || is_old(said)) {
             let now = group.catalog.task(&said.task);
             let is_own = now.is_some_and(|now| now.owner.as_ref() == Some(node) && now.epoch == said.epoch);
             let (Task::Compute(partition), true) = (&said.task, is_own) else { continue };
-            // All times are by the node's clock. One that has just started has its time to catch up.
-            if report.at_ms - said.as_of_ms.unwrap_or(said.since_ms).max(report.started_ms) > OLD_MS {
+            if is_old(said) {
                 old.insert(partition.0);
                 detail = detail.or(Some(&said.detail).filter(|detail| !detail.is_empty()));
             }
@@ -284,7 +300,6 @@ fn old_answers(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> C
         }
     }
     let all = group.catalog.tasks().filter(|(task, _)| matches!(task, Task::Compute(_))).count();
-    let open = group.catalog.incidents().find(IncidentKind::Other, OLD_ANSWERS);
     let text = match old.is_empty() {
         // Silence does not end it.
         true => open.filter(|_| reported < all).map(|open| open.text.clone()),

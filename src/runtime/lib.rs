@@ -16,6 +16,7 @@ pub mod linux_threads;
 pub mod locks;
 pub mod metrics;
 pub mod misdirected_http;
+pub mod posted_report;
 pub mod present_catalog;
 pub mod problem;
 mod progress;

@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use super::backoff::Backoff;
 use super::locks::{read, write};
 use super::metrics::Metrics;
+use super::posted_report::PostedReport;
 use super::supervised_actor::Supervised;
 
 /// An actor that works on a message for longer is reported as busy.
@@ -28,7 +29,7 @@ const OBSERVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// What one kind of partition task adds to its supervision.
 pub trait PartitionTask: Send + Sync + 'static {
     type Actor: Actor<Context = Context<Self::Actor>>;
-    type Report: Send + 'static;
+    type Report: Clone + Send + 'static;
 
     /// In logs, before the partition's number.
     const NAME: &'static str;
@@ -43,6 +44,9 @@ pub trait PartitionTask: Send + Sync + 'static {
     fn stop(actor: Addr<Self::Actor>, is_replaced: bool) -> BoxFuture<'static, Result<(), MailboxError>>;
 
     fn observe(actor: Addr<Self::Actor>) -> BoxFuture<'static, Result<Self::Report, MailboxError>>;
+
+    /// Where this actor leaves its report.
+    fn posted(actor: &Self::Actor) -> PostedReport<Self::Report>;
 
     /// Resolves once work has ended that goes on after its actors have stopped.
     fn ended(&self) -> BoxFuture<'_, ()> {
@@ -125,7 +129,12 @@ pub struct Supervisor<T: PartitionTask> {
     restart: Backoff,
     metrics: Metrics,
     tasks: LocalTasks<T::Actor>,
+    /// Of each partition's latest actor.
+    posted: Arc<RwLock<PostedReports<T::Report>>>,
 }
+
+/// With the epoch of the actor's assignment.
+type PostedReports<R> = BTreeMap<PartitionId, (ActorEpoch, PostedReport<R>)>;
 
 impl<T: PartitionTask> Supervisor<T> {
     /// `tasks` finds the actors that this supervisor starts.
@@ -135,7 +144,7 @@ impl<T: PartitionTask> Supervisor<T> {
         for (number, thread) in threads.iter().enumerate() {
             thread.spawn(super::watchdog_service::watch_thread(format!("{} thread {number}", T::NAME)));
         }
-        Arc::new(Self { task: Arc::new(task), threads, restart, metrics, tasks })
+        Arc::new(Self { task: Arc::new(task), threads, restart, metrics, tasks, posted: Arc::default() })
     }
 
     /// Gives a partition to this process. An actor that has it under an earlier epoch is stopped beside the new one.
@@ -174,17 +183,23 @@ impl<T: PartitionTask> Supervisor<T> {
         self.task.ended().await;
     }
 
-    /// The reports of all actors that answer in time.
+    /// The reports of all actors that are at rest or answer in time.
     pub async fn observe(&self) -> TaskReports<T::Report> {
-        let actors: Vec<_> =
-            read(&self.tasks.assigned).iter().map(|(partition, task)| (*partition, task.actor.addr())).collect();
-        let ask = |(partition, actor): (PartitionId, Option<Addr<T::Actor>>)| async move {
-            let report = async { T::observe(actor?).await.ok() };
-            (partition, timeout(OBSERVE_TIMEOUT, report).await)
+        let mut asked = Vec::new();
+        let ask = |actor: Option<Addr<T::Actor>>| timeout(OBSERVE_TIMEOUT, async { T::observe(actor?).await.ok() });
+        let look = |(partition, task): (&PartitionId, &AssignedTask<T::Actor>)| {
+            let posted = read(&self.posted);
+            let report = posted.get(partition).filter(|(epoch, _)| *epoch == task.epoch).and_then(|(_, it)| it.read());
+            if report.is_none() {
+                asked.push(ask(task.actor.addr()));
+            }
+            (*partition, report)
         };
-        let mut reports = TaskReports::default();
-        for (partition, report) in join_all(actors.into_iter().map(ask)).await {
-            match report {
+        let found: Vec<_> = read(&self.tasks.assigned).iter().map(look).collect();
+        let mut answers = join_all(asked).await.into_iter();
+        let mut reports = TaskReports { running: Vec::with_capacity(found.len()), ..TaskReports::default() };
+        for (partition, posted) in found {
+            match if posted.is_some() { Ok(posted) } else { answers.next().expect("its actor was asked") } {
                 Ok(Some(report)) => reports.running.push(report),
                 Ok(None) => reports.restarting.push(partition),
                 Err(_) => reports.busy.push(partition),
@@ -199,10 +214,12 @@ impl<T: PartitionTask> Supervisor<T> {
 
     fn supervise(&self, partition: PartitionId, epoch: ActorEpoch) -> Supervised<T::Actor> {
         let (task, thread, restarts) = (self.task.clone(), self.thread(partition), AtomicU32::new(0));
-        let name = format!("{} {partition}", T::NAME);
+        let (name, posted) = (format!("{} {partition}", T::NAME), self.posted.clone());
         Supervised::start(self.threads[thread].handle(), name, self.restart, self.metrics.clone(), move || {
-            let epoch = epoch.restarted(restarts.fetch_add(1, Ordering::Relaxed));
-            task.actor(partition, epoch.number(), thread)
+            let own = epoch.restarted(restarts.fetch_add(1, Ordering::Relaxed));
+            let actor = task.actor(partition, own.number(), thread);
+            write(&posted).insert(partition, (epoch, T::posted(&actor)));
+            actor
         })
     }
 

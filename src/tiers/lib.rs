@@ -193,12 +193,12 @@ pub struct SinkWrite {
 }
 
 impl SinkWrite {
-/// Does it change only the tip and the record, as an idle partition's writes do?
-pub fn is_record_only(&self) -> bool {
-let Self { expect: _, tip: _, announce, forget, blocks, patches, begins_base, remove, anew, omitted, record } = self;
-let changes = [announce.len(), forget.len(), blocks.len(), patches.len(), remove.len(), anew.len(), omitted.len()];
-record.is_some() && !begins_base && changes.iter().all(|count| *count == 0)
-}
+    /// Does it change only the tip and the record, as an idle partition's writes do?
+    pub fn is_record_only(&self) -> bool {
+        let Self { expect: _, tip: _, announce, forget, blocks, patches, begins_base, remove, anew, record } = self;
+        let changes = [announce.len(), forget.len(), blocks.len(), patches.len(), remove.len(), anew.len()];
+        record.is_some() && !begins_base && changes.iter().all(|count| *count == 0)
+    }
 }
 
 /// Which blocks of a partition to read.

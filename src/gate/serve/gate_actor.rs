@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::channel::oneshot;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
 use holdfast_model::batch::{Batch, Chunk};
 use holdfast_model::id::{BatchKind, Epoch, PartitionId, Tip};
@@ -18,10 +18,12 @@ use holdfast_rpc::direct_append::DirectAppendOutcome;
 use holdfast_rpc::message::{CaughtUp, DirectAppend, LimitTrim, PartitionOwners};
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::{Metrics, PartitionLabel, SourceLabel};
+use holdfast_runtime::posted_report::PostedReport;
 use holdfast_tiers::TierError;
 use holdfast_tiers::kv::Kv;
 use holdfast_tiers::mq::{Mq, Offset};
 use holdfast_tiers::stand_in::active_kv::ActiveKv;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tracing::{debug, error, info, warn};
 
 use crate::partition::committer::{self, OperatorNote};
@@ -35,6 +37,11 @@ use crate::settings::Settings;
 /// light load, and costs an idle gate nothing.
 const PROBES_PER_HEARTBEAT: u32 = 5;
 const PROBES_AFTER_ROWS: u32 = 50;
+
+/// So many neighbouring partitions have their heartbeats at one moment, so that their calls to a tier travel together. All at once
+/// would keep new rows waiting, so the groups take turns.
+const BEAT_TOGETHER: u16 = 128;
+const BEAT_TURNS: i64 = 8;
 
 /// What a gate works with.
 #[derive(Clone)]
@@ -79,8 +86,9 @@ pub struct GateActor {
     ingest_callers: HashMap<CallerId, oneshot::Sender<IngestResult>>,
     /// Captures that wait for a direct append.
     captures: HashMap<CallerId, oneshot::Sender<DirectAppendOutcome>>,
-    /// Waits for new batches in mq.
-    mq_wait: Option<SpawnHandle>,
+    /// Waits for a batch at this offset of mq.
+    mq_wait: Option<(Offset, SpawnHandle)>,
+    pub(super) posted: PostedReport<GateReport>,
     /// The timer of the next probe after rows.
     next_probe: Option<SpawnHandle>,
     /// Callers that wait for the gate's end.
@@ -100,6 +108,7 @@ impl GateActor {
             ingest_callers: HashMap::new(),
             captures: HashMap::new(),
             mq_wait: None,
+            posted: PostedReport::default(),
             next_probe: None,
             stopping: Vec::new(),
             returns: [0; 2],
@@ -108,8 +117,15 @@ impl GateActor {
     }
 
     fn step(&mut self, ctx: &mut Context<Self>, input: Input) {
-        for effect in self.core.step(self.parts.clock.now_ms(), input) {
+        self.posted.withdraw();
+        let is_probed = matches!(input, Input::Committer(committer::Input::Probed { .. }));
+        let effects = self.core.step(self.parts.clock.now_ms(), input);
+        let rests = is_probed || matches!(effects[..], [Effect::AwaitMq { .. }]);
+        for effect in effects {
             self.carry_out(ctx, effect);
+        }
+        if rests && self.posted.is_wanted() {
+            self.posted.post(self.core.report());
         }
         if self.core.is_finished() {
             self.end(ctx);
@@ -134,15 +150,7 @@ impl GateActor {
                 self.ask_kv(ctx, async move |kv| kv.tip(partition).await, committer::Input::Tip);
             }
             Effect::ReadMq { from } => self.read_mq(ctx, from),
-            Effect::AwaitMq { from } => {
-                self.export_lag();
-                let arrived = async move { committer::Input::Arrived(mq.wait_for_offset(partition, from).await) };
-                let wait = self.feed(ctx, arrived);
-                // If mq has lost writes, an earlier wait for a later offset would never end.
-                if let Some(previous) = self.mq_wait.replace(wait) {
-                    ctx.cancel_future(previous);
-                }
-            }
+            Effect::AwaitMq { from } => self.await_mq(ctx, from),
             Effect::Probe { at_ms, from } => {
                 let at_ms = at_ms.min(mq.confirmed_ms());
                 let probe = async move { committer::Input::Probed { at_ms, read: mq.read(partition, from, 1).await } };
@@ -160,6 +168,34 @@ impl GateActor {
             Effect::Trim { before } => self.trim(ctx, before),
             Effect::Note(note) => self.log(&note),
         }
+    }
+
+    fn await_mq(&mut self, ctx: &mut Context<Self>, from: Offset) {
+        self.export_lag();
+        if self.mq_wait.is_some_and(|(awaited, _)| awaited == from) {
+            return;
+        }
+        let (partition, mq) = (self.parts.partition, self.parts.mq.clone());
+        let arrived = polled_when_woken(async move { mq.wait_for_offset(partition, from).await });
+        let wait = ctx.spawn(arrived.into_actor(self).map(move |arrived, gate, ctx| {
+            gate.mq_wait.take_if(|(awaited, _)| *awaited == from);
+            gate.step(ctx, Input::Committer(committer::Input::Arrived(arrived)));
+        }));
+        // If mq has lost writes, an earlier wait for a later offset would never end.
+        if let Some((_, previous)) = self.mq_wait.replace((from, wait)) {
+            ctx.cancel_future(previous);
+        }
+    }
+
+    fn start_heartbeats(&self, ctx: &mut Context<Self>) {
+        let period_ms = self.parts.settings.heartbeat.as_i64().max(1);
+        let turn_ms = period_ms / BEAT_TURNS * i64::from(self.parts.partition.0 / BEAT_TOGETHER);
+        let first_ms = period_ms - (self.parts.clock.now_ms() - turn_ms).rem_euclid(period_ms);
+        let [first, period] = [first_ms, period_ms].map(|ms| Duration::from_millis(ms as u64));
+        let mut beats = interval_at(Instant::now() + first, period);
+        beats.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let beats = stream::poll_fn(move |task| beats.poll_tick(task).map(Some));
+        ctx.spawn(beats.into_actor(self).map(|_, gate, ctx| gate.step(ctx, Input::Heartbeat)).finish());
     }
 
     /// Retries after the pause, or as soon as a tier is back.
@@ -207,7 +243,7 @@ impl GateActor {
     /// Switches between kv and its stand-in with each change.
     fn follow_bypass(&self, ctx: &mut Context<Self>, mut changes: BoxStream<'static, bool>) {
         let next = async move { changes.next().await.map(|is_bypassed| (is_bypassed, changes)) };
-        ctx.spawn(next.into_actor(self).map(|next, gate, ctx| {
+        ctx.spawn(polled_when_woken(next).into_actor(self).map(|next, gate, ctx| {
             if let Some((is_bypassed, changes)) = next {
                 gate.switch_kv(ctx, is_bypassed);
                 gate.follow_bypass(ctx, changes);
@@ -338,12 +374,23 @@ impl GateActor {
     }
 }
 
+/// For long waits: an actor polls all its futures several times, whichever has woken it.
+async fn polled_when_woken<F: Future>(future: F) -> F::Output {
+    FuturesUnordered::from_iter([future]).next().await.expect("it has one future")
+}
+
+impl Drop for GateActor {
+    fn drop(&mut self) {
+        self.posted.withdraw();
+    }
+}
+
 impl Actor for GateActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(self.parts.settings.mailbox);
-        ctx.run_interval(self.parts.settings.heartbeat.duration(), |gate, ctx| gate.step(ctx, Input::Heartbeat));
+        self.start_heartbeats(ctx);
         let mut changes = self.parts.kv.watch_bypass();
         // The present state, before anything is read.
         if let Some(is_bypassed) = changes.next().now_or_never().flatten() {

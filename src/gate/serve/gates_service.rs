@@ -13,6 +13,7 @@ use holdfast_rpc::push_service::LocalPartition;
 use holdfast_runtime::backoff::Backoff;
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::{Metrics, PartitionLabel};
+use holdfast_runtime::posted_report::PostedReport;
 use holdfast_runtime::supervisor_service::{LocalTasks, PartitionTask, Supervision, Supervisor};
 use holdfast_tiers::kv::Kv;
 use holdfast_tiers::mq::Mq;
@@ -85,6 +86,10 @@ impl PartitionTask for GateTask {
 
     fn observe(gate: Addr<GateActor>) -> BoxFuture<'static, Result<GateReport, MailboxError>> {
         gate.send(ObserveGate).boxed()
+    }
+
+    fn posted(gate: &GateActor) -> PostedReport<GateReport> {
+        gate.posted.clone()
     }
 
     fn released(&self, partition: PartitionId) {

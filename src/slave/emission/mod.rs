@@ -310,7 +310,8 @@ impl SinkWriter {
         }
         let is_withheld = !quality.unavailable.is_empty();
         let has_aged = written.as_of_ms < quality.as_of_ms || !self.unannounced.is_empty();
-        let is_heartbeat_due = self.last_ms.is_none_or(|last| now_ms >= self.heartbeat.due_ms(last));
+        let is_heartbeat_due =
+            self.last_ms.is_none_or(|last| now_ms >= self.heartbeat.due_ms(last, quality.as_of_ms - written.as_of_ms));
         !self.dirty.is_empty() && !is_withheld || has_aged && (is_heartbeat_due || force)
     }
 
@@ -468,7 +469,9 @@ impl SinkWriter {
                     return Some(not_before_ms);
                 }
                 let has_aged = written.as_of_ms < pending.as_of_ms || !self.unannounced.is_empty();
-                has_aged.then_some(self.heartbeat.due_ms(self.last_ms?).max(not_before_ms))
+                has_aged.then_some(
+                    self.heartbeat.due_ms(self.last_ms?, pending.as_of_ms - written.as_of_ms).max(not_before_ms),
+                )
             }
         }
     }

@@ -145,7 +145,8 @@ impl Partition {
     }
 
     pub(super) fn on_caught_up(&mut self, now_ms: i64, tip: Tip, at_ms: i64) {
-        self.cursor.observe_tip(now_ms, tip);
+        // An idle gate's next word comes about when the poll is due, and makes it needless.
+        self.cursor.observe_tip(now_ms.saturating_add(self.settings.kv_poll.as_i64() / 10), tip);
         let is_at_tip = tip == self.cursor.last() && !self.cursor.is_behind();
         if is_at_tip {
             // An idle gate pushes no chunks, and its heartbeats postpone each poll of kv.

@@ -248,6 +248,11 @@ impl Partition {
         self.sinks[name as usize].add_cost(us);
     }
 
+    /// Is a call to a sink under way?
+    pub fn is_emitting(&self) -> bool {
+        !self.sinks.iter().all(SinkWriter::is_idle)
+    }
+
     pub fn phase(&self) -> &PartitionPhase {
         &self.phase
     }
@@ -365,16 +370,23 @@ impl Partition {
         self.open_stand_in(&mut effects);
         self.read_kv(now_ms, &mut effects);
         self.watch_commits(now_ms);
-        let begun_us = thread_us();
-        let emitted = self.emit(now_ms, &mut effects);
-        for name in &emitted {
-            self.add_emission_cost(*name, (thread_us() - begun_us) / emitted.len() as i64);
-        }
+        self.emit_timed(now_ms, thread_us, &mut effects);
         self.keep_erasing(now_ms);
         self.save(now_ms, &mut effects);
         self.keep_files(now_ms, &mut effects);
         self.end(&mut effects);
         effects
+    }
+
+    fn emit_timed(&mut self, now_ms: i64, thread_us: impl Fn() -> i64, effects: &mut Vec<Effect>) {
+        // That clock is a system call, which costs more than a record alone.
+        let has_blocks = |sink: &SinkWriter| !sink.dirty().is_empty() && sink.can_write(now_ms, false);
+        let begun_us = (self.uncollected || self.sinks.iter().any(has_blocks)).then(&thread_us);
+        let emitted = self.emit(now_ms, effects);
+        let Some(begun_us) = begun_us else { return };
+        for name in &emitted {
+            self.add_emission_cost(*name, (thread_us() - begun_us) / emitted.len() as i64);
+        }
     }
 
     /// When `step` must be called with `Tick` if nothing else happens, Unix milliseconds.
@@ -404,7 +416,7 @@ impl Partition {
 
     fn end(&mut self, effects: &mut Vec<Effect>) {
         let is_awaited = |effect: &Effect| matches!(effect, Effect::Write(..) | Effect::PutSnapshot(_));
-        let is_idle = self.sinks.iter().all(SinkWriter::is_idle) && !self.snapshots.is_under_way();
+        let is_idle = !self.is_emitting() && !self.snapshots.is_under_way();
         if self.phase == PartitionPhase::Stopping && is_idle && !effects.iter().any(is_awaited) {
             self.phase = PartitionPhase::Stopped;
         }

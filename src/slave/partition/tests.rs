@@ -391,8 +391,8 @@ fn without_work_a_partition_sleeps_until_it_polls_kv() {
     for sink in PROMPT {
         partition.step(10, Input::Written(sink, Ok(())));
     }
-    assert_eq!(partition.wake_ms(), Some(60));
-    assert_eq!(partition.step(60, Input::Tick), [Effect::ReadChunks { after: Tip::default() }]);
+    assert_eq!(partition.wake_ms(), Some(65), "the gate's next word may be a little late");
+    assert_eq!(partition.step(65, Input::Tick), [Effect::ReadChunks { after: Tip::default() }]);
     assert_eq!(partition.wake_ms(), Some(450_000), "the answer wakes it, or cold's turn");
 }
 

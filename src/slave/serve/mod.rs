@@ -13,3 +13,4 @@ pub mod result_memory;
 pub mod snapshot_service;
 pub mod split_service;
 pub mod standby_service;
+mod wakeups_service;

@@ -4,15 +4,15 @@
 //! never borrowed across an await.
 
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::task::{self, Poll, ready};
 
 use actix::{
-    Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, MessageResult, ResponseFuture, SpawnHandle,
+    Actor, ActorFuture, ActorFutureExt, AsyncContext, Context, Handler, Message, MessageResult, ResponseFuture,
     WrapFuture,
 };
 use futures::future::OptionFuture;
-use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use holdfast_model::actor_epoch::ActorEpoch;
 use holdfast_model::catalog::Catalog;
@@ -31,6 +31,7 @@ use holdfast_rpc::message::{
 use holdfast_runtime::clock::{self, Clock, timed};
 use holdfast_runtime::locks::lock;
 use holdfast_runtime::metrics::Metrics;
+use holdfast_runtime::posted_report::PostedReport;
 use holdfast_tiers::archive::ArchivedRows;
 use holdfast_tiers::cold::{ChangesSinceCold, Cold};
 use holdfast_tiers::kv::{Kv, seeded};
@@ -45,6 +46,7 @@ use super::first_rows_service::FirstRowsClient;
 use super::linux_thread::SharedThread;
 use super::result_memory::ResultMemory;
 use super::snapshot_service::{self, SnapshotCopies};
+use super::wakeups_service::Wakeups;
 use crate::history_load::HistoryLoad;
 use crate::partition::Partition;
 use crate::partition::events::{Effect, Input, PartitionReport};
@@ -97,8 +99,8 @@ pub struct PartitionActor {
     parts: PartitionParts,
     core: Partition,
     kv: ActiveKv,
-    /// When the timer fires, Unix milliseconds.
-    timer: Option<(i64, SpawnHandle)>,
+    wakeups: Wakeups,
+    pub(super) posted: PostedReport<PartitionReport>,
     /// Callers of `StopPartition`.
     stopping: Vec<oneshot::Sender<()>>,
     /// The phase that was last logged.
@@ -107,8 +109,6 @@ pub struct PartitionActor {
     rows: u64,
     /// `rows_folded` when the memory of results was last measured.
     measured_rows: u64,
-    /// How often kv, hot, cache and cold came back, up to the last input about it.
-    returns: [u64; 4],
     load_turn: Option<OwnedSemaphorePermit>,
 }
 
@@ -133,18 +133,24 @@ impl PartitionActor {
         Self {
             core: core.with_standby(standby),
             kv: ActiveKv::new(parts.kv.clone()),
-            timer: None,
+            wakeups: Wakeups::default(),
+            posted: PostedReport::default(),
             stopping: Vec::new(),
             phase: PartitionPhase::default(),
             rows: 0,
             measured_rows: 0,
-            returns: [0; 4],
             load_turn: None,
             parts,
         }
     }
 
     fn step(&mut self, input: Input, context: &mut Context<Self>) {
+        self.posted.withdraw();
+        // An idle partition's work begins with its gate's word, and ends once the sinks have their records.
+        let may_rest = matches!(input, Input::CaughtUp { .. } | Input::Written(..));
+        if let Input::KvSwitched(is_bypassed) = input {
+            self.kv.switched(is_bypassed);
+        }
         self.core.set_cpu_share(self.parts.thread.share());
         let deleted_keys = self.parts.directories.borrow().deleted_keys.clone();
         self.core.set_deleted_keys(&deleted_keys, self.parts.partitions);
@@ -162,9 +168,13 @@ impl PartitionActor {
         }
         self.load_turn.take_if(|_| !self.core.needs_its_turn());
         self.publish_progress();
-        self.set_timer(context);
-        if self.core.rows_folded().abs_diff(self.measured_rows) >= MEASURED_ROWS {
+        self.set_timer();
+        let will_post = may_rest && !self.core.is_emitting() && self.posted.is_wanted();
+        if will_post || self.core.rows_folded().abs_diff(self.measured_rows) >= MEASURED_ROWS {
             self.limit_memory(context);
+        }
+        if will_post {
+            self.posted.post(self.core.report());
         }
     }
 
@@ -288,15 +298,20 @@ impl PartitionActor {
 
     fn write_sink(&mut self, name: SinkName, write: SinkWrite, context: &mut Context<Self>) {
         let partition = self.parts.partition;
-        let PartitionParts { hot, cache, cold, .. } = self.parts.clone();
-        let write = timed(async move {
+        let (hot, cache, cold) = (self.parts.hot.clone(), self.parts.cache.clone(), self.parts.cold.clone());
+        let is_record_only = write.is_record_only();
+        let write = async move {
             match name {
                 SinkName::Hot => hot.write(partition, write).await,
                 SinkName::Cache => cache.write(partition, write).await,
                 SinkName::Cold => cold.write(partition, write).await,
             }
-        });
-        context.spawn(write.into_actor(self).map(move |(written, cpu_time), actor, context| {
+        };
+        if is_record_only {
+            // Measuring it would cost as much as writing it.
+            return self.call(context, write.map(move |written| Input::Written(name, written)));
+        }
+        context.spawn(timed(write).into_actor(self).map(move |(written, cpu_time), actor, context| {
             actor.core.add_emission_cost(name, cpu_time.as_micros() as i64);
             actor.step(Input::Written(name, written), context);
         }));
@@ -332,21 +347,6 @@ impl PartitionActor {
         }));
     }
 
-    fn kv_switched(&mut self, context: &mut Context<Self>, is_bypassed: bool) {
-        self.kv.switched(is_bypassed);
-        self.step(Input::KvSwitched(is_bypassed), context);
-    }
-
-    fn follow_kv_switches(&self, context: &mut Context<Self>, mut changes: BoxStream<'static, bool>) {
-        let next = async move { changes.next().await.map(|is_bypassed| (is_bypassed, changes)) };
-        context.spawn(next.into_actor(self).map(|next, actor, context| {
-            if let Some((is_bypassed, changes)) = next {
-                actor.kv_switched(context, is_bypassed);
-                actor.follow_kv_switches(context, changes);
-            }
-        }));
-    }
-
     /// Updates metrics, and logs a new phase.
     fn publish_progress(&mut self) {
         let rows = self.core.rows_applied();
@@ -368,41 +368,33 @@ impl PartitionActor {
         }
     }
 
-    /// The next input without a message: the time has come, or a tier works again.
-    fn next_wake(&self, wait: Duration) -> impl Future<Output = (Input, [u64; 4])> + use<> {
-        let PartitionParts { kv, hot, cache, cold, .. } = &self.parts;
-        let returns = self.returns;
-        let (kv, hot) = (kv.wait_for_recovery(returns[0]), hot.wait_for_recovery(returns[1]));
-        let (cache, cold) = (cache.wait_for_recovery(returns[2]), cold.wait_for_recovery(returns[3]));
-        async move {
-            let (input, place, seen) = tokio::select! {
-                () = tokio::time::sleep(wait) => return (Input::Tick, returns),
-                seen = kv => (Input::KvIsBack, 0, seen),
-                seen = hot => (Input::SinkIsBack(SinkName::Hot), 1, seen),
-                seen = cache => (Input::SinkIsBack(SinkName::Cache), 2, seen),
-                seen = cold => (Input::SinkIsBack(SinkName::Cold), 3, seen),
-            };
-            let mut returns = returns;
-            returns[place] = seen;
-            (input, returns)
+    fn set_timer(&mut self) {
+        if let Some(wake_ms) = self.core.wake_ms() {
+            self.wakeups.set_timer(self.parts.clock.now_ms(), wake_ms);
         }
     }
+}
 
-    fn set_timer(&mut self, context: &mut Context<Self>) {
-        let Some(wake_ms) = self.core.wake_ms() else { return };
-        if self.timer.is_some_and(|(set_ms, _)| set_ms <= wake_ms) {
-            return;
+/// Feeds an actor its wake-ups until its partition is over.
+struct Waking;
+
+impl ActorFuture<PartitionActor> for Waking {
+    type Output = ();
+
+    fn poll(
+        self: Pin<&mut Self>,
+        actor: &mut PartitionActor,
+        context: &mut Context<PartitionActor>,
+        task: &mut task::Context<'_>,
+    ) -> Poll<()> {
+        if actor.core.phase().is_over() {
+            return Poll::Ready(());
         }
-        if let Some((_, handle)) = self.timer.take() {
-            context.cancel_future(handle);
-        }
-        let wait_ms = wake_ms.saturating_sub(self.parts.clock.now_ms()).max(1) as u64;
-        let woken = self.next_wake(Duration::from_millis(wait_ms)).into_actor(self);
-        let handle = context.spawn(woken.map(|(input, returns), actor, context| {
-            (actor.timer, actor.returns) = (None, returns);
-            actor.step(input, context);
-        }));
-        self.timer = Some((wake_ms, handle));
+        let input = ready!(actor.wakeups.poll(task));
+        actor.step(input, context);
+        // The calls of this step begin before the next one.
+        task.waker().wake_by_ref();
+        Poll::Pending
     }
 }
 
@@ -413,16 +405,20 @@ impl Actor for PartitionActor {
         context.set_mailbox_capacity(usize::from(self.parts.settings.mailbox));
         let mut changes = self.parts.kv.watch_bypass();
         // The present state must be known before anything is read.
-        match changes.next().now_or_never().flatten() {
-            Some(is_bypassed) => self.kv_switched(context, is_bypassed),
-            None => self.step(Input::Tick, context),
-        }
-        self.follow_kv_switches(context, changes);
+        self.step(changes.next().now_or_never().flatten().map_or(Input::Tick, Input::KvSwitched), context);
+        let (PartitionParts { kv, hot, cache, cold, .. }, wakeups) = (self.parts.clone(), &mut self.wakeups);
+        wakeups.follow(changes.map(Input::KvSwitched).boxed());
+        wakeups.follow_recoveries(kv, Kv::wait_for_recovery, || Input::KvIsBack);
+        wakeups.follow_recoveries(hot, Sink::wait_for_recovery, || Input::SinkIsBack(SinkName::Hot));
+        wakeups.follow_recoveries(cache, Sink::wait_for_recovery, || Input::SinkIsBack(SinkName::Cache));
+        wakeups.follow_recoveries(cold, Cold::wait_for_recovery, || Input::SinkIsBack(SinkName::Cold));
+        context.spawn(Waking);
     }
 }
 
 impl Drop for PartitionActor {
     fn drop(&mut self) {
+        self.posted.withdraw();
         lock(&self.parts.memory).forget((self.parts.partition, self.parts.epoch));
     }
 }
@@ -448,11 +444,11 @@ impl Handler<CaughtUp> for PartitionActor {
 impl Handler<ReadState> for PartitionActor {
     type Result = Result<SinkRead, TierError>;
 
-    fn handle(&mut self, read: ReadState, context: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, read: ReadState, _: &mut Context<Self>) -> Self::Result {
         assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
         let state = self.core.read_state_at(&read.query, read.after.as_ref(), read.commit);
         // An emission that is awaited may be due sooner.
-        self.set_timer(context);
+        self.set_timer();
         state
     }
 }

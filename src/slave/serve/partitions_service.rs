@@ -11,6 +11,7 @@ use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_net::peers::DirectoryWatch;
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::Metrics;
+use holdfast_runtime::posted_report::PostedReport;
 use holdfast_runtime::present_catalog::PresentCatalog;
 use holdfast_runtime::supervisor_service::{LocalTasks, PartitionTask, Supervision, Supervisor};
 use holdfast_tiers::Sink;
@@ -129,6 +130,10 @@ impl PartitionTask for ComputeTask {
 
     fn observe(partition: Addr<PartitionActor>) -> BoxFuture<'static, Result<PartitionReport, MailboxError>> {
         partition.send(ObservePartition).boxed()
+    }
+
+    fn posted(partition: &PartitionActor) -> PostedReport<PartitionReport> {
+        partition.posted.clone()
     }
 
     fn ended(&self) -> BoxFuture<'_, ()> {

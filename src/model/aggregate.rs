@@ -1,6 +1,6 @@
 //! Aggregate states with one slot per group. They support retractions: a row of weight −1 undoes one of weight +1.
 //!
-//! Invariant: a state depends on the weighted rows that it was given, never on their order. Decimal sums are exact modulo
+//! Invariant: a known result depends on the weighted rows that were given, never on their order. Decimal sums are exact modulo
 //! 2^128: 28-digit arguments cannot overflow below 10^10 rows.
 
 use std::sync::Arc;
@@ -31,6 +31,15 @@ impl AggregateKind {
             Function::Min | Function::Max | Function::CountDistinct => Self::Values,
         }
     }
+}
+
+/// How many candidates a min or max has left.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Supply {
+    Enough,
+    Low,
+    /// The extreme is unknown, and its result is null.
+    UsedUp,
 }
 
 /// The rows of one batch for one state: row `i` goes to `slots[i]`.
@@ -242,6 +251,27 @@ impl AggregateStates {
             (Form::Values(values), Form::Values(others)) => values.add(slots, others),
             (Form::DoubleSum(sums), Form::DoubleSum(others)) => sums.merge(others, given),
             _ => panic!("{MIXED}"),
+        }
+    }
+
+    /// For a state that serves only these `functions`, min or max. Large slots that have changed keep only candidates, at `least` so
+    /// many, if they `may_discard` the rest. Gives all slots that have not enough.
+    pub fn review(
+        &mut self,
+        functions: &[Function],
+        least: u32,
+        may_discard: &dyn Fn(u32) -> bool,
+    ) -> Vec<(u32, Supply)> {
+        match &mut self.0 {
+            Form::Values(values) => values.review(functions, least, may_discard),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Each given slot gets its discarded values back, if the slot of `whole` for it has counted the same values.
+    pub fn refill(&mut self, given: &[u32], whole: &Self) {
+        if let (Form::Values(values), Form::Values(whole)) = (&mut self.0, &whole.0) {
+            values.refill(given, whole);
         }
     }
 

@@ -8,26 +8,30 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, StringArray};
 use arrow::datatypes::{DataType, Date32Type, Decimal128Type, Float64Type, Int64Type, TimestampMicrosecondType};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
-use super::aggregate::{Update, column};
+use super::aggregate::{Supply, Update, column};
 use super::growth::grow_to;
 use super::metric::Function;
-use super::multiset::{End, Multiset, SetValue};
+use super::multiset::{End, Multiset, PackedSets, SetValue, pack, unpack};
 
 /// A multiset for each slot.
-#[derive(Debug, Default, Serialize)]
-#[serde(transparent)]
+#[derive(Debug, Default)]
 pub(super) struct Multisets<T: SetValue> {
     sets: Vec<Multiset<T>>,
     /// The sum over `sets`.
-    #[serde(skip)]
     heap_bytes: usize,
+    /// A bit for each slot that `review` has to look at. It looks at all slots beyond these.
+    unreviewed: Vec<u64>,
+}
+
+fn end_of(function: Function) -> End {
+    if function == Function::Min { End::Smallest } else { End::Largest }
 }
 
 impl<T: SetValue> Multisets<T> {
     fn new(sets: Vec<Multiset<T>>) -> Self {
-        Self { heap_bytes: sets.iter().map(Multiset::heap_bytes).sum(), sets }
+        Self { heap_bytes: sets.iter().map(Multiset::heap_bytes).sum(), sets, unreviewed: Vec::new() }
     }
 
     #[inline(always)]
@@ -36,11 +40,56 @@ impl<T: SetValue> Multisets<T> {
         self.heap_bytes -= set.heap_bytes();
         change(set);
         self.heap_bytes += set.heap_bytes();
+        self.note_change(slot);
+    }
+
+    #[inline(always)]
+    fn note_change(&mut self, slot: usize) {
+        if let Some(bits) = self.unreviewed.get_mut(slot / 64) {
+            *bits |= u64::from(!self.sets[slot].is_inline()) << (slot % 64);
+        }
     }
 
     #[inline(always)]
     fn add(&mut self, slot: usize, value: &T::Borrowed, weight: i64) {
+        match self.sets[slot].add_in_spare_room(value, weight) {
+            true => self.note_change(slot),
+            false => self.add_otherwise(slot, value, weight),
+        }
+    }
+
+    #[inline(never)]
+    fn add_otherwise(&mut self, slot: usize, value: &T::Borrowed, weight: i64) {
         self.change(slot, |set| set.add(value, weight));
+    }
+
+    fn review(&mut self, functions: &[Function], least: u32, may_discard: &dyn Fn(u32) -> bool) -> Vec<(u32, Supply)> {
+        let mut short = Vec::new();
+        self.unreviewed.resize(self.sets.len().div_ceil(64), u64::MAX);
+        for word in 0..self.unreviewed.len() {
+            let mut bits = std::mem::take(&mut self.unreviewed[word]);
+            while bits != 0 {
+                let slot = word * 64 + bits.trailing_zeros() as usize;
+                bits &= bits - 1;
+                let Some(set) = self.sets.get(slot).filter(|set| !set.is_inline()) else { continue };
+                if set.is_vacant() {
+                    // The next group in this slot begins with few candidates.
+                    self.change(slot, |set| *set = Multiset::default());
+                } else if set.has_surplus(least) && may_discard(slot as u32) {
+                    self.change(slot, |set| set.discard_surplus(least));
+                }
+                let worst = functions.iter().map(|function| self.sets[slot].supply(end_of(*function))).max();
+                if let Some(supply @ (Supply::Low | Supply::UsedUp)) = worst {
+                    short.push((slot as u32, supply));
+                    self.note_change(slot);
+                }
+            }
+        }
+        short
+    }
+
+    fn refill(&mut self, slots: &[u32], whole: &Self) {
+        slots.iter().zip(&whole.sets).for_each(|(slot, whole)| self.change(*slot as usize, |set| set.refill(whole)));
     }
 
     /// Reads each set once. In so short a loop the processor waits for many cache misses at a time.
@@ -57,7 +106,7 @@ impl<T: SetValue> Multisets<T> {
     }
 
     fn extremes(&self, function: Function, slots: &[u32]) -> impl ExactSizeIterator<Item = Option<Cow<'_, T>>> {
-        let end = if function == Function::Min { End::Smallest } else { End::Largest };
+        let end = end_of(function);
         slots.iter().map(move |slot| self.sets[*slot as usize].extreme(end))
     }
 
@@ -79,14 +128,45 @@ impl<T: SetValue> PartialEq for Multisets<T> {
     }
 }
 
-impl<'de, T: SetValue + Deserialize<'de>> Deserialize<'de> for Multisets<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Vec::deserialize(deserializer).map(Self::new)
+/// Releases before 0.3.0 wrote the first three.
+#[derive(Deserialize)]
+enum StoredValues {
+    Word(Vec<Multiset<i64>>),
+    Wide(Vec<Multiset<i128>>),
+    Text(Vec<Multiset<String>>),
+    PackedWord(PackedSets<i64, Multiset<i64>>),
+    PackedWide(PackedSets<i128, Multiset<i128>>),
+    PackedText(PackedSets<String, Multiset<String>>),
+}
+
+impl TryFrom<StoredValues> for ValuesState {
+    type Error = &'static str;
+
+    fn try_from(stored: StoredValues) -> Result<Self, Self::Error> {
+        Ok(match stored {
+            StoredValues::Word(sets) => Self::Word(Multisets::new(sets)),
+            StoredValues::Wide(sets) => Self::Wide(Multisets::new(sets)),
+            StoredValues::Text(sets) => Self::Text(Multisets::new(sets)),
+            StoredValues::PackedWord(sets) => Self::Word(Multisets::new(unpack(sets)?)),
+            StoredValues::PackedWide(sets) => Self::Wide(Multisets::new(unpack(sets)?)),
+            StoredValues::PackedText(sets) => Self::Text(Multisets::new(unpack(sets)?)),
+        })
+    }
+}
+
+impl Serialize for ValuesState {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Word(all) => to.serialize_newtype_variant("StoredValues", 3, "PackedWord", &pack(&all.sets)),
+            Self::Wide(all) => to.serialize_newtype_variant("StoredValues", 4, "PackedWide", &pack(&all.sets)),
+            Self::Text(all) => to.serialize_newtype_variant("StoredValues", 5, "PackedText", &pack(&all.sets)),
+        }
     }
 }
 
 /// Multisets of every slot. Int, timestamp, date, bool and double share one form: an i64 in the same order.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(try_from = "StoredValues")]
 pub(super) enum ValuesState {
     Word(Multisets<i64>),
     Wide(Multisets<i128>),
@@ -251,6 +331,30 @@ impl ValuesState {
             (Self::Word(sets), Self::Word(others)) => sets.merge(slots, others),
             (Self::Wide(sets), Self::Wide(others)) => sets.merge(slots, others),
             (Self::Text(sets), Self::Text(others)) => sets.merge(slots, others),
+            _ => panic!("values of different types do not go together"),
+        }
+    }
+
+    /// As `AggregateStates::review`.
+    pub fn review(
+        &mut self,
+        functions: &[Function],
+        least: u32,
+        may_discard: &dyn Fn(u32) -> bool,
+    ) -> Vec<(u32, Supply)> {
+        match self {
+            Self::Word(sets) => sets.review(functions, least, may_discard),
+            Self::Wide(sets) => sets.review(functions, least, may_discard),
+            Self::Text(sets) => sets.review(functions, least, may_discard),
+        }
+    }
+
+    /// As `AggregateStates::refill`.
+    pub fn refill(&mut self, slots: &[u32], whole: &Self) {
+        match (self, whole) {
+            (Self::Word(sets), Self::Word(whole)) => sets.refill(slots, whole),
+            (Self::Wide(sets), Self::Wide(whole)) => sets.refill(slots, whole),
+            (Self::Text(sets), Self::Text(whole)) => sets.refill(slots, whole),
             _ => panic!("values of different types do not go together"),
         }
     }

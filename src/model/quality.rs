@@ -41,9 +41,12 @@ pub const UPDATES_WAIT: &str =
 pub const LATE_CHANGES_WAIT: &str =
     "changes of these days wait for earlier results, which are in the cold tier's store";
 
+pub const EXTREMES_WAIT: &str =
+    "a min or max was taken back, and waits for the other rows of its group, which are in the cold tier's store";
+
 /// Is this the reason of a gap whose changes the owner has taken, and cannot show yet?
 pub fn is_waiting(reason: &str) -> bool {
-    [UPDATES_WAIT, LATE_CHANGES_WAIT].contains(&reason)
+    [UPDATES_WAIT, LATE_CHANGES_WAIT, EXTREMES_WAIT].contains(&reason)
 }
 
 /// Before the hashes of partition keys, in the place of a source's name. A record has no field for them, and earlier releases must be able to

@@ -83,6 +83,13 @@ pub struct Settings {
     /// Filled in from `[tiers.hot]`. 0: all.
     #[serde(skip)]
     pub hot_keep_days: u32,
+    /// A min or max of a large group keeps from so many values to the square of that. It is no key: only tests need fewer.
+    #[serde(skip, default = "candidates")]
+    pub candidates: u32,
+}
+
+fn candidates() -> u32 {
+    32
 }
 
 impl Settings {
@@ -103,6 +110,7 @@ impl Settings {
         Self {
             is_kv_volatile: false,
             hot_keep_days: 0,
+            candidates: candidates(),
             threads: 1,
             mailbox: 64,
             emit_interval: Millis(10),

@@ -269,6 +269,7 @@ impl World {
                     rows.pop();
                 }
                 self.tally.late_blocks += u64::from(matches!(task, FileTask::FindStates(_)));
+                self.tally.refills += u64::from(matches!(task, FileTask::Refill(_)));
                 self.tally.closed_days += u64::from(matches!(task, FileTask::MakeStates(_)));
                 Operation::File(task)
             }

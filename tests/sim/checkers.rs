@@ -11,6 +11,7 @@ use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::Int64Type;
 use hashbrown::HashMap;
 use holdfast::gate::partition::GateReport;
+use holdfast::model::aggregate::Supply;
 use holdfast::model::applied::{Applied, NewPart, Progress};
 use holdfast::model::batch::Batch;
 use holdfast::model::block::BlockKey;
@@ -20,7 +21,7 @@ use holdfast::model::rows::{WEIGHT, decode_rows};
 use holdfast::query::quality::ServedBy;
 use holdfast::query::read::comparison::{ComparisonOutcome, compare};
 use holdfast::slave::closed_days::state_runs::ReadStates;
-use holdfast::slave::fold::Fold;
+use holdfast::slave::fold::{Fold, extremes};
 use holdfast::slave::partition::events::PartitionReport;
 use holdfast::slave::partition::snapshot;
 use holdfast::tiers::kv::{Append, Head, Kv, Snapshot};
@@ -92,6 +93,11 @@ fn archive_is_whole(tiers: &Tiers, partition: PartitionId, saved: &Snapshot) -> 
         let name = |(day, key): &(i32, Key)| BlockKey { table: states.table, day: *day, key: key.clone() };
         state.fold.add_states(&states.filter(|(place, _)| !whole.contains(&name(place))));
         reader = rest;
+    }
+    // The archive must give the extremes that are unknown, too.
+    let short = extremes::review(&mut state.fold, 0, |_| i32::MAX);
+    for (name, _) in short.into_iter().filter(|(_, supply)| *supply == Supply::UsedUp) {
+        extremes::refill(&mut state.fold, &fold.states_of(name.table, &[(name.day, name.key)]).expect("it is defined"));
     }
     let (archived, counted) = (rows_of(&mut fold), rows_of(&mut state.fold));
     ensure(archived == counted, "I9", || format!("partition {partition}: the archive has other rows than were counted"))

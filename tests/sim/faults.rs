@@ -143,6 +143,8 @@ pub struct Tally {
     /// Files made of results that leave memory, and reads of such results.
     pub closed_days: u64,
     pub late_blocks: u64,
+    /// Reads of the archive for extremes.
+    pub refills: u64,
     pub removed_files: u64,
     pub mq_trims: u64,
     /// Partitions that state a permanent gap at the end.
@@ -193,6 +195,7 @@ impl Tally {
         self.closed_days += other.closed_days;
         self.removed_files += other.removed_files;
         self.late_blocks += other.late_blocks;
+        self.refills += other.refills;
         self.mq_trims += other.mq_trims;
         self.stated += other.stated;
         self.elections += other.elections;

@@ -164,6 +164,9 @@ impl Plan {
             (plan.slave.open_days, plan.slave.archive_memory) = (0, ByteSize(*random.pick(&[600, 1_500, 4_000])));
             plan.slave.spool_bytes = ByteSize(*random.pick(&[0, 5_000, 1 << 20]));
         }
+        if seed % 11 < 5 {
+            plan.slave.candidates = 1;
+        }
         if seed % 5 < 2 {
             plan.slave.standby_memory = ByteSize(1 << 30);
         }

@@ -1,4 +1,4 @@
-//! Many values with weights, in a hash table. They are put in order only once an extreme was taken back and the next one is asked for.
+//! Many texts with weights, in a hash table. They are put in order only once an extreme was taken back and the next one is asked for.
 //!
 //! Invariant: no value lies outside the bounds. The order, once it is made, has exactly the values of positive weight.
 
@@ -9,14 +9,9 @@ use hashbrown::HashMap;
 
 use super::{End, SetValue};
 
-/// Packed, so that no padding follows a narrow value.
-#[derive(Debug, Clone, Copy)]
-#[repr(C, packed(4))]
-struct Weight(i64);
-
 #[derive(Debug, Clone)]
 pub(super) struct HashedValues<T> {
-    weights: HashMap<T, Weight>,
+    weights: HashMap<T, i64>,
     distinct: u32,
     /// The smallest and the largest value that were ever here.
     bounds: [T; 2],
@@ -35,13 +30,13 @@ impl<T: SetValue> HashedValues<T> {
             order: OnceLock::new(),
             most: entries.len(),
             text_bytes: entries.iter().map(|(value, _)| value.heap_bytes()).sum(),
-            weights: entries.into_iter().map(|(value, weight)| (value, Weight(weight))).collect(),
+            weights: entries.into_iter().collect(),
         }
     }
 
     /// In order.
     pub fn entries(&self) -> Vec<(T, i64)> {
-        let mut entries: Vec<_> = self.weights.iter().map(|(value, weight)| (value.clone(), weight.0)).collect();
+        let mut entries: Vec<_> = self.weights.iter().map(|(value, weight)| (value.clone(), *weight)).collect();
         entries.sort_unstable_by(|one, other| one.0.cmp(&other.0));
         entries
     }
@@ -57,10 +52,10 @@ impl<T: SetValue> HashedValues<T> {
     #[inline]
     pub fn add(&mut self, value: &T::Borrowed, weight: i64) {
         let known = self.weights.get_mut(value);
-        let before = known.as_ref().map_or(0, |known| known.0);
+        let before = known.as_ref().map_or(0, |known| **known);
         let after = before + weight;
         match known {
-            Some(known) if after != 0 => *known = Weight(after),
+            Some(known) if after != 0 => *known = after,
             Some(_) => self.text_bytes -= self.weights.remove_entry(value).map_or(0, |(gone, _)| gone.heap_bytes()),
             None => self.insert(value.to_owned(), weight),
         }
@@ -82,19 +77,19 @@ impl<T: SetValue> HashedValues<T> {
             largest.clone_from(&value);
         }
         self.text_bytes += value.heap_bytes();
-        self.weights.insert(value, Weight(weight));
+        self.weights.insert(value, weight);
         self.most = self.most.max(self.weights.len());
     }
 
     pub fn extreme(&self, end: End) -> Option<&T> {
-        let is_present = |bound: &&T| self.weights.get::<T>(bound).is_some_and(|weight| weight.0 > 0);
-        let sorted = || self.weights.iter().filter(|(_, weight)| weight.0 > 0).map(|it| it.0.clone()).collect();
+        let is_present = |bound: &&T| self.weights.get::<T>(bound).is_some_and(|weight| *weight > 0);
+        let sorted = || self.weights.iter().filter(|(_, weight)| **weight > 0).map(|it| it.0.clone()).collect();
         end.of(self.bounds.iter()).filter(is_present).or_else(|| end.of(self.order.get_or_init(sorted).iter()))
     }
 
     /// An estimate. The table is two thirds full on average; the rest is for the order.
     #[inline]
     pub fn bytes(&self) -> usize {
-        size_of::<Self>() + self.most * 2 * size_of::<(T, Weight)>() + self.text_bytes
+        size_of::<Self>() + self.most * 2 * size_of::<(T, i64)>() + self.text_bytes
     }
 }

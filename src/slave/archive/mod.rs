@@ -9,6 +9,9 @@
 
 pub mod backfill;
 mod merge_choice;
+pub mod refill_job;
+pub mod refill_service;
+pub mod refills;
 pub mod waiting_rows;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +32,7 @@ use crate::file_names::FileNames;
 use crate::files::attempts::Attempts;
 use crate::files::key_share::KeyShare;
 use crate::files::replaced::{ReplacedFile, ReplacedFiles};
+use crate::files::unreadable::UnreadableFiles;
 use waiting_rows::WaitingRows;
 
 /// Rows that wait may need this many times their share of memory. Then counting waits.
@@ -132,6 +136,12 @@ impl Archive {
     /// Of earlier days some rows of the table may be missing.
     pub fn complete_from(&self, table: &str) -> Day {
         self.complete_from.by_table.get(table).copied().unwrap_or(self.complete_from.others)
+    }
+
+    /// The same, if unreadable files do not come back.
+    pub fn readable_from(&self, table: &str, unreadable: &UnreadableFiles) -> Day {
+        let doubtful = self.files.iter().filter(|file| unreadable.contains(&file.name) && *file.table == *table);
+        doubtful.map(|file| file.days.last.saturating_add(1)).fold(self.complete_from(table), Day::max)
     }
 
     /// Some rows of the table before this day are not here any more.

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::files::run::{Run, RunFile};
-use crate::fold::states::BlockStates;
+use crate::fold::states::{BlockStates, row_size};
 
 const PAGE_ROWS: usize = if cfg!(test) { 8 } else { 2_048 };
 const OUTLINE_BYTES: usize = 8 << 10;
@@ -103,7 +103,7 @@ impl StateFile {
     pub fn encode(name: Arc<str>, states: &BlockStates) -> Option<(Self, Bytes)> {
         let last = states.blocks.last()?.0.clone();
         let (mut bytes, mut pages) = (Vec::new(), Vec::new());
-        for page in states.cut(PAGE_ROWS) {
+        for page in states.cut(PAGE_ROWS.div_ceil(row_size(&states.states))) {
             pages.extend(page.blocks.first().map(|(first, _)| (first.clone(), bytes.len() as u32)));
             bytes.extend(page.encode());
         }

@@ -16,7 +16,7 @@ use super::state_merge::StateMerge;
 use super::state_runs::{ReadStates, StateReader, StateRun, StateRunJob, WantedStates};
 use crate::files::access_service::FileAccess;
 use crate::files::run::{Run, RunContent, RunJob};
-use crate::fold::states::BlockStates;
+use crate::fold::states::{BlockStates, row_size};
 
 /// Rows of one file, approximately.
 const FILE_ROWS: usize = if cfg!(test) { 30 } else { 32_768 };
@@ -42,7 +42,7 @@ pub async fn make(access: &FileAccess<'_, impl Compute>, job: StateRunJob) -> Re
             while let Some(states) = next(access, &mut merge).await? {
                 let is_gone = |(place, rows): &(BlockPlace, u32)| is_deleted(&place.1) || are_oldest && *rows == 0;
                 let kept = states.filter(|block| !is_gone(block));
-                rows += kept.rows.num_rows();
+                rows += kept.rows.num_rows() * row_size(&kept.states);
                 parts.push(Arc::new(kept));
                 if rows >= FILE_ROWS {
                     write(access, (&mut run, &name), std::mem::take(&mut parts)).await?;

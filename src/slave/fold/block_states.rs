@@ -14,18 +14,19 @@ use holdfast_tiers::cold::BlockPlace;
 use super::Fold;
 use super::metric_fold::{MetricFold, Scratch};
 use super::metric_rows::MetricRows;
-use crate::fold::states::{BlockStates, state_schema};
+use crate::fold::states::{BlockStates, row_size, state_schema};
 
 /// Memory is given back once less than this part of many slots is in use.
 const USED_PART: usize = 4;
 const MANY_SLOTS: usize = if cfg!(test) { 16 } else { 1 << 10 };
 
 impl Fold {
-    /// All blocks, with the numbers of their rows.
+    /// All blocks, with the numbers of their rows, times `row_size`.
     pub fn sizes(&self) -> impl Iterator<Item = (BlockKey, usize)> {
         self.metrics.iter().flat_map(|fold| &fold.windows).flat_map(|window| {
             let name = |(day, key)| BlockKey { table: window.table.id, day, key };
-            window.rows.sizes().map(move |(place, rows)| (name(place), rows))
+            let size = row_size(&window.states);
+            window.rows.sizes().map(move |(place, rows)| (name(place), rows * size))
         })
     }
 

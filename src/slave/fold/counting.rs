@@ -11,6 +11,7 @@ use arrow::datatypes::Int64Type;
 use holdfast_model::block::{Day, MetricTableId};
 use holdfast_model::expr::EvaluationError;
 use holdfast_model::id::Key;
+use holdfast_model::metric::Metric;
 use holdfast_model::rows::WEIGHT;
 use holdfast_model::schema::Table;
 use holdfast_tiers::archive::rows_file;
@@ -21,8 +22,10 @@ use super::plan::times;
 
 /// Each step goes over that many rows before the next step does: few enough that the results of one are still in the processor's cache.
 pub(super) const ROWS_AT_ONCE: usize = 2_048;
-/// Clocks differ by up to 26 hours.
-const DAYS_BETWEEN_ZONES: Day = 2;
+/// By so many days a row's window may lie beside the cluster's day of its time. Clocks differ by up to 26 hours.
+pub fn days_beside(metric: &Metric) -> Day {
+    if metric.zone_by.is_some() { 2 } else { 0 }
+}
 
 /// The first reason why a metric lacks some rows.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -75,7 +78,7 @@ impl Fold {
         let timed = keys.iter().enumerate().filter(|it| column.is_valid(it.0));
         let places: BTreeSet<_> = timed.map(|(row, key)| (calendar.day_of(times[row]), key)).collect();
         for fold in self.metrics.iter_mut().filter(|fold| fold.metric.table.name == table.name && !fold.is_stopped) {
-            let most = if fold.metric.zone_by.is_some() { DAYS_BETWEEN_ZONES } else { 0 };
+            let most = days_beside(&fold.metric);
             for (day, key) in places.iter().flat_map(|(day, key)| (day - most..=day + most).map(move |day| (day, *key)))
             {
                 for window in &mut fold.windows {

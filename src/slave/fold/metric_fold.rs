@@ -2,6 +2,7 @@
 //!
 //! Invariant: each aggregate state has as many slots as its window's rows.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ pub(super) struct Scratch {
     pub slots: Vec<u32>,
 }
 
-pub(super) type WindowSnapshot = (MetricRowsSnapshot, Vec<AggregateStates>);
+pub(super) type WindowSnapshot<'a> = (MetricRowsSnapshot, Cow<'a, [AggregateStates]>);
 
 fn group_types(metric: &Metric) -> Vec<DataType> {
     metric.group.iter().map(|column| metric.table.schema.field(*column).data_type().clone()).collect()
@@ -69,7 +70,7 @@ impl MetricFold {
     /// Gives the windows that the snapshot does not have. `None`: its parts do not fit together.
     pub fn restore(
         &mut self,
-        (tables, (groups, windows)): (&Vec<MetricTableId>, (GroupNumbersSnapshot, Vec<WindowSnapshot>)),
+        (tables, (groups, windows)): (&Vec<MetricTableId>, (GroupNumbersSnapshot, Vec<WindowSnapshot<'_>>)),
         calendar: &Calendar,
     ) -> Option<Vec<MetricTableId>> {
         if tables.len() != windows.len() {
@@ -90,7 +91,7 @@ impl MetricFold {
             if states.len() != window.states.len() || !states.iter().zip(&window.states).all(fits) {
                 return None;
             }
-            window.states = states;
+            window.states = states.into_owned();
         }
         for group in saved.values().flat_map(|(rows, _)| rows.groups()) {
             self.groups.is_used(group).then(|| self.groups.release(group))?;

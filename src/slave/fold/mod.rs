@@ -9,6 +9,7 @@ mod block_states;
 mod changed_slots;
 pub mod counting;
 mod encoding;
+pub mod extremes;
 pub mod groups;
 mod metric_fold;
 pub mod metric_rows;
@@ -67,7 +68,7 @@ pub struct ChangedBlock {
 
 /// The stored form: for each metric its groups, and for each of its windows slots and aggregate states.
 #[derive(Serialize, Deserialize)]
-pub struct FoldSnapshot(Vec<(GroupNumbersSnapshot, Vec<WindowSnapshot>)>);
+pub struct FoldSnapshot<'a>(Vec<(GroupNumbersSnapshot, Vec<WindowSnapshot<'a>>)>);
 
 impl Fold {
     pub fn new(catalog: &Catalog) -> Self {
@@ -95,6 +96,10 @@ impl Fold {
         self.uncomputed.clear(&tables);
         self.zones.clear(&tables);
         tables
+    }
+
+    pub fn calendar(&self) -> &Calendar {
+        &self.calendar
     }
 
     pub fn is_stopped(&self, table: MetricTableId) -> bool {
@@ -242,10 +247,12 @@ impl Fold {
         })
     }
 
-    pub fn snapshot(&self) -> FoldSnapshot {
-        let window = |fold: &WindowFold| (fold.rows.snapshot(), fold.states.clone());
-        let metric = |fold: &MetricFold| (fold.groups.snapshot(), fold.windows.iter().map(window).collect());
-        FoldSnapshot(self.running().map(metric).collect())
+    pub fn snapshot(&self) -> FoldSnapshot<'_> {
+        let metrics = self.running().map(|fold| {
+            let windows = fold.windows.iter().map(|window| (window.rows.snapshot(), window.states[..].into()));
+            (fold.groups.snapshot(), windows.collect())
+        });
+        FoldSnapshot(metrics.collect())
     }
 
     /// The metric tables of each metric, in the order of the stored form.
@@ -256,7 +263,7 @@ impl Fold {
     /// `tables`: those of the snapshot; `gone`: those that do not go on. Gives also the ones that it does not have. `None`: its parts do not fit together.
     pub fn restore(
         catalog: &Catalog,
-        snapshot: FoldSnapshot,
+        snapshot: FoldSnapshot<'_>,
         tables: &[Vec<MetricTableId>],
         gone: &[MetricTableId],
     ) -> Option<(Self, Vec<MetricTableId>)> {

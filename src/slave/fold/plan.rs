@@ -23,6 +23,8 @@ struct StatePlan {
     kind: AggregateKind,
     argument: Option<usize>,
     filter: Option<usize>,
+    /// Of the aggregates that share it.
+    functions: Vec<Function>,
 }
 
 /// Where an aggregate's result comes from.
@@ -78,10 +80,13 @@ impl FoldPlan {
             let origin = match (aggregate.function, argument, filter) {
                 (Function::Count, None, None) => ResultOrigin::Weight,
                 _ => ResultOrigin::State(plan.states.iter().position(same).unwrap_or_else(|| {
-                    plan.states.push(StatePlan { kind, argument, filter });
+                    plan.states.push(StatePlan { kind, argument, filter, functions: Vec::new() });
                     plan.states.len() - 1
                 })),
             };
+            if let ResultOrigin::State(state) = origin {
+                plan.states[state].functions.push(aggregate.function);
+            }
             plan.origins.push(origin);
         }
         let mut read = metric.group.clone();
@@ -108,6 +113,12 @@ impl FoldPlan {
         };
         let columns = self.read.fields().iter().enumerate().map(column).collect();
         RecordBatch::try_new(self.read.clone(), columns).expect("filtering keeps types")
+    }
+
+    /// The numbers of the states that serve only min and max, with those functions.
+    pub fn extremes(&self) -> impl Iterator<Item = (usize, &[Function])> {
+        let all = self.states.iter().map(|state| &state.functions[..]).enumerate();
+        all.filter(|(_, functions)| functions.iter().all(|it| matches!(it, Function::Min | Function::Max)))
     }
 
     /// Empty aggregate states for one table of the metric.
@@ -235,7 +246,7 @@ fn by_own_clocks(
     Ok((own.into(), named))
 }
 
-pub(super) fn times(column: &ArrayRef, calendar: &Calendar) -> ScalarBuffer<i64> {
+pub fn times(column: &ArrayRef, calendar: &Calendar) -> ScalarBuffer<i64> {
     match column.data_type() {
         DataType::Date32 => {
             // A date counts as midnight of that day in the cluster's time zone.

@@ -36,6 +36,11 @@ pub fn state_schema(table: &MetricTable) -> SchemaRef {
     Arc::new(Schema::new(groups.chain([Arc::new(Field::new(WEIGHT, DataType::Int64, false))]).collect::<Vec<_>>()))
 }
 
+/// As how many rows each of these counts where files are sized: one for each KiB. A row may have thousands of distinct values.
+pub fn row_size(states: &[AggregateStates]) -> usize {
+    (states.iter().map(|state| state.bytes() / state.len().max(1)).sum::<usize>() >> 10).max(1)
+}
+
 /// The stored form.
 #[derive(Serialize, Deserialize)]
 struct StoredStates {

@@ -21,6 +21,9 @@ use super::Partition;
 use super::file_tasks::FileTask;
 use super::rolled_back::date_back;
 use crate::archive::Limits;
+use crate::archive::refill_job::RefillJob;
+use crate::fold::counting::days_beside;
+use crate::fold::{Fold, extremes};
 use crate::state::AggregateState;
 
 impl Partition {
@@ -39,10 +42,14 @@ impl Partition {
 
     pub(super) fn archive_wake_ms(&self) -> Option<i64> {
         let read_ms = self.state.archive.read_ms().filter(|_| self.file_to_read().is_some());
-        read_ms.into_iter().chain(self.state.archive.wake_ms(self.archive_limits())).min()
+        read_ms
+            .into_iter()
+            .chain(self.state.archive.wake_ms(self.archive_limits()))
+            .chain(self.state.refills.wake_ms())
+            .min()
     }
 
-    /// Begins what is due: the read of a file for a new metric, a new file, a merge.
+    /// Begins what is due: the read of a file for a new metric, a refill, a new file, a merge.
     pub(super) fn keep_archive(&mut self, now_ms: i64, tasks: &mut Vec<FileTask>) {
         let (limits, today) = (self.archive_limits(), self.catalog.calendar().day_of(now_ms.saturating_mul(1_000)));
         for table in self.catalog.tables() {
@@ -64,7 +71,9 @@ impl Partition {
                 None => self.uncollected |= !self.state.backfill.take(&name).is_empty(),
             }
         }
-        let AggregateState { archive, backfill, unreadable, .. } = &mut self.state;
+        let AggregateState { archive, backfill, unreadable, refills, fold, .. } = &mut self.state;
+        let refill = refills.next_job(now_ms, (&self.catalog, fold), (archive, unreadable), self.settings.retry);
+        tasks.extend(refill.map(FileTask::Refill));
         let is_held = |file: &str| backfill.needs(file) || unreadable.contains(file);
         tasks.extend(archive.next_file(now_ms, limits, &mut self.file_names).map(FileTask::MakeFile));
         tasks.extend(archive.next_merge(now_ms, &mut self.file_names, is_held).map(FileTask::MakeFile));
@@ -84,6 +93,25 @@ impl Partition {
         }
         self.uncollected = true;
         self.snapshots.state_changed();
+    }
+
+    /// After each `settle`. Only values that the archive can give again are discarded.
+    pub(super) fn review_extremes(&mut self) {
+        let AggregateState { archive, backfill, unreadable, refills, fold, closed, .. } = &mut self.state;
+        let archived_from = |table: &MetricTable| match backfill.missing(table.id) {
+            Some(history) if history.rejected.is_some() => Day::MAX,
+            _ => archive.readable_from(&table.metric.table.name, unreadable).saturating_add(days_beside(&table.metric)),
+        };
+        let short = extremes::review(fold, if self.has_cold { self.settings.candidates } else { 0 }, archived_from);
+        refills.set_short(short, |name| !backfill.is_building(name.table) && !closed.late().contains(name));
+    }
+
+    pub(super) fn on_refill(&mut self, now_ms: i64, job: &Arc<RefillJob>, counted: Result<Box<Fold>, FileError>) {
+        if self.state.refills.on_counted(now_ms, (job, counted), &mut self.state.fold, self.settings.retry) {
+            self.uncollected = true;
+            self.collect();
+            self.snapshots.state_changed();
+        }
     }
 
     /// All hours before this day. `Day::MAX`: nobody knows which.
@@ -174,6 +202,7 @@ impl Partition {
 
     pub(super) fn missing_history_of(&self, table: &MetricTable) -> Vec<Missing> {
         let mut missing = self.state.fold.uncomputed.missing(table, self.catalog.calendar());
+        missing.extend(self.state.refills.missing(table, self.catalog.calendar()));
         let mut add =
             |hours, changes, reason: String| missing.push(Missing::of_table(&table.name, hours, changes, reason));
         if self.state.fold.is_stopped(table.id) {

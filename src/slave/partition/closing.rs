@@ -223,9 +223,9 @@ impl Partition {
         self.state.fold.states_of(table, &places)
     }
 
-    /// Does a sink need this block from memory?
+    /// Does a sink or a refill need this block from memory?
     fn is_needed(&self, name: &BlockKey) -> bool {
-        self.sinks.iter().any(|sink| sink.needs(name))
+        self.sinks.iter().any(|sink| sink.needs(name)) || self.state.refills.has(name)
     }
 
     pub(super) fn on_states_made(&mut self, now_ms: i64, name: &str, result: Result<StateRun, FileError>) {

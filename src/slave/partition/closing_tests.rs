@@ -27,6 +27,9 @@ use crate::partition::file_tasks::FileResult;
 use crate::sample::{self, Change, RowName, RowValues, Store, now};
 use crate::settings::Settings;
 
+#[path = "refilling_tests.rs"]
+mod refilling;
+
 const PARTITION: PartitionId = PartitionId(3);
 /// The sample's changes are of October 2025.
 const NOW_MS: i64 = 1_790_000_000_000;

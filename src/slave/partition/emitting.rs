@@ -217,6 +217,7 @@ impl Partition {
             self.sinks.iter_mut().for_each(|sink| sink.on_settled(&changed, &withheld));
             self.history.on_settled(&changed);
             self.state.journal.note_blocks(changed.iter().chain(&withheld).map(|block| &block.name));
+            self.review_extremes();
             self.state.journal.close_state((self.epoch, self.blocks_version));
         }
         if std::mem::take(&mut self.state.is_rewritten) {

@@ -8,10 +8,12 @@ use arrow::array::RecordBatch;
 use holdfast_tiers::archive::{FileError, FileJob, FileOutcome, JobRows};
 use holdfast_tiers::{SinkName, TierError};
 
+use crate::archive::refill_job::RefillJob;
 use crate::closed_days::state_file::StateFile;
 use crate::closed_days::state_runs::{ReadStates, StateReader, StateRun, StateRunJob, WantedStates};
 use crate::files::run::RunContent;
 use crate::files::unreadable::FileHealth;
+use crate::fold::Fold;
 use crate::fold::states::BlockStates;
 use crate::key_index::latest_file::LatestFile;
 use crate::key_index::latest_rows::{FoundRows, LatestRun, LatestRunJob, WantedRows};
@@ -24,6 +26,7 @@ pub enum FileTask {
         table: Arc<str>,
         name: Arc<str>,
     },
+    Refill(Arc<RefillJob>),
     // The key index.
     MakeRun(LatestRunJob),
     FindRows(Arc<WantedRows>),
@@ -51,6 +54,7 @@ pub enum FileResult {
         name: Arc<str>,
         rows: Result<RecordBatch, FileError>,
     },
+    Refilled(Arc<RefillJob>, Result<Box<Fold>, FileError>),
     RunMade(Arc<str>, Result<LatestRun, FileError>),
     RowsFound(Arc<WantedRows>, FoundRows),
     StatesMade(Arc<str>, Result<StateRun, FileError>),
@@ -88,6 +92,8 @@ pub enum Urgency {
     Write,
     /// It has a file in memory, so only a few run at a time.
     Soon,
+    /// It reads many files. These run one at a time, and keep no other task waiting.
+    Long,
     /// Nobody waits for it.
     Merge,
 }
@@ -110,6 +116,7 @@ impl FileTask {
             | Self::MakeStates(StateRunJob { content: RunContent::Runs { .. }, .. }) => Urgency::Merge,
             Self::MakeFile(_) | Self::MakeRun(_) | Self::MakeStates(_) => Urgency::Write,
             Self::ReadFile { .. } | Self::ReadStates(..) | Self::Check { .. } => Urgency::Soon,
+            Self::Refill(_) => Urgency::Long,
             Self::FindRows(_) | Self::FindStates(_) | Self::List | Self::Remove(_) => Urgency::AtOnce,
         }
     }
@@ -119,6 +126,7 @@ impl FileTask {
         match self {
             Self::MakeFile(job) => FileResult::FileMade(job.name, FileOutcome::failed(error.into())),
             Self::ReadFile { table, name } => FileResult::FileRead { table, name, rows: Err(error.into()) },
+            Self::Refill(job) => FileResult::Refilled(job, Err(error.into())),
             Self::MakeRun(job) => FileResult::RunMade(job.name, Err(error.into())),
             Self::FindRows(wanted) => FileResult::RowsFound(wanted.clone(), FoundRows::none(&wanted, error.into())),
             Self::MakeStates(job) => FileResult::StatesMade(job.name, Err(error.into())),
@@ -138,6 +146,7 @@ impl FileResult {
             Self::RowsFound(_, found) => return &found.errors,
             Self::FileMade(_, outcome) => outcome.stored.as_ref().err(),
             Self::FileRead { rows, .. } => rows.as_ref().err(),
+            Self::Refilled(_, counted) => counted.as_ref().err(),
             Self::RunMade(_, made) => made.as_ref().err(),
             Self::StatesMade(_, made) => made.as_ref().err(),
             Self::StatesFound(_, found) => found.as_ref().err(),

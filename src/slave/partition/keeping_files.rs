@@ -35,6 +35,7 @@ impl Partition {
                 self.replace_files(unneeded);
             }
             FileResult::FileRead { table, name, rows } => self.on_file_read(now_ms, (&table, &name), rows),
+            FileResult::Refilled(job, counted) => self.on_refill(now_ms, &job, counted),
             FileResult::RunMade(name, made) => {
                 let unneeded = self.state.key_index.on_made(now_ms, &name, made, backoff);
                 self.state.key_index.limit_indexes(self.settings.key_filter_memory.bytes());

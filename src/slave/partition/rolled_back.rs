@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_model::block::BlockKey;
+use holdfast_model::aggregate::Supply;
+use holdfast_model::block::{BlockKey, Day};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::commit::{Commit, ShownCommits};
 use holdfast_model::quality::{Missing, Record};
 use holdfast_tiers::SinkQuery;
 
-use crate::fold::Fold;
+use crate::fold::{Fold, extremes};
 use crate::state::AggregateState;
 
 /// The blocks of a query that have changed after a commit, as they were then.
@@ -45,6 +46,10 @@ impl RolledBack {
         }
         fold.add_states(&present);
         fold.settle();
+        // The extreme of that time may have been discarded since.
+        if extremes::review(&mut fold, 0, |_| Day::MAX).values().any(|supply| *supply == Supply::UsedUp) {
+            return None;
+        }
         Some(Self { names: names.into_iter().collect(), fold, source: source.into(), commit })
     }
 

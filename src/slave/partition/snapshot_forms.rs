@@ -76,7 +76,7 @@ pub(super) struct Parts {
     pub rows: Option<Rows>,
     pub key_index: KeyIndexSnapshot,
     pub closed: ClosedDaysSnapshot,
-    pub body: Body,
+    pub body: Body<'static>,
     pub publication: UnsentDefinitions,
     pub pending: Pending,
     pub doubts: DoubtsSnapshot,
@@ -93,7 +93,7 @@ pub(super) struct Rows {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Body {
+pub(super) struct Body<'a> {
     pub position: ChunkPosition,
     pub watermarks: Watermarks,
     pub applied: Applied,
@@ -102,7 +102,7 @@ pub(super) struct Body {
     pub keys_pruned_ms: i64,
     pub uncertain_requests: u64,
     pub rows: u64,
-    pub fold: FoldSnapshot,
+    pub fold: FoldSnapshot<'a>,
 }
 
 /// What sinks have not heard of changed definitions.
@@ -128,7 +128,7 @@ fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 }
 
 impl Parts {
-    fn of(checkpoints: Result<SinkCheckpoints, String>, body: Body) -> Self {
+    fn of(checkpoints: Result<SinkCheckpoints, String>, body: Body<'static>) -> Self {
         let (removed, key_index, closed, publication, pending, doubts, receipts) = Default::default();
         Self {
             checkpoints,

@@ -6,6 +6,7 @@ use holdfast_tiers::archive::FileError;
 use holdfast_tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
 use holdfast_tiers::archive::file_service::{self, Compute, find_table};
 
+use crate::archive::refill_service;
 use crate::closed_days::state_service;
 use crate::files::access_service::FileAccess;
 use crate::files::unreadable::FileHealth;
@@ -22,6 +23,7 @@ pub async fn run(access: &FileAccess<'_, impl Compute>, task: FileTask) -> FileR
             let rows = file_service::read((store, partition), catalog, (&table, name.clone()), compute).await;
             FileResult::FileRead { table, name, rows }
         }
+        FileTask::Refill(job) => FileResult::Refilled(job.clone(), refill_service::count_again(access, job).await),
         FileTask::MakeRun(job) => FileResult::RunMade(job.name.clone(), run_service::make(access, job).await),
         FileTask::FindRows(wanted) => {
             FileResult::RowsFound(wanted.clone(), lookup_service::find(access, &wanted).await)

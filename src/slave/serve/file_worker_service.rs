@@ -42,6 +42,7 @@ pub struct FileWorker {
     places: FilePlaces,
     directories: DirectoryWatch,
     permits: Arc<Semaphore>,
+    long_turn: Arc<Semaphore>,
     merges: MergeTurns,
 }
 
@@ -53,6 +54,7 @@ impl FileWorker {
             places,
             directories,
             permits: Arc::new(Semaphore::new(at_once * WRITES_PER_READ as usize)),
+            long_turn: Arc::new(Semaphore::new(1)),
             merges: MergeTurns::default(),
         }
     }
@@ -88,6 +90,7 @@ impl FileWorker {
                 Urgency::AtOnce => (None, None),
                 Urgency::Write => (None, worker.permits.clone().acquire_owned().await.ok()),
                 Urgency::Soon => (None, worker.permits.clone().acquire_many_owned(WRITES_PER_READ).await.ok()),
+                Urgency::Long => (None, worker.long_turn.clone().acquire_owned().await.ok()),
                 Urgency::Merge => (worker.merges.turn().await, None),
             };
             if task.urgency() == Urgency::Merge && worker.are_waiting(partition) {

@@ -43,6 +43,7 @@ use upserts::upsert_table;
 use self::undo_log::UndoLogs;
 use crate::archive::Archive;
 use crate::archive::backfill::Backfill;
+use crate::archive::refills::Refills;
 use crate::closed_days::ClosedDays;
 use crate::files::replaced::ReplacedFiles;
 use crate::files::unreadable::UnreadableFiles;
@@ -82,6 +83,8 @@ pub struct AggregateState {
     pub undo: UndoLogs,
     /// What metrics that were defined later still lack of them.
     pub backfill: Backfill,
+    /// Extremes that need them again.
+    pub refills: Refills,
     /// Metric tables whose blocks go to no sink yet: they are staged, or rows from before would change them again and again.
     pub unpublished: BTreeSet<MetricTableId>,
     /// The latest row of each key.
@@ -143,6 +146,7 @@ impl AggregateState {
             archive: Archive::default(),
             undo: UndoLogs::default(),
             backfill: Backfill::default(),
+            refills: Refills::default(),
             unpublished: catalog.counted_tables().map(|table| table.id).filter(|id| catalog.is_staged(*id)).collect(),
             key_index: KeyIndex::default(),
             receipts: Receipts::default(),
@@ -455,6 +459,7 @@ impl AggregateState {
     /// The store works again, or has a file again.
     pub fn retry_files_now(&mut self) {
         self.archive.retry_now();
+        self.refills.retry_now();
         self.key_index.retry_now();
         self.closed.retry_now();
     }

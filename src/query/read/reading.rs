@@ -10,6 +10,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use holdfast_model::block::{BlockKey, StoredBlock};
 use holdfast_model::id::Epoch;
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::quality::Record;
 use holdfast_model::units::Millis;
 use holdfast_tiers::cold::Columns;
@@ -153,6 +154,8 @@ pub struct PartitionReading {
     /// `None`: it has not answered.
     from_cold: Option<Result<ColdAnswer, String>>,
     from_state: ReadResult,
+    /// The cache says that its owner has not written some of the days. Then hot hardly has them.
+    needs_cold: bool,
     is_worth_repeating: bool,
 }
 
@@ -170,6 +173,7 @@ impl PartitionReading {
             from_hot: ReadResult::Absent,
             from_cold: None,
             from_state: ReadResult::Absent,
+            needs_cold: false,
             is_worth_repeating: false,
         }
     }
@@ -194,7 +198,12 @@ impl PartitionReading {
             BlockOrigin::Cold => !self.rest.is_empty() && !self.requirement.accepts_old_cold,
             BlockOrigin::State => is_of_use || matches!(self.from_cold, Some(Ok(_))),
         };
-        has_alternative.then_some(settings.state_patience)
+        let is_needed = self.origin == BlockOrigin::Cold && self.needs_cold;
+        has_alternative.then_some(if is_needed {
+            settings.state_deadline.max(settings.state_patience)
+        } else {
+            settings.state_patience
+        })
     }
 
     pub fn start(&self) -> ReadStep {
@@ -262,6 +271,7 @@ impl PartitionReading {
         self.attempts += 1;
         // An owner answers only for metrics that it has.
         let since = if self.origin == BlockOrigin::State { 0 } else { self.requirement.since };
+        let record = answer.as_ref().ok().and_then(|read| read.record.clone());
         let result = ReadResult::of(answer, &self.key, ReadRequirement { since, ..self.requirement });
         if let ReadResult::Uncommitted(read) = &result
             && self.attempts <= settings.settle_tries
@@ -271,6 +281,9 @@ impl PartitionReading {
         }
         let suffices = match self.origin {
             BlockOrigin::Cache => {
+                if let Some(record) = record.filter(|_| result.incomplete().is_some()) {
+                    self.prefer_cold_if_omitted(&record);
+                }
                 self.from_cache = result;
                 self.is_fresh(&self.from_cache, settings)
             }
@@ -286,6 +299,14 @@ impl PartitionReading {
             BlockOrigin::Cold => unreachable!("cold answers by on_cold"),
         };
         self.go_on(suffices)
+    }
+
+    fn prefer_cold_if_omitted(&mut self, record: &Record) {
+        let first_written = OmittedDays::split_off(record).map(|(omitted, _)| omitted.first_written(self.key.table));
+        self.needs_cold = first_written.is_some_and(|first| *self.key.days.start() < first);
+        if self.needs_cold {
+            self.rest.make_contiguous().sort_by_key(|origin| *origin != BlockOrigin::Cold);
+        }
     }
 
     /// Is it complete, and recent enough for the caller?

@@ -242,3 +242,20 @@ fn cold_that_is_behind_without_the_owners_changes_answers_only_if_no_tier_has_ne
     assert_eq!(reading.timeout(&settings), Some(settings.state_patience), "there is an answer already");
     assert_eq!(done(reading.on_answer(Err(down()), &settings)), (Some(ServedBy::Cold), true));
 }
+
+#[test]
+fn days_that_the_cache_omits_are_asked_of_cold_before_hot() {
+    let (settings, catalog) = (Settings::for_tests(), crate::fixture::catalog());
+    let missing = OmittedDays::before(&catalog, 5).entries(&catalog).collect();
+    let record = Some(Record { missing, ..crate::fixture::record(2, 900) }.into());
+    let evicted = SinkRead { record, blocks: Vec::new(), absent: (7..=7).into() };
+    let ask = |days| {
+        let mut reading =
+            PartitionReading::new(1_000, ReadKey { table: catalog.metric_tables()[0].id, days, ..key() }, ANY);
+        (origin(&reading.on_answer(Ok(evicted.clone()), &settings)), reading)
+    };
+    assert_eq!(ask(5..=9).0, BlockOrigin::Hot);
+    let (next, mut reading) = ask(4..=9);
+    assert_eq!((next, reading.timeout(&settings)), (BlockOrigin::Cold, Some(settings.state_deadline)));
+    assert_eq!(origin(&reading.on_cold(Err(down()))), BlockOrigin::Hot, "it may have them after all");
+}

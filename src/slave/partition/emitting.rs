@@ -210,6 +210,9 @@ impl Partition {
 
     /// Marks blocks that changed since the last call as dirty in all sinks.
     pub(super) fn collect(&mut self) {
+        if self.uncollected || self.state.is_rewritten {
+            self.joined_changes.clear();
+        }
         if std::mem::take(&mut self.uncollected) {
             self.blocks_version += 1;
             let are_ours = self.sinks.iter().all(SinkWriter::has_written);

@@ -14,6 +14,7 @@ mod emitting;
 mod erasing;
 pub mod events;
 pub mod file_tasks;
+mod joined_changes;
 mod keeping_files;
 mod loading;
 mod loss;
@@ -114,6 +115,7 @@ pub struct Partition {
     blocks_version: u64,
     /// Queries answered from the state: each answer has a number of its own.
     state_reads: u64,
+    joined_changes: joined_changes::JoinedChanges,
 
     // What is saved.
     snapshots: SnapshotSchedule,
@@ -181,6 +183,7 @@ impl Partition {
             uncommitted_since_ms: None,
             blocks_version: 0,
             state_reads: 0,
+            joined_changes: Default::default(),
             snapshots: SnapshotSchedule::new(settings.retry, settings.snapshot_pause_most)
                 .with_prompt_copies(settings.is_kv_volatile),
             retention: ChunkRetention::new(settings.kv_keep),

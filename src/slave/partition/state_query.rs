@@ -12,7 +12,8 @@ use holdfast_model::quality::{EMISSION_BITS, Missing, Record};
 use holdfast_model::receipt::Receipt;
 use holdfast_model::recent_changes::{OwnerChanges, OwnerStateId};
 use holdfast_model::token::RowPlace;
-use holdfast_tiers::cold::{ChangesSinceCold, NewerBlocks};
+use holdfast_model::units::ByteSize;
+use holdfast_tiers::cold::{ChangesSinceCold, NewerBlocks, READS_EARLIER_RESULTS};
 use holdfast_tiers::{STATE, SinkName, SinkQuery, SinkRead, TierError};
 
 use super::Partition;
@@ -22,8 +23,16 @@ use super::rolled_back::{RolledBack, date_back};
 /// The size of an answer is checked after so many blocks.
 const BLOCKS_AT_ONCE: usize = 64;
 
+/// More blocks that cold lacks are joined. Those of a single key must not push the kept ones out.
+const APART_BLOCKS: usize = if cfg!(test) { 0 } else { 64 };
+
 fn unavailable(reason: impl Into<String>) -> TierError {
     TierError::Unavailable { tier: STATE, reason: reason.into() }
+}
+
+fn too_large(most: ByteSize) -> TierError {
+    let way_out = "query fewer partition keys or days, or raise [slave] state_bytes";
+    unavailable(format!("an owner gives no more than {most} at once: {way_out}"))
 }
 
 /// In order, each once.
@@ -83,18 +92,19 @@ impl Partition {
         self.prepare_answer(None)?;
         let late = &self.state.closed.late();
         if late.iter().any(|name| name.table == query.table && query.days.contains(&name.day)) {
-            return Err(unavailable("the partition's owner reads earlier results of a day that has changed"));
+            return Err(unavailable(READS_EARLIER_RESULTS));
         }
         let lacks = self.sinks[SinkName::Cold as usize].lacks();
         let (than, names) =
             lacks.ok_or_else(|| unavailable("the partition's owner has not written all results to cold yet"))?;
         let is_asked = |name: &&BlockKey| {
-            let has_key = query.keys.as_ref().is_none_or(|keys| keys.contains(&name.key));
-            name.table == query.table && query.days.contains(&name.day) && has_key
+            let has_key = || query.keys.as_ref().is_none_or(|keys| keys.contains(&name.key));
+            name.table == query.table && query.days.contains(&name.day) && has_key()
         };
         let earlier = commit.and_then(|commit| RolledBack::new(&self.state, &self.catalog, query, commit));
         let names = with_rolled_back(names.filter(is_asked).cloned().collect(), earlier.as_ref());
-        let state = self.answer(&names, earlier)?;
+        let is_joined = earlier.is_none() && names.len() > APART_BLOCKS;
+        let state = if is_joined { self.joined_answer(&names)? } else { self.answer(&names, earlier)? };
         let places = names.into_iter().map(|name| (name.day, name.key)).collect();
         Ok(ChangesSinceCold { state, newer: NewerBlocks { than, places } })
     }
@@ -145,6 +155,15 @@ impl Partition {
         Ok(())
     }
 
+    /// As `answer`, with the rows of many blocks together.
+    fn joined_answer(&mut self, names: &[BlockKey]) -> Result<SinkRead, TierError> {
+        let (empty, most) = (self.answer(&[], None)?, self.settings.state_bytes);
+        let joined =
+            self.joined_changes.encode(names, &mut self.state.fold, most.bytes()).ok_or_else(|| too_large(most))?;
+        let blocks = joined.into_iter().map(|(name, rows)| (name, StoredBlock { version: Tip::default(), rows }));
+        Ok(SinkRead { blocks: blocks.collect(), ..empty })
+    }
+
     /// These blocks, with the record of this moment or of the earlier one. `names` are in order.
     fn answer(&mut self, names: &[BlockKey], mut earlier: Option<RolledBack>) -> Result<SinkRead, TierError> {
         let quality = self.quality_statement();
@@ -164,8 +183,7 @@ impl Partition {
                 blocks.push((name.clone(), StoredBlock { version: Tip::default(), rows }));
             }
             if bytes > most.bytes() {
-                let way_out = "query fewer partition keys or days, or raise [slave] state_bytes";
-                return Err(unavailable(format!("an owner gives no more than {most} at once: {way_out}")));
+                return Err(too_large(most));
             }
         }
         self.state_reads += 1;

@@ -658,6 +658,13 @@ fn a_query_of_cold_gets_only_the_blocks_that_cold_lacks() {
     assert!(names.len() == 1 && names == changes.newer.places && changes.newer.than == record.version);
     let everything = partition.read_state(&asked, None).expect("it has caught up");
     assert!(changes.state.blocks.iter().all(|block| everything.blocks.contains(block)));
+    let batch = sample::batch(&sample::catalog(), &SourceId::push("orders", 1), 2, &[Change::simple(2, 100)]);
+    partition.step(1_003, Input::Push(Chunk { batches: vec![batch], ..chunk(3) }));
+    let later = partition.changes_since_cold(&asked).expect("cold lacks the same block");
+    assert!(later.newer == changes.newer && later.state.blocks != changes.state.blocks, "not the kept bytes");
+    partition.step(1_004, Input::Push(chunk(4)));
+    let joined = partition.changes_since_cold(&asked).expect("cold lacks two blocks");
+    assert_eq!((joined.newer.places.len(), joined.state.blocks.len()), (2, 1));
 }
 
 /// A standby that has counted chunks up to 3, and the owner that gets it. `from`: the standby's snapshot.

@@ -43,15 +43,14 @@ impl Fold {
         }
     }
 
-    /// Takes blocks out that did not change since the last `settle`.
+    /// Takes different blocks out that did not change since the last `settle`.
     pub fn take_out<'a>(&mut self, table: MetricTableId, places: impl Iterator<Item = &'a BlockPlace>) {
         let Some((metric, window)) = self.windows.get(&table) else { return };
-        let MetricFold { groups, windows, .. } = &mut self.metrics[*metric];
+        let MetricFold { groups, windows, plan, .. } = &mut self.metrics[*metric];
         let window = &mut windows[*window];
-        for place @ (day, key) in places {
-            window.large.forget(place);
-            let freed = window.rows.take_out(*day, key, groups);
-            freed.all().iter().for_each(|slot| window.states.iter_mut().for_each(|state| state.clear(*slot)));
+        match window.rows.take_out(places.inspect(|place| window.large.forget(place)), groups) {
+            Some(freed) => window.states.iter_mut().for_each(|state| freed.iter().for_each(|slot| state.clear(*slot))),
+            None => window.states = plan.new_states(),
         }
         self.metrics[*metric].shrink(&self.calendar, &mut self.scratch);
     }
@@ -95,7 +94,7 @@ impl MetricFold {
     fn shrink(&mut self, calendar: &Calendar, scratch: &mut Scratch) {
         let sum =
             |count: fn(&MetricRows) -> usize| self.windows.iter().map(|window| count(&window.rows)).sum::<usize>();
-        if sum(MetricRows::capacity) <= MANY_SLOTS.max(sum(MetricRows::len) * USED_PART) {
+        if sum(MetricRows::len) > 0 && sum(MetricRows::capacity) <= MANY_SLOTS.max(sum(MetricRows::len) * USED_PART) {
             return;
         }
         let tables = self.windows.iter().map(|window| window.table.clone());

@@ -6,13 +6,14 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use hashbrown::{HashMap, HashTable};
+use hashbrown::HashTable;
 use holdfast_model::block::Day;
 use holdfast_model::id::Key;
 use holdfast_model::window::Calendar;
 use holdfast_tiers::cold::BlockPlace;
 use serde::{Deserialize, Serialize};
 
+use super::block_table::BlockTable;
 use super::changed_slots::ChangedSlots;
 use super::groups::{GroupNumbers, mix};
 use super::slot_order::SlotOrder;
@@ -36,8 +37,6 @@ struct HotSlot {
 
 #[derive(Debug)]
 struct Block {
-    day: Day,
-    key: Key,
     slots: SlotOrder,
     dirty: bool,
     /// It was not here before the last `settle`.
@@ -49,6 +48,12 @@ struct Block {
 }
 
 impl Block {
+    fn new() -> Self {
+        let (slots, changed) = Default::default();
+        // A restored block may have vacant slots.
+        Self { slots, dirty: false, is_new: true, emptied: 1, changed }
+    }
+
     /// Any row may have changed. False: it was dirty before.
     fn mark(&mut self) -> bool {
         self.changed = ChangedSlots::default();
@@ -74,9 +79,7 @@ pub struct MetricRows {
     starts: Vec<i64>,
     groups: Vec<u32>,
     free: Vec<u32>,
-    blocks: Vec<Option<Block>>,
-    free_blocks: Vec<u32>,
-    names: HashMap<(Day, Key), u32>,
+    blocks: BlockTable<Block>,
     /// By group: the block of its last slot. A group's hours follow one another, so most new slots are in the same block.
     last_blocks: Vec<LastBlock>,
     /// By group: its last slot. Most rows fall into the same slot again, which saves the search.
@@ -135,7 +138,7 @@ impl MetricRows {
     }
 
     pub fn blocks(&self) -> usize {
-        self.names.len()
+        self.blocks.len()
     }
 
     /// Has no block changed since the last `settle`?
@@ -195,7 +198,7 @@ impl MetricRows {
         let hash = |slot: &u32| hash_slot(self.starts[*slot as usize], self.groups[*slot as usize]);
         self.entries.insert_unique(hash(&slot), slot, hash);
         let index = self.block_of(start_us, group, groups, calendar);
-        let block = self.blocks[index as usize].as_mut().expect("a named block is there");
+        let block = self.blocks.get_mut(index);
         block.slots.push(slot);
         self.hot[slot as usize] = HotSlot { weight: 0, block: index };
     }
@@ -214,31 +217,9 @@ impl MetricRows {
             self.last_day = (day, calendar.day_start(day)..calendar.day_start(day.saturating_add(1)));
         }
         let (day, Range { start: from_us, end: to_us }) = self.last_day;
-        let key = groups.key(group);
-        let block = match self.names.get(&(day, key.clone())) {
-            Some(index) => *index,
-            None => self.insert_block(day, key),
-        };
+        let block = self.blocks.find_or_insert((day, groups.key(group)), Block::new);
         self.last_blocks[group as usize] = LastBlock { from_us, to_us, block };
         block
-    }
-
-    fn insert_block(&mut self, day: Day, key: Key) -> u32 {
-        let (slots, changed) = Default::default();
-        // A restored block may have vacant slots.
-        let block = Block { day, key: key.clone(), slots, dirty: false, is_new: true, emptied: 1, changed };
-        let index = match self.free_blocks.pop() {
-            Some(index) => {
-                self.blocks[index as usize] = Some(block);
-                index
-            }
-            None => {
-                self.blocks.push(Some(block));
-                self.blocks.len() as u32 - 1
-            }
-        };
-        self.names.insert((day, key), index);
-        index
     }
 
     /// Adds each row's weight to its slot and marks the slot as changed. `None`: each row has weight +1.
@@ -253,7 +234,7 @@ impl MetricRows {
     fn touch_one(&mut self, number: u32, weight: i64) {
         let slot = &mut self.hot[number as usize];
         slot.weight += weight;
-        let block = self.blocks[slot.block as usize].as_mut().expect("a slot in use has a block");
+        let block = self.blocks.get_mut(slot.block);
         block.emptied = block.emptied.saturating_add(u32::from(slot.weight == 0));
         if block.changed.is_known() {
             block.changed.add(number);
@@ -273,11 +254,11 @@ impl MetricRows {
     /// Marks blocks as changed. False: there are no such blocks.
     pub fn mark(&mut self, is_wanted: impl Fn(Day, &Key) -> bool) -> bool {
         let mut found = false;
-        for (index, block) in self.blocks.iter_mut().enumerate() {
-            if let Some(block) = block.as_mut().filter(|block| is_wanted(block.day, &block.key)) {
+        for (index, (day, key), block) in self.blocks.iter_mut() {
+            if is_wanted(*day, key) {
                 found = true;
                 if block.mark() {
-                    self.dirty.push(index as u32);
+                    self.dirty.push(index);
                 }
             }
         }
@@ -286,8 +267,8 @@ impl MetricRows {
 
     /// Marks one block as changed, also if it has no rows.
     pub fn mark_one(&mut self, place: BlockPlace) {
-        let index = self.names.get(&place).copied().unwrap_or_else(|| self.insert_block(place.0, place.1));
-        let block = self.blocks[index as usize].as_mut().expect("a named block is there");
+        let index = self.blocks.find_or_insert(place, Block::new);
+        let block = self.blocks.get_mut(index);
         if block.mark() {
             self.dirty.push(index);
         }
@@ -297,8 +278,9 @@ impl MetricRows {
     pub fn empty(&mut self, mut is_wanted: impl FnMut(Day, &Key) -> bool) -> Vec<u32> {
         let mut emptied = Vec::new();
         for index in &self.dirty {
-            let block = self.blocks[*index as usize].as_mut().expect("a dirty block is there");
-            if is_wanted(block.day, &block.key) {
+            let ((day, key), _) = self.blocks.get(*index);
+            if is_wanted(*day, key) {
+                let block = self.blocks.get_mut(*index);
                 (block.emptied, block.changed) = (u32::MAX, ChangedSlots::default());
                 emptied.extend(block.slots.all());
             }
@@ -310,7 +292,7 @@ impl MetricRows {
     /// For each block that the next `settle` names, its changed slots. `None`: they are unknown, or no row may be left.
     pub fn changed_slots(&mut self) -> Vec<Option<Vec<u32>>> {
         let changed = |index: &u32| {
-            let block = self.blocks[*index as usize].as_mut().expect("a dirty block is there");
+            let block = self.blocks.get_mut(*index);
             let mut samples = block.slots.all().iter().step_by(block.slots.all().len() / SAMPLES + 1);
             if block.changed.is_known() && samples.all(|slot| self.hot[*slot as usize].weight == 0) {
                 block.mark();
@@ -330,7 +312,7 @@ impl MetricRows {
     ) -> Vec<SettledBlock> {
         let mut changed = Vec::with_capacity(self.dirty.len());
         for index in std::mem::take(&mut self.dirty) {
-            let mut block = self.blocks[index as usize].take().expect("a dirty block is there");
+            let mut block = std::mem::replace(self.blocks.get_mut(index), Block::new());
             block.dirty = false;
             let tolerated = if block.changed.is_known() { block.slots.all().len() / VACANT_PART } else { 0 };
             if block.emptied as usize > tolerated {
@@ -345,13 +327,12 @@ impl MetricRows {
             }
             let slots = block.slots.all().len();
             block.changed = if slots >= patch_rows { ChangedSlots::none_of(slots) } else { ChangedSlots::default() };
-            let (place, is_new) = ((block.day, block.key.clone()), std::mem::take(&mut block.is_new));
+            let (place, is_new) = (self.blocks.get(index).0.clone(), std::mem::take(&mut block.is_new));
             changed.push(SettledBlock { place, is_new, is_empty: slots == 0 });
             if slots == 0 {
-                self.names.remove(&(block.day, block.key));
-                self.free_blocks.push(index);
+                self.blocks.remove(index);
             } else {
-                self.blocks[index as usize] = Some(block);
+                *self.blocks.get_mut(index) = block;
             }
         }
         changed
@@ -373,8 +354,8 @@ impl MetricRows {
 
     /// Adds the slots of a block to `rows`, by window, then by group values. Slots without weight are no rows.
     pub fn rows_of(&mut self, day: Day, key: &Key, groups: &GroupNumbers, rows: &mut Vec<u32>) {
-        let Some(index) = self.names.get(&(day, key.clone())) else { return };
-        let slots = &mut self.blocks[*index as usize].as_mut().expect("a named block is there").slots;
+        let Some(index) = self.blocks.find(day, key) else { return };
+        let slots = &mut self.blocks.get_mut(index).slots;
         slots.sort(|a, b| {
             let (a, b) = (a as usize, b as usize);
             self.starts[a].cmp(&self.starts[b]).then_with(|| groups.compare(self.groups[a], self.groups[b]))
@@ -384,44 +365,58 @@ impl MetricRows {
 
     /// All slots of a block.
     pub fn slots_of(&self, day: Day, key: &Key) -> &[u32] {
-        let block = self.names.get(&(day, key.clone())).and_then(|index| self.blocks[*index as usize].as_ref());
-        block.map_or(&[], |block| block.slots.all())
+        self.blocks.find(day, key).map_or(&[], |index| self.blocks.get(index).1.slots.all())
     }
 
-    /// Takes a block out that did not change since the last `settle`; gives its slots. Their aggregate states must be cleared, too.
-    pub(super) fn take_out(&mut self, day: Day, key: &Key, groups: &mut GroupNumbers) -> SlotOrder {
-        let Some(index) = self.names.remove(&(day, key.clone())) else { return SlotOrder::default() };
-        let block = self.blocks[index as usize].take().expect("a named block is there");
-        assert!(!block.dirty, "a change would be lost");
-        self.free_blocks.push(index);
-        block.slots.all().iter().for_each(|slot| self.free_slot(*slot, groups));
-        block.slots
+    /// Takes blocks out that did not change since the last `settle`. Gives their slots, whose aggregate states must be cleared, too.
+    /// `None`: there are no slots any more.
+    pub fn take_out<'a>(
+        &mut self,
+        places: impl Iterator<Item = &'a BlockPlace>,
+        groups: &mut GroupNumbers,
+    ) -> Option<Vec<u32>> {
+        let found: Vec<u32> = places.filter_map(|(day, key)| self.blocks.find(*day, key)).collect();
+        if found.len() == self.blocks.len() && self.is_settled() {
+            std::mem::take(self)
+                .groups
+                .into_iter()
+                .filter(|group| *group != NO_GROUP)
+                .for_each(|group| groups.release(group));
+            return None;
+        }
+        let mut freed = Vec::new();
+        for index in found {
+            let block = self.blocks.remove(index);
+            assert!(!block.dirty, "a change would be lost");
+            freed.extend_from_slice(block.slots.all());
+        }
+        freed.iter().for_each(|slot| self.free_slot(*slot, groups));
+        Some(freed)
     }
 
     /// What this block had before is in it now.
     pub fn set_known(&mut self, day: Day, key: &Key) {
-        let index = self.names.get(&(day, key.clone()));
-        if let Some(block) = index.and_then(|index| self.blocks[*index as usize].as_mut()) {
-            block.is_new = false;
+        if let Some(index) = self.blocks.find(day, key) {
+            self.blocks.get_mut(index).is_new = false;
         }
     }
 
     pub fn names(&self) -> impl Iterator<Item = &(Day, Key)> {
-        self.names.keys()
+        self.blocks.iter().map(|(place, _)| place)
     }
 
     /// All blocks with their numbers of slots.
     pub fn sizes(&self) -> impl Iterator<Item = (BlockPlace, usize)> {
-        self.blocks.iter().flatten().map(|block| ((block.day, block.key.clone()), block.slots.all().len()))
+        self.blocks.iter().map(|(place, block)| (place.clone(), block.slots.all().len()))
     }
 
     /// The blocks of these days and keys. `keys` are sorted; `None`: all keys.
     pub fn find(&self, days: &RangeInclusive<Day>, keys: Option<&[Key]>) -> Vec<(Day, Key)> {
         let days_wanted = (i64::from(*days.end()) - i64::from(*days.start()) + 1).max(0);
         match keys {
-            Some(keys) if days_wanted.saturating_mul(keys.len() as i64) <= self.names.len() as i64 => {
+            Some(keys) if days_wanted.saturating_mul(keys.len() as i64) <= self.blocks.len() as i64 => {
                 let names = days.clone().flat_map(|day| keys.iter().map(move |key| (day, key.clone())));
-                names.filter(|name| self.names.contains_key(name)).collect()
+                names.filter(|(day, key)| self.blocks.find(*day, key).is_some()).collect()
             }
             _ => {
                 let is_wanted = |key: &Key| keys.is_none_or(|keys| keys.binary_search(key).is_ok());
@@ -470,7 +465,7 @@ impl MetricRows {
             rows.add_slot(slot as u32, groups, calendar);
             rows.hot[slot].weight = snapshot.weights[slot];
         }
-        rows.blocks.iter_mut().flatten().for_each(|block| block.is_new = false);
+        rows.blocks.iter_mut().for_each(|(.., block)| block.is_new = false);
         (rows.len() + rows.free.len() == capacity).then_some(rows)
     }
 
@@ -478,8 +473,9 @@ impl MetricRows {
     pub fn bytes(&self) -> usize {
         let slots =
             self.hot.capacity() * (size_of::<HotSlot>() + 8 + 4) + self.entries.capacity() * (size_of::<u32>() + 1);
-        let blocks =
-            self.names.capacity() * (size_of::<(Day, Key)>() + 5) + self.blocks.capacity() * size_of::<Block>();
-        slots + blocks + self.last_blocks.capacity() * (size_of::<LastBlock>() + size_of::<LastSlot>()) + self.len() * 4
+        slots
+            + self.blocks.bytes()
+            + self.last_blocks.capacity() * (size_of::<LastBlock>() + size_of::<LastSlot>())
+            + self.len() * 4
     }
 }

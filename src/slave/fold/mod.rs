@@ -6,6 +6,7 @@
 //! Invariant: the state is the sum over all weighted rows, in whatever order they came.
 
 mod block_states;
+mod block_table;
 mod changed_slots;
 pub mod counting;
 mod encoding;
@@ -167,6 +168,7 @@ impl Fold {
                 // Before deleted rows lose their groups.
                 let changed_rows = fold.changed_rows(window);
                 let WindowFold { table, rows, states, large, .. } = &mut fold.windows[window];
+                changed.reserve(changed_rows.len());
                 let vacant = |slot| states.iter().all(|state| state.is_vacant(slot));
                 for (block, rows) in rows.settle(&mut fold.groups, patch_rows, vacant).into_iter().zip(changed_rows) {
                     large.forget(&block.place);

@@ -193,7 +193,8 @@ impl Partition {
 
     /// Results that may leave memory, if they are worth a file: of one metric table, those that all sinks have.
     fn days_to_close(&mut self, now_ms: i64) -> Option<BlockStates> {
-        if self.state.closed.is_closing() || !std::mem::take(&mut self.closing.is_due) {
+        let is_writing = self.state.closed.is_closing() || !self.sinks[SinkName::Cold as usize].is_idle();
+        if is_writing || !std::mem::take(&mut self.closing.is_due) {
             return None;
         }
         self.collect();

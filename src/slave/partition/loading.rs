@@ -20,6 +20,8 @@ use crate::state::{OffsetCoverage, ReplayContext};
 
 /// Undo logs may take so many times `archive_memory`.
 const UNDO_MEMORY_FACTOR: usize = 2;
+/// In a load of history, larger ones wait in kv for the partition's turn.
+const SMALL_CHUNK_BYTES: usize = 16 << 10;
 
 impl Partition {
     pub(super) fn on_snapshot(&mut self, now_ms: i64, result: Result<Option<Snapshot>, TierError>) {
@@ -122,7 +124,11 @@ impl Partition {
     // --- chunks ---
 
     pub(super) fn on_push(&mut self, now_ms: i64, chunk: &Chunk) {
-        if self.phase != PartitionPhase::Counting || self.pause().is_some_and(|it| it != PauseReason::LookingUpKeys) {
+        let needs_turn = self.is_loading_history(now_ms) && chunk.size() > SMALL_CHUNK_BYTES;
+        if self.phase != PartitionPhase::Counting
+            || needs_turn
+            || self.pause().is_some_and(|it| it != PauseReason::LookingUpKeys)
+        {
             self.cursor.observe_tip(now_ms, self.cursor.last().max(chunk.id));
             return;
         }

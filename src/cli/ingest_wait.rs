@@ -4,7 +4,7 @@
 //! promise that answers have them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_model::id::PartitionId;
 use holdfast_model::token::{IngestToken, RowPlace};
@@ -16,19 +16,13 @@ use super::failure::CommandFailure;
 
 /// Where the last requests' rows are. One wait for them is a wait for all of the load, and memory does not grow with the file.
 #[derive(Debug, Default)]
-pub struct LastRows {
-    places: BTreeMap<PartitionId, VecDeque<RowPlace>>,
-    /// When the first request was acknowledged.
-    begun: Option<Instant>,
-}
+pub struct LastRows(BTreeMap<PartitionId, VecDeque<RowPlace>>);
 
 /// Keeps a token short enough for an address.
 pub const MOST_PLACES: usize = 512;
 /// A longer wait is explained.
 const QUIET: Duration = Duration::from_secs(2);
 const LONGEST: Duration = Duration::from_secs(30);
-/// Counting years of history may take so many times as long as sending them.
-const TIMES_SENDING: u32 = 3;
 
 #[derive(Debug, Deserialize)]
 struct Visible {
@@ -41,9 +35,8 @@ impl LastRows {
     pub fn add(&mut self, token: &str, parallel: usize) {
         // A server of an earlier release gives no token.
         let Ok(token) = IngestToken::from_text(token) else { return };
-        self.begun.get_or_insert_with(clock::instant);
         for (partition, place) in token.places() {
-            let last = self.places.entry(partition).or_default();
+            let last = self.0.entry(partition).or_default();
             last.push_back(place);
             if last.len() > parallel {
                 last.pop_front();
@@ -52,8 +45,7 @@ impl LastRows {
     }
 
     fn tokens(&self) -> Vec<String> {
-        let places =
-            self.places.iter().flat_map(|(partition, last)| last.iter().map(|place| (*partition, place.clone())));
+        let places = self.0.iter().flat_map(|(partition, last)| last.iter().map(|place| (*partition, place.clone())));
         let places: Vec<_> = places.collect();
         let token = |places: &[(PartitionId, RowPlace)]| {
             let mut token = IngestToken::default();
@@ -66,21 +58,20 @@ impl LastRows {
     /// Waits until answers have the rows of all requests. False: they may not.
     pub async fn wait(&self, client: &Client, table: &str) -> bool {
         let started = clock::instant();
-        let longest = LONGEST.max(self.begun.map_or(Duration::ZERO, |begun| begun.elapsed() * TIMES_SENDING));
         let mut is_explained = false;
         for token in self.tokens() {
             loop {
-                let wait = if is_explained { longest.saturating_sub(started.elapsed()).min(LONGEST) } else { QUIET };
+                let wait = if is_explained { LONGEST.saturating_sub(started.elapsed()) } else { QUIET };
                 match ask(client, table, &token, wait).await {
                     Ok(true) => break,
-                    Ok(false) if started.elapsed() < longest => {
+                    Ok(false) if started.elapsed() < LONGEST => {
                         if !is_explained {
                             eprintln!("the rows are accepted; waiting until answers have them (--no-wait does not)");
                         }
                         is_explained = true;
                     }
                     Ok(false) => {
-                        let waited = longest.as_secs();
+                        let waited = LONGEST.as_secs();
                         eprintln!(
                             "the rows are accepted, but answers do not have them after {waited} s; `holdfast status` says why"
                         );

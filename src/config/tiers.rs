@@ -230,6 +230,14 @@ impl TierSettings {
         [("mq", mq.kind), ("kv", kv.kind), ("hot", hot.kind), ("cache", cache.kind), ("cold", cold.kind)]
     }
 
+    /// The days before today that hot or the cache is set to keep. 0: all.
+    pub fn sink_keep_days(&self) -> u32 {
+        match (self.hot.keep_days, self.cache.kind) {
+            (days @ 1.., TierKind::Redis) => days.max(self.cache.keep_days.into()),
+            (days, _) => days,
+        }
+    }
+
     /// Then the embedded tiers move with it, and start empty each time.
     pub fn is_store_a_task(&self) -> bool {
         self.mq.kind == TierKind::S3

@@ -173,7 +173,7 @@ impl Roles {
                     threads,
                     results_memory: config.results_memory(),
                     is_kv_volatile: config.tiers.is_store_a_task(),
-                    hot_keep_days: config.tiers.hot.keep_days,
+                    sink_keep_days: config.tiers.sink_keep_days(),
                     ..config.slave.clone()
                 },
                 clock: clock.clone(),

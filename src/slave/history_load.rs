@@ -45,7 +45,7 @@ impl HistoryLoad {
 /// A partition's part in it.
 #[derive(Debug, Default)]
 pub struct NewHistory {
-    /// The days that hot need not keep.
+    /// The days that hot and the cache need not keep.
     days: OmittedDays,
     first_kept: Option<Day>,
     unreported: usize,
@@ -57,7 +57,7 @@ pub struct NewHistory {
 }
 
 impl NewHistory {
-    /// `None`: hot is to have all days.
+    /// `None`: they are to have all days.
     pub fn set_first_kept(&mut self, catalog: &Catalog, day: Option<Day>) {
         if std::mem::replace(&mut self.first_kept, day) != day {
             self.days = day.map(|day| OmittedDays::before(catalog, day)).unwrap_or_default();

@@ -80,9 +80,9 @@ pub struct Settings {
     /// kv and the embedded sinks start empty after each move of the store. Filled in from `[tiers.mq]`.
     #[serde(skip)]
     pub is_kv_volatile: bool,
-    /// Filled in from `[tiers.hot]`. 0: all.
+    /// Hot or the cache keeps so many days before today. Filled in from `[tiers]`. 0: all.
     #[serde(skip)]
-    pub hot_keep_days: u32,
+    pub sink_keep_days: u32,
     /// A min or max of a large group keeps from so many values to the square of that. It is no key: only tests need fewer.
     #[serde(skip, default = "candidates")]
     pub candidates: u32,
@@ -109,7 +109,7 @@ impl Settings {
     pub fn for_tests() -> Self {
         Self {
             is_kv_volatile: false,
-            hot_keep_days: 0,
+            sink_keep_days: 0,
             candidates: candidates(),
             threads: 1,
             mailbox: 64,

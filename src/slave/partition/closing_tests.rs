@@ -54,7 +54,13 @@ struct World {
 
 fn settings() -> Settings {
     let cold_interval = Millis(40);
-    Settings { cold_interval, open_days: 0, hot_keep_days: 1, archive_memory: ByteSize(1_500), ..Settings::for_tests() }
+    Settings {
+        cold_interval,
+        open_days: 0,
+        sink_keep_days: 1,
+        archive_memory: ByteSize(1_500),
+        ..Settings::for_tests()
+    }
 }
 
 impl World {

@@ -183,7 +183,7 @@ impl Partition {
 
     /// Decides which days hot and the cache do not get.
     fn omit_history(&mut self, today: Day) {
-        let kept = Some(self.settings.hot_keep_days).filter(|days| *days > 0 && self.has_cold);
+        let kept = Some(self.settings.sink_keep_days).filter(|days| *days > 0 && self.has_cold);
         self.history.set_first_kept(&self.catalog, kept.map(|days| today.saturating_sub_unsigned(days)));
         for (name, capacity) in [(SinkName::Hot, None), (SinkName::Cache, self.cache_capacity)] {
             let sink = &self.sinks[name as usize];

@@ -32,6 +32,7 @@ mod hung;
 mod inherited_columns;
 mod init;
 mod killed;
+mod loaded_year;
 mod long_lines;
 mod lookups;
 mod lost_folders;

@@ -29,6 +29,8 @@ const GROWTH_PER_RETURNED: usize = 4;
 const TURN_GROWTH: usize = 8;
 /// So long counting waits for days to leave memory.
 const MOST_WAIT_MS: i64 = 10_000;
+/// The same in a large load. On a starved machine all partitions would else go on at once, and slow their writes further.
+const MOST_TURN_MS: i64 = 60_000;
 
 /// When days leave memory, and whether counting waits for that.
 #[derive(Debug, Default)]
@@ -133,7 +135,8 @@ impl Partition {
         self.closing.needs_room |= over >= growth / 2;
         self.closing.over_rows = over;
         if over >= growth * 2 || self.closing.needs_room && self.history.is_loading(now_ms) {
-            self.closing.full_until_ms.get_or_insert(now_ms + MOST_WAIT_MS);
+            let wait_ms = if self.history.is_loading(now_ms) { MOST_TURN_MS } else { MOST_WAIT_MS };
+            self.closing.full_until_ms.get_or_insert(now_ms + wait_ms);
         }
     }
 

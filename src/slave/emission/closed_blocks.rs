@@ -7,7 +7,7 @@ use holdfast_model::block::{BlockKey, StoredBlock};
 use holdfast_model::omitted_days::OmittedDays;
 use holdfast_tiers::SinkWrite;
 
-use super::{InFlight, SinkWriter, WriteOutcome};
+use super::{EmissionPacer, InFlight, SinkWriter, WriteOutcome};
 
 impl SinkWriter {
     /// Writes every block again, so that all others are obsolete. `blocks`: those in memory.
@@ -76,14 +76,8 @@ impl SinkWriter {
         self.pacer.hurry();
     }
 
-    /// As `EmissionPacer::delay`.
-    pub fn delay(&mut self, until_ms: i64) {
-        self.pacer.delay(until_ms);
-    }
-
-    /// As `EmissionPacer::set_deadline`.
-    pub fn set_deadline(&mut self, at_ms: Option<i64>) {
-        self.pacer.set_deadline(at_ms);
+    pub fn pacer(&mut self) -> &mut EmissionPacer {
+        &mut self.pacer
     }
 
     /// Changes are written now, whatever that costs.

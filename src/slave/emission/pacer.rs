@@ -146,6 +146,15 @@ impl EmissionPacer {
         self.deadline_ms = at_ms.unwrap_or(i64::MAX);
     }
 
+    /// While rows keep coming and nobody waits, the pause after the last emission is so long.
+    pub fn give_way(&mut self, pause: Millis) {
+        let started_ms = self.least_pause_ms.saturating_sub(self.interval.as_i64());
+        // Not if the pause was skipped.
+        if self.due_ms >= self.least_pause_ms {
+            self.due_ms = self.due_ms.max(started_ms.saturating_add(pause.as_i64()));
+        }
+    }
+
     /// The next emission waits for nothing.
     pub fn skip_pause(&mut self) {
         (self.due_ms, self.delayed_ms) = (i64::MIN, Some(i64::MIN));
@@ -295,5 +304,28 @@ mod tests {
             pace.not_before_ms()
         });
         assert_eq!((hot, cache, cold), (1_070, 1_010, 1_900));
+    }
+
+    #[test]
+    fn a_sink_that_gives_way_is_written_when_the_load_pauses_or_a_caller_waits() {
+        let mut pacer = EmissionPacer::new(Millis(500));
+        pacer.emitted(0, EmissionCost::default(), &Settings::for_tests(), CpuShare::default());
+        let due_ms = [100, 2_000, 9_900].map(|now_ms| {
+            pacer.counted(now_ms);
+            pacer.give_way(Millis(10_000));
+            pacer.not_before_ms()
+        });
+        assert_eq!(due_ms, [600, 2_500, 10_000]);
+        pacer.set_awaited(true);
+        assert_eq!(pacer.not_before_ms(), 500);
+    }
+
+    #[test]
+    fn an_emission_is_delayed_only_once_and_not_for_a_caller() {
+        let mut pacer = EmissionPacer::new(Millis(100));
+        [500, 900].into_iter().for_each(|until_ms| pacer.delay(until_ms));
+        assert_eq!(pacer.not_before_ms(), 500);
+        pacer.set_awaited(true);
+        assert!(pacer.not_before_ms() < 0);
     }
 }

@@ -129,7 +129,7 @@ impl Partition {
                 effects.push(Effect::ReadSinkHead(name));
             }
         }
-        self.sinks[SinkName::Cold as usize].set_deadline(self.history.load_ends_ms());
+        self.sinks[SinkName::Cold as usize].pacer().set_deadline(self.history.load_ends_ms());
         let can_write = names.clone().any(|name| self.sinks[name as usize].can_write(now_ms, is_stopping));
         if !can_write || now_ms < self.commit_awaited_until_ms() {
             return Vec::new();
@@ -143,7 +143,7 @@ impl Partition {
         for name in names {
             let (sink, mut quality) = (&mut self.sinks[name as usize], stated.clone());
             if name != SinkName::Cold && self.history.may_begin_load(now_ms) {
-                sink.delay(now_ms + LOAD_WAIT_MS);
+                sink.pacer().delay(now_ms + LOAD_WAIT_MS);
             }
             if !sink.can_write(now_ms, is_stopping) {
                 continue;

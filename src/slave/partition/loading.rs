@@ -20,7 +20,7 @@ use crate::state::{OffsetCoverage, ReplayContext};
 
 /// Undo logs may take so many times `archive_memory`.
 const UNDO_MEMORY_FACTOR: usize = 2;
-/// In a load of history, larger ones wait in kv for the partition's turn.
+/// Larger ones are of a bulk load.
 const SMALL_CHUNK_BYTES: usize = 16 << 10;
 
 impl Partition {
@@ -290,6 +290,10 @@ impl Partition {
             if let Some(watermark_ms) = batch.header.time.watermark_ms().filter(|_| is_current) {
                 self.watermarks.counted(&batch.header.source, watermark_ms);
             }
+        }
+        // Hot is read only where the cache lacks something, and would get the same blocks again and again.
+        if self.share.is_contended() && chunk.size() > SMALL_CHUNK_BYTES {
+            self.sinks[SinkName::Hot as usize].pacer().give_way(self.settings.sink_pause_most);
         }
         self.state.undo.trim(now_ms, self.settings.archive_memory.bytes() * UNDO_MEMORY_FACTOR);
         self.state.ledger.settle(&self.state.applied);

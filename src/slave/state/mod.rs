@@ -182,8 +182,10 @@ impl AggregateState {
         let is_for_sinks = |ChangedBlock { name, is_empty, .. }: &ChangedBlock| {
             !self.unpublished.contains(&name.table) || *is_empty && catalog.is_in_force(name.table)
         };
-        let changed = self.fold.settle_with_rows(patch_rows).into_iter();
-        changed.partition(|block| is_for_sinks(block) && self.closed.changed(block, are_ours))
+        let mut changed = self.fold.settle_with_rows(patch_rows);
+        let others =
+            changed.extract_if(.., |block| !is_for_sinks(block) || !self.closed.changed(block, are_ours)).collect();
+        (changed, others)
     }
 
     /// From the next `settle` on, sinks get the blocks of this table, which is in force.

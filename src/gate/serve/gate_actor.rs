@@ -16,7 +16,7 @@ use holdfast_model::batch::{Batch, Chunk};
 use holdfast_model::id::{BatchKind, Epoch, PartitionId, Tip};
 use holdfast_rpc::direct_append::DirectAppendOutcome;
 use holdfast_rpc::message::{CaughtUp, DirectAppend, LimitTrim, PartitionOwners};
-use holdfast_runtime::clock::Clock;
+use holdfast_runtime::clock::{Clock, instant};
 use holdfast_runtime::metrics::{Metrics, PartitionLabel, SourceLabel};
 use holdfast_runtime::posted_report::PostedReport;
 use holdfast_tiers::TierError;
@@ -192,7 +192,7 @@ impl GateActor {
         let turn_ms = period_ms / BEAT_TURNS * i64::from(self.parts.partition.0 / BEAT_TOGETHER);
         let first_ms = period_ms - (self.parts.clock.now_ms() - turn_ms).rem_euclid(period_ms);
         let [first, period] = [first_ms, period_ms].map(|ms| Duration::from_millis(ms as u64));
-        let mut beats = interval_at(Instant::now() + first, period);
+        let mut beats = interval_at(Instant::from_std(instant()) + first, period);
         beats.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let beats = stream::poll_fn(move |task| beats.poll_tick(task).map(Some));
         ctx.spawn(beats.into_actor(self).map(|_, gate, ctx| gate.step(ctx, Input::Heartbeat)).finish());

@@ -127,3 +127,19 @@ async fn only_the_gate_of_the_epoch_that_is_named_is_taken_away() {
     stage.gates.stop().await;
     assert!(stage.local.find(HERE).is_none());
 }
+
+#[actix::test]
+async fn a_gate_at_rest_is_observed_without_a_message_and_never_as_it_was_earlier() {
+    let stage = stage();
+    stage.assign(1_000_000);
+    for rows in 1..=3 {
+        let rests = async {
+            while stage.gates.observe().now_or_never().is_none() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), rests).await.expect("it posts its report");
+        stage.gate().send(offer(1)).await.expect("it lives").expect("mq is up");
+        assert!(stage.gates.observe().await.running.iter().all(|report| report.counted.accepted_rows == rows));
+    }
+}

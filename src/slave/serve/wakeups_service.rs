@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, SelectAll};
 use futures::{FutureExt, StreamExt};
+use holdfast_runtime::clock::instant;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::partition::events::Input;
@@ -48,7 +49,7 @@ impl Wakeups {
     pub fn set_timer(&mut self, now_ms: i64, wake_ms: i64) {
         if self.wake_ms.replace(wake_ms) != Some(wake_ms) {
             let wait = Duration::from_millis(wake_ms.saturating_sub(now_ms).max(1) as u64);
-            self.timer.as_mut().reset(Instant::now() + wait.min(LONGEST));
+            self.timer.as_mut().reset(Instant::from_std(instant()) + wait.min(LONGEST));
         }
     }
 
@@ -58,7 +59,7 @@ impl Wakeups {
         }
         ready!(self.timer.poll_unpin(context));
         self.wake_ms = None;
-        self.timer.as_mut().reset(Instant::now() + LONGEST);
+        self.timer.as_mut().reset(Instant::from_std(instant()) + LONGEST);
         Poll::Ready(Input::Tick)
     }
 }

@@ -2,9 +2,11 @@
 //!
 //! Invariant: only blocks that are new count, so late changes and small loads reach every sink.
 
+use holdfast_model::applied::Applied;
 use holdfast_model::block::Day;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::omitted_days::OmittedDays;
+use holdfast_model::token::RowPlace;
 
 use crate::fold::ChangedBlock;
 
@@ -54,6 +56,9 @@ pub struct NewHistory {
     /// It has some of a load that ends then.
     until_ms: Option<i64>,
     expected_until_ms: i64,
+    /// What was counted at the start of the load's emission to cold that is under way, and of the one before.
+    writing: Option<Applied>,
+    written: Option<Applied>,
 }
 
 impl NewHistory {
@@ -95,8 +100,22 @@ impl NewHistory {
         self.until_ms
     }
 
-    pub fn on_emitted_to_cold(&mut self) {
+    /// May this change be of a load, and in no sink? Its owner could be too busy to give it to queries.
+    pub fn cold_lacks(&self, change: &RowPlace) -> bool {
+        self.is_pending() && self.written.as_ref().is_none_or(|written| !change.is_counted(written))
+    }
+
+    fn is_pending(&self) -> bool {
+        self.until_ms.is_some() || self.writing.is_some() || self.unreported >= FIRST_BLOCKS
+    }
+
+    pub fn on_cold_begun(&mut self, applied: &Applied) {
+        self.writing = self.is_pending().then(|| applied.clone());
         (self.is_unwritten, self.until_ms) = (false, None);
+    }
+
+    pub fn on_cold_written(&mut self) {
+        self.written = self.writing.take();
     }
 }
 

@@ -70,6 +70,9 @@ impl Partition {
     ) {
         if matches!(outcome, WriteOutcome::Done { .. }) {
             self.closing.on_emitted(name);
+            if name == SinkName::Cold {
+                self.history.on_cold_written();
+            }
         }
         match outcome {
             WriteOutcome::Write(write) => effects.push(Effect::Write(name, write)),
@@ -164,7 +167,7 @@ impl Partition {
             let (sink, are_joined, mut joined) = (&mut self.sinks[*name as usize], *name == SinkName::Cold, None);
             if are_joined {
                 joined = single.is_some().then(|| HashMap::from_iter(self.state.fold.encode_joined(sink.dirty())));
-                self.history.on_emitted_to_cold();
+                self.history.on_cold_begun(&self.state.applied);
             }
             // All blocks of an emission are of one moment.
             let closed = sink.lacks_any().then(|| self.state.closed.reader_without(sink.omitted()));

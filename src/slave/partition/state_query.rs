@@ -57,9 +57,16 @@ impl Partition {
         commit: Option<Commit>,
     ) -> Result<SinkRead, TierError> {
         self.prepare_answer(after)?;
-        if after.is_some() {
-            self.sinks[SinkName::Cache as usize].set_awaited();
-            self.sinks[SinkName::Hot as usize].set_awaited();
+        if let Some(change) = after {
+            let [hot, cache, cold] = &mut self.sinks;
+            cache.set_awaited();
+            hot.set_awaited();
+            if cold.is_owned() && self.history.cold_lacks(change) {
+                if self.history.load_ends_ms().is_some() {
+                    cold.skip_pause();
+                }
+                return Err(unavailable("the partition's owner writes a load of history to cold"));
+            }
         }
         if *query == SinkQuery::record_only(query.table) {
             // All tables share the record, also those of rows.

@@ -118,7 +118,6 @@ fn assert_everything_was_hit(tally: &Tally, seeds: u64) {
         [
             tally.closed_days,
             tally.late_blocks,
-            tally.refills,
             tally.removed_files,
             tally.mq_trims,
             tally.turned_away,

@@ -91,6 +91,9 @@ fn i3_a_new_gate_goes_on_from_what_the_owner_has_counted() {
                 world.assign(GATE);
                 world.advance(700);
             }
+            // A request that the last killed gate had is sent again up to 4 s later. That is a new change.
+            world.trouble = false;
+            world.advance(3_300);
             assert_exact_without_kv(world);
             restore_kv(world);
         },

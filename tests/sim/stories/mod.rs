@@ -6,6 +6,7 @@ mod answers_go_on;
 mod cache_comes_back_empty;
 mod dead_gate_leaves_a_gap;
 mod every_tier_is_down;
+mod extremes_run_short;
 mod group_vanishes;
 mod hot_is_away;
 mod inherited_columns;

@@ -21,7 +21,7 @@ use super::index_cache;
 use super::latest_file::LatestFile;
 use super::latest_rows::{FoundRows, LatestRun, LatestRunJob, RowState, WantedBlock, WantedRows, with_states};
 use super::logged_keys::{self, LoggedKeys};
-use super::recent_rows::{KeySet, RecentRow, RecentRows};
+use super::recent_rows::{KeyHashSet, RecentRow, RecentRows};
 use super::row_key::KeyHash;
 use super::tally::{ChangeResult, Tally};
 use super::unwritten_rows::UnwrittenRows;
@@ -41,8 +41,8 @@ pub struct KeyedTable {
     pub deferred: DeferredRows,
     /// What lookups have found for rows that wait: latest rows, keys that no run has, and keys whose runs cannot be read.
     read: RecentRows,
-    absent: KeySet,
-    unknown: KeySet,
+    absent: KeyHashSet,
+    unknown: KeyHashSet,
     /// Why some rows are lost.
     pub lost: Option<String>,
     /// For each partition key, how many of its rows are in doubt.
@@ -163,7 +163,7 @@ impl KeyedTable {
             index_cache::add(self.tree.runs_mut(), &found.indexes);
         }
         found.rows.iter().for_each(|rows| self.read.add(table, rows));
-        let unknown: KeySet = found.unknown.iter().copied().collect();
+        let unknown: KeyHashSet = found.unknown.iter().copied().collect();
         self.absent.extend(wanted.keys().filter(|key| self.read.get(*key).is_none() && !unknown.contains(key)));
         if !found.was_busy() {
             self.unknown.extend(unknown);

@@ -16,7 +16,7 @@ use holdfast_tiers::archive::file_service::{Compute, find_table};
 use super::latest_file::BlockIndex;
 use super::latest_rows::{FoundRows, WantedBlock, WantedRows, latest_schema};
 use super::packed_rows::RowUnpacker;
-use super::recent_rows::KeySet;
+use super::recent_rows::KeyHashSet;
 use super::row_key::KeyColumns;
 use crate::files::access_service::FileAccess;
 
@@ -35,7 +35,7 @@ type Candidate = (WantedBlock, Option<FileError>);
 struct Search {
     found: FoundRows,
     /// Keys that a later run has, or may have.
-    decided: KeySet,
+    decided: KeyHashSet,
 }
 
 impl Search {

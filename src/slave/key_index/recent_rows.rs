@@ -48,7 +48,7 @@ pub struct RecentRow {
     pub state: RowState,
 }
 
-pub type KeySet = HashSet<KeyHash, BuildHasherDefault<Hashed>>;
+pub type KeyHashSet = HashSet<KeyHash, BuildHasherDefault<Hashed>>;
 
 /// Keys are hashes already.
 #[derive(Debug, Default)]

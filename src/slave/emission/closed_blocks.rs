@@ -76,6 +76,10 @@ impl SinkWriter {
         self.pacer.hurry();
     }
 
+    pub fn is_failing(&self) -> bool {
+        self.retry.failures() > 0
+    }
+
     pub fn pacer(&mut self) -> &mut EmissionPacer {
         &mut self.pacer
     }

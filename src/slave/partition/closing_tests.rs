@@ -817,3 +817,21 @@ proptest! {
         prop_assert_eq!(world.exact_rows(SinkName::Cold), truths.pop());
     }
 }
+
+#[test]
+fn i7_no_sink_sends_readers_to_a_cold_tier_that_has_no_record_yet() {
+    let mut world = World::new(sample::catalog());
+    let days = world.catalog.metric_table("gmv_day").expect("it is defined").id;
+    world.load.add(world.now_ms, 1_000_000);
+    world.push(&Vec::from_iter((0..100).map(|day| days_ago(day, 1))));
+    for _ in 0..100 {
+        world.now_ms += 10;
+        world.step(Input::Tick);
+        world.waiting.retain(|effect| !matches!(effect, Effect::Write(SinkName::Cold, _)));
+        world.run(1);
+    }
+    assert_eq!(world.read(SinkName::Hot, days).record, None);
+    world.step(Input::Written(SinkName::Cold, Err(holdfast_tiers::cold::parquet_objects::unavailable("it hangs"))));
+    world.pass(20);
+    assert!(world.read(SinkName::Hot, days).record.is_some());
+}

@@ -132,7 +132,7 @@ impl Partition {
                 effects.push(Effect::ReadSinkHead(name));
             }
         }
-        self.sinks[SinkName::Cold as usize].pacer().set_deadline(self.history.load_ends_ms());
+        self.pace_load(now_ms);
         let can_write = names.clone().any(|name| self.sinks[name as usize].can_write(now_ms, is_stopping));
         if !can_write || now_ms < self.commit_awaited_until_ms() {
             return Vec::new();
@@ -181,6 +181,20 @@ impl Partition {
             };
             effects.push(Effect::Write(*name, sink.begin(now_ms, input, &self.settings)));
             self.closed_readers[*name as usize] = closed.filter(|_| sink.lacks_closed());
+        }
+    }
+
+    /// Cold gets the rest of a load when that pauses. It gets its first record before another sink sends readers there.
+    fn pace_load(&mut self, now_ms: i64) {
+        let [hot, cache, cold] = &mut self.sinks;
+        cold.pacer().set_deadline(self.history.load_ends_ms());
+        let is_first = cold.lacks().is_none() && self.state.closed.is_empty() && self.loss.is_none();
+        // A cold tier that fails holds nothing up.
+        if is_first && self.history.is_loading(now_ms) && cold.is_owned() && !cold.is_failing() {
+            cold.skip_pause();
+            [hot, cache]
+                .into_iter()
+                .for_each(|sink| sink.pacer().postpone(now_ms + self.settings.emit_interval.as_i64()));
         }
     }
 

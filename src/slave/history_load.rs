@@ -1,9 +1,9 @@
 //! Notices that a process loads more history than hot and the cache would keep. Such days go to cold alone. Pure.
 //!
-//! Invariant: only blocks that are new count, so late changes and small loads reach every sink.
+//! Invariant: only new blocks make a load, so late changes and small loads take no day from a sink.
 
 use holdfast_model::applied::Applied;
-use holdfast_model::block::Day;
+use holdfast_model::block::{BlockKey, Day};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::token::RowPlace;
@@ -20,6 +20,8 @@ const PAUSE_MS: i64 = 1_000;
 const TURN_MS: i64 = 30_000;
 /// So many new blocks in a partition may be the start of a load.
 const FIRST_BLOCKS: usize = 64;
+/// So many changed blocks that only cold gets are treated as a load's. Each query would have to get them from the owner.
+pub const MANY_BLOCKS: usize = if cfg!(test) { 64 } else { 1_024 };
 
 /// Of all partitions of a process. Times are Unix milliseconds.
 #[derive(Debug, Default)]
@@ -53,6 +55,8 @@ pub struct NewHistory {
     unreported: usize,
     /// Cold lacks new blocks of such days.
     is_unwritten: bool,
+    /// Changes of blocks that hot omits, since the last emission to cold.
+    omitted_changes: usize,
     /// It has some of a load that ends then.
     until_ms: Option<i64>,
     expected_until_ms: i64,
@@ -79,10 +83,16 @@ impl NewHistory {
         self.is_unwritten |= new > 0;
     }
 
+    pub fn on_changed<'a>(&mut self, names: impl Iterator<Item = &'a BlockKey>, omitted: &OmittedDays) {
+        self.omitted_changes += names.filter(|name| omitted.include(name)).count();
+    }
+
     pub fn report(&mut self, now_ms: i64, load: &mut HistoryLoad) {
         let until_ms = load.add(now_ms, std::mem::take(&mut self.unreported));
         if let Some(until_ms) = until_ms.filter(|until_ms| self.is_unwritten && now_ms < *until_ms) {
             (self.until_ms, self.expected_until_ms) = (Some(until_ms), now_ms + TURN_MS);
+        } else if self.omitted_changes >= MANY_BLOCKS {
+            self.until_ms.get_or_insert(now_ms + PAUSE_MS);
         }
     }
 
@@ -106,12 +116,16 @@ impl NewHistory {
     }
 
     fn is_pending(&self) -> bool {
-        self.until_ms.is_some() || self.writing.is_some() || self.unreported >= FIRST_BLOCKS
+        self.until_ms.is_some()
+            || self.writing.is_some()
+            || self.unreported >= FIRST_BLOCKS
+            || self.omitted_changes >= MANY_BLOCKS
     }
 
-    pub fn on_cold_begun(&mut self, applied: &Applied) {
-        self.writing = self.is_pending().then(|| applied.clone());
-        (self.is_unwritten, self.until_ms) = (false, None);
+    /// `None`: the emission lacks some of what is counted.
+    pub fn on_cold_begun(&mut self, applied: Option<&Applied>) {
+        self.writing = self.is_pending().then(|| applied.cloned().unwrap_or_default());
+        (self.is_unwritten, self.omitted_changes, self.until_ms) = (false, 0, None);
     }
 
     pub fn on_cold_written(&mut self) {

@@ -157,7 +157,16 @@ impl ClosedDays {
 
     /// Does a change wait for a state that can be read?
     fn is_waiting(&self) -> bool {
-        self.readable().next().is_some()
+        self.has_waiting(1)
+    }
+
+    /// Do at least so many blocks?
+    pub fn has_waiting(&self, blocks: usize) -> bool {
+        self.readable().take(blocks).count() == blocks
+    }
+
+    pub fn are_reads_failing(&self) -> bool {
+        self.reads.is_failing()
     }
 
     /// Must counting wait until late blocks were read?

@@ -83,6 +83,7 @@ impl Partition {
             self.state.fold.add_states(&states.filter(|(place, _)| is_whole(place)));
         }
         self.sinks.iter_mut().for_each(|sink| sink.mark_dirty(whole.iter().cloned()));
+        self.history.on_changed(whole.iter(), self.sinks[SinkName::Hot as usize].omitted());
         self.state.journal.note_blocks(whole.iter());
         self.uncollected = true;
     }

@@ -750,9 +750,18 @@ fn a_large_load_of_history_goes_to_cold_alone_and_erasure_still_reaches_what_hot
     world.load.add(world.now_ms, 1_000_000);
     all.extend((0..50).flat_map(|day| [days_ago(day, 1), days_ago(day, 2)]));
     world.push(&all[1..]);
-    let last = RowPlace { source: SourceId::push("orders", 1), position: Position(all.len() as u128) };
-    let is_visible = |world: &mut World| world.owner.read_state(&SinkQuery::record_only(days), Some(&last)).is_ok();
+    let is_visible = |world: &mut World| {
+        let last =
+            RowPlace { source: SourceId::push("orders", 1), position: Position(world.owner.rows_applied().into()) };
+        world.owner.read_state(&SinkQuery::record_only(days), Some(&last)).is_ok()
+    };
     assert!(!is_visible(&mut world), "a caller waits until cold has the load");
+    (0..20).for_each(|_| world.pass(50));
+    assert!(is_visible(&mut world));
+    world.pass(600_000);
+    world.push(&all);
+    all.extend_from_within(..);
+    assert!(!is_visible(&mut world), "and until it has many late changes of those days");
     (0..20).for_each(|_| world.pass(50));
     assert!(is_visible(&mut world));
     let truth = sample::truth(&world.catalog, &all);

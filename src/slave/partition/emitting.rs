@@ -137,7 +137,7 @@ impl Partition {
         if !can_write || now_ms < self.commit_awaited_until_ms() {
             return Vec::new();
         }
-        self.omit_history(today);
+        self.omit_history(now_ms, today);
         self.collect();
         if self.state.closed.hold_emission(now_ms) {
             return Vec::new();
@@ -167,7 +167,7 @@ impl Partition {
             let (sink, are_joined, mut joined) = (&mut self.sinks[*name as usize], *name == SinkName::Cold, None);
             if are_joined {
                 joined = single.is_some().then(|| HashMap::from_iter(self.state.fold.encode_joined(sink.dirty())));
-                self.history.on_cold_begun(&self.state.applied);
+                self.history.on_cold_begun(Some(&self.state.applied).filter(|_| !self.state.closed.has_waiting(1)));
             }
             // All blocks of an emission are of one moment.
             let closed = sink.lacks_any().then(|| self.state.closed.reader_without(sink.omitted()));
@@ -199,12 +199,12 @@ impl Partition {
     }
 
     /// Decides which days hot and the cache do not get.
-    fn omit_history(&mut self, today: Day) {
+    fn omit_history(&mut self, now_ms: i64, today: Day) {
         let kept = Some(self.settings.sink_keep_days).filter(|days| *days > 0 && self.has_cold);
         self.history.set_first_kept(&self.catalog, kept.map(|days| today.saturating_sub_unsigned(days)));
         for (name, capacity) in [(SinkName::Hot, None), (SinkName::Cache, self.cache_capacity)] {
             let sink = &self.sinks[name as usize];
-            let is_loading = self.history.load_ends_ms().is_some();
+            let is_loading = self.history.load_ends_ms().is_some() && self.history.is_loading(now_ms);
             if !sink.is_owned() || sink.lacks_closed() || !(sink.lacks_any() || is_loading) {
                 continue;
             }
@@ -236,6 +236,8 @@ impl Partition {
             let (changed, withheld) = self.state.settle(&self.catalog, are_ours, self.settings.patch_rows);
             self.sinks.iter_mut().for_each(|sink| sink.on_settled(&changed, &withheld));
             self.history.on_settled(&changed);
+            self.history
+                .on_changed(changed.iter().map(|block| &block.name), self.sinks[SinkName::Hot as usize].omitted());
             self.state.journal.note_blocks(changed.iter().chain(&withheld).map(|block| &block.name));
             self.review_extremes();
             self.state.journal.close_state((self.epoch, self.blocks_version));

@@ -19,6 +19,7 @@ use holdfast_tiers::{STATE, SinkName, SinkQuery, SinkRead, TierError};
 use super::Partition;
 use super::phase::PartitionPhase;
 use super::rolled_back::{RolledBack, date_back};
+use crate::history_load::MANY_BLOCKS;
 
 /// The size of an answer is checked after so many blocks.
 const BLOCKS_AT_ONCE: usize = 64;
@@ -61,8 +62,11 @@ impl Partition {
             let [hot, cache, cold] = &mut self.sinks;
             cache.set_awaited();
             hot.set_awaited();
-            if cold.is_owned() && self.history.cold_lacks(change) {
-                if self.history.load_ends_ms().is_some() {
+            let closed = &self.state.closed;
+            let are_many_late =
+                !hot.omitted().is_empty() && closed.has_waiting(MANY_BLOCKS) && !closed.are_reads_failing();
+            if cold.is_owned() && !cold.is_failing() && (are_many_late || self.history.cold_lacks(change)) {
+                if self.history.load_ends_ms().is_some() && !are_many_late {
                     cold.skip_pause();
                 }
                 return Err(unavailable("the partition's owner writes a load of history to cold"));

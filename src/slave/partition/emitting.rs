@@ -31,7 +31,7 @@ use crate::state::undo_log::UndoLogs;
 const HOUR_MS: i64 = 3_600_000;
 /// So long emissions wait for the rest of a transaction.
 const COMMIT_WAIT_MS: i64 = 2_000;
-/// So long hot and the cache wait to see whether a load of history has begun, unless a caller waits for them.
+/// So long hot waits to see whether a load of history has begun, unless a caller waits for it.
 const LOAD_WAIT_MS: i64 = 500;
 
 impl Partition {
@@ -145,7 +145,7 @@ impl Partition {
         let (stated, mut due) = (self.quality_statement(), Vec::new());
         for name in names {
             let (sink, mut quality) = (&mut self.sinks[name as usize], stated.clone());
-            if name != SinkName::Cold && self.history.may_begin_load(now_ms) {
+            if name == SinkName::Hot && self.history.may_begin_load(now_ms) {
                 sink.pacer().delay(now_ms + LOAD_WAIT_MS);
             }
             if !sink.can_write(now_ms, is_stopping) {

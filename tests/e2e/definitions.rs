@@ -163,7 +163,8 @@ fn the_rows_behind_a_number_are_those_that_were_sent_last() {
             "select sum(orders), sum(gmv) from placed_day where {}",
             condition.replace("{time}", "window_start")
         );
-        let (rows, metric) = (running.client.query(&of_rows).answer(), running.client.query(&of_metric).answer());
+        // The cache may be a moment behind the owner.
+        let (rows, metric) = (running.client.query(&of_rows).answer(), running.client.settled(&of_metric, now_ms()));
         let count = |answer: &Answer| (number(&answer.rows[0][0]), answer.rows[0][1].clone());
         assert!(rows.exact && count(&rows) == count(&metric), "{condition}: {rows:?} {metric:?}");
         assert!(count(&rows).0 > 0, "{condition}");

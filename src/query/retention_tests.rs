@@ -79,3 +79,19 @@ async fn i1_days_that_an_owner_has_removed_are_missing_once_more_are_kept() {
         }
     }
 }
+
+#[actix_web::test]
+async fn i13_a_gap_does_not_touch_the_windows_that_end_where_it_begins_or_begin_where_it_ends() {
+    let today_ms = DAY_START_US / 1_000;
+    let yesterday = Missing::of_table("orders", Some((today_ms - 86_400_000, today_ms)), None, "they were shed");
+    let world = world("", vec![yesterday]).await;
+    for (rest, is_exact) in [
+        ("and window_start < '2026-11-21'", true),
+        ("and window_start = '2026-11-20 23:00:00'", true),
+        ("and window_start <= '2026-11-21'", false),
+        ("and window_start = '2026-11-21 23:00:00'", false),
+        ("and window_start >= '2026-11-22'", true),
+    ] {
+        assert_eq!(ask(&world, "sum(orders)", rest).await.1, is_exact, "{rest}");
+    }
+}

@@ -145,7 +145,7 @@ impl BoundQuery {
             source: catalog.only_source(&table.metric.table.name),
             keys: self.bound.scan.keys.as_deref(),
             from_ms: kept_us.max(*windows_us.start()).div_euclid(1_000),
-            to_ms: end_us.div_euclid(1_000).saturating_add(1),
+            to_ms: end_us.saturating_add(999).div_euclid(1_000),
             beside_ms: if table.metric.zone_by.is_some() { OWN_CLOCKS_MS } else { 0 },
         };
         let mut is_cut_otherwise = false;

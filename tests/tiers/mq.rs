@@ -219,6 +219,17 @@ fn the_tail_in_memory_keeps_within_its_limit_and_what_left_it_is_still_read() {
 }
 
 #[test]
+fn batches_leave_memory_once_a_reader_has_passed_them() {
+    let dir = TempDir::new().unwrap();
+    let mq = EmbeddedMq::open(dir.path(), PARTITIONS, 100_000).unwrap();
+    publish(&mq, 0..10);
+    let all = mq.usage().memory_bytes;
+    let left = [u64::MAX, 0, 10].map(|from| wait(mq.read(P0, from, 1)).map(|_| mq.usage().memory_bytes).unwrap());
+    assert_eq!((all > 0, left), (true, [all, all, 0]));
+    assert_eq!(read_all(&mq, 0).len(), 10);
+}
+
+#[test]
 fn mq_may_return_from_an_outage_without_its_last_batches() {
     let mq = MemoryMq::new(PARTITIONS);
     publish(&mq, 0..10);

@@ -1,4 +1,4 @@
-//! The message queue in an embedded store, with the newest batches of each partition in memory.
+//! The message queue in an embedded store, with the batches in memory that no reader has passed.
 //!
 //! Invariant: a batch can be read once it is durable, never before; offsets are dense, even after a crash. To a reader, batches that a
 //! damaged file has lost look trimmed, so that they are stated as missing (I2).
@@ -134,6 +134,12 @@ impl EmbeddedMq {
         }
     }
 
+    fn shorten_tail(&self, log: &mut Log, before: Offset) {
+        while log.tail_start() < before && !log.tail.is_empty() {
+            self.tail_bytes.fetch_sub(log.drop_oldest(), Ordering::Relaxed);
+        }
+    }
+
     fn read_now(&self, id: PartitionId, from: Offset, max_bytes: usize) -> Result<MqRead, TierError> {
         let partition = self.partition(id);
         let _no_sweep = read(&partition.sweep);
@@ -141,8 +147,12 @@ impl EmbeddedMq {
         let mut behind_lost = 0;
         loop {
             let (from, low, stored_end, end) = {
-                let log = lock(&partition.log);
+                let mut log = lock(&partition.log);
                 let (low, end) = (log.low.max(behind_lost), *partition.durable.borrow());
+                // A read beyond the end only asks for the offsets.
+                if from <= end {
+                    self.shorten_tail(&mut log, from);
+                }
                 let from = from.max(low);
                 if behind_lost > log.low && behind_lost == end {
                     let is_last = log.end == end;
@@ -304,10 +314,7 @@ impl Mq for EmbeddedMq {
                     // Store `low` first: once everything is trimmed, only it tells where the log continues.
                     self.store.put(&low_key(partition), before.to_be_bytes().into());
                     log.low = before;
-                    while log.tail_start() < before && !log.tail.is_empty() {
-                        let freed = log.drop_oldest();
-                        self.tail_bytes.fetch_sub(freed, Ordering::Relaxed);
-                    }
+                    self.shorten_tail(&mut log, before);
                 }
             }
             while self.sweep(partition) {

@@ -68,16 +68,24 @@ impl OmittedDays {
         })
     }
 
-    /// What a record omits, and the record without that. `None`: it omits nothing.
+    /// What a record omits.
+    pub fn of(record: &Record) -> Self {
+        record.missing.iter().filter_map(read_entry).collect()
+    }
+
+    /// The same, and the record without that. `None`: it omits nothing.
     pub fn split_off(record: &Record) -> Option<(Self, Record)> {
-        let read = |entry: &Missing| match &entry.source {
-            SourceId::Stream { name, incarnation } if **name == *OMITTED => {
-                Some((MetricTableId(*incarnation), (entry.span.to.0 as u32).cast_signed()))
-            }
-            _ => None,
-        };
-        let omitted = Some(Self::from_iter(record.missing.iter().filter_map(read))).filter(|it| !it.is_empty())?;
-        let missing = record.missing.iter().filter(|entry| read(entry).is_none()).cloned().collect();
+        let omitted = Some(Self::of(record)).filter(|it| !it.is_empty())?;
+        let missing = record.missing.iter().filter(|entry| read_entry(entry).is_none()).cloned().collect();
         Some((omitted, Record { missing, unavailable: record.unavailable.clone(), ..*record }))
+    }
+}
+
+fn read_entry(entry: &Missing) -> Option<(MetricTableId, Day)> {
+    match &entry.source {
+        SourceId::Stream { name, incarnation } if **name == *OMITTED => {
+            Some((MetricTableId(*incarnation), (entry.span.to.0 as u32).cast_signed()))
+        }
+        _ => None,
     }
 }

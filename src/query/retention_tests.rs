@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::AsArray;
 use arrow::datatypes::Decimal128Type;
 use holdfast_model::id::PartitionId;
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::quality::{Missing, Record};
 
 use crate::fixture::{DAY_START_US, DEFINITIONS, NOW_MS, PARTITIONS, World, record, request, row};
@@ -94,4 +95,13 @@ async fn i13_a_gap_does_not_touch_the_windows_that_end_where_it_begins_or_begin_
     ] {
         assert_eq!(ask(&world, "sum(orders)", rest).await.1, is_exact, "{rest}");
     }
+}
+
+#[actix_web::test]
+async fn the_embedded_cache_frees_the_days_that_its_record_omits() {
+    let all = world("", Vec::new()).await;
+    let today = all.catalog.calendar().day_of(DAY_START_US);
+    let omitting = world("", OmittedDays::before(&all.catalog, today - 7).entries(&all.catalog).collect()).await;
+    assert_eq!([&all, &omitting].map(|world| world.cache.usage().blocks), [40, 8]);
+    assert_eq!(ask(&omitting, "sum(orders)", "and window_start >= '2026-11-15'").await, (8, true, false));
 }

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::ready;
 use holdfast_model::block::{BlockKey, Day, MetricTableId, StoredBlock};
 use holdfast_model::id::{Key, PartitionId, Tip};
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::patch::{self, BlockPatch};
 use holdfast_runtime::locks::{read, write};
 use serde::Serialize;
@@ -164,6 +164,7 @@ impl MemoryCache {
             }
             if let Some(record) = &sink_write.record {
                 partition.drop_obsolete(record.base);
+                partition.drop_omitted(&OmittedDays::of(record));
             }
             partition.state.accept(sink_write.tip, sink_write.record, &sink_write.forget);
             partition.limit_directory(self.directory_limit());
@@ -276,8 +277,6 @@ impl Partition {
     }
 
     fn put(&mut self, key: BlockKey, block: StoredBlock) {
-        // Copy the rows: a slice would keep the whole received buffer alive, which the limit does not count.
-        let block = StoredBlock { version: block.version, rows: Bytes::copy_from_slice(&block.rows) };
         let day = self.days.entry((key.table, key.day)).or_insert_with(|| {
             self.directory_bytes += DAY_OVERHEAD;
             // The partition has dropped days, and this may be one of them.
@@ -381,6 +380,17 @@ impl Partition {
             self.directory_bytes -= if day.is_empty() { DAY_OVERHEAD } else { 0 };
             !day.is_empty()
         });
+    }
+
+    /// No reader uses these days, and an owner that stops omitting them writes them again.
+    fn drop_omitted(&mut self, omitted: &OmittedDays) {
+        if omitted.is_empty() {
+            return;
+        }
+        let days = self.days.iter().filter(|((table, day), _)| *day < omitted.first_written(*table));
+        let slots = days.flat_map(|(_, day)| day.cached.values());
+        let names: Vec<BlockKey> = slots.map(|slot| self.values.peek(*slot).key.clone()).collect();
+        names.iter().for_each(|name| self.remove(name));
     }
 
     fn days_in(&self, query: &SinkQuery) -> impl Iterator<Item = (Day, &DayBlocks)> {

@@ -16,6 +16,14 @@ use crate::remote::reply::{self, EncodedColdRead};
 use crate::remote::request::{TierCall, TierRequest};
 use crate::{Sink, SinkName, SinkWrite, TierError};
 
+/// The cache keeps the rows that it is given. A slice would keep the whole request alive, which its limit does not count.
+fn detached(name: SinkName, mut write: SinkWrite) -> SinkWrite {
+    if name == SinkName::Cache {
+        write.blocks.iter_mut().for_each(|(_, block)| block.rows = Bytes::copy_from_slice(&block.rows));
+    }
+    write
+}
+
 /// Which client of which process put a snapshot, and the number that it gave the write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct SnapshotWrite {
@@ -92,14 +100,14 @@ impl RequestHandler {
             TierCall::SinkHead(SinkName::Cold) => reply::encode(self.tiers.cold.head(partition).await),
             TierCall::SinkHead(name) => reply::encode(self.sink(name)?.head(partition).await),
             TierCall::SinkWrite(name, meta) => {
-                let write = join::<SinkWrite>(meta, bodies)?;
+                let write = detached(name, join(meta, bodies)?);
                 match name {
                     SinkName::Cold => reply::encode(self.tiers.cold.write(partition, write).await),
                     _ => reply::encode(self.sink(name)?.write(partition, write).await),
                 }
             }
             TierCall::SinkPatch(name, meta, patches) => {
-                let write = SinkWrite { patches, ..join::<SinkWrite>(meta, bodies)? };
+                let write = SinkWrite { patches, ..detached(name, join(meta, bodies)?) };
                 reply::encode(self.sink(name)?.write(partition, write).await)
             }
             TierCall::SinkRead(name, query) => {

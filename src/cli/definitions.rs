@@ -11,7 +11,7 @@ use super::config::File;
 use super::failure::CommandFailure;
 use super::{Outcome, output};
 
-/// Show or change what a running cluster counts: its tables, metrics, views, dashboards and alerts.
+/// Show or change what a running cluster counts: its sources, tables, metrics, views, dashboards and alerts.
 #[derive(Debug, Subcommand)]
 pub enum DefinitionsArgs {
     /// Print the current definitions, as TOML.

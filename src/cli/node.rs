@@ -27,7 +27,7 @@ pub struct NodeArgs {
     /// slave-4711@HOST].
     #[arg(long)]
     name: Option<String>,
-    /// What it does: master (assigns the tasks), gate (takes rows), capture (reads databases' logs), slave (computes
+    /// What it does: master (assigns the tasks), gate (takes rows), capture (reads databases and topics), slave (computes
     /// metrics), query (answers), store (serves the embedded tiers to the other nodes); or all.
     #[arg(long, required = true, value_delimiter = ',', value_parser = role, value_name = "ROLE,…")]
     role: Vec<Roles>,

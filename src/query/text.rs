@@ -66,7 +66,11 @@ pub fn write_decimal(out: &mut Vec<u8>, value: i128, scale: u32) {
         out.push(b'-');
     }
     let mut buffer = itoa::Buffer::new();
-    let digits = buffer.format(value.unsigned_abs()).as_bytes();
+    // Dividing 128 bits is several times slower.
+    let digits = match u64::try_from(value.unsigned_abs()) {
+        Ok(narrow) => buffer.format(narrow).as_bytes(),
+        Err(_) => buffer.format(value.unsigned_abs()).as_bytes(),
+    };
     let scale = scale as usize;
     if scale == 0 {
         return out.extend_from_slice(digits);

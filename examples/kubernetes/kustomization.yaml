@@ -7,7 +7,7 @@ images:
   - name: holdfast
     # Where you pushed the image of examples/container.
     newName: holdfast
-    newTag: 0.2.1
+    newTag: 0.3.0
 
 resources: [nodes.yaml, services.yaml]
 

@@ -280,11 +280,16 @@ fn is_foreign(folder: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let is_left = has_archive && OWN_FOLDERS.iter().any(|own| entry.file_name() == *own);
-        if !is_left && entry.file_name() != "lost+found" && !entry.path().join(STATE_FILE).exists() {
+        let is_new_disk = entry.file_name() == COLD_FOLDER && is_unused(&entry.path());
+        if !is_left && !is_new_disk && entry.file_name() != "lost+found" && !entry.path().join(STATE_FILE).exists() {
             return Ok(true);
         }
     }
     Ok(false)
+}
+
+fn is_unused(disk: &Path) -> bool {
+    durable::names(disk).is_ok_and(|names| names.iter().all(|name| name == "lost+found"))
 }
 
 /// Everything that the meaning of stored data depends on.
@@ -507,6 +512,15 @@ mod tests {
         assert!(message.contains("node.json") && message.contains("Move this file away"), "{message}");
         fs::rename(&file, folder.path().join("node.json.damaged")).expect("it is ours");
         DataDir::open(folder.path(), &config(&[])).expect("it is made again");
+    }
+
+    #[test]
+    fn an_empty_disk_for_cold_may_be_mounted_before_the_first_start() {
+        for (content, opens) in [("cold", true), ("cold/lost+found", true), ("cold/photos", false)] {
+            let folder = tempfile::tempdir().expect("a folder");
+            fs::create_dir_all(folder.path().join(content)).expect("writable");
+            assert_eq!(DataDir::open(folder.path(), &config(&[])).is_ok(), opens, "{content}");
+        }
     }
 
     #[test]

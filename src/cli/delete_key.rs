@@ -108,7 +108,7 @@ impl DeleteKeyArgs {
         let questions =
             definitions.metric_tables.iter().filter_map(|table| Some((&*table.name, question(&self.key, table)?)));
         let questions: Vec<(&str, String)> = questions.collect();
-        let before = count(&client, &questions).await?;
+        let before = count(&client, &questions).await.map_err(uncounted("nothing was deleted, because"))?;
         let rows = |count: &u64| grouped(*count);
         if !self.yes {
             print(table(&questions, &["rows"], &before.iter().map(|it| vec![rows(it)]).collect::<Vec<_>>()))?;
@@ -118,7 +118,7 @@ impl DeleteKeyArgs {
         client.send(client.put(&self.path())).await?;
         let deadline = clock::instant() + Duration::from_millis(self.deadline.0);
         let (after, erasure) = loop {
-            let after = count(&client, &questions).await?;
+            let after = count(&client, &questions).await.map_err(uncounted("the deletion is stored, but"))?;
             // A server of an earlier release has no such route.
             let erasure = self.erasure(&client).await.ok();
             let has_begun = erasure.as_ref().is_none_or(|erasure| erasure.done || erasure.deadline.is_some());
@@ -191,6 +191,13 @@ fn question(key: &str, table: &MetricTableColumns) -> Option<String> {
         _ => format!("'{}'", key.replace('\'', "''")),
     };
     Some(format!("select count(*) as n from {} where {} = {value}", table.name, column.name))
+}
+
+/// A query's error alone would not say what became of the key.
+fn uncounted(outcome: &str) -> impl Fn(CommandFailure) -> CommandFailure {
+    move |CommandFailure { exit, message }| {
+        CommandFailure::new(exit, format!("{outcome} the key's results cannot be queried: {message}"))
+    }
 }
 
 async fn count(client: &Client, questions: &[(&str, String)]) -> Result<Vec<u64>, CommandFailure> {

@@ -109,7 +109,7 @@ impl Totals {
         if self.duplicate > 0 {
             let rows = output::grouped(self.duplicate);
             remarks.push(format!(
-                "rows that were loaded before, and do not count again: {rows}. To count them a second time, use --id NAME"
+                "rows that an earlier load or attempt has delivered, and that count once: {rows}. To count a file twice on purpose, use --id NAME"
             ));
         }
         remarks.extend(self.warnings.iter().cloned());

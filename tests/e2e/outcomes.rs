@@ -196,7 +196,7 @@ fn a_file_that_is_loaded_again_counts_as_of_its_time_and_the_later_load_wins_a_t
 
     shop.write("shop,day\n1,2026-11-22\n");
     let said = [&[][..], &[], &["--id", "again"]].map(|flags| shop.try_load("visits", flags).1);
-    assert_eq!(said.each_ref().map(|said| said.contains("do not count again: 1")), [false, true, false], "{said:?}");
+    assert_eq!(said.each_ref().map(|said| said.contains("that count once: 1")), [false, true, false], "{said:?}");
     assert_eq!(shop.rows("select count(*) from visits where shop = 1"), json!([[2]]));
 }
 

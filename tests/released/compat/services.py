@@ -10,7 +10,7 @@ from pathlib import Path
 
 from compat.process import FailedError, Node, environment, now, run
 from compat.shop import changes, ndjson
-from compat.stored import check_answers, check_old_requests, check_truth, unpack
+from compat.stored import check_answers, check_old_requests, check_truth, first_difference, unpack
 
 NAMES = ["mariadb", "redis", "kafka"]
 SCRIPT = Path(__file__).resolve().parents[3] / "scripts/services"
@@ -121,6 +121,18 @@ def repair_timeless(node, stored, say):
     return f"is corrected: {count} rows were missing, 0 too many"
 
 
+def check_inherited(node, services, known, say):
+    """After changes of parents and children, a metric is what the database's own join gives."""
+    services.sql(known["change"])
+    want = [line.split("\t") for line in services.sql(known["truth"]).splitlines()[1:]]
+    got = [[str(value) for value in row] for row in node.settled(known["sql"], now())["rows"]]
+    if got != want:
+        say(f"{known['sql']}: {first_difference(got, want)}")
+    # That gives the right answers, too, and would hide an index that cannot be read.
+    if "reads tables again" in node.log.read_text(errors="replace"):
+        say("tables are read again, instead of going on with the stored index")
+
+
 def go_on(binary, stored, services, say, tell, *, lacks_timeless):
     opened = now()
     # Verification needs mq's batches since it began. The stored configuration keeps them for two seconds.
@@ -137,6 +149,8 @@ def go_on(binary, stored, services, say, tell, *, lacks_timeless):
         services.sql(statements(changes(rng, "sales", stored.live["sales"], 200, 10_000_000)))
         node.send("stays", ndjson(changes(rng, "stays", stored.live["stays"], 100, 10_000_000)), "new-stays")
         check_truth(node, stored.live, now(), say, "after new changes")
+        for known in stored.answers.get("inherited", []):
+            check_inherited(node, services, known, say)
         tell("new changes")
         node.stop()
         node.start()

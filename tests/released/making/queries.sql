@@ -22,3 +22,10 @@ select state, count(*) as sales, sum(price) as total from sales group by state o
 select s.shop, count(*) as sales, max(t.total) as total from sales s join (select shop, sum(total) as total from turnover_day group by shop) t on t.shop = s.shop group by s.shop order by s.shop
 with houses as (select house, sum(nights) as nights from stays group by house) select house, nights, rank() over (order by nights desc) as place from houses order by house
 select shop from turnover_day t where exists (select 1 from parcels_day p where p.shop = t.shop) union select 'nobody' order by 1
+select shop, sum(weight) as weight, round(stddev_pop(customer), 3) as spread, string_agg(distinct state, '/' order by state) as states from sales group by shop order by shop
+select count(*) as sales from sales where channel = 'WEB' collate utf8mb4_general_ci
+select distinct shop, regexp_substr(shop, '[0-9]+') as a, regexp_replace(shop, '[aeo]', '_') as b, json_quote(shop) as c, json_value('{"a": [1, 2]}', '$.a[last]') as d from turnover_day where regexp_like(shop, '^SHOP', 'i') order by shop
+with recursive numbers (n) as (select 1 union all select n + 1 from numbers where n < 5) select n, count(house) as stays from numbers left join stays on house = n group by n order by n
+select n, count(house) as stays from generate_series(1, 9, 2) as numbers (n) left join stays on nights = n group by n order by n
+select shop, measure(turnover.total) as total, measure(turnover.customers) as customers from measures_day group by shop order by shop
+select sale, price / 7 * 100 as share, sec_to_time(customer) as span from sales order by sale limit 10

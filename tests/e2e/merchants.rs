@@ -19,6 +19,18 @@ pub const SECRET: &str = "the secret of this test, long enough";
 /// Merchant `n` has the key `FIRST + n`, and a channel whose name has that number, too. No other number in an answer is so large.
 const FIRST: u64 = 7_700_000;
 const MERCHANTS: u64 = 100_000;
+/// All others refuse a merchant's token.
+const MERCHANTS_ROUTES: [&str; 9] = [
+    "/api/v1/query",
+    "/api/v1/queries",
+    "/api/v1/session",
+    "/api/v1/metrics-catalog",
+    "/api/v1/dashboards",
+    "/api/v1/dashboards/{name}",
+    "/api/v1/why",
+    "/livez",
+    "/readyz",
+];
 
 pub fn signed_with(secret: &str, header: &Value, claims: &Value) -> String {
     let message = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
@@ -127,7 +139,15 @@ fn none_of_100000_merchants_finds_a_row_a_name_or_a_count_of_another() {
         let get = |path: &str| running.client.send(Method::GET, path, &[("authorization", &bearer)], "");
         ask(&running, &token, &json!({ "sql": "select * from gmv_day where merchant_id = ?", "params": [own] }))
             .answer();
-        for path in ["/api/v1/session", "/api/v1/metrics-catalog", "/explore", "/login"] {
+        for path in ["/api/v1/dashboards/gmv?", "/api/v1/why?measure=gmv.gmv&"] {
+            let reply = get(&format!("{path}from=2026-11-22&to=2026-11-22"));
+            let (text, own_total) = (reply.body.to_string(), ["9.9", "19.8"][orders_of(own) as usize - 1]);
+            assert!(
+                text.contains(&format!("\"{own_total}")) && named_in(&text).all(|it| it == own),
+                "{path}: {reply:?}"
+            );
+        }
+        for path in ["/api/v1/session", "/api/v1/metrics-catalog", "/api/v1/dashboards", "/explore", "/login"] {
             let reply = get(path);
             assert!(reply.status == 200 && named_in(&reply.body.to_string()).all(|it| it == own), "{path}: {reply:?}");
         }
@@ -139,9 +159,7 @@ fn none_of_100000_merchants_finds_a_row_a_name_or_a_count_of_another() {
             "{queries}"
         );
         let paths = get("/openapi.json").body["paths"].as_object().expect("routes").clone();
-        let allowed =
-            ["/api/v1/query", "/api/v1/queries", "/api/v1/session", "/api/v1/metrics-catalog", "/livez", "/readyz"];
-        for (path, methods) in paths.iter().filter(|(path, _)| !allowed.contains(&path.as_str())) {
+        for (path, methods) in paths.iter().filter(|(path, _)| !MERCHANTS_ROUTES.contains(&path.as_str())) {
             for method in methods.as_object().expect("methods").keys() {
                 let method = method.to_uppercase().parse().expect("a method");
                 running

@@ -44,6 +44,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const GOAL_MS: i64 = 2_000;
 /// Results keep no earlier states. What is exact for less than this before a gap opens is seen only by luck.
 const LASTING_MS: i64 = 1_000;
+/// So many wrong histories are printed.
+const SHOWN: usize = 12;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
@@ -176,11 +178,12 @@ impl KnownAlerts {
             count(&|notice| notice["maybe_repeated"] == true),
             count(&|notice| notice["state"] == "unknown"),
         );
-        assert!(faults.is_empty() && told.is_empty(), "{:?}; about nobody's shops: {told:?}", faults.first());
         let slowest: BTreeMap<String, i64> = (delays.iter().filter(|(ms, _)| *ms > GOAL_MS * 3 / 4))
             .map(|(ms, known_ms)| (met(known_ms - 1_000, known_ms + ms), *ms))
             .collect();
         slowest.iter().for_each(|(faults, ms)| println!("  an alert took {ms} ms during {faults}"));
+        faults.iter().take(SHOWN).for_each(|fault| println!("  {fault}"));
+        assert!(faults.is_empty() && told.is_empty(), "see the alerts above; about nobody's shops: {told:?}");
         assert!(!is_timed || delay(1.0).0 <= GOAL_MS, "an alert was late");
     }
 }

@@ -111,6 +111,8 @@ class OrdersTopic:
 
     def close(self) -> None:
         self.admin.delete_topics([self.name])[self.name].result(TIMEOUT_S)
+        # Clients that outlive the broker print errors into the report.
+        del self.admin, self.live, self.held
 
     def truth(self, window: str) -> Results:
         groups: dict[tuple[int, int, str], list[Order]] = defaultdict(list)

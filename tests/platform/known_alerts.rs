@@ -178,6 +178,9 @@ impl KnownAlerts {
             count(&|notice| notice["maybe_repeated"] == true),
             count(&|notice| notice["state"] == "unknown"),
         );
+        // Alerts rightly stay silent meanwhile.
+        let unknown_ms = knowledge.iter().flat_map(|known| known.windows(2).map(|two| two[1].0 - two[0].0)).max();
+        println!("  a partition's results could not be known for up to {} ms", unknown_ms.unwrap_or(0));
         let slowest: BTreeMap<String, i64> = (delays.iter().filter(|(ms, _)| *ms > GOAL_MS * 3 / 4))
             .map(|(ms, known_ms)| (met(known_ms - 1_000, known_ms + ms), *ms))
             .collect();
@@ -262,7 +265,9 @@ fn judge(
         };
         let history: Vec<&Told> = told.iter().filter(is_about).collect();
         if history.iter().max_by_key(|it| it.at_ms).is_some_and(|it| it.fires) != states[0] {
-            return Err(format!("missed: at {at_ms} it is {}", states[0]));
+            let came = known.iter().map(|(came_ms, _)| *came_ms);
+            let chances = came.filter(|ms| (known_ms..next_ms.unwrap_or(ended_ms)).contains(ms)).count();
+            return Err(format!("missed: at {at_ms} it is {}, by {chances} answers from {known_ms} on", states[0]));
         }
         let before_ms = history.iter().filter(|it| it.fires != states[0]).map(|it| it.at_ms).max().unwrap_or(0);
         let first = history.iter().find(|it| it.fires == states[0] && it.at_ms > before_ms);

@@ -180,6 +180,8 @@ class Marketplace:
             joined = "select * from items join orders using (order_id)"
             self.database.unlogged(f"create table flat (primary key (order_id, line)) {joined}")
             config = config.replace(", inherited = true", "").replace("ITEMS", "flat")
+        if options.hot_days is not None:
+            config += f"[tiers.hot]\nkeep_days = {options.hot_days}\n"
         if options.plain:
             config = config.replace("metric = true", "")
         self.server = stack.enter_context(Server(options.binary, folder, config.replace("ITEMS", "items"), 300))
@@ -239,6 +241,7 @@ def main() -> None:
     parser.add_argument("--sellers", type=int, default=1_000, help="at most so many are asked, once for each view")
     parser.add_argument("--pause", type=float, default=0, help="seconds before each seller")
     parser.add_argument("--partitions", type=int, default=64)
+    parser.add_argument("--hot-days", type=int, help="[tiers.hot] keep_days; a large load leaves older days to cold")
     parser.add_argument("--flat", action="store_true", help="captures joined rows, for builds that cannot inherit")
     parser.add_argument("--plain", action="store_true", help="views without metric = true, for comparison")
     options = parser.parse_args()

@@ -50,7 +50,10 @@ impl Wanted<'_> {
             (KeyValue::Text(key), _, Some(texts)) => equal_rows(within, |row| texts.value(row).cmp(key)),
             _ => within.start..within.start,
         };
-        let (mut found, mut from) = (Vec::new(), 0);
+        // A small partition has years in one file, and other days must cost nothing.
+        let starts = &starts[..starts.partition_point(|start_us| calendar.day_of(*start_us) <= *self.days.end())];
+        let mut from = starts.partition_point(|start_us| calendar.day_of(*start_us) < *self.days.start());
+        let mut found = Vec::new();
         while let Some(start_us) = starts.get(from) {
             let day = calendar.day_of(*start_us);
             let end_us = calendar.day_start(day.saturating_add(1));
@@ -58,7 +61,6 @@ impl Wanted<'_> {
             let left_out = &self.left_out[self.left_out.partition_point(|place| place.0 < day)..];
             let left_out = &left_out[..left_out.partition_point(|place| place.0 == day)];
             match self.keys {
-                _ if !self.days.contains(&day) => {}
                 Some(keys) => {
                     let is_wanted = |key: &&Key| left_out.binary_search_by(|place| place.1.cmp(key)).is_err();
                     keys.iter().filter(is_wanted).for_each(|key| add(&mut found, block(from..end, key)));

@@ -2,7 +2,8 @@
 """Times one seller's 30 days by category, in one currency: by a metric view, and on the source with its indexes.
 
 Two marketplaces of Olist's shape run side by side, one with ten times the history. One client asks all four servers in
-turn over the MySQL protocol, each time for another seller. It fails if an answer differs from the source's.
+turn over the MySQL protocol, each time for another seller. It fails if an answer differs from the source's,
+or a goal is missed.
 """
 
 import argparse
@@ -26,6 +27,8 @@ from wire import Connection, RefusedError
 
 TODAY = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0, tzinfo=None)
 SINCE = TODAY - timedelta(days=30)
+# Times the source's, and times that of the shorter history.
+GOAL_TO_SOURCE, GOAL_TO_SHORTER = 1, 1.2
 CURRENCIES = {"BRL": 0.2, "USD": 1.0, "EUR": 1.1, "JPY": 0.007}
 SCHEMA = [
     "products (product_id varchar(45) primary key, category varchar(60))",
@@ -217,19 +220,23 @@ def spread(times: list[float]) -> str:
     return f"{tenths[4]:.3f} ms (p10 {tenths[0]:.3f}, p90 {tenths[8]:.3f}, mean {statistics.mean(times):.3f})"
 
 
-def measure(shops: list[Marketplace], view: str, sellers: list[str], pause: float) -> None:
+def measure(shops: list[Marketplace], view: str, sellers: list[str], pause: float) -> bool:
+    """Gives whether the goals are met."""
     times: dict[Marketplace, list[tuple[float, float]]] = {shop: [] for shop in shops}
     for seller in sellers:
         time.sleep(pause)
         for shop in random.sample(shops, len(shops)):
             times[shop].append(shop.times_ms(view, seller))
-    medians = []
+    medians, to_source = [], []
     for shop, pairs in times.items():
         own, source = [pair[0] for pair in pairs], [pair[1] for pair in pairs]
         medians.append(statistics.median(own))
         print(f"{view}, {shop.items} items: holdfast {spread(own)}, source {spread(source)}")
-        print(f"  holdfast / source: {medians[-1] / statistics.median(source):.2f} (goal: at most 1)")
-    print(f"{view}, ten times the history: {medians[1] / medians[0]:.2f} (goal: at most 1.2)", flush=True)
+        to_source.append(medians[-1] / statistics.median(source))
+        print(f"  holdfast / source: {to_source[-1]:.2f} (goal: at most {GOAL_TO_SOURCE})")
+    to_shorter = medians[1] / medians[0]
+    print(f"{view}, ten times the history: {to_shorter:.2f} (goal: at most {GOAL_TO_SHORTER})", flush=True)
+    return max(to_source) <= GOAL_TO_SOURCE and to_shorter <= GOAL_TO_SHORTER
 
 
 def main() -> None:
@@ -249,9 +256,10 @@ def main() -> None:
     sellers = rows.recent_sellers()[: options.sellers]
     with contextlib.ExitStack() as stack:
         shops = [Marketplace(stack, rows.with_history(times), options) for times in (1, 10)]
-        for view in RATE_DAYS:
-            measure(shops, view, sellers, options.pause)
+        are_met = [measure(shops, view, sellers, options.pause) for view in RATE_DAYS]
     print(f"all answers for {len(sellers)} sellers equal the source's")
+    if not all(are_met):
+        raise SystemExit("a goal is missed")
 
 
 if __name__ == "__main__":

@@ -60,8 +60,13 @@ impl MqHealth {
         }
     }
 
+    /// Gives whether that is a change. Only then are the batches woken: all that are in flight wait for it.
+    fn set_down(&self, is_down: bool) -> bool {
+        self.is_down.send_if_modified(|known| std::mem::replace(known, is_down) != is_down)
+    }
+
     fn mark_down(&self, partition: PartitionId, error: &TierError) {
-        if !self.is_down.send_replace(true) {
+        if self.set_down(true) {
             warn!(%partition, %error, "mq refuses captured batches");
         }
     }
@@ -237,7 +242,7 @@ impl Delivery {
         loop {
             match answer {
                 Some(Ok(offset)) => {
-                    if self.mq_health.is_down.send_replace(false) {
+                    if self.mq_health.set_down(false) {
                         info!("mq accepts captured batches again");
                     }
                     if let Some(turn) = self.turn {

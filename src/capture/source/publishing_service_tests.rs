@@ -81,6 +81,30 @@ async fn i7_batches_reach_mq_when_it_is_back_although_no_master_has_recorded_the
     publish_over_an_outage(false).await;
 }
 
+#[tokio::test]
+async fn an_acknowledgement_wakes_no_other_batch() {
+    let publisher = BatchPublisher::new(Arc::new(MemoryMq::new(1)), Arc::new(Settings::defaults()));
+    let delivery = async |from| {
+        let OutgoingBatch { partition, batch, changes, .. } = outgoing(from);
+        let (mq_health, backoff) = (publisher.mq_health.clone(), publisher.settings.retry());
+        Delivery { mq_health, backoff, partition, memory: publisher.reserve(&batch).await, batch, changes, turn: None }
+    };
+    let polls = Arc::new(AtomicUsize::new(0));
+    let counted = polls.clone();
+    let unanswered = std::future::poll_fn(move |_| {
+        counted.fetch_add(1, Ordering::Relaxed);
+        std::task::Poll::Pending
+    });
+    tokio::spawn(delivery(0).await.run(Some(unanswered.boxed())));
+    for from in 1..9 {
+        tokio::task::yield_now().await;
+        let next = delivery(from).await;
+        let published = next.try_mq();
+        assert!(next.run(published).await.is_some());
+    }
+    assert_eq!(polls.load(Ordering::Relaxed), 1);
+}
+
 /// Gates that accept everything.
 struct Willing;
 

@@ -24,6 +24,8 @@ pub struct BoardEntry {
     pub record: AlertRecord,
     /// Of the board, at its last change.
     version: u64,
+    /// The same, when it got its newest notice. Checks change a record all the time, and must not hold that notice back.
+    notices_version: u64,
     /// The board that this change came from, which need not hear of it.
     source: Option<BoardId>,
     /// With the gaps of this fingerprint, no check up to this one can be decided.
@@ -95,8 +97,9 @@ impl AlertBoard {
             for (scope, mut record) in records.into_iter().enumerate() {
                 record.outbox.retain(|_| rule.config.webhook.is_some());
                 self.version += 1;
-                let entry = BoardEntry { rule: rule.clone(), record, version: self.version, source: None, tried: None };
-                self.entries.insert((rule.fingerprint, scope), entry);
+                let (rule, version) = (rule.clone(), self.version);
+                let entry = BoardEntry { rule, record, version, notices_version: version, source: None, tried: None };
+                self.entries.insert((entry.rule.fingerprint, scope), entry);
             }
         }
     }
@@ -104,11 +107,15 @@ impl AlertBoard {
     /// Nothing happens if the alert was dropped or changed meanwhile.
     pub fn change(&mut self, id: RecordId, change: impl FnOnce(&mut BoardEntry)) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
-        let before = entry.record.rank();
+        let newest_notice = |entry: &BoardEntry| entry.record.outbox.last().map(Notice::identity);
+        let (rank, notice) = (entry.record.rank(), newest_notice(entry));
         change(entry);
-        if entry.record.rank() != before {
+        if entry.record.rank() != rank {
             self.version += 1;
             (entry.version, entry.source) = (self.version, None);
+        }
+        if newest_notice(entry) != notice {
+            entry.notices_version = self.version;
         }
     }
 
@@ -126,6 +133,7 @@ impl AlertBoard {
             if is_replaced || has_diverged {
                 self.version += 1;
                 (entry.version, entry.source, entry.tried) = (self.version, (!has_diverged).then_some(source), None);
+                entry.notices_version = self.version;
             }
         }
     }
@@ -154,7 +162,7 @@ impl AlertBoard {
     /// By webhook, the notices that were there at `version`, oldest first.
     pub fn outgoing(&self, version: u64) -> BTreeMap<&str, Vec<Outgoing<'_>>> {
         let mut waiting: Vec<_> =
-            self.entries().filter(|(_, it)| it.version <= version && !it.record.outbox.is_empty()).collect();
+            self.entries().filter(|(_, it)| it.notices_version <= version && !it.record.outbox.is_empty()).collect();
         waiting.sort_by_key(|(_, entry)| entry.record.outbox[0].made_ms);
         let mut outgoing: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (id, entry) in waiting {

@@ -11,6 +11,13 @@ use crate::text::rfc3339_ms;
 
 /// Decisions at one time, so that a backlog holds up no other alert.
 pub const MOST_READY: usize = 32;
+/// Checks of all alerts in one attempt. Results are read only after these are looked at, and may not stay exact for long.
+const MOST_CHECKS: usize = 4_096;
+
+/// How many checks each of so many alerts may decide in one attempt.
+pub fn checks_per_attempt(alerts: usize) -> usize {
+    (MOST_CHECKS / alerts).max(MOST_READY)
+}
 
 /// Why a check cannot be decided.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,13 +73,15 @@ impl Obstacle {
     }
 }
 
+/// `room`: at most so many checks are ready.
 pub fn choose<Q>(
     mut due: &[Check],
+    mut room: usize,
     mut look: impl FnMut(Check) -> Result<CheckCandidate<Q>, String>,
 ) -> ChosenChecks<Q> {
     let mut chosen = ChosenChecks { ready: Vec::new(), reason: None, passed: None };
     let mut last_coverage = None;
-    while let Some((&check, later)) = due.split_first() {
+    while let Some((&check, later)) = due.split_first().filter(|_| room > 0) {
         let mut passed = 0;
         match look(check) {
             Ok(CheckCandidate { obstacle: Some(Obstacle::Incomplete(reason)), .. }) => {
@@ -98,6 +107,7 @@ pub fn choose<Q>(
                     None if is_full => break,
                     None => chosen.ready.push((check..=check, query)),
                 }
+                room -= 1;
             }
         }
         (chosen.passed, due) = (Some(due[passed]), &later[passed..]);
@@ -113,7 +123,7 @@ mod tests {
     #[test]
     fn a_long_gap_costs_few_looks_and_holds_up_no_check_after_it() {
         let (due, mut looks): (Vec<Check>, _) = ((0..1_440).collect(), 0);
-        let chosen = choose(&due, |check| {
+        let chosen = choose(&due, MOST_READY, |check| {
             looks += 1;
             let window = check / 1_430;
             let coverage = Coverage { table: MetricTableId(1), first_us: window, last_us: window, selection: 0 };

@@ -7,16 +7,19 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use holdfast_model::codec;
 use holdfast_model::id::PartitionId;
 use holdfast_model::quality::Record;
 use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::instant;
 use holdfast_tiers::SinkQuery;
 use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::checks::{CheckCandidate, ChosenChecks, Obstacle, choose, ends_at, obstacle};
+use super::checks::{CheckCandidate, ChosenChecks, Obstacle, checks_per_attempt, choose, ends_at, obstacle};
 use super::exchange::RecordId;
 use super::record::Verdict;
 use super::replica::{DueChecks, Evaluated};
@@ -84,7 +87,7 @@ async fn evaluate_all(
     let lookups =
         join_all(due.iter().map(|due| service.lookups.latest(&prepared(&due.rule).plan, due.rule.plans.catalog())))
             .await;
-    let (empty, modes) = (plan.clone(), service.modes());
+    let (empty, modes, room) = (plan.clone(), service.modes(), checks_per_attempt(due.len()));
     let chosen = in_background(move || {
         let records = evidence.iter().map(|it| {
             let record = it.record.as_ref()?;
@@ -98,7 +101,7 @@ async fn evaluate_all(
             let gaps = gaps ^ u64::from(lookups.iter().any(|it| !it.as_ref().is_ok_and(|it| it.is_exact())));
             let tried = tried.filter(|(known, last)| *known == gaps && *last >= checks[0]).map(|(_, last)| last);
             let untried = &checks[checks.partition_point(|check| tried.is_some_and(|last| *check <= last))..];
-            let ChosenChecks { ready, reason, passed } = choose(untried, |check| {
+            let ChosenChecks { ready, reason, passed } = choose(untried, room, |check| {
                 let (query, until_ms) = query_at(&rule, check, lookups.clone()).map_err(|error| error.to_string())?;
                 let read = empty.reads_of(&query);
                 let quality =
@@ -127,10 +130,15 @@ async fn evaluate_all(
             }
         }
     }
-    Ok((evaluated, pause))
+    let has_backlog = evaluated.iter().any(|it| it.decided_checks() == room);
+    Ok((evaluated, if has_backlog { Duration::ZERO } else { pause }))
 }
 
 impl Evaluated {
+    fn decided_checks(&self) -> usize {
+        self.verdicts.iter().map(|verdict| verdict.checks.clone().count()).sum()
+    }
+
     /// With the verdicts of its ready checks, and why the others have none.
     fn with(self, (verdicts, failure): (Vec<Verdict>, Option<String>)) -> Self {
         Self { verdicts, tried: self.tried.filter(|_| failure.is_none()), reason: failure.or(self.reason), ..self }
@@ -176,19 +184,36 @@ pub async fn best_record(
     partition: PartitionId,
     until_ms: i64,
 ) -> PartitionEvidence {
-    let (table, patience) = (rule.table.id, service.settings().state_patience.duration());
+    let (table, settings) = (rule.table.id, service.settings());
     let record = async |origin| {
         let since = if origin == BlockOrigin::State { 0 } else { (service.table_since)(table) };
-        let read = timeout(patience, service.reader.read_origin(origin, partition, SinkQuery::record_only(table)));
-        read.await.ok()?.ok()?.record.filter(|record| record.version.epoch >= since)
+        let read = service.reader.read_origin(origin, partition, SinkQuery::record_only(table)).await;
+        read.ok()?.record.filter(|record| record.version.epoch >= since)
     };
-    let mut best: Option<Arc<Record>> = record(BlockOrigin::Cache).await;
+    let mut best = timeout(settings.state_patience.duration(), record(BlockOrigin::Cache)).await.ok().flatten();
     if best.as_ref().is_none_or(|record| service.now_ms() - record.as_of_ms > STALE_MS) {
-        let (hot, state) = futures::join!(record(BlockOrigin::Hot), record(BlockOrigin::State));
         // A sink may still be exact where the owner has a gap by now. One that stands still must not hold up later checks.
         let least_ms = (until_ms - 1).max(service.now_ms() - 2 * STALE_MS);
         let rank = |record: &Arc<Record>| (record.as_of_ms >= least_ms && record.is_complete(), record.as_of_ms);
-        best = [state, hot, best].into_iter().flatten().max_by_key(rank);
+        let ask = async |origin| (origin, record(origin).await);
+        let (began, mut asked) =
+            (instant(), FuturesUnordered::from_iter([BlockOrigin::Hot, BlockOrigin::State].map(ask)));
+        loop {
+            // As for a query. Otherwise a busy owner would leave alerts unknown while queries are exact.
+            let limit = if best.is_some() {
+                settings.state_patience
+            } else {
+                settings.state_deadline.max(settings.state_patience)
+            };
+            let left = limit.duration().saturating_sub(began.elapsed());
+            let Ok(Some((origin, found))) = timeout(left, asked.next()).await else { break };
+            // Hot has nothing newer than the owner, and may hang.
+            let is_final = origin == BlockOrigin::State && found.as_ref().is_some_and(|it| it.is_complete());
+            best = [found, best].into_iter().flatten().max_by_key(rank);
+            if is_final {
+                break;
+            }
+        }
     }
     let caveat = best.is_none().then(|| "neither the cache, hot nor the partition's owner has them".into());
     PartitionEvidence { partition, served_by: None, record: best, caveat }

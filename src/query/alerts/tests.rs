@@ -10,16 +10,19 @@ use holdfast_model::alert::AlertConfig;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::quality::{Missing, Record};
 use holdfast_model::task::NodeName;
+use holdfast_model::token::RowPlace;
 use holdfast_model::units::Millis;
 use holdfast_model::webhook::WebhookFormat;
 use holdfast_model::webhook::refusal::{RefusalKind, WebhookRefusal};
 use holdfast_runtime::backoff::Backoff;
 use holdfast_runtime::locks::lock;
+use holdfast_tiers::{OwnerReads, SinkQuery, SinkRead, TierFuture};
 use serde_json::Value;
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::alerts_service::{AlertCluster, AlertDeps, Alerts};
+use super::evaluation_service::best_record;
 use super::exchange::AlertExchange;
 use super::rule::AlertRule;
 use crate::fixture::{NOW_MS, PARTITIONS, Row, World, record, row};
@@ -411,6 +414,59 @@ async fn a_sink_that_is_still_exact_decides_a_check_though_a_newer_record_has_a_
         shop.world.emit(&*shop.world.hot, partition, 0, &rows, Some(newer.clone())).await;
     }
     assert_eq!(shop.pass(1_000).await, ["firing 1 11"]);
+}
+
+#[actix_web::test]
+async fn an_owner_that_is_slow_is_awaited_if_no_sink_has_a_record() {
+    struct SlowOwner;
+    impl OwnerReads for SlowOwner {
+        fn read(&self, _: PartitionId, _: SinkQuery, _: Option<RowPlace>) -> TierFuture<'_, SinkRead> {
+            let read = SinkRead { record: Some(record(1, NOW_MS).into()), ..SinkRead::default() };
+            tokio::time::sleep(Duration::from_millis(20)).map(|()| Ok(read)).boxed()
+        }
+    }
+    let world = World::with_owners(Arc::new(SlowOwner), |settings| {
+        (settings.state_patience, settings.state_deadline) = (Millis(1), Millis(60_000));
+    });
+    let rule = AlertRule::new(&alert(BIG_DAY, 1_000), &world.service.plans(), PARTITIONS).expect("a valid alert");
+    let found = best_record(&world.service, &rule, PartitionId(0), NOW_MS).await;
+    assert_eq!(found.record.map(|it| it.as_of_ms), Some(NOW_MS));
+}
+
+#[actix_web::test]
+async fn a_notice_is_sent_though_further_checks_are_decided_during_each_exchange() {
+    let mut shop = Shop::new(alert(BIG_DAY, 1_000)).await;
+    let node = lock(&shop.network.nodes)["a"].clone();
+    let mut sent = Vec::new();
+    for _ in 0..2 {
+        shop.world.clock.advance(1_000);
+        shop.publish(&[row(9, 1, "web", 5, 1)], shop.world.clock.now_ms(), &[]).await;
+        let version = node.exchange().await;
+        for (group, due) in node.due_checks(|_| true) {
+            node.evaluate(group, due).await;
+        }
+        sent.push(node.deliveries(version, 9).len());
+    }
+    assert_eq!(sent, [0, 1], "it waits for one exchange, and no longer");
+}
+
+#[actix_web::test]
+async fn after_a_long_outage_many_alerts_read_the_results_before_they_look_at_all_their_checks() {
+    let query = BIG_DAY.replace("where", "where merchant_id = 1 and");
+    let mut shop = Shop::new(alert(&query, 1_000)).await;
+    let named = |number: usize| AlertConfig { name: format!("it-{number}"), ..alert(&query, 1_000) };
+    *lock(&shop.network.alerts) = (0..64).map(named).collect();
+    shop.pass_with(&[], 2_000).await;
+    shop.world.clock.advance(300_000);
+    shop.publish(&[row(9, 1, "web", 5, 1)], shop.world.clock.now_ms(), &[]).await;
+    let (node, mut attempts) = (lock(&shop.network.nodes)["a"].clone(), Vec::new());
+    while let Some((group, due)) = node.due_checks(|_| true).pop_first() {
+        let pause = node.evaluate(group, due).await;
+        let waiting: usize = lock(&node.replica).board().entries().map(|(_, it)| it.record.outbox.len()).sum();
+        attempts.push((waiting, pause.is_zero()));
+        assert!(attempts.len() < 9, "{attempts:?}");
+    }
+    assert_eq!(attempts, [(64, true), (64, true), (64, true), (64, true), (64, false)]);
 }
 
 #[actix_web::test]

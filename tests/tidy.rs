@@ -413,7 +413,7 @@ fn nothing_names_the_machine_it_was_written_on() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files: Vec<PathBuf> =
         ["README.md", "cluster.toml", "Cargo.toml", "deny.toml", "pyproject.toml"].map(|name| root.join(name)).into();
-    for folder in ["src", "tests", "docs", "examples", "scripts", ".ci"].map(|name| root.join(name)) {
+    for folder in ["src", "tests", "docs", "examples", "scripts", "bench", ".ci"].map(|name| root.join(name)) {
         if folder.is_dir() {
             collect_all(&folder, &mut files);
         }

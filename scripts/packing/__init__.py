@@ -1,1 +1,1 @@
-"""Modules of scripts/package, scripts/check-package and scripts/check-examples."""
+"""The parts of scripts/package."""

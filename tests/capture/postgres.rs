@@ -1,9 +1,9 @@
-//! PostgreSQL's traps, through the binary. The cases are in `scripts/postgres`.
+//! PostgreSQL's traps, through the binary. The cases are in `tests/checks/postgres`.
 
 use crate::generators::passes_on_postgres;
 
 fn traps_pass(kind: &str, names: &[&str]) {
-    passes_on_postgres(kind, "scripts/postgres/traps.py", names, " passed, 0 failed");
+    passes_on_postgres(kind, "postgres.traps", names, " passed, 0 failed");
 }
 
 #[test]

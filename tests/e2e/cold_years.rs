@@ -1,17 +1,17 @@
 //! 400 days of orders and visits, asked of cold in each store that can hold it. DuckDB confirms every value.
 //!
-//! Invariant: `cold_years.py` makes rows, questions and the comparison; it can be run against any server.
+//! Invariant: `tests/checks/cold_years.py` makes rows, questions and the comparison; it can be run against any server.
 
 use std::fmt::Write;
 use std::ops::Range;
-use std::process::Command;
 use std::time::Duration;
 
 use crate::client::{CSV, now_ms};
-use crate::flights::{prepared, script};
+use crate::flights::prepared;
 use crate::history;
 use crate::sandbox::{Sandbox, run_bounded};
 use crate::services::eventually;
+use crate::services::python;
 use crate::services::scripted::Scripted;
 
 const CONFIG: &str = r#"
@@ -64,9 +64,7 @@ fn assert_equal_answers(tier: impl FnOnce() -> Option<(Vec<Scripted>, String)>) 
     std::fs::write(sandbox.path("holdfast.toml"), format!("{tier}\n{CONFIG}")).expect("the config can be written");
     let folder = prepared();
     let _running = sandbox.start();
-    let mut compare = Command::new(format!("{folder}/python/bin/python"));
-    compare.env("PYTHONPATH", script("flights")).env("PYTHONDONTWRITEBYTECODE", "1");
-    compare.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/cold_years.py"));
+    let mut compare = python::check_with(format!("{folder}/python/bin/python"), "cold_years");
     compare.args(["--server", &sandbox.url()]);
     let finished = run_bounded(compare, Duration::from_secs(300));
     let stdout = String::from_utf8_lossy(&finished.output.stdout).into_owned();

@@ -1,10 +1,10 @@
 //! Dashboards, measures and explanations.
 //!
-//! Invariant: `scripts/dashboards/arithmetic.py` makes the shop and the comparisons.
+//! Invariant: `tests/checks/dashboards/arithmetic.py` makes the shop and the comparisons.
 
 use crate::sql::check_script;
 
 #[test]
 fn every_tile_measure_and_explanation_equals_the_arithmetic_of_a_generated_marketplace() {
-    check_script("dashboards/arithmetic.py", &[]);
+    check_script("dashboards.arithmetic", &[]);
 }

@@ -1,6 +1,6 @@
 //! Real data: 336,776 flights, and generated queries whose every value DuckDB confirms.
 //!
-//! Invariant: `scripts/flights/compare.py` makes the comparison; it can be run against any server.
+//! Invariant: `tests/checks/flights/compare.py` makes the comparison; it can be run against any server.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,17 +8,18 @@ use std::time::{Duration, Instant};
 
 use crate::client::now_ms;
 use crate::sandbox::{Sandbox, holdfast, run_bounded};
+use crate::services::python;
 
 const FLIGHTS: i64 = 336_776;
 const CANCELLED: i64 = 8_255;
-
-pub fn script(name: &str) -> String {
-    format!("{}/scripts/{name}", env!("CARGO_MANIFEST_DIR"))
-}
+const CONFIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/checks/flights/flights.toml");
 
 /// Prepares the data with `scripts/sample-flights`, and returns its folder. Panics with the script's message.
 pub fn prepared() -> String {
-    let output = Command::new(script("sample-flights")).stderr(Stdio::inherit()).output().expect("bash runs");
+    let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/sample-flights"))
+        .stderr(Stdio::inherit())
+        .output()
+        .expect("bash runs");
     assert!(output.status.success(), "scripts/sample-flights could not prepare the flights: see its message above");
     String::from_utf8(output.stdout).expect("a path").trim().to_owned()
 }
@@ -26,7 +27,7 @@ pub fn prepared() -> String {
 #[test]
 fn real_flights_are_answered_as_an_independent_engine_answers_them() {
     let folder = prepared();
-    let config = std::fs::read_to_string(script("flights/flights.toml")).expect("the config of the flights");
+    let config = std::fs::read_to_string(CONFIG).expect("the config of the flights");
     let sandbox = Sandbox::new(&config);
     let running = sandbox.start();
     let started = Instant::now();
@@ -42,8 +43,8 @@ fn real_flights_are_answered_as_an_independent_engine_answers_them() {
     assert_eq!(settled("select sum(flights) from arrivals_hour"), FLIGHTS - CANCELLED);
     println!("{FLIGHTS} flights into two tables in {ingested:?}, exact after {:?}", started.elapsed());
 
-    let mut compare = Command::new(format!("{folder}/python/bin/python"));
-    compare.args([&script("flights/compare.py"), "--folder", &folder, "--server", &sandbox.url()]);
+    let mut compare = python::check_with(format!("{folder}/python/bin/python"), "flights.compare");
+    compare.args(["--folder", &folder, "--server", &sandbox.url()]);
     let finished = run_bounded(compare, Duration::from_secs(900));
     let stdout = String::from_utf8_lossy(&finished.output.stdout).into_owned();
     assert!(finished.output.status.success(), "{stdout}\n{}", finished.stderr());
@@ -54,6 +55,6 @@ fn real_flights_are_answered_as_an_independent_engine_answers_them() {
 
 #[test]
 fn the_flights_config_is_valid() {
-    let finished = holdfast(&["config", "check", "--config", &script("flights/flights.toml")], Path::new("/"));
+    let finished = holdfast(&["config", "check", "--config", CONFIG], Path::new("/"));
     assert_eq!(finished.code(), 0, "{}", finished.stderr());
 }

@@ -2,15 +2,14 @@
 //!
 //! Invariant: the expected numbers are those of the database's own join.
 
-use std::process::Command;
 use std::time::Duration;
 
 use crate::captured_shop::{CapturedShop, LONG};
 use crate::erasure::{ERASED, KEPT, files_with};
-use crate::flights::script;
 use crate::sandbox::{BINARY, Sandbox, run_bounded};
 use crate::services::database::Kind;
 use crate::services::eventually;
+use crate::services::python;
 
 const ITEMS: &str = r#"
 [[table]]
@@ -51,10 +50,8 @@ fn agrees(shop: &CapturedShop, table: &str, condition: &str) {
 
 #[test]
 fn consistent_answers_over_three_levels_equal_the_database_at_a_commit_through_failures_and_all_converge() {
-    let (sandbox, mut check) = (Sandbox::new(""), Command::new("python3"));
-    check
-        .args(["-B", &script("sources/joins.py"), BINARY, "--seeds", "6", "--jobs", "2"])
-        .env("TMPDIR", sandbox.path(""));
+    let (sandbox, mut check) = (Sandbox::new(""), python::check("sources.joins"));
+    check.args([BINARY, "--seeds", "6", "--jobs", "2"]).env("TMPDIR", sandbox.path(""));
     let finished = run_bounded(check, Duration::from_secs(900));
     assert_eq!(finished.code(), 0, "{}{}", String::from_utf8_lossy(&finished.output.stdout), finished.stderr());
 }

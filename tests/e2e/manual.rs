@@ -2,16 +2,15 @@
 //!
 //! Invariant: each one is run, or says why it is not.
 
-use std::process::Command;
 use std::time::Duration;
 
-use crate::flights::script;
 use crate::sandbox::{BINARY, run_bounded};
+use crate::services::python;
 
 #[test]
 fn the_examples_of_the_manual_do_what_it_shows() {
-    let mut check = Command::new("python3");
-    check.args(["-B", &script("manual/check.py"), BINARY]);
+    let mut check = python::check("manual.check");
+    check.arg(BINARY);
     let finished = run_bounded(check, Duration::from_secs(900));
     assert_eq!(finished.code(), 0, "{}{}", String::from_utf8_lossy(&finished.output.stdout), finished.stderr());
 }

@@ -1,23 +1,22 @@
 //! Quick seeded runs of the checks of SQL.
 //!
-//! Invariant: `scripts/sql` makes the queries and the comparisons; for more of them, run those scripts by themselves.
+//! Invariant: `tests/checks/sql` makes the queries and the comparisons; for more of them, run those scripts by themselves.
 
-use std::process::Command;
 use std::time::Duration;
 
-use crate::flights::script;
 use crate::sandbox::{BINARY, Sandbox, run_bounded};
 use crate::services::database::Kind;
+use crate::services::python;
 
 fn check(name: &str, arguments: &[&str]) {
-    check_script(&format!("sql/{name}.py"), arguments);
+    check_script(&format!("sql.{name}"), arguments);
 }
 
-/// `path`: within `scripts`. Its first argument is the binary.
-pub fn check_script(path: &str, arguments: &[&str]) {
+/// The module's first argument is the binary.
+pub fn check_script(module: &str, arguments: &[&str]) {
     let sandbox = Sandbox::new("");
-    let mut check = Command::new("python3");
-    check.args(["-B", &script(path), BINARY]).args(arguments).env("TMPDIR", sandbox.path(""));
+    let mut check = python::check(module);
+    check.arg(BINARY).args(arguments).env("TMPDIR", sandbox.path(""));
     let finished = run_bounded(check, Duration::from_secs(900));
     assert_eq!(finished.code(), 0, "{}{}", String::from_utf8_lossy(&finished.output.stdout), finished.stderr());
 }

@@ -186,7 +186,7 @@ fn the_status_page_shows_alerts_and_how_many_cold_queries_would_survive() {
     assert_clean(&browser, &shop.url);
 }
 
-/// Prints how long after the page its chart is there; see `scripts/chart-time`.
+/// Prints how long after the page its chart is there. `HOLDFAST_PAGE_LOADS=21` makes a benchmark of it.
 #[test]
 fn a_chart_is_drawn_at_each_load_of_the_demo() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -7,7 +7,7 @@ use crate::workload::{Random, Shop};
 
 type Act = fn(&mut Platform);
 
-/// How long the shop writes and processes are killed; `scripts/exact-on-services` runs longer.
+/// How long the shop writes and processes are killed; `tests/checks/exact-on-services` runs longer.
 fn seconds() -> u64 {
     std::env::var("HOLDFAST_EXACT_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(15)
 }

@@ -10,6 +10,7 @@ pub mod address;
 pub mod database;
 pub mod kafka;
 pub mod mariadb;
+pub mod python;
 pub mod receivers;
 pub mod redis;
 pub mod scripted;

@@ -101,9 +101,19 @@ fn every_path_that_is_named_exists() {
     for page in pages() {
         let text = format!("{}\n{}", page.prose, page.shell.join("\n"));
         let words = text.split(|c: char| c.is_whitespace() || "`()[]|,;\"'".contains(c));
-        for word in words.filter(|word| ["scripts/", "tests/", "src/"].iter().any(|start| word.starts_with(start))) {
+        for word in
+            words.filter(|word| ["scripts/", "tests/", "bench/", "src/"].iter().any(|start| word.starts_with(start)))
+        {
             if !root().join(word.trim_end_matches(['.', ':'])).exists() {
                 complaints.push(format!("{}: there is no {word}", page.path.display()));
+            }
+        }
+        for rest in text.split("python3 -m ").skip(1) {
+            let module = rest.split(|c: char| c.is_whitespace() || c == '`').next().unwrap_or(rest);
+            let path = root().join(module.replace('.', "/"));
+            let is_ours = module.starts_with("tests.") || module.starts_with("bench.");
+            if is_ours && !path.with_extension("py").is_file() && !path.join("__main__.py").is_file() {
+                complaints.push(format!("{}: there is no module {module}", page.path.display()));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What real servers do is tested by `scripts/postgres`. These are the cases that they cannot be made to show at will.
+//! What real servers do is tested by `tests/checks/postgres`. These are the cases that they cannot be made to show at will.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

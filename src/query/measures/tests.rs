@@ -1,4 +1,4 @@
-//! What is refused, and what a measure is taken for. Values are compared in scripts/dashboards/arithmetic.py.
+//! What is refused, and what a measure is taken for. Values are compared in tests/checks/dashboards/arithmetic.py.
 
 use holdfast_model::definition_set::DefinitionSet;
 use holdfast_model::window::Calendar;

@@ -1,4 +1,4 @@
-//! What comparisons with another engine cannot show: errors, quality, reads and limits. Values are compared in scripts/sql.
+//! What comparisons with another engine cannot show: errors, quality, reads and limits. Values are compared in tests/checks/sql.
 
 use std::sync::Arc;
 

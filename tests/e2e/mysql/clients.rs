@@ -15,7 +15,7 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 static CLIENTS: LazyLock<PathBuf> = LazyLock::new(|| {
     let installed =
-        run_bounded(Command::new(Path::new(ROOT).join("scripts/mysql-clients")), Duration::from_secs(1_200));
+        run_bounded(Command::new(Path::new(ROOT).join("tests/e2e/mysql/install-clients")), Duration::from_secs(1_200));
     assert_eq!(installed.code(), 0, "{}", installed.stderr());
     String::from_utf8_lossy(&installed.output.stdout).trim().into()
 });

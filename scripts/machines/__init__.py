@@ -1,1 +1,0 @@
-"""Three machines and a bucket, for machine-loss and bench-bucket."""

@@ -1,0 +1,1 @@
+"""Dashboards against independent arithmetic, databases and a browser."""

@@ -1,0 +1,1 @@
+"""Random migrations of captured tables."""

@@ -1,0 +1,1 @@
+"""Real flights, with answers that DuckDB confirms."""

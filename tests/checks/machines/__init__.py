@@ -1,0 +1,1 @@
+"""Three machines and a bucket."""

@@ -1,0 +1,1 @@
+"""What the checks of packages and examples share."""

@@ -1,0 +1,1 @@
+"""What PostgreSQL can do to a reader of its log."""

@@ -1,0 +1,205 @@
+"""Values and names reach holdfast as texts, in two ways: by `copy`, and in the log. Both have to give the same."""
+
+from decimal import Decimal
+
+from tests.checks.harness import Json
+from tests.checks.postgres.captured_shop import COLUMNS, PARTITIONED, PLAIN, QUERIES, TABLE, Shop, case, full, require
+
+UUID = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
+TEXTS = ["", " ", "\\N", "\\.", "NULL", "a\tb\nc\r\\d\b\f\v\x01", "'\",", "🍕é网 "]
+# The type in PostgreSQL, the one in holdfast, and for each input the answer.
+TYPES: list[tuple[str, str, Json]] = [
+    ("smallint", "int", {"-32768": -32768, "32767": 32767}),
+    ("int", "decimal(12,2)", {"-2147483648": Decimal(-(2**31))}),
+    ("bigint", "int", {str(it): it for it in (-(2**63), 2**63 - 1)}),
+    ("numeric(28,4)", "decimal(28,4)", {it: Decimal(it) for it in ("9" * 24 + ".9999", "-0.0001", "0")}),
+    ("numeric", "decimal(12,2)", {it: Decimal(it) for it in ("1.5", "1e9", "-0.10" + "0" * 60)}),
+    ("numeric(3,-2)", "decimal(12,2)", {"12345": Decimal(12300)}),
+    ("real", "double", {"0.5": 0.5, "-16777216": -16777216.0}),
+    ("float8", "double", {repr(it): it for it in (0.1 + 0.2, 5e-324, 1.7976931348623157e308, -0.0)}),
+    ("bool", "bool", {"yes": True, "no": False}),
+    ("text", "text", {it: it for it in TEXTS}),
+    ("varchar(5)", "text", {"a  ": "a  "}),
+    ("char(5)", "text", {" a": " a", "": "", "a\t": "a\t"}),
+    ("uuid", "text", {UUID.upper(): UUID}),
+    ("mood", "text", {"so so": "so so", "🍕": "🍕"}),
+    ("json", "text", {'{"a" :\n"\\n"}': '{"a" :\n"\\n"}'}),
+    ("jsonb", "text", {'{"b":1,"a":null}': '{"a": null, "b": 1}'}),
+    ("net_price", "decimal(12,2)", {"1.25": Decimal("1.25")}),
+    ("date", "date", {it: it for it in ("0001-01-01", "1969-12-31", "2024-02-29", "9999-12-31")}),
+    ("timestamp", "timestamp", {it: f"{it}Z" for it in ("1969-12-31T23:59:59.999999", "2026-03-04T05:06:07")}),
+    (
+        "timestamptz",
+        "timestamp",
+        {"2026-03-04 05:06+05:45": "2026-03-03T23:21:00Z", "1850-01-01Z": "1850-01-01T00:00:00Z"},
+    ),
+]
+OWN_TYPES = "create type mood as enum ('so so', '🍕'); create domain price numeric(8,2); create domain net_price price"
+ODD_SETTINGS = [
+    "datestyle = 'SQL, DMY'",
+    "timezone = 'Asia/Shanghai'",
+    "extra_float_digits = -5",
+    "client_encoding = 'LATIN1'",
+    "standard_conforming_strings = off",
+    "quote_all_identifiers = on",
+    "search_path = ''",
+    "statement_timeout = 1",
+    "lock_timeout = 1",
+    "idle_session_timeout = 2000",
+    "idle_in_transaction_session_timeout = 1",
+    "default_transaction_isolation = serializable",
+    "default_transaction_read_only = on",
+    "jit_above_cost = 0",
+]
+
+
+def every_type_is_read(shop: Shop) -> None:
+    inputs = [(f"c{at}", *value) for at, (_, _, values) in enumerate(TYPES) for value in values.items()]
+
+    def insert(first: int) -> None:
+        statement = "insert into orders (id, shop, amount, {}) values ({}, 1, 1, $${}$$);"
+        shop.run("".join(statement.format(name, key, text) for key, (name, text, _) in enumerate(inputs, first)))
+
+    shop.run(OWN_TYPES, *(f"alter table orders add c{at} {it[0]}" for at, it in enumerate(TYPES)))
+    shop.columns |= {f"c{at}": it[1] for at, it in enumerate(TYPES)}
+    insert(1000)
+    shop.start()
+    with shop.without_reread():
+        insert(2000)
+        shop.run("update orders set amount = 2")
+    rows = shop.holdfast.exact(f"select {', '.join(shop.columns)} from orders where id >= 1000 order by id", 0.1)
+    for row, (name, text, expected) in zip(rows, inputs * 2, strict=True):
+        got = row[list(shop.columns).index(name)]
+        require(got is not None and type(expected)(got) == expected, f"{text!r} is {got!r} in row {row[0]}")
+    shop.holdfast.command("verify")
+
+
+case()(every_type_is_read)
+
+
+@case(synchronous_commit="off")
+def the_settings_of_the_role_change_no_value(shop: Shop) -> None:
+    newer = ["transaction_timeout = 2000"] if shop.db.version >= 17 else []
+    shop.run(*(f"alter role holdfast set {setting}" for setting in ODD_SETTINGS + newer))
+    every_type_is_read(shop)
+
+
+@case()
+def settings_that_are_reloaded_change_no_value(shop: Shop) -> None:
+    shop.start()
+    with shop.without_reread():
+        shop.db.configure(datestyle="German", timezone="Asia/Kathmandu")
+    shop.holdfast.command("verify")
+
+
+def unreadable(kind: str, captured_as: str, *texts: str) -> None:
+    """The first comes by the snapshot, and all by the log."""
+
+    @case(PLAIN + f"alter table orders add odd {kind}", f"a {kind} that does not fit is missing until it is repaired")
+    def steps(shop: Shop) -> None:
+        def is_missing_until_repaired() -> None:
+            others = "select id from orders order by id"
+            shop.holdfast.until("the other rows", lambda: shop.holdfast.query(others)["rows"] == [[2], [3]])
+            shop.holdfast.until("the gap", lambda: not any(shop.ask(query)["quality"]["exact"] for query in QUERIES))
+            shop.run("update orders set odd = null")
+            shop.agrees()
+
+        shop.columns["odd"] = captured_as
+        shop.run(f"update orders set odd = '{texts[0]}' where id = 1")
+        shop.launch()
+        is_missing_until_repaired()
+        for text in texts:
+            shop.run(f"update orders set odd = '{text}' where id = 1")
+            is_missing_until_repaired()
+
+
+unreadable("numeric", "decimal(12,2)", "0.125", "NaN", "-Infinity", "1e10", "1e100")
+unreadable("float8", "double", "NaN", "Infinity")
+unreadable("timestamptz", "timestamp", "2026-01-01 BC", "infinity", "294276-01-01")
+unreadable("date", "date", "2026-01-01 BC", "-infinity", "5874897-01-01")
+
+
+def encoded(encoding: str) -> None:
+    @case("", f"{encoding} is read and a stray byte in another column stops nothing")
+    def steps(shop: Shop) -> None:
+        shop.db.sql(f"create database other encoding '{encoding}' template template0")
+        shop.db.root = shop.db.session("other")
+        shop.connect_to(shop.db.port, "other")
+        shop.run(PLAIN + "grant select on orders to holdfast; update orders set status = 'payé €'")
+        shop.start()
+        shop.run(r"insert into orders (id, shop, note) values (1000, 1, E'\x81')")
+
+
+encoded("WIN1252")
+encoded("SQL_ASCII")
+
+
+@case(TABLE)
+def names_may_need_quotes(shop: Shop) -> None:
+    name = '"Or""der\'s \\ 网"'
+    shop.table = shop.truth = f'"My.Shop".{name}'
+    shop.run(f'create schema "My.Shop"; alter table orders rename to {name}; alter table {name} set schema "My.Shop"')
+    shop.run(f'alter table {shop.table} rename at to "At"')
+    shop.source |= {"tables": ["`My.Shop`.`Or\"der's \\ 网`"], "publication": 'Shop\'s, "all"'}
+    shop.is_repaired_by_advice()
+    shop.start()
+
+
+@case(PLAIN + 'create table "Orders" as table orders; alter table orders add "Amount" numeric default 7')
+def names_that_differ_in_case_are_told_apart(shop: Shop) -> None:
+    shop.run(full('"Orders"'), 'alter publication holdfast add table "Orders"')
+    shop.start()
+    shop.run('update "Orders" set amount = 1')
+
+
+@case(TABLE + full("orders") + "create publication holdfast for all tables")
+def a_pattern_follows_tables_that_come_and_go(shop: Shop) -> None:
+    shop.source["tables"] = ["public.orders%", "!public.%_backup"]
+    shop.run("create table orders_backup as table orders")
+    shop.start()
+    shop.truth = "(table orders union all table ordersxbackup) all_orders"
+    shop.run(
+        f"create table ordersxbackup ({COLUMNS}); {full('ordersxbackup')}"
+        "insert into ordersxbackup values (4, 3, 'new', 4)"
+    )
+    shop.agrees()
+    shop.truth = "orders"
+    shop.run("alter table ordersxbackup rename to orders_2_backup")
+
+
+@case(PARTITIONED)
+def a_pattern_that_matches_a_table_and_its_partitions_counts_rows_once(shop: Shop) -> None:
+    shop.source["tables"] = ["public.orders%"]
+    shop.start()
+
+
+@case(PARTITIONED)
+def one_partition_is_captured_by_the_publication_of_its_parent(shop: Shop) -> None:
+    shop.source["tables"], shop.truth = ["public.orders_2"], "orders_2"
+    shop.start()
+    shop.run(
+        """alter table orders detach partition orders_2; update orders_2 set amount = 1;
+        alter table orders attach partition orders_2 for values in (2)"""
+    )
+
+
+@case()
+def a_value_above_the_limit_stops_the_source_until_it_is_raised(shop: Shop) -> None:
+    shop.capture["packet_bytes"] = "1MiB"
+    shop.start()
+    shop.run("insert into orders (id, shop, note) values (1000, 1, repeat('x', 2 << 20))")
+    shop.reports("packet_bytes")
+    with shop.killed():
+        del shop.capture["packet_bytes"]
+
+
+@case(PARTITIONED + "update orders set at = now() - interval '30 days'; create table archive (like orders)")
+def an_old_row_that_moves_to_another_partition_is_not_archived(shop: Shop) -> None:
+    shop.table_keys, shop.truth = "archived_after_days = 20", "(table orders union all table archive) as both_tables"
+    shop.start()
+    shop.run(
+        "update orders set shop = 2 where id = 1",
+        """with purged as (delete from orders where id = 2 returning *) insert into archive table purged;
+        insert into orders values (4, 2, 'new', 4)""",
+        "update orders set shop = 1 where id in (3, 4)",
+    )

@@ -1,0 +1,1 @@
+"""Capture from real databases and connectors."""

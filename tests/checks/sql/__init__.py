@@ -1,0 +1,1 @@
+"""SQL against independent engines."""

@@ -68,6 +68,7 @@ fn private_words_do_not_come_back() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files: Vec<PathBuf> = ["README.md", "cluster.toml", "Cargo.toml"].map(|name| root.join(name)).into();
     ["src", "tests", "docs"].iter().for_each(|folder| collect_all(&root.join(folder), &mut files));
+    let retired = BTreeMap::from(RETIRED);
     let mut complaints = Vec::new();
     // These rules name the words, and what releases wrote stays as it is.
     let is_ours =
@@ -75,7 +76,7 @@ fn private_words_do_not_come_back() {
     for file in files.into_iter().filter(is_ours) {
         let Ok(text) = fs::read_to_string(&file) else { continue };
         for (index, line) in text.lines().enumerate() {
-            for (word, term) in RETIRED.iter().filter(|(word, _)| words(line).any(|it| it == *word)) {
+            for (word, term) in words(line).filter_map(|word| retired.get_key_value(word.as_str())) {
                 let place = file.strip_prefix(root).unwrap_or(&file).display();
                 complaints.push(format!("{place}:{}: '{word}': say {term}", index + 1));
             }

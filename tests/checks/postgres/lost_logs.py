@@ -160,9 +160,9 @@ def trade_beyond(shop: Shop, lsn: str) -> None:
     shop.trade()
 
 
-def count_doomed_orders(shop: Shop) -> str:
+def count_orders_to_lose(shop: Shop) -> str:
     """Gives the log's end."""
-    shop.run("insert into orders select n, 1, 'doomed', 1 from generate_series(1000, 1300) n")
+    shop.run("insert into orders select n, 1, 'to lose', 1 from generate_series(1000, 1300) n")
     shop.agrees()
     return shop.db.one("select pg_current_wal_lsn()")
 
@@ -170,7 +170,7 @@ def count_doomed_orders(shop: Shop) -> str:
 def restore(shop: Shop, barrier: Barrier) -> str:
     shop.start()
     shop.db.back_up()
-    end = count_doomed_orders(shop)
+    end = count_orders_to_lose(shop)
     shop.until_confirmed()
     barrier.lead_to(None)
     with shop.changing():
@@ -208,7 +208,7 @@ def a_file_that_is_restored_under_an_unchanged_log_is_verified(shop: Shop) -> No
 @case()
 def the_url_leads_to_another_server_with_such_a_slot(shop: Shop) -> None:
     shop.start()
-    end = count_doomed_orders(shop)
+    end = count_orders_to_lose(shop)
     with shop.killed():
         shop.db.kill()
         settings = (shop.db.data / "postgresql.conf").read_text()
@@ -254,7 +254,7 @@ def failover_loses_commits(name: str, *, has_slot: bool, save: str = "100ms") ->
         shop.agrees()
         standby.catch_up(shop.db)
         standby.stop_following()
-        end = count_doomed_orders(shop)
+        end = count_orders_to_lose(shop)
         with shop.killed():
             promote(shop, standby)
             trade_beyond(shop, end)

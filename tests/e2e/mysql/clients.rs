@@ -92,16 +92,27 @@ fn recorded(text: &str) -> Vec<(String, Option<&str>)> {
     statements
 }
 
+/// The `.sql` files of `statements`, or of the folder that was given to `replay`.
+fn recordings() -> Vec<PathBuf> {
+    let own = Path::new(ROOT).join("tests/e2e/mysql/statements");
+    let folder = std::env::var_os("HOLDFAST_STATEMENTS").map_or(own, PathBuf::from);
+    let entries = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let mut files: Vec<_> = entries.map(|entry| entry.expect("the folder can be read").path()).collect();
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "sql"));
+    assert!(!files.is_empty(), "{} has no .sql file", folder.display());
+    files
+}
+
 #[test]
-fn every_recorded_statement_of_real_clients_is_answered() {
-    let Ok(files) = std::fs::read_dir(Path::new(ROOT).join("../shared/clients/statements")) else {
-        assert!(std::env::var_os("CI").is_none(), "../shared/clients/statements is missing");
-        return eprintln!("not run: the recordings are not beside this repository");
-    };
+fn every_recorded_statement_is_answered() {
+    let files = recordings();
     let (shop, mut count, mut wrong) = (Shop::with_orders(""), 0, Vec::new());
-    for file in files.flatten() {
+    for file in files {
+        let text = std::fs::read_to_string(&file).expect("a text");
+        let statements = recorded(&text);
+        assert!(!statements.is_empty(), "{} has no line that ends with a semicolon", file.display());
         let mut session = shop.session(TOKEN);
-        for (sql, refusal) in recorded(&std::fs::read_to_string(file.path()).expect("a text")) {
+        for (sql, refusal) in statements {
             let sql = match sql.starts_with("KILL") {
                 true => format!("KILL QUERY {}", session.connection.id()),
                 false => sql.replace("sleep(", "sleep(0.00"),
@@ -120,5 +131,6 @@ fn every_recorded_statement_of_real_clients_is_answered() {
         }
     }
     wrong.dedup();
-    assert!(wrong.is_empty() && count > 250, "of {count}:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "of {count}:\n{}", wrong.join("\n"));
+    println!("{count} statements were answered");
 }

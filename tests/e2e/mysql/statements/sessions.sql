@@ -1,0 +1,41 @@
+-- What drivers, pools and shells send around a user's queries.
+-- A statement ends with the semicolon that ends a line. If MySQL refuses it, the next line has the error's number.
+/* a driver's name */select @@session.auto_increment_increment as step, @@character_set_client as client, @@max_allowed_packet, @@net_write_timeout, @@wait_timeout;
+select @@version_comment limit 1;
+select version();
+select database(), user() limit 1;
+select @@character_set_connection, @@character_set_server, @@character_set_database limit 1;
+select @@system_time_zone, @@time_zone, @@lower_case_table_names;
+select @@session.sql_mode, @@session.transaction_isolation, @@session.transaction_read_only;
+set names utf8mb4;
+set names 'utf8mb4' collate 'utf8mb4_0900_ai_ci';
+set character_set_results = null;
+set time_zone = '+00:00';
+set sql_mode = concat(@@sql_mode, ',STRICT_TRANS_TABLES'), names utf8mb4;
+set @@session.sql_mode = 'ONLY_FULL_GROUP_BY,STRICT_TRANS_TABLES,NO_ZERO_DATE';
+set @@session.autocommit = off;
+set autocommit = 1;
+set session sql_auto_is_null = 0;
+set session_track_schema = on;
+set session_track_system_variables = 'autocommit,transaction_isolation';
+set session transaction read only;
+set session transaction isolation level read committed;
+set sql_select_limit = 200;
+set sql_select_limit = default;
+use `shop`;
+start transaction;
+rollback;
+start transaction read only;
+commit;
+select 1 / 0;
+show warnings;
+select repeat('x', 65536);
+select sleep(2);
+KILL QUERY 1;
+select * from gmv_day limit 1, 5;
+select gmv from gmv_day where merchant_id = null;
+select gmv from gmv_day limit ?;
+select window_start, gmv from gmv_hour where merchant_id = ? and window_start >= ? and gmv > ? and channel <> ? limit ?;
+select window_start, gmv from gmv_hour where merchant_id = 42 and window_start >= '2026-01-02 03:04:05.678' and channel <> 'it\'s a \\';
+select count(*) as groups_found
+from (select gmv_day.channel as channel, sum(gmv_day.gmv) as gmv from gmv_day group by gmv_day.channel order by gmv desc limit 1, 5) as page;

@@ -1,4 +1,4 @@
-"""Checks examples/ and the workflow as far as that is possible without a container engine.
+"""Checks examples/ and the workflows as far as that is possible without a container engine.
 
 Runs BINARY with the examples' own arguments, environment and configuration, on free loopback ports. Installs its tools
 in cargo's target folder: Prometheus from Debian, schemas from PyPI, and, if micromamba is there, kubectl,
@@ -25,9 +25,9 @@ def check(binary: Path, folder: Path) -> None:
     check_configurations(binary)
     if actionlint := tools.conda("actionlint", "actionlint", "1.7.12"):
         run(actionlint, *REPOSITORY.glob(".github/workflows/*.yml"), cwd=REPOSITORY)
-        passed("the workflow")
+        passed("the workflows")
     else:
-        not_run("the workflow (needs actionlint or micromamba)")
+        not_run("the workflows (need actionlint or micromamba)")
     if promtool := tools.prometheus("promtool"):
         monitoring.check_files(promtool, folder)
     else:

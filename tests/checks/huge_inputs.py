@@ -1,6 +1,6 @@
 """Calls every SQL function with huge arguments, and loads huge or damaged workbooks and Parquet files, within 2 GiB.
 
-Each gets an answer or a refusal in time; nothing aborts or panics. The files need pyarrow and openpyxl.
+Each gets an answer or a refusal in time; nothing aborts or panics. It installs pyarrow and openpyxl to write the files.
 """
 
 import argparse
@@ -16,6 +16,7 @@ from collections import Counter
 from pathlib import Path
 
 from tests.checks.harness import CSV, FailureError, Server, document
+from tests.checks.virtual_env import enter_venv
 
 DEADLINE_S = 2
 CONFIG = f'[cluster]\npartitions = 1\n[node]\nmemory = "1GiB"\n[query]\ndeadline = "{DEADLINE_S}s"\n'
@@ -121,6 +122,7 @@ def main() -> None:
     parser.add_argument("--calls", type=int, default=6, help="of each form of each function")
     parser.add_argument("--files", type=int, default=100)
     options = parser.parse_args()
+    enter_venv("huge-inputs", ["pyarrow==26.0.1", "openpyxl==3.1.5"])
     resource.setrlimit(resource.RLIMIT_DATA, (2 << 30, 2 << 30))
     with tempfile.TemporaryDirectory() as folder, Server(options.binary, Path(folder), CONFIG, 120) as server:
         server.start()

@@ -1,7 +1,10 @@
 //! Nodes get another release in the order of the manual, while rows and queries go on.
 //!
-//! `HOLDFAST_EARLIER_RELEASE` names the binary to begin with. Without it, that is the same one.
+//! `HOLDFAST_EARLIER_RELEASE` names the binary to begin with. `scripts/check --all` sets it to the last release. Without
+//! it, this is only a rolling restart.
 
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::client::Client;
@@ -40,9 +43,23 @@ fn lacks_rows_of_kv(quality: &serde_json::Value) -> bool {
         && gaps.iter().all(|gap| gap["reason"] == "kv has lost rows that mq did not have")
 }
 
+fn version(program: &Path) -> String {
+    let said = Command::new(program).arg("--version").output();
+    let said = said.unwrap_or_else(|error| panic!("{}: {error}", program.display()));
+    String::from_utf8_lossy(&said.stdout).trim().to_owned()
+}
+
+/// An upgrade of a build to itself would find no incompatibility.
+fn earlier_release() -> Option<PathBuf> {
+    let earlier = PathBuf::from(std::env::var_os("HOLDFAST_EARLIER_RELEASE")?);
+    let this_build = Path::new(env!("CARGO_BIN_EXE_holdfast"));
+    assert_ne!(version(&earlier), version(this_build), "HOLDFAST_EARLIER_RELEASE names this very build");
+    Some(earlier)
+}
+
 #[test]
 fn i7_every_query_has_an_exact_answer_during_a_rolling_upgrade() {
-    let earlier = std::env::var_os("HOLDFAST_EARLIER_RELEASE").map(Into::into);
+    let earlier = earlier_release();
     let mut cluster =
         Cluster::full_with("archive_memory = \"4KiB\"\ncold_interval = \"1s\"\nopen_days = 36500", earlier);
     cluster.ingest("gate-0", 100);

@@ -202,14 +202,15 @@ fn whatever_fails_no_exact_answer_is_wrong() {
     let [points, scans] = [points, scans].map(|asked| Said::of(&asked, &histories, &faults));
     points.show("point queries");
     scans.show("scans of all merchants");
+    // First, so that no lesser failure hides a wrong answer.
+    for Said { wrong, .. } in [&points, &scans] {
+        assert!(wrong.is_empty(), "{} answers say exact and are not; the first: {}", wrong.len(), wrong[0]);
+    }
     growing_table.check();
     assert!(!is_full || growing_table.lacking > 0, "nothing was shed that could be checked");
     println!("  every metric row and answer equals SQL {:.1} s after the last fault", settled.as_secs_f64());
     if let Some(alerts) = alerts {
         alerts.check(&mut platform, is_long, |from_ms, to_ms| met(&faults, from_ms, to_ms));
-    }
-    for Said { wrong, .. } in [&points, &scans] {
-        assert!(wrong.is_empty(), "{} answers say exact and are not; the first: {}", wrong.len(), wrong[0]);
     }
     // A gap in any partition shows in the questions over all of them.
     assert!((points.exact + scans.exact) * 3 > points.asked + scans.asked, "many answers are exact");

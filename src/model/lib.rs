@@ -71,6 +71,7 @@ pub mod units;
 pub mod view;
 pub mod webhook;
 pub mod window;
+pub mod work_limit;
 pub mod zone;
 pub mod zone_rules;
 

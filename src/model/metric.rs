@@ -309,7 +309,7 @@ fn compile_filter(ast: &ast::Expr, schema: &Schema, text: &str) -> Result<Expr, 
 }
 
 fn scope<'a>(schema: &'a Schema, text: &'a str) -> NameScope<'a> {
-    NameScope { schema, text, params: &[], is_query: false, collation: Default::default() }
+    NameScope::of_definition(schema, text)
 }
 
 /// The group columns of a definition, the partition key first.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use actix_web::dev::{Server, ServiceRequest};
 use actix_web::middleware::DefaultHeaders;
-use actix_web::{HttpResponse, web};
+use actix_web::{HttpMessage, HttpResponse, web};
 use tokio::net::TcpSocket;
 use utoipa::OpenApi;
 use utoipa_swagger_ui::{Config as SwaggerConfig, SwaggerUi};
@@ -33,6 +33,7 @@ use holdfast_query::alerts::alerts_http;
 use holdfast_query::dashboards::dashboards_http;
 use holdfast_query::serve::query_log_http;
 use holdfast_query::serve::{catalog_http, query_http};
+use holdfast_rpc::caller::Caller;
 use holdfast_rpc::sources_service::ClusterSources;
 use holdfast_runtime::linux_process;
 use holdfast_runtime::misdirected_http::Misdirected;
@@ -173,6 +174,10 @@ impl HttpSite for NodeSite {
 
     fn judge(&self, request: &ServiceRequest) -> RequestVerdict {
         self.parts.credentials.authorizer.judge(request, &self.own)
+    }
+
+    fn client(&self, request: &ServiceRequest) -> Option<u64> {
+        request.extensions().get::<Arc<Caller>>()?.tenant
     }
 }
 

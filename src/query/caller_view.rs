@@ -7,6 +7,7 @@ use holdfast_model::id::{Key, KeyValue};
 use holdfast_model::metric::MetricTable;
 use holdfast_model::schema::ColumnType;
 use holdfast_model::window::Calendar;
+use holdfast_model::work_limit::WorkLimit;
 use holdfast_rpc::caller::{Caller, KeySet};
 
 use super::QueryError;
@@ -29,13 +30,20 @@ pub struct CallerView {
 }
 
 impl CallerView {
-    pub fn of(prepared: &PreparedQuery, catalog: &Catalog, caller: &Caller, now_us: i64) -> Result<Self, QueryError> {
+    pub fn of(
+        prepared: &PreparedQuery,
+        catalog: &Catalog,
+        caller: &Caller,
+        now_us: i64,
+        limit: &dyn WorkLimit,
+    ) -> Result<Self, QueryError> {
         let (plan, calendar) = (&prepared.plan, prepared.plan.table.metric.calendar(catalog.calendar()));
         let zone = caller.timezone.filter(|_| plan.table.metric.zone_by.is_some());
         // Windows show each row's own clocks as if they were the cluster's, and so must the time.
         let own_now_us = zone.map_or(now_us, |zone| calendar.as_in(zone, now_us));
         let own_calendar = zone.map(|zone| calendar.for_caller(zone));
-        let mut bound = prepared.bind(&prepared.context_by(own_calendar.as_ref().unwrap_or(calendar), own_now_us))?;
+        let mut bound =
+            prepared.bind(&prepared.context_by(own_calendar.as_ref().unwrap_or(calendar), own_now_us).within(limit))?;
         if let Some(only) = &caller.only {
             if let Some(used) = plan.view.as_ref().filter(|used| !used.view.has_owner) {
                 return Err(QueryError::no_owner(&used.view.table.name));
@@ -44,7 +52,7 @@ impl CallerView {
         }
         let days = AskedDays::of(&bound.scan.days, calendar.day_of(own_now_us));
         // Days expire by the cluster's clocks.
-        let cut = RetentionCut::apply(plan, &mut bound.scan, &prepared.context(catalog, now_us));
+        let cut = RetentionCut::apply(plan, &mut bound.scan, &prepared.context(catalog, now_us).within(limit));
         Ok(Self { bound, cut, now_us: own_now_us, own_calendar, days })
     }
 }

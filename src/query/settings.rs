@@ -24,9 +24,9 @@ pub struct Settings {
     pub scan_limit: ByteSize,
     /// Memory for the joins, groups, sorts and windows of one query beyond a single table.
     pub work_memory: ByteSize,
-    /// Such queries that run at the same time. Others wait.
+    /// Queries of one client that hold much of it at the same time. Others wait.
     pub work_in_flight: usize,
-    /// The longest time that one query may take.
+    /// The longest time that one query or dashboard may take.
     pub deadline: Millis,
     /// Memory for plans: by exact text, and by text without literals.
     pub plan_memory: ByteSize,

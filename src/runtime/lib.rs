@@ -25,3 +25,4 @@ pub mod server_http;
 pub mod supervised_actor;
 pub mod supervisor_service;
 pub mod watchdog_service;
+pub mod worker_turns_service;

@@ -23,6 +23,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use super::idle_connections_service::OpenConnections;
 use super::problem::Problem;
 use super::watchdog_service;
+use super::worker_turns_service::in_turns;
 
 /// Connections that may wait for a worker.
 const BACKLOG: u32 = 1_024;
@@ -31,6 +32,8 @@ const BACKLOG: u32 = 1_024;
 pub trait HttpSite: Send + Sync {
     fn routes(&self, config: &mut web::ServiceConfig);
     fn judge(&self, request: &ServiceRequest) -> RequestVerdict;
+    /// Whose share of the worker a judged request takes. `None`: it waits for no turn.
+    fn client(&self, request: &ServiceRequest) -> Option<u64>;
 }
 
 /// As in `[http]`, but with at least one worker.
@@ -79,13 +82,14 @@ pub fn serve(
             .wrap_fn(move |request, routes| {
                 let is_last = OpenConnections::asked(&request);
                 let RequestVerdict { answer, shared_with } = guard.judge(&request);
+                let client = guard.client(&request);
                 let passed = match answer {
                     None => Ok(routes.call(request)),
                     Some(answer) => Err(request.into_response(answer)),
                 };
                 async move {
                     let mut response = match passed {
-                        Ok(handler) => with_problem(handler.await?),
+                        Ok(handler) => with_problem(in_turns(client, handler).await?),
                         Err(answer) => answer,
                     };
                     shared_with.add_to(response.headers_mut());

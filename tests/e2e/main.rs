@@ -56,6 +56,7 @@ mod rows_are_kept;
 mod sandbox;
 #[path = "../services/mod.rs"]
 mod services;
+mod shares;
 mod shop;
 mod sql;
 mod store_away;

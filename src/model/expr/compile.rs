@@ -16,10 +16,11 @@ use super::node::{CompareOperator, ExprNode, TypedExpr};
 use super::scalar::ScalarKernel;
 use super::types::{self, DURATION, TIMESTAMP, is_number, type_name};
 use super::zones::by_own_clocks;
-use super::{EvaluationContext, Expr, NameScope, collated, mixed, shown};
+use super::{EvaluationContext, EvaluationError, Expr, NameScope, collated, mixed, shown};
 use crate::sql_error::SqlError;
 use crate::suggestions::advice;
 use crate::window::Calendar;
+use crate::work_limit::WorkStep;
 
 /// A longer text is computed when it is needed. Plans are kept, and a short query could fill one with gigabytes.
 const MAX_FOLDED_BYTES: usize = 4 << 10;
@@ -70,6 +71,9 @@ impl Compiler<'_> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return self.fail(ast, format!("the expression is more than {MAX_DEPTH} operations deep"));
+        }
+        if !self.scope.limit.allows(WorkStep::Short) {
+            return Err(SqlError::at_end("", EvaluationError::Stopped.to_string()));
         }
         let typed = self.inner(ast);
         self.depth -= 1;
@@ -172,7 +176,7 @@ impl Compiler<'_> {
         }
         // No constant node uses the calendar.
         let calendar = Calendar::utc();
-        let context = EvaluationContext::new(&[], 0, &calendar).until(&|| false);
+        let context = EvaluationContext::new(&[], 0, &calendar).within(self.scope.limit);
         let constant = Expr::of(typed);
         let value = constant.evaluate_constant(&context).or_else(|error| self.fail(place, error.to_string()))?;
         if text_bytes(&value) > MAX_FOLDED_BYTES {

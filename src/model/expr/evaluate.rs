@@ -26,6 +26,7 @@ use super::time::DatePart;
 use super::zones::is_of_other_zone;
 use super::{EvaluationContext, EvaluationError, case_misses, convert, kernels, patterns, time};
 use crate::window::Calendar;
+use crate::work_limit::WorkStep;
 use crate::zone::Tz;
 
 impl From<ArrowError> for EvaluationError {
@@ -49,7 +50,6 @@ const MAX_HELD_BYTES: usize = 2 * MAX_TEXT_BYTES;
 /// Longer lists are searched with a hash set.
 const MAX_COMPARED: usize = 8;
 
-/// Comes before a text or a column of this size is made.
 pub(super) fn check_text_bytes(bytes: usize) -> Result<(), EvaluationError> {
     if bytes > MAX_TEXT_BYTES { Err(EvaluationError::TooLarge(MAX_TEXT_BYTES)) } else { Ok(()) }
 }
@@ -137,6 +137,16 @@ pub(super) fn evaluate(
     Input { rows, context, held: &Cell::new(0) }.value(typed)
 }
 
+/// As `evaluate`, with a value for each row.
+pub(super) fn evaluate_each(
+    typed: &TypedExpr,
+    rows: &RecordBatch,
+    context: &EvaluationContext<'_>,
+) -> Result<ArrayRef, EvaluationError> {
+    let input = Input { rows, context, held: &Cell::new(0) };
+    input.for_each_row(input.value(typed)?)
+}
+
 pub(super) fn evaluate_filter(
     typed: &TypedExpr,
     rows: &RecordBatch,
@@ -162,6 +172,11 @@ impl Input<'_> {
         self.rows.num_rows()
     }
 
+    fn for_each_row(&self, value: Value) -> Result<ArrayRef, EvaluationError> {
+        self.context.allow_texts(value.repeated_bytes(self.count()))?;
+        value.into_array(self.count())
+    }
+
     fn value(&self, typed: &TypedExpr) -> Result<Value, EvaluationError> {
         let before = self.held.get();
         let value = self.computed(typed)?;
@@ -172,7 +187,7 @@ impl Input<'_> {
                 return Err(EvaluationError::TooLarge(MAX_HELD_BYTES));
             }
         }
-        self.context.check().map(|()| value)
+        self.context.allow(WorkStep::Holding(self.held.get())).map(|()| value)
     }
 
     fn computed(&self, typed: &TypedExpr) -> Result<Value, EvaluationError> {
@@ -240,7 +255,9 @@ impl Input<'_> {
             ExprNode::Format(format, of) => {
                 let (times, calendar) = self.times(of)?;
                 let show = |time: Option<i64>| Ok(time.map(|time| format.show(calendar.local_of(time))));
-                times.map(|array| limited_texts(array.as_primitive::<TimestampMicrosecondType>().iter().map(show)))
+                times.map(|array| {
+                    limited_texts(array.as_primitive::<TimestampMicrosecondType>().iter().map(show), self.context)
+                })
             }
         }
     }
@@ -309,7 +326,7 @@ impl Input<'_> {
         self.held.set(before + text_bytes(old.array()));
         let new = self.value_where(new, mask)?;
         self.held.set(before);
-        check_text_bytes(new.repeated_bytes(replaced) + old.repeated_bytes(mask.len() - replaced))?;
+        self.context.allow_texts(new.repeated_bytes(replaced) + old.repeated_bytes(mask.len() - replaced))?;
         let both = zip(mask, &new, old)?;
         check_text_bytes(text_bytes(&both)).map(|()| Value::Column(both))
     }
@@ -390,6 +407,7 @@ impl Input<'_> {
         }
         let mut found: Option<BooleanArray> = None;
         for one in &list {
+            self.context.check()?;
             let equal = compare(CompareOperator::Equal, &value, one)?.into_bools(self.count())?;
             found = Some(match found {
                 Some(found) => boolean::or_kleene(&found, &equal)?,
@@ -429,7 +447,7 @@ impl Input<'_> {
                 value = self.replace_where(&hit, result, &value)?;
             }
         }
-        Ok(Value::Column(value.into_array(self.count())?))
+        self.for_each_row(value).map(Value::Column)
     }
 
     fn coalesce(&self, all: &[TypedExpr]) -> Result<Value, EvaluationError> {
@@ -456,7 +474,7 @@ impl Input<'_> {
         let compared = value.map(|array| convert::convert(array, common, self.context.calendar))?;
         let compared = compared.map(|values| sort_keys(values, collation))?;
         let equal = compare(CompareOperator::Equal, &compared, &other)?.into_bools(self.count())?;
-        Ok(Value::Column(nullif(&value.into_array(self.count())?, &true_only(equal))?))
+        Ok(Value::Column(nullif(&self.for_each_row(value)?, &true_only(equal))?))
     }
 }
 

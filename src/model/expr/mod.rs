@@ -51,6 +51,7 @@ use sqlparser::ast;
 use super::collation::Collation;
 use super::sql_error::SqlError;
 use super::window::{Calendar, UnknownZone};
+use super::work_limit::{Unlimited, WorkLimit, WorkStep};
 use node::TypedExpr;
 
 pub use collated::sort_keys;
@@ -80,9 +81,16 @@ pub struct NameScope<'a> {
     pub is_query: bool,
     /// For texts that have no `collate`.
     pub collation: Collation,
+    /// For compiling, which evaluates constants.
+    pub limit: &'a dyn WorkLimit,
 }
 
-impl NameScope<'_> {
+impl<'a> NameScope<'a> {
+    /// For the definitions of metrics, filters and measures.
+    pub fn of_definition(schema: &'a Schema, text: &'a str) -> Self {
+        Self { schema, text, params: &[], is_query: false, collation: Collation::default(), limit: &Unlimited }
+    }
+
     fn is_mysql(&self) -> bool {
         self.is_query && self.text.starts_with(MYSQL_MARK)
     }
@@ -96,18 +104,22 @@ pub struct EvaluationContext<'a> {
     pub now_us: i64,
     pub calendar: &'a Calendar,
     /// `None`: it runs to its end, as metrics must.
-    is_stopped: Option<&'a (dyn Fn() -> bool + Sync)>,
+    limit: Option<&'a dyn WorkLimit>,
     case_miss: Option<&'a AtomicBool>,
 }
 
 impl<'a> EvaluationContext<'a> {
     pub fn new(params: &'a [ArrayRef], now_us: i64, calendar: &'a Calendar) -> Self {
-        Self { params, now_us, calendar, is_stopped: None, case_miss: None }
+        Self { params, now_us, calendar, limit: None, case_miss: None }
     }
 
     /// For queries: long evaluations ask between their steps whether to go on.
-    pub fn until(self, is_stopped: &'a (dyn Fn() -> bool + Sync)) -> Self {
-        Self { is_stopped: Some(is_stopped), ..self }
+    pub fn within(self, limit: &'a dyn WorkLimit) -> Self {
+        Self { limit: Some(limit), ..self }
+    }
+
+    pub fn limit(&self) -> &'a dyn WorkLimit {
+        self.limit.unwrap_or(&Unlimited)
     }
 
     /// Sets the flag if a condition is seen to fail only by the case of a text.
@@ -116,7 +128,16 @@ impl<'a> EvaluationContext<'a> {
     }
 
     pub fn check(&self) -> Result<(), EvaluationError> {
-        if self.is_stopped.is_some_and(|is_stopped| is_stopped()) { Err(EvaluationError::Stopped) } else { Ok(()) }
+        self.allow(WorkStep::Short)
+    }
+
+    pub fn allow(&self, step: WorkStep) -> Result<(), EvaluationError> {
+        if self.limit.is_none_or(|limit| limit.allows(step)) { Ok(()) } else { Err(EvaluationError::Stopped) }
+    }
+
+    /// Comes before a text or a column of this size is made.
+    fn allow_texts(&self, bytes: usize) -> Result<(), EvaluationError> {
+        evaluate::check_text_bytes(bytes).and_then(|()| self.allow(WorkStep::Holding(bytes)))
     }
 }
 
@@ -183,7 +204,7 @@ impl Expr {
     /// Parses a text that is one expression, as in metric definitions: no placeholders, no `now()`.
     pub fn parse(text: &str, schema: &Schema) -> Result<Self, SqlError> {
         let ast = parse_whole(text)?;
-        Self::compile(&ast, &NameScope { schema, text, params: &[], is_query: false, collation: Default::default() })
+        Self::compile(&ast, &NameScope::of_definition(schema, text))
     }
 
     /// Compiles a syntax tree made by `parser` from `scope.text`.
@@ -284,7 +305,7 @@ impl Expr {
 
     /// Returns one value for each row. `rows` must have the schema's columns.
     pub fn evaluate(&self, rows: &RecordBatch, context: &EvaluationContext<'_>) -> Result<ArrayRef, EvaluationError> {
-        evaluate::evaluate(&self.root, rows, context)?.into_array(rows.num_rows())
+        evaluate::evaluate_each(&self.root, rows, context)
     }
 
     /// Like `evaluate`, but only for the `wanted` rows: errors in other rows do not matter, and their value is null.

@@ -6,14 +6,18 @@ use arrow::array::{Array, AsArray, BooleanArray, BooleanBuilder, Datum};
 use arrow::compute::{ilike, like};
 
 use super::collated::text_by_row;
-use super::evaluate::Value;
+use super::evaluate::{Value, text_bytes};
 use super::{EvaluationContext, EvaluationError};
 use crate::collation::Collation;
+use crate::work_limit::WorkStep;
 
 /// Half a second at worst.
 const STEP_COST: usize = 1 << 24;
 /// Patterns as people write them are never refused.
 const SHORT_BYTES: usize = 256;
+/// A pattern and texts up to these sizes take about a millisecond at worst.
+const QUICK_PATTERN_BYTES: usize = 16;
+const QUICK_TEXT_BYTES: usize = 16 << 10;
 /// To compile a pattern costs as much as to match so many bytes.
 const COMPILING_BYTES: usize = 256;
 /// To compile a pattern takes some hundred times its size in memory.
@@ -48,7 +52,17 @@ pub(super) fn matches(
 ) -> Result<BooleanArray, EvaluationError> {
     let is_literal = |pattern: &str| !pattern.trim_matches('%').contains(['%', '_']);
     let (all_texts, all_patterns) = (texts.array().as_string::<i32>(), patterns.array().as_string::<i32>());
-    if context.is_stopped.is_none() || patterns.is_scalar() && is_literal(all_patterns.value(0)) {
+    let is_compiled = |pattern: &str| !is_plain(pattern, ignore_case);
+    // One pattern as people write them is compiled and matched in a short step.
+    let is_short = patterns.is_scalar()
+        && all_patterns.value(0).len() <= QUICK_PATTERN_BYTES
+        && text_bytes(texts.array()) <= QUICK_TEXT_BYTES;
+    if !is_short && all_patterns.iter().flatten().any(is_compiled) {
+        context.allow(WorkStep::Long)?;
+        let longest = all_patterns.iter().flatten().filter(|it| is_compiled(it)).map(str::len).max();
+        context.allow(WorkStep::Holding(longest.unwrap_or(0).min(MAX_COMPILED_BYTES) * COMPILING_BYTES))?;
+    }
+    if context.limit.is_none() || patterns.is_scalar() && is_literal(all_patterns.value(0)) {
         return match_patterns(texts, patterns, ignore_case);
     }
     let rows = if texts.is_scalar() { all_patterns.len() } else { all_texts.len() };
@@ -93,7 +107,7 @@ pub(super) fn matches_by(
             steps += 1;
             match steps {
                 _ if steps > last => Err(EvaluationError::PatternTooLong),
-                _ if steps.is_multiple_of(1 << 16) => context.check(),
+                _ if steps.is_multiple_of(1 << 14) => context.check(),
                 _ => Ok(()),
             }
         })

@@ -9,12 +9,18 @@ use arrow::array::types::{Date32Type, DurationMicrosecondType, Float64Type, Int6
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, PrimitiveArray, StringBuilder};
 use arrow::datatypes::{ArrowPrimitiveType, DataType};
 
-use super::evaluate::{Value, check_text_bytes};
+use super::evaluate::{Value, check_text_bytes, text_bytes};
 use super::node::TypedExpr;
 use super::time::SECOND_US;
 use super::types::{DURATION, TIMESTAMP};
 use super::{EvaluationContext, EvaluationError};
 use crate::collation::Collation;
+use crate::work_limit::WorkStep;
+
+/// The limit of the work is asked again after about so many bytes of text.
+const STEP_BYTES: usize = 16 << 10;
+/// What a row counts as, besides its texts.
+const ROW_BYTES: usize = 16;
 
 type RowFunction<T> = fn(&RowArguments<'_>) -> Result<Option<T>, EvaluationError>;
 
@@ -39,6 +45,8 @@ pub(super) enum ScalarKernel {
 pub(super) struct RowArguments<'a> {
     values: &'a [Value],
     row: usize,
+    /// The rows of one step, which are a power of two, less one.
+    step_mask: usize,
     pub collation: Collation,
     pub context: &'a EvaluationContext<'a>,
 }
@@ -94,7 +102,17 @@ impl RowArguments<'_> {
         if self.has(index) { self.text(index) } else { default }
     }
 
+    /// Comes before the function makes a text of this size.
+    pub fn allow_text(&self, bytes: usize) -> Result<(), EvaluationError> {
+        if bytes > STEP_BYTES { self.context.allow_texts(bytes) } else { Ok(()) }
+    }
+
+    fn check_limit(&self) -> Result<(), EvaluationError> {
+        if self.row & self.step_mask == self.step_mask { self.context.check() } else { Ok(()) }
+    }
+
     fn apply<T>(&self, function: RowFunction<T>) -> Result<Option<T>, EvaluationError> {
+        self.check_limit()?;
         if (0..self.len()).all(|index| self.has(index)) { function(self) } else { Ok(None) }
     }
 }
@@ -109,14 +127,27 @@ fn primitives<'a, T: ArrowPrimitiveType>(
 /// Collects texts, and fails as soon as they take too much memory.
 pub(super) fn limited_texts(
     texts: impl Iterator<Item = Result<Option<String>, EvaluationError>>,
+    context: &EvaluationContext<'_>,
 ) -> Result<ArrayRef, EvaluationError> {
     let mut column = StringBuilder::with_capacity(texts.size_hint().0, 0);
+    let mut allowed = STEP_BYTES;
     for text in texts {
         let text = text?;
-        check_text_bytes(column.values_slice().len() + text.as_ref().map_or(0, String::len))?;
+        let bytes = column.values_slice().len() + text.as_ref().map_or(0, String::len);
+        check_text_bytes(bytes)?;
+        if bytes > allowed {
+            context.allow(WorkStep::Holding(bytes))?;
+            allowed = bytes + STEP_BYTES;
+        }
         column.append_option(text);
     }
     Ok(Arc::new(column.finish()))
+}
+
+/// A long constant is read again for each row, so few rows may be much work.
+fn rows_of_step(values: &[Value]) -> usize {
+    let row_bytes: usize = values.iter().map(|it| ROW_BYTES + text_bytes(it.array()) / it.array().len().max(1)).sum();
+    (STEP_BYTES / row_bytes.max(1)).next_power_of_two()
 }
 
 impl ScalarKernel {
@@ -129,7 +160,8 @@ impl ScalarKernel {
     ) -> Result<Value, EvaluationError> {
         let is_scalar = values.iter().all(Value::is_scalar);
         let count = if is_scalar { 1 } else { rows };
-        let rows = (0..count).map(|row| RowArguments { values, row, collation, context });
+        let step_mask = rows_of_step(values) - 1;
+        let rows = (0..count).map(|row| RowArguments { values, row, step_mask, collation, context });
         let array = match self {
             Self::ToInt(function) => primitives::<Int64Type>(rows, function),
             Self::ToDouble(function) => primitives::<Float64Type>(rows, function),
@@ -139,10 +171,14 @@ impl ScalarKernel {
             Self::ToBool(function) => {
                 Ok(Arc::new(rows.map(|row| row.apply(function)).collect::<Result<BooleanArray, _>>()?) as _)
             }
-            Self::ToTextOfNulls(function) => limited_texts(rows.map(|row| function(&row))),
-            Self::ToText(function) | Self::ToJson(function) => limited_texts(rows.map(|row| row.apply(function))),
+            Self::ToTextOfNulls(function) => {
+                limited_texts(rows.map(|row| row.check_limit().and_then(|()| function(&row))), context)
+            }
+            Self::ToText(function) | Self::ToJson(function) => {
+                limited_texts(rows.map(|row| row.apply(function)), context)
+            }
             Self::Columns(function) => {
-                check_text_bytes(values.iter().map(|value| value.repeated_bytes(count)).sum())?;
+                context.allow_texts(values.iter().map(|value| value.repeated_bytes(count)).sum())?;
                 function(&values.iter().map(|value| value.clone().into_array(count)).collect::<Result<Vec<_>, _>>()?)
             }
         }?;

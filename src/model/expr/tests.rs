@@ -11,6 +11,7 @@ use arrow::datatypes::{Field, SchemaRef};
 use proptest::prelude::*;
 
 use super::*;
+use crate::work_limit::{Unlimited, WorkStep};
 
 const DAY: i32 = 20_779; // 2026-11-22
 const NOON: i64 = DAY as i64 * 86_400_000_000 + 43_200_000_000;
@@ -50,7 +51,14 @@ fn calendar(zone: &str) -> Calendar {
 /// The type and values, or the error without its excerpt of the text.
 fn run_in(zone: &str, text: &str) -> String {
     let (schema, calendar) = (schema(), calendar(zone));
-    let scope = NameScope { schema: &schema, text, params: &[], is_query: true, collation: Default::default() };
+    let scope = NameScope {
+        schema: &schema,
+        text,
+        params: &[],
+        is_query: true,
+        collation: Default::default(),
+        limit: &Unlimited,
+    };
     let compiled = parse_whole(text).and_then(|ast| Expr::compile(&ast, &scope));
     let expr = match compiled {
         Ok(expr) => expr,
@@ -544,7 +552,14 @@ fn metric_definitions_do_not_depend_on_the_time() {
 fn with_params(text: &str, params: &[ArrayRef]) -> Result<String, String> {
     let (schema, calendar) = (schema(), Calendar::utc());
     let types: Vec<DataType> = params.iter().map(|param| param.data_type().clone()).collect();
-    let scope = NameScope { schema: &schema, text, params: &types, is_query: true, collation: Default::default() };
+    let scope = NameScope {
+        schema: &schema,
+        text,
+        params: &types,
+        is_query: true,
+        collation: Default::default(),
+        limit: &Unlimited,
+    };
     let ast = parse_whole(text).map_err(|error| error.message)?;
     let expr = Expr::compile(&ast, &scope).map_err(|error| error.message)?;
     let result = expr.evaluate(&rows(), &EvaluationContext::new(params, 0, &calendar));
@@ -582,6 +597,7 @@ fn rows_or_parameters_of_another_shape_are_an_error() {
     );
     let schema = schema();
     let scope = NameScope {
+        limit: &Unlimited,
         schema: &schema,
         text: "$1",
         params: &[DataType::Int64],
@@ -751,4 +767,29 @@ proptest! {
         let text = format!("abs(cast({a} as decimal(20,2)) - cast({a} as decimal(20,2)) / {b}.0 * {b}) <= {b} * 0.0000005");
         prop_assert_eq!(run_in("UTC", &text), "bool: true | true");
     }
+}
+
+/// The most that an evaluation asks to hold, whether it has a long step, and how often it asks.
+fn steps_of(text: &str) -> (usize, bool, usize) {
+    let steps = std::sync::Mutex::new(Vec::new());
+    let limit = |step| {
+        steps.lock().expect("no panic").push(step);
+        true
+    };
+    let (schema, calendar) = (schema(), Calendar::utc());
+    let scope = NameScope { is_query: true, limit: &limit, ..NameScope::of_definition(&schema, text) };
+    let expr = Expr::compile(&parse_whole(text).expect(text), &scope).expect(text);
+    expr.evaluate(&rows(), &EvaluationContext::new(&[], 0, &calendar).within(&limit)).expect(text);
+    let steps = steps.into_inner().expect("no panic");
+    let held = steps.iter().map(|step| if let WorkStep::Holding(bytes) = step { *bytes } else { 0 }).max();
+    (held.unwrap_or(0), steps.contains(&WorkStep::Long), steps.len())
+}
+
+#[test]
+fn the_limit_is_told_of_long_steps_and_large_texts_also_in_constants() {
+    assert!(matches!(steps_of("upper('a') like 'A%'"), (..100, false, 1..)));
+    assert!(matches!(steps_of("length(repeat('x', 900000))"), (900_000.., false, _)));
+    assert!(matches!(steps_of("regexp_like('a', 'the limit')"), (_, true, _)));
+    assert!(matches!(steps_of("'a' like repeat('%a_', 20)"), (_, true, _)));
+    assert!(steps_of("repeat('x', 3000)").0 >= 3_000 * rows().num_rows(), "each row gets a copy");
 }

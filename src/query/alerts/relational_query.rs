@@ -5,6 +5,7 @@
 use arrow::datatypes::DataType;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::sql_error::SqlError;
+use holdfast_model::work_limit::Unlimited;
 use holdfast_rpc::caller::Caller;
 use sqlparser::tokenizer::Span;
 
@@ -25,7 +26,7 @@ pub struct RelationalCheck {
 }
 
 pub fn shape(plans: &PlanCache, sql: &str, now_ms: i64) -> Result<AlertShape, QueryError> {
-    let shape = with_outline(plans, sql, &Caller::local(), now_ms, |plan, reads| {
+    let shape = with_outline(plans, sql, &Caller::local(), now_ms, &Unlimited, |plan, reads| {
         let open = reads.iter().filter(|read| read.scan().is_open_ended() && !read.table().is_of_rows());
         Some(AlertShape {
             table: reads.first().filter(|_| !plan.is_explain)?.table().clone(),
@@ -67,7 +68,8 @@ fn always_has_row(node: &PlanNode) -> bool {
 
 pub fn at(rule: &AlertRule, check: Check) -> Result<RelationalCheck, QueryError> {
     let (at_ms, calendar) = (rule.schedule.time_of(check), rule.plans.catalog().calendar());
-    let reads_at = |now_ms| with_outline(&rule.plans, &rule.config.query, &Caller::local(), now_ms, |_, reads| reads);
+    let reads_at =
+        |now_ms| with_outline(&rule.plans, &rule.config.query, &Caller::local(), now_ms, &Unlimited, |_, reads| reads);
     let (before, on_time) = (reads_at(at_ms - 1)?, reads_at(at_ms)?);
     let start_ms = |read: &PlannedRead| match *read.scan().windows_us.start() {
         from_us if read.table().is_of_rows() => from_us / 1_000,

@@ -13,6 +13,7 @@ use holdfast_model::codec;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::metric::MetricTable;
 use holdfast_model::window::Calendar;
+use holdfast_model::work_limit::Unlimited;
 use holdfast_rpc::caller::Caller;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -119,7 +120,7 @@ impl AlertRule {
         let (now_us, catalog) = (self.schedule.time_of(check) * 1_000, self.plans.catalog());
         // The moment before, so that the check at midnight is of the day that has ended, not of an empty one.
         let seen_us = now_us - i64::from(self.is_so_far);
-        let mut view = CallerView::of(prepared, catalog, &Caller::local(), seen_us)?;
+        let mut view = CallerView::of(prepared, catalog, &Caller::local(), seen_us, &Unlimited)?;
         let until_ms = close_scan(&mut view.bound.scan, &self.table, now_us, catalog.calendar());
         Ok((view, until_ms))
     }
@@ -141,7 +142,8 @@ pub fn close_scan(scan: &mut Scan, table: &MetricTable, now_us: i64, calendar: &
 }
 
 fn plain_shape(prepared: &PreparedQuery, catalog: &Catalog, partitions: u16) -> Result<AlertShape, QueryError> {
-    let (plan, scan) = (&prepared.plan, CallerView::of(prepared, catalog, &Caller::local(), SOME_TIME_US)?.bound.scan);
+    let (plan, scan) =
+        (&prepared.plan, CallerView::of(prepared, catalog, &Caller::local(), SOME_TIME_US, &Unlimited)?.bound.scan);
     let (key_column, open_ended) = (key_column(plan), Vec::from_iter(scan.is_open_ended().then(|| plan.table.clone())));
     let read: BTreeSet<PartitionId> = match scan.keys.filter(|_| !plan.pruning.keys_depend_on_now()) {
         Some(keys) => keys.iter().map(|key| key.partition(partitions)).collect(),

@@ -5,6 +5,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use arrow::array::RecordBatch;
 use futures::stream::{self, StreamExt};
@@ -42,6 +43,8 @@ pub struct DashboardRun<'a> {
     pub caller: Arc<Caller>,
     pub is_of_dashboard: bool,
     pub language: &'a str,
+    /// Of all its queries together.
+    pub deadline: Instant,
     pub reads: RefCell<Reads>,
 }
 
@@ -68,7 +71,7 @@ impl DashboardRun<'_> {
     /// It gives up the client's turn, which the next query needs.
     async fn ask(&self, text: QueryText<'_>, caller: &Arc<Caller>) -> Result<(RecordBatch, Quality), QueryError> {
         let request = QueryRequest { text, ..QueryRequest::plain(text.sql, self.client) };
-        let result = self.service.answer_for(request, caller).await;
+        let result = self.service.answer_by(request, caller, self.deadline).await;
         match &result {
             Ok(result) => self.reads.borrow_mut().extend(&result.reads),
             Err(_) => self.reads.borrow_mut().retry(),

@@ -27,6 +27,7 @@ use crate::QueryError;
 use crate::caller_view::check_token_keys;
 use crate::measures::Measure;
 use crate::measures::expansion::GRAINS;
+use crate::serve::answer_body_http;
 use crate::serve::query_http::{caller_of, client_of, problem};
 use crate::serve::query_service::QueryService;
 use crate::subscriptions::stream_http::{self, LiveAnswer};
@@ -173,8 +174,13 @@ fn json(document: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(document).expect("a document is plain data")
 }
 
-fn respond(json: Vec<u8>) -> HttpResponse {
-    HttpResponse::Ok().content_type("application/json").insert_header((header::CACHE_CONTROL, "no-store")).body(json)
+fn respond(request: &HttpRequest, json: Vec<u8>) -> Result<HttpResponse, Problem> {
+    let service = request.app_data::<web::Data<QueryService>>().expect("these routes have the query service");
+    let body = answer_body_http::body(json, service.unread(), client_of(request))?;
+    Ok(HttpResponse::Ok()
+        .content_type("application/json")
+        .insert_header((header::CACHE_CONTROL, "no-store"))
+        .body(body))
 }
 
 /// Lists the dashboards that the token may read.
@@ -184,7 +190,7 @@ fn respond(json: Vec<u8>) -> HttpResponse {
 pub async fn dashboards(request: HttpRequest, service: web::Data<QueryService>) -> Result<HttpResponse, Problem> {
     let (parameters, plans, caller) = (Parameters::of(&request, &[&["lang"]])?, service.plans(), caller_of(&request));
     let dashboards = plans.dashboards().all_for(&caller, plans.catalog()).map(|it| entry(it, parameters.language()));
-    Ok(respond(json(&DashboardList { dashboards: dashboards.collect() })))
+    respond(&request, json(&DashboardList { dashboards: dashboards.collect() }))
 }
 
 /// Gives a dashboard's tiles, each with its quality.
@@ -206,7 +212,7 @@ pub async fn dashboard(
     let compute = move || computed(asked.clone(), name.clone(), service.clone());
     match stream_http::wants_stream(&request) {
         true => stream_http::stream(&request, compute).await,
-        false => Ok(respond(compute().await?.json)),
+        false => respond(&request, compute().await?.json),
     }
 }
 
@@ -241,7 +247,16 @@ fn run<'a>(
 ) -> DashboardRun<'a> {
     let caller = Arc::new(if is_of_dashboard { caller.for_dashboard() } else { caller.clone() });
     let (client, language) = (client_of(request), parameters.language());
-    DashboardRun { service, catalog, client, caller, is_of_dashboard, language, reads: Default::default() }
+    DashboardRun {
+        service,
+        catalog,
+        client,
+        caller,
+        is_of_dashboard,
+        language,
+        deadline: service.deadline(),
+        reads: Default::default(),
+    }
 }
 
 /// Says which groups account for a measure's change between two spans.
@@ -280,13 +295,14 @@ pub async fn why(request: HttpRequest, service: web::Data<QueryService>) -> Resu
         let period = &run.period(&span, &measures).map_err(WhyError::Parameter)?;
         run.explanation(WhyQuery { measure, columns, period, currency: parameters.get("currency") }).await
     };
-    explained.await.map(|document| respond(json(&document))).map_err(|error| match error {
+    let document = explained.await.map_err(|error| match error {
         WhyError::Parameter(detail) => bad_parameter(detail),
         WhyError::NotExplainable(detail) => {
             Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "not-explainable", "The change cannot be explained", detail)
         }
         WhyError::Query(error) => told(error, &caller),
-    })
+    })?;
+    respond(&request, json(&document))
 }
 
 fn columns<'a>(

@@ -23,6 +23,7 @@ use arrow::compute::{concat, filter_record_batch, take};
 use arrow::datatypes::SchemaRef;
 use holdfast_model::expr::{EvaluationContext, EvaluationError, Expr, text_bytes};
 use holdfast_model::units::ByteSize;
+use holdfast_model::work_limit::WorkStep;
 
 use super::QueryError;
 use super::sql::plan::{BoundPlan, Grouping, OrderValue, QueryPlan};
@@ -267,21 +268,38 @@ fn answer_columns(
     });
     let column = |expr: &Expr| {
         let column = value(expr, rows, context)?;
-        count_bytes(taken, bytes(&column), MAX_ANSWER_BYTES)?;
+        count_answer(taken, bytes(&column), context)?;
         Ok(column)
     };
     plan.outputs.iter().chain(keys).map(column).collect()
 }
 
 /// Adds to the size, and fails above the limit.
-fn count_bytes(taken: &mut usize, more: usize, most: usize) -> Result<(), EvaluationError> {
+fn count_answer(taken: &mut usize, more: usize, context: &EvaluationContext<'_>) -> Result<(), EvaluationError> {
     *taken += more;
-    if *taken > most { Err(EvaluationError::TooLarge(most)) } else { Ok(()) }
+    if *taken > MAX_ANSWER_BYTES {
+        return Err(EvaluationError::TooLarge(MAX_ANSWER_BYTES));
+    }
+    context.allow(WorkStep::Holding(*taken))
 }
 
 /// After each key and each aggregate, since every one of them may copy all texts of a block.
-fn count_grouped(taken: &mut usize, more: usize, limit: usize) -> Result<(), QueryError> {
-    count_bytes(taken, more, limit).map_err(|_| QueryError::WorkMemory(limit))
+fn count_grouped(
+    taken: &mut usize,
+    more: usize,
+    limit: usize,
+    context: &EvaluationContext<'_>,
+) -> Result<(), QueryError> {
+    *taken += more;
+    if *taken > limit {
+        return Err(QueryError::WorkMemory(limit));
+    }
+    Ok(context.allow(WorkStep::Holding(*taken))?)
+}
+
+/// About the size of an answer when it is copied or written.
+pub fn answer_bytes(rows: &RecordBatch) -> usize {
+    rows.columns().iter().map(bytes).sum()
 }
 
 /// The size of a column when copied. Values other than texts have at most 16 bytes.
@@ -376,20 +394,20 @@ impl Grouped {
         limit: usize,
     ) -> Result<(), QueryError> {
         if self.columns_only {
-            return self.add_columns(plan, passing, limit);
+            return self.add_columns(plan, passing, context, limit);
         }
         let (grouping, rows) = (grouping_of(plan), passing.rows(plan)?);
         let mut key_bytes = 0;
         let mut keys = Vec::with_capacity(grouping.keys.len());
         for key in &grouping.keys {
             let array = value(key, &rows, context)?;
-            count_grouped(&mut key_bytes, text_bytes(&array), limit)?;
+            count_grouped(&mut key_bytes, text_bytes(&array), limit, context)?;
             keys.push(GroupKeys { array, dictionary: None });
         }
         let selected = Selection::All(rows.num_rows());
         self.groups.assign(&keys, &selected, &mut self.group_ids)?;
         let mut kept = 0;
-        count_grouped(&mut kept, self.groups.bytes(), limit)?;
+        count_grouped(&mut kept, self.groups.bytes(), limit, context)?;
         let counts = self.group_sizes();
         let grouped_rows = GroupedRows { selected: &selected, group_ids: &self.group_ids, group_sizes: &counts };
         for (place, (call, accumulator)) in grouping.aggregates.iter().zip(&mut self.accumulators).enumerate() {
@@ -408,20 +426,26 @@ impl Grouped {
                 self.currencies[place].add(amounts, &selected, &self.group_ids);
                 kept += self.currencies[place].bytes();
             }
-            count_grouped(&mut kept, accumulator.bytes(), limit)?;
+            count_grouped(&mut kept, accumulator.bytes(), limit, context)?;
         }
         Ok(())
     }
 
     /// Aggregates without copying rows, and with the facts known of the columns.
-    fn add_columns(&mut self, plan: &QueryPlan, passing: &PassingRows<'_>, limit: usize) -> Result<(), QueryError> {
+    fn add_columns(
+        &mut self,
+        plan: &QueryPlan,
+        passing: &PassingRows<'_>,
+        context: &EvaluationContext<'_>,
+        limit: usize,
+    ) -> Result<(), QueryError> {
         let (grouping, PassingRows { block, selected }) = (grouping_of(plan), passing);
         let column = |expr: &Expr| block.column(plan.read_columns[expr.as_column().expect("columns only")]);
         let key = |key: &Expr| GroupKeys { array: column(key).array.clone(), dictionary: column(key).dictionary() };
         let keys: Vec<_> = grouping.keys.iter().map(key).collect();
         self.groups.assign(&keys, selected, &mut self.group_ids)?;
         let mut kept = 0;
-        count_grouped(&mut kept, self.groups.bytes(), limit)?;
+        count_grouped(&mut kept, self.groups.bytes(), limit, context)?;
         let counts = self.group_sizes();
         let grouped_rows = GroupedRows { selected, group_ids: &self.group_ids, group_sizes: &counts };
         for (place, (call, accumulator)) in grouping.aggregates.iter().zip(&mut self.accumulators).enumerate() {
@@ -435,7 +459,7 @@ impl Grouped {
                 self.currencies[place].add(amounts, selected, &self.group_ids);
                 kept += self.currencies[place].bytes();
             }
-            count_grouped(&mut kept, accumulator.bytes(), limit)?;
+            count_grouped(&mut kept, accumulator.bytes(), limit, context)?;
         }
         Ok(())
     }

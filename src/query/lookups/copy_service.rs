@@ -31,7 +31,7 @@ use crate::read::reading::no_answer;
 use crate::read::scan_service::{AskedRows, RowsMoment, ScanUse};
 use crate::relational::budget::WorkBudget;
 use crate::relational::run::lookup_index::LookupIndex;
-use crate::serve::offload_service::off_thread;
+use crate::serve::offload_service::{in_background, until};
 use crate::serve::query_service::{MAX_PARALLEL_READS, QueryRequest};
 use crate::sql::plan::QueryPlan;
 use crate::sql::plan_cache::PLANNER_STACK_BYTES;
@@ -293,12 +293,13 @@ impl Copier {
 
     async fn indexed(&self) -> Result<Arc<LookupIndex>, QueryError> {
         let (settings, view, mut tables) = (&self.reader.settings, self.view.clone(), self.tables.clone());
-        let budget = Arc::new(WorkBudget::new(settings.work_memory.bytes()));
-        let given = budget.clone();
-        let work = move || stacker::grow(PLANNER_STACK_BYTES, || LookupIndex::new(&view, &mut tables, &given));
-        let index = timeout(settings.deadline.duration(), off_thread(None, work)).await;
-        budget.stop();
-        index.unwrap_or(Err(QueryError::Deadline(settings.deadline.0))).map(Arc::new)
+        let deadline = instant() + settings.deadline.duration();
+        let budget = WorkBudget::new(settings.work_memory.bytes()).within(Arc::new(until(deadline)));
+        let work = move || stacker::grow(PLANNER_STACK_BYTES, || LookupIndex::new(&view, &mut tables, &budget));
+        match in_background(work).await? {
+            Err(_) if instant() > deadline => Err(QueryError::Deadline(settings.deadline.0)),
+            index => index.map(Arc::new),
+        }
     }
 }
 

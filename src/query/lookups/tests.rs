@@ -14,6 +14,7 @@ use holdfast_model::token::RowPlace;
 use holdfast_model::units::{ByteSize, Millis};
 use holdfast_model::view::View;
 use holdfast_model::window::Calendar;
+use holdfast_model::work_limit::Unlimited;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::archive::ArchivedRows;
@@ -283,7 +284,8 @@ async fn answers_that_were_kept_for_a_view_do_not_stand_for_its_next_definition(
     let coverage = |rest: &str| {
         shop.define(view(rest)).unwrap();
         let plans = shop.world.service.plans();
-        let query = BoundQuery::at(plans.prepare(TOTALS).unwrap(), plans.catalog(), &Caller::local(), NOW_MS);
+        let query =
+            BoundQuery::at(plans.prepare(TOTALS).unwrap(), plans.catalog(), &Caller::local(), NOW_MS, &Unlimited);
         query.unwrap().coverage(plans.catalog()).unwrap()
     };
     assert_eq!(coverage(BY_KIND), coverage(BY_KIND));

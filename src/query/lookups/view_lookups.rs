@@ -69,10 +69,10 @@ impl ViewLookups {
         context: &EvaluationContext<'_>,
         work_memory: ByteSize,
     ) -> Result<BlocksNeeded, QueryError> {
-        let (budget, is_stopped) = (WorkBudget::new(work_memory.bytes()), || context.check().is_err());
+        let budget = WorkBudget::new(work_memory.bytes());
         // Kept apart from the view's errors, since those of the caller's own expressions are no secret.
         let mut pushed = Ok(BlocksNeeded::More);
-        let extended = self.index.extend(used, &block.rows, (&budget, &is_stopped), |rows| {
+        let extended = self.index.extend(used, &block.rows, &budget, context.limit(), |rows| {
             pushed = execution.push(&rows.into(), context);
             pushed.clone().unwrap_or(BlocksNeeded::Enough)
         });

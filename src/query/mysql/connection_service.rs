@@ -6,15 +6,15 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 
-use arrow::datatypes::SchemaRef;
 use bytes::Buf;
 use bytes::BytesMut;
 use holdfast_model::units::Millis;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::locks::lock;
+use holdfast_runtime::worker_turns_service::in_turns;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
@@ -30,13 +30,13 @@ use super::variables::ConnectionFacts;
 use crate::QueryError;
 use crate::admission::ClientId;
 use crate::caller_view::check_token_keys;
+use crate::serve::offload_service::compute;
+use crate::serve::planning_service::columns_of;
 use crate::serve::query_service::{QueryRequest, QueryResult};
 
 /// The longest packet before a client has logged in. It may be a signed token with many keys.
 const LOGIN_BYTES: usize = 64 << 10;
 const READ_BYTES: usize = 4 << 10;
-/// Longer queries are prepared on another thread, so that other connections need not wait.
-const SHORT_QUERY_BYTES: usize = 512;
 
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
@@ -69,23 +69,16 @@ impl MysqlFrontend {
             Ok(listed) => listed,
             Err(error) => return refuse(&mut stream, 0, error).await,
         };
-        let mut connection =
-            timeout(self.deps.limits.login_timeout.duration(), listed.log_in(Box::new(stream))).await??;
+        let served = async {
+            let mut connection =
+                timeout(self.deps.limits.login_timeout.duration(), listed.log_in(Box::new(stream))).await??;
+            in_turns(listed.entry.tenant(), connection.run()).await
+        };
         tokio::select! {
             biased;
             () = listed.entry.killed.notified() => Ok(()),
-            ended = connection.run() => ended,
+            ended = served => ended,
         }
-    }
-
-    async fn columns_of(&self, sql: &str, caller: &Arc<Caller>) -> Result<SchemaRef, QueryError> {
-        if sql.len() <= SHORT_QUERY_BYTES {
-            return self.deps.service.columns_of(sql.into(), caller);
-        }
-        let (service, sql, caller) = (self.deps.service.clone(), sql.to_owned(), caller.clone());
-        spawn_blocking(move || service.columns_of((&sql).into(), &caller))
-            .await
-            .map_err(|error| QueryError::Internal(error.to_string()))?
     }
 
     fn caller(&self, proof: &PasswordProof) -> Result<Arc<Caller>, ClientError> {
@@ -246,12 +239,30 @@ impl Connection<'_> {
     async fn carry_out(&mut self, effect: Effect, context: &CommandContext<'_>) -> Result<Effect, ClientError> {
         let (service, caller) = (&self.server.deps.service, context.caller);
         let client = caller.tenant.map_or_else(|| ClientId::of_address(self.entry.peer.ip()), ClientId);
+        let effect = match effect {
+            Effect::Read(statement) => {
+                let (catalog, own, now_ms) = (service.catalog(), caller.clone(), context.now_ms);
+                let share = service.pools.share(client, caller);
+                let read = compute(&share, move |limit| statement.read(&catalog, &own, now_ms, limit));
+                let read = service.by_deadline(service.deadline(), read).await??;
+                self.session.understood(read, context)?
+            }
+            other => other,
+        };
         match effect {
-            Effect::Send | Effect::Close => Ok(effect),
+            Effect::Send | Effect::Close | Effect::Read(_) => Ok(effect),
             Effect::Answer(query) => self.answer(&query, client, context).await,
             Effect::Describe(query, parameters) => {
-                let _permit = service.slots.acquire(client, context.now_ms).map_err(QueryError::from)?;
-                self.session.described(&query, parameters, self.server.columns_of(&query.sql, caller).await)
+                let _permit = service.pools.slots.acquire(client, context.now_ms).map_err(QueryError::from)?;
+                let columns = columns_of(
+                    service.pools.share(client, caller),
+                    service.plans(),
+                    &query.sql,
+                    caller,
+                    context.now_ms,
+                );
+                let columns = service.by_deadline(service.deadline(), Box::pin(columns)).await;
+                self.session.described(&query, parameters, columns)
             }
             Effect::Sleep(length, name) => {
                 let deadline = service.settings().deadline;
@@ -287,7 +298,10 @@ impl Connection<'_> {
         if bytes > PIECE_BYTES || self.session.wants_cursor() {
             let reason = "too many answers wait for clients to read them ([query] unread_memory): try again, or narrow the query";
             memory = Some(Box::new(
-                deps.service.unread().try_reserve(bytes).ok_or_else(|| ErrorCode::LimitReached.because(reason))?,
+                deps.service
+                    .unread()
+                    .try_reserve(client, bytes)
+                    .ok_or_else(|| ErrorCode::LimitReached.because(reason))?,
             ));
         }
         Ok(self.session.answered(query, UnsentRows::new(rows, memory), quality, context.now_ms))

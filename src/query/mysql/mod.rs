@@ -17,6 +17,7 @@ pub mod login;
 mod operators;
 pub mod packet;
 mod prepared;
+mod reading;
 mod results;
 pub mod server_service;
 mod session;

@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Instant;
 
 use arrow::array::RecordBatch;
 use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::instant;
 use holdfast_runtime::locks::lock;
 use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
@@ -44,6 +46,7 @@ pub struct MysqlFrontend {
 pub(super) struct ConnectionEntry {
     pub id: u32,
     pub peer: SocketAddr,
+    opened: Instant,
     caller: OnceLock<Arc<Caller>>,
     /// The query that is being answered.
     pub running: Mutex<Option<Arc<str>>>,
@@ -64,6 +67,10 @@ impl Drop for ListedConnection<'_> {
 }
 
 impl ConnectionEntry {
+    pub fn tenant(&self) -> Option<u64> {
+        self.caller.get()?.tenant
+    }
+
     fn is_seen_by(&self, caller: &Caller) -> bool {
         self.caller.get().is_some_and(|own| caller.sees_queries_of(own))
     }
@@ -86,14 +93,20 @@ impl MysqlFrontend {
     pub(super) fn add(&self, peer: SocketAddr) -> Result<ListedConnection<'_>, ClientError> {
         let (mut all, most) = (lock(&self.connections), self.deps.limits.connections);
         if all.len() >= most {
-            return Err(ErrorCode::TooManyConnections
-                .because(format!("the node has {most} connections ([mysql.limits] connections)")));
+            // Nobody knows whose such connections are, so one client could fill the port with them.
+            let waiting = all.values().filter(|other| other.caller.get().is_none());
+            let Some(oldest) = waiting.min_by_key(|other| other.opened).cloned() else {
+                return Err(ErrorCode::TooManyConnections
+                    .because(format!("the node has {most} connections ([mysql.limits] connections)")));
+            };
+            all.remove(&oldest.id);
+            oldest.killed.notify_one();
         }
         // Some drivers read it with a sign.
         let mut ids = std::iter::repeat_with(|| self.next_id.fetch_add(1, Ordering::Relaxed) % (1 << 31));
         let id = ids.find(|id| *id != 0 && !all.contains_key(id)).expect("the numbers do not end");
         let (caller, running, interrupted, killed) = Default::default();
-        let entry = Arc::new(ConnectionEntry { id, peer, caller, running, interrupted, killed });
+        let entry = Arc::new(ConnectionEntry { id, peer, opened: instant(), caller, running, interrupted, killed });
         all.insert(id, entry.clone());
         Ok(ListedConnection { server: self, entry })
     }

@@ -9,18 +9,19 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::work_limit::Unlimited;
 use holdfast_rpc::caller::Caller;
 use holdfast_tiers::cache::sharded_cache::ShardedCache;
 
 use super::error::{ClientError, ErrorCode};
-use super::lexer::first_statement;
 use super::login::{DEPRECATE_EOF, MULTI_STATEMENTS};
 use super::packet::{PacketWriter, PayloadReader, utf8, write_counted};
 use super::prepared::PreparedStatements;
+use super::reading::{ReadStatement, StatementUse, UnreadStatement};
 use super::results::{self, ReplyEnd, UnsentRows, write_column, write_header};
 use super::statement::{ClientStatement, StatementScope};
 use super::translation::{ItemName, Translation};
-use super::tree::{SqlLiteral, grouped};
+use super::tree::SqlLiteral;
 use super::variables::{ConnectionFacts, SessionVariables, VERSION};
 use crate::QueryError;
 use crate::quality::Quality;
@@ -57,6 +58,8 @@ pub enum Effect {
     /// Send what is written; then `resume`, if the session `has_more`.
     Send,
     Close,
+    /// Then `understood`.
+    Read(UnreadStatement),
     /// Then `answered`.
     Answer(Arc<Translation>),
     /// Then `described`. With the number of parameters.
@@ -120,7 +123,7 @@ impl MysqlSession {
         let mut payload = PayloadReader(payload);
         match payload.int(1)? as u8 {
             QUERY => self.run(utf8(payload.0)?, &[], context),
-            PREPARE => self.prepare(utf8(payload.0)?, context),
+            PREPARE => Ok(self.unread(utf8(payload.0)?, &[], StatementUse::Prepare)),
             command @ (EXECUTE | SEND_LONG_DATA | CLOSE | RESET | FETCH) => {
                 self.use_prepared(command, payload, context)
             }
@@ -213,14 +216,9 @@ impl MysqlSession {
         self.run(&text, &[], context)
     }
 
-    fn scope<'a>(
-        &'a self,
-        text: &'a str,
-        values: &'a [SqlLiteral],
-        context: &CommandContext<'a>,
-    ) -> StatementScope<'a> {
-        let CommandContext { catalog, caller, now_ms, .. } = *context;
-        StatementScope { text, values, variables: &self.variables, warnings: &self.warnings, catalog, caller, now_ms }
+    fn unread(&self, text: &str, values: &[SqlLiteral], used_to: StatementUse) -> Effect {
+        let (variables, warnings) = (self.variables.clone(), self.warnings.clone());
+        Effect::Read(UnreadStatement { text: text.into(), values: values.into(), variables, warnings, used_to })
     }
 
     fn translation_key(&self, text: &str, values: &[SqlLiteral]) -> Vec<u8> {
@@ -241,17 +239,23 @@ impl MysqlSession {
         if let Some(known) = context.translations.get(&key) {
             return Ok(Effect::Answer(known));
         }
-        let lexed = first_statement(text)?;
-        let first = &text[..text.len() - lexed.rest.len()];
-        if !lexed.rest.is_empty() && self.capabilities & MULTI_STATEMENTS == 0 {
-            return Err(ErrorCode::Syntax.at(
-                text,
-                first.len(),
-                "one statement at a time, unless the driver allows several",
-            ));
-        }
-        self.rest = lexed.rest.into();
-        let statement = self.scope(first, values, context).read(&grouped(first, lexed.tokens)?)?;
+        Ok(self.unread(
+            text,
+            values,
+            StatementUse::Run { key, allows_several: self.capabilities & MULTI_STATEMENTS != 0 },
+        ))
+    }
+
+    pub fn understood(&mut self, read: ReadStatement, context: &CommandContext<'_>) -> Result<Effect, ClientError> {
+        let (statement, key) = match read {
+            ReadStatement::ToPrepare { text, statement, parameters } => {
+                return self.prepare(text, statement, parameters);
+            }
+            ReadStatement::ToRun { statement, rest, key } => {
+                self.rest = rest;
+                (statement, key)
+            }
+        };
         let effect = self.carry_out(statement, context.now_ms);
         if let Effect::Answer(translation) = &effect
             && !translation.reads_session
@@ -285,27 +289,21 @@ impl MysqlSession {
         }
     }
 
-    fn prepare(&mut self, text: &str, context: &CommandContext<'_>) -> Result<Effect, ClientError> {
-        let lexed = first_statement(text)?;
-        if !lexed.rest.is_empty() {
-            return Err(ErrorCode::Syntax.at(
-                text,
-                text.len() - lexed.rest.len(),
-                "only one statement can be prepared",
-            ));
-        }
-        let (parts, nulls) = (grouped(text, lexed.tokens)?, vec![SqlLiteral::Null; lexed.parameters]);
-        // These would refuse the nulls, and have no columns.
-        let has_no_result = parts.first().is_some_and(|first| first.is_any(&["set", "kill"]));
-        let schema = match (!has_no_result).then(|| self.scope(text, &nulls, context).read(&parts)).transpose()? {
-            Some(ClientStatement::Query(translation)) => return Ok(Effect::Describe(translation, nulls.len())),
+    fn prepare(
+        &mut self,
+        text: Arc<str>,
+        statement: Option<ClientStatement>,
+        parameters: usize,
+    ) -> Result<Effect, ClientError> {
+        let schema = match statement {
+            Some(ClientStatement::Query(translation)) => return Ok(Effect::Describe(translation, parameters)),
             Some(ClientStatement::Listing(rows) | ClientStatement::Warnings(rows)) => rows.schema(),
             Some(ClientStatement::Sleep(_, name)) => {
                 Arc::new(Schema::new(vec![Field::new(name, DataType::Int64, false)]))
             }
             _ => Arc::new(Schema::empty()),
         };
-        self.add_prepared(text.into(), nulls.len(), plain_columns(&schema).collect())
+        self.add_prepared(text, parameters, plain_columns(&schema).collect())
     }
 
     /// A plan may need the value or type of a parameter. Then the columns are told as texts; each execution tells them again.
@@ -355,7 +353,19 @@ impl MysqlSession {
     }
 
     fn list_fields(&mut self, table: &str, context: &CommandContext<'_>) -> Result<Effect, ClientError> {
-        let columns = self.scope("", &[], context).table(self.variables.database(), table)?.columns(context.catalog);
+        let CommandContext { catalog, caller, now_ms, .. } = *context;
+        let variables = &self.variables;
+        let scope = StatementScope {
+            text: "",
+            values: &[],
+            variables,
+            warnings: &[],
+            catalog,
+            caller,
+            now_ms,
+            limit: &Unlimited,
+        };
+        let columns = scope.table(self.variables.database(), table)?.columns(context.catalog);
         for column in columns {
             self.out.packet(|out| {
                 write_column(out, column.field.name(), column.field.data_type());

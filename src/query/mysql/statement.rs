@@ -7,6 +7,7 @@ use std::time::Duration;
 use arrow::array::{ArrayRef, RecordBatch};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::expr::{EvaluationContext, Expr, NameScope, parse_whole};
+use holdfast_model::work_limit::WorkLimit;
 use holdfast_rpc::caller::Caller;
 
 use super::error::{ClientError, ErrorCode};
@@ -17,7 +18,7 @@ use crate::QueryError;
 
 const WRITES: [&str; 12] =
     ["insert", "update", "delete", "replace", "create", "alter", "drop", "truncate", "rename", "load", "grant", "lock"];
-/// Such expressions are computed on the connection's thread, outside the limits of queries.
+/// Of an expression that the session computes itself.
 const MOST_LOCAL_TOKENS: usize = 128;
 const LOCAL_STACK_BYTES: usize = 16 << 20;
 
@@ -51,6 +52,7 @@ pub struct StatementScope<'a> {
     pub catalog: &'a Catalog,
     pub caller: &'a Caller,
     pub now_ms: i64,
+    pub limit: &'a dyn WorkLimit,
 }
 
 pub fn is_query(part: &SyntaxPart<'_>) -> bool {
@@ -138,10 +140,10 @@ impl StatementScope<'_> {
             params: &[],
             is_query: true,
             collation: self.catalog.collation(),
+            limit: self.limit,
         };
-        // Nothing stops it, but steps that are too long for a query are refused here, too.
         let context =
-            EvaluationContext::new(&[], self.now_ms.saturating_mul(1_000), self.catalog.calendar()).until(&|| false);
+            EvaluationContext::new(&[], self.now_ms.saturating_mul(1_000), self.catalog.calendar()).within(self.limit);
         let evaluate = || -> Result<_, QueryError> {
             Ok(Expr::compile(&parse_whole(scope.text)?, &scope)?.evaluate(rows, &context)?)
         };

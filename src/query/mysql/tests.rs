@@ -8,6 +8,7 @@ use std::sync::Arc;
 use holdfast_model::mode::Modes;
 use holdfast_model::units::{ByteSize, Millis};
 use holdfast_model::window::Calendar;
+use holdfast_model::work_limit::Unlimited;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
 use sqlparser::tokenizer::Token;
@@ -194,6 +195,11 @@ fn session(capabilities: u32) -> MysqlSession {
     )
 }
 
+fn understood(effect: Effect, session: &mut MysqlSession, context: &CommandContext<'_>) -> Result<Effect, ClientError> {
+    let Effect::Read(statement) = effect else { return Ok(effect) };
+    session.understood(statement.read(context.catalog, context.caller, context.now_ms, &Unlimited)?, context)
+}
+
 /// Queries are planned, so that errors are mapped back. All get the same rows.
 fn carry_out(effect: Effect, session: &mut MysqlSession, plans: &PlanCache) -> Result<Effect, ClientError> {
     let rows = || {
@@ -223,8 +229,11 @@ fn fuzz_command(dice: &mut Dice, session: &mut MysqlSession, context: &CommandCo
     let Ok(Some(payload)) = first_payload(&sent, PACKET_BYTES) else { return false };
     let (mut effect, mut sequence) = (session.command(payload, context), 1_u8);
     loop {
-        let has_succeeded =
-            effect.and_then(|it| carry_out(it, session, plans)).map_err(|error| session.fail(error)).is_ok();
+        let has_succeeded = effect
+            .and_then(|it| understood(it, session, context))
+            .and_then(|it| carry_out(it, session, plans))
+            .map_err(|error| session.fail(error))
+            .is_ok();
         let reply = std::mem::take(&mut session.out.bytes);
         assert!(
             reply.len() < 1 << 20 && (!reply.is_empty() || matches!(payload[0], 24 | 25)),

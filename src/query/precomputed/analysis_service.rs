@@ -194,7 +194,13 @@ impl Analysis {
         if batch.is_empty() {
             return self.write(&mut writer, Vec::new()).await.map(|()| false);
         }
-        let context = BatchContext { now_ms, today, deleted, budget: limits.bytes };
+        let context = BatchContext {
+            now_ms,
+            today,
+            deleted,
+            budget: limits.bytes,
+            deadline: self.service.settings().deadline.duration(),
+        };
         let outcomes: Vec<_> = match compute(&self.service, batch.clone(), context).await {
             Ok(outcomes) => {
                 writer.batch_keys = (batch_keys + batch_keys.div_ceil(4)).min(BATCH_KEYS);

@@ -20,7 +20,7 @@ use super::kept_answer::{AnswerSubject, KeptAnswer, deleted_among};
 use crate::QueryError;
 use crate::admission::ClientId;
 use crate::quality::QualityRequirement;
-use crate::serve::offload_service::in_background;
+use crate::serve::offload_service::{in_background, until};
 use crate::serve::query_service::{QueryPurpose, QueryRequest, QueryResult, QueryService};
 use crate::serve::shared_scan_service::{ScanPlan, SharedScan};
 use crate::sql::plan_cache::PlanCache;
@@ -42,6 +42,8 @@ pub struct BatchContext {
     pub deleted: Arc<BTreeSet<Key>>,
     /// For all answers in the cache tier.
     pub budget: usize,
+    /// For planning the queries of one pattern.
+    pub deadline: Duration,
 }
 
 impl BatchContext {
@@ -180,6 +182,7 @@ async fn from_one_scan(
 fn variants(plans: &PlanCache, due: &DuePattern, context: &BatchContext) -> Variants {
     let catalog: &Catalog = plans.catalog();
     let mut variants: Variants = Vec::new();
+    let limit = until(instant() + context.deadline);
     let tomorrow = catalog.calendar().day_start(context.today + 1) / 1_000;
     // A day may have 23 or 25 hours.
     let day_after = catalog.calendar().day_start(context.today + 2) / 1_000;
@@ -188,8 +191,7 @@ fn variants(plans: &PlanCache, due: &DuePattern, context: &BatchContext) -> Vari
         for dates in due.habits.iter().flat_map(|habit| habit.expected(day)) {
             let variant = || {
                 let (sql, caller) = (&*DatedText::written(&due.pattern.template, &dates)?, &due.pattern.caller);
-                let query = KeepableQuery::plain(plans, sql.into(), caller, at_ms)
-                    .or_else(|| KeepableQuery::relational(plans, sql.into(), caller, at_ms))?;
+                let query = KeepableQuery::of(plans, sql.into(), caller, at_ms, &limit)?;
                 let deleted = deleted_among(query.keys.as_deref(), &context.deleted);
                 Some((AnswerSubject { dates: dates.clone(), coverage: query.coverage, deleted, at_ms }, query))
             };

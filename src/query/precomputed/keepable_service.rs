@@ -8,6 +8,7 @@ use std::sync::Arc;
 use arrow::datatypes::SchemaRef;
 use holdfast_model::id::Key;
 use holdfast_model::schema::Table;
+use holdfast_model::work_limit::{WorkLimit, WorkStep};
 use holdfast_rpc::caller::Caller;
 
 use super::kept_answer::TEXT_BYTES;
@@ -33,10 +34,28 @@ pub struct KeepableQuery {
 }
 
 impl KeepableQuery {
+    /// `None`: its answer cannot be kept.
+    pub fn of(
+        plans: &PlanCache,
+        text: QueryText<'_>,
+        caller: &Caller,
+        at_ms: i64,
+        limit: &dyn WorkLimit,
+    ) -> Option<Self> {
+        let query = Self::plain(plans, text, caller, at_ms, limit);
+        query.or_else(|| Self::relational(plans, text, caller, at_ms, limit)).filter(|_| limit.allows(WorkStep::Short))
+    }
+
     /// One that can share a scan. It is quick, since its plan is cached.
-    pub fn plain(plans: &PlanCache, text: QueryText<'_>, caller: &Caller, at_ms: i64) -> Option<Self> {
-        let prepared = shared_plan(plans.prepare(text), plans.catalog(), caller).ok()??;
-        let query = BoundQuery::at(prepared, plans.catalog(), caller, at_ms).ok()?;
+    fn plain(
+        plans: &PlanCache,
+        text: QueryText<'_>,
+        caller: &Caller,
+        at_ms: i64,
+        limit: &dyn WorkLimit,
+    ) -> Option<Self> {
+        let prepared = shared_plan(plans.prepare_within(text, limit), plans.catalog(), caller).ok()??;
+        let query = BoundQuery::at(prepared, plans.catalog(), caller, at_ms, limit).ok()?;
         Some(Self {
             text: query.prepared.text.clone(),
             form: query.prepared.form.hash,
@@ -49,12 +68,18 @@ impl KeepableQuery {
     }
 
     /// Any other. It is planned anew.
-    pub fn relational(plans: &PlanCache, text: QueryText<'_>, caller: &Caller, at_ms: i64) -> Option<Self> {
+    fn relational(
+        plans: &PlanCache,
+        text: QueryText<'_>,
+        caller: &Caller,
+        at_ms: i64,
+        limit: &dyn WorkLimit,
+    ) -> Option<Self> {
         if text.size() > TEXT_BYTES || text.sql.to_lowercase().contains("information_schema") {
             return None;
         }
         let text = NormalisedSql::of_any(text, plans.limits).ok()?.with_values(text.sql);
-        let keepable = with_outline(plans, &text, caller, at_ms, |plan, reads| {
+        let keepable = with_outline(plans, &text, caller, at_ms, limit, |plan, reads| {
             if plan.is_explain || plan.facts.hides_views {
                 return None;
             }

@@ -25,11 +25,11 @@ use super::kept_answer::{AnswerSubject, KeptAnswer, deleted_among, identify};
 use super::log_service::LogFiles;
 use crate::QueryError;
 use crate::quality::ServedBy;
-use crate::serve::client_turns_service::ClientTurn;
 use crate::serve::finish_service::DraftAnswer;
-use crate::serve::offload_service::off_thread;
+use crate::serve::offload_service::compute;
 use crate::serve::query_service::{QueryRequest, QueryResult, QueryService};
-use crate::sql::parameters::QueryText;
+use crate::serve::share_service::QueryShare;
+use crate::sql::parameters::OwnedQueryText;
 
 /// The partition keys that operators have deleted so far.
 pub type DeletedKeys = Arc<dyn Fn() -> Arc<BTreeSet<Key>> + Send + Sync>;
@@ -83,7 +83,7 @@ impl Precomputation {
     }
 
     pub async fn answer_for(&self, request: QueryRequest<'_>, caller: &Arc<Caller>) -> Result<QueryResult, QueryError> {
-        let found = self.service.answer_uncounted(request, caller).await;
+        let found = self.service.answer_uncounted(request, caller, self.service.deadline()).await;
         let (is_of_cold, lacks_parts) = match &found {
             Ok(QueryResult { quality, .. }) => {
                 (quality.served_by.contains(&ServedBy::Cold), !quality.unavailable.is_empty())
@@ -107,8 +107,8 @@ impl Precomputation {
     ) -> Result<QueryResult, QueryError> {
         let now_ms = self.service.now_ms();
         let today = self.service.catalog().calendar().day_of(now_ms.saturating_mul(1_000));
-        let turn = found.as_ref().ok().and_then(|found| found.turn.clone());
-        let Some(identified) = self.identify(request.text, caller, now_ms, turn).await else {
+        let share = found.as_ref().ok().and_then(|found| found.share.clone());
+        let Some(identified) = self.identify(request, caller, now_ms, share).await else {
             if is_of_cold {
                 lock(&self.segment).add_other(today);
             }
@@ -142,23 +142,15 @@ impl Precomputation {
 
     async fn identify(
         &self,
-        text: QueryText<'_>,
+        request: QueryRequest<'_>,
         caller: &Arc<Caller>,
         at_ms: i64,
-        turn: Option<Arc<ClientTurn>>,
+        share: Option<Arc<QueryShare>>,
     ) -> Option<Identified> {
-        let plans = self.service.plans();
-        let query = match KeepableQuery::plain(&plans, text, caller, at_ms) {
-            Some(query) => query,
-            None => {
-                let (sql, params, caller) = (text.sql.to_owned(), text.params.map(str::to_owned), caller.clone());
-                let plan = move || {
-                    let text = QueryText { sql: &sql, params: params.as_deref() };
-                    Ok(KeepableQuery::relational(&plans, text, &caller, at_ms))
-                };
-                off_thread(turn, plan).await.ok()??
-            }
-        };
+        let share = share.unwrap_or_else(|| self.service.pools.share(request.client, caller));
+        let (plans, text, own) = (self.service.plans(), OwnedQueryText::from(request.text), caller.clone());
+        let query = compute(&share, move |limit| KeepableQuery::of(&plans, text.borrowed(), &own, at_ms, limit));
+        let query = self.service.by_deadline(self.service.deadline(), query).await.ok()??;
         let ((id, dated), keys, coverage) = (identify(caller, &query.text)?, query.keys.clone(), query.coverage);
         let deleted = deleted_among(keys.as_deref(), &(self.deleted)());
         let pattern = QueryPattern { caller: caller.clone(), template: dated.template.into(), form: query.form, keys };

@@ -1,39 +1,42 @@
-//! The memory that a query may hold, and the signal that stops it. Pure.
+//! The memory that a query may hold, and the limit that stops it. Pure.
 //!
-//! Invariant: whatever grows with the rows is reserved here, and every loop over rows checks the signal.
+//! Invariant: whatever grows with the rows is reserved here, and every loop over rows asks the limit.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use holdfast_model::expr::EvaluationError;
+use holdfast_model::work_limit::{Unlimited, WorkLimit, WorkStep};
 
 use crate::QueryError;
 
-#[derive(Debug)]
 pub struct WorkBudget {
-    limit: usize,
+    most_bytes: usize,
     used: AtomicUsize,
-    is_stopped: AtomicBool,
+    limit: Arc<dyn WorkLimit>,
 }
 
 /// Given back when dropped.
-#[derive(Debug)]
 pub struct HeldMemory<'a> {
     budget: &'a WorkBudget,
     bytes: usize,
 }
 
 impl WorkBudget {
-    pub fn new(limit: usize) -> Self {
-        Self { limit, used: AtomicUsize::new(0), is_stopped: AtomicBool::new(false) }
+    pub fn new(most_bytes: usize) -> Self {
+        Self { most_bytes, used: AtomicUsize::new(0), limit: Arc::new(Unlimited) }
     }
 
-    /// Nobody waits for the answer any more.
-    pub fn stop(&self) {
-        self.is_stopped.store(true, Ordering::Relaxed);
+    pub fn within(self, limit: Arc<dyn WorkLimit>) -> Self {
+        Self { limit, ..self }
+    }
+
+    pub fn limit(&self) -> &dyn WorkLimit {
+        &*self.limit
     }
 
     pub fn check(&self) -> Result<(), QueryError> {
-        if self.is_stopped.load(Ordering::Relaxed) { Err(stopped()) } else { Ok(()) }
+        allow(self.limit(), WorkStep::Short)
     }
 
     /// For `check` in a loop over single rows.
@@ -44,8 +47,11 @@ impl WorkBudget {
 
     /// Is there room for so much more?
     pub fn allows(&self, bytes: usize) -> Result<(), QueryError> {
-        let fits = self.used.load(Ordering::Relaxed).saturating_add(bytes) <= self.limit;
-        if fits { self.check() } else { Err(QueryError::WorkMemory(self.limit)) }
+        let all = self.used.load(Ordering::Relaxed).saturating_add(bytes);
+        if all > self.most_bytes {
+            return Err(QueryError::WorkMemory(self.most_bytes));
+        }
+        allow(self.limit(), WorkStep::Holding(all))
     }
 
     pub fn nothing(&self) -> HeldMemory<'_> {
@@ -56,6 +62,10 @@ impl WorkBudget {
         let mut held = self.nothing();
         held.add(bytes).map(|()| held)
     }
+}
+
+pub fn allow(limit: &dyn WorkLimit, step: WorkStep) -> Result<(), QueryError> {
+    if limit.allows(step) { Ok(()) } else { Err(stopped()) }
 }
 
 /// No client sees this error: it has gone, or got one for its deadline.

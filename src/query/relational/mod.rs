@@ -31,6 +31,7 @@ use holdfast_model::expr::{EvaluationContext, MYSQL_MARK, type_name};
 use holdfast_model::sql_error::SqlError;
 use holdfast_model::suggestions::advice;
 use holdfast_model::view::View;
+use holdfast_model::work_limit::{Unlimited, WorkLimit};
 use holdfast_rpc::caller::Caller;
 use sqlparser::ast::{self, BinaryOperator, Ident};
 use sqlparser::tokenizer::{Span, TokenWithSpan};
@@ -43,7 +44,6 @@ use super::sql::plan::QueryPlan;
 use super::sql::plan_cache::PLANNER_STACK_BYTES;
 use super::sql::planner;
 use bind::PlanFacts;
-use budget::WorkBudget;
 use columns::QueryColumns;
 use plan::{PlanNode, PlanOperator, Relation, TableScan};
 use pushdown::Pushdown;
@@ -57,7 +57,7 @@ pub struct PlanningInput<'a> {
     pub caller: &'a Caller,
     pub limits: TextLimits,
     pub now_us: i64,
-    pub budget: &'a WorkBudget,
+    pub limit: &'a dyn WorkLimit,
     /// The text is a view's.
     pub is_of_view: bool,
 }
@@ -95,14 +95,13 @@ impl RelationalPlan {
         collation: Collation,
     ) -> Result<Self, QueryError> {
         let parsed = syntax::parse(text, tokens, input.limits.nesting)?;
-        let is_stopped = || input.budget.check().is_err();
-        let context = &EvaluationContext::new(&params, input.now_us, input.catalog.calendar()).until(&is_stopped);
+        let context = &EvaluationContext::new(&params, input.now_us, input.catalog.calendar()).within(input.limit);
         let types = types_of(&params);
         let (mut result, mut facts) = bind::bind(text, *parsed.query, input, (context, &types), collation)?;
         inline_sole_uses(&mut result.plan, &mut facts.shared);
         let compiler =
             ScalarCompiler { columns: &facts.columns, text, params: &types, context, collation, is_private: false };
-        let (mut pushdown, mut scans) = (Pushdown::new(compiler, input.budget), 0);
+        let (mut pushdown, mut scans) = (Pushdown::new(compiler), 0);
         for relation in facts.shared.iter_mut().chain([&mut result]) {
             pushdown.push(&mut relation.plan, Vec::new())?;
             number_scans(&mut relation.plan, &mut scans);
@@ -123,22 +122,18 @@ impl RelationalPlan {
         self.facts.shared.iter().chain([&self.result]).map(|relation| &relation.plan)
     }
 
-    /// Does it read a table, or multiply rows?
-    pub fn may_be_expensive(&self) -> bool {
-        let mut nodes = self.roots().flat_map(PlanNode::nodes);
-        nodes.any(|node| {
-            node.inputs.len() > 1
-                || matches!(node.operator, PlanOperator::Scan(_) | PlanOperator::Group(_) | PlanOperator::Series(_))
-        })
-    }
-
     /// In the order of their indexes.
     pub fn scans(&self) -> impl Iterator<Item = &TableScan> {
         self.roots().flat_map(PlanNode::scans)
     }
 
     /// The single-table plan with a scan's conditions. It says which keys and days are read.
-    pub fn read_plan(&self, scan: &TableScan, catalog: &Catalog) -> Result<QueryPlan, QueryError> {
+    pub fn read_plan(
+        &self,
+        scan: &TableScan,
+        catalog: &Catalog,
+        limit: &dyn WorkLimit,
+    ) -> Result<QueryPlan, QueryError> {
         let name = |column| {
             let place = scan.columns.iter().position(|it| *it == column)?;
             Some(ast::Expr::Identifier(Ident::new(scan.table.schema.field(place).name())))
@@ -161,7 +156,7 @@ impl RelationalPlan {
             offset: None,
         };
         // The conditions are checked already, and that dialect accepts those of both.
-        planner::plan(MYSQL_MARK, clauses, types_of(&self.params), catalog, usize::MAX)
+        planner::plan(MYSQL_MARK, clauses, types_of(&self.params), catalog, usize::MAX, limit)
     }
 }
 
@@ -219,9 +214,9 @@ pub fn view_schema(view: &View, catalog: &Catalog) -> Result<SchemaRef, QueryErr
 pub fn view_plan(view: &View, catalog: &Catalog) -> Result<RelationalPlan, QueryError> {
     let refuse = |message: String| Err(SqlError::at(&view.sql, Span::empty(), message).into());
     let sql = NormalisedSql::of_any(&view.sql, VIEW_LIMITS)?;
-    let (caller, budget) = (Caller::local(), WorkBudget::new(0));
+    let caller = Caller::local();
     let input =
-        PlanningInput { catalog, caller: &caller, limits: VIEW_LIMITS, now_us: 0, budget: &budget, is_of_view: true };
+        PlanningInput { catalog, caller: &caller, limits: VIEW_LIMITS, now_us: 0, limit: &Unlimited, is_of_view: true };
     let collation = collation_within(view, catalog.collation());
     let mut plan = RelationalPlan::of_tokens(&view.sql, sql.tokens, Vec::new(), &input, collation)?;
     if view.converts.is_some() {

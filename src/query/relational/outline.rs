@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
-use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::MetricTable;
+use holdfast_model::work_limit::{WorkLimit, WorkStep};
 use holdfast_rpc::caller::Caller;
 
-use super::budget::WorkBudget;
+use super::budget::allow;
 use super::plan::TableScan;
 use super::{PlanningInput, RelationalPlan};
 use crate::QueryError;
@@ -28,17 +28,16 @@ impl PlannedRead {
     pub fn new(
         plan: &RelationalPlan,
         scan: &TableScan,
-        (form, text): (&QueryForm, &Arc<str>),
-        catalog: &Catalog,
-        caller: &Caller,
-        now_ms: i64,
+        form: &QueryForm,
+        text: &Arc<str>,
+        input: &PlanningInput<'_>,
     ) -> Result<Self, QueryError> {
-        let mut caller = caller.clone();
+        let mut caller = input.caller.clone();
         // The planner allows a table without an owner only in a view, which keeps the caller to its rows.
         caller.only = caller.only.filter(|_| scan.table.metric.table.has_owner());
-        let read = plan.read_plan(scan, catalog)?;
+        let read = plan.read_plan(scan, input.catalog, input.limit)?;
         let prepared = Arc::new(PreparedQuery::of_plan(text.clone(), form.clone(), read, plan.params.clone()));
-        let mut view = CallerView::of(&prepared, catalog, &caller, now_ms.saturating_mul(1_000))?;
+        let mut view = CallerView::of(&prepared, input.catalog, &caller, input.now_us, input.limit)?;
         if let Some(cut) = &mut view.cut {
             cut.is_asked_for |= plan.facts.asks_for_days_of.contains(&scan.table.name);
         }
@@ -60,15 +59,17 @@ pub fn with_outline<T>(
     sql: &str,
     caller: &Caller,
     now_ms: i64,
+    limit: &dyn WorkLimit,
     look: impl FnOnce(&RelationalPlan, Vec<PlannedRead>) -> T,
 ) -> Result<T, QueryError> {
-    let text: Arc<str> = plans.expanded(sql, caller)?.as_ref().map_or(sql, |it| &it.sql).into();
-    let (catalog, limits, budget) = (plans.catalog(), plans.limits, &WorkBudget::new(0));
-    let input = PlanningInput { catalog, caller, limits, now_us: now_ms * 1_000, budget, is_of_view: false };
+    let text: Arc<str> = plans.expanded(sql, caller, limit)?.as_ref().map_or(sql, |it| &it.sql).into();
+    allow(limit, WorkStep::parsing(text.len()))?;
+    let (catalog, limits) = (plans.catalog(), plans.limits);
+    let input = PlanningInput { catalog, caller, limits, now_us: now_ms * 1_000, limit, is_of_view: false };
     stacker::grow(PLANNER_STACK_BYTES, || {
         let sql = NormalisedSql::of_any(&*text, limits)?;
         let (plan, form) = (RelationalPlan::new(&text, &sql, &input)?, QueryForm::of(&sql));
-        let reads = plan.scans().map(|scan| PlannedRead::new(&plan, scan, (&form, &text), catalog, caller, now_ms));
+        let reads = plan.scans().map(|scan| PlannedRead::new(&plan, scan, &form, &text, &input));
         let reads = reads.collect::<Result<_, _>>()?;
         Ok(look(&plan, reads))
     })

@@ -8,7 +8,6 @@ use holdfast_model::aggregate_call::function_name;
 use holdfast_model::expr::written_name;
 use sqlparser::ast::{self, BinaryOperator};
 
-use super::budget::WorkBudget;
 use super::columns::{ColumnNumber, ColumnSet};
 use super::plan::{PlanNode, PlanOperator};
 use super::scalar::{Predicate, Scalar, ScalarCompiler};
@@ -21,18 +20,17 @@ const MAX_WRITTEN_PARTS: usize = 200_000;
 
 pub struct Pushdown<'a> {
     compiler: ScalarCompiler<'a>,
-    budget: &'a WorkBudget,
     written_parts: usize,
 }
 
 impl<'a> Pushdown<'a> {
-    pub fn new(compiler: ScalarCompiler<'a>, budget: &'a WorkBudget) -> Self {
-        Self { compiler, budget, written_parts: 0 }
+    pub fn new(compiler: ScalarCompiler<'a>) -> Self {
+        Self { compiler, written_parts: 0 }
     }
 
     /// Applies `conditions` to the rows of `plan`, and moves them and its own down.
     pub fn push(&mut self, plan: &mut PlanNode, conditions: Vec<Predicate>) -> Result<(), QueryError> {
-        self.budget.check()?;
+        self.compiler.context.check()?;
         match &mut plan.operator {
             PlanOperator::Scan(scan) => {
                 scan.conditions.extend(conditions);

@@ -150,6 +150,7 @@ impl ScalarCompiler<'_> {
             params: self.params,
             is_query: true,
             collation: self.collation,
+            limit: self.context.limit(),
         };
         let expr = compile(&ast, &scope)?;
         let has_own_clocks = inputs.iter().any(|input| self.columns[*input].has_own_clocks);

@@ -8,8 +8,10 @@ use holdfast_model::id::{Key, SourceId, partition_of_int};
 use holdfast_model::position::{self, Position};
 use holdfast_model::quality::Missing;
 use holdfast_model::window::Calendar;
+use holdfast_model::work_limit::Unlimited;
 use holdfast_rpc::caller::{KeySet, KeySetting};
 
+use super::budget::WorkBudget;
 use super::run::{RunLimits, TableReader, run};
 use super::*;
 use crate::fixture::{self, NOW_MS, PARTITIONS, World, record, request, row};
@@ -55,8 +57,7 @@ impl Numbers {
 
     fn ask_within(&mut self, sql: &str, budget: &WorkBudget, threads: usize) -> Result<String, QueryError> {
         let (catalog, caller, limits) = (&*fixture::catalog(), &*Caller::local(), VIEW_LIMITS);
-        let input =
-            PlanningInput { catalog, caller, limits, now_us: 0, budget: &WorkBudget::new(0), is_of_view: false };
+        let input = PlanningInput { catalog, caller, limits, now_us: 0, limit: &Unlimited, is_of_view: false };
         stacker::grow(PLANNER_STACK_BYTES, || {
             let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, limits)?, &input)?;
             let context = EvaluationContext::new(&plan.params, 0, catalog.calendar());
@@ -137,9 +138,15 @@ fn no_condition_of_a_tenant_meets_the_rows_of_others_in_a_view() {
         .add_view(View { name: "lines".into(), sql, owner: Some("merchant_id".into()), metric: false, converts: None })
         .unwrap();
     let conditions_on = |caller: &Caller| {
-        let (sql, budget) = ("select 1 from lines where note like 'a%' and order_id = 4", &WorkBudget::new(0));
-        let input =
-            PlanningInput { catalog: &catalog, caller, limits: VIEW_LIMITS, now_us: 0, budget, is_of_view: false };
+        let sql = "select 1 from lines where note like 'a%' and order_id = 4";
+        let input = PlanningInput {
+            catalog: &catalog,
+            caller,
+            limits: VIEW_LIMITS,
+            now_us: 0,
+            limit: &Unlimited,
+            is_of_view: false,
+        };
         let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, VIEW_LIMITS).unwrap(), &input).unwrap();
         plan.scans().map(|scan| scan.conditions.len()).collect::<Vec<_>>()
     };
@@ -297,14 +304,4 @@ async fn days_that_are_not_kept_matter_wherever_a_query_asks_for_them() {
             format!("with g as (select window_start as t, gmv from gmv_hour where merchant_id = 1) select {select}");
         assert_eq!(world.service.answer(request(&sql)).await.unwrap().quality.exact, is_exact, "{select}");
     }
-}
-
-#[actix_web::test]
-async fn a_query_that_meets_its_deadline_stops_and_frees_its_place() {
-    let world = World::new(|settings| (settings.work_in_flight, settings.deadline.0) = (1, 200));
-    let endless = "with d as (values (1), (2), (3), (4), (5)), v as (select 1 from d a, d b, d c, d e, d f, d g, d h, d i) \
-                   select count(*) from v a, v b";
-    assert_eq!(world.service.answer(request(endless)).await.unwrap_err(), QueryError::Deadline(200));
-    let freed = tokio::time::timeout(std::time::Duration::from_secs(60), world.service.working.acquire());
-    assert!(freed.await.is_ok());
 }

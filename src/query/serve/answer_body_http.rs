@@ -1,6 +1,6 @@
 //! Sends large answers in pieces, and limits the memory of those that wait for their clients.
 //!
-//! Invariant: answers that clients have not read yet never take more memory than the budget, but for small ones, which the
+//! Invariant: answers that clients have not read yet never take more memory than their pool, but for small ones, which the
 //! system's own buffers take at once.
 
 use std::convert::Infallible;
@@ -10,8 +10,10 @@ use std::task::{Context, Poll};
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::http::StatusCode;
 use bytes::Bytes;
-use holdfast_runtime::byte_budget::{ByteBudget, ByteReservation};
 use holdfast_runtime::problem::Problem;
+
+use super::client_bytes_service::{ClientBytes, ClientReservation};
+use crate::admission::ClientId;
 
 /// Up to this size an answer is sent at once, and not counted.
 const SMALL_BYTES: usize = 32 << 10;
@@ -20,7 +22,7 @@ const PIECE_BYTES: usize = 64 << 10;
 
 struct LargeAnswer {
     rest: Bytes,
-    _memory: ByteReservation,
+    _memory: ClientReservation,
 }
 
 impl MessageBody for LargeAnswer {
@@ -37,11 +39,11 @@ impl MessageBody for LargeAnswer {
 }
 
 /// The body of an answer; or a refusal, if clients leave too many answers unread.
-pub fn body(answer: Vec<u8>, unread: &ByteBudget) -> Result<BoxBody, Problem> {
+pub fn body(answer: Vec<u8>, unread: &ClientBytes, client: ClientId) -> Result<BoxBody, Problem> {
     if answer.len() <= SMALL_BYTES {
         return Ok(BoxBody::new(answer));
     }
-    let memory = unread.try_reserve(answer.len()).ok_or_else(|| {
+    let memory = unread.try_reserve(client, answer.len()).ok_or_else(|| {
         let detail = format!(
             "{} bytes of answers wait for clients to read them, and this one has {} more: try again, or narrow the query",
             unread.reserved_bytes(),
@@ -64,12 +66,12 @@ mod tests {
 
     const ANSWER_BYTES: usize = 16 << 20;
 
-    async fn answer(unread: web::Data<ByteBudget>) -> Result<HttpResponse, Problem> {
-        Ok(HttpResponse::with_body(StatusCode::OK, body(vec![b'x'; ANSWER_BYTES], &unread)?))
+    async fn answer(unread: web::Data<ClientBytes>) -> Result<HttpResponse, Problem> {
+        Ok(HttpResponse::with_body(StatusCode::OK, body(vec![b'x'; ANSWER_BYTES], &unread, ClientId(1))?))
     }
 
-    async fn small(unread: web::Data<ByteBudget>) -> Result<HttpResponse, Problem> {
-        Ok(HttpResponse::with_body(StatusCode::OK, body(vec![b'x'; SMALL_BYTES], &unread)?))
+    async fn small(unread: web::Data<ClientBytes>) -> Result<HttpResponse, Problem> {
+        Ok(HttpResponse::with_body(StatusCode::OK, body(vec![b'x'; SMALL_BYTES], &unread, ClientId(1))?))
     }
 
     /// Sends a request, and reads only the start of the answer.
@@ -83,7 +85,7 @@ mod tests {
 
     #[actix_web::test]
     async fn i6_clients_that_do_not_read_hold_no_more_than_the_budget() {
-        let budget = web::Data::new(ByteBudget::new(3 * ANSWER_BYTES));
+        let budget = web::Data::new(ClientBytes::new(3 * ANSWER_BYTES));
         let shared = budget.clone();
         let app = move || {
             App::new().app_data(shared.clone()).route("/", web::get().to(answer)).route("/small", web::get().to(small))

@@ -13,10 +13,12 @@ use holdfast_model::id::PartitionId;
 use holdfast_model::mode::Modes;
 use holdfast_model::schema::Table;
 use holdfast_model::window::Calendar;
+use holdfast_model::work_limit::WorkLimit;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
 
 use crate::QueryError;
+use crate::asked_days::AskedDays;
 use crate::caller_view::CallerView;
 use crate::coverage::Coverage;
 use crate::engine::block::Block;
@@ -26,6 +28,7 @@ use crate::quality::{PartitionEvidence, Quality, QueryScope};
 use crate::read::blocks::{BlockOrigin, ReadKey, runs};
 use crate::read::reader_service::BlockReader;
 use crate::read::reading::{PartitionRead, ReadBlocks};
+use crate::relational::budget::stopped;
 use crate::retention::RetentionCut;
 use crate::settings::Settings;
 use crate::sql::plan::{BoundPlan, QueryPlan};
@@ -72,6 +75,8 @@ pub struct BoundQuery {
     pub cut: Option<RetentionCut>,
     pub now_us: i64,
     pub own_calendar: Option<Calendar>,
+    /// For the query log.
+    pub days: AskedDays,
     /// Whoever runs a query over a metric view sets them.
     pub lookups: Option<ViewLookups>,
     pub deadline: Instant,
@@ -91,13 +96,14 @@ impl BoundQuery {
         catalog: &Catalog,
         caller: &Caller,
         now_ms: i64,
+        limit: &dyn WorkLimit,
     ) -> Result<Self, QueryError> {
-        let view = CallerView::of(&prepared, catalog, caller, now_ms.saturating_mul(1_000))?;
+        let view = CallerView::of(&prepared, catalog, caller, now_ms.saturating_mul(1_000), limit)?;
         Ok(Self::of(prepared, view))
     }
 
-    pub fn of(prepared: Arc<PreparedQuery>, CallerView { bound, cut, now_us, own_calendar, .. }: CallerView) -> Self {
-        Self { prepared, bound, cut, now_us, own_calendar, lookups: None, deadline: instant() }
+    pub fn of(prepared: Arc<PreparedQuery>, CallerView { bound, cut, now_us, own_calendar, days }: CallerView) -> Self {
+        Self { prepared, bound, cut, now_us, own_calendar, days, lookups: None, deadline: instant() }
     }
 
     pub fn coverage(&self, catalog: &Catalog) -> Option<Coverage> {
@@ -183,20 +189,9 @@ impl BoundQuery {
         reads: &[PartitionRead],
         catalog: &Catalog,
         reader: &BlockReader,
+        limit: &dyn WorkLimit,
     ) -> Result<NotedRows, QueryError> {
-        self.rows_while(&|| true, reads, catalog, reader)
-    }
-
-    /// As `rows`. It also ends once nobody waits for the answer.
-    pub fn rows_while(
-        &self,
-        is_wanted: &(dyn Fn() -> bool + Sync),
-        reads: &[PartitionRead],
-        catalog: &Catalog,
-        reader: &BlockReader,
-    ) -> Result<NotedRows, QueryError> {
-        let is_stopped = || !is_wanted() || instant() > self.deadline;
-        let rows = self.execute(reads, reader, &self.context(catalog).until(&is_stopped));
+        let rows = self.execute(reads, reader, &self.context(catalog).within(limit));
         rows.or_else(|error| self.check_deadline(reader).and(Err(error)))
     }
 
@@ -215,12 +210,12 @@ impl BoundQuery {
         // Without groups the first rows may be enough.
         let run_bytes = if self.prepared.plan.grouping.is_some() { GROUPED_RUN_BYTES } else { ROWS_RUN_BYTES };
         let mut push = |block: &Block| match (&self.prepared.plan.view, &self.lookups) {
+            _ if context.check().is_err() => Err(stopped()),
             (None, _) => execution.push(block, context),
             (Some(used), Some(it)) => it.push((used, block), &mut execution, context, reader.settings.work_memory),
             (Some(_), None) => Err(QueryError::Internal("a metric view lacks its lookup tables".into())),
         };
         for read in reads {
-            context.check()?;
             if self.each_block(read, reader, run_bytes, &mut push)? == BlocksNeeded::Enough {
                 break;
             }

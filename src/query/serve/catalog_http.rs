@@ -10,11 +10,12 @@ use holdfast_model::expr::type_name;
 use holdfast_model::metric::{Metric, MetricTable};
 use holdfast_model::schema::{Column, ColumnType, Table};
 use holdfast_rpc::caller::Caller;
-use holdfast_tiers::archive::file_service::{Compute, OffThread};
+use holdfast_runtime::problem::Problem;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::query_http::caller_of;
+use super::offload_service::on_thread;
+use super::query_http::{caller_of, client_of, problem};
 use super::query_service::QueryService;
 use crate::dashboards::document::MeasureDocument;
 use crate::measures::{Measure, Measures};
@@ -124,10 +125,17 @@ pub struct MetricTableDocument {
 /// Lists tables, metrics and their columns.
 #[utoipa::path(get, path = "/api/v1/metrics-catalog", tag = "query",
     responses((status = 200, description = "Tables, metrics, columns", body = CatalogDocument)))]
-pub async fn metrics_catalog(request: HttpRequest, service: web::Data<QueryService>) -> web::Json<CatalogDocument> {
-    let (caller, plans) = (caller_of(&request), service.plans());
+pub async fn metrics_catalog(
+    request: HttpRequest,
+    service: web::Data<QueryService>,
+) -> Result<web::Json<CatalogDocument>, Problem> {
+    let (caller, client, plans) = (caller_of(&request), client_of(&request), service.plans());
+    let _permit = service.pools.slots.acquire(client, service.now_ms()).map_err(|refusal| problem(refusal.into()))?;
     // Each view is planned, which other requests must not wait for.
-    web::Json(OffThread.run(move || CatalogDocument::of(plans.catalog(), &plans.dashboards().measures, &caller)).await)
+    let share = service.pools.share(client, &caller);
+    let document =
+        on_thread(&share, move |_| CatalogDocument::of(plans.catalog(), &plans.dashboards().measures, &caller));
+    service.by_deadline(service.deadline(), document).await.map(web::Json).map_err(problem)
 }
 
 impl CatalogDocument {

@@ -12,11 +12,12 @@ use holdfast_model::id::Epoch;
 use holdfast_model::schema::Table;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout_at};
 
 use super::agreements_service::Agreements;
-use super::client_turns_service::ClientTurn;
+use super::planning_service;
 use super::query_service::{QueryPurpose, QueryRequest, QueryService, QueryTiming, Started};
+use super::share_service::QueryShare;
 use crate::QueryError;
 use crate::asked_days::AskedDays;
 use crate::consistency::Consistency;
@@ -43,8 +44,8 @@ pub struct QueryResult {
     pub quality: Quality,
     pub reads: Reads,
     pub timing: QueryTiming,
-    /// To write a large answer is part of its cost, so an expensive query keeps its client's turn until this is dropped.
-    pub turn: Option<Arc<ClientTurn>>,
+    /// To write a large answer is part of its cost, so the query keeps its share until this is dropped.
+    pub share: Option<Arc<QueryShare>>,
     _finished: Finished,
 }
 
@@ -60,7 +61,7 @@ pub struct DraftAnswer {
     pub tables: Vec<Arc<Table>>,
     pub reads: Reads,
     pub timing: QueryTiming,
-    pub turn: Option<Arc<ClientTurn>>,
+    pub share: Option<Arc<QueryShare>>,
     /// The highest epoch of an owner whose results are in it.
     pub owner: Epoch,
     /// `None`: it is not logged.
@@ -79,7 +80,7 @@ impl DraftAnswer {
     /// One that has made no reads of its own.
     pub fn new(rows: RecordBatch, quality: Quality, tables: Vec<Arc<Table>>) -> Self {
         let (reads, timing) = Default::default();
-        Self { rows, quality, tables, reads, timing, turn: None, owner: 0, usage: None }
+        Self { rows, quality, tables, reads, timing, share: None, owner: 0, usage: None }
     }
 
     pub fn with_note(mut self, note: Option<String>) -> Self {
@@ -98,7 +99,7 @@ impl DraftAnswer {
     }
 
     pub fn for_caller(self, caller: &Caller, catalog: &Catalog, agreements: &Agreements) -> QueryResult {
-        let Self { rows, mut quality, tables, mut reads, timing, turn, .. } = self;
+        let Self { rows, mut quality, tables, mut reads, timing, share, .. } = self;
         // A verification may have corrected rows since a precomputed answer was made.
         let is_of_now = quality.served_by != [ServedBy::Precomputed];
         let verified_ms =
@@ -113,7 +114,7 @@ impl DraftAnswer {
         if !is_of_now {
             reads.retry();
         }
-        QueryResult { rows, quality, reads, timing, turn, _finished: Finished }
+        QueryResult { rows, quality, reads, timing, share, _finished: Finished }
     }
 }
 
@@ -127,12 +128,12 @@ impl QueryService {
         now_ms: i64,
         purpose: QueryPurpose,
     ) -> Result<QueryResult, QueryError> {
-        let (started, limit) = (Started { at: instant(), now_ms, is_repeat: false, purpose }, self.settings().deadline);
-        let answer = timeout(limit.duration(), Box::pin(self.run_to_end(request, caller, started))).await;
+        let started = Started { at: instant(), deadline: self.deadline(), now_ms, is_repeat: false, purpose };
+        let answer = self.by_deadline(started.deadline, Box::pin(self.run_to_end(request, caller, started))).await;
         if !Arc::ptr_eq(plans.catalog(), &self.catalog()) {
             return Err(QueryError::QualityNotMet("the definitions have just changed".into()));
         }
-        answer.map_err(|_| QueryError::Deadline(limit.0))?
+        answer.map(|answer| QueryResult { share: None, ..answer })
     }
 
     /// Runs the query again at one commit; more than once only if that is required. Gives `first` if that does not help.
@@ -144,7 +145,7 @@ impl QueryService {
         started: Started,
     ) -> DraftAnswer {
         // The next run needs it.
-        first.turn = None;
+        first.share = None;
         let until = self.end_of_waits(started).min(instant() + started.at.elapsed() + COMMIT_PATIENCE);
         let repeat = async {
             loop {
@@ -170,7 +171,7 @@ impl QueryService {
         let (patience, mut skip_cache) = (started.at + DIRECTORY_PATIENCE, false);
         loop {
             let plans = self.plans();
-            let expanded = plans.expanded(request.text.sql, caller)?;
+            let expanded = planning_service::expanded(&self.pools, &plans, request, caller).await?;
             let text = QueryText { sql: expanded.as_ref().map_or(request.text.sql, |it| &it.sql), ..request.text };
             let request = QueryRequest { text, ..request };
             let draft = match self.execute(&plans, request, caller, started, skip_cache).await {

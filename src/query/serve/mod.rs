@@ -6,18 +6,23 @@ pub(crate) mod agreements_service;
 pub mod answer_body_http;
 pub mod bound_query_service;
 pub mod catalog_http;
+pub mod client_bytes_service;
 pub(crate) mod client_turns_service;
 pub(crate) mod commit_choice_service;
 pub(crate) mod deleted_keys_service;
 pub(crate) mod finish_service;
 pub(crate) mod offload_service;
+pub(crate) mod places_service;
 pub(crate) mod plan_reads_service;
+pub(crate) mod planning_service;
 pub mod query_http;
 pub mod query_log_http;
 pub mod query_service;
 pub(crate) mod query_thread_service;
 pub(crate) mod relational_service;
+pub(crate) mod request_body_http;
 pub(crate) mod row_stream_service;
+pub mod share_service;
 pub mod shared_scan_service;
 
 #[cfg(test)]

@@ -20,8 +20,9 @@ use crate::caller_view::note_on_clocks;
 use crate::engine::BlocksNeeded;
 use crate::quality::{PartitionEvidence, Quality};
 use crate::read::shared_rows::SharedRows;
+use crate::relational::PlanningInput;
 use crate::relational::RelationalPlan;
-use crate::relational::budget::HeldMemory;
+use crate::relational::budget::{HeldMemory, WorkBudget};
 use crate::relational::outline::PlannedRead;
 use crate::relational::plan::TableScan;
 use crate::relational::run::TableReader;
@@ -53,14 +54,17 @@ impl<'a> PlanReads<'a> {
     pub fn new(
         thread: &'a QueryThread,
         plan: &RelationalPlan,
-        (form, text): (&QueryForm, &Arc<str>),
+        form: &QueryForm,
+        text: &Arc<str>,
+        input: &PlanningInput<'_>,
+        budget: &'a WorkBudget,
     ) -> Result<Self, QueryError> {
         let (catalog, mut queries, mut notes) = (&thread.catalog, Vec::new(), Vec::new());
         let has_own_clocks =
             plan.scans().all(|it| it.table.metric.zone_by.is_some() || !it.table.metric.table.has_time());
         for scan in plan.scans() {
-            thread.budget.check()?;
-            let read = PlannedRead::new(plan, scan, (form, text), catalog, &thread.caller, thread.now_ms)?;
+            budget.check()?;
+            let read = PlannedRead::new(plan, scan, form, text, input)?;
             let mut query = BoundQuery::of(read.prepared, read.view);
             if scan.table.metric.table.has_time() {
                 notes.extend(note_on_clocks(&query.prepared.plan, &thread.caller, catalog.calendar()));
@@ -70,7 +74,7 @@ impl<'a> PlanReads<'a> {
             }
             queries.push(BoundQuery { deadline: thread.deadline, ..query });
         }
-        let (results, held) = (HashMap::new(), thread.budget.nothing());
+        let (results, held) = (HashMap::new(), budget.nothing());
         Ok(Self { thread, queries, has_own_clocks, results, held, shown: None, quality: None, notes })
     }
 

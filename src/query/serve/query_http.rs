@@ -13,6 +13,7 @@ use bytes::Bytes;
 use holdfast_model::sql_error::SqlError;
 use holdfast_model::token::IngestToken;
 use holdfast_model::window::UnknownZone;
+use holdfast_model::work_limit::WorkStep;
 use holdfast_rpc::caller::{Caller, ClientAddress, KeySet, KeySetting};
 use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::Deserialize;
@@ -21,14 +22,18 @@ use utoipa::ToSchema;
 
 use super::answer_body_http;
 use super::catalog_http::{self, ColumnDocument};
+use super::offload_service::{SLICE_BYTES, on_thread};
 use super::query_log_http;
 use super::query_service::{QueryRequest, QueryResult, QueryService, QueryTiming};
+use super::request_body_http::{body_problem, read_body};
 use crate::QueryError;
 use crate::admission::ClientId;
 use crate::answer::{AnswerForm, arrow_stream, check_json_size, csv, json, quality_header};
 use crate::caller_view::check_token_keys;
+use crate::engine::answer_bytes;
 use crate::precomputed::precomputation_service::Precomputation;
 use crate::quality::{Quality, QualityRequirement};
+use crate::relational::budget::allow;
 use crate::sql::parameters::QueryText;
 use crate::subscriptions::digest;
 use crate::subscriptions::stream_http::{self, LiveAnswer};
@@ -38,8 +43,8 @@ use crate::text::{write_int, write_three_digits};
 const QUALITY_HEADER: HeaderName = HeaderName::from_static("holdfast-quality");
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
-/// Larger answers are serialized on a thread of their own, not on an HTTP worker.
-const LARGE_ANSWER_ROWS: usize = 500;
+/// The rows and their text are in memory at once.
+const WRITTEN_FACTOR: usize = 3;
 /// A subscription keeps its request.
 const SUBSCRIPTION_BYTES: usize = 32 << 10;
 /// In one request. The query log keeps them.
@@ -176,16 +181,17 @@ pub async fn query(
 ) -> Result<HttpResponse, Problem> {
     if stream_http::wants_stream(&request) {
         // A copy, since the buffer that it was read into is larger.
-        let body = Bytes::copy_from_slice(&read_body(payload, SUBSCRIPTION_BYTES).await?);
+        let body = Bytes::copy_from_slice(&read_body(&request, payload, SUBSCRIPTION_BYTES, &service).await?.bytes);
         let asked = request.clone();
         return stream_http::stream(&request, move || computed(asked.clone(), body.clone(), service.clone())).await;
     }
     let form = accepted_form(&request)?;
     // Every character of the SQL may be escaped as \uXXXX.
     let limit = service.settings().sql_limit.bytes().saturating_mul(6).saturating_add(4 << 10);
-    let answer = answer(&request, &parsed(&read_body(payload, limit).await?)?, &service).await?;
-    let (body, headers) = serialized(answer, move |answer| respond(form, answer)).await?;
-    Ok(response(form, answer_body_http::body(body, service.unread())?, headers))
+    let body = read_body(&request, payload, limit, &service).await?;
+    let answer = answer(&request, &parsed(&body.bytes)?, &service).await?;
+    let (body, headers) = serialized(&request, &service, answer, move |answer| respond(form, answer)).await?;
+    Ok(response(form, answer_body_http::body(body, service.unread(), client_of(&request))?, headers))
 }
 
 async fn computed(request: HttpRequest, body: Bytes, service: web::Data<QueryService>) -> Result<LiveAnswer, Problem> {
@@ -194,16 +200,11 @@ async fn computed(request: HttpRequest, body: Bytes, service: web::Data<QuerySer
     let reads = std::mem::take(&mut answer.reads);
     // Then only another run can tell whether the answer is too old.
     let valid_until_ms = body.max_age_ms.zip(answer.quality.as_of_ms).map(|(age, at)| at.saturating_add_unsigned(age));
-    serialized(answer, move |answer| {
+    serialized(&request, &service, answer, move |answer| {
         let (json, _) = respond(AnswerForm::Json, answer)?;
         Ok(LiveAnswer { digest: digest::of_answer(&json, &answer.rows, &answer.quality), json, reads, valid_until_ms })
     })
     .await
-}
-
-async fn read_body(payload: web::Payload, limit: usize) -> Result<Bytes, Problem> {
-    let body = payload.to_bytes_limited(limit).await.map_err(|_| too_long(limit))?;
-    body.map_err(|error| body_problem(error.to_string()))
 }
 
 fn parsed(body: &[u8]) -> Result<QueryBody<'_>, Problem> {
@@ -239,14 +240,22 @@ async fn answer(request: &HttpRequest, body: &QueryBody<'_>, service: &QueryServ
     Ok(answer)
 }
 
+/// A large answer is written on a thread, within its query's share.
 async fn serialized<T: Send + 'static>(
-    answer: QueryResult,
+    request: &HttpRequest,
+    service: &QueryService,
+    mut answer: QueryResult,
     write: impl FnOnce(&QueryResult) -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
-    if answer.rows.num_rows() <= LARGE_ANSWER_ROWS {
+    let bytes = answer_bytes(&answer.rows);
+    if bytes <= SLICE_BYTES {
         return write(&answer);
     }
-    web::block(move || write(&answer)).await.map_err(|error| internal(error.to_string()))?
+    let share = answer.share.take().unwrap_or_else(|| service.pools.share(client_of(request), &caller_of(request)));
+    let written = on_thread(&share, move |limit| {
+        allow(&**limit, WorkStep::Holding(bytes * WRITTEN_FACTOR)).map(|()| write(&answer))
+    });
+    service.by_deadline(service.deadline(), Box::pin(written)).await.and_then(|written| written).map_err(problem)?
 }
 
 /// `Server-Timing`, and the quality for formats that cannot contain it.
@@ -319,15 +328,6 @@ pub fn client_of(request: &HttpRequest) -> ClientId {
 fn client_by_address(request: &HttpRequest) -> ClientId {
     let behind_proxy = request.extensions().get::<ClientAddress>().map(|address| address.0);
     behind_proxy.or(request.peer_addr().map(|address| address.ip())).map_or(ClientId(1), ClientId::of_address)
-}
-
-fn body_problem(detail: String) -> Problem {
-    Problem::new(StatusCode::BAD_REQUEST, "body-invalid", "Invalid request body", detail)
-}
-
-fn too_long(limit: usize) -> Problem {
-    let detail = format!("the request has more than {limit} bytes");
-    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "query-too-long", "Query too long", detail)
 }
 
 fn internal(detail: String) -> Problem {

@@ -4,13 +4,14 @@
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
+use futures::FutureExt;
 use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::query_http::caller_of;
+use super::query_http::{caller_of, client_of, problem};
 use super::query_service::QueryService;
-use crate::admission::ClientId;
+use super::share_service::ShareNeed;
 use crate::precomputed::analysis_message::{AnalysisReply, AnalysisRequest, ListedQuery, PrecomputedList, Survival};
 use crate::precomputed::precomputation_service::Precomputation;
 use crate::query_log::LoggedQuery;
@@ -199,10 +200,10 @@ pub async fn queries(
     let log = service.log();
     let (caller, top) = (caller_of(&request), parameters.top.unwrap_or(usize::MAX));
     // The list of the cluster may be long, so this is an expensive request.
-    let _turn = match caller.tenant {
-        Some(tenant) => Some(service.turns.take(ClientId(tenant)).await),
-        None => None,
-    };
+    let share = service.pools.share(client_of(&request), &caller);
+    let _permit =
+        service.pools.slots.acquire(client_of(&request), service.now_ms()).map_err(|it| problem(it.into()))?;
+    service.by_deadline(service.deadline(), share.take(ShareNeed::Turn).map(Ok)).await.map_err(problem)?;
     // Its dashboards' queries are logged under its name, and the node that analyses queries does not know its list.
     let is_shown = !caller.has_list();
     let logged = if is_shown { log.list(&caller) } else { Vec::new() };

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use futures::stream::{self, StreamExt};
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
@@ -18,7 +19,6 @@ use holdfast_model::metric::MetricTable;
 use holdfast_model::mode::Modes;
 use holdfast_model::token::IngestToken;
 use holdfast_rpc::caller::Caller;
-use holdfast_runtime::byte_budget::ByteBudget;
 use holdfast_runtime::clock::{Clock, instant};
 use holdfast_runtime::locks::{read, write};
 use holdfast_runtime::metrics::{Metrics, ServedByLabel};
@@ -26,19 +26,21 @@ use holdfast_runtime::present_catalog::PresentCatalog;
 use holdfast_tiers::cold::{Cold, Columns};
 use holdfast_tiers::{OwnerReads, Sink};
 use prometheus_client::metrics::histogram::Histogram;
-use tokio::sync::Semaphore;
 use tokio::task::yield_now;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 
 use super::agreements_service::Agreements;
 use super::bound_query_service::{BoundQuery, read_keys};
-use super::client_turns_service::ClientTurns;
+use super::client_bytes_service::ClientBytes;
 use super::commit_choice_service::CommitChooser;
 pub use super::finish_service::QueryResult;
 use super::finish_service::{DraftAnswer, QueryUsage};
+use super::offload_service::{SLICE_BYTES, compute};
+use super::planning_service::{self, PlannedText};
+use super::share_service::{QueryPools, QueryShare, ShareNeed};
 use crate::QueryError;
 use crate::admission::{AdmissionLimits, ClientId};
-use crate::caller_view::{CallerView, note_on_clocks};
+use crate::caller_view::note_on_clocks;
 use crate::lookups::copy_service::{LookupCopies, LookupRoute};
 use crate::quality::{Quality, QualityRequirement, ServedBy};
 use crate::query_log::QueryLog;
@@ -51,9 +53,8 @@ use crate::read::reading::{PartitionRead, ReadRequirement};
 use crate::read::scan::cache::RowsCache;
 use crate::read::single_flight::SingleFlight;
 use crate::settings::Settings;
-use crate::sql::catalog_listing;
 use crate::sql::cold_columns::cold_columns;
-use crate::sql::parameters::{self, QueryText};
+use crate::sql::parameters::QueryText;
 use crate::sql::plan_cache::{PlanCache, PreparedQuery};
 use crate::sql::read_rights;
 use crate::subscriptions::subscribers_service::Subscribers;
@@ -119,17 +120,14 @@ pub struct QueryService {
     pub(crate) lookups: LookupCopies,
     comparer: Arc<Comparer>,
     pub(crate) partitions: u16,
-    pub(crate) slots: QuerySlots,
+    pub(crate) pools: Arc<QueryPools>,
     /// For queries that read from hot.
     pub(crate) hot_slots: QuerySlots,
-    /// Queries over many keys and days take much memory and time: the others wait.
-    pub(crate) broad: Semaphore,
-    /// The same for queries beyond one table.
-    pub(crate) working: Arc<Semaphore>,
-    pub(crate) turns: ClientTurns,
     pub(crate) commits: CommitChooser,
     pub subscribers: Subscribers,
-    unread: ByteBudget,
+    unread: ClientBytes,
+    /// For the bodies of requests.
+    pub(crate) requests: ClientBytes,
     log: QueryLog,
     pub(crate) agreements: Arc<Agreements>,
     modes: Arc<dyn Fn() -> Modes + Send + Sync>,
@@ -144,6 +142,7 @@ pub struct QueryService {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Started {
     pub at: Instant,
+    pub deadline: Instant,
     pub now_ms: i64,
     /// An earlier run was of no single commit.
     pub is_repeat: bool,
@@ -168,6 +167,8 @@ impl QueryPurpose {
 
 /// This part of a query's deadline is left for the answer itself.
 const COMPUTING_PART: u32 = 10;
+/// To decode so many stored bytes cannot be interrupted, and takes several times as long as a point query.
+const LONG_READ_BYTES: usize = 16 << 10;
 /// The most partitions that a query reads in parallel.
 pub(crate) const MAX_PARALLEL_READS: usize = 16;
 
@@ -183,10 +184,9 @@ impl QueryService {
             QuerySlots::new(AdmissionLimits::for_hot(&settings)),
         );
         let plans = RwLock::new(Arc::new(PlanCache::new(deps.catalog.now(), &settings)));
-        let unread = ByteBudget::new(settings.unread_memory.bytes());
-        let broad = Semaphore::new(settings.broad_in_flight.clamp(1, Semaphore::MAX_PERMITS));
-        let working = Arc::new(Semaphore::new(settings.work_in_flight.clamp(1, Semaphore::MAX_PERMITS)));
-        let turns = ClientTurns::new(settings.client_expensive_in_flight);
+        let pools = Arc::new(QueryPools::new(&settings, slots, deps.clock.clone()));
+        let unread = ClientBytes::new(settings.unread_memory.bytes());
+        let requests = ClientBytes::new(settings.unread_memory.bytes() / 2);
         let log = QueryLog::new(settings.log_entries, deps.clock.now_ms());
         let reader = Arc::new(BlockReader {
             cache: deps.cache,
@@ -204,12 +204,10 @@ impl QueryService {
         Self {
             latencies,
             plans,
-            slots,
+            pools,
             hot_slots,
-            broad,
-            working,
-            turns,
             unread,
+            requests,
             log,
             agreements: Arc::default(),
             subscribers: Subscribers::new(&reader.settings),
@@ -251,7 +249,7 @@ impl QueryService {
     }
 
     /// The memory for answers that clients have not read yet.
-    pub fn unread(&self) -> &ByteBudget {
+    pub fn unread(&self) -> &ClientBytes {
         &self.unread
     }
 
@@ -274,7 +272,30 @@ impl QueryService {
 
     /// Reads only what the caller may see.
     pub async fn answer_for(&self, request: QueryRequest<'_>, caller: &Arc<Caller>) -> Result<QueryResult, QueryError> {
-        self.counted(self.answer_uncounted(request, caller).await)
+        self.answer_by(request, caller, self.deadline()).await
+    }
+
+    /// As `answer_for`, for one of several queries with one deadline.
+    pub(crate) async fn answer_by(
+        &self,
+        request: QueryRequest<'_>,
+        caller: &Arc<Caller>,
+        deadline: Instant,
+    ) -> Result<QueryResult, QueryError> {
+        self.counted(self.answer_uncounted(request, caller, deadline).await)
+    }
+
+    /// Of a request that begins now.
+    pub(crate) fn deadline(&self) -> Instant {
+        instant() + self.settings().deadline.duration()
+    }
+
+    pub(crate) async fn by_deadline<T>(
+        &self,
+        deadline: Instant,
+        work: impl Future<Output = Result<T, QueryError>>,
+    ) -> Result<T, QueryError> {
+        timeout_at(deadline.into(), work).await.unwrap_or(Err(QueryError::Deadline(self.settings().deadline.0)))
     }
 
     /// Counts what a client gets, for `/metrics`.
@@ -303,15 +324,25 @@ impl QueryService {
         &self,
         request: QueryRequest<'_>,
         caller: &Arc<Caller>,
+        deadline: Instant,
     ) -> Result<QueryResult, QueryError> {
-        let started = Started { at: instant(), now_ms: self.now_ms(), is_repeat: false, purpose: QueryPurpose::Client };
-        let _permit = self.slots.acquire(request.client, started.now_ms)?;
-        let limit = self.settings().deadline;
-        match timeout(limit.duration(), self.run_to_end(request, caller, started)).await {
-            Ok(Err(error)) if caller.has_list() => Err(read_rights::without_reason(error)),
-            Ok(answer) => answer.map_err(|error| self.plans().explain(request.text, error)),
-            Err(_) => Err(QueryError::Deadline(limit.0)),
+        let started =
+            Started { at: instant(), deadline, now_ms: self.now_ms(), is_repeat: false, purpose: QueryPurpose::Client };
+        if started.at >= deadline {
+            return Err(QueryError::Deadline(self.settings().deadline.0));
         }
+        let _permit = self.pools.slots.acquire(request.client, started.now_ms)?;
+        let answer = async {
+            match self.run_to_end(request, caller, started).await {
+                Err(error) if caller.has_list() => Err(read_rights::without_reason(error)),
+                Err(error @ QueryError::Value(_)) => {
+                    let share = self.pools.share(request.client, caller);
+                    Err(planning_service::explained(&share, self.plans(), request.text, error).await)
+                }
+                answer => answer,
+            }
+        };
+        self.by_deadline(deadline, answer).await
     }
 
     /// One attempt. `skip_cache`: an earlier one has found damaged results.
@@ -323,26 +354,20 @@ impl QueryService {
         started: Started,
         skip_cache: bool,
     ) -> Result<DraftAnswer, QueryError> {
-        let catalog = plans.catalog();
-        if let Some(rows) = catalog_listing::answer(request.text.sql, catalog, caller) {
-            parameters::bind(request.text, &mut [])?;
-            let quality = Quality::current((self.modes)(), started.now_ms);
-            return Ok(DraftAnswer::new(rows?, quality, Vec::new()));
-        }
+        let (catalog, share) = (plans.catalog(), self.pools.share(request.client, caller));
         // Boxed, since every query's future would have room for it otherwise.
-        let join = || Box::pin(self.execute_relational(request, catalog, caller, started, skip_cache));
-        let prepared = read_rights::shared_plan(self.prepare(plans, request, caller).await, catalog, caller)?;
-        let Some(prepared) = prepared.filter(|it| started.purpose.end_of_open_windows(&it.plan.table).is_none()) else {
-            return join().await;
+        let join = || Box::pin(self.execute_relational(request, catalog, caller, started, skip_cache, &share));
+        let mut query = match planning_service::planned(&share, plans, request.text, caller, started).await? {
+            PlannedText::Listing(rows) => {
+                return Ok(DraftAnswer::new(rows, Quality::current((self.modes)(), started.now_ms), Vec::new()));
+            }
+            PlannedText::SingleTable(query) => query,
+            PlannedText::Relational => return join().await,
         };
-        let CallerView { bound, cut, now_us, own_calendar, days } =
-            CallerView::of(&prepared, catalog, caller, started.now_ms.saturating_mul(1_000))?;
-        let lookups = match self.lookups.route((&prepared.plan, catalog), request, caller).await {
+        query.lookups = match self.lookups.route((&query.prepared.plan, catalog), request, caller).await {
             LookupRoute::Copy(lookups) => lookups,
             LookupRoute::Join(note) => return Ok(join().await?.with_note(note)),
         };
-        let deadline = started.at + self.settings().deadline.duration();
-        let query = BoundQuery { prepared, bound, cut, now_us, own_calendar, lookups, deadline };
         let (until, planned) = (self.end_of_waits(started), instant());
         let is_of_rows = query.prepared.plan.table.is_of_rows();
         if is_of_rows && !caller.sees_rows {
@@ -351,15 +376,18 @@ impl QueryService {
         let mut read_requirement =
             self.read_requirement(&query, request, cold_columns(&query.prepared.plan, &query.bound.scan));
         read_requirement.skip_cache = skip_cache;
-        let mut turn = if query.is_expensive(self.settings()) { self.turn(request, caller).await } else { None };
-        let at_once = if turn.as_ref().is_some_and(|turn| turn.is_of_flood()) { 1 } else { MAX_PARALLEL_READS };
-        let _broad = if read_requirement.is_broad { self.broad.acquire().await.ok() } else { None };
+        if read_requirement.is_broad {
+            share.take_broad().await;
+        } else if query.is_expensive(self.settings()) {
+            share.take(ShareNeed::Turn).await;
+        }
         let commit = self.commits.choose((std::slice::from_ref(&query), catalog), request, started).await;
         let (reads, streamed) = if is_of_rows {
-            let streamed = Box::pin(self.stream_rows((&query, catalog), (request.after, commit, until), turn.clone()));
+            let streamed = Box::pin(self.stream_rows((&query, catalog), (request.after, commit, until), &share));
             (Vec::new(), Some(streamed.await?))
         } else {
-            (self.read_results(&query, read_requirement, (request, commit, until), at_once).await?, None)
+            let read = |at_once| self.read_results(&query, read_requirement, (request, commit, until), at_once);
+            (self.read_in_turn(&share, read).await?, None)
         };
         let read = instant();
         let evidence = || reads.iter().map(|it| &it.evidence).chain(streamed.iter().flat_map(|it| &it.evidence));
@@ -372,27 +400,51 @@ impl QueryService {
         let records = evidence().filter_map(|evidence| evidence.record.as_ref());
         let owner = records.map(|record| record.version.epoch).max().unwrap_or(0);
         let watched = query.watched(evidence(), self.partitions);
-        let is_long = self.is_long(&reads);
-        if is_long && turn.is_none() {
-            turn = self.turn(request, caller).await;
-        }
+        let (prepared, days, tables) = (query.prepared.clone(), query.days.clone(), query.tables());
         let rows = match streamed {
-            Some(streamed) => Ok(streamed.rows),
-            None if is_long || turn.is_some() => self.offload(&query, reads, turn.clone()).await,
-            None => query.rows(&reads, catalog, &self.reader),
-        }?;
+            Some(streamed) => streamed.rows,
+            None => {
+                let (catalog, reader) = (catalog.clone(), self.reader.clone());
+                compute(&share, move |limit| query.rows(&reads, &catalog, &reader, limit)).await??
+            }
+        };
         let timing = QueryTiming { plan: planned - started.at, read: read - planned, run: read.elapsed() };
-        let PreparedQuery { plan, form, text, .. } = &*query.prepared;
+        let PreparedQuery { plan, form, text, .. } = &*prepared;
         quality.notes.extend(rows.notes);
         quality.notes.extend(note_on_clocks(plan, caller, catalog.calendar()));
         let usage = Some(QueryUsage { form: form.clone(), text: text.clone(), days, read_bytes });
-        Ok(DraftAnswer { rows: rows.rows, quality, tables: query.tables(), reads: watched, timing, turn, owner, usage })
+        Ok(DraftAnswer { rows: rows.rows, quality, tables, reads: watched, timing, share: Some(share), owner, usage })
+    }
+
+    /// Takes the client's turn if the reads turn out to be long. `read` gets the number of partitions to read at once.
+    async fn read_in_turn<F>(
+        &self,
+        share: &QueryShare,
+        read: impl Fn(usize) -> F,
+    ) -> Result<Vec<PartitionRead>, QueryError>
+    where
+        F: Future<Output = Result<Vec<PartitionRead>, QueryError>>,
+    {
+        loop {
+            let reads = read(if share.is_of_flood() { 1 } else { MAX_PARALLEL_READS }).await?;
+            let bytes: usize = reads.iter().map(PartitionRead::stored_bytes).sum();
+            let blocks: usize = reads.iter().map(PartitionRead::block_count).sum();
+            let is_short = bytes < LONG_READ_BYTES && blocks < self.settings().offload_blocks;
+            if is_short || share.has(ShareNeed::Turn) || share.take(ShareNeed::Turn).now_or_never().is_some() {
+                return Ok(reads);
+            }
+            // Hundreds of queries may wait, so they must not hold much meanwhile.
+            let kept = Some(reads).filter(|_| bytes <= SLICE_BYTES);
+            share.take(ShareNeed::Turn).await;
+            if let Some(reads) = kept {
+                return Ok(reads);
+            }
+        }
     }
 
     /// Waits for tiers and owners leave some time for the answer itself.
     pub(crate) fn end_of_waits(&self, started: Started) -> Instant {
-        let deadline = self.settings().deadline.duration();
-        started.at + deadline - deadline / COMPUTING_PART
+        started.deadline - self.settings().deadline.duration() / COMPUTING_PART
     }
 
     pub(crate) fn read_requirement(

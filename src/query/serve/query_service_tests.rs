@@ -10,6 +10,7 @@ use holdfast_model::block::StoredBlock;
 use holdfast_model::id::{PartitionId, SourceId, Tip, partition_of_int};
 use holdfast_model::position::{Position, Span};
 use holdfast_model::quality::{Missing, Record, Unavailable};
+use holdfast_model::work_limit::Unlimited;
 use holdfast_tiers::cold::parquet_store::ParquetStore;
 use holdfast_tiers::{SinkHead, SinkQuery, SinkRead, SinkWrite, TierFuture};
 use proptest::prelude::*;
@@ -454,8 +455,10 @@ async fn a_tenants_expensive_query_waits_for_its_own_answer_and_for_nobody_elses
     let unwritten = ask(1, all).await;
     let mut second = std::pin::pin!(ask(1, all));
     assert!(second.as_mut().now_or_never().is_none());
-    assert!(ask(1, point).await.turn.is_none() && ask(2, all).await.turn.is_some());
-    assert!(world.service.turns.take(ClientId(1)).now_or_never().is_none());
+    let has_turn = |answer: QueryResult| answer.share.is_some_and(|share| share.has(ShareNeed::Turn));
+    assert!(!has_turn(ask(1, point).await) && has_turn(ask(2, all).await));
+    let next = world.service.pools.share(ClientId(1), &Caller::for_tests(1, None));
+    assert!(next.take(ShareNeed::Turn).now_or_never().is_none());
     drop(unwritten);
     assert_eq!(second.await.rows.num_rows(), 1);
 }
@@ -475,7 +478,8 @@ async fn every_executor_hides_counts_from_tenants_and_gives_the_time_of_verifica
     let (sql, catalog) = ("select gmv from gmv_hour where merchant_id = 1", service.catalog());
     for (keys, told) in [(None, 7), (Some(&[1][..]), 0)] {
         let caller = Arc::new(Caller::for_tests(1, keys));
-        let query = BoundQuery::at(service.plans().prepare(sql).unwrap(), &catalog, &caller, NOW_MS).unwrap();
+        let query =
+            BoundQuery::at(service.plans().prepare(sql).unwrap(), &catalog, &caller, NOW_MS, &Unlimited).unwrap();
         let mut plan = ScanPlan::new(catalog.clone(), world.table(), PARTITIONS, None);
         plan.add(&query);
         let shared = service.scan(plan).await.unwrap().decode().unwrap().answer(&query, &caller);

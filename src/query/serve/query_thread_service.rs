@@ -1,6 +1,6 @@
 //! The thread of one query beyond a single table: it plans, waits for its turn, and runs the plan.
 //!
-//! Invariant: it does no IO itself, and gives way to all other threads of the process.
+//! Invariant: it does no IO itself.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
@@ -11,21 +11,22 @@ use holdfast_model::commit::Commit;
 use holdfast_model::expr::EvaluationContext;
 use holdfast_model::mode::Modes;
 use holdfast_model::schema::Table;
+use holdfast_model::work_limit::WorkStep;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
-use holdfast_runtime::linux_threads;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 use super::bound_query_service::BoundQuery;
-use super::client_turns_service::ClientTurn;
+use super::offload_service::ThreadLimit;
 use super::plan_reads_service::PlanReads;
 use super::query_service::QueryPurpose;
+use super::share_service::ShareNeed;
 use crate::QueryError;
 use crate::asked_days::AskedDays;
 use crate::quality::Quality;
 use crate::read::reader_service::BlockReader;
 use crate::read::reading::PartitionRead;
-use crate::relational::budget::{WorkBudget, stopped};
+use crate::relational::budget::{WorkBudget, allow, stopped};
 use crate::relational::run::{RunLimits, run};
 use crate::relational::{PlanningInput, RelationalPlan, explain};
 use crate::sql::normalised_sql::NormalisedSql;
@@ -47,13 +48,12 @@ pub struct QueryThread {
     pub now_ms: i64,
     pub purpose: QueryPurpose,
     pub deadline: Instant,
-    pub budget: Arc<WorkBudget>,
     pub requests: mpsc::Sender<ThreadRequest>,
 }
 
 pub enum ThreadRequest {
-    /// The client's turn, and a place among `work_in_flight`, for a plan with these scans.
-    Turn(Vec<BoundQuery>, oneshot::Sender<(Option<Arc<ClientTurn>>, Option<OwnedSemaphorePermit>)>),
+    /// For a plan with these scans, before any is read.
+    ChooseCommit(Vec<BoundQuery>, oneshot::Sender<()>),
     /// Rows come with only these columns; results with all, of which only these need have values.
     Read {
         query: BoundQuery,
@@ -81,57 +81,61 @@ pub fn plan_text(
     text: QueryText<'_>,
     input: &PlanningInput<'_>,
 ) -> Result<(NormalisedSql, RelationalPlan), QueryError> {
+    allow(input.limit, WorkStep::parsing(text.size()))?;
     let sql = NormalisedSql::of_any(text, input.limits)?;
     RelationalPlan::new(text.sql, &sql, input).map(|plan| (sql, plan))
 }
 
 impl QueryThread {
-    pub fn start(self, done: oneshot::Sender<Result<ComputedAnswer, QueryError>>) -> Result<(), QueryError> {
-        let thread = std::thread::Builder::new().name("query".into()).stack_size(PLANNER_STACK_BYTES);
-        let started = thread.spawn(move || drop(done.send(self.answer())));
-        started.map(drop).map_err(|error| QueryError::Internal(format!("cannot start a thread for the query: {error}")))
-    }
-
     pub fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> ThreadRequest) -> Result<T, QueryError> {
         let (reply, replied) = oneshot::channel();
         self.requests.blocking_send(request(reply)).map_err(|_| stopped())?;
         replied.blocking_recv().map_err(|_| stopped())
     }
 
-    fn answer(&self) -> Result<ComputedAnswer, QueryError> {
-        linux_threads::lower_priority();
+    pub fn answer(&self, limit: &Arc<ThreadLimit>) -> Result<ComputedAnswer, QueryError> {
         let input = PlanningInput {
             catalog: &self.catalog,
             caller: &self.caller,
             limits: (&self.reader.settings).into(),
             now_us: self.now_ms.saturating_mul(1_000),
-            budget: &self.budget,
+            limit: &**limit,
             is_of_view: false,
         };
-        let (sql, plan) = plan_text(QueryText { sql: &self.sql, params: self.params.as_deref() }, &input)?;
-        self.compute(&sql, &plan).map_err(|error| match error {
-            // With the literals in their places, planning may find where the value is.
-            QueryError::Value(_) => RelationalPlan::as_written(&self.sql, &sql, &input).err().unwrap_or(error),
-            other => other,
+        stacker::grow(PLANNER_STACK_BYTES, || {
+            let (sql, plan) = plan_text(QueryText { sql: &self.sql, params: self.params.as_deref() }, &input)?;
+            self.compute(&sql, &plan, &input, limit).map_err(|error| match error {
+                // With the literals in their places, planning may find where the value is.
+                QueryError::Value(_) => RelationalPlan::as_written(&self.sql, &sql, &input).err().unwrap_or(error),
+                other => other,
+            })
         })
     }
 
-    fn compute(&self, sql: &NormalisedSql, plan: &RelationalPlan) -> Result<ComputedAnswer, QueryError> {
+    fn compute(
+        &self,
+        sql: &NormalisedSql,
+        plan: &RelationalPlan,
+        input: &PlanningInput<'_>,
+        limit: &Arc<ThreadLimit>,
+    ) -> Result<ComputedAnswer, QueryError> {
         let (form, text) = (QueryForm::of(sql), sql.with_values(&self.sql));
-        let (mut reads, planned) = (PlanReads::new(self, plan, (&form, &text))?, instant());
+        let budget = &WorkBudget::new(self.reader.settings.work_memory.bytes()).within(limit.clone());
+        let (mut reads, planned) = (PlanReads::new(self, plan, &form, &text, input, budget)?, instant());
         let (rows, notes) = if plan.is_explain {
             let lines = StringArray::from(explain::lines(plan, &|scan| reads.describe(scan)));
             (RecordBatch::try_new(plan.schema(), vec![Arc::new(lines)])?, Vec::new())
         } else {
-            // A driver's `select 1` must not wait behind reports.
-            let turn = |reply| ThreadRequest::Turn(reads.scans().to_vec(), reply);
-            let _turn = plan.may_be_expensive().then(|| self.ask(turn)).transpose()?;
+            if !reads.scans().is_empty() {
+                limit.take(ShareNeed::Turn)?;
+                self.ask(|reply| ThreadRequest::ChooseCommit(reads.scans().to_vec(), reply))?;
+            }
             reads.read_results_first(plan)?;
-            let (clocks, is_stopped) = (reads.clocks(), || self.budget.check().is_err());
+            let clocks = reads.clocks();
             let contexts = clocks
                 .each_ref()
-                .map(|(calendar, now_us)| EvaluationContext::new(&plan.params, *now_us, calendar).until(&is_stopped));
-            let limits = RunLimits { budget: &self.budget, threads: *THREADS, rows: self.reader.settings.rows_limit };
+                .map(|(calendar, now_us)| EvaluationContext::new(&plan.params, *now_us, calendar).within(input.limit));
+            let limits = RunLimits { budget, threads: *THREADS, rows: self.reader.settings.rows_limit };
             run(plan, &mut reads, contexts.each_ref(), limits)?
         };
         let tables = plan.scans().filter(|_| !plan.is_explain).map(|scan| scan.table.metric.table.clone()).collect();

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use arrow::datatypes::SchemaRef;
 use futures::FutureExt;
+use futures::future::join;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::commit::Commit;
@@ -16,24 +16,19 @@ use holdfast_model::id::Epoch;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
 use holdfast_tiers::cold::Columns;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::sleep_until;
 
 use super::bound_query_service::{BoundQuery, read_keys};
-use super::client_turns_service::ClientTurn;
 use super::finish_service::{DraftAnswer, QueryUsage};
+use super::offload_service::on_thread;
 use super::query_service::{MAX_PARALLEL_READS, QueryRequest, QueryService, QueryTiming, Started};
-use super::query_thread_service::{ComputedAnswer, QueryThread, ThreadRequest, plan_text};
+use super::query_thread_service::{ComputedAnswer, QueryThread, ThreadRequest};
+use super::share_service::QueryShare;
 use crate::QueryError;
 use crate::read::reading::{PartitionRead, ReadBlocks};
 use crate::read::scan_service::{AskedRows, RowsMoment, ScanUse};
-use crate::relational::PlanningInput;
-use crate::relational::budget::WorkBudget;
-use crate::sql::catalog_listing;
-use crate::sql::parameters::QueryText;
-use crate::sql::plan_cache::PLANNER_STACK_BYTES;
-use crate::sql::read_rights;
 use crate::subscriptions::Reads;
 
 /// To find a query too large takes a call to every owner. A client that retries at once must not keep them all busy.
@@ -48,22 +43,15 @@ struct Attempt<'a> {
     /// Waits for tiers and owners end then.
     until: Instant,
     skip_cache: bool,
-    budget: Arc<WorkBudget>,
+    share: &'a Arc<QueryShare>,
     /// All reads ask for it.
     commit: Option<Commit>,
     moments: HashMap<Arc<str>, RowsMoment>,
-    turn: Option<Arc<ClientTurn>>,
     reads: Reads,
     read_bytes: usize,
     read_time: Duration,
     /// The highest epoch of an owner that was read from.
     owner: Epoch,
-}
-
-impl Drop for Attempt<'_> {
-    fn drop(&mut self) {
-        self.budget.stop();
-    }
 }
 
 impl QueryService {
@@ -75,6 +63,7 @@ impl QueryService {
         caller: &Arc<Caller>,
         started: Started,
         skip_cache: bool,
+        share: &Arc<QueryShare>,
     ) -> Result<DraftAnswer, QueryError> {
         let until = self.end_of_waits(started);
         let mut attempt = Attempt {
@@ -84,10 +73,9 @@ impl QueryService {
             caller,
             until,
             skip_cache,
-            budget: Arc::new(WorkBudget::new(self.settings().work_memory.bytes())),
+            share,
             commit: None,
             moments: HashMap::new(),
-            turn: None,
             reads: Reads::default(),
             read_bytes: 0,
             read_time: Duration::ZERO,
@@ -100,34 +88,12 @@ impl QueryService {
         }
         draft
     }
-
-    /// The columns that a query's answer would have.
-    pub fn columns_of(&self, text: QueryText<'_>, caller: &Caller) -> Result<SchemaRef, QueryError> {
-        let plans = self.plans();
-        if let Some(rows) = catalog_listing::answer(text.sql, plans.catalog(), caller) {
-            return Ok(rows?.schema());
-        }
-        let expanded = plans.expanded(text.sql, caller)?;
-        let text = QueryText { sql: expanded.as_ref().map_or(text.sql, |it| &it.sql), ..text };
-        if let Some(prepared) = read_rights::shared_plan(plans.prepare(text), plans.catalog(), caller)? {
-            if prepared.plan.table.is_of_rows() && !caller.sees_rows {
-                return Err(QueryError::RowsForbidden);
-            }
-            return match BoundQuery::at(prepared.clone(), plans.catalog(), caller, self.now_ms()) {
-                Err(error @ QueryError::Keys(_)) => Err(error),
-                _ => Ok(prepared.plan.schema.clone()),
-            };
-        }
-        let (catalog, limits, budget) = (plans.catalog(), self.settings().into(), &WorkBudget::new(0));
-        let input = PlanningInput { catalog, caller, limits, now_us: self.now_ms() * 1_000, budget, is_of_view: false };
-        stacker::grow(PLANNER_STACK_BYTES, || Ok(plan_text(text, &input)?.1.schema()))
-    }
 }
 
 impl Attempt<'_> {
     async fn run(&mut self, started: Started) -> Result<ComputedAnswer, QueryError> {
         let (service, text) = (self.service, self.request.text);
-        let ((requests, mut requested), (done, answer)) = (mpsc::channel(1), oneshot::channel());
+        let (requests, requested) = mpsc::channel(1);
         let thread = QueryThread {
             sql: text.sql.to_owned(),
             params: text.params.map(str::to_owned),
@@ -138,18 +104,21 @@ impl Attempt<'_> {
             modes: service.modes(),
             now_ms: started.now_ms,
             purpose: started.purpose,
-            deadline: started.at + service.settings().deadline.duration(),
-            budget: self.budget.clone(),
+            deadline: started.deadline,
             requests,
         };
-        thread.start(done)?;
+        let answer = on_thread(self.share, move |limit| thread.answer(limit));
+        join(answer, self.serve(requested, started)).await.0?
+    }
+
+    /// Until the thread ends.
+    async fn serve(&mut self, mut requested: mpsc::Receiver<ThreadRequest>, started: Started) {
         while let Some(request) = requested.recv().await {
             match request {
-                ThreadRequest::Turn(scans, reply) => {
-                    self.turn = service.turn(self.request, self.caller).await;
-                    let place = service.working.clone().acquire_owned().await.ok();
-                    self.commit = service.commits.choose((&scans, self.catalog), self.request, started).await;
-                    drop(reply.send((self.turn.clone(), place)));
+                ThreadRequest::ChooseCommit(scans, reply) => {
+                    self.commit = self.service.commits.choose((&scans, self.catalog), self.request, started).await;
+                    // It fails only if the thread has panicked.
+                    let _ = reply.send(());
                 }
                 ThreadRequest::Read { query, columns, shown, reply } => {
                     if query.prepared.plan.table.is_of_rows() && self.request.after.is_none() {
@@ -161,19 +130,19 @@ impl Attempt<'_> {
                 }
             }
         }
-        answer.await.map_err(|_| QueryError::Internal("the query's thread has panicked".into()))?
     }
 
     async fn read(&mut self, query: &BoundQuery, columns: &[usize]) -> Result<Vec<PartitionRead>, QueryError> {
         let (began, limit) = (instant(), self.service.settings().scan_limit.bytes());
-        let at_once = if self.turn.as_ref().is_some_and(|turn| turn.is_of_flood()) { 1 } else { MAX_PARALLEL_READS };
+        let at_once = if self.share.is_of_flood() { 1 } else { MAX_PARALLEL_READS };
         let reads = match query.prepared.plan.table.is_of_rows() {
             true => self.read_rows(query, columns, at_once).await?,
             false => {
                 let mut wanted =
                     self.service.read_requirement(query, self.request, Columns::of(columns.iter().copied()));
                 wanted.skip_cache = self.skip_cache;
-                let _broad = if wanted.is_broad { self.service.broad.acquire().await.ok() } else { None };
+                let _broad =
+                    if wanted.is_broad { Some(self.service.pools.broad.take(self.request.client).await) } else { None };
                 let reads =
                     self.service.read_results(query, wanted, (self.request, self.commit, self.until), at_once).await?;
                 self.read_bytes += reads.iter().map(PartitionRead::stored_bytes).sum::<usize>();
@@ -223,6 +192,6 @@ impl Attempt<'_> {
         let (read, run) = (self.read_time, planned.elapsed().saturating_sub(self.read_time));
         let timing = QueryTiming { plan: planned - started.at, read, run };
         let usage = days.map(|days| QueryUsage { form, text, days, read_bytes: self.read_bytes });
-        DraftAnswer { rows, quality, tables, reads, timing, turn: self.turn.take(), owner: self.owner, usage }
+        DraftAnswer { rows, quality, tables, reads, timing, share: Some(self.share.clone()), owner: self.owner, usage }
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Invariant: it holds the rows of only a few partitions at a time. The evidence is that of all partitions that the answer depends on.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use arrow::array::RecordBatch;
@@ -13,13 +13,13 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::commit::Commit;
 use holdfast_model::expr::EvaluationContext;
 use holdfast_model::token::IngestToken;
-use holdfast_runtime::clock::instant;
+use holdfast_model::work_limit::WorkLimit;
 use tokio::sync::mpsc;
 
 use super::bound_query_service::{BoundQuery, NotedRows, read_keys};
-use super::client_turns_service::ClientTurn;
-use super::offload_service::off_thread;
+use super::offload_service::on_thread;
 use super::query_service::QueryService;
+use super::share_service::QueryShare;
 use crate::QueryError;
 use crate::engine::row_blocks::RowBlocks;
 use crate::engine::{BlocksNeeded, Execution, SuspendedExecution};
@@ -44,8 +44,6 @@ struct RowStream {
     blocks: RowBlocks,
     catalog: Arc<Catalog>,
     reader: Arc<BlockReader>,
-    /// Goes with the query's future, as by `KILL`.
-    waiter: Weak<()>,
 }
 
 impl QueryService {
@@ -53,22 +51,21 @@ impl QueryService {
         &self,
         (query, catalog): (&BoundQuery, &Arc<Catalog>),
         (after, commit, until): (Option<&IngestToken>, Option<Commit>, Instant),
-        turn: Option<Arc<ClientTurn>>,
+        share: &Arc<QueryShare>,
     ) -> Result<StreamedRows, QueryError> {
-        let (plan, waiter) = (&query.prepared.plan, Arc::new(()));
+        let plan = &query.prepared.plan;
         let rows = Arc::new(RowStream {
             query: query.clone(),
             blocks: RowBlocks::for_plan(plan),
             catalog: catalog.clone(),
             reader: self.reader.clone(),
-            waiter: Arc::downgrade(&waiter),
         });
         let (table, first_day) = (&plan.table, query.cut.map(|cut| cut.first_day));
         let asked =
             &AskedRows { catalog, table, first_day, after, until, used_as: ScanUse::Stream, read_bytes: 0.into() };
         let columns = &rows.blocks.columns;
         let scan = |key| async move { self.reader.scan_rows(asked, &RowsMoment::at(commit), key, columns).await };
-        let at_once = if turn.as_ref().is_some_and(|turn| turn.is_of_flood()) { 1 } else { PARALLEL_SCANS };
+        let at_once = if share.is_of_flood() { 1 } else { PARALLEL_SCANS };
         let mut scans = stream::iter(read_keys(plan, &query.bound.scan, self.partitions)).map(scan).buffered(at_once);
         let (sender, receiver) = mpsc::channel(1);
         let scanning = Box::pin(async move {
@@ -76,7 +73,7 @@ impl QueryService {
                 && sender.send(scanned).await.is_ok()
             {}
         });
-        match select(scanning, Box::pin(rows.reduce(receiver, &asked.read_bytes, turn))).await {
+        match select(scanning, Box::pin(rows.reduce(receiver, &asked.read_bytes, share))).await {
             Either::Left(((), reducing)) => reducing.await,
             Either::Right((answer, _)) => answer,
         }
@@ -89,7 +86,7 @@ impl RowStream {
         self: &Arc<Self>,
         mut scans: mpsc::Receiver<Scanned>,
         held_bytes: &AtomicUsize,
-        turn: Option<Arc<ClientTurn>>,
+        share: &Arc<QueryShare>,
     ) -> Result<StreamedRows, QueryError> {
         let (mut evidence, mut read_bytes, mut needed) = (Vec::new(), 0, BlocksNeeded::More);
         let mut kept = Execution::new(&self.query.prepared.plan, &self.query.bound, 0).suspend();
@@ -101,7 +98,7 @@ impl RowStream {
             read_bytes += bytes;
             // Once in any case: a constant that is not valid is an error also without rows.
             if !rows.is_empty() || evidence.len() == 1 {
-                (kept, needed) = off_thread(turn.clone(), move || stream.push(kept, rows, read_bytes)).await?;
+                (kept, needed) = on_thread(share, move |limit| stream.push(kept, rows, read_bytes, &**limit)).await??;
             }
             held_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
@@ -110,7 +107,7 @@ impl RowStream {
         Ok(StreamedRows {
             evidence,
             read_bytes,
-            rows: off_thread(turn, move || stream.finish(kept, read_bytes)).await?,
+            rows: on_thread(share, move |limit| stream.finish(kept, read_bytes, &**limit)).await??,
         })
     }
 
@@ -119,8 +116,9 @@ impl RowStream {
         kept: SuspendedExecution,
         rows: Vec<RecordBatch>,
         read_bytes: usize,
+        limit: &dyn WorkLimit,
     ) -> Result<(SuspendedExecution, BlocksNeeded), QueryError> {
-        self.resumed(kept, |mut execution, context| {
+        self.resumed(kept, limit, |mut execution, context| {
             for block in self.blocks.of_partition(rows)? {
                 context.check()?;
                 if execution.push(&block, context)? == BlocksNeeded::Enough {
@@ -132,8 +130,13 @@ impl RowStream {
         })
     }
 
-    fn finish(&self, kept: SuspendedExecution, read_bytes: usize) -> Result<NotedRows, QueryError> {
-        self.resumed(kept, |execution, context| {
+    fn finish(
+        &self,
+        kept: SuspendedExecution,
+        read_bytes: usize,
+        limit: &dyn WorkLimit,
+    ) -> Result<NotedRows, QueryError> {
+        self.resumed(kept, limit, |execution, context| {
             self.check_memory(execution.bytes() + execution.final_bytes(), read_bytes)?;
             Ok(NotedRows { notes: execution.notes(), rows: execution.finish(context)? })
         })
@@ -148,13 +151,13 @@ impl RowStream {
     fn resumed<T>(
         &self,
         kept: SuspendedExecution,
+        limit: &dyn WorkLimit,
         work: impl FnOnce(Execution<'_>, &EvaluationContext<'_>) -> Result<T, QueryError>,
     ) -> Result<T, QueryError> {
         let Self { query, reader, .. } = self;
-        let is_stopped = || self.waiter.strong_count() == 0 || instant() > query.deadline;
         let execution = Execution::resume(&query.prepared.plan, &query.bound, reader.settings.rows_limit, kept)
             .within(reader.settings.work_memory);
-        let done = work(execution, &query.context(&self.catalog).until(&is_stopped));
+        let done = work(execution, &query.context(&self.catalog).within(limit));
         done.or_else(|error| query.check_deadline(reader).and(Err(error)))
     }
 }

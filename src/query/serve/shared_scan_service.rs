@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use super::agreements_service::Agreements;
 use super::bound_query_service::{BoundQuery, GROUPED_RUN_BYTES, read_keys};
 use super::finish_service::DraftAnswer;
+use super::offload_service::until;
 use super::query_service::{MAX_PARALLEL_READS, QueryResult, QueryService};
 use crate::QueryError;
 use crate::admission::ClientId;
@@ -193,7 +194,7 @@ impl SharedScan {
         let reads = self.plan.reads_of(&query).into_iter().map(own_part).collect::<Result<Vec<_>, QueryError>>()?;
         let evidence = reads.iter().map(|read| &read.evidence);
         let mut quality = query.quality(evidence, catalog, self.modes, reader.clock.now_ms());
-        let rows = query.rows(&reads, catalog, reader)?;
+        let rows = query.rows(&reads, catalog, reader, &until(query.deadline))?;
         quality.notes.extend(rows.notes);
         quality.notes.extend(note_on_clocks(&query.prepared.plan, caller, catalog.calendar()));
         Ok(DraftAnswer::new(rows.rows, quality, query.tables()).for_caller(caller, catalog, &self.agreements))

@@ -10,6 +10,7 @@ use holdfast_model::expr::EvaluationContext;
 use holdfast_model::id::Key;
 use holdfast_model::view::View;
 use holdfast_model::window::Calendar;
+use holdfast_model::work_limit::Unlimited;
 use holdfast_rpc::caller::Caller;
 
 use super::*;
@@ -148,7 +149,7 @@ fn single_table_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<String> {
 fn relational_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<String> {
     let (caller, limits, budget) =
         (&*Caller::local(), TextLimits { tokens: 999, nesting: 40 }, &WorkBudget::new(1 << 24));
-    let input = PlanningInput { catalog, caller, limits, now_us: 0, budget, is_of_view: false };
+    let input = PlanningInput { catalog, caller, limits, now_us: 0, limit: &Unlimited, is_of_view: false };
     let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, limits).unwrap(), &input).expect(sql);
     let context = EvaluationContext::new(&plan.params, 0, catalog.calendar());
     run(&plan, &mut Tables(Some(&plan)), [&context; 2], RunLimits { budget, threads: 1, rows: 100 }).expect(sql).1

@@ -19,13 +19,13 @@ use crate::QueryError;
 const FIRST_WORDS: [&str; 3] = ["show", "describe", "desc"];
 const KNOWN: &str = "known are: show tables, describe TABLE, show columns from TABLE";
 
-/// `None`: the text is no query about the catalog.
-pub fn answer(text: &str, catalog: &Catalog, caller: &Caller) -> Option<Result<RecordBatch, QueryError>> {
-    let first = text.trim_start().split(|character: char| !character.is_ascii_alphabetic()).next()?;
-    FIRST_WORDS.iter().any(|word| word.eq_ignore_ascii_case(first)).then(|| listing(text, catalog, caller))
+/// Is the text a query about the catalog?
+pub fn is_listing(text: &str) -> bool {
+    let first = text.trim_start().split(|character: char| !character.is_ascii_alphabetic()).next().unwrap_or("");
+    FIRST_WORDS.iter().any(|word| word.eq_ignore_ascii_case(first))
 }
 
-fn listing(text: &str, catalog: &Catalog, caller: &Caller) -> Result<RecordBatch, QueryError> {
+pub fn listing(text: &str, catalog: &Catalog, caller: &Caller) -> Result<RecordBatch, QueryError> {
     let mut tokens = tokens(text)?;
     tokens.pop_if(|last| last.token == Token::SemiColon);
     let word = |token: &TokenWithSpan| match &token.token {
@@ -78,9 +78,8 @@ mod tests {
     use arrow::array::AsArray;
 
     fn first_column(text: &str) -> Result<Vec<String>, String> {
-        let rows = answer(text, &catalog(), &Caller::local())
-            .expect("a question about the catalog")
-            .map_err(|error| error.to_string())?;
+        assert!(is_listing(text), "{text}");
+        let rows = listing(text, &catalog(), &Caller::local()).map_err(|error| error.to_string())?;
         Ok(rows.column(0).as_string::<i32>().iter().flatten().map(str::to_owned).collect())
     }
 
@@ -109,7 +108,7 @@ mod tests {
         }
         let rows = ["at", "site", "id", "seconds"].map(str::to_owned).to_vec();
         assert_eq!(first_column("describe visits"), Ok(rows), "a table of rows has its time and partition key first");
-        assert!(answer("select channel from gmv_hour", &catalog(), &Caller::local()).is_none());
-        assert!(answer("", &catalog(), &Caller::local()).is_none());
+        assert!(!is_listing("select channel from gmv_hour"));
+        assert!(!is_listing(""));
     }
 }

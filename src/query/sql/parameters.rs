@@ -19,6 +19,25 @@ pub struct QueryText<'a> {
 /// The values in all places of a query together: `$1` may be there many times.
 const MOST_VALUE_BYTES: usize = 4 << 20;
 
+/// For another thread.
+#[derive(Debug, Clone)]
+pub struct OwnedQueryText {
+    sql: String,
+    params: Option<String>,
+}
+
+impl From<QueryText<'_>> for OwnedQueryText {
+    fn from(text: QueryText<'_>) -> Self {
+        Self { sql: text.sql.to_owned(), params: text.params.map(str::to_owned) }
+    }
+}
+
+impl OwnedQueryText {
+    pub fn borrowed(&self) -> QueryText<'_> {
+        QueryText { sql: &self.sql, params: self.params.as_deref() }
+    }
+}
+
 impl QueryText<'_> {
     pub fn size(&self) -> usize {
         self.sql.len() + self.params.map_or(0, str::len)

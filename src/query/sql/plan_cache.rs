@@ -1,7 +1,7 @@
 //! Caches plans: by exact text, and by shape for texts that differ only in literals.
 //!
 //! Invariant: extracting literals never changes what a query means. If planning needs a literal's value, the text is
-//! planned as written. Memory is bounded.
+//! planned as written. Memory is bounded. Nothing is kept of work that its limit has stopped.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -13,6 +13,7 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::expr::EvaluationContext;
 use holdfast_model::sql_error::SqlError;
 use holdfast_model::window::Calendar;
+use holdfast_model::work_limit::{Unlimited, WorkLimit, WorkStep};
 use holdfast_rpc::caller::Caller;
 use holdfast_tiers::cache::sharded_cache::ShardedCache;
 
@@ -26,6 +27,7 @@ use crate::QueryError;
 use crate::dashboards::definition::Dashboards;
 use crate::lookups::metric_view::MetricView;
 use crate::measures::expansion::{self, Expansion};
+use crate::relational::budget::allow;
 use crate::settings::Settings;
 
 /// A plan with the literals of one text.
@@ -42,9 +44,15 @@ pub struct PreparedQuery {
 }
 
 impl PreparedQuery {
-    fn new(text: Arc<str>, shared: SharedPlan, params: Vec<ArrayRef>, calendar: &Calendar) -> Self {
+    fn new(
+        text: Arc<str>,
+        shared: SharedPlan,
+        params: Vec<ArrayRef>,
+        calendar: &Calendar,
+        limit: &dyn WorkLimit,
+    ) -> Self {
         let SharedPlan { plan, form } = shared;
-        let context = EvaluationContext::new(&params, 0, plan.table.metric.calendar(calendar)).until(&|| false);
+        let context = EvaluationContext::new(&params, 0, plan.table.metric.calendar(calendar)).within(limit);
         // An error here is reported when the query is executed.
         let bound = if plan.depends_on_now() { None } else { plan.bind(&context).ok() };
         Self { text, form, plan, params, bound }
@@ -60,7 +68,7 @@ impl PreparedQuery {
     }
 
     pub fn context_by<'a>(&'a self, calendar: &'a Calendar, now_us: i64) -> EvaluationContext<'a> {
-        EvaluationContext::new(&self.params, now_us, self.plan.table.metric.calendar(calendar)).until(&|| false)
+        EvaluationContext::new(&self.params, now_us, self.plan.table.metric.calendar(calendar)).within(&Unlimited)
     }
 
     /// Returns everything that does not depend on rows.
@@ -137,18 +145,27 @@ impl PlanCache {
     }
 
     /// The text without measures. `None`: it has none.
-    pub fn expanded(&self, sql: &str, caller: &Caller) -> Result<Option<Expansion>, QueryError> {
+    pub fn expanded(&self, sql: &str, caller: &Caller, limit: &dyn WorkLimit) -> Result<Option<Expansion>, QueryError> {
         if sql.len() > self.sql_limit || !expansion::may_name_measures(sql) {
             return Ok(None);
         }
+        allow(limit, WorkStep::parsing(sql.len()))?;
         Ok(expansion::expand(sql, self.limits, &self.dashboards().measures, &self.catalog, caller)?)
+    }
+
+    /// As `prepare_within`, for a text of the operator.
+    pub fn prepare<'a>(&self, query: impl Into<QueryText<'a>>) -> Result<Arc<PreparedQuery>, QueryError> {
+        self.prepare_within(query.into(), &Unlimited)
     }
 
     /// Returns the plan of a text. It is made only if neither the text nor its shape is known.
     ///
     /// An error in the text only declines it. The relational planner then answers it, or says what is wrong.
-    pub fn prepare<'a>(&self, query: impl Into<QueryText<'a>>) -> Result<Arc<PreparedQuery>, QueryError> {
-        let query = query.into();
+    pub fn prepare_within(
+        &self,
+        query: QueryText<'_>,
+        limit: &dyn WorkLimit,
+    ) -> Result<Arc<PreparedQuery>, QueryError> {
         if query.size() > self.sql_limit {
             return Err(QueryError::TooLong { found: query.size(), limit: self.sql_limit });
         }
@@ -156,12 +173,13 @@ impl PlanCache {
         if let Some(known) = self.texts.get(&*key) {
             return Ok(known);
         }
+        allow(limit, WorkStep::parsing(query.size()))?;
         let shape = NormalisedSql::of_any(query, self.limits)?;
         let written = shape.with_values(text);
         let (shared, params) = match self.shapes.get(shape.shape.as_str()) {
             Some(Some(shared)) => (shared, shape.literals),
             None if is_one_select(&shape.tokens) => {
-                stacker::grow(PLANNER_STACK_BYTES, || self.plan_shape(text, shape))?
+                stacker::grow(PLANNER_STACK_BYTES, || self.plan_shape(text, shape, limit))?
             }
             _ => return Err(not_plain()),
         };
@@ -171,12 +189,18 @@ impl PlanCache {
             text_bytes(&written) + key.len() + more_bytes,
             if *key == *written { written.clone() } else { key.into() },
         );
-        let prepared = Arc::new(PreparedQuery::new(written, shared, params, self.catalog.calendar()));
+        let prepared = Arc::new(PreparedQuery::new(written, shared, params, self.catalog.calendar(), limit));
+        allow(limit, WorkStep::Short)?;
         self.texts.insert(key, prepared.clone(), bytes);
         Ok(prepared)
     }
 
-    fn plan_shape(&self, text: &str, shape: NormalisedSql) -> Result<(SharedPlan, Vec<ArrayRef>), QueryError> {
+    fn plan_shape(
+        &self,
+        text: &str,
+        shape: NormalisedSql,
+        limit: &dyn WorkLimit,
+    ) -> Result<(SharedPlan, Vec<ArrayRef>), QueryError> {
         // The parser would take a text for the name of a table, too, but no placeholder.
         shape.with_parameters().map(|tokens| parse(text, tokens, self.limits.nesting)).transpose()?;
         let form = QueryForm::of(&shape);
@@ -187,7 +211,9 @@ impl PlanCache {
             self.shapes.insert(shape.shape, None, bytes);
             return Err(not_plain());
         }
-        if let Ok(plan) = general.and_then(|query| self.plan(text, query, types)) {
+        let planned = general.and_then(|query| self.plan(text, query, types, limit));
+        allow(limit, WorkStep::Short)?;
+        if let Ok(plan) = planned {
             let shared = SharedPlan { plan: Arc::new(plan), form };
             let bytes = text_bytes(&shape.shape) + PLAN_BYTES;
             self.shapes.insert(shape.shape, Some(shared.clone()), bytes);
@@ -195,34 +221,43 @@ impl PlanCache {
         }
         // Errors contain values, and some clauses need one: plan the text as written.
         let query = parse(text, shape.tokens, self.limits.nesting)?;
-        Ok((SharedPlan { plan: Arc::new(self.plan(text, query, Vec::new())?), form }, Vec::new()))
+        Ok((SharedPlan { plan: Arc::new(self.plan(text, query, Vec::new(), limit)?), form }, Vec::new()))
     }
 
     /// Adds the position to an error about a value, if the compiler finds it; otherwise returns `error`.
-    pub fn explain(&self, text: QueryText<'_>, error: QueryError) -> QueryError {
-        if !matches!(error, QueryError::Value(_)) || self.prepare(text).is_err() {
+    pub fn explain(&self, text: QueryText<'_>, error: QueryError, limit: &dyn WorkLimit) -> QueryError {
+        if !matches!(error, QueryError::Value(_))
+            || self.prepare_within(text, limit).is_err()
+            || !limit.allows(WorkStep::parsing(text.size()))
+        {
             return error;
         }
-        stacker::grow(PLANNER_STACK_BYTES, || self.explain_value(text, error))
+        stacker::grow(PLANNER_STACK_BYTES, || self.explain_value(text, error, limit))
     }
 
-    fn explain_value(&self, query: QueryText<'_>, error: QueryError) -> QueryError {
+    fn explain_value(&self, query: QueryText<'_>, error: QueryError, limit: &dyn WorkLimit) -> QueryError {
         let text = query.sql;
         let query =
             NormalisedSql::of_any(query, self.limits).and_then(|shape| parse(text, shape.tokens, self.limits.nesting));
-        match query.map_err(QueryError::from).and_then(|query| self.plan(text, query, Vec::new())) {
+        match query.map_err(QueryError::from).and_then(|query| self.plan(text, query, Vec::new(), limit)) {
             Err(placed @ QueryError::Sql(_)) => placed,
             _ => error,
         }
     }
 
-    fn plan(&self, text: &str, query: Option<SelectClauses>, types: Vec<DataType>) -> Result<QueryPlan, QueryError> {
+    fn plan(
+        &self,
+        text: &str,
+        query: Option<SelectClauses>,
+        types: Vec<DataType>,
+        limit: &dyn WorkLimit,
+    ) -> Result<QueryPlan, QueryError> {
         let query = query.ok_or_else(not_plain)?;
         let Some(view) = self.catalog.view(&query.table.value).filter(|view| view.metric) else {
-            return plan(text, query, types, &self.catalog, self.limits.nesting);
+            return plan(text, query, types, &self.catalog, self.limits.nesting, limit);
         };
         let planned = self.metric_views[&view.name].get_or_init(|| MetricView::new(view, &self.catalog).map(Arc::new));
-        plan_over_view(text, query, &types, &planned.clone()?, self.limits.nesting)
+        plan_over_view(text, query, &types, &planned.clone()?, self.limits.nesting, limit)
     }
 
     pub fn catalog(&self) -> &Arc<Catalog> {

@@ -11,6 +11,7 @@ use holdfast_model::collation::Collation;
 use holdfast_model::expr::{Expr, NameScope, operand_field, type_name};
 use holdfast_model::metric::MetricTable;
 use holdfast_model::sql_error::SqlError;
+use holdfast_model::work_limit::WorkLimit;
 use sqlparser::ast::{self, Ident, Spanned};
 use sqlparser::tokenizer::Span;
 
@@ -33,6 +34,7 @@ pub fn plan(
     params: Vec<DataType>,
     catalog: &Catalog,
     nesting: usize,
+    limit: &dyn WorkLimit,
 ) -> Result<QueryPlan, QueryError> {
     let table = tables::find(&query.table, catalog, text)?;
     let planner = Planner {
@@ -42,6 +44,7 @@ pub fn plan(
         view: None,
         collation: catalog.collation(),
         money: amounts::of_table(table, catalog.money()),
+        limit,
     };
     Ok(planner.plan(planner.resolve(query, nesting)?)?)
 }
@@ -53,6 +56,7 @@ pub fn plan_over_view(
     params: &[DataType],
     view: &Arc<MetricView>,
     nesting: usize,
+    limit: &dyn WorkLimit,
 ) -> Result<QueryPlan, QueryError> {
     let planner = Planner {
         text,
@@ -61,6 +65,7 @@ pub fn plan_over_view(
         view: Some(view),
         collation: view.collation,
         money: money_of(view),
+        limit,
     };
     let plan = planner.plan(planner.resolve(query, nesting)?)?;
     let used = ViewUse::new(view.clone(), plan.columns());
@@ -81,6 +86,7 @@ struct Planner<'a> {
     collation: Collation,
     /// For each column of `table`; empty if it has no currency.
     money: Vec<ColumnMoney<usize>>,
+    limit: &'a dyn WorkLimit,
 }
 
 /// A query whose columns are named as in its table.
@@ -256,8 +262,13 @@ impl Planner<'_> {
 
     fn conditions(&self, conditions: Vec<ast::Expr>) -> Result<Conditions, SqlError> {
         let mut found = Conditions::default();
-        let finder =
-            ConditionFinder { table: self.table, text: self.text, params: self.params, collation: self.collation };
+        let finder = ConditionFinder {
+            table: self.table,
+            text: self.text,
+            params: self.params,
+            collation: self.collation,
+            limit: self.limit,
+        };
         for condition in conditions {
             if self.has_aggregate(&condition)? {
                 let message = "aggregates are not allowed in where: use having";
@@ -471,7 +482,14 @@ impl Planner<'_> {
     }
 
     fn scope<'s>(&'s self, schema: &'s Schema) -> NameScope<'s> {
-        NameScope { schema, text: self.text, params: self.params, is_query: true, collation: self.collation }
+        NameScope {
+            schema,
+            text: self.text,
+            params: self.params,
+            is_query: true,
+            collation: self.collation,
+            limit: self.limit,
+        }
     }
 }
 

@@ -80,7 +80,13 @@ fn errors_have_the_right_position() {
                 let calendar = holdfast_model::window::Calendar::utc();
                 let context = holdfast_model::expr::EvaluationContext::new(&prepared.params, 0, &calendar);
                 let error = prepared.plan.bind(&context).expect_err(text);
-                assert!(plans().explain(text.into(), error).to_string().contains(message), "{text}");
+                assert!(
+                    plans()
+                        .explain(text.into(), error, &holdfast_model::work_limit::Unlimited)
+                        .to_string()
+                        .contains(message),
+                    "{text}"
+                );
             }
             other => panic!("{text}: {other:?}"),
         }

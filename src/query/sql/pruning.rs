@@ -14,6 +14,7 @@ use holdfast_model::expr::{EvaluationContext, Expr, NameScope};
 use holdfast_model::id::Key;
 use holdfast_model::metric::MetricTable;
 use holdfast_model::window::Calendar;
+use holdfast_model::work_limit::WorkLimit;
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::matching_days::TimeConditions;
@@ -115,6 +116,7 @@ pub struct ConditionFinder<'a> {
     pub text: &'a str,
     pub params: &'a [DataType],
     pub collation: Collation,
+    pub limit: &'a dyn WorkLimit,
 }
 
 impl ConditionFinder<'_> {
@@ -236,7 +238,14 @@ impl ConditionFinder<'_> {
     }
 
     fn scope<'s>(&'s self, schema: &'s Schema) -> NameScope<'s> {
-        NameScope { schema, text: self.text, params: self.params, is_query: true, collation: self.collation }
+        NameScope {
+            schema,
+            text: self.text,
+            params: self.params,
+            is_query: true,
+            collation: self.collation,
+            limit: self.limit,
+        }
     }
 }
 

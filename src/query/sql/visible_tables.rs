@@ -12,6 +12,7 @@ use holdfast_model::sql_error::SqlError;
 use holdfast_model::suggestions::{advice, nearest};
 use holdfast_model::view::View;
 use holdfast_model::window::WindowKind;
+use holdfast_model::work_limit::Unlimited;
 use holdfast_rpc::caller::Caller;
 use sqlparser::ast::Ident;
 
@@ -21,7 +22,6 @@ use super::plan_cache::PLANNER_STACK_BYTES;
 use super::read_rights::is_listed;
 use crate::QueryError;
 use crate::measures::{Measures, expansion, listing};
-use crate::relational::budget::WorkBudget;
 use crate::relational::{PlanningInput, RelationalPlan};
 
 pub enum VisibleTable<'a> {
@@ -92,7 +92,7 @@ pub fn unlisted(name: &Ident, text: &str, catalog: &Catalog, caller: &Caller) ->
 /// Who may read a view depends on the tables in it, so the planner is asked.
 fn readable_schema(view: &View, catalog: &Catalog, caller: &Caller) -> Option<SchemaRef> {
     let (text, limits) = (format!("select * from \"{}\"", view.name), TextLimits { tokens: 2_000, nesting: 40 });
-    let input = PlanningInput { catalog, caller, limits, now_us: 0, budget: &WorkBudget::new(0), is_of_view: true };
+    let input = PlanningInput { catalog, caller, limits, now_us: 0, limit: &Unlimited, is_of_view: true };
     let sql = NormalisedSql::of_any(&text, limits).ok()?;
     stacker::grow(PLANNER_STACK_BYTES, || {
         RelationalPlan::as_written(&text, &sql, &input).ok().map(|plan| plan.schema())

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use holdfast_rpc::caller::StillAllowed;
 use holdfast_runtime::clock::instant;
 use holdfast_runtime::problem::Problem;
+use holdfast_runtime::worker_turns_service::in_turns;
 use tokio::sync::mpsc;
 use tokio::time::sleep_until;
 
@@ -23,7 +24,7 @@ use super::subscribers_service::{
     Computation, ComputationOutcome, OpenSubscription, SubscriptionRefusal, SubscriptionSchedule,
 };
 use crate::serve::answer_body_http;
-use crate::serve::query_http::client_of;
+use crate::serve::query_http::{caller_of, client_of};
 use crate::serve::query_service::QueryService;
 use crate::text::rfc3339_ms;
 
@@ -65,9 +66,10 @@ where
     let (outcome, first) = stream.answer(compute().await?)?;
     stream.subscription.end(computation, outcome, &mut schedule);
     let body = EventBody { current: Some(first.unwrap_or_else(|| stream.reminder())), rest: receiver };
+    let tenant = caller_of(request).tenant;
     actix_web::rt::spawn(async move {
         tokio::select! {
-            () = stream.send_until_refused(compute, schedule) => {}
+            () = in_turns(tenant, stream.send_until_refused(compute, schedule)) => {}
             () = stream.events.closed() => {}
             () = stream.subscription.stopped() => {}
         }
@@ -160,7 +162,13 @@ impl EventStream {
         let LiveAnswer { json, digest, reads, valid_until_ms } = computed;
         let has_changed = !matches!(*self.shown.borrow(), Shown::Answer(shown) if shown == digest);
         let unread = self.subscription.service().unread();
-        let body = || answer_body_http::body(event(&format!("answer\nid: {digest:016x}"), &json), unread);
+        let body = || {
+            answer_body_http::body(
+                event(&format!("answer\nid: {digest:016x}"), &json),
+                unread,
+                self.subscription.client(),
+            )
+        };
         let body = has_changed.then(body).transpose()?;
         self.shown.replace(Shown::Answer(digest));
         Ok((ComputationOutcome { reads: Some(reads), valid_until_ms, has_changed }, body))

@@ -14,7 +14,7 @@ use holdfast_model::quality::Record;
 use holdfast_model::recent_changes::{OwnerChanges, OwnerStateId};
 use holdfast_runtime::clock::instant;
 use holdfast_runtime::locks::lock;
-use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
+use tokio::sync::{Notify, watch};
 use tokio::task::yield_now;
 use tokio::time::{sleep, sleep_until};
 
@@ -22,21 +22,19 @@ use super::Reads;
 use super::pace::Pace;
 use super::watches::{SubscriptionId, Watches};
 use crate::admission::ClientId;
-use crate::serve::client_turns_service::{ClientTurn, ClientTurns};
+use crate::serve::places_service::{Place, Places};
 use crate::serve::query_service::QueryService;
 use crate::settings::Settings;
 
-/// Enough to hide the round trips to a cache. A plain query waits behind no more than these.
+/// Of one client: enough to hide the round trips to a cache. A plain query waits behind no more than twice these.
 const CHEAP_IN_FLIGHT: usize = 16;
 
 pub struct Subscribers {
     open: Mutex<OpenSubscriptions>,
     opened: Notify,
     is_stopping: watch::Sender<bool>,
-    cheap: Semaphore,
-    expensive: Semaphore,
-    /// Keeps one client from taking all of `expensive`, or its queue.
-    turns: ClientTurns,
+    cheap: Places,
+    expensive: Places,
 }
 
 #[derive(Default)]
@@ -84,14 +82,13 @@ impl OpenSubscriptions {
 
 impl Subscribers {
     pub fn new(settings: &Settings) -> Self {
-        let expensive = settings.client_expensive_in_flight.clamp(2, Semaphore::MAX_PERMITS);
+        let expensive = settings.client_expensive_in_flight.max(2);
         Self {
             open: Mutex::default(),
             opened: Notify::new(),
             is_stopping: watch::Sender::new(false),
-            cheap: Semaphore::new(CHEAP_IN_FLIGHT),
-            expensive: Semaphore::new(expensive),
-            turns: ClientTurns::new(expensive / 2),
+            cheap: Places::new(CHEAP_IN_FLIGHT, 2 * CHEAP_IN_FLIGHT),
+            expensive: Places::new(expensive / 2, expensive),
         }
     }
 
@@ -202,6 +199,10 @@ impl OpenSubscription {
         &self.service
     }
 
+    pub fn client(&self) -> ClientId {
+        self.client
+    }
+
     pub async fn stopped(&self) {
         // The sender lives as long as the service.
         let _ = self.service.subscribers.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await.is_ok();
@@ -223,15 +224,15 @@ impl OpenSubscription {
     }
 
     /// To be held while it computes.
-    pub async fn turn(&self, schedule: &SubscriptionSchedule) -> (Option<ClientTurn>, Option<SemaphorePermit<'_>>) {
+    pub async fn turn(&self, schedule: &SubscriptionSchedule) -> Place {
         let all = &self.service.subscribers;
         if schedule.pace.is_expensive() {
-            return (Some(all.turns.take(self.client).await), all.expensive.acquire().await.ok());
+            return all.expensive.take(self.client).await;
         }
-        let place = all.cheap.acquire().await.ok();
+        let place = all.cheap.take(self.client).await;
         // A cheap query may never wait, so thousands in a row would keep the worker from its other connections.
         yield_now().await;
-        (None, place)
+        place
     }
 
     pub fn begin(&self) -> Computation {

@@ -81,15 +81,30 @@ fn connections_packets_and_statements_have_limits() {
     let mut first = Session::open(shop.options(TOKEN).max_allowed_packet(Some(1 << 20))).expect("a login");
     let mut second = shop.session(TOKEN);
     assert!(shop.refusal(TOKEN).contains("client_connections"));
-    let mut silent = eventually("a greeting", || {
+    let greeted = || {
         let (mut stream, mut start) = (TcpStream::connect(("127.0.0.1", shop.port)).ok()?, [0; 5]);
         stream.set_read_timeout(Some(Duration::from_secs(30))).and_then(|()| stream.read_exact(&mut start)).ok()?;
         (start[4] == 10).then_some(stream)
-    });
+    };
+    let mut silent = eventually("a greeting", greeted);
+    // Who does not log in keeps nobody out.
+    let mut other = shop.session(&signed(&claims("shop", "query", json!([42]))));
+    silent.read_to_end(&mut Vec::new()).expect("it has lost its place");
     assert!(shop.refusal(TOKEN).contains("the node has 3 connections"));
+    other.check(&[("select 1", "1")]);
+    drop(other);
+    let mut silent = eventually("a greeting", greeted);
     let answers = ["select 1", "select 2", "select 3"].map(|sql| second.execute(sql, Vec::new()));
     assert!(answers[1] == "2" && answers[2].starts_with("error 1461"), "{answers:?}");
     first.check(&[(&format!("select '{}'", "x".repeat(500_000)), "error 1153")]);
     silent.read_to_end(&mut Vec::new()).expect("who does not log in is disconnected");
     shop.session(TOKEN).check(&[("select 1", "1")]);
+}
+
+#[test]
+fn a_statement_that_is_no_query_has_a_deadline_too() {
+    let shop = Shop::with_orders("[query]\ndeadline = '1s'");
+    let calls = (0..32).map(|n| format!(r"@v{n} = regexp_like('a', repeat('(?i)\\p{{Any}}', {}))", 250 + n));
+    let set = format!("set {}", calls.collect::<Vec<_>>().join(", "));
+    shop.session(TOKEN).check(&[(&set, "error 3024"), ("select @v0", "NULL")]);
 }

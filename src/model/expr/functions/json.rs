@@ -14,7 +14,6 @@ use super::texts::MadeText;
 use super::{Compiled, Declaration};
 use crate::expr::EvaluationError;
 use crate::expr::compile::Compiler;
-use crate::expr::evaluate::check_text_bytes;
 use crate::expr::node::{ExprNode, TypedExpr};
 use crate::expr::scalar::RowArguments;
 use crate::expr::scalar::ScalarKernel::{ToBool, ToInt, ToJson, ToText};
@@ -149,7 +148,7 @@ fn extract(it: &RowArguments<'_>) -> MadeText {
         let steps = steps_of(it.text(index))?;
         is_list |= has_wildcard(&steps);
         all_at(it, &steps).into_iter().for_each(|one| found.extend([",", one]));
-        check_text_bytes(found.len()).and_then(|()| it.context.check())?;
+        it.context.allow_texts(found.len())?;
     }
     Ok(found.strip_prefix(',').map(spaced).map(|found| if is_list { format!("[{found}]") } else { found }))
 }

@@ -13,9 +13,10 @@ use super::Availability::{Both, Mysql, Own};
 use super::Body::{Row, Written};
 use super::Declaration;
 use super::texts::{MadeText, check_size};
-use crate::expr::EvaluationError;
 use crate::expr::scalar::RowArguments;
 use crate::expr::scalar::ScalarKernel::{ToBool, ToInt, ToText};
+use crate::expr::{EvaluationContext, EvaluationError};
+use crate::work_limit::WorkStep;
 
 pub(super) const FUNCTIONS: &[Declaration] = &[
     (Both, "regexp_like(text, regexp, flags?) bool", "also `~`, or MySQL's `regexp`", Row(ToBool(is_match))),
@@ -73,17 +74,20 @@ struct Pattern {
 }
 
 impl Pattern {
-    fn new(text: &str, flags: Flags) -> Result<Self, EvaluationError> {
+    /// Compiling may take seconds, whatever the length: to ignore case, each letter of a class is looked up.
+    fn new(text: &str, flags: Flags, context: &EvaluationContext<'_>) -> Result<Self, EvaluationError> {
         let refused = EvaluationError::Regexp;
         if text.len() > MOST_PATTERN_BYTES {
             return Err(refused(format!("it has more than {MOST_PATTERN_BYTES} bytes")));
         }
         let written = in_librarys_syntax(text);
+        context.allow(WorkStep::Long)?;
         let tree = regex_syntax::parse(&written).map_err(|error| match error {
             regex_syntax::Error::Parse(error) => refused(error.kind().to_string()),
             regex_syntax::Error::Translate(error) => refused(error.kind().to_string()),
             _ => refused("it is not valid".into()),
         })?;
+        context.allow(WorkStep::Long)?;
         let mut builder = RegexBuilder::new(&written);
         builder.case_insensitive(flags.ignores_case).multi_line(flags.is_by_line).size_limit(MOST_COMPILED_BYTES);
         let regex = builder.build().map_err(|_| refused("it is too large; use smaller counts in {…}".into()))?;
@@ -161,7 +165,8 @@ fn pattern(it: &RowArguments<'_>, flags_index: usize) -> Result<Rc<Pattern>, Eva
             return Ok(known.clone());
         }
         recent.truncate(CACHED_PATTERNS - 1);
-        Pattern::new(it.text(1), flags).map(Rc::new).inspect(|new| recent.push_front(new.clone()))
+        it.context.allow(WorkStep::Holding((recent.len() + 1) * MOST_COMPILED_BYTES))?;
+        Pattern::new(it.text(1), flags, it.context).map(Rc::new).inspect(|new| recent.push_front(new.clone()))
     })?;
     match pattern.length.saturating_mul(it.text(0).len()) {
         ..=MOST_STEPS => Ok(pattern),

@@ -8,7 +8,6 @@ use md5::{Digest, Md5};
 use super::Availability::{Both, Mysql, Own};
 use super::Body::{Compile, Row, Written};
 use super::{CallSite, Compiled, Declaration};
-use crate::expr::evaluate::check_text_bytes;
 use crate::expr::scalar::RowArguments;
 use crate::expr::scalar::ScalarKernel::{ToInt, ToText, ToTextOfNulls};
 use crate::expr::types::is_number;
@@ -121,6 +120,7 @@ pub fn from_position(text: &str, position: i64) -> &str {
 fn repeat(arguments: &RowArguments<'_>) -> MadeText {
     let (text, count) = (arguments.text(0), arguments.int(1).max(0) as usize);
     check_size(count, text.len())?;
+    arguments.allow_text(count * text.len())?;
     some(text.repeat(count))
 }
 
@@ -129,7 +129,9 @@ fn replace(arguments: &RowArguments<'_>) -> MadeText {
     if old.is_empty() {
         return some(text);
     }
-    check_size(text.matches(old).count(), new.len())?;
+    let count = text.matches(old).count();
+    check_size(count, new.len())?;
+    arguments.allow_text(count * new.len())?;
     some(text.replace(old, new))
 }
 
@@ -161,7 +163,7 @@ fn concat_ws(it: &RowArguments<'_>) -> MadeText {
 fn joined(it: &RowArguments<'_>, first: usize, separator: &str) -> MadeText {
     check_size(it.len(), separator.len())?;
     let texts = (first..it.len()).filter(|index| it.has(*index)).map(|index| it.text(index));
-    check_text_bytes(texts.clone().map(str::len).sum())?;
+    it.allow_text(texts.clone().map(str::len).sum())?;
     some(texts.flat_map(|text| [separator, text]).skip(1).collect::<String>())
 }
 
@@ -201,6 +203,7 @@ fn right(text: &str, count: i64) -> MadeText {
 fn pad<const AT_START: bool, const IS_MYSQL: bool>(it: &RowArguments<'_>) -> MadeText {
     let length = it.int(1).max(0);
     check_size(length as usize, 1)?;
+    it.allow_text(length as usize)?;
     let text = split(it.text(0), length).0;
     let filling: String = it.text_or(2, " ").chars().cycle().take(length as usize - text.chars().count()).collect();
     let padded = if AT_START { filling + text } else { text.to_owned() + &filling };

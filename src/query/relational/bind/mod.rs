@@ -28,6 +28,7 @@ use holdfast_model::collation::Collation;
 use holdfast_model::expr::{EvaluationContext, TimeSpan, type_name};
 use holdfast_model::sql_error::SqlError;
 use holdfast_model::view::View;
+use holdfast_model::work_limit::WorkStep;
 use sqlparser::ast::{self, Spanned};
 use sqlparser::tokenizer::Span;
 
@@ -37,6 +38,7 @@ use super::plan::{PlanNode, Relation};
 use super::scalar::{Predicate, Scalar, ScalarCompiler};
 use super::trees::is_null;
 use crate::QueryError;
+use crate::relational::budget::allow;
 use crate::sql::matching_days::{STEPS, ends_of};
 use crate::sql::rewrite::size;
 use names::VisibleNames;
@@ -112,7 +114,7 @@ impl Binder<'_> {
 
     /// Counts parts of expressions or plans that the text has only once.
     fn grow(&mut self, parts: usize, place: Span) -> Planned<()> {
-        self.input.budget.check()?;
+        allow(self.input.limit, WorkStep::Short)?;
         self.copied_parts += parts;
         if self.copied_parts > MAX_COPIED_PARTS || self.facts.columns.len() > MAX_COLUMNS {
             return self.fail(place, "the views, aliases and stars in this query expand to too much SQL: use fewer");
@@ -177,7 +179,7 @@ impl Binder<'_> {
     }
 
     fn column_of(&mut self, plan: &mut PlanNode, scalar: Scalar) -> Planned<ColumnNumber> {
-        self.input.budget.check()?;
+        allow(self.input.limit, WorkStep::Short)?;
         if let Some(column) = scalar.as_column().filter(|column| !self.is_outer(*column, plan)) {
             return Ok(column);
         }

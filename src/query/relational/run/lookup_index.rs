@@ -4,6 +4,7 @@
 
 use arrow::array::{Array, RecordBatch, UInt32Array, new_null_array};
 use holdfast_model::expr::EvaluationContext;
+use holdfast_model::work_limit::WorkLimit;
 
 use super::batch::{BATCH_ROWS, LazyBatch, bytes_of};
 use super::hash_index::{KeyChains, MatchedRows};
@@ -33,15 +34,15 @@ struct Stepping<'a> {
 }
 
 /// A metric view has no parameters, and does not depend on the time.
-fn contexts<'a>(view: &'a MetricView, is_stopped: &'a (dyn Fn() -> bool + Sync)) -> [EvaluationContext<'a>; 2] {
-    view.calendars.each_ref().map(|calendar| EvaluationContext::new(&[], 0, calendar).until(is_stopped))
+fn contexts<'a>(view: &'a MetricView, limit: &'a dyn WorkLimit) -> [EvaluationContext<'a>; 2] {
+    view.calendars.each_ref().map(|calendar| EvaluationContext::new(&[], 0, calendar).within(limit))
 }
 
 impl LookupIndex {
     /// It needs a stack of `PLANNER_STACK_BYTES`.
     pub fn new(view: &MetricView, reader: &mut dyn TableReader, budget: &WorkBudget) -> Result<Self, QueryError> {
-        let (plan, is_stopped) = (&view.plan, || budget.check().is_err());
-        let contexts = contexts(view, &is_stopped);
+        let plan = &view.plan;
+        let contexts = contexts(view, budget.limit());
         let work = Workspace { columns: &plan.facts.columns, contexts: contexts.each_ref(), budget, threads: 1 };
         let mut runner = Runner::new(plan, reader, work);
         let needed = view.steps.needed_for(view.columns.iter().copied().collect());
@@ -66,10 +67,11 @@ impl LookupIndex {
         &self,
         used: &ViewUse,
         rows: &RecordBatch,
-        (budget, is_stopped): (&WorkBudget, &(dyn Fn() -> bool + Sync)),
+        budget: &WorkBudget,
+        limit: &dyn WorkLimit,
         mut push: impl FnMut(RecordBatch) -> BlocksNeeded,
     ) -> Result<(), QueryError> {
-        let (view, contexts) = (&*used.view, contexts(&used.view, is_stopped));
+        let (view, contexts) = (&*used.view, contexts(&used.view, limit));
         let work = Workspace { columns: &view.plan.facts.columns, contexts: contexts.each_ref(), budget, threads: 1 };
         let mut last = |mut batch: LazyBatch| {
             let columns = view.columns.iter().map(|column| match used.needed.contains(column) {

@@ -1,0 +1,134 @@
+//! Makes sense of a caller's text within its share: measures, the plan of a single table, and the place of an error.
+//!
+//! Invariant: each is one piece of work for `offload_service`, so none holds a worker for long.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use holdfast_model::work_limit::{WorkLimit, WorkStep};
+use holdfast_rpc::caller::Caller;
+
+use super::bound_query_service::BoundQuery;
+use super::offload_service::{compute, on_thread};
+use super::query_service::{QueryRequest, Started};
+use super::query_thread_service::plan_text;
+use super::share_service::{QueryPools, QueryShare};
+use crate::QueryError;
+use crate::measures::expansion::{Expansion, may_name_measures};
+use crate::relational::PlanningInput;
+use crate::relational::budget::allow;
+use crate::sql::parameters::{self, OwnedQueryText, QueryText};
+use crate::sql::plan_cache::{PLANNER_STACK_BYTES, PlanCache};
+use crate::sql::{catalog_listing, read_rights};
+
+pub enum PlannedText {
+    /// Of the catalog.
+    Listing(RecordBatch),
+    SingleTable(BoundQuery),
+    /// The relational planner answers it, or says what is wrong.
+    Relational,
+}
+
+/// The text without measures. `None`: it has none.
+pub async fn expanded(
+    pools: &Arc<QueryPools>,
+    plans: &Arc<PlanCache>,
+    request: QueryRequest<'_>,
+    caller: &Arc<Caller>,
+) -> Result<Option<Expansion>, QueryError> {
+    if !may_name_measures(request.text.sql) {
+        return Ok(None);
+    }
+    let share = pools.share(request.client, caller);
+    let (plans, sql, caller) = (plans.clone(), request.text.sql.to_owned(), caller.clone());
+    compute(&share, move |limit| plans.expanded(&sql, &caller, limit)).await?
+}
+
+pub async fn planned(
+    share: &Arc<QueryShare>,
+    plans: &Arc<PlanCache>,
+    text: QueryText<'_>,
+    caller: &Arc<Caller>,
+    started: Started,
+) -> Result<PlannedText, QueryError> {
+    let (plans, text, caller) = (plans.clone(), OwnedQueryText::from(text), caller.clone());
+    compute(share, move |limit| {
+        let (text, catalog) = (text.borrowed(), plans.catalog());
+        if let Some(rows) = listing(&plans, text, &caller, limit)? {
+            parameters::bind(text, &mut [])?;
+            return Ok(PlannedText::Listing(rows));
+        }
+        let prepared = read_rights::shared_plan(plans.prepare_within(text, limit), catalog, &caller)?;
+        let Some(prepared) = prepared.filter(|it| started.purpose.end_of_open_windows(&it.plan.table).is_none()) else {
+            return Ok(PlannedText::Relational);
+        };
+        let query = BoundQuery::at(prepared, catalog, &caller, started.now_ms, limit)?;
+        Ok(PlannedText::SingleTable(BoundQuery { deadline: started.deadline, ..query }))
+    })
+    .await?
+}
+
+fn listing(
+    plans: &PlanCache,
+    text: QueryText<'_>,
+    caller: &Caller,
+    limit: &dyn WorkLimit,
+) -> Result<Option<RecordBatch>, QueryError> {
+    if !catalog_listing::is_listing(text.sql) {
+        return Ok(None);
+    }
+    allow(limit, WorkStep::parsing(text.size()))?;
+    catalog_listing::listing(text.sql, plans.catalog(), caller).map(Some)
+}
+
+/// Adds the position to an error about a value, if the compiler finds it.
+pub async fn explained(
+    share: &Arc<QueryShare>,
+    plans: Arc<PlanCache>,
+    text: QueryText<'_>,
+    error: QueryError,
+) -> QueryError {
+    let text = OwnedQueryText::from(text);
+    compute(share, move |limit| plans.explain(text.borrowed(), error.clone(), limit))
+        .await
+        .unwrap_or_else(|other| other)
+}
+
+/// The columns that a query's answer would have.
+pub async fn columns_of(
+    share: Arc<QueryShare>,
+    plans: Arc<PlanCache>,
+    sql: &str,
+    caller: &Arc<Caller>,
+    now_ms: i64,
+) -> Result<SchemaRef, QueryError> {
+    let (sql, caller) = (sql.to_owned(), caller.clone());
+    on_thread(&share, move |limit| {
+        let (catalog, limit) = (plans.catalog(), &**limit);
+        if let Some(rows) = listing(&plans, sql.as_str().into(), &caller, limit)? {
+            return Ok(rows.schema());
+        }
+        let expanded = plans.expanded(&sql, &caller, limit)?;
+        let text = QueryText::from(expanded.as_ref().map_or(&sql, |it| &it.sql));
+        if let Some(prepared) = read_rights::shared_plan(plans.prepare_within(text, limit), catalog, &caller)? {
+            if prepared.plan.table.is_of_rows() && !caller.sees_rows {
+                return Err(QueryError::RowsForbidden);
+            }
+            return match BoundQuery::at(prepared.clone(), catalog, &caller, now_ms, limit) {
+                Err(error @ QueryError::Keys(_)) => Err(error),
+                _ => Ok(prepared.plan.schema.clone()),
+            };
+        }
+        let input = PlanningInput {
+            catalog,
+            caller: &caller,
+            limits: plans.limits,
+            now_us: now_ms * 1_000,
+            limit,
+            is_of_view: false,
+        };
+        stacker::grow(PLANNER_STACK_BYTES, || Ok(plan_text(text, &input)?.1.schema()))
+    })
+    .await?
+}

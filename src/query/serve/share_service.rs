@@ -1,0 +1,141 @@
+//! A query's share of the node. It begins with almost nothing, and takes more as its work turns out to need it.
+//!
+//! | work | runs | holds |
+//! |---|---|---|
+//! | up to `SLICE` | on the HTTP or MySQL worker | nothing |
+//! | up to `QUICK` | on a thread | one of its client's quick turns |
+//! | longer, or with more than `SLICE_BYTES` | on a thread; if long, with a low priority | one of its client's turns |
+//! | with more than a small part of `work_memory` | likewise | also a place of `work_in_flight` |
+//!
+//! Invariant: places are taken in this order, and that of `broad_in_flight` last, so no two queries wait for each other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_rpc::caller::Caller;
+use holdfast_runtime::clock::Clock;
+use tokio::sync::OnceCell;
+
+use super::places_service::{Place, Places};
+use crate::admission::ClientId;
+use crate::read::permit::QuerySlots;
+use crate::settings::Settings;
+
+/// So many small queries take the memory of one large query.
+const SMALL_PER_LARGE: usize = 32;
+/// A flood gives way if another client has asked within this time.
+const SHARED_MS: i64 = 100;
+
+/// What the queries of a node share.
+pub struct QueryPools {
+    pub slots: QuerySlots,
+    /// Apart from `turns`, so that a driver's `select 1` does not wait behind its client's reports.
+    quick_turns: Places,
+    turns: Places,
+    large: Places,
+    /// Queries over many keys and days take much memory and time.
+    pub broad: Places,
+    /// The most that a query holds without a place of `large`.
+    small_bytes: usize,
+    deadline: Duration,
+    clock: Clock,
+}
+
+/// Its places are given back when the query, its answer and its thread are all gone.
+pub struct QueryShare {
+    pools: Arc<QueryPools>,
+    client: ClientId,
+    /// Without tokens every client is the operator, and needs no turns of its own.
+    has_token: bool,
+    turn: OnceCell<Place>,
+    room: OnceCell<Place>,
+    broad: OnceCell<Place>,
+}
+
+/// What work needs beyond a quick turn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ShareNeed {
+    Turn,
+    /// A turn, and room for all of `work_memory`.
+    Room,
+}
+
+impl QueryPools {
+    pub fn new(settings: &Settings, slots: QuerySlots, clock: Clock) -> Self {
+        let (of_client, small) =
+            (settings.client_expensive_in_flight, settings.work_in_flight.saturating_mul(SMALL_PER_LARGE));
+        Self {
+            slots,
+            quick_turns: Places::new(of_client, small),
+            turns: Places::new(of_client, small),
+            large: Places::new(settings.work_in_flight, settings.work_in_flight),
+            broad: Places::new(settings.broad_in_flight, settings.broad_in_flight),
+            small_bytes: settings.work_memory.bytes() / SMALL_PER_LARGE,
+            deadline: settings.deadline.duration(),
+            clock,
+        }
+    }
+
+    pub fn share(self: &Arc<Self>, client: ClientId, caller: &Caller) -> Arc<QueryShare> {
+        Arc::new(QueryShare {
+            pools: self.clone(),
+            client,
+            has_token: caller.tenant.is_some(),
+            turn: OnceCell::new(),
+            room: OnceCell::new(),
+            broad: OnceCell::new(),
+        })
+    }
+}
+
+impl QueryShare {
+    pub fn has(&self, need: ShareNeed) -> bool {
+        match need {
+            ShareNeed::Turn => self.turn.initialized(),
+            // A place of `broad` has room, too. To wait for `large` with it would break the order.
+            ShareNeed::Room => self.room.initialized() || self.broad.initialized(),
+        }
+    }
+
+    pub fn is_large(&self, bytes: usize) -> bool {
+        bytes > self.pools.small_bytes
+    }
+
+    /// Does its client flood? Then the query should keep to one core.
+    pub fn is_of_flood(&self) -> bool {
+        self.turn.get().is_some_and(Place::is_of_flood)
+    }
+
+    pub async fn take(&self, need: ShareNeed) {
+        self.turn.get_or_init(|| self.turn_of(&self.pools.turns)).await;
+        if !self.has(need) {
+            self.room.get_or_init(|| self.pools.large.take(self.client)).await;
+        }
+    }
+
+    /// For a query that reads once, and then computes.
+    pub async fn take_broad(&self) {
+        self.take(ShareNeed::Turn).await;
+        self.broad.get_or_init(|| self.pools.broad.take(self.client)).await;
+    }
+
+    pub async fn quick_turn(&self) -> Place {
+        self.turn_of(&self.pools.quick_turns).await
+    }
+
+    async fn turn_of(&self, turns: &Places) -> Place {
+        let QueryPools { slots, clock, deadline, .. } = &*self.pools;
+        let may_pause = || slots.was_shared_since(clock.now_ms() - SHARED_MS).then(|| *deadline * 2 / 3);
+        if self.has_token { turns.take_paced(self.client, may_pause).await } else { turns.take_any().await }
+    }
+}
+
+impl std::fmt::Debug for QueryShare {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("QueryShare").field("client", &self.client).field("turn", &self.turn).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+#[path = "share_service_tests.rs"]
+mod tests;

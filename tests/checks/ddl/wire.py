@@ -1,5 +1,6 @@
-"""A client of MySQL and MariaDB for root without a password, which sends statements byte for byte."""
+"""A client of MySQL and MariaDB for root, which sends statements byte for byte."""
 
+import hashlib
 import socket
 import struct
 
@@ -14,9 +15,17 @@ class RefusedError(Exception):
     """The server's answer to a statement is an error."""
 
 
+def native_proof(password: str, challenge: bytes) -> bytes:
+    if not password:
+        return b""
+    digest = hashlib.sha1(password.encode()).digest()
+    mask = hashlib.sha1(challenge + hashlib.sha1(digest).digest()).digest()
+    return bytes(one ^ other for one, other in zip(digest, mask, strict=True))
+
+
 class Connection:
-    def __init__(self, port: int) -> None:
-        self.port = port
+    def __init__(self, port: int, password: str = "") -> None:
+        self.port, self.password = port, password
         # The definitions of the last result's columns.
         self.columns: list[bytes] = []
         self.connect()
@@ -25,9 +34,10 @@ class Connection:
         self.socket = socket.create_connection(("127.0.0.1", self.port), timeout=120)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.input, self.number = self.socket.makefile("rb"), 0
-        self.receive()
+        greeting = self.receive().partition(b"\0")[2]
+        proof = native_proof(self.password, greeting[4:12] + greeting[31:43])
         login = struct.pack("<IIB23x", PROTOCOL_41 | SECURE_CONNECTION | PLUGIN_AUTH, 1 << 24, UTF8MB4)
-        self.send(login + b"root\0\0mysql_native_password\0")
+        self.send(login + b"root\0" + bytes([len(proof)]) + proof + b"mysql_native_password\0")
         # The server may ask for another method. The empty password is the same in all.
         while self.receive()[0] != OK:
             self.send(b"")

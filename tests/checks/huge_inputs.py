@@ -15,7 +15,7 @@ import zipfile
 from collections import Counter
 from pathlib import Path
 
-from tests.checks.harness import CSV, FailureError, Server, document
+from tests.checks.harness import CSV, REPOSITORY, FailureError, Server
 from tests.checks.virtual_env import enter_venv
 
 DEADLINE_S = 2
@@ -36,25 +36,34 @@ FORMS += ["count(distinct T)", "lag(T, N) over (order by T)", "ntile(N) over (or
 FORMS += ["T ilike T", "'a' like replace(T, 'a', '_')", "channel like repeat('_', 1000000)"]
 
 
-def ask(server: Server, expression: str, rows: int = 1) -> tuple[int, str]:
+def function_names() -> list[str]:
+    """Those of HTTP's dialect. The manual's list is generated from holdfast's own table."""
+    manual = (REPOSITORY / "docs/functions.md").read_text()
+    calls = re.findall(r"^\| (`.*?`) \| [^|]+ \| (?:both|HTTP|not in MySQL) \|", manual, re.MULTILINE)
+    if not (names := sorted(set(re.findall(r"`(\w+)\(", " ".join(calls))))):
+        raise FailureError("no function was found in docs/functions.md: has the form of its tables changed?")
+    return names
+
+
+def ask(server: Server, expression: str, rows: int = 1) -> int:
     began, sql = time.monotonic(), f"select {expression} as x from orders where order_id <= {rows}"
     status, content = server.exchange("POST", "/api/v1/query", {"sql": sql})
     if status in (0, 500) or time.monotonic() - began > DEADLINE_S * 3 or "panicked" in server.log():
         raise FailureError(f"{status} after {time.monotonic() - began:.0f} s: {sql[:300]}: {content[:300]!r}")
-    return status, "" if status == 200 else document(content)["detail"]
+    return status
 
 
 def check_functions(server: Server, dice: random.Random, calls: int) -> None:
     rows = "".join(f"{number},1,2026-11-22,a\n" for number in range(1, 5001))
     server.request("POST", "/api/v1/ingest/orders?wait=50s", ",".join(NAMES) + "\n" + rows, CSV)
-    names = re.findall(r"\w+", ask(server, "no_such(1)")[1].partition("known:")[2].splitlines()[0])
+    names = function_names()
     small, forms = dict(zip("TNW", ARGUMENTS, strict=True)), list(FORMS)
     lists = [kinds for count in range(4) for kinds in itertools.product(small, repeat=count)] + [("T",) * 12]
     for name in names:
-        fitting = [kinds for kinds in lists if ask(server, f"{name}({', '.join(small[it] for it in kinds)})")[0] == 200]
+        fitting = [kinds for kinds in lists if ask(server, f"{name}({', '.join(small[it] for it in kinds)})") == 200]
         forms += [f"{name}({', '.join(kinds)})" for kinds in fitting or lists[1:4]]
     statuses = Counter(
-        ask(server, re.sub("[TNW]", lambda it: dice.choice(ARGUMENTS[small[it[0]]]), form), dice.choice([1, 5000]))[0]
+        ask(server, re.sub("[TNW]", lambda it: dice.choice(ARGUMENTS[small[it[0]]]), form), dice.choice([1, 5000]))
         for form in forms * calls
     )
     print(f"{len(names)} functions in {len(forms)} forms; calls by status: {dict(statuses)}", flush=True)

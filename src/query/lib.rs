@@ -110,8 +110,16 @@ impl QueryError {
         Self::Value("a view cannot compute one of its values; its operator can see which".into())
     }
 
+    /// The SQL that has the mistake: the query's, or that of a view which it reads.
+    pub fn wrong_text(&self) -> Option<&str> {
+        match self {
+            Self::Sql(error) | Self::UnknownTable { error, .. } => Some(&error.text),
+            _ => None,
+        }
+    }
+
     fn is_in_text(&self) -> bool {
-        matches!(self, Self::Sql(_) | Self::UnknownTable { .. })
+        self.wrong_text().is_some()
     }
 
     /// May the same query succeed later?

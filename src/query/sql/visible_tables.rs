@@ -55,15 +55,19 @@ fn measures<'a>(name: &str, catalog: &Catalog, caller: &Caller) -> Option<Visibl
     Some(VisibleTable::Measures(expansion::table_name(grain), listing::columns(&shown, grain, catalog)))
 }
 
-/// Sorted by name.
-pub fn all<'a>(catalog: &'a Catalog, caller: &Caller) -> Vec<VisibleTable<'a>> {
+/// Sorted by name. It plans every view, so planning a view must not call it.
+fn all<'a>(catalog: &'a Catalog, caller: &Caller) -> Vec<VisibleTable<'a>> {
+    names(catalog).into_iter().filter_map(|name| find(name, catalog, caller)).collect()
+}
+
+/// Of all tables and views, whoever may read them.
+pub fn names(catalog: &Catalog) -> BTreeSet<&str> {
     let names = catalog
         .metric_tables()
         .iter()
         .map(|table| &*table.name)
         .chain(catalog.tables().iter().map(|table| &*table.present_name));
-    let names: BTreeSet<&str> = names.chain(catalog.views().iter().map(|view| &*view.name)).collect();
-    names.into_iter().filter_map(|name| find(name, catalog, caller)).collect()
+    names.chain(catalog.views().iter().map(|view| &*view.name)).collect()
 }
 
 pub fn find<'a>(name: &str, catalog: &'a Catalog, caller: &Caller) -> Option<VisibleTable<'a>> {

@@ -18,6 +18,7 @@ use sqlparser::ast::{self, Ident, ObjectName, Spanned, Value};
 use super::{Binder, Planned, TextScope};
 use crate::QueryError;
 use crate::caller_view::name_for;
+use crate::measures::expansion;
 use crate::relational::columns::QueryColumn;
 use crate::relational::plan::{PlanOperator, Relation, TableScan};
 use crate::relational::syntax::parse;
@@ -25,8 +26,7 @@ use crate::relational::trees::{collated, written};
 use crate::relational::{PlanningInput, VIEW_LIMITS, collation_within, owner_place};
 use crate::sql::normalised_sql::NormalisedSql;
 use crate::sql::read_rights::{is_listed, is_opened_by};
-use crate::sql::visible_tables::{self, VisibleTable};
-use crate::sql::{information_schema, tables};
+use crate::sql::{information_schema, tables, visible_tables};
 
 const MAX_NESTED_VIEWS: usize = 16;
 
@@ -72,9 +72,19 @@ impl<'a> Binder<'a> {
 
     /// `error` knows only metric tables, and not which of them the caller may read.
     fn unknown(&self, name: &Ident, error: QueryError) -> QueryError {
-        let PlanningInput { catalog, caller, .. } = self.input;
-        let visible = visible_tables::all(catalog, caller);
-        let known = visible.iter().map(VisibleTable::name).chain(self.scope.with.iter().map(|with| &*with.0));
+        let PlanningInput { catalog, caller, is_of_view, .. } = self.input;
+        if *is_of_view && expansion::grain_of(&name.value, catalog).is_some() {
+            let message =
+                format!("a view cannot read {}: read the metric tables that its measures are made of", name.value);
+            return SqlError::at(self.scope.text, name.span, message).into();
+        }
+        // To ask who may read a view plans it, so this one would come here again. Only operators see the errors of views.
+        let is_offered = |name: &&str| match is_of_view {
+            true => catalog.view(name).is_none_or(|view| view.sql != self.scope.text),
+            false => visible_tables::find(name, catalog, caller).is_some(),
+        };
+        let offered: Vec<&str> = visible_tables::names(catalog).into_iter().filter(is_offered).collect();
+        let known = offered.iter().copied().chain(self.scope.with.iter().map(|with| &*with.0));
         let is_metric = catalog.metrics().iter().any(|metric| metric.name.eq_ignore_ascii_case(&name.value));
         let near = match (similar(&name.value, known.clone()).first(), error) {
             (_, error) if is_metric => return error,

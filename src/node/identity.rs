@@ -4,10 +4,11 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 
 use holdfast_config::Config;
 use holdfast_model::task::{NodeName, NodeProfile, Role};
+use tokio::net::TcpListener;
 
 /// From the command line.
 #[derive(Debug, Clone)]
@@ -25,12 +26,6 @@ pub struct NodeIdentity {
     /// The address for other nodes if it differs from `listen`: behind a forwarder, or if the node listens on all
     /// addresses.
     pub advertise: Option<String>,
-}
-
-/// Keeps an address occupied until the node listens on it.
-pub struct ReservedAddress {
-    pub address: SocketAddr,
-    listener: TcpListener,
 }
 
 impl NodeIdentity {
@@ -51,14 +46,15 @@ impl NodeIdentity {
         self.roles.contains(&role)
     }
 
-    pub fn reserve(&self) -> io::Result<ReservedAddress> {
-        let listener = match TcpListener::bind(self.listen) {
+    /// The node keeps this listener for good: a port that was free for a moment may be another process's.
+    pub async fn bind(&self) -> io::Result<(TcpListener, SocketAddr)> {
+        let listener = match TcpListener::bind(self.listen).await {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && self.may_move => {
-                TcpListener::bind((self.listen.ip(), 0))
+                TcpListener::bind((self.listen.ip(), 0)).await
             }
             bound => bound,
         }?;
-        Ok(ReservedAddress { address: listener.local_addr()?, listener })
+        listener.local_addr().map(|address| (listener, address))
     }
 
     /// The address for other nodes.
@@ -87,13 +83,5 @@ fn reachable(http: SocketAddr, advertised: &str) -> String {
     match advertised.rsplit_once(':') {
         Some((host, _)) if http.ip().is_unspecified() => format!("{host}:{}", http.port()),
         _ => http.to_string(),
-    }
-}
-
-impl ReservedAddress {
-    /// Frees the address; the caller should listen on it at once.
-    pub fn release(self) -> SocketAddr {
-        drop(self.listener);
-        self.address
     }
 }

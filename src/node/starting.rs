@@ -1,6 +1,6 @@
 //! Starts a node: opens its tiers, serves other nodes, joins the masters, and then serves clients.
 //!
-//! Invariant: every handler is in place before the node listens, and it listens before the masters hear of it.
+//! Invariant: every handler is in place before the node accepts connections, and it accepts them before the masters hear of it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,7 +36,7 @@ use holdfast_runtime::metrics::Metrics;
 use holdfast_slave::serve::standby_service;
 use holdfast_tiers::remote::client::RemoteStore;
 use holdfast_tiers::remote::server::server_service::{LocalTiers, TierServer};
-use tokio::net::TcpSocket;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinHandle;
 use tracing::info;
 
@@ -47,7 +47,6 @@ use super::definitions::NodeDefinitions;
 use super::erasure::{self, ErasureParts, NodeErasure};
 use super::external::AdapterDeps;
 use super::http::{self, HttpParts};
-use super::identity::ReservedAddress;
 use super::observe::{Observed, Observer};
 use super::queries::QueryRole;
 use super::recovery::{RecordKeeper, RunningKeeper};
@@ -58,7 +57,7 @@ use super::store_admission::StoreAdmission;
 use super::tiers::Tiers;
 use super::{DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure_status, mysql, sources, wiring};
 
-/// A node whose tiers are open, and that neither listens nor knows the masters yet.
+/// A node whose tiers are open, and that neither accepts connections nor knows the masters yet.
 struct StartingNode {
     config: Config,
     catalog: Catalog,
@@ -96,11 +95,11 @@ struct NodeServices {
 impl RunningNode {
     /// Needs a running actix `System`.
     pub async fn start(loaded: Loaded, identity: NodeIdentity, folder: &Path) -> Result<Self, NodeError> {
-        let (node, socket, reserved) = StartingNode::open(loaded, identity, folder).await?;
+        let (node, socket, listener) = StartingNode::open(loaded, identity, folder).await?;
         let master = if node.identity.has(Role::Master) { Some(node.start_master().await?) } else { None };
         node.data.sync()?;
         let services = node.serve_nodes(node.role_handlers(master.as_ref())?);
-        let listening = node.net.listen(&reserved.release().to_string()).await?;
+        let listening = node.net.accept_from(listener, node.listen)?;
         let member = node.join(&services.observer);
         let mut tasks = node.spawn_watchers(&member, &services.observer, master.as_ref());
         tasks.extend(node.captures.clone().map(|captures| actix_web::rt::spawn(captures.reload_while_failing())));
@@ -161,7 +160,7 @@ impl StartingNode {
         loaded: Loaded,
         identity: NodeIdentity,
         folder: &Path,
-    ) -> Result<(Self, TcpSocket, ReservedAddress), NodeError> {
+    ) -> Result<(Self, TcpSocket, TcpListener), NodeError> {
         let data = Arc::new(DataDir::open(folder, &loaded.config)?);
         let loaded = match data.definitions == loaded.config.definitions() {
             true => loaded,
@@ -174,8 +173,8 @@ impl StartingNode {
         data.changes.iter().for_each(|change| info!(change, "definitions have changed"));
         let (socket, http) = wiring::bind(config.http.listen)?;
         let failed = |source| NodeError::Listen { address: identity.listen, source, option: "--listen" };
-        let reserved = identity.reserve().map_err(failed)?;
-        let (listen, boot) = (reserved.address, getrandom::u64().map_err(NodeError::Random)?);
+        let (listener, listen) = identity.bind().await.map_err(failed)?;
+        let boot = getrandom::u64().map_err(NodeError::Random)?;
         let own_address = identity.advertised(listen);
         let masters = if identity.masters.is_empty() { vec![own_address] } else { identity.masters.clone() };
 
@@ -232,7 +231,7 @@ impl StartingNode {
             data,
             admission,
         };
-        Ok((node, socket, reserved))
+        Ok((node, socket, listener))
     }
 
     async fn start_master(&self) -> Result<RunningMaster, NodeError> {

@@ -43,17 +43,23 @@ use super::tiers::Tiers;
 use super::{NodeError, NodeIdentity};
 
 /// Binds the HTTP address. Until the node listens on it, connections are refused at once, so clients can try another
-/// node.
+/// node. No other process can bind it meanwhile.
 pub fn bind(address: SocketAddr) -> Result<(TcpSocket, SocketAddr), NodeError> {
-    let bind = || {
+    let bind = |reuses: bool| {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        // A restarted node can bind the address although connections of the last process are still in TIME_WAIT.
-        socket.set_reuseaddr(true)?;
+        socket.set_reuseaddr(reuses)?;
         socket.bind(address)?;
+        // Linux lets sockets with this option share an address until one of them listens.
+        socket.set_reuseaddr(false)?;
         let bound = socket.local_addr()?;
         Ok((socket, bound))
     };
-    bind().map_err(|source| NodeError::Listen { address, source, option: "--http" })
+    // A restarted node needs the option while connections of the last process are in TIME_WAIT. For a free port Linux would remember it.
+    bind(false).or_else(|_: std::io::Error| bind(true)).map_err(|source| NodeError::Listen {
+        address,
+        source,
+        option: "--http",
+    })
 }
 
 pub fn identity(

@@ -105,6 +105,8 @@ pub fn serve(
     allow_more_open_files();
     let open = OpenConnections::new(limits.max_connections.saturating_mul(limits.workers));
     let server = server_builder(limits);
+    // Connections inherit it, so that those in TIME_WAIT do not keep the next process from the address.
+    socket.set_reuseaddr(true)?;
     let (listener, stopping) = (socket.listen(BACKLOG)?.into_std()?, server.graceful_shutdown_signal());
     let (keep_alive, request_timeout) = (limits.keep_alive.duration(), limits.request_timeout.duration());
     // The builder's type depends on that of its connections.

@@ -1,6 +1,6 @@
 //! The transport over TCP sockets.
 //!
-//! Invariant: without a secret this node listens on loopback only; the number of peers, of handshakes in progress, and
+//! Invariant: without a secret this node accepts connections on loopback only; the number of peers, of handshakes in progress, and
 //! of remembered rejections is limited.
 
 pub(crate) mod connection;
@@ -98,12 +98,16 @@ impl TcpNet {
         let unusable = |reason: String| NetError::Listen { address: address.to_owned(), reason };
         let found = tokio::net::lookup_host(address).await.map_err(|error| unusable(error.to_string()))?;
         let addresses: Vec<SocketAddr> = found.collect();
-        let is_open = addresses.iter().any(|place| !place.ip().to_canonical().is_loopback());
-        if is_open && self.node.setup.identity.secret.is_empty() {
-            return Err(NetError::Insecure { address: address.to_owned() });
-        }
         let listener = TcpListener::bind(&addresses[..]).await.map_err(|error| unusable(error.to_string()))?;
         let bound = listener.local_addr().map_err(|error| unusable(error.to_string()))?;
+        self.accept_from(listener, bound)
+    }
+
+    /// As `listen`, with a listener that is `bound` already. Connections that wait in it are served, too.
+    pub fn accept_from(&self, listener: TcpListener, bound: SocketAddr) -> Result<Listening, NetError> {
+        if !bound.ip().to_canonical().is_loopback() && self.node.setup.identity.secret.is_empty() {
+            return Err(NetError::Insecure { address: bound.to_string() });
+        }
         Ok(Listening::new(bound.to_string(), tokio::spawn(self.node.clone().accept_all(listener))))
     }
 }

@@ -28,6 +28,11 @@ impl Days {
         self.0.iter().map(|range| (*range.start(), *range.end()))
     }
 
+    /// Those up to this day.
+    pub fn until(&self, last: Day) -> Self {
+        Self(self.ranges().map(|(from, to)| from..=to.min(last)).filter(|range| !range.is_empty()).collect())
+    }
+
     pub fn add(&mut self, days: RangeInclusive<Day>) {
         if days.is_empty() {
             return;

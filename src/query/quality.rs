@@ -72,8 +72,15 @@ pub struct Caveat {
     pub reason: String,
     /// The days that may be incomplete. Empty: any.
     pub days: Days,
-    /// Cold would have all of it. This is why it could not be read.
-    pub cold_trouble: Option<String>,
+    /// Cold would have all of it, but could not be read.
+    pub cold_trouble: Option<ColdTrouble>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct ColdTrouble {
+    pub reason: String,
+    /// From this day on, hot has all days. It may be after the query's last.
+    pub first_day: Day,
 }
 
 impl From<String> for Caveat {

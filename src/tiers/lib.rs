@@ -223,7 +223,8 @@ pub struct SinkRead {
     pub record: Option<Arc<Record>>,
     /// In the order of their keys.
     pub blocks: Vec<(BlockKey, StoredBlock)>,
-    /// Days whose blocks may have been evicted here and exist elsewhere: this read alone does not suffice for them.
+    /// Days whose blocks may have been evicted here and exist elsewhere: this read alone does not suffice for them. Empty if none of
+    /// them was asked for. It may go on beyond the query's last day, to say where the kept days begin.
     pub absent: Days,
 }
 
@@ -245,8 +246,8 @@ impl SinkRead {
     pub fn drop_omitted(&mut self, table: MetricTableId, days: &RangeInclusive<Day>) {
         let Some((omitted, record)) = self.record.as_deref().and_then(OmittedDays::split_off) else { return };
         self.blocks.retain(|(name, _)| !omitted.include(name));
-        if let Some(last) = omitted.first_written(table).checked_sub(1) {
-            self.absent.add(*days.start()..=last.min(*days.end()));
+        if let Some(last) = omitted.first_written(table).checked_sub(1).filter(|_| !days.is_empty()) {
+            self.absent.add(*days.start()..=last);
         }
         self.record = Some(record.into());
     }

@@ -19,7 +19,7 @@ use holdfast_tiers::{STATE, SinkQuery, SinkRead, TierError};
 use super::blocks::{BlockOrigin, DecodedBlock, LocalBlocks, ReadKey, RecentRead};
 use super::cold_reading::ColdAnswer;
 use crate::admission::QueryRefusal;
-use crate::quality::{Caveat, PartitionEvidence, ServedBy};
+use crate::quality::{Caveat, ColdTrouble, PartitionEvidence, ServedBy};
 use crate::settings::Settings;
 
 /// The blocks of one partition, and what is known of their quality.
@@ -331,7 +331,7 @@ impl PartitionReading {
             ReadResult::Failed(reason) => reason.clone(),
             _ => "hot has no record of the partition yet".to_owned(),
         };
-        let cold_trouble = match self.from_cold.take() {
+        let why_not_cold = match self.from_cold.take() {
             Some(Ok(cold)) => {
                 let complete = [&from_state, &from_hot, &from_cache].into_iter().filter_map(ReadResult::complete);
                 if complete.map(as_of_ms).max().is_none_or(|as_of_ms| as_of_ms < cold.record.as_of_ms) {
@@ -359,14 +359,17 @@ impl PartitionReading {
             (ReadResult::Complete(hot), _) => self.complete_read(BlockOrigin::Hot, hot),
             (ReadResult::Uncommitted(hot), _) => self.partition_read(BlockOrigin::Hot, hot, under_way()),
             (ReadResult::Partial(hot), _) => {
+                let first_day = hot.absent.ranges().map(|(_, last)| last.saturating_add(1)).max();
+                let cold_trouble =
+                    why_not_cold.zip(first_day).map(|(reason, first_day)| ColdTrouble { reason, first_day });
                 let reason = "hot does not keep it any more".into();
-                let caveat = Caveat { reason, days: hot.absent.clone(), cold_trouble };
+                let caveat = Caveat { reason, days: hot.absent.until(*self.key.days.end()), cold_trouble };
                 self.partition_read(BlockOrigin::Hot, hot, Some(caveat))
             }
             (_, ReadResult::Uncommitted(cache)) => self.partition_read(BlockOrigin::Cache, cache, under_way()),
             (_, ReadResult::Partial(cache)) => {
                 let reason = format!("not all of it is in the cache any more, and {why_not_hot}");
-                let caveat = Caveat { reason, days: cache.absent.clone(), cold_trouble: None };
+                let caveat = Caveat { reason, days: cache.absent.until(*self.key.days.end()), cold_trouble: None };
                 self.partition_read(BlockOrigin::Cache, cache, Some(caveat))
             }
             (_, ReadResult::Failed(reason)) => self.failed_read(format!("{why_not_hot}; {reason}").into()),

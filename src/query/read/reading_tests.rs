@@ -175,7 +175,11 @@ fn what_hot_no_longer_keeps_is_read_from_cold() {
     let mut reading = ask(ANY);
     assert_eq!(origin(&reading.on_cold(Err(down()))), BlockOrigin::State);
     let ReadStep::Done(PartitionRead { evidence, .. }) = reading.on_answer(Err(down()), &settings) else { panic!() };
-    assert!(evidence.caveat.is_some_and(|caveat| caveat.cold_trouble.is_some_and(|trouble| trouble.contains("away"))));
+    assert!(
+        evidence
+            .caveat
+            .is_some_and(|caveat| caveat.cold_trouble.is_some_and(|trouble| trouble.reason.contains("away")))
+    );
 }
 
 #[test]

@@ -40,7 +40,7 @@ use crate::QueryError;
 use crate::admission::{AdmissionLimits, ClientId};
 use crate::caller_view::{CallerView, note_on_clocks};
 use crate::lookups::copy_service::{LookupCopies, LookupRoute};
-use crate::quality::{Quality, QualityRequirement, ServedBy};
+use crate::quality::{ColdTrouble, Quality, QualityRequirement, ServedBy};
 use crate::query_log::QueryLog;
 use crate::read::blocks::{LocalBlocks, ReadKey};
 use crate::read::compare_service::Comparer;
@@ -428,7 +428,7 @@ impl QueryService {
             let has_older = requirement.is_broad && !requirement.accepts_old_cold;
             match self.read_all(query, requirement, (request.after, commit, until), &to_hot, at_once).await {
                 Err(error) if has_older && self.is_too_much_without_cold(&error) => requirement.accepts_old_cold = true,
-                Err(error) => return Err(self.blame_cold(query, requirement.is_broad, error)),
+                Err(error) => return Err(error),
                 Ok(reads) => return days_only_in_cold(&reads).map_or(Ok(reads), Err),
             }
         }
@@ -439,13 +439,14 @@ impl QueryService {
         matches!(error, QueryError::ScanLimit(_)) && !self.reader.cold_failed.load(Ordering::Relaxed)
     }
 
-    /// Too much to read from other tiers is not too much for cold.
-    fn blame_cold(&self, query: &BoundQuery, is_broad: bool, error: QueryError) -> QueryError {
-        if !matches!(error, QueryError::ScanLimit(_)) || !is_broad || !self.reader.cold_failed.load(Ordering::Relaxed) {
-            return error;
+    /// The error once `reads` exceed the limit. Too much to read from other tiers is not too much for cold.
+    fn too_much(&self, query: &BoundQuery, is_broad: bool, reads: &[PartitionRead]) -> QueryError {
+        if !is_broad || !self.reader.cold_failed.load(Ordering::Relaxed) {
+            return QueryError::ScanLimit(self.settings().scan_limit.bytes());
         }
         let today = self.catalog().calendar().day_of(query.now_us);
-        let from = text::day(today.saturating_sub_unsigned(self.settings().broad_days.saturating_sub(1)));
+        let recent = today.saturating_sub_unsigned(self.settings().broad_days.saturating_sub(1));
+        let from = text::day(cold_trouble(reads).map_or(recent, |trouble| trouble.first_day.max(recent)));
         QueryError::ColdUnavailable { from, reason: "without the cold tier, this query exceeds `scan_limit`".into() }
     }
 
@@ -463,7 +464,9 @@ impl QueryService {
         // The other half is for the partitions that are read later.
         let busy_until = now + until.saturating_duration_since(now) / 2;
         let patience = (until.min(now + self.settings().state_deadline.duration()), busy_until);
-        let within = |bytes: usize| if bytes > limit { Err(QueryError::ScanLimit(limit)) } else { Ok(()) };
+        let within = |bytes: usize, reads: &[PartitionRead]| {
+            if bytes > limit { Err(self.too_much(query, requirement.is_broad, reads)) } else { Ok(()) }
+        };
         let read = async |key: ReadKey| match after.and_then(|token| token.place_in(key.partition)) {
             None => {
                 if let Some(commit) = commit {
@@ -477,9 +480,9 @@ impl QueryService {
             Some(place) => self.reader.read_after(key, requirement, (place, until), to_hot).await,
         };
         if keys.len() == 1 {
-            let read = read(keys.remove(0)).await?;
-            within(read.stored_bytes())?;
-            return Ok(vec![read]);
+            let found = vec![read(keys.remove(0)).await?];
+            within(found[0].stored_bytes(), &found)?;
+            return Ok(found);
         }
         let read = &read;
         let reads = stream::iter(keys).map(|key| async move {
@@ -492,8 +495,8 @@ impl QueryService {
         while let Some(read) = reads.next().await {
             let read = read?;
             bytes = bytes.saturating_add(read.stored_bytes());
-            within(bytes)?;
             found.push(read);
+            within(bytes, &found)?;
         }
         Ok(found)
     }
@@ -501,9 +504,13 @@ impl QueryService {
 
 /// If only cold has some of the days, and it cannot be read, there is no answer.
 fn days_only_in_cold(reads: &[PartitionRead]) -> Option<QueryError> {
-    let caveat = reads.iter().filter_map(|read| read.evidence.caveat.as_ref()).find(|it| it.cold_trouble.is_some())?;
-    let first = caveat.days.ranges().map(|(_, last)| last.saturating_add(1)).max()?;
-    Some(QueryError::ColdUnavailable { from: text::day(first), reason: caveat.cold_trouble.clone()? })
+    cold_trouble(reads)
+        .map(|it| QueryError::ColdUnavailable { from: text::day(it.first_day), reason: it.reason.clone() })
+}
+
+/// That of the partition whose days in hot begin last.
+fn cold_trouble(reads: &[PartitionRead]) -> Option<&ColdTrouble> {
+    reads.iter().filter_map(|read| read.evidence.caveat.as_ref()?.cold_trouble.as_ref()).max_by_key(|it| it.first_day)
 }
 
 #[cfg(test)]

@@ -187,7 +187,7 @@ impl EmbeddedHot {
         let (mut absent, (from, to)) = (Days::default(), query.days.clone().into_inner());
         let wants_blocks = from <= to && query.keys.as_ref().is_none_or(|keys| !keys.is_empty());
         if let Some(first) = partition.kept_from.filter(|first| wants_blocks && from < *first) {
-            absent.add(from..=to.min(first - 1));
+            absent.add(from..=first - 1);
             query.days = first..=to;
         }
         let mut blocks = match &query.keys {
@@ -406,6 +406,8 @@ mod tests {
                 assert!(!hot.read_now(id, whole).unwrap().is_incomplete());
             }
             let read = hot.read_now(id, all.clone()).unwrap();
+            let of_old = hot.read_now(id, SinkQuery { days: today - 30..=old, ..all.clone() }).unwrap();
+            assert_eq!(of_old.absent, read.absent, "both say where the kept days begin");
             (read.blocks.len(), hot.read_all(id, &all).unwrap().len(), read.is_incomplete())
         };
         assert_eq!(open_and_write(8, u64::MAX), (600, 600, false));

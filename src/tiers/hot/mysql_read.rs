@@ -93,9 +93,8 @@ pub async fn read(
         }
     }
     let record = read_record(partition, collector.record)?;
-    let (from, to) = (*query.days.start(), *query.days.end());
-    let absent =
-        collector.kept_from.map(|first| Days::from(from..=to.min(first.saturating_sub(1)))).unwrap_or_default();
+    let kept_from = collector.kept_from.filter(|_| !query.days.is_empty());
+    let absent = kept_from.map(|first| Days::from(*query.days.start()..=first.saturating_sub(1))).unwrap_or_default();
     let blocks = blocks(table, collector.rows)
         .map_err(|error| damaged(format!("{} in partition {partition}", table.name), error))?;
     Ok(SinkRead { record: record.map(Arc::new), blocks, absent })

@@ -13,7 +13,6 @@ const CLOCK_CODES: &str = "HkhIlisSfprT";
 /// What a pattern has codes for.
 pub(super) struct PatternParts {
     pub has_date: bool,
-    pub has_whole_date: bool,
     pub has_clock: bool,
 }
 
@@ -28,8 +27,7 @@ impl PatternParts {
             codes.push(code);
         }
         let has = |any: &str| any.contains(&codes[..]);
-        let has_day = has("mcMb") && has("Dde") || has("j") || has("VvUu") && has("Waw");
-        Ok(Self { has_date: has(DATE_CODES), has_whole_date: has("YyXx") && has_day, has_clock: has(CLOCK_CODES) })
+        Ok(Self { has_date: has(DATE_CODES), has_clock: has(CLOCK_CODES) })
     }
 }
 

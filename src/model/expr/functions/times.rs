@@ -71,7 +71,7 @@ pub(super) const FUNCTIONS: &[Declaration] = &[
     (
         Both,
         "str_to_date(text, format) timestamp",
-        "or a date or time, by the pattern; null if it does not fit",
+        "or a date or time, by the pattern; null if it does not fit, or gives only part of a date",
         Compile(str_to_date),
     ),
     (Both, "makedate(int, int) date", "of a year and its day", Row(ToDate(|it| Ok(make_date(it.int(0), it.int(1)))))),
@@ -242,14 +242,10 @@ pub fn shifted(
 
 fn str_to_date(call: &mut CallSite<'_, '_>) -> Compiled {
     let kernel = match call.literal(1, PatternParts::of)? {
-        PatternParts { has_whole_date: true, has_clock, .. } => time_reader::<true>(has_clock),
-        PatternParts { has_date: false, has_clock: true, .. } => {
+        PatternParts { has_date: false, has_clock: true } => {
             ToDuration(|it| Ok(time_parsing::parse_clock(it.text(0), it.text(1)).map(|at| at - at % SECOND_US)))
         }
-        _ => {
-            return call
-                .fail(1, "the pattern needs a whole date: add what is missing to it, and to the text with concat");
-        }
+        PatternParts { has_clock, .. } => time_reader::<true>(has_clock),
     };
     call.by_row(kernel)
 }

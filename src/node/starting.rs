@@ -21,7 +21,6 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::task::{BootId, Role};
 use holdfast_model::units::Millis;
 use holdfast_net::link::Handler;
-use holdfast_net::link::Net;
 use holdfast_net::peers::{DirectoryWatch, Peers, TaskRouter};
 use holdfast_net::service::{self, Services};
 use holdfast_net::tcp::TcpNet;

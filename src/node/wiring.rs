@@ -223,3 +223,31 @@ pub fn modes(directories: &DirectoryWatch) -> Modes {
         cold: mode(Tier::Cold),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    fn is_taken(address: SocketAddr) -> bool {
+        bind(address).is_err() && TcpListener::bind(address).is_err()
+    }
+
+    #[test]
+    fn nobody_else_gets_the_http_address_before_the_node_listens() {
+        let (_socket, address) = bind(([127, 0, 0, 1], 0).into()).unwrap();
+        assert!(is_taken(address));
+    }
+
+    #[test]
+    fn a_restarted_node_gets_the_http_address_for_itself_while_old_connections_linger() {
+        let earlier = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = earlier.local_addr().unwrap();
+        let client = TcpStream::connect(address).unwrap();
+        // The side that closes first stays in TIME_WAIT.
+        drop((earlier.accept().unwrap(), client, earlier));
+        let _socket = bind(address).unwrap();
+        assert!(is_taken(address));
+    }
+}

@@ -375,6 +375,8 @@ fn expired_days_are_deleted_and_reads_show_it() {
         let found = read(&hot, &catalog, from..=today).unwrap();
         assert_eq!((found.blocks.len(), found.is_incomplete()), (9, incomplete), "from {from}");
     }
+    let of_old = read(&hot, &catalog, today - 20..=today - 15).unwrap();
+    assert_eq!(of_old.absent, (today - 20..=today - 9).into(), "it says where the kept days begin");
     let table = catalog.metric_table("gmv_day").unwrap().id;
     let elsewhere = wait(hot.read(P1, SinkQuery { table, keys: None, days: 0..=today })).unwrap();
     assert!(!elsewhere.is_incomplete(), "nothing went there");

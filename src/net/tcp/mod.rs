@@ -98,6 +98,7 @@ impl TcpNet {
         let unusable = |reason: String| NetError::Listen { address: address.to_owned(), reason };
         let found = tokio::net::lookup_host(address).await.map_err(|error| unusable(error.to_string()))?;
         let addresses: Vec<SocketAddr> = found.collect();
+        addresses.iter().try_for_each(|place| self.check_secure(*place))?;
         let listener = TcpListener::bind(&addresses[..]).await.map_err(|error| unusable(error.to_string()))?;
         let bound = listener.local_addr().map_err(|error| unusable(error.to_string()))?;
         self.accept_from(listener, bound)
@@ -105,10 +106,15 @@ impl TcpNet {
 
     /// As `listen`, with a listener that is `bound` already. Connections that wait in it are served, too.
     pub fn accept_from(&self, listener: TcpListener, bound: SocketAddr) -> Result<Listening, NetError> {
-        if !bound.ip().to_canonical().is_loopback() && self.node.setup.identity.secret.is_empty() {
-            return Err(NetError::Insecure { address: bound.to_string() });
-        }
+        self.check_secure(bound)?;
         Ok(Listening::new(bound.to_string(), tokio::spawn(self.node.clone().accept_all(listener))))
+    }
+
+    fn check_secure(&self, address: SocketAddr) -> Result<(), NetError> {
+        if !address.ip().to_canonical().is_loopback() && self.node.setup.identity.secret.is_empty() {
+            return Err(NetError::Insecure { address: address.to_string() });
+        }
+        Ok(())
     }
 }
 

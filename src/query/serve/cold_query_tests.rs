@@ -1,4 +1,4 @@
-//! Whole queries that cold answers: from totals, from kept columns, and with a busy owner.
+//! Whole queries that cold answers: from totals, from kept columns, and with a busy owner. And what is said if it cannot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures::FutureExt;
 use futures::future::{pending, ready};
 use holdfast_model::id::{PartitionId, Tip, partition_of_int};
+use holdfast_model::omitted_days::OmittedDays;
+use holdfast_model::quality::Record;
 use holdfast_model::token::RowPlace;
 use holdfast_model::units::ByteSize;
 use holdfast_tiers::cold::{ChangesSinceCold, NewerBlocks, READS_EARLIER_RESULTS};
@@ -104,4 +106,39 @@ async fn a_busy_owner_is_awaited_before_cold_answers_alone_but_one_that_is_gone_
         let answer = world.service.answer(request("select sum(gmv) from gmv_hour where merchant_id = 3")).await;
         assert_eq!(answer.expect("an answer").quality.as_of_ms, Some(as_of_ms), "{refusal:?}");
     }
+}
+
+/// Cold has nothing. In hot, the first partition begins five days ago, and each of the others a day later.
+async fn without_cold(scan_limit: u64) -> World {
+    let world = World::new(|settings| settings.scan_limit = ByteSize(scan_limit));
+    let today = world.catalog.calendar().day_of(NOW_MS * 1_000);
+    for partition in 0..PARTITIONS {
+        let omitted = OmittedDays::before(&world.catalog, today - 5 + i32::from(partition));
+        let record = Record { missing: omitted.entries(&world.catalog).collect(), ..record(1, NOW_MS) };
+        world.emit(&*world.hot, PartitionId(partition), 0, &rows(), Some(record)).await;
+    }
+    world
+}
+
+async fn first_day(world: &World, condition: &str) -> String {
+    match world.service.answer(request(&format!("select sum(gmv) from gmv_hour where {condition}"))).await {
+        Err(QueryError::ColdUnavailable { from, .. }) => from,
+        other => panic!("{condition}: {other:?}"),
+    }
+}
+
+#[actix_web::test]
+async fn without_cold_the_first_day_is_the_one_from_which_all_partitions_answer_whatever_was_asked() {
+    let world = without_cold(1 << 30).await;
+    for condition in ["true", "window_start < '2026-11-10'", "date(window_start) = '2026-11-18'"] {
+        assert_eq!(first_day(&world, condition).await, "2026-11-20", "{condition}");
+    }
+    let since = request("select sum(gmv) from gmv_hour where window_start >= '2026-11-20'");
+    assert!(world.service.answer(since).await.expect("hot has them").quality.exact);
+}
+
+#[actix_web::test]
+async fn without_cold_a_query_that_reads_too_much_gets_no_first_day_that_hot_lacks() {
+    let found = first_day(&without_cold(1).await, "true").await;
+    assert!(found.as_str() >= "2026-11-17", "{found}");
 }

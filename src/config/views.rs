@@ -29,7 +29,7 @@ pub fn add(views: &[View], catalog: &mut Catalog) -> Result<(), Mistake> {
         let Err(error) = view_schema(view, catalog) else { continue };
         // The mistake may be that of a view which this one reads.
         let has_it = |other: &View| {
-            error.wrong_text() == Some(&other.sql) && view_schema(other, catalog).is_err_and(|own| own == error)
+            error.wrong_text() == Some(other.sql.as_str()) && view_schema(other, catalog).is_err_and(|own| own == error)
         };
         return Err(mistake(views.iter().position(has_it).unwrap_or(index), "sql", &error.to_string()));
     }

@@ -8,7 +8,7 @@ use sqlparser::ast::{
 };
 
 use super::aggregate_table::{SqlAggregate, aggregate_named};
-use super::expr::{type_name, unrounded_type};
+use super::expr::{QuotientDigits, type_name};
 use super::sql_error::SqlError;
 
 /// The aggregates that support retractions.
@@ -62,12 +62,13 @@ pub fn unrounded_output(
     function: Function,
     argument: &DataType,
     shown: Option<&DataType>,
+    digits: QuotientDigits,
 ) -> Result<(DataType, Option<DataType>), String> {
     let output = output_type(function, shown.unwrap_or(argument))?;
     if matches!(output, DataType::Timestamp(..)) {
         return Ok((argument.clone(), shown.cloned()));
     }
-    let unrounded = unrounded_type(&output);
+    let unrounded = digits.column_type(&output);
     // A column may be declared for values that leave no room. Sums have 38 digits without needing them.
     let has_room = match (argument, &unrounded) {
         (DataType::Decimal128(precision @ ..38, scale), DataType::Decimal128(_, kept)) => {

@@ -301,15 +301,11 @@ pub(super) fn parse_filter(text: &str, schema: &Schema) -> Result<Expr, SqlError
 }
 
 fn compile_filter(ast: &ast::Expr, schema: &Schema, text: &str) -> Result<Expr, SqlError> {
-    let filter = Expr::compile(ast, &scope(schema, text))?;
+    let filter = Expr::compile(ast, &NameScope::of_definition(schema, text))?;
     match filter.data_type() {
         DataType::Boolean => Ok(filter),
         other => Err(SqlError::at(text, ast.span(), format!("a condition is bool, this is {}", type_name(other)))),
     }
-}
-
-fn scope<'a>(schema: &'a Schema, text: &'a str) -> NameScope<'a> {
-    NameScope { schema, text, params: &[], is_query: false, collation: Default::default() }
 }
 
 /// The group columns of a definition, the partition key first.
@@ -357,8 +353,11 @@ impl Aggregate {
             return Err(SqlError::at(text, ast.span(), NOT_AN_AGGREGATE));
         };
         let filter = call.filter.as_ref().map(|filter| compile_filter(filter, &table.schema, text)).transpose()?;
-        let argument =
-            call.argument.as_ref().map(|argument| Expr::compile(argument, &scope(&table.schema, text))).transpose()?;
+        let argument = call
+            .argument
+            .as_ref()
+            .map(|argument| Expr::compile(argument, &NameScope::of_definition(&table.schema, text)))
+            .transpose()?;
         let argument_type = argument.as_ref().map_or(&DataType::Int64, Expr::data_type);
         let place = call.argument.as_ref().map_or_else(|| ast.span(), Spanned::span);
         let output = output_type(call.function, argument_type).map_err(|reason| SqlError::at(text, place, reason))?;
@@ -366,7 +365,7 @@ impl Aggregate {
             (Function::Sum | Function::Avg, Some(ast), DataType::Decimal128(precision, scale))
                 if *precision > MAX_COLUMN_PRECISION =>
             {
-                Some(summand(ast, *scale, &scope(&table.schema, text))?)
+                Some(summand(ast, *scale, &NameScope::of_definition(&table.schema, text))?)
             }
             _ => argument,
         };

@@ -53,6 +53,8 @@ use thiserror::Error;
 
 use admission::QueryRefusal;
 
+const HIDDEN_VALUE: &str = "a view cannot compute one of its values; its operator can see which";
+
 /// Why a query has no answer.
 #[derive(Debug, Error, Clone, PartialEq)]
 pub enum QueryError {
@@ -68,9 +70,12 @@ pub enum QueryError {
     /// The partition keys of a token or a request do not fit the tables.
     #[error("{0}")]
     Keys(String),
-    /// The query computes an impossible value: an overflow, an invalid date.
+    /// The query computes an impossible value, such as an invalid date.
     #[error("{0}")]
     Value(String),
+    /// A number does not fit its type. It may with fewer `QuotientDigits`.
+    #[error("{0}")]
+    Overflow(String),
     #[error("the answer has more than {0} rows: narrow the query, or use limit")]
     RowsLimit(usize),
     #[error("the query reads more than {0} bytes: narrow it by partition key or window_start")]
@@ -107,7 +112,16 @@ impl QueryError {
 
     /// In place of an error that might show a value which the caller must not see.
     fn hidden_value() -> Self {
-        Self::Value("a view cannot compute one of its values; its operator can see which".into())
+        Self::Value(HIDDEN_VALUE.into())
+    }
+
+    /// The same kind of error, without what it says of values.
+    fn without_values(self) -> Self {
+        match self {
+            Self::Value(_) => Self::hidden_value(),
+            Self::Overflow(_) => Self::Overflow(HIDDEN_VALUE.into()),
+            other => other,
+        }
     }
 
     /// The SQL that has the mistake: the query's, or that of a view which it reads.
@@ -147,6 +161,7 @@ impl From<EvaluationError> for QueryError {
             EvaluationError::Param(_) | EvaluationError::Rows(_) | EvaluationError::Arrow(_) => {
                 Self::Internal(error.to_string())
             }
+            EvaluationError::Overflow { .. } => Self::Overflow(error.to_string()),
             other => Self::Value(other.to_string()),
         }
     }

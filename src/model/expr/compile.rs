@@ -40,7 +40,7 @@ pub(super) fn compile(ast: &ast::Expr, scope: &NameScope<'_>) -> Result<TypedExp
 pub(super) fn compile_to(ast: &ast::Expr, scope: &NameScope<'_>, to: &DataType) -> Result<TypedExpr, SqlError> {
     let mut compiler = Compiler { scope, depth: 0 };
     let typed = compiler.expr_beside(ast, to)?;
-    compiler.coerce(if matches!(to, DataType::Decimal128(..)) { typed.kept() } else { typed }, to, ast)
+    compiler.coerce(if matches!(to, DataType::Decimal128(..)) { typed.kept(scope.digits) } else { typed }, to, ast)
 }
 
 pub(super) fn compile_number(ast: &ast::Expr, scope: &NameScope<'_>) -> Result<TypedExpr, SqlError> {

@@ -62,7 +62,7 @@ pub use mixed::{MYSQL_MARK, mysql_double};
 pub use node::CompareOperator;
 pub use parser::{expect_end, parse_whole, parser};
 pub use patterns::match_patterns;
-pub use quotients::unrounded_type;
+pub use quotients::QuotientDigits;
 pub use shown::operand_field;
 pub use time_span::TimeSpan;
 pub use tokenizer::tokenize;
@@ -80,9 +80,16 @@ pub struct NameScope<'a> {
     pub is_query: bool,
     /// For texts that have no `collate`.
     pub collation: Collation,
+    pub digits: QuotientDigits,
 }
 
-impl NameScope<'_> {
+impl<'a> NameScope<'a> {
+    /// For the definitions of metrics and filters.
+    pub fn of_definition(schema: &'a Schema, text: &'a str) -> Self {
+        let (collation, digits) = Default::default();
+        Self { schema, text, params: &[], is_query: false, collation, digits }
+    }
+
     fn is_mysql(&self) -> bool {
         self.is_query && self.text.starts_with(MYSQL_MARK)
     }
@@ -183,7 +190,7 @@ impl Expr {
     /// Parses a text that is one expression, as in metric definitions: no placeholders, no `now()`.
     pub fn parse(text: &str, schema: &Schema) -> Result<Self, SqlError> {
         let ast = parse_whole(text)?;
-        Self::compile(&ast, &NameScope { schema, text, params: &[], is_query: false, collation: Default::default() })
+        Self::compile(&ast, &NameScope::of_definition(schema, text))
     }
 
     /// Compiles a syntax tree made by `parser` from `scope.text`.
@@ -216,8 +223,9 @@ impl Expr {
     }
 
     /// For a column that is computed with further.
-    pub fn unrounded(self) -> Self {
-        shown::for_column(&self.root).map_or(self, |(root, shown)| Self { shown: Some(shown), ..Self::of(root) })
+    pub fn unrounded(self, digits: QuotientDigits) -> Self {
+        shown::for_column(&self.root, digits)
+            .map_or(self, |(root, shown)| Self { shown: Some(shown), ..Self::of(root) })
     }
 
     /// Of what is `unrounded`, for `operand_field`.

@@ -6,7 +6,7 @@
 use arrow::datatypes::{DataType, Field, TimeUnit};
 
 use super::node::{ExprNode, TypedExpr};
-use super::quotients::unrounded_type;
+use super::quotients::QuotientDigits;
 use super::zones::{named_calendar, of_session, session_of};
 
 /// In a field's metadata.
@@ -14,9 +14,9 @@ const DIGITS: &str = "shown_digits";
 const ZONE: &str = "shown_zone";
 
 /// What a column holds for an expression, and what it is shown as.
-pub(super) fn for_column(value: &TypedExpr) -> Option<(TypedExpr, DataType)> {
+pub(super) fn for_column(value: &TypedExpr, digits: QuotientDigits) -> Option<(TypedExpr, DataType)> {
     if value.is_quotient() {
-        return Some((value.clone().rounded_to(unrounded_type(&value.data_type)), value.data_type.clone()));
+        return Some((value.clone().rounded_to(digits.column_type(&value.data_type)), value.data_type.clone()));
     }
     session_of(value)
         .map(|session| (value.clone(), DataType::Timestamp(TimeUnit::Microsecond, Some(session.name().into()))))

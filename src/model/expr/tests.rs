@@ -50,7 +50,14 @@ fn calendar(zone: &str) -> Calendar {
 /// The type and values, or the error without its excerpt of the text.
 fn run_in(zone: &str, text: &str) -> String {
     let (schema, calendar) = (schema(), calendar(zone));
-    let scope = NameScope { schema: &schema, text, params: &[], is_query: true, collation: Default::default() };
+    let scope = NameScope {
+        schema: &schema,
+        text,
+        params: &[],
+        is_query: true,
+        collation: Default::default(),
+        digits: Default::default(),
+    };
     let compiled = parse_whole(text).and_then(|ast| Expr::compile(&ast, &scope));
     let expr = match compiled {
         Ok(expr) => expr,
@@ -544,7 +551,14 @@ fn metric_definitions_do_not_depend_on_the_time() {
 fn with_params(text: &str, params: &[ArrayRef]) -> Result<String, String> {
     let (schema, calendar) = (schema(), Calendar::utc());
     let types: Vec<DataType> = params.iter().map(|param| param.data_type().clone()).collect();
-    let scope = NameScope { schema: &schema, text, params: &types, is_query: true, collation: Default::default() };
+    let scope = NameScope {
+        schema: &schema,
+        text,
+        params: &types,
+        is_query: true,
+        collation: Default::default(),
+        digits: Default::default(),
+    };
     let ast = parse_whole(text).map_err(|error| error.message)?;
     let expr = Expr::compile(&ast, &scope).map_err(|error| error.message)?;
     let result = expr.evaluate(&rows(), &EvaluationContext::new(params, 0, &calendar));
@@ -587,6 +601,7 @@ fn rows_or_parameters_of_another_shape_are_an_error() {
         params: &[DataType::Int64],
         is_query: false,
         collation: Default::default(),
+        digits: Default::default(),
     };
     let expr = Expr::compile(&parse_whole("$1").expect("SQL"), &scope).expect("an expression");
     assert_eq!(expr.evaluate(&rows(), &context), Err(EvaluationError::Param(1)));

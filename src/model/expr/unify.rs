@@ -1,7 +1,7 @@
 //! Converts expressions to a common type: the sides of a comparison, the items of a list, the branches of a `case`.
 //!
-//! Invariant: implicit conversions lose nothing. A text becomes a time only if it is a literal or a parameter. MySQL's
-//! dialect converts more (`mixed`).
+//! Invariant: implicit conversions lose nothing. A text becomes a time only if it is a literal or a parameter. Durations
+//! go with texts, since release 0.2.1 gave them as texts. MySQL's dialect converts more (`mixed`).
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::node::{ExprNode, TypedExpr};
 use super::scalar::ScalarKernel::ToText;
 use super::types::{self, DURATION, TIMESTAMP, is_number, is_time, type_name};
 use super::zones::{by_own_clocks, is_of_a_day, session_of};
-use super::{loose, mixed, quotients};
+use super::{loose, mixed};
 use crate::aggregate_call::function_name;
 use crate::sql_error::SqlError;
 
@@ -77,9 +77,44 @@ impl Compiler<'_> {
         let all = all.into_iter().map(|typed| if is_by_clocks { by_own_clocks(typed) } else { typed });
         let all = all.zip(places).map(|(typed, place)| unquoted(self, typed, place)).collect::<Result<_, _>>()?;
         let all = mixed::compared(self, all, places)?;
+        let all = self.texts_as_durations(all, places)?;
         let to = Some(self.common_type(&all, places)?).filter(|to| *to != DataType::Null).unwrap_or(DataType::Boolean);
-        let all = all.into_iter().map(|typed| if to == DataType::Float64 { typed } else { typed.kept() }).collect();
-        Ok((self.coerce_all(all, places, &to, &quotients::compared_type(&to))?, to))
+        let digits = self.scope.digits;
+        let all =
+            all.into_iter().map(|typed| if to == DataType::Float64 { typed } else { typed.kept(digits) }).collect();
+        Ok((self.coerce_all(all, places, &to, &digits.compared_type(&to))?, to))
+    }
+
+    /// A text that is compared with a duration is one. By their letters, 120 hours would be less than 48.
+    fn texts_as_durations(&mut self, all: Vec<TypedExpr>, places: &[&ast::Expr]) -> Result<Vec<TypedExpr>, SqlError> {
+        let has_duration = all.iter().any(|it| it.data_type == DURATION);
+        if has_duration { self.convert_each(all, places, &DataType::Utf8, &DURATION) } else { Ok(all) }
+    }
+
+    /// `coalesce(timediff(…), 'open')` is a text.
+    fn durations_as_texts(&mut self, all: Vec<TypedExpr>, places: &[&ast::Expr]) -> Result<Vec<TypedExpr>, SqlError> {
+        if all.iter().all(|it| it.data_type != DURATION) {
+            return Ok(all);
+        }
+        let mut has_other_text = false;
+        for (typed, place) in all.iter().zip(places).filter(|(typed, _)| typed.data_type == DataType::Utf8) {
+            has_other_text |= self.written_text(typed, place)?.and_then(loose::duration).is_none();
+        }
+        if has_other_text { self.convert_each(all, places, &DURATION, &DataType::Utf8) } else { Ok(all) }
+    }
+
+    /// Converts those of the type `from`.
+    fn convert_each(
+        &mut self,
+        all: Vec<TypedExpr>,
+        places: &[&ast::Expr],
+        from: &DataType,
+        to: &DataType,
+    ) -> Result<Vec<TypedExpr>, SqlError> {
+        let one = |(typed, place): (TypedExpr, &&ast::Expr)| {
+            if typed.data_type == *from { self.convert(typed, to, place) } else { Ok(typed) }
+        };
+        all.into_iter().zip(places).map(one).collect()
     }
 
     fn coerce_all(
@@ -191,7 +226,8 @@ impl Compiler<'_> {
             || types::common_type(&typed.data_type, to).is_some_and(|common| {
                 common == *to || matches!((&common, to), (DataType::Decimal128(..), DataType::Decimal128(..)))
             })
-            || is_untyped_text(&typed) && (is_time(to) || *to == DURATION);
+            || is_untyped_text(&typed) && (is_time(to) || *to == DURATION)
+            || typed.data_type == DURATION && *to == DataType::Utf8;
         if !allowed {
             if self.is_mysql() && mixed::converts(&typed.data_type, to) {
                 return mixed::convert(self, typed, to, place);
@@ -269,6 +305,7 @@ impl Compiler<'_> {
     pub(super) fn alternatives(&mut self, places: &[&ast::Expr]) -> Result<(Vec<TypedExpr>, DataType), SqlError> {
         let all = self.beside_each_other(places)?;
         let all = mixed::alternatives(self, all, places)?;
+        let all = self.durations_as_texts(all, places)?;
         let to = self.common_type(&all, places)?;
         Ok((self.coerce_all(all, places, &to, &FRACTION)?, to))
     }

@@ -31,9 +31,9 @@ use crate::quality::PartitionEvidence;
 use crate::read::blocks::BlockOrigin;
 use crate::serve::bound_query_service::BoundQuery;
 use crate::serve::offload_service::in_background;
-use crate::serve::query_service::QueryService;
-use crate::serve::shared_scan_service::ScanPlan;
-use crate::sql::plan_cache::PreparedQuery;
+use crate::serve::query_service::{QueryResult, QueryService};
+use crate::serve::shared_scan_service::{ScanPlan, SharedScan};
+use crate::sql::plan_cache::{PlanCache, PreparedQuery};
 
 /// Records are renewed each second. If the cache's is older than this, hot and the owner are asked, too.
 const STALE_MS: i64 = 1_500;
@@ -73,7 +73,8 @@ async fn evaluate_all(
     due: Vec<DueChecks>,
 ) -> Result<(Vec<Evaluated>, Duration), QueryError> {
     let (rule, now_ms) = (&due[0].rule, service.now_ms());
-    let plan = ScanPlan::new(rule.plans.catalog().clone(), rule.table.clone(), service.partitions, scope);
+    let plans = rule.plans.clone();
+    let plan = ScanPlan::new(plans.catalog().clone(), rule.table.clone(), service.partitions, scope);
     let ends: Vec<Option<i64>> = due.iter().map(|due| due.rule.until_ms(due.checks[0]).ok()).collect();
     if let Some(ends) = ends.iter().map(|end| end.filter(|it| *it > now_ms)).collect::<Option<Vec<i64>>>() {
         let waits = |(due, until_ms): (&DueChecks, i64)| Evaluated::waiting(due.id, ends_at(until_ms));
@@ -120,7 +121,7 @@ async fn evaluate_all(
     // What is too much to read together is read in halves.
     let mut batches = vec![ready];
     while let Some(mut batch) = batches.pop().filter(|batch| !batch.is_empty()) {
-        match answer(service, plan.clone(), &batch).await {
+        match answer(service, plans.clone(), plan.clone(), &batch).await {
             Ok(answers) => evaluated.extend(batch.into_iter().zip(answers).map(|((one, _), found)| one.with(found))),
             Err(QueryError::ScanLimit(_)) if batch.len() > 1 => {
                 batches.extend([batch.split_off(batch.len() / 2), batch])
@@ -147,6 +148,7 @@ impl Evaluated {
 
 async fn answer(
     service: &QueryService,
+    plans: Arc<PlanCache>,
     mut plan: ScanPlan,
     batch: &[(Evaluated, ReadyChecks)],
 ) -> Result<Vec<(Vec<Verdict>, Option<String>)>, QueryError> {
@@ -161,7 +163,7 @@ async fn answer(
         let of_one = |ready: ReadyChecks| {
             let (mut verdicts, mut failure) = (Vec::new(), None);
             for (checks, (query, until_ms)) in ready {
-                match scan.answer(&query, &Caller::local()).map(|it| (obstacle(&it.quality, until_ms, now_ms), it)) {
+                match fitting_answer(&scan, &plans, &query).map(|it| (obstacle(&it.quality, until_ms, now_ms), it)) {
                     Ok((None, found)) => {
                         verdicts.push(Verdict { checks, as_of_ms: found.quality.as_of_ms, rows: found.rows })
                     }
@@ -175,6 +177,14 @@ async fn answer(
         Ok(batch.into_iter().map(of_one).collect())
     })
     .await?
+}
+
+/// As for a client, the query runs again with fewer digits of quotients while a number does not fit.
+fn fitting_answer(scan: &SharedScan, plans: &PlanCache, query: &BoundQuery) -> Result<QueryResult, QueryError> {
+    scan.answer(query, &Caller::local()).or_else(|error| {
+        let plans = plans.with_room_for(&error).ok_or(error)?;
+        fitting_answer(scan, &plans, &BoundQuery { prepared: plans.prepare(&*query.prepared.text)?, ..query.clone() })
+    })
 }
 
 /// Reads no blocks, so that waiting costs little. `until_ms`: what the earliest due check needs.

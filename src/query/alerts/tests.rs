@@ -590,3 +590,12 @@ fn spellings_of_a_key_that_make_one_group_are_decided_together() {
         assert_eq!((rule.key_column, rule.scopes == [None]), (Some(0), is_together), "{key}");
     }
 }
+
+#[actix_web::test]
+async fn an_alert_over_very_large_quotients_is_decided() {
+    let query = BIG_DAY.replace("sum(orders) >= 5", "sum(gmv / orders) > 1e28");
+    let mut shop = Shop::new(alert(&query, HOUR_MS)).await;
+    let now_ms = shop.go_to(11);
+    shop.publish(&[row(10, 1, "web", 3, 10_i128.pow(31)), row(10, 2, "web", 3, 100)], now_ms, &[]).await;
+    assert_eq!(shop.pass(1_000).await, ["firing 1 11"]);
+}

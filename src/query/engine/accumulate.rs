@@ -264,7 +264,7 @@ fn add_to_sums(
 }
 
 pub fn overflow() -> QueryError {
-    QueryError::Value("a sum has more than 38 digits".to_owned())
+    QueryError::Overflow("a sum has more than 38 digits".to_owned())
 }
 
 /// `sum / count` with `more` additional decimal digits, rounded half away from zero; `None` if there are no values.
@@ -278,7 +278,7 @@ fn average(sum: i128, count: i64, more: u32) -> Result<Option<i128>, QueryError>
     let rest = rest.checked_mul(power).ok_or_else(overflow)?;
     let rounded = rest / count + u128::from(rest % count >= count.div_ceil(2));
     let value = whole.checked_mul(power).and_then(|whole| whole.checked_add(rounded)).filter(|v| *v <= MAX_DECIMAL);
-    let value = value.ok_or_else(|| QueryError::Value("an average has more than 38 digits".to_owned()))? as i128;
+    let value = value.ok_or_else(|| QueryError::Overflow("an average has more than 38 digits".to_owned()))? as i128;
     Ok(Some(if sum < 0 { -value } else { value }))
 }
 

@@ -196,7 +196,8 @@ impl Copier {
             return (Err(QueryError::QualityNotMet(reason)), PAUSE_IF_TOO_LARGE);
         }
         // An invalid value stays one until the rows change. Other errors may pass.
-        self.index = matches!(index, Ok(_) | Err(QueryError::Value(_))).then(|| index.clone());
+        self.index =
+            matches!(index, Ok(_) | Err(QueryError::Value(_) | QueryError::Overflow(_))).then(|| index.clone());
         let qualities = self.tables.iter().map(|table| table.quality(&self.catalog, self.reader.clock.now_ms()));
         let quality = qualities.reduce(|mut all, one| {
             all.merge(one);

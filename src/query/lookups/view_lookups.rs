@@ -77,7 +77,7 @@ impl ViewLookups {
             pushed.clone().unwrap_or(BlocksNeeded::Enough)
         });
         match extended {
-            Err(QueryError::Value(_)) if !self.shows_values => Err(QueryError::hidden_value()),
+            Err(error) if !self.shows_values => Err(error.without_values()),
             other => other.and(pushed),
         }
     }

@@ -207,13 +207,7 @@ impl<'a> Definer<'a> {
     }
 
     fn parts(&self, call: &AggregateCall, source: &Arc<MeasureSource>, scope: Scope<'_>) -> Result<Formula, String> {
-        let names = NameScope {
-            schema: &source.schema,
-            text: &scope.config.value,
-            params: &[],
-            is_query: false,
-            collation: Default::default(),
-        };
+        let names = NameScope::of_definition(&source.schema, &scope.config.value);
         let compile = |ast: &ast::Expr| Expr::compile(ast, &names).map_err(|error| error.message);
         let argument = call.argument.as_ref().map(compile).transpose()?;
         let filter = call.filter.as_ref().map(compile).transpose()?;

@@ -138,6 +138,7 @@ impl StatementScope<'_> {
             params: &[],
             is_query: true,
             collation: self.catalog.collation(),
+            digits: Default::default(),
         };
         // Nothing stops it, but steps that are too long for a query are refused here, too.
         let context =

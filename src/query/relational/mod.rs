@@ -27,7 +27,7 @@ use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::collation::Collation;
-use holdfast_model::expr::{EvaluationContext, MYSQL_MARK, type_name};
+use holdfast_model::expr::{EvaluationContext, MYSQL_MARK, QuotientDigits, type_name};
 use holdfast_model::sql_error::SqlError;
 use holdfast_model::suggestions::advice;
 use holdfast_model::view::View;
@@ -60,6 +60,7 @@ pub struct PlanningInput<'a> {
     pub budget: &'a WorkBudget,
     /// The text is a view's.
     pub is_of_view: bool,
+    pub digits: QuotientDigits,
 }
 
 /// The plan of one query for one caller. It needs a stack of `PLANNER_STACK_BYTES`.
@@ -100,8 +101,15 @@ impl RelationalPlan {
         let types = types_of(&params);
         let (mut result, mut facts) = bind::bind(text, *parsed.query, input, (context, &types), collation)?;
         inline_sole_uses(&mut result.plan, &mut facts.shared);
-        let compiler =
-            ScalarCompiler { columns: &facts.columns, text, params: &types, context, collation, is_private: false };
+        let compiler = ScalarCompiler {
+            columns: &facts.columns,
+            text,
+            params: &types,
+            context,
+            collation,
+            digits: input.digits,
+            is_private: false,
+        };
         let (mut pushdown, mut scans) = (Pushdown::new(compiler, input.budget), 0);
         for relation in facts.shared.iter_mut().chain([&mut result]) {
             pushdown.push(&mut relation.plan, Vec::new())?;
@@ -161,7 +169,7 @@ impl RelationalPlan {
             offset: None,
         };
         // The conditions are checked already, and that dialect accepts those of both.
-        planner::plan(MYSQL_MARK, clauses, types_of(&self.params), catalog, usize::MAX)
+        planner::plan(MYSQL_MARK, clauses, types_of(&self.params), catalog, usize::MAX, QuotientDigits::default())
     }
 }
 
@@ -220,8 +228,15 @@ pub fn view_plan(view: &View, catalog: &Catalog) -> Result<RelationalPlan, Query
     let refuse = |message: String| Err(SqlError::at(&view.sql, Span::empty(), message).into());
     let sql = NormalisedSql::of_any(&view.sql, VIEW_LIMITS)?;
     let (caller, budget) = (Caller::local(), WorkBudget::new(0));
-    let input =
-        PlanningInput { catalog, caller: &caller, limits: VIEW_LIMITS, now_us: 0, budget: &budget, is_of_view: true };
+    let input = PlanningInput {
+        catalog,
+        caller: &caller,
+        limits: VIEW_LIMITS,
+        now_us: 0,
+        budget: &budget,
+        is_of_view: true,
+        digits: QuotientDigits::default(),
+    };
     let collation = collation_within(view, catalog.collation());
     let mut plan = RelationalPlan::of_tokens(&view.sql, sql.tokens, Vec::new(), &input, collation)?;
     if view.converts.is_some() {

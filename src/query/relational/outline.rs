@@ -64,7 +64,15 @@ pub fn with_outline<T>(
 ) -> Result<T, QueryError> {
     let text: Arc<str> = plans.expanded(sql, caller)?.as_ref().map_or(sql, |it| &it.sql).into();
     let (catalog, limits, budget) = (plans.catalog(), plans.limits, &WorkBudget::new(0));
-    let input = PlanningInput { catalog, caller, limits, now_us: now_ms * 1_000, budget, is_of_view: false };
+    let input = PlanningInput {
+        catalog,
+        caller,
+        limits,
+        now_us: now_ms * 1_000,
+        budget,
+        is_of_view: false,
+        digits: plans.digits,
+    };
     stacker::grow(PLANNER_STACK_BYTES, || {
         let sql = NormalisedSql::of_any(&*text, limits)?;
         let (plan, form) = (RelationalPlan::new(&text, &sql, &input)?, QueryForm::of(&sql));

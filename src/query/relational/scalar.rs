@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow::array::{RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::datatypes::{DataType, Schema, SchemaRef};
 use holdfast_model::collation::Collation;
-use holdfast_model::expr::{EvaluationContext, Expr, NameScope, operand_field, type_name};
+use holdfast_model::expr::{EvaluationContext, Expr, NameScope, QuotientDigits, operand_field, type_name};
 use holdfast_model::sql_error::SqlError;
 use sqlparser::ast::{self, BinaryOperator, Spanned, UnaryOperator};
 
@@ -33,8 +33,8 @@ pub struct Scalar {
 }
 
 impl Scalar {
-    pub fn unrounded(self) -> Self {
-        Self { expr: self.expr.unrounded(), ..self }
+    pub fn unrounded(self, digits: QuotientDigits) -> Self {
+        Self { expr: self.expr.unrounded(digits), ..self }
     }
 
     pub fn as_column(&self) -> Option<ColumnNumber> {
@@ -115,6 +115,7 @@ pub struct ScalarCompiler<'a> {
     pub params: &'a [DataType],
     pub context: &'a EvaluationContext<'a>,
     pub collation: Collation,
+    pub digits: QuotientDigits,
     pub is_private: bool,
 }
 
@@ -150,6 +151,7 @@ impl ScalarCompiler<'_> {
             params: self.params,
             is_query: true,
             collation: self.collation,
+            digits: self.digits,
         };
         let expr = compile(&ast, &scope)?;
         let has_own_clocks = inputs.iter().any(|input| self.columns[*input].has_own_clocks);
@@ -170,7 +172,7 @@ impl ScalarCompiler<'_> {
 
     /// As `common_type`, for values that are computed with further. Of quotients, with the type that they are shown as.
     pub fn unrounded_type(&self, all: Vec<ast::Expr>) -> Result<(DataType, Option<DataType>), SqlError> {
-        let either = self.scalar(call("coalesce", all), None)?.expr.unrounded();
+        let either = self.scalar(call("coalesce", all), None)?.expr.unrounded(self.digits);
         Ok((either.data_type().clone(), either.shown_type().cloned()))
     }
 

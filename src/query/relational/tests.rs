@@ -55,8 +55,15 @@ impl Numbers {
 
     fn ask_within(&mut self, sql: &str, budget: &WorkBudget, threads: usize) -> Result<String, QueryError> {
         let (catalog, caller, limits) = (&*fixture::catalog(), &*Caller::local(), VIEW_LIMITS);
-        let input =
-            PlanningInput { catalog, caller, limits, now_us: 0, budget: &WorkBudget::new(0), is_of_view: false };
+        let input = PlanningInput {
+            catalog,
+            caller,
+            limits,
+            now_us: 0,
+            budget: &WorkBudget::new(0),
+            is_of_view: false,
+            digits: Default::default(),
+        };
         stacker::grow(PLANNER_STACK_BYTES, || {
             let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, limits)?, &input)?;
             let context = EvaluationContext::new(&plan.params, 0, catalog.calendar());
@@ -138,8 +145,15 @@ fn no_condition_of_a_tenant_meets_the_rows_of_others_in_a_view() {
         .unwrap();
     let conditions_on = |caller: &Caller| {
         let (sql, budget) = ("select 1 from lines where note like 'a%' and order_id = 4", &WorkBudget::new(0));
-        let input =
-            PlanningInput { catalog: &catalog, caller, limits: VIEW_LIMITS, now_us: 0, budget, is_of_view: false };
+        let input = PlanningInput {
+            catalog: &catalog,
+            caller,
+            limits: VIEW_LIMITS,
+            now_us: 0,
+            budget,
+            is_of_view: false,
+            digits: Default::default(),
+        };
         let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, VIEW_LIMITS).unwrap(), &input).unwrap();
         plan.scans().map(|scan| scan.conditions.len()).collect::<Vec<_>>()
     };

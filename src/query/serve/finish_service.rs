@@ -3,6 +3,7 @@
 //! Invariant: every answer is made by `DraftAnswer::for_caller`. None is called exact if it has results of an owner that this node has
 //! not heard of. That owner may have dropped the metric that was asked for, which would look like no rows.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -135,6 +136,24 @@ impl QueryService {
         answer.map_err(|_| QueryError::Deadline(limit.0))?
     }
 
+    /// As `execute`, and again with fewer digits of quotients while a number does not fit.
+    async fn execute_until_it_fits(
+        &self,
+        plans: &Arc<PlanCache>,
+        request: QueryRequest<'_>,
+        caller: &Arc<Caller>,
+        started: Started,
+        skip_cache: bool,
+    ) -> Result<DraftAnswer, QueryError> {
+        let mut plans = Cow::Borrowed(plans);
+        loop {
+            match self.execute(&plans, request, caller, started, skip_cache).await {
+                Ok(draft) => return Ok(draft.with_note(plans.digits.note())),
+                Err(error) => plans = Cow::Owned(Arc::new(plans.with_room_for(&error).ok_or(error)?)),
+            }
+        }
+    }
+
     /// Runs the query again at one commit; more than once only if that is required. Gives `first` if that does not help.
     async fn repeat_at_commit(
         &self,
@@ -148,8 +167,9 @@ impl QueryService {
         let until = self.end_of_waits(started).min(instant() + started.at.elapsed() + COMMIT_PATIENCE);
         let repeat = async {
             loop {
-                let draft =
-                    self.execute(plans, request, caller, Started { is_repeat: true, ..started }, skip_cache).await;
+                let draft = self
+                    .execute_until_it_fits(plans, request, caller, Started { is_repeat: true, ..started }, skip_cache)
+                    .await;
                 let draft = draft.ok().filter(|draft| draft.quality.is_consistent());
                 if draft.is_some() || !request.requirement.consistent {
                     return draft;
@@ -173,7 +193,7 @@ impl QueryService {
             let expanded = plans.expanded(request.text.sql, caller)?;
             let text = QueryText { sql: expanded.as_ref().map_or(request.text.sql, |it| &it.sql), ..request.text };
             let request = QueryRequest { text, ..request };
-            let draft = match self.execute(&plans, request, caller, started, skip_cache).await {
+            let draft = match self.execute_until_it_fits(&plans, request, caller, started, skip_cache).await {
                 Ok(draft) if draft.needs_commit(request) => {
                     Ok(Box::pin(self.repeat_at_commit(draft, (&plans, skip_cache), (request, caller), started)).await)
                 }

@@ -354,7 +354,7 @@ pub fn problem(error: QueryError) -> Problem {
         }
         QueryError::RowsForbidden => new(StatusCode::FORBIDDEN, "forbidden", "The token does not allow this"),
         QueryError::Keys(_) => new(StatusCode::BAD_REQUEST, "keys-invalid", "The keys do not fit the table"),
-        QueryError::Value(_) => new(StatusCode::BAD_REQUEST, "sql-value", "Impossible value"),
+        QueryError::Value(_) | QueryError::Overflow(_) => new(StatusCode::BAD_REQUEST, "sql-value", "Impossible value"),
         QueryError::RowsLimit(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "answer-too-large", "Answer too large"),
         QueryError::ScanLimit(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "scan-too-large", "Too much to read"),
         QueryError::WorkMemory(_) => {

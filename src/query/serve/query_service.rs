@@ -330,7 +330,7 @@ impl QueryService {
             return Ok(DraftAnswer::new(rows?, quality, Vec::new()));
         }
         // Boxed, since every query's future would have room for it otherwise.
-        let join = || Box::pin(self.execute_relational(request, catalog, caller, started, skip_cache));
+        let join = || Box::pin(self.execute_relational(request, plans, caller, started, skip_cache));
         let prepared = read_rights::shared_plan(self.prepare(plans, request, caller).await, catalog, caller)?;
         let Some(prepared) = prepared.filter(|it| started.purpose.end_of_open_windows(&it.plan.table).is_none()) else {
             return join().await;

@@ -12,6 +12,7 @@ use futures::FutureExt;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::commit::Commit;
+use holdfast_model::expr::QuotientDigits;
 use holdfast_model::id::Epoch;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
@@ -32,7 +33,7 @@ use crate::relational::PlanningInput;
 use crate::relational::budget::WorkBudget;
 use crate::sql::catalog_listing;
 use crate::sql::parameters::QueryText;
-use crate::sql::plan_cache::PLANNER_STACK_BYTES;
+use crate::sql::plan_cache::{PLANNER_STACK_BYTES, PlanCache};
 use crate::sql::read_rights;
 use crate::subscriptions::Reads;
 
@@ -43,6 +44,7 @@ const EARLIEST_REFUSAL: Duration = Duration::from_millis(100);
 struct Attempt<'a> {
     service: &'a QueryService,
     catalog: &'a Arc<Catalog>,
+    digits: QuotientDigits,
     request: QueryRequest<'a>,
     caller: &'a Arc<Caller>,
     /// Waits for tiers and owners end then.
@@ -71,7 +73,7 @@ impl QueryService {
     pub(crate) async fn execute_relational(
         &self,
         request: QueryRequest<'_>,
-        catalog: &Arc<Catalog>,
+        plans: &PlanCache,
         caller: &Arc<Caller>,
         started: Started,
         skip_cache: bool,
@@ -79,7 +81,8 @@ impl QueryService {
         let until = self.end_of_waits(started);
         let mut attempt = Attempt {
             service: self,
-            catalog,
+            catalog: plans.catalog(),
+            digits: plans.digits,
             request,
             caller,
             until,
@@ -119,7 +122,15 @@ impl QueryService {
             };
         }
         let (catalog, limits, budget) = (plans.catalog(), self.settings().into(), &WorkBudget::new(0));
-        let input = PlanningInput { catalog, caller, limits, now_us: self.now_ms() * 1_000, budget, is_of_view: false };
+        let input = PlanningInput {
+            catalog,
+            caller,
+            limits,
+            now_us: self.now_ms() * 1_000,
+            budget,
+            is_of_view: false,
+            digits: plans.digits,
+        };
         stacker::grow(PLANNER_STACK_BYTES, || Ok(plan_text(text, &input)?.1.schema()))
     }
 }
@@ -138,6 +149,7 @@ impl Attempt<'_> {
             modes: service.modes(),
             now_ms: started.now_ms,
             purpose: started.purpose,
+            digits: self.digits,
             deadline: started.at + service.settings().deadline.duration(),
             budget: self.budget.clone(),
             requests,

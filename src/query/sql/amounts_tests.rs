@@ -148,7 +148,8 @@ fn single_table_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<String> {
 fn relational_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<String> {
     let (caller, limits, budget) =
         (&*Caller::local(), TextLimits { tokens: 999, nesting: 40 }, &WorkBudget::new(1 << 24));
-    let input = PlanningInput { catalog, caller, limits, now_us: 0, budget, is_of_view: false };
+    let input =
+        PlanningInput { catalog, caller, limits, now_us: 0, budget, is_of_view: false, digits: Default::default() };
     let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, limits).unwrap(), &input).expect(sql);
     let context = EvaluationContext::new(&plan.params, 0, catalog.calendar());
     run(&plan, &mut Tables(Some(&plan)), [&context; 2], RunLimits { budget, threads: 1, rows: 100 }).expect(sql).1

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use arrow::array::ArrayRef;
 use arrow::datatypes::DataType;
 use holdfast_model::catalog::Catalog;
-use holdfast_model::expr::EvaluationContext;
+use holdfast_model::expr::{EvaluationContext, QuotientDigits};
 use holdfast_model::sql_error::SqlError;
 use holdfast_model::window::Calendar;
 use holdfast_rpc::caller::Caller;
@@ -88,9 +88,12 @@ pub struct PlanCache {
     /// `None`: it is no plain `select` over one table.
     shapes: ShardedCache<String, Option<SharedPlan>>,
     /// By name. Each is planned at its first use.
-    metric_views: HashMap<String, OnceLock<Result<Arc<MetricView>, QueryError>>>,
+    metric_views: Arc<HashMap<String, PlannedView>>,
     dashboards: OnceLock<Dashboards>,
+    pub(crate) digits: QuotientDigits,
 }
+
+type PlannedView = OnceLock<Result<Arc<MetricView>, QueryError>>;
 
 /// Approximate size of a plan besides its text: trees, schemas, names.
 const PLAN_BYTES: usize = 8 << 10;
@@ -126,9 +129,23 @@ impl PlanCache {
         let (texts, shapes) = (ShardedCache::new(half), ShardedCache::new(half));
         let views = catalog.views().iter().chain(catalog.converting_views());
         let names = views.filter(|view| view.metric).map(|view| view.name.clone());
-        let metric_views = names.map(|name| (name, OnceLock::new())).collect();
+        let metric_views = Arc::new(names.map(|name| (name, OnceLock::new())).collect());
         let (limits, sql_limit) = (settings.into(), settings.sql_limit.bytes());
-        Self { catalog, limits, sql_limit, texts, shapes, metric_views, dashboards: OnceLock::new() }
+        let (dashboards, digits) = Default::default();
+        Self { catalog, limits, sql_limit, texts, shapes, metric_views, dashboards, digits }
+    }
+
+    /// The plans for another run of a query, if they may avoid its error. Few queries need them, so none is cached.
+    pub fn with_room_for(&self, error: &QueryError) -> Option<Self> {
+        Some(Self {
+            digits: self.digits.fewer().filter(|_| matches!(error, QueryError::Overflow(_)))?,
+            catalog: self.catalog.clone(),
+            texts: ShardedCache::new(0),
+            shapes: ShardedCache::new(0),
+            metric_views: self.metric_views.clone(),
+            dashboards: OnceLock::new(),
+            ..*self
+        })
     }
 
     /// With the measures. The configuration has checked them.
@@ -200,7 +217,7 @@ impl PlanCache {
 
     /// Adds the position to an error about a value, if the compiler finds it; otherwise returns `error`.
     pub fn explain(&self, text: QueryText<'_>, error: QueryError) -> QueryError {
-        if !matches!(error, QueryError::Value(_)) || self.prepare(text).is_err() {
+        if !matches!(error, QueryError::Value(_) | QueryError::Overflow(_)) || self.prepare(text).is_err() {
             return error;
         }
         stacker::grow(PLANNER_STACK_BYTES, || self.explain_value(text, error))
@@ -219,10 +236,10 @@ impl PlanCache {
     fn plan(&self, text: &str, query: Option<SelectClauses>, types: Vec<DataType>) -> Result<QueryPlan, QueryError> {
         let query = query.ok_or_else(not_plain)?;
         let Some(view) = self.catalog.view(&query.table.value).filter(|view| view.metric) else {
-            return plan(text, query, types, &self.catalog, self.limits.nesting);
+            return plan(text, query, types, &self.catalog, self.limits.nesting, self.digits);
         };
         let planned = self.metric_views[&view.name].get_or_init(|| MetricView::new(view, &self.catalog).map(Arc::new));
-        plan_over_view(text, query, &types, &planned.clone()?, self.limits.nesting)
+        plan_over_view(text, query, &types, &planned.clone()?, self.limits.nesting, self.digits)
     }
 
     pub fn catalog(&self) -> &Arc<Catalog> {

@@ -8,7 +8,7 @@ use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use holdfast_model::aggregate_call::{AggregateCall, Function, unrounded_output};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::collation::Collation;
-use holdfast_model::expr::{Expr, NameScope, operand_field, type_name};
+use holdfast_model::expr::{Expr, NameScope, QuotientDigits, operand_field, type_name};
 use holdfast_model::metric::MetricTable;
 use holdfast_model::sql_error::SqlError;
 use sqlparser::ast::{self, Ident, Spanned};
@@ -33,6 +33,7 @@ pub fn plan(
     params: Vec<DataType>,
     catalog: &Catalog,
     nesting: usize,
+    digits: QuotientDigits,
 ) -> Result<QueryPlan, QueryError> {
     let table = tables::find(&query.table, catalog, text)?;
     let planner = Planner {
@@ -41,6 +42,7 @@ pub fn plan(
         table,
         view: None,
         collation: catalog.collation(),
+        digits,
         money: amounts::of_table(table, catalog.money()),
     };
     Ok(planner.plan(planner.resolve(query, nesting)?)?)
@@ -53,6 +55,7 @@ pub fn plan_over_view(
     params: &[DataType],
     view: &Arc<MetricView>,
     nesting: usize,
+    digits: QuotientDigits,
 ) -> Result<QueryPlan, QueryError> {
     let planner = Planner {
         text,
@@ -60,6 +63,7 @@ pub fn plan_over_view(
         table: &view.table,
         view: Some(view),
         collation: view.collation,
+        digits,
         money: money_of(view),
     };
     let plan = planner.plan(planner.resolve(query, nesting)?)?;
@@ -79,6 +83,7 @@ struct Planner<'a> {
     table: &'a Arc<MetricTable>,
     view: Option<&'a MetricView>,
     collation: Collation,
+    digits: QuotientDigits,
     /// For each column of `table`; empty if it has no currency.
     money: Vec<ColumnMoney<usize>>,
 }
@@ -335,7 +340,8 @@ impl Planner<'_> {
     }
 
     fn grouping(&self, groups: &Groups, having: Option<&ast::Expr>, over: &SchemaRef) -> Result<Grouping, SqlError> {
-        let key = |key| self.compile(key, over).map(|key| if groups.are_outputs { key } else { key.unrounded() });
+        let key =
+            |key| self.compile(key, over).map(|key| if groups.are_outputs { key } else { key.unrounded(self.digits) });
         let keys: Vec<_> = groups.keys.iter().map(key).collect::<Result<_, _>>()?;
         let calls: Vec<_> = groups
             .aggregates
@@ -380,14 +386,15 @@ impl Planner<'_> {
             .as_ref()
             .map(|argument| compile(argument, &self.scope(over)))
             .transpose()?
-            .map(Expr::unrounded);
+            .map(|argument| argument.unrounded(self.digits));
         let filter = aggregate.filter.as_ref().map(|filter| self.condition(filter, over)).transpose()?;
         let argument_type = argument.as_ref().map_or(&DataType::Int64, Expr::data_type);
         let shown = argument.as_ref().and_then(Expr::shown_type);
-        let (output, shown) = unrounded_output(aggregate.function, argument_type, shown).map_err(|reason| {
-            let place = aggregate.argument.as_ref().map_or_else(Span::empty, Spanned::span);
-            SqlError::at(self.text, place, reason)
-        })?;
+        let (output, shown) =
+            unrounded_output(aggregate.function, argument_type, shown, self.digits).map_err(|reason| {
+                let place = aggregate.argument.as_ref().map_or_else(Span::empty, Spanned::span);
+                SqlError::at(self.text, place, reason)
+            })?;
         let column = aggregate.argument.as_ref().and_then(|argument| self.place_of(argument));
         let caution = column.and_then(|column| match self.view {
             Some(view) => caution(&view.metric.table, aggregate.function, view.place_in_metric(column)?),
@@ -471,7 +478,14 @@ impl Planner<'_> {
     }
 
     fn scope<'s>(&'s self, schema: &'s Schema) -> NameScope<'s> {
-        NameScope { schema, text: self.text, params: self.params, is_query: true, collation: self.collation }
+        NameScope {
+            schema,
+            text: self.text,
+            params: self.params,
+            is_query: true,
+            collation: self.collation,
+            digits: self.digits,
+        }
     }
 }
 

@@ -236,7 +236,14 @@ impl ConditionFinder<'_> {
     }
 
     fn scope<'s>(&'s self, schema: &'s Schema) -> NameScope<'s> {
-        NameScope { schema, text: self.text, params: self.params, is_query: true, collation: self.collation }
+        NameScope {
+            schema,
+            text: self.text,
+            params: self.params,
+            is_query: true,
+            collation: self.collation,
+            digits: Default::default(),
+        }
     }
 }
 

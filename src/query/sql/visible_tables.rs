@@ -96,7 +96,15 @@ pub fn unlisted(name: &Ident, text: &str, catalog: &Catalog, caller: &Caller) ->
 /// Who may read a view depends on the tables in it, so the planner is asked.
 fn readable_schema(view: &View, catalog: &Catalog, caller: &Caller) -> Option<SchemaRef> {
     let (text, limits) = (format!("select * from \"{}\"", view.name), TextLimits { tokens: 2_000, nesting: 40 });
-    let input = PlanningInput { catalog, caller, limits, now_us: 0, budget: &WorkBudget::new(0), is_of_view: true };
+    let input = PlanningInput {
+        catalog,
+        caller,
+        limits,
+        now_us: 0,
+        budget: &WorkBudget::new(0),
+        is_of_view: true,
+        digits: Default::default(),
+    };
     let sql = NormalisedSql::of_any(&text, limits).ok()?;
     stacker::grow(PLANNER_STACK_BYTES, || {
         RelationalPlan::as_written(&text, &sql, &input).ok().map(|plan| plan.schema())

@@ -66,7 +66,9 @@ fn series(
         let found = type_name(&kind);
         return binder.fail(place, format!("{NAME} takes ints, decimals, dates or timestamps, not {found}: use cast"));
     }
-    if !is_interval && binder.compiler().scalar(step.clone(), None)?.expr.unrounded().shown_type().is_some() {
+    if !is_interval
+        && binder.compiler().scalar(step.clone(), None)?.expr.unrounded(binder.input.digits).shown_type().is_some()
+    {
         return binder.fail(place, "a step that is a quotient may miss the stop: round it, or divide a series of ints");
     }
     let start = binder.column(plan, values.remove(0), Some(&kind))?;

@@ -146,8 +146,7 @@ impl<'a> Binder<'a> {
             Err(QueryError::Keys(_)) if view.owner.is_some() => {
                 return Err(QueryError::Keys(format!("the keys do not fit '{}'", name.value)));
             }
-            Err(QueryError::Value(_)) => return Err(QueryError::hidden_value()),
-            Err(other) => return Err(other),
+            Err(other) => return Err(other.without_values()),
         };
         let (PlanningInput { catalog, caller, .. }, columns) = (self.input, &mut self.facts.columns);
         for (column, name) in relation.columns.iter().zip(&relation.names) {

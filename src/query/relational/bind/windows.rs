@@ -13,6 +13,7 @@ use sqlparser::tokenizer::Span;
 
 use super::aggregates::break_ties;
 use super::{Binder, Planned};
+use crate::QueryError;
 use crate::relational::columns::ColumnNumber;
 use crate::relational::currencies;
 use crate::relational::plan::{
@@ -172,7 +173,13 @@ impl Binder<'_> {
 
     fn columns_of_one_type(&mut self, plan: &mut PlanNode, both: [ast::Expr; 2]) -> Planned<[ColumnNumber; 2]> {
         let ((to, shown), [one, other]) = (self.compiler().unrounded_type(both.to_vec())?, both);
-        let both = [self.column(plan, one, Some(&to))?, self.column(plan, other, Some(&to))?];
+        // They go together, so only a constant that is too large for the digits of a quotient can fail.
+        let may_fit = shown.is_some() && self.input.digits.fewer().is_some();
+        let mut column = |value| match self.column(plan, value, Some(&to)) {
+            Err(QueryError::Sql(error)) if may_fit => Err(QueryError::Overflow(error.message)),
+            other => other,
+        };
+        let both = [column(one)?, column(other)?];
         both.iter().for_each(|column| self.facts.columns[*column].shown.clone_from(&shown));
         Ok(both)
     }

@@ -116,5 +116,5 @@ fn interpolated(
     let unit = WHOLE / 10i128.pow((scale(output) - scale(values.data_type())) as u32);
     let rounded = (weighted + weighted.signum() * wide(unit / 2)) / wide(unit);
     let fitting = rounded.to_i128().filter(|value| value.unsigned_abs() < 10u128.pow(38));
-    fitting.ok_or_else(|| QueryError::Value("a percentile has more than 38 digits".into()))
+    fitting.ok_or_else(|| QueryError::Overflow("a percentile has more than 38 digits".into()))
 }

@@ -50,6 +50,7 @@ impl<'a> Workspace<'a> {
         // For the values in between, whose size nobody knows yet.
         let _held = self.budget.hold(4 * rows.columns().iter().map(bytes_of).sum::<usize>())?;
         evaluate(&rows, self.contexts[usize::from(scalar.has_own_clocks)]).map_err(|error| match scalar.is_private {
+            true if matches!(error, EvaluationError::Overflow { .. }) => QueryError::from(error).without_values(),
             true => QueryError::hidden_value(),
             false => error.into(),
         })

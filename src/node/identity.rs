@@ -46,7 +46,7 @@ impl NodeIdentity {
         self.roles.contains(&role)
     }
 
-    /// The node keeps this listener for good: a port that was free for a moment may be another process's.
+    /// The node never closes this listener: a port that was free for a moment may be another process's.
     pub async fn bind(&self) -> io::Result<(TcpListener, SocketAddr)> {
         let listener = match TcpListener::bind(self.listen).await {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && self.may_move => {

@@ -18,7 +18,7 @@ from = "paid"
 value = "sum(amount)"
 [[dashboard]]
 name = "seller"
-tiles = [{ figures = ["total"] }, { rows = "paid" }]
+tiles = [{ figures = ["total"] }, { rows = "paid", columns = ["amount"] }]
 [[alert]]
 name = "any"
 query = "select merchant_id from paid"

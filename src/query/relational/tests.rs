@@ -199,7 +199,7 @@ fn a_row_that_a_join_leaves_out_causes_no_error() {
         )
     };
     assert_eq!(Numbers::of(9).ask(&sql(1)).as_deref(), Ok("1"));
-    assert!(matches!(Numbers::of(9).ask(&sql(2)), Err(QueryError::Value(_))));
+    assert!(matches!(Numbers::of(9).ask(&sql(2)), Err(QueryError::Overflow(_))));
 }
 
 #[test]

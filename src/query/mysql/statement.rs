@@ -140,6 +140,7 @@ impl StatementScope<'_> {
             params: &[],
             is_query: true,
             collation: self.catalog.collation(),
+            digits: Default::default(),
             limit: self.limit,
         };
         let context =

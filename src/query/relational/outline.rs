@@ -65,7 +65,15 @@ pub fn with_outline<T>(
     let text: Arc<str> = plans.expanded(sql, caller, limit)?.as_ref().map_or(sql, |it| &it.sql).into();
     allow(limit, WorkStep::parsing(text.len()))?;
     let (catalog, limits) = (plans.catalog(), plans.limits);
-    let input = PlanningInput { catalog, caller, limits, now_us: now_ms * 1_000, limit, is_of_view: false };
+    let input = PlanningInput {
+        catalog,
+        caller,
+        limits,
+        now_us: now_ms * 1_000,
+        limit,
+        is_of_view: false,
+        digits: plans.digits,
+    };
     stacker::grow(PLANNER_STACK_BYTES, || {
         let sql = NormalisedSql::of_any(&*text, limits)?;
         let (plan, form) = (RelationalPlan::new(&text, &sql, &input)?, QueryForm::of(&sql));

@@ -57,7 +57,15 @@ impl Numbers {
 
     fn ask_within(&mut self, sql: &str, budget: &WorkBudget, threads: usize) -> Result<String, QueryError> {
         let (catalog, caller, limits) = (&*fixture::catalog(), &*Caller::local(), VIEW_LIMITS);
-        let input = PlanningInput { catalog, caller, limits, now_us: 0, limit: &Unlimited, is_of_view: false };
+        let input = PlanningInput {
+            catalog,
+            caller,
+            limits,
+            now_us: 0,
+            limit: &Unlimited,
+            is_of_view: false,
+            digits: Default::default(),
+        };
         stacker::grow(PLANNER_STACK_BYTES, || {
             let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, limits)?, &input)?;
             let context = EvaluationContext::new(&plan.params, 0, catalog.calendar());
@@ -146,6 +154,7 @@ fn no_condition_of_a_tenant_meets_the_rows_of_others_in_a_view() {
             now_us: 0,
             limit: &Unlimited,
             is_of_view: false,
+            digits: Default::default(),
         };
         let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, VIEW_LIMITS).unwrap(), &input).unwrap();
         plan.scans().map(|scan| scan.conditions.len()).collect::<Vec<_>>()
@@ -192,7 +201,7 @@ fn a_row_that_a_join_leaves_out_causes_no_error() {
         )
     };
     assert_eq!(Numbers::of(9).ask(&sql(1)).as_deref(), Ok("1"));
-    assert!(matches!(Numbers::of(9).ask(&sql(2)), Err(QueryError::Value(_))));
+    assert!(matches!(Numbers::of(9).ask(&sql(2)), Err(QueryError::Overflow(_))));
 }
 
 #[test]

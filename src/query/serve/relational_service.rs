@@ -12,6 +12,7 @@ use futures::future::join;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::commit::Commit;
+use holdfast_model::expr::QuotientDigits;
 use holdfast_model::id::Epoch;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
@@ -29,6 +30,7 @@ use super::share_service::QueryShare;
 use crate::QueryError;
 use crate::read::reading::{PartitionRead, ReadBlocks};
 use crate::read::scan_service::{AskedRows, RowsMoment, ScanUse};
+use crate::sql::plan_cache::PlanCache;
 use crate::subscriptions::Reads;
 
 /// To find a query too large takes a call to every owner. A client that retries at once must not keep them all busy.
@@ -38,6 +40,7 @@ const EARLIEST_REFUSAL: Duration = Duration::from_millis(100);
 struct Attempt<'a> {
     service: &'a QueryService,
     catalog: &'a Arc<Catalog>,
+    digits: QuotientDigits,
     request: QueryRequest<'a>,
     caller: &'a Arc<Caller>,
     /// Waits for tiers and owners end then.
@@ -59,7 +62,7 @@ impl QueryService {
     pub(crate) async fn execute_relational(
         &self,
         request: QueryRequest<'_>,
-        catalog: &Arc<Catalog>,
+        plans: &PlanCache,
         caller: &Arc<Caller>,
         started: Started,
         skip_cache: bool,
@@ -68,7 +71,8 @@ impl QueryService {
         let until = self.end_of_waits(started);
         let mut attempt = Attempt {
             service: self,
-            catalog,
+            catalog: plans.catalog(),
+            digits: plans.digits,
             request,
             caller,
             until,
@@ -104,6 +108,7 @@ impl Attempt<'_> {
             modes: service.modes(),
             now_ms: started.now_ms,
             purpose: started.purpose,
+            digits: self.digits,
             deadline: started.deadline,
             requests,
         };

@@ -30,6 +30,8 @@ from screenshots import Browser
 
 MOST_LINES, WIDEST = 40, 125
 DASHBOARD = "overview"
+# What the views of olist.toml read beyond init's own dashboard.
+KEPT = "orders.customer_id,product_id,product_category_name,refunds.order_id,refunds.order_item_id,amount,refunded_at"
 # Days, how long ago they end, and the grain that they get.
 SPANS = [(1, 0, "hour"), (7, 0, "day"), (30, 0, "day"), (120, 45, "week"), (365, 0, "month")]
 EXPLAINED = ["revenue", "net_revenue", "average_order", "repeat_buyers"]
@@ -59,7 +61,8 @@ def extend(written: str) -> tuple[str, list[str]]:
 
 
 def configure(server: Server, database: Database, site: Site) -> None:
-    server.command("init", f"mysql://root@127.0.0.1:{database.port}/shop", "--force", "--output", server.config)
+    url = f"mysql://root@127.0.0.1:{database.port}/shop"
+    server.command("init", url, "--keep", KEPT, "--force", "--output", server.config)
     config, ours = extend(server.config.read_text())
     widest = max(map(len, ours))
     print(*ours, f"\n{len(ours)} lines beyond init's, of up to {widest} columns\n", sep="\n", flush=True)

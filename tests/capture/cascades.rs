@@ -107,7 +107,7 @@ fn text_keys_cascade_as_their_collation_says_and_set_null_has_the_child_read_aga
 }
 
 #[test]
-fn init_proposes_the_tables_around_the_orders() {
+fn init_offers_the_tables_around_the_orders_and_follows_their_cascades() {
     let sandbox = Sandbox::new("");
     let Some(database) = Kind::MariaDb.start_if_installed(&[]) else { return };
     database.sql(&format!(
@@ -116,9 +116,17 @@ fn init_proposes_the_tables_around_the_orders() {
         insert_orders(1..9)
     ));
     std::fs::write(sandbox.path("password"), PASSWORD).expect("writing the file");
-    let output = sandbox.run(&["init", &database.url_of("holdfast", "shop"), "--password-file", "password", "--force"]);
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && said.contains("'visits' is left out"), "{output:?}");
+    let url = database.url_of("holdfast", "shop");
+    for (flags, succeeds, part) in [
+        ("", true, "related tables are left out: 'order_items', 'refunds', 'visits', 'products'"),
+        ("--keep visits.order_id", false, "has it read again after each delete"),
+        ("--keep order_items.product_id,quantity,price,category,refunds.amount", true, "table refunds"),
+    ] {
+        let command = format!("init {url} --password-file password --force {flags}");
+        let output = sandbox.run(&command.split_whitespace().collect::<Vec<_>>());
+        let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() == succeeds && said.contains(part), "{flags}: {said}");
+    }
     let shop = WholeShop { server: sandbox.start(), database, sandbox };
     let queries =
         ["select * from order_items order by id", "select * from products order by id", "select count(*) from refunds"];

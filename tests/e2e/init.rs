@@ -282,6 +282,37 @@ fn a_marketplace_gives_each_sellers_revenue_by_the_orders_day_and_currency() {
 }
 
 #[test]
+fn no_secret_is_copied_and_no_unused_column_drops_a_sale_whether_tables_are_named_or_not() {
+    let Some(server) = MariaDb::start_if_installed() else { return };
+    server.sql(
+        "use shop;
+        create table sellers (id int primary key, name varchar(40), signing_key varchar(40), gateway varchar(40), city varchar(40));
+        insert into sellers values (1, 'A', 'made-up', md5('made-up'), 'Bonn');
+        create table orders (id int primary key, seller_id int not null references sellers (id), total decimal(8,2),
+            rate decimal(40,30), fee decimal(40,30), created_at datetime not null);
+        insert into orders values (1, 1, 10, 1, 0.5, '2026-11-22'), (2, 1, 20, 0.854700854700854700854700854701, 0, '2026-11-22');
+        create table sessions (id varchar(40) primary key, order_id int references orders (id))",
+    );
+    for (flags, parts, seller) in [
+        ("", ["'rate', 'fee'  (not needed)", "related tables are left out: 'sessions'"], json!([[1, "A"]])),
+        (
+            "--table orders --table sellers",
+            ["'rate'  (some values have too many digits", "'gateway'  (its values look like secrets"],
+            json!([[1, "A", "Bonn"]]),
+        ),
+    ] {
+        let (sandbox, address) = (Sandbox::new(""), server.url_of("holdfast", "shop"));
+        fs::write(sandbox.path("password"), PASSWORD).expect("writing the file");
+        let said = shell(&sandbox, &format!("holdfast init {address} --password-file password --force {flags}"), 0);
+        assert_says(&said, &parts);
+        assert!(!said.contains("table sessions,") && !said.contains("'fee'  (some"), "{said}");
+        let running = sandbox.start();
+        assert_eq!(days(&running, "orders", "row_count, total"), json!([["2026-11-22", 2, "30.00"]]));
+        assert_eq!(json!(running.client.settled("select * from sellers", now_ms()).rows), seller);
+    }
+}
+
+#[test]
 fn odd_tables_give_a_configuration_that_runs_or_a_way_out() {
     let Some(server) = MariaDb::start_if_installed() else { return };
     server.sql(

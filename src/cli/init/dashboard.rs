@@ -185,7 +185,8 @@ fn measures(sales: &TableProposal, kind: &RowKind) -> String {
 }
 
 fn row_kind(sales: &TableProposal) -> &'static RowKind {
-    let has = |rank: fn(&str) -> Option<usize>| sales.columns.iter().any(|column| rank(&column.name).is_some());
+    let columns = || sales.columns.iter().chain(&sales.unused);
+    let has = |rank: fn(&str) -> Option<usize>| columns().any(|column| rank(&column.name).is_some());
     let is_lines = meaning::is_lines_table(&sales.name);
     // A file of orders without a key may have a row for each item.
     if !is_lines && meaning::is_orders_table(&sales.name) && !sales.key.value.is_empty() {
@@ -207,15 +208,11 @@ fn merchant_wording(column: &str) -> Option<Wording> {
 
 /// `sellers.name` for `seller_id`, if the key of `sellers` is that id.
 fn merchant_names(sales: &TableProposal, merchant: &str, tables: &[TableProposal]) -> Option<String> {
-    let thing = meaning::referred_thing(merchant)?;
     let kind = |table: &TableProposal, name: &str| table.columns.iter().find(|it| it.name == name).map(|it| it.kind);
-    let wanted = format!("name {0}name displayname storename shopname companyname title", thing.concat());
-    tables.iter().filter(|table| meaning::nouns(&table.name).ends_with(&thing)).find_map(|table| {
+    tables.iter().find_map(|table| {
         let [key] = &table.key.value[..] else { return None };
-        let is_id = key == merchant || key == "id" && meaning::is_id(merchant);
-        let texts = table.columns.iter().filter(|it| it.kind == ColumnType::Text);
-        let (_, name) =
-            texts.filter_map(|it| Some((meaning::place(&wanted, &meaning::squashed(&it.name))?, &it.name))).min()?;
-        (is_id && kind(table, key) == kind(sales, merchant)).then(|| format!("{}.{name}", table.name))
+        let texts = table.columns.iter().filter(|it| it.kind == ColumnType::Text).map(|it| it.name.as_str());
+        let name = meaning::merchant_name(merchant, &table.name, key, texts)?;
+        (kind(table, key) == kind(sales, merchant)).then(|| format!("{}.{name}", table.name))
     })
 }

@@ -13,11 +13,11 @@ use holdfast_config::{Loaded, Secret};
 use holdfast_runtime::clock::Clock;
 
 use super::address::DatabaseAddress;
-use super::proposal::{ColumnChoices, means};
+use super::proposal::{ColumnChoices, TableProposal, means};
 use super::schema::ShopSchema;
 use super::shop::ShopProposal;
 use super::survey::TableSurvey;
-use super::{cancelled, meaning};
+use super::{cancelled, meaning, spare};
 use crate::failure::{CommandFailure, Exit};
 use crate::ingest_file::listed;
 
@@ -147,10 +147,18 @@ pub trait SourceDatabase {
         order: Option<(&String, &str)>,
     ) -> Result<Vec<String>, CommandFailure>;
 
+    /// The beginnings of the values in the first 1,000 rows, without nulls. `order`: a column and a direction.
+    async fn cells(
+        &mut self,
+        table: &TableName,
+        column: &str,
+        order: Option<(&String, &str)>,
+    ) -> Result<Vec<String>, CommandFailure>;
+
     /// Of the first rows.
     async fn greatest(&mut self, table: &TableName, column: &str) -> Result<Option<i64>, CommandFailure>;
 
-    /// Proposes the tables that are named, or else the one that looks most like sales and those around it.
+    /// Proposes the tables that are named, or else the one that looks most like sales and what its dashboard needs.
     async fn propose(
         &mut self,
         database: &str,
@@ -170,16 +178,44 @@ pub trait SourceDatabase {
         };
         let (named, mut sampled) = (named.iter().map(find).collect::<Result<Vec<_>, _>>()?, BTreeSet::new());
         // What the rows show may change the choice of tables. Each is sampled once, so this ends.
-        loop {
+        let shop = loop {
             let shop = ShopProposal::new(&schema, &named, choices).map_err(CommandFailure::failed)?;
             let new: Vec<usize> = shop.tables.iter().map(|(at, _)| *at).filter(|at| sampled.insert(*at)).collect();
             if new.is_empty() {
-                return Ok((schema, shop));
+                break shop;
             }
             for table in new {
                 self.sample(database, &mut schema.tables[table], choices).await?;
             }
+        };
+        for (table, proposal) in &shop.tables {
+            self.screen(database, &mut schema, *table, proposal).await?;
         }
+        let shop = ShopProposal::new(&schema, &named, choices).map_err(CommandFailure::failed)?;
+        Ok((schema, shop))
+    }
+
+    /// Looks at the values of the columns that would be taken though nothing needs them.
+    async fn screen(
+        &mut self,
+        database: &str,
+        schema: &mut ShopSchema,
+        table: usize,
+        proposal: &TableProposal,
+    ) -> Result<(), CommandFailure> {
+        let name = TableName::new(database, schema.name(table));
+        for at in 0..schema.tables[table].columns.len() {
+            let (survey, mut values) = (&schema.tables[table], Vec::new());
+            let column = &survey.columns[at];
+            let is_extra = proposal.columns.iter().any(|it| !it.is_needed && it.from == column.name);
+            if is_extra && spare::needs_values(column) && !schema.is_reference(table, at) {
+                for direction in ["asc", "desc"] {
+                    values.extend(self.cells(&name, &column.name, survey.key().first().zip(Some(direction))).await?);
+                }
+                schema.tables[table].columns[at].is_spare = spare::by_values(column, &values);
+            }
+        }
+        Ok(())
     }
 
     /// Adds what only rows can show.

@@ -30,6 +30,7 @@ pub fn declared(table: &str, columns: &[(DeclaredColumn, bool)], mut key: Vec<St
             may_be_null: *may_be_null,
             may_be_time,
             is_unwanted,
+            is_narrowed: remark.is_some(),
             remark,
             ..SurveyedColumn::new(declared.name.clone(), kind)
         }

@@ -8,6 +8,7 @@ use super::names::{plain_name, sql_name, unique};
 use super::proposal::{ColumnChoices, Decided, TableProposal, column_names, decided};
 use super::roles::{ColumnRoles, SqlParts};
 use super::schema::{ReachedColumn, ShopSchema, TableLink};
+use super::spare::SpareReason;
 use super::survey::{SurveyedColumn, TableSurvey, keep_columns};
 use super::{cancelled, meaning};
 use crate::ingest_file::listed;
@@ -31,6 +32,24 @@ struct FamilyMember {
     /// The roles, by the names in `survey`.
     choices: ColumnChoices,
     groups: Vec<String>,
+    /// Also the columns that nothing needs are taken.
+    is_whole: bool,
+}
+
+impl FamilyMember {
+    fn with_spare_columns(&self) -> TableSurvey {
+        let mut survey = self.survey.clone();
+        for column in &mut survey.columns {
+            column.is_needed |= is_row_type(column) && !self.choices.is_only_looked_up;
+            column.is_spare = column.is_spare.or((!self.is_whole).then_some(SpareReason::Unused));
+        }
+        survey
+    }
+}
+
+/// The metric is grouped by it.
+fn is_row_type(column: &SurveyedColumn) -> bool {
+    meaning::is_row_type(&column.name) && column.kind == Ok(ColumnType::Text) && column.is_unwanted.is_none()
 }
 
 impl<'a> TableFamily<'a> {
@@ -75,17 +94,20 @@ impl<'a> TableFamily<'a> {
         let (survey, parent) = (self.schema.tables[table].clone(), chain.first().copied());
         let (roles, choices, groups) = Default::default();
         let name = unique(&plain_name(&survey.name, "orders"), |name| self.members.iter().any(|it| it.name == name));
-        self.members.push(FamilyMember { table, name, parent, survey, roles, choices, groups });
+        self.members.push(FamilyMember { table, name, parent, survey, roles, choices, groups, is_whole: false });
         if let Some(link) = parent {
-            self.survey(table).columns[link.column].is_needed = true;
+            [link.column].into_iter().chain(link.scope).for_each(|column| self.need(table, column));
             self.add(link.parent, &chain[1..]);
         }
     }
 
-    pub fn keep_only_needed(&mut self, table: usize) {
-        for column in &mut self.survey(table).columns {
-            column.is_unwanted.get_or_insert("the table is about people");
-        }
+    pub fn need(&mut self, table: usize, column: usize) {
+        self.survey(table).columns[column].is_needed = true;
+    }
+
+    pub fn take_whole(&mut self, table: usize) {
+        let at = self.place(table);
+        self.members[at].is_whole = true;
     }
 
     /// Passes a column down its path. Returns its name at the end.
@@ -133,9 +155,13 @@ impl<'a> TableFamily<'a> {
         }
         let (mut conditions, mut groups) = (Vec::new(), Vec::new());
         for status in &roles.statuses {
-            let (name, origin, column) = (self.inherit(status), &schema.tables[status.table], schema.column(status));
-            conditions.extend(cancelled::condition(origin, column, &sql_name(&name)));
-            groups.extend(cancelled::is_sale_status(origin, column).then_some(name));
+            let (origin, column) = (&schema.tables[status.table], schema.column(status));
+            let is_group = cancelled::is_sale_status(origin, column);
+            if is_group || roles.filter.is_none() {
+                let name = self.inherit(status);
+                conditions.extend(cancelled::condition(origin, column, &sql_name(&name)));
+                groups.extend(is_group.then_some(name));
+            }
         }
         let [merchant, time, currency] =
             [&roles.merchant, &roles.time, &roles.currency].map(|role| role.as_ref().map(|it| self.inherit(&it.value)));
@@ -167,7 +193,7 @@ impl<'a> TableFamily<'a> {
         let (schema, member) = (self.schema, &self.members[self.place(table)]);
         let FamilyMember { survey, roles, .. } = member;
         let (mut proposal, names) =
-            (TableProposal::new(survey.clone(), &member.choices)?, column_names(&survey.columns));
+            (TableProposal::new(member.with_spare_columns(), &member.choices)?, column_names(&survey.columns));
         proposal.name.clone_from(&member.name);
         proposal.parent = member.parent.map(|link| {
             let reason =
@@ -179,8 +205,7 @@ impl<'a> TableFamily<'a> {
         proposal.has_real_merchant = self.members[0].roles.has_real_merchant;
         let (mut groups, has_metric) = (member.groups.clone(), proposal.has_metric());
         for (column, name) in survey.columns.iter().zip(&names).filter(|_| has_metric) {
-            if meaning::is_row_type(&column.name) && column.kind == Ok(ColumnType::Text) && column.is_unwanted.is_none()
-            {
+            if is_row_type(column) {
                 groups.push(name.clone());
                 let remark = format!(
                     "'{}' counts rows of every {name}: {}; --where chooses",

@@ -16,12 +16,12 @@ use holdfast_gate::parse::number_form::{NumberForm, plain_number};
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::meaning;
 use super::names::{plain_name, words};
 use super::profile::{ColumnProfile, ColumnRole, date_order, number_form};
 use super::proposal::{ColumnChoices, means};
 use super::survey::TableSurvey;
 use super::text::shell_word;
+use super::{meaning, spare};
 use crate::failure::CommandFailure;
 use crate::ingest_file::legacy_encoding;
 use crate::ingest_source::cells::TypedCell;
@@ -304,6 +304,7 @@ impl<'a> FileScan<'a> {
             columns[column].kind = Err(fault);
         }
         for (at, column) in columns.iter_mut().enumerate() {
+            column.is_spare = spare::by_name(column);
             if column.name.is_empty() {
                 (column.name, column.kind) = (format!("column {}", at + 1), Err("it has no name".into()));
             } else if self.names.iter().filter(|name| **name == column.name).count() > 1 {

@@ -136,6 +136,14 @@ pub fn is_code(name: &str) -> bool {
     words(name).iter().any(|word| place(CODE_WORDS, word).is_some()) && !is_money(name)
 }
 
+/// Does it surely name a thing? A `merchant_key` or a `reset_code` may open one instead.
+pub fn is_identifier(name: &str) -> bool {
+    let words = words(name);
+    let has_id = words.iter().any(|word| place(IDS, word).is_some() && word != "key" && word != "code");
+    let is_known = is_code(name) || merchant(name).or(division(name)).or(row_id(name, "")).is_some();
+    (has_id || is_known) && words.last().is_some_and(|word| word != "key")
+}
+
 pub fn is_secret(name: &str) -> bool {
     words(name).iter().any(|word| place(SECRET_WORDS, word).is_some()) || part(SECRET_PARTS, &squashed(name)).is_some()
 }
@@ -197,6 +205,20 @@ pub fn referred_thing(name: &str) -> Option<Vec<String>> {
         _ => Vec::new(),
     };
     (!thing.is_empty()).then_some(thing)
+}
+
+/// The one of these texts that has the merchants' names, if the table's key is their id: `name` in `sellers`, for `seller_id`.
+pub fn merchant_name<'a>(
+    merchant: &str,
+    table: &str,
+    key: &str,
+    texts: impl Iterator<Item = &'a str>,
+) -> Option<&'a str> {
+    let thing = referred_thing(merchant)?;
+    let is_id = squashed(key) == squashed(merchant) || squashed(key) == "id" && is_id(merchant);
+    let wanted = format!("name {0}name displayname storename shopname companyname title", thing.concat());
+    let (_, name) = texts.filter_map(|it| Some((place(&wanted, &squashed(it))?, it))).min()?;
+    (is_id && nouns(table).ends_with(&thing)).then_some(name)
 }
 
 /// Of a table, whatever its prefix: an order ranks before its payments.

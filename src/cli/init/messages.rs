@@ -10,12 +10,13 @@ use holdfast_capture::topic::decode::json::RawObject;
 use holdfast_capture::topic::decode::{MessageChange, MessageDecoder, MessageFormat, TopicMessage};
 use holdfast_capture::topic::sample_service::TopicSample;
 use holdfast_model::schema::ColumnType;
+use serde_json::Value;
 
 use super::declared::column_type;
 use super::file::{FileHints, survey_json};
-use super::meaning;
 use super::proposal::means;
 use super::survey::{PERSONAL, SurveyedColumn, TableSurvey};
+use super::{meaning, spare};
 use crate::ingest_file::listed;
 
 pub struct SampledTable {
@@ -73,11 +74,16 @@ pub fn survey(
     {
         return Err(format!("--unit: there is no column '{name}'"));
     }
+    let objects: Vec<Value> = rows.lines.iter().filter_map(|line| serde_json::from_str(line).ok()).collect();
     for column in &mut survey.columns {
         let unit = units.iter().find(|(name, _)| means(Some(name), &column.name)).map(|(_, it)| FieldForm::Unit(*it));
         retype(column, format, unit.as_ref().or(rows.types.get(&column.name).map(|it| &it.form)));
         let is_personal = meaning::is_personal(&survey.name, &column.name, column.kind == Ok(ColumnType::Text));
         column.is_unwanted = column.is_unwanted.or(is_personal.then_some(PERSONAL));
+        if column.kind == Ok(ColumnType::Text) {
+            let texts = objects.iter().filter_map(|row| row[&column.name].as_str().map(String::from));
+            column.is_spare = spare::by_name(column).or_else(|| spare::by_values(column, &texts.collect::<Vec<_>>()));
+        }
         if format != MessageFormat::Json && !rows.names.contains(&column.name) {
             column.kind = Err("the newest message lacks it".into());
         }

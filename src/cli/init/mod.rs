@@ -23,6 +23,7 @@ mod schema;
 mod shop;
 #[cfg(test)]
 mod shop_tests;
+mod spare;
 mod survey;
 mod text;
 mod topic;
@@ -50,7 +51,7 @@ use self::mysql::MysqlDatabase;
 use self::postgres::PostgresDatabase;
 use self::proposal::{ColumnChoices, TableProposal};
 use self::shop::ShopProposal;
-use self::survey::{PERSONAL, SECRET, keep_columns};
+use self::survey::keep_columns;
 use self::text::shell_word;
 use self::topic::{TopicAccess, TopicFlags};
 use super::failure::{CommandFailure, Exit};
@@ -64,7 +65,7 @@ use super::{Outcome, output};
 pub struct Init {
     /// mysql://user@host:3306/database, postgres://user@host:5432/database, kafka://host:9092/topic, or a file: CSV, JSON, a workbook or Parquet.
     source: String,
-    /// The database's table; may be repeated [default: the one that looks most like sales, with its items and the like]. For a file: the name of its table.
+    /// A table of the database to take whole; may be repeated [default: what the dashboard needs of the one that looks most like sales]. For a file: the name of its table.
     #[arg(long, value_name = "NAME")]
     table: Vec<String>,
     #[command(flatten)]
@@ -265,9 +266,8 @@ impl Init {
         let zone = "days begin in UTC, and times without a zone are read as UTC; --timezone names another, and a data folder keeps it";
         let zone = self.timezone.is_none().then_some(zone);
         let of_tables = draft.tables.iter().flat_map(|table| &table.remarks);
-        let mut left_out = draft.tables.iter().flat_map(|table| &table.left_out);
-        let keep = left_out.any(|(_, reason)| reason == SECRET || reason == PERSONAL).then_some(
-            "secrets and personal data are recognised by their names alone; --keep COLUMN takes one that is left out",
+        let keep = draft.tables.iter().any(|table| table.withholds_columns).then_some(
+            "secrets and personal data are only guessed, so check the columns; --keep COLUMN takes one that is left out",
         );
         let mut seen = BTreeSet::new();
         let remarks = of_tables.chain(&draft.remarks).map(String::as_str).chain(keep).chain(zone);

@@ -79,6 +79,10 @@ impl MysqlDatabase {
     }
 }
 
+fn order_by(order: Option<(&String, &str)>) -> String {
+    order.map(|(key, direction)| format!("order by {} {direction}", quoted(key))).unwrap_or_default()
+}
+
 impl SourceDatabase for MysqlDatabase {
     /// The one in the address, or the only one.
     async fn name(&mut self, _: &[String]) -> Result<String, CommandFailure> {
@@ -150,8 +154,7 @@ impl SourceDatabase for MysqlDatabase {
         column: &str,
         order: Option<(&String, &str)>,
     ) -> Result<Vec<String>, CommandFailure> {
-        let (column, table) = (quoted(column), qualified(table));
-        let order = order.map(|(key, direction)| format!("order by {} {direction}", quoted(key))).unwrap_or_default();
+        let (column, table, order) = (quoted(column), qualified(table), order_by(order));
         // As bytes, since holdfast tells apart what a collation may not.
         let query = format!(
             "select distinct cast(convert(v using utf8mb4) as binary) from (select {column} as v from {table} {order} limit 10000) \
@@ -159,6 +162,21 @@ impl SourceDatabase for MysqlDatabase {
         );
         let found: Vec<Option<Vec<u8>>> = self.rows(&query, &[]).await?;
         Ok(found.into_iter().flatten().filter_map(|bytes| String::from_utf8(bytes).ok()).collect())
+    }
+
+    async fn cells(
+        &mut self,
+        table: &TableName,
+        column: &str,
+        order: Option<(&String, &str)>,
+    ) -> Result<Vec<String>, CommandFailure> {
+        let (column, table, order) = (quoted(column), qualified(table), order_by(order));
+        let query = format!(
+            "select left(convert(v using utf8mb4), 200) from (select {column} as v from {table} {order} limit 1000) as some_rows \
+             where v is not null"
+        );
+        let found: Vec<Option<Vec<u8>>> = self.rows(&query, &[]).await?;
+        Ok(found.iter().flatten().map(|bytes| String::from_utf8_lossy(bytes).into_owned()).collect())
     }
 
     async fn greatest(&mut self, table: &TableName, column: &str) -> Result<Option<i64>, CommandFailure> {

@@ -70,12 +70,16 @@ fn survey(catalog: &ServerCatalog, table: &CatalogRelation, key: Vec<String>) ->
                 let remark = format!(
                     "has no scale, and is read as {ANY_NUMERIC}; answers state a row with more digits as missing"
                 );
-                (surveyed.kind, surveyed.remark) = (Ok(ANY_NUMERIC), Some(remark));
+                (surveyed.kind, surveyed.remark, surveyed.is_narrowed) = (Ok(ANY_NUMERIC), Some(remark), true);
             }
             _ => {}
         }
     }
     survey
+}
+
+fn order_by(order: Option<(&String, &str)>) -> String {
+    order.map(|(key, direction)| format!("order by {} {direction}", escape_identifier(key))).unwrap_or_default()
 }
 
 impl SourceDatabase for PostgresDatabase {
@@ -139,13 +143,23 @@ impl SourceDatabase for PostgresDatabase {
         column: &str,
         order: Option<(&String, &str)>,
     ) -> Result<Vec<String>, CommandFailure> {
-        let (column, table) = (escape_identifier(column), qualified(table));
-        let order = order
-            .map(|(key, direction)| format!("order by {} {direction}", escape_identifier(key)))
-            .unwrap_or_default();
+        let (column, table, order) = (escape_identifier(column), qualified(table), order_by(order));
         let query = format!(
             "select distinct v collate \"C\" from (select {column}::text as v from {table} {order} limit 10000) as some_rows \
              where length(v) <= 100 limit 100"
+        );
+        self.connection.query(&query).await.map_err(failed)
+    }
+
+    async fn cells(
+        &mut self,
+        table: &TableName,
+        column: &str,
+        order: Option<(&String, &str)>,
+    ) -> Result<Vec<String>, CommandFailure> {
+        let (column, table, order) = (escape_identifier(column), qualified(table), order_by(order));
+        let query = format!(
+            "select left(v::text, 200) from (select {column} as v from {table} {order} limit 1000) as some_rows where v is not null"
         );
         self.connection.query(&query).await.map_err(failed)
     }

@@ -5,9 +5,12 @@
 
 use clap::Args;
 use holdfast_model::schema::ColumnType;
+use sqlparser::dialect::GenericDialect;
+use sqlparser::tokenizer::{Token, Tokenizer};
 
 use super::meaning;
 use super::names::{plain_name, sql_name, unique, words};
+use super::spare::SpareReason;
 use super::survey::{PERSONAL, SECRET, SurveyedColumn, TableSurvey};
 use crate::ingest_file::listed;
 
@@ -34,9 +37,12 @@ pub struct ColumnChoices {
     /// Which rows the first metric counts, such as "status = 'paid'", or "" for all [default: in a database, all but cancelled orders].
     #[arg(long = "where", value_name = "CONDITION")]
     pub filter: Option<String>,
-    /// Columns to read although they look like secrets, personal data or long texts.
+    /// Columns to take that would be left out, such as those that the dashboard does not need. TABLE.COLUMN also adds its table.
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     pub keep: Vec<String>,
+    /// Not a flag: the table only gives columns to others, and gets no metric.
+    #[arg(skip)]
+    pub is_only_looked_up: bool,
 }
 
 /// Does a flag's value mean this column?
@@ -57,14 +63,21 @@ pub struct ProposedColumn {
     /// Its name in the source, or in the parent.
     pub from: String,
     pub is_inherited: bool,
+    /// A role, a child or a flag uses it.
+    pub is_needed: bool,
     pub kind: ColumnType,
 }
 
 pub struct TableProposal {
     pub name: String,
     pub columns: Vec<ProposedColumn>,
-    /// Columns of the source, each with the reason.
+    /// Left out only because nothing needs them.
+    pub unused: Vec<ProposedColumn>,
+    /// Other columns of the source, each with the reason.
     pub left_out: Vec<(String, String)>,
+    /// Some of those could be read, and `--keep` takes them.
+    pub withholds_columns: bool,
+    is_only_looked_up: bool,
     pub key: Decided<Vec<String>>,
     pub merchant: Decided<Option<String>>,
     pub time: Decided<Option<String>>,
@@ -85,6 +98,14 @@ pub struct TableProposal {
     pub group_by: Vec<String>,
     pub has_hours: bool,
     pub remarks: Vec<String>,
+}
+
+/// What the metric adds up.
+struct SummedAmount {
+    argument: String,
+    alias: String,
+    /// None for a flag's expression.
+    columns: Vec<usize>,
 }
 
 /// A survey whose columns have got their names.
@@ -119,7 +140,7 @@ fn unless_empty(
 impl TableProposal {
     /// Without a merchant it would have a row for each key.
     pub fn has_metric(&self) -> bool {
-        self.merchant.value.is_some() && self.time.value.is_some()
+        self.merchant.value.is_some() && self.time.value.is_some() && !self.is_only_looked_up
     }
 
     pub fn new(survey: TableSurvey, choices: &ColumnChoices) -> Result<Self, String> {
@@ -128,15 +149,19 @@ impl TableProposal {
         let time = unless_empty("time", choices.time.as_deref(), || proposer.time())?;
         let merchant = unless_empty("merchant", choices.merchant.as_deref(), || proposer.merchant())?;
         let key = proposer.key(merchant.value)?;
-        let (sum, reason) = proposer.sum()?;
-        let currencies = proposer.currencies(sum.as_ref().map_or("", |(argument, _)| argument))?;
+        let Decided { value: sum, reason } = proposer.sum()?;
+        let currencies = proposer.currencies(sum.as_ref().map_or("", |sum| &sum.argument))?;
         let groups = proposer.groups(merchant.value, &currencies.value);
+        let mut needed =
+            [key.value.as_slice(), merchant.value.as_slice(), time.value.as_slice(), &proposer.in_flags()].concat();
+        if !choices.is_only_looked_up {
+            needed.extend(groups.iter().chain(sum.iter().flat_map(|sum| &sum.columns)));
+        }
         let filter = choices.filter.clone().filter(|text| !text.trim().is_empty());
         let group_names = |name: &str| groups.iter().chain(&merchant.value).any(|at| proposer.names[*at] == name);
         let mut select = vec![format!("count(*) as {}", unique("row_count", group_names))];
-        select.extend(
-            sum.map(|(argument, alias)| format!("sum({argument}) as {}", sql_name(&unique(&alias, group_names)))),
-        );
+        select
+            .extend(sum.map(|sum| format!("sum({}) as {}", sum.argument, sql_name(&unique(&sum.alias, group_names)))));
         let Proposer { survey, names, .. } = proposer;
         let named = |columns: &[usize]| columns.iter().map(|at| names[*at].clone()).collect::<Vec<_>>();
         let mut proposal = Self {
@@ -151,7 +176,10 @@ impl TableProposal {
             ),
             currencies: decided(named(&currencies.value), currencies.reason),
             columns: Vec::new(),
+            unused: Vec::new(),
             left_out: Vec::new(),
+            withholds_columns: false,
+            is_only_looked_up: choices.is_only_looked_up,
             has_hours: time.value.is_some_and(|at| survey.columns[at].kind == Ok(ColumnType::Timestamp)),
             parent: None,
             key: decided(named(&key.value), key.reason),
@@ -162,25 +190,34 @@ impl TableProposal {
             remarks: survey.remarks,
         };
         for (at, (column, name)) in survey.columns.into_iter().zip(names).enumerate() {
-            let is_needed = column.is_needed
-                || groups.contains(&at)
-                || key.value.contains(&at)
-                || [merchant.value, time.value].contains(&Some(at));
-            match (column.kind, column.is_unwanted.filter(|_| !is_needed)) {
-                (Err(reason), _) => proposal.left_out.push((column.name, reason)),
-                (_, Some(reason)) => proposal.left_out.push((column.name, reason.into())),
-                (Ok(kind), None) => {
-                    proposal.remarks.extend(column.remark.map(|remark| format!("'{}' {remark}", column.name)));
-                    if let Some(reason) = column.is_unwanted.filter(|reason| [SECRET, PERSONAL].contains(reason)) {
-                        proposal.remarks.push(format!("'{}' is needed, although {reason}", column.name));
-                    }
-                    let is_inherited = column.inherited_from.is_some();
-                    let from = column.inherited_from.unwrap_or(column.name);
-                    proposal.columns.push(ProposedColumn { name, from, is_inherited, kind });
-                }
-            }
+            proposal.add(SurveyedColumn { is_needed: column.is_needed || needed.contains(&at), ..column }, name);
         }
         Ok(proposal)
+    }
+
+    /// Takes the column, or says why not.
+    fn add(&mut self, column: SurveyedColumn, name: String) {
+        let SurveyedColumn { name: own, is_needed, is_unwanted, is_spare, .. } = column;
+        let kind = match column.kind {
+            Ok(kind) => kind,
+            Err(reason) => return self.left_out.push((own, reason)),
+        };
+        let (is_inherited, from) = (column.inherited_from.is_some(), column.inherited_from.unwrap_or(own.clone()));
+        let proposed = ProposedColumn { name, from, is_inherited, is_needed, kind };
+        match is_unwanted.or(is_spare.map(SpareReason::text)).filter(|_| !is_needed) {
+            Some(_) if is_unwanted.is_none() && is_spare == Some(SpareReason::Unused) => self.unused.push(proposed),
+            Some(reason) => {
+                self.left_out.push((own, reason.into()));
+                self.withholds_columns = true;
+            }
+            None => {
+                self.remarks.extend(column.remark.map(|remark| format!("'{own}' {remark}")));
+                if let Some(reason) = is_unwanted.filter(|reason| [SECRET, PERSONAL].contains(reason)) {
+                    self.remarks.push(format!("'{own}' is needed, although {reason}"));
+                }
+                self.columns.push(proposed);
+            }
+        }
     }
 }
 
@@ -223,6 +260,17 @@ impl Proposer<'_> {
             Ok(_) => Ok(at),
             Err(reason) => Err(format!("--{flag}: '{name}' cannot be read: {reason}")),
         }
+    }
+
+    /// The columns that the SQL of `--amount` and `--where` names. Invalid SQL is refused with the configuration.
+    fn in_flags(&self) -> Vec<usize> {
+        let flags = self.choices.amount.iter().chain(&self.choices.filter);
+        let tokens = flags.flat_map(|sql| Tokenizer::new(&GenericDialect, sql).tokenize().unwrap_or_default());
+        let column = |token| match token {
+            Token::Word(word) => self.names.iter().position(|name| name.eq_ignore_ascii_case(&word.value)),
+            _ => None,
+        };
+        tokens.filter_map(column).collect()
     }
 
     fn listed(&self, is_wanted: impl Fn(&SurveyedColumn) -> bool) -> String {
@@ -382,16 +430,17 @@ impl Proposer<'_> {
         statuses.iter().take(1).chain(currencies).copied().filter(|at| Some(*at) != merchant).collect()
     }
 
-    /// The argument of the sum and its name, and how they came about.
-    fn sum(&self) -> Result<(Option<(String, String)>, String), String> {
+    fn sum(&self) -> Result<Decided<Option<SummedAmount>>, String> {
         let ranked =
             |rank: fn(&str) -> Option<usize>| self.ranked(|column| rank(&column.name).filter(|_| column.is_number()));
         let term = |at: usize| sql_name(&self.names[at]);
-        let of_column = |at: usize| Some((term(at), self.names[at].clone()));
+        let of_column =
+            |at: usize| Some(SummedAmount { argument: term(at), alias: self.names[at].clone(), columns: vec![at] });
+        let computed = |argument, columns| Some(SummedAmount { argument, alias: "amount".into(), columns });
         if let Some(amount) = &self.choices.amount {
             let sum = match self.named("amount", amount) {
                 Ok(at) if self.survey.columns[at].is_number() => of_column(at),
-                Err(_) if amount.contains(['*', '+', '-', '/', '(']) => Some((amount.clone(), "amount".into())),
+                Err(_) if amount.contains(['*', '+', '-', '/', '(']) => computed(amount.clone(), Vec::new()),
                 _ => {
                     return Err(format!(
                         "--amount: '{amount}' is not a column with numbers; these are: {}",
@@ -399,22 +448,22 @@ impl Proposer<'_> {
                     ));
                 }
             };
-            return Ok((sum, "as --amount says".into()));
+            return Ok(decided(sum, "as --amount says"));
         }
         let (amounts, prices) = (ranked(meaning::amount), ranked(meaning::price));
         Ok(match (amounts.as_slice(), ranked(meaning::quantity).first(), prices.first()) {
-            ([first, others @ ..], ..) => (of_column(*first), self.guessed("amount", others)),
-            ([], Some(quantity), Some(price)) => (
-                Some((format!("{} * {}", term(*quantity), term(*price)), "amount".into())),
+            ([first, others @ ..], ..) => decided(of_column(*first), self.guessed("amount", others)),
+            ([], Some(quantity), Some(price)) => decided(
+                computed(format!("{} * {}", term(*quantity), term(*price)), vec![*quantity, *price]),
                 self.guessed("amount", &[]),
             ),
             ([], None, Some(price)) => {
                 let mut others =
                     self.ranked(|column| matches!(column.kind, Ok(ColumnType::Decimal { .. })).then_some(()));
                 others.retain(|at| at != price);
-                (of_column(*price), self.guessed("amount", &others))
+                decided(of_column(*price), self.guessed("amount", &others))
             }
-            ([], _, None) => (None, "no column looks like an amount; --amount names one".into()),
+            ([], _, None) => decided(None, "no column looks like an amount; --amount names one"),
         })
     }
 }

@@ -7,8 +7,8 @@ use std::cmp::Reverse;
 
 use holdfast_capture::cascade::foreign_key::ReferentialAction;
 
-use super::meaning;
 use super::survey::{SurveyedColumn, TableSurvey};
+use super::{meaning, spare};
 
 /// Item, order, customer, company.
 const MOST_STEPS: usize = 3;
@@ -64,6 +64,12 @@ impl ShopSchema {
             (0..schema.tables[child].columns.len()).filter_map(|column| schema.link(child, column)).collect()
         };
         schema.links = (0..schema.tables.len()).map(of_table).collect();
+        for table in 0..schema.tables.len() {
+            for at in 0..schema.tables[table].columns.len() {
+                let reason = spare::by_name(&schema.tables[table].columns[at]);
+                schema.tables[table].columns[at].is_spare = reason.filter(|_| !schema.is_reference(table, at));
+            }
+        }
         schema
     }
 
@@ -77,6 +83,14 @@ impl ShopSchema {
 
     pub fn refers(&self, child: usize, parent: usize) -> bool {
         child != parent && self.references.iter().any(|it| it.child == child && it.parent == Some(parent))
+    }
+
+    /// Does the column name a row of another table?
+    pub fn is_reference(&self, table: usize, column: usize) -> bool {
+        let name = &self.tables[table].columns[column].name;
+        let mut keys = self.references.iter().filter(|key| key.child == table);
+        keys.any(|key| key.columns.iter().any(|(own, _)| own == name))
+            || self.links[table].iter().any(|link| link.column == column)
     }
 
     fn link(&self, child: usize, column: usize) -> Option<TableLink> {

@@ -1,9 +1,10 @@
 //! Decides which of a database's tables has the sales, and which others are captured with it. Pure.
 //!
-//! Invariant: a related table has the merchant of the sales or none, so that a token's key means one thing. One that nobody has named or
-//! needs is proposed only if it is cheap to capture, and not about people.
+//! Invariant: a related table has the merchant of the sales or none, so that a token's key means one thing. Of a table that nobody has
+//! named, only what the dashboard needs is taken, and the rest is offered.
 
 use holdfast_capture::cascade::foreign_key::ReferentialAction;
+use holdfast_model::schema::ColumnType;
 
 use super::family::TableFamily;
 use super::meaning;
@@ -29,6 +30,7 @@ struct ShopPlanner<'a> {
     choices: &'a ColumnChoices,
     sales: usize,
     merchant: Option<ReachedColumn>,
+    time: Option<ReachedColumn>,
     family: TableFamily<'a>,
     remarks: Vec<String>,
 }
@@ -45,7 +47,7 @@ impl ShopProposal {
             (named.is_empty() && !others.is_empty()).then_some(text)
         };
         let family = TableFamily::new(schema, &choices.keep);
-        let mut planner = ShopPlanner { schema, named, choices, sales, merchant: None, family, remarks };
+        let mut planner = ShopPlanner { schema, named, choices, sales, merchant: None, time: None, family, remarks };
         match planner.add_all().and_then(|()| planner.family.proposals()) {
             Ok(tables) => {
                 let taken: Vec<usize> = tables.iter().map(|(table, _)| *table).collect();
@@ -126,6 +128,7 @@ impl ShopPlanner<'_> {
         let roles = RoleSearch::new(schema, self.sales, None).choose(self.choices)?;
         let chain = roles.chain.clone();
         self.merchant = roles.merchant.as_ref().map(|it| it.value.clone());
+        self.time = roles.time.as_ref().map(|it| it.value.clone());
         self.family.add(self.sales, &chain);
         self.family.assign(self.sales, roles, self.choices.clone());
         let mut child_has_merchant = true;
@@ -137,21 +140,91 @@ impl ShopPlanner<'_> {
             // A merchant's values must not pass into rows of nobody.
             let merchant = merchant.filter(|_| child_has_merchant);
             child_has_merchant = merchant.is_some();
-            let is_named = self.named.contains(&table);
-            if !is_named && meaning::people_table(schema.name(table)).is_some() {
-                self.family.keep_only_needed(table);
+            let is_order = schema.is_within_sale(&chain[..=at]);
+            if self.named.contains(&table) || is_order && !self.named.is_empty() {
+                self.family.take_whole(table);
+                self.assign(table, above, merchant)?;
+            } else {
+                // A table cannot get a time later.
+                let time = self.time.clone().filter(|it| is_order && it.table == table);
+                self.look_up(table, merchant, time.map(|it| ReachedColumn { path: Vec::new(), ..it }));
             }
-            self.assign(table, above, merchant, is_named || schema.is_within_sale(&chain[..=at]))?;
         }
-        for table in if self.named.is_empty() { self.around() } else { self.named.to_vec() } {
-            match self.add_other(table) {
-                Err(reason) if self.named.is_empty() => {
-                    self.remarks.push(format!("'{}' is left out: {reason}", schema.name(table)))
-                }
-                added => added.map_err(|reason| format!("'{}': {reason}", schema.name(table)))?,
-            }
+        for &table in self.named {
+            self.add_other(table).map_err(|reason| format!("'{}': {reason}", schema.name(table)))?;
+            self.family.take_whole(table);
+        }
+        for table in self.kept_tables() {
+            let name = schema.name(table);
+            self.add_other(table).map_err(|reason| format!("--keep: '{name}': {reason}; --table names it"))?;
+        }
+        self.add_names();
+        if self.named.is_empty() {
+            self.remarks.extend(self.offer());
         }
         Ok(())
+    }
+
+    /// Those that `--keep` names, and the related ones with a column that it names and no other table has.
+    fn kept_tables(&self) -> Vec<usize> {
+        let (tables, around) = (&self.schema.tables, self.around());
+        let is_kept = |table: &usize| {
+            self.choices.keep.iter().any(|flag| {
+                let is_found = self.family.tables().any(|it| tables[it].has_column(flag));
+                let is_related = around.contains(table) && !self.is_about_people(*table);
+                !is_found && (tables[*table].own_part(flag).is_some() || is_related && tables[*table].has_column(flag))
+            })
+        };
+        around.iter().copied().chain(0..tables.len()).filter(is_kept).collect()
+    }
+
+    fn is_about_people(&self, table: usize) -> bool {
+        meaning::people_table(self.schema.name(table)).is_some()
+    }
+
+    /// The column with the merchants' names, in the table that their id leads to.
+    fn names(&self) -> Option<ReachedColumn> {
+        let (schema, merchant) = (self.schema, self.merchant.as_ref()?);
+        let table = schema.links[merchant.table].iter().find(|link| link.column == merchant.column)?.parent;
+        let survey = &schema.tables[table];
+        let [key] = survey.key() else { return None };
+        let texts = survey.columns.iter().filter(|it| it.kind == Ok(ColumnType::Text) && it.is_unwanted.is_none());
+        let name =
+            meaning::merchant_name(&schema.column(merchant).name, &survey.name, key, texts.map(|it| it.name.as_str()))?;
+        Some(ReachedColumn { path: Vec::new(), table, column: survey.columns.iter().position(|it| it.name == name)? })
+    }
+
+    fn add_names(&mut self) {
+        let Some(names) = self.names().filter(|it| self.time.is_some() && !self.is_about_people(it.table)) else {
+            return;
+        };
+        if self.named.is_empty()
+            && let Err(reason) = self.add_other(names.table)
+        {
+            self.remarks.push(format!(
+                "merchants have no names, since '{}' is left out: {reason}",
+                self.schema.name(names.table)
+            ));
+        }
+        if self.family.has(names.table) {
+            self.family.need(names.table, names.column);
+        }
+    }
+
+    /// What else could be taken, and how.
+    fn offer(&self) -> Vec<String> {
+        let related = self.around().into_iter().filter(|it| !self.family.has(*it) && !self.is_about_people(*it));
+        let related: Vec<&str> = related.map(|it| self.schema.name(it)).collect();
+        let names = self.names().map(|it| it.table).filter(|it| self.family.has(*it));
+        let taken = [self.sales].into_iter().chain(names).map(|it| self.schema.name(it));
+        let flags: Vec<String> =
+            taken.chain(related.first().copied()).map(|it| format!("--table {}", shell_word(it))).collect();
+        let how = format!(
+            "only what the dashboard needs is taken. --keep TABLE.COLUMN adds a column, and --table takes whole tables: {}",
+            flags.join(" ")
+        );
+        let left_out = (!related.is_empty()).then(|| format!("related tables are left out: {}", listed(&related)));
+        [how].into_iter().chain(left_out).collect()
     }
 
     /// By foreign keys: the children of the sales and of their order, then what all but the order refer to.
@@ -205,10 +278,11 @@ impl ShopPlanner<'_> {
         if self.family.has(table) || is_named && self.add_other_sales(table) {
             return Ok(());
         }
-        if !is_named && meaning::people_table(schema.name(table)).is_some() {
+        if !is_named && self.is_about_people(table) {
             return Err("it holds personal data".into());
         }
-        let is_lookup = self.family.tables().any(|other| schema.refers(other, table));
+        let is_lookup = self.family.tables().any(|other| schema.refers(other, table))
+            || !is_named && self.names().is_some_and(|it| it.table == table);
         let own = self.own_merchant(table, !is_lookup);
         let parent = self.parent(table, own.is_some());
         let followed = parent.and_then(|link| link.reference);
@@ -226,7 +300,11 @@ impl ShopPlanner<'_> {
             parent.into_iter().chain(parent.iter().flat_map(|it| self.family.chain(it.parent))).collect();
         let merchant = own.or_else(|| self.inherited_merchant(table, &chain).filter(|_| is_named));
         self.family.add(table, &chain);
-        self.assign(table, &chain, merchant, is_named || !is_lookup)
+        if is_named || !is_lookup {
+            return self.assign(table, &chain, merchant);
+        }
+        self.look_up(table, merchant, None);
+        Ok(())
     }
 
     /// A table that has nothing to do with the others gets the flags and guesses of sales, if they fit.
@@ -245,14 +323,18 @@ impl ShopPlanner<'_> {
         fits
     }
 
+    /// For a table that only gives columns to others.
+    fn look_up(&mut self, table: usize, merchant: Option<ReachedColumn>, time: Option<ReachedColumn>) {
+        let as_in_sales = |column| decided(column, format!("as in {}", self.schema.name(self.sales)));
+        let roles =
+            ColumnRoles { merchant: merchant.map(as_in_sales), time: time.map(as_in_sales), ..Default::default() };
+        let none = || Some(String::new());
+        let choices = ColumnChoices { merchant: none(), time: none(), is_only_looked_up: true, ..Default::default() };
+        self.family.assign(table, roles, choices);
+    }
+
     /// For a table beside the sales. The flags hold where they fit; otherwise they were meant for the sales.
-    fn assign(
-        &mut self,
-        table: usize,
-        chain: &[TableLink],
-        merchant: Option<ReachedColumn>,
-        has_events: bool,
-    ) -> Result<(), String> {
+    fn assign(&mut self, table: usize, chain: &[TableLink], merchant: Option<ReachedColumn>) -> Result<(), String> {
         let (schema, flags) = (self.schema, self.choices);
         // Without a merchant it has no metric to inherit for.
         let search =
@@ -266,7 +348,7 @@ impl ShopPlanner<'_> {
             |name: &String| schema.tables[table].columns.iter().any(|it| it.is_number() && means(Some(name), &it.name));
         let mut choices = ColumnChoices {
             merchant: Some(merchant.as_ref().map(|it| schema.label(it)).unwrap_or_default()),
-            time: if has_events { fitting(&flags.time, schema.has_lines(table)) } else { Some(String::new()) },
+            time: fitting(&flags.time, schema.has_lines(table)),
             amount: flags.amount.clone().filter(is_number),
             currency: fitting(&flags.currency, true),
             filter: flags.filter.clone().filter(String::is_empty),

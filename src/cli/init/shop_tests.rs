@@ -118,7 +118,82 @@ fn items_with_the_seller_inherit_time_status_and_currency_however_they_are_asked
             ],
         );
     }
-    check(MARKETPLACE, &[], &["shop.sellers", "shop.products", "--table takes others: 'customers', 'rates'"]);
+    check(
+        MARKETPLACE,
+        &[],
+        &[
+            "tables = [\"shop.order_items\", \"shop.orders\"]",
+            "--table takes others: 'sellers', 'customers', 'products', 'rates'",
+        ],
+    );
+}
+
+const GATEWAY: &str = "sellers *id name:s hmac_key:s gateway:s; sessions *id:s seller_id>sellers payload:s created_at:t;
+    products *product_key:s category:s; customers *id note:s;
+    orders *id seller_id>sellers customer_id>customers status:s total:m rate:decimal(40,20) deleted_at?:t created_at:t updated_at:t;
+    order_items *id order_id>orders product_key:s>products quantity row_total:m;
+    refunds *id order_id>orders seller_id amount:m note:s refunded_at:t";
+
+/// The configuration's tables, each with its columns.
+fn taken(text: &str) -> String {
+    let config: toml::Table = text[text.find("# Written by").expect(text)..].parse().unwrap();
+    let table = |table: &toml::Value| {
+        let mut columns: Vec<&str> = table["columns"].as_table().unwrap().keys().map(String::as_str).collect();
+        columns.sort_unstable();
+        format!("{}: {}", table["name"].as_str().unwrap(), columns.join(" "))
+    };
+    config["table"].as_array().unwrap().iter().map(table).collect::<Vec<_>>().join("; ")
+}
+
+#[test]
+fn only_the_tables_and_columns_that_the_dashboard_needs_are_taken() {
+    let needed = "orders: created_at deleted_at id seller_id status total; sellers: id name";
+    assert_eq!(taken(&proposed(GATEWAY, &[])), needed);
+    assert_eq!(taken(&proposed(GATEWAY, &["--where=rate > 1"])), needed.replace("deleted_at id", "id rate"));
+    let of_items = GATEWAY.replace("status:s total:m", "status:s");
+    assert_eq!(
+        taken(&proposed(&of_items.replace("amount:m", ""), &["--amount=quantity * row_total", "--where="])),
+        "order_items: created_at id order_id quantity row_total seller_id status; orders: created_at id seller_id status; \
+         sellers: id name"
+    );
+    check(&of_items, &["--where="], &["table order_items,", "[measure.order_lines]", "!orders_day"]);
+    check(&of_items, &["--table=order_items"], &["orders_day", "\nupdated_at ="]);
+}
+
+#[test]
+fn what_is_left_out_is_offered_and_each_offer_works() {
+    let offers = [
+        "'customer_id', 'rate', 'updated_at'  (not needed)",
+        "related tables are left out: 'order_items', 'refunds', 'products'",
+        "--table orders --table sellers --table order_items",
+        "!# hmac_key =",
+    ];
+    check(GATEWAY, &[], &offers);
+    let kept = taken(&proposed(GATEWAY, &["--keep=rate,products.category,note"]));
+    for table in [
+        "id rate seller_id",
+        "products: category product_key",
+        "refunds: amount id note order_id refunded_at seller_id",
+    ] {
+        assert!(kept.contains(table) && !kept.contains("customers"), "{kept}");
+    }
+    check(GATEWAY, &["--keep=customers.note"], &["error: --keep: 'customers': it holds personal data; --table"]);
+
+    let said = proposed(GATEWAY, &[]).replace("# gateway =", "gateway =");
+    let text = said[said.find("# Written by").unwrap()..].to_owned();
+    assert!(taken(&text).ends_with("sellers: gateway id name"));
+    Loaded::new(Layers::new(Some(ConfigFile { file: "a.toml".into(), text }), [])).unwrap_or_else(|it| panic!("{it}"));
+}
+
+#[test]
+fn named_tables_are_whole_but_for_their_secrets() {
+    let flags = ["--table=orders", "--table=sellers", "--table=order_items"];
+    assert_eq!(
+        taken(&proposed(GATEWAY, &flags)),
+        "orders: created_at customer_id deleted_at id rate seller_id status total updated_at; sellers: gateway id name; \
+         order_items: created_at deleted_at id order_id product_key quantity row_total seller_id status"
+    );
+    check(GATEWAY, &[&flags[..], &["--keep=hmac_key"]].concat(), &["\nhmac_key =", "names = \"sellers.name\""]);
 }
 
 #[test]
@@ -168,7 +243,7 @@ fn an_amount_whose_currency_is_out_of_reach_is_not_added_up() {
     );
     check(
         "orders *id shop_id total:m currency:s status:s created_at:t; refunds *id order_id>orders shop_id amount:m refunded_at:t",
-        &[],
+        &["--keep=refunds.amount"],
         &["group_by = [\"currency\"]", "time = \"refunded_at\""],
     );
 }
@@ -187,11 +262,11 @@ fn the_store_of_what_was_sold_goes_before_the_stores_of_people() {
             "such as 'staff.store_id', 'customer.store_id')",
             "time      payment_date",
             "without inventory.store_id are left out",
-            "'staff' is left out: it holds personal data",
+            "!shop.staff",
             "!inventory_day",
         ],
     );
-    check(rentals, &["--merchant=staff.store_id"], &["store_id  (from staff;", "!salary =", "!password ="]);
+    check(rentals, &["--merchant=staff.store_id"], &["store_id  (from staff;", "!\nsalary =", "!password ="]);
 }
 
 #[test]
@@ -229,7 +304,7 @@ fn a_schema_like_magentos_has_a_currency_for_each_amount() {
             "sum(grand_total)",
             "currency  order_currency_code  (",
             "state ilike",
-            "email_sent =",
+            "# email_sent =",
             "--table sales_order_item would give sum(row_total)",
             "!protect_code =",
             "!dob =",
@@ -347,10 +422,14 @@ fn the_dashboard_has_revenue_items_statuses_and_sellers_by_their_names() {
 #[test]
 fn the_dashboard_says_what_it_does_not_know_of_amounts() {
     let orders = |amount: &str| format!("orders *id shop_id {amount} currency:s created_at:t");
-    check(&orders("total:double tax:m"), &[], &["amounts = [\"tax\", \"total\"]", "The amounts are doubles"]);
+    check(
+        &orders("total:double tax:m"),
+        &["--keep=tax"],
+        &["amounts = [\"tax\", \"total\"]", "The amounts are doubles"],
+    );
     check(&orders("total"), &[], &["amounts = [\"total\"]", "value = \"orders.total\"", "If they are cents"]);
     check(&orders("total_cents"), &[], &["value = \"orders.total_cents / 100\""]);
-    check(&orders("total:m"), &["--currency="], &["amounts = []", "[measure.revenue]"]);
+    check(&orders("total:m"), &["--currency=", "--keep=currency"], &["amounts = []", "[measure.revenue]"]);
     let uncounted = ["No revenue is shown: no sum, which might mix", "{ series = \"items\" }", "![measure.revenue]"];
     check(MARKETPLACE, &["--merchant=sellers.city"], &uncounted);
     let own = "shops *id currency:s; orders *id shop_id total:m created_at:t";

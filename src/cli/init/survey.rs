@@ -6,6 +6,7 @@ use holdfast_model::schema::ColumnType;
 
 use super::meaning;
 use super::proposal::means;
+use super::spare::SpareReason;
 use crate::ingest_file::listed;
 
 pub const SECRET: &str = "it may hold secrets";
@@ -31,8 +32,12 @@ pub struct SurveyedColumn {
     pub may_be_null: bool,
     /// Why it is left out, unless a flag names it.
     pub is_unwanted: Option<&'static str>,
-    /// It is read even if it is unwanted.
+    /// Why it is left out, unless something uses it. Unlike an unwanted one, it can be guessed.
+    pub is_spare: Option<SpareReason>,
+    /// It is read even if it is unwanted or spare.
     pub is_needed: bool,
+    /// The source's type allows more digits than `kind`.
+    pub is_narrowed: bool,
     /// The column of the parent's `[[table]]` that has its values.
     pub inherited_from: Option<String>,
     /// Of a status: those that were seen, or all that its type allows.
@@ -52,7 +57,9 @@ impl SurveyedColumn {
             may_be_time: false,
             may_be_null: false,
             is_unwanted: None,
+            is_spare: None,
             is_needed: false,
+            is_narrowed: false,
             inherited_from: None,
             values: Vec::new(),
             has_all_values: false,
@@ -89,13 +96,10 @@ pub fn keep_columns(tables: &mut [&mut TableSurvey], kept: &[String]) -> Result<
     for flag in kept {
         let mut is_found = false;
         for table in tables.iter_mut() {
-            let own = flag
-                .rsplit_once('.')
-                .filter(|(name, _)| means(Some(name), &table.name))
-                .map_or(flag.as_str(), |it| it.1);
+            let own = table.own_part(flag).unwrap_or(flag);
             for column in table.columns.iter_mut().filter(|column| means(Some(own), &column.name)) {
                 column.kind.as_ref().map_err(|reason| format!("--keep: '{flag}' cannot be read: {reason}"))?;
-                (column.is_unwanted, is_found) = (None, true);
+                (column.is_unwanted, column.is_needed, is_found) = (None, true, true);
             }
         }
         if !is_found {
@@ -109,6 +113,15 @@ pub fn keep_columns(tables: &mut [&mut TableSurvey], kept: &[String]) -> Result<
 impl TableSurvey {
     pub fn key(&self) -> &[String] {
         self.declared_key.as_deref().unwrap_or_default()
+    }
+
+    /// The column of `table.column`, if this is the table.
+    pub fn own_part<'a>(&self, flag: &'a str) -> Option<&'a str> {
+        flag.rsplit_once('.').filter(|(table, _)| means(Some(table), &self.name)).map(|(_, column)| column)
+    }
+
+    pub fn has_column(&self, flag: &str) -> bool {
+        self.columns.iter().any(|column| means(Some(flag), &column.name))
     }
 
     /// Do two rows of a file have the same values in all these columns?

@@ -9,6 +9,8 @@ use super::dashboard;
 use super::database::CaptureAccess;
 use super::names::sql_name;
 use super::proposal::{Decided, ProposedColumn, TableProposal};
+use super::spare::SpareReason;
+use crate::ingest_file::listed;
 
 /// Where comments behind values begin.
 const COMMENT_COLUMN: usize = 36;
@@ -115,7 +117,7 @@ fn table(proposal: &TableProposal) -> String {
         ));
     }
     text.push_str("\n[table.columns]\n");
-    for ProposedColumn { name, from, is_inherited, kind } in &proposal.columns {
+    for ProposedColumn { name, from, is_inherited, kind, .. } in &proposal.columns {
         text.push_str(&match name == from {
             true if *is_inherited => format!("{name} = {{ type = \"{kind}\", inherited = true }}\n"),
             false if *is_inherited => {
@@ -124,6 +126,14 @@ fn table(proposal: &TableProposal) -> String {
             true => format!("{name} = \"{kind}\"\n"),
             false => format!("{name} = {{ type = \"{kind}\", from = {} }}\n", list(&[from])),
         });
+    }
+    text.extend(
+        (!proposal.unused.is_empty()).then(|| comment("The dashboard does not need these. To take one, remove its #:")),
+    );
+    for ProposedColumn { name, from, kind, .. } in &proposal.unused {
+        let from = if name == from { String::new() } else { format!(", from = {}", list(&[from])) };
+        // With the mark, the line also works once the table has rows.
+        text.push_str(&comment(&format!("{name} = {{ type = \"{kind}\"{from}, added = true }}")));
     }
     text.extend(proposal.left_out.iter().map(|(name, reason)| comment(&format!("Left out: '{name}': {reason}."))));
     text
@@ -168,6 +178,8 @@ pub fn summary(proposal: &TableProposal) -> String {
         let Decided { value, reason } = &proposal.currencies;
         text.push_str(&line("currency", &if value.is_empty() { "one".into() } else { value.join(", ") }, reason));
     }
+    let unused: Vec<&String> = proposal.unused.iter().map(|column| &column.from).collect();
+    text.extend((!unused.is_empty()).then(|| line("left out", &listed(&unused), SpareReason::Unused.text())));
     text.extend(proposal.left_out.iter().map(|(name, reason)| line("left out", &format!("'{name}'"), reason)));
     text
 }

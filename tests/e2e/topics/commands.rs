@@ -36,6 +36,16 @@ fn init_makes_a_configuration_that_counts_and_asks_for_what_no_message_says() {
 }
 
 #[test]
+fn init_leaves_out_what_looks_like_a_secret_unless_a_flag_uses_it() {
+    let Some(topic) = Topic::new("init.secrets", 1, &[]) else { return };
+    topic.send(&[with(with(row(1, 1, 5), "signing_key", "made-up"), "gateway", "0a1b2c3d4e5f6a7b8c9d0e1f")]);
+    let (sandbox, init) = (Sandbox::new(""), format!("init --force {}/init.secrets", topic.url()));
+    says(&sandbox, &init, true, "'signing_key'  (it may hold secrets)");
+    says(&sandbox, &init, true, "'gateway'  (its values look like secrets)");
+    says(&sandbox, &format!("{init} --keep gateway --where signing_key<>''"), true, "6 columns");
+}
+
+#[test]
 fn doctor_reads_the_newest_messages_and_tells_what_no_message_shows() {
     let Some(topic) = Topic::new("doctor", 1, &[("cleanup.policy", "compact")]) else { return };
     topic.send(&[created(row(1, 1, 1))]);

@@ -1,8 +1,9 @@
 //! Reads other people's topics.
 //!
 //! Invariant: it joins no group, commits no offset and creates nothing. It gives only committed messages, and never jumps by itself.
+//! A topic that is gone is reported as gone, whichever call meets that first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,7 @@ use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::metadata::MetadataPartition;
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
 use super::decode::TopicMessage;
@@ -38,6 +40,8 @@ pub struct FetchedMessages {
     pub is_out_of_range: bool,
     /// A new leader lacks messages that were read.
     pub is_truncated: bool,
+    /// Why a topic cannot be read any more, though Kafka answers.
+    pub absent: Option<String>,
 }
 
 /// `None` only while it is dropped.
@@ -132,25 +136,43 @@ impl Clients {
         self.settings.answer.duration()
     }
 
-    fn extent(&self, topic: &str) -> KafkaResult<Result<TopicExtent, String>> {
+    /// The inner error says why this topic cannot be read.
+    fn partitions(&self, topic: &str) -> KafkaResult<Result<Vec<i32>, String>> {
         // Its queue has only logs and errors, which would pile up.
         while self.metadata.poll(Duration::from_millis(1)).is_some() {}
-        let unanswered = || KafkaError::MetadataFetch(Code::LeaderNotAvailable);
         let found = self.metadata.fetch_metadata(Some(topic), self.timeout())?;
         let found = found.topics().first().ok_or_else(unanswered)?;
         match found.error().map(Code::from) {
-            Some(Code::UnknownTopicOrPartition) => return Ok(Err(format!("there is no topic {topic}"))),
-            Some(Code::TopicAuthorizationFailed) => {
-                return Ok(Err(format!("this user may not read the topic {topic}")));
-            }
-            Some(code) => return Err(KafkaError::MetadataFetch(code)),
-            None => {}
+            Some(Code::UnknownTopicOrPartition) => Ok(Err(format!("there is no topic {topic}"))),
+            Some(Code::TopicAuthorizationFailed) => Ok(Err(format!("this user may not read the topic {topic}"))),
+            Some(code) => Err(KafkaError::MetadataFetch(code)),
+            None => Ok(Ok(found.partitions().iter().map(MetadataPartition::id).collect())),
         }
+    }
+
+    /// A topic can go between any two calls, and each fails in its own way then. So Kafka is asked whether it has.
+    fn absence(&self, topic: &str) -> Option<String> {
+        self.partitions(topic).ok()?.err()
+    }
+
+    fn extent(&self, topic: &str) -> KafkaResult<Result<TopicExtent, String>> {
+        match self.partitions(topic)? {
+            Ok(partitions) => self.extent_of(topic, &partitions),
+            Err(reason) => Ok(Err(reason)),
+        }
+    }
+
+    /// `partitions`: those that it had a moment ago.
+    fn extent_of(&self, topic: &str, partitions: &[i32]) -> KafkaResult<Result<TopicExtent, String>> {
+        self.measure(topic, partitions).map(Ok).or_else(|error| self.absence(topic).map(Err).ok_or(error))
+    }
+
+    fn measure(&self, topic: &str, partitions: &[i32]) -> KafkaResult<TopicExtent> {
         let ask = |what: Offset| -> KafkaResult<BTreeMap<i32, u64>> {
             let mut list = TopicPartitionList::new();
-            found.partitions().iter().try_for_each(|it| list.add_partition_offset(topic, it.id(), what))?;
+            partitions.iter().try_for_each(|it| list.add_partition_offset(topic, *it, what))?;
             let offsets = offsets_in(&self.metadata.offsets_for_times(list, self.timeout())?);
-            let is_whole = offsets.len() == found.partitions().len();
+            let is_whole = offsets.len() == partitions.len();
             is_whole.then(|| offsets.into_iter().map(|(_, at, offset)| (at, offset)).collect()).ok_or_else(unanswered)
         };
         let id = topic_id(&self.metadata, topic, self.timeout());
@@ -158,7 +180,7 @@ impl Clients {
         // The offsets must be those of this very topic.
         let id = id.filter(|_| id == topic_id(&self.metadata, topic, self.timeout())).ok_or_else(unanswered)?;
         let offsets = lows.into_iter().zip(ends.into_values()).map(|((at, low), end)| (at, (low, end))).collect();
-        Ok(Ok(TopicExtent { id, offsets, cleanup: self.cleanup(topic, id)? }))
+        Ok(TopicExtent { id, offsets, cleanup: self.cleanup(topic, id)? })
     }
 
     /// A user who may not see the topic's configuration must assume the worst.
@@ -198,7 +220,7 @@ impl Clients {
                         Some(Code::BrokerTransportFailure | Code::AllBrokersDown | Code::Resolve) => {}
                         Some(Code::GroupAuthorizationFailed) => {}
                         // It would skip a batch that it cannot decompress.
-                        _ => return Err(error),
+                        _ => fetched.absent = Some(self.absent_lane()?.ok_or(error)?),
                     }
                     break;
                 }
@@ -219,6 +241,17 @@ impl Clients {
         fetched.reached = offsets_in(&self.consumer.position()?);
         Ok(fetched)
     }
+
+    /// Why the topic of some assigned lane cannot be read.
+    fn absent_lane(&self) -> KafkaResult<Option<String>> {
+        let lanes = self.consumer.assignment()?;
+        let topics: BTreeSet<String> = lanes.elements().iter().map(|lane| lane.topic().to_owned()).collect();
+        Ok(topics.iter().find_map(|topic| self.absence(topic)))
+    }
+}
+
+fn unanswered() -> KafkaError {
+    KafkaError::MetadataFetch(Code::LeaderNotAvailable)
 }
 
 fn offsets_in(list: &TopicPartitionList) -> LaneOffsets {
@@ -226,4 +259,58 @@ fn offsets_in(list: &TopicPartitionList) -> LaneOffsets {
     known
         .filter_map(|it| Some((it.topic().to_owned(), it.partition(), it.offset().to_raw()?.try_into().ok()?)))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use rdkafka::mocking::MockCluster;
+    use rdkafka::producer::{BaseProducer, BaseRecord, DefaultProducerContext};
+    use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
+
+    use super::*;
+
+    const UNKNOWN: RDKafkaRespErr = RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
+    const CORRUPT: RDKafkaRespErr = RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_MSG;
+    const GONE: &str = "there is no topic orders";
+
+    fn broker_with_orders() -> (MockCluster<'static, DefaultProducerContext>, Arc<Clients>) {
+        let broker = MockCluster::new(1).unwrap();
+        broker.create_topic("orders", 1, 1).unwrap();
+        let (url, kafka) = (format!("kafka://{}", broker.bootstrap_servers()), toml::from_str("format = 'json'"));
+        let clients = TopicClient::new(&url, &kafka.unwrap(), &Settings::defaults()).unwrap().0.take();
+        (broker, clients.unwrap())
+    }
+
+    #[test]
+    fn a_topic_that_is_deleted_before_its_offsets_are_asked_for_is_gone() {
+        let (broker, clients) = broker_with_orders();
+        let partitions = clients.partitions("orders").unwrap().unwrap();
+        broker.request_errors(RDKafkaApiKey::ListOffsets, &[CORRUPT]);
+        assert!(clients.extent_of("orders", &partitions).is_err(), "a topic that is there is not called gone");
+
+        broker.topic_error("orders", UNKNOWN).unwrap();
+        broker.request_errors(RDKafkaApiKey::ListOffsets, &[UNKNOWN; 20]);
+        assert_eq!(clients.extent_of("orders", &partitions).unwrap().unwrap_err(), GONE);
+    }
+
+    #[test]
+    fn a_fetch_that_fails_says_that_the_topic_is_gone_only_if_it_is() {
+        for is_deleted in [false, true] {
+            let (broker, clients) = broker_with_orders();
+            let mut lanes = TopicPartitionList::new();
+            lanes.add_partition_offset("orders", 0, Offset::Offset(0)).unwrap();
+            clients.consumer.assign(&lanes).unwrap();
+            let producer: BaseProducer = clients.config.create().unwrap();
+            producer.send(BaseRecord::<(), str>::to("orders").payload("{}")).unwrap();
+            assert!((0..600).any(|_| !clients.fetch().unwrap().messages.is_empty()), "it reads");
+
+            if is_deleted {
+                broker.topic_error("orders", UNKNOWN).unwrap();
+            }
+            broker.request_errors(RDKafkaApiKey::Fetch, &[CORRUPT]);
+            let mut fetches = (0..600).map(|_| clients.fetch().map(|fetched| fetched.absent));
+            let first = fetches.find(|it| *it != Ok(None)).expect("the consumer notices it");
+            assert_eq!(first.ok().flatten().as_deref(), is_deleted.then_some(GONE));
+        }
+    }
 }

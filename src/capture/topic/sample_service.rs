@@ -51,6 +51,9 @@ pub async fn sample(
     let (mut messages, mut bytes, begun) = (Vec::new(), 0, instant());
     while !unread.is_empty() && bytes < MOST_BYTES && begun.elapsed() < settings.answer.duration() {
         let mut fetched = client.fetch().await?;
+        if let Some(reason) = fetched.absent {
+            return Ok(Err(reason));
+        }
         fetched.messages.retain(|it| unread.get(&it.partition).is_some_and(|(_, end)| it.offset < *end));
         unread.retain(|partition, (_, end)| {
             !fetched.reached.iter().any(|(_, at, next)| at == partition && *next >= *end)

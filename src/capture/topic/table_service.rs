@@ -4,6 +4,7 @@
 //! beginning is in the checkpoint, and stated as a gap, before its first row.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -101,8 +102,8 @@ impl<'a> TableFollower<'a> {
             if let Some(reason) = parked {
                 // Its gap is stated, so it need not hold back the time of other tables.
                 self.ends = None;
-                self.state(Some(TopicGap::Parked), now_ms).await;
                 known.change(self.table, |table| (table.gap, table.trouble) = (Some(reason), None));
+                self.state(Some(TopicGap::Parked), now_ms).await;
                 tokio::time::sleep(settings.heartbeat.duration()).await;
                 continue;
             }
@@ -112,8 +113,8 @@ impl<'a> TableFollower<'a> {
                 if !is_stated && (self.has_reached() || instant() >= until) {
                     self.heartbeat().await;
                     is_stated = true;
-                } else {
-                    self.read(&extents).await?;
+                } else if self.read(&extents).await?.is_break() {
+                    return Ok(());
                 }
             }
             // The next round may move lanes.
@@ -218,7 +219,8 @@ impl<'a> TableFollower<'a> {
             .is_some_and(|(_, ends)| ends.iter().all(|(name, at, end)| topics[name].lanes[at].next >= *end))
     }
 
-    async fn read(&mut self, extents: &Extents) -> Result<(), String> {
+    /// Breaks if a topic is gone. The next attempt states that, and has a new consumer if the topic returns.
+    async fn read(&mut self, extents: &Extents) -> Result<ControlFlow<()>, String> {
         let fetched = self.client.fetch().await?;
         self.note_lateness(extents);
         let mut messages = fetched.messages.into_iter();
@@ -246,7 +248,11 @@ impl<'a> TableFollower<'a> {
             self.flush().await;
             return Err("a topic no longer has the offset that was to be read".into());
         }
-        Ok(())
+        if fetched.absent.is_some() {
+            self.flush().await;
+            return Ok(ControlFlow::Break(()));
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     /// A fetch has only a few rows for each lane and partition. So those of a backlog wait for others, until the next heartbeat.

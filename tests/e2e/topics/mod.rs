@@ -127,8 +127,12 @@ impl Shop {
     fn lacks(&self, in_answer: &str, in_state: &str) -> String {
         let answer = self.first_answer(SALES, |it| it.exact || it.quality.to_string().contains(in_answer));
         assert!(!answer.exact, "{:?}", answer.rows);
-        let state = self.state();
-        assert!(state.contains(in_state), "{state}");
+        // The state is reported by itself, and may come after the answer.
+        let since_ms = now_ms();
+        while let Some(state) = Some(self.state()).filter(|state| !state.contains(in_state)) {
+            assert!(now_ms() - since_ms < WITHIN.as_millis() as i64, "never '{in_state}': {state}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
         text(&answer)
     }
 

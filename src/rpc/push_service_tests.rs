@@ -148,7 +148,7 @@ async fn chunks_and_idleness_reach_the_owner_wherever_it_lives() {
 
 #[actix_rt::test]
 async fn i6_a_slow_owner_elsewhere_loses_pushes_and_takes_no_memory() {
-    let pair = pair(Duration::from_millis(300), 64 << 10).await;
+    let pair = pair(Duration::from_secs(3_600), 64 << 10).await;
     let mut refused = 0;
     for number in 1..200 {
         // As fast as they can be made: the link's queue, the window and the budget all end.
@@ -156,10 +156,11 @@ async fn i6_a_slow_owner_elsewhere_loses_pushes_and_takes_no_memory() {
     }
     assert!(refused > 100, "the gate hears that the way is full: {refused}");
     eventually("the first is there", || !lock(&pair.heard_there).0.is_empty()).await;
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    eventually("the way is free again, since nobody waits for the slow one", || {
+        pair.owners.push(THERE, chunk(500, 20_000))
+    })
+    .await;
     assert!(lock(&pair.heard_there).0.len() < 5, "what did not fit was dropped");
-    // The way is free again: nobody waited for the slow one.
-    assert!(pair.owners.push(THERE, chunk(500, 20_000)));
 }
 
 #[actix_rt::test]

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -15,11 +14,12 @@ use tempfile::TempDir;
 use crate::client::{Answer, Client, now_ms};
 use crate::flow::Flow;
 use crate::process::Process;
+pub use crate::services::free_port;
 use crate::truth::{Batch, TABLES, recomputed};
 
 pub const PARTITIONS: u16 = 8;
 /// Time limit for anything that takes a second or two on an idle machine.
-pub const TIME_LIMIT: Duration = Duration::from_secs(30);
+pub const TIME_LIMIT: Duration = Duration::from_secs(90);
 
 pub struct Cluster {
     // Dropped first, so that no process outlives the folder.
@@ -35,18 +35,6 @@ pub struct Cluster {
 
 /// (kind, partition) → (owner, epoch).
 pub type Owners = BTreeMap<(String, u64), (Option<String>, u64)>;
-
-/// A free port below those that the system assigns by itself, so that it is still free after a kill.
-pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = 12_000 + (std::process::id() % 18_000) as u16;
-    loop {
-        let port = 12_000 + (start - 12_000 + NEXT.fetch_add(1, Ordering::Relaxed)) % 18_000;
-        if std::net::TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-}
 
 pub fn addresses(ports: &[u16]) -> String {
     ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")

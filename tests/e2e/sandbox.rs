@@ -14,7 +14,8 @@ use tempfile::TempDir;
 use crate::client::Client;
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
-const READY_WITHIN: Duration = Duration::from_secs(30);
+/// Only ends a test that hangs. An unoptimised start with 64 partitions can take half a minute on a busy machine.
+const READY_WITHIN: Duration = Duration::from_secs(120);
 
 /// Configuration and data, which outlive the processes that use them.
 pub struct Sandbox {

@@ -235,8 +235,10 @@ fn clients_and_nodes_have_limits_and_a_stream_ends_with_its_token() {
     };
     let [first, mut second, third] = ["first", "second", "third"].map(|name| claims(name, "query", json!([7])));
     assert_eq!(open(&first, "select nothing from sales_day").status, 400);
-    let streams = [(); 3].map(|()| open(&first, OF_SEVEN));
+    let mut streams = [(); 3].map(|()| open(&first, OF_SEVEN));
     assert_eq!(streams.each_ref().map(|stream| stream.status), [200, 200, 429]);
+    // The first answer may take longer than the next token lives.
+    assert_eq!(streams[0].rows(), json!([[1]]));
 
     let expires_ms = now_ms() + 3_000;
     second["exp"] = json!(expires_ms as f64 / 1_000.0);

@@ -7,6 +7,8 @@
 mod browser;
 mod dashboard;
 mod explore;
+#[path = "../services/ports.rs"]
+mod ports;
 mod server;
 mod shop;
 mod stories;

@@ -1,7 +1,6 @@
 //! A real `holdfast up` with a few orders, for the pages that show numbers.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::time::SystemTime;
 
@@ -144,7 +143,7 @@ impl Shop {
 
 /// A free port for the example's site, and the configuration that the example has for it.
 pub fn example_site() -> (u16, String) {
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr()).expect("a free port").port();
+    let port = crate::ports::free_port();
     let config = include_str!("../../examples/merchant-dashboard/holdfast.toml");
     let config = config.lines().filter(|line| !line.starts_with("[http.jwt]") && !line.starts_with("secret"));
     (port, config.collect::<Vec<_>>().join("\n").replace("8000", &port.to_string()) + "\n")

@@ -10,6 +10,7 @@ pub mod address;
 pub mod database;
 pub mod kafka;
 pub mod mariadb;
+mod ports;
 pub mod receivers;
 pub mod redis;
 pub mod scripted;
@@ -17,11 +18,11 @@ pub mod webhook;
 
 use std::fs;
 use std::io::Write;
-use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
+
+pub use ports::free_port;
 
 /// If set, a missing service is a failure, as in continuous integration.
 const REQUIRED: &str = "HOLDFAST_SERVICES_REQUIRED";
@@ -49,30 +50,6 @@ pub fn cache() -> PathBuf {
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let home = || PathBuf::from(std::env::var_os("HOME").unwrap_or_default()).join(".cache");
     cache.unwrap_or_else(home).join("holdfast")
-}
-
-/// Nodes of a Redis Cluster connect to each other on a port that is higher by this.
-const BUS: u16 = 10_000;
-
-/// A different port each time, with a second one for the cluster bus. Below the ports that systems use for outgoing
-/// connections: a client that reconnects to a killed server could otherwise get that port itself, and connect to
-/// itself.
-pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let begin = std::process::id() % 1_000 * 10;
-    for _ in 0..10_000 {
-        let port = 11_000 + ((begin + u32::from(NEXT.fetch_add(1, Ordering::Relaxed))) % 10_000) as u16;
-        // The UDP port reserves the number against other test programs, also while its server is down.
-        if let Ok(reservation) = UdpSocket::bind(("127.0.0.1", port))
-            && is_free(port)
-            && is_free(port + BUS)
-        {
-            std::mem::forget(reservation);
-            return port;
-        }
-    }
-    panic!("no free ports");
 }
 
 /// `kill -NAME`. After `STOP`, waits until all threads have stopped.

@@ -290,8 +290,9 @@ mod tests {
     async fn a_chat_gets_all_that_waits_in_one_message_and_again_after_its_rate_limit() {
         let (webhook, listener) = start_as(WebhookFormat::Slack).await;
         [None, Some(9), None].into_iter().for_each(|closed_ms| webhook.notify(&incident(closed_ms)));
-        let first = answer(listener.accept().await.expect("it calls").0, "429 Wait\r\nretry-after: 3").await;
+        let (socket, _) = listener.accept().await.expect("it calls");
         let refused = holdfast_runtime::clock::instant();
+        let first = answer(socket, "429 Wait\r\nretry-after: 3").await;
         for part in ["incident opened", "subject n1: it was silent", "incident closed", "were waiting: 1"] {
             assert!(first.contains(part), "{first}");
         }

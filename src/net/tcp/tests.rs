@@ -119,9 +119,14 @@ async fn a_call_that_nobody_waits_for_gives_its_place_back() {
             assert_eq!(outcome, Err(NetError::Timeout { peer: "b".into(), after_ms: 30 }));
         }
         // The calls stop counting towards the limit once the peer has processed the cancellations.
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        let echoes = || futures::future::join_all((0..32).map(|_| pair.link.call(ECHO, "x".into(), SOON)));
+        let all_are_free = async {
+            while !echoes().await.iter().all(Result::is_ok) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(SOON, all_are_free).await.expect("all places are given back");
     }
-    assert_eq!(pair.link.call(ECHO, "x".into(), SOON).await, Ok("x".into()));
 }
 
 #[tokio::test]
@@ -144,6 +149,7 @@ async fn a_node_with_another_secret_is_refused_and_nothing_of_it_is_read() {
     until_down(&pair.link, "secret").await;
     let error = pair.link.call(ECHO, Bytes::new(), SOON).await.expect_err("no connection");
     assert!(matches!(error, NetError::Lost { .. }) && error.is_retryable(), "{error}");
+    eventually("it is remembered", || lock(&pair.listener.node.rejected).remembered() > 0).await;
     // It retries, but is remembered as one rejected peer.
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(lock(&pair.listener.node.rejected).remembered(), 1);
@@ -193,7 +199,7 @@ async fn strangers_that_say_nothing_are_limited_and_let_go() {
     for _ in 0..4 {
         silent.push(stranger(&pair).await);
     }
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    eventually("they have all places", || pair.listener.node.handshake_slots.available_permits() == 0).await;
     assert_eq!(last_words(&mut stranger(&pair).await).await, "", "no place at the door");
     for mut socket in silent {
         assert!(last_words(&mut socket).await.contains("in time"));
@@ -219,16 +225,16 @@ async fn a_silent_peer_is_noticed_within_the_configured_time() {
     // A node that authenticates and then sends nothing more.
     let pair = pair_with(node("a"), node("b")).await;
     until_up(&pair.link).await;
+    let begun = std::time::Instant::now();
     let entry = ConnectionSetup::new(identity("c"), &Settings::for_tests());
     let entered = entry.dial(Box::new(stranger(&pair).await), Vec::new()).await;
     let (_, halves) = entered.unwrap_or_else(|error| panic!("it knows the secret: {error}"));
     eventually("it is connected", || lock(&pair.services.links).len() == 2).await;
-    let begun = std::time::Instant::now();
     let link = pair.services.link().expect("connected");
     let waiting = link.call(ECHO, Bytes::new(), SOON);
     assert!(matches!(waiting.await, Err(NetError::Lost { ref peer, .. }) if peer == "c"));
     until_down(&link, "sent nothing for 1000 ms").await;
-    assert!(begun.elapsed() >= Duration::from_millis(800), "{:?}", begun.elapsed());
+    assert!(begun.elapsed() >= Duration::from_millis(1_000), "{:?}", begun.elapsed());
     drop(halves);
     assert!(pair.link.state().borrow().peer().is_some(), "a peer that has nothing to say but is alive stays");
 }
@@ -254,11 +260,12 @@ async fn a_link_comes_back_when_the_listener_does() {
     state.mark_unchanged();
     let address = listening.address.clone();
     drop(listening);
-    tokio::time::timeout(Duration::from_secs(1), state.changed()).await.expect("at once").expect("the link lives");
-    assert!(state.borrow().peer().is_none());
+    tokio::time::timeout(SOON, state.changed()).await.expect("in time").expect("the link lives");
+    let down = state.borrow().clone();
+    assert!(matches!(&down, LinkState::Down { reason } if !reason.contains("sent nothing")), "at once: {down:?}");
     assert!(matches!(link.send(MESSAGES, Bytes::new()), Err(NetError::Lost { .. })));
     assert!(first.state().borrow().peer().is_none());
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    eventually("the port is closed", || std::net::TcpListener::bind(&address).is_ok()).await;
     let _again = listener.listen(&address).await.expect("the port is free again");
     until_up(&link).await;
     assert_eq!(link.call(ECHO, "x".into(), SOON).await, Ok("x".into()));
@@ -436,7 +443,7 @@ async fn with_tls_both_sides_check_each_others_certificate() {
     let mixed = TlsFiles { authority: ours.authority.clone(), ..others };
     let (mixed, _services) = tls_node("e", &mixed);
     let link = mixed.dial(&pair.listening.address);
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    until(&link, |state| matches!(state, LinkState::Down { reason } if &**reason != "not connected yet")).await;
     assert!(link.state().borrow().peer().is_none());
     assert_eq!(lock(&pair.services.links).len(), 1);
 }

@@ -167,10 +167,14 @@ async fn a_query_waits_until_the_rows_are_counted_and_shown() {
 
 #[actix_web::test]
 async fn the_numbers_of_an_earlier_owner_say_nothing_about_a_later_one() {
-    let stage = Stage::new(300).await;
-    stage.publish(&*stage.world.cache, (version(1, 1), version(1, 9)), 1).await;
-    *lock(&stage.owner.counted) = Some(version(2, 1));
-    assert!(matches!(stage.ask().await, Err(QueryError::NotVisibleYet { .. })));
+    let after_a_takeover = async |deadline_ms| {
+        let stage = Stage::new(deadline_ms).await;
+        stage.publish(&*stage.world.cache, (version(1, 1), version(1, 9)), 1).await;
+        *lock(&stage.owner.counted) = Some(version(2, 1));
+        stage
+    };
+    assert!(matches!(after_a_takeover(300).await.ask().await, Err(QueryError::NotVisibleYet { .. })));
+    let stage = after_a_takeover(30_000).await;
     stage.publish(&*stage.world.cache, (version(1, 9), version(2, 1)), 2).await;
     assert_eq!(stage.ask().await, Ok((orders(2), vec![ServedBy::Cache])));
 }
@@ -180,6 +184,8 @@ async fn rows_that_do_not_come_in_time_are_an_error_and_other_partitions_do_not_
     let stage = Stage::new(300).await;
     let error = stage.ask().await.expect_err("nobody has counted them");
     assert!(matches!(&error, QueryError::NotVisibleYet { reason, .. } if reason.contains("not counted")), "{error}");
+    // Nobody counts them here either, so a wait would end in an error.
+    let stage = Stage::new(30_000).await;
     let elsewhere = (0..).find(|key| partition_of_int(*key, PARTITIONS) != home()).expect("there are several");
     let sql = format!("select orders from gmv_hour where merchant_id = {elsewhere}");
     let answer = stage.world.service.answer(QueryRequest { after: Some(&stage.token), ..request(&sql) }).await;

@@ -63,9 +63,10 @@ mod tests {
 
     #[test]
     fn the_kernel_says_how_long_this_thread_ran() {
+        let begun_at = clock::instant();
         let before = thread_cpu_time(0).expect("Linux says it");
         // Measured by the thread's own time: no figure contains what the host takes from a virtual machine.
-        let (begun, begun_at) = (clock::thread_time(), clock::instant());
+        let begun = clock::thread_time();
         let mut sum = 0u64;
         while clock::thread_time() - begun < Duration::from_millis(50) {
             sum = std::hint::black_box(sum.wrapping_add(1));

@@ -226,9 +226,16 @@ async fn an_older_owner_is_fenced_and_the_newer_one_is_right() {
         tokio::time::sleep(Duration::from_millis(7)).await;
     }
     tiers.wait_until_exact().await;
-    let phases = [old.send(ObservePartition).await, new.send(ObservePartition).await]
-        .map(|report| report.expect("it lives").standing);
-    assert!(matches!(phases, [PartitionPhase::Fenced { .. }, PartitionPhase::Counting]), "{phases:?}");
+    // The old one learns of it only when it next writes.
+    for tries in 0.. {
+        let phases = [old.send(ObservePartition).await, new.send(ObservePartition).await]
+            .map(|report| report.expect("it lives").standing);
+        if matches!(phases, [PartitionPhase::Fenced { .. }, PartitionPhase::Counting]) {
+            break;
+        }
+        assert!(tries < 2_000, "{phases:?}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
     old.send(StopPartition).await.expect("a fenced owner stops at once");
     new.send(StopPartition).await.expect("it lives");
 }

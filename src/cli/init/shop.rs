@@ -51,7 +51,8 @@ impl ShopProposal {
         match planner.add_all().and_then(|()| planner.family.proposals()) {
             Ok(tables) => {
                 let taken: Vec<usize> = tables.iter().map(|(table, _)| *table).collect();
-                Ok(Self { tables, remarks: others(&taken).into_iter().chain(planner.remarks).collect() })
+                let offer = if named.is_empty() { planner.offer() } else { Vec::new() };
+                Ok(Self { tables, remarks: others(&taken).into_iter().chain(planner.remarks).chain(offer).collect() })
             }
             Err(reason) => {
                 Err([reason].into_iter().chain(others(&[sales])).chain(planner.remarks).collect::<Vec<_>>().join("\n"))
@@ -159,9 +160,6 @@ impl ShopPlanner<'_> {
             self.add_other(table).map_err(|reason| format!("--keep: '{name}': {reason}; --table names it"))?;
         }
         self.add_names();
-        if self.named.is_empty() {
-            self.remarks.extend(self.offer());
-        }
         Ok(())
     }
 

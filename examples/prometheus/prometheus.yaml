@@ -7,7 +7,7 @@ rule_files: [rules.yaml]
 scrape_configs:
   # One job for each cluster. The rules expect a name that begins with "holdfast".
   - job_name: holdfast
-    # A token with the scope `operate`. Leave this out if holdfast has no tokens.
+    # A token with the scope `monitor`. Leave this out if holdfast has no tokens.
     authorization:
       credentials_file: holdfast.token
     # The --http address of every node: each has its own counters.

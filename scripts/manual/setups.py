@@ -93,7 +93,7 @@ SETUPS = {
     "security.md": Setup(
         [
             *NODE_SECRETS,
-            secrets("operator.token", "admin.token", "loader.token", "jwt.secret"),
+            secrets("operator.token", "prometheus.token", "admin.token", "loader.token", "jwt.secret"),
             "export MERCHANT_42_TOKEN=$(openssl rand -hex 32)",
             certificate("http"),
             certificate("jwt"),

@@ -33,8 +33,10 @@ impl File {
     }
 
     pub fn load_with(&self, overrides: Vec<Override>) -> Result<Loaded, CommandFailure> {
-        Loaded::from_process(self.file.as_deref(), overrides)
-            .map_err(|error| CommandFailure::new(Exit::InvalidConfig, error.to_string()))
+        Loaded::from_process(self.file.as_deref(), overrides).map_err(|mut error| {
+            let excerpt = error.take_drawing();
+            CommandFailure { excerpt, ..CommandFailure::new(Exit::InvalidConfig, error.to_string()) }
+        })
     }
 }
 

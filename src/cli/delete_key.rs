@@ -195,7 +195,7 @@ fn question(key: &str, table: &MetricTableColumns) -> Option<String> {
 
 /// A query's error alone would not say what became of the key.
 fn uncounted(outcome: &str) -> impl Fn(CommandFailure) -> CommandFailure {
-    move |CommandFailure { exit, message }| {
+    move |CommandFailure { exit, message, .. }| {
         CommandFailure::new(exit, format!("{outcome} the key's results cannot be queried: {message}"))
     }
 }

@@ -46,7 +46,7 @@ impl Doctor {
         show(&findings)?;
         match findings.iter().filter(|finding| finding.state.is_err()).count() {
             0 => Ok(()),
-            _ => Err(CommandFailure { exit: Exit::Failed, message: String::new() }),
+            _ => Err(CommandFailure::new(Exit::Failed, "")),
         }
     }
 }

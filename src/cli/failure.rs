@@ -29,11 +29,13 @@ pub struct CommandFailure {
     pub exit: Exit,
     /// Empty if the output has said everything.
     pub message: String,
+    /// Lines of the user's file, shown below the message and never logged.
+    pub excerpt: Option<String>,
 }
 
 impl CommandFailure {
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: message.into() }
+        Self { exit, message: message.into(), excerpt: None }
     }
 
     pub fn failed(message: impl Into<String>) -> Self {
@@ -43,6 +45,9 @@ impl CommandFailure {
     pub fn show(&self) {
         if !self.message.is_empty() {
             eprintln!("error: {}", visible(self.message.trim_end()));
+        }
+        if let Some(excerpt) = &self.excerpt {
+            eprintln!("{}", visible(excerpt));
         }
     }
 }

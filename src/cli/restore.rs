@@ -14,8 +14,9 @@ use holdfast_model::definition_set::DefinitionSet;
 use holdfast_model::id::{PartitionId, Tip};
 use holdfast_node::external::{AdapterDeps, Externals};
 use holdfast_node::{COLD_FOLDER, LOCK_FILE, record_store};
+use holdfast_runtime::audit_service::AuditEntry;
 use holdfast_runtime::clock::Clock;
-use holdfast_runtime::durable;
+use holdfast_runtime::{durable, linux_process};
 use holdfast_slave::files::key_share::KeyShare;
 use holdfast_slave::partition::events::SnapshotCopy;
 use holdfast_slave::partition::snapshot;
@@ -29,7 +30,7 @@ use holdfast_tiers::{Sink, TierError};
 use super::backup_store::{BackupManifest, BackupStore, SavedPartition, TRANSFERS};
 use super::config::File;
 use super::failure::{CommandFailure, Exit};
-use super::{Outcome, output};
+use super::{Outcome, output, serve};
 
 /// Restore a backup into a new data folder, or into empty cold storage ([tiers.cold]). Then start holdfast on it.
 ///
@@ -54,6 +55,19 @@ pub struct RestoreArgs {
 
 fn failed(error: impl ToString) -> CommandFailure {
     CommandFailure::failed(error.to_string())
+}
+
+/// No node runs yet, so the audit log's line goes to this command's stderr.
+async fn audited(what: &str, work: impl Future<Output = Outcome>) -> Outcome {
+    serve::start_logs_of("off");
+    let mut entry = AuditEntry::begin(&linux_process::user(), None, "restore");
+    entry.describe(what);
+    let outcome = work.await;
+    match &outcome {
+        Ok(()) => entry.done(),
+        Err(failure) => entry.failed(&failure.message),
+    }
+    outcome
 }
 
 fn partitions(loaded: &Loaded) -> impl Iterator<Item = PartitionId> + use<> {
@@ -117,7 +131,8 @@ impl RestoreArgs {
                 return Err(failed(format!("there is no {}", self.data.join(COLD_FOLDER).display())));
             }
             self.check_anything_is_left(&loaded, &services).await?;
-            release(&*self.open_cold(&loaded, &services)?, &loaded).await?;
+            let cold = self.open_cold(&loaded, &services)?;
+            audited("cold storage as it is", release(&*cold, &loaded)).await?;
             return output::print("the next masters that start take over cold storage; give them new data folders\n");
         };
         let store = BackupStore::open(source, &self.file, false)?;
@@ -127,11 +142,14 @@ impl RestoreArgs {
         check_settings(&record, &loaded)?;
         self.check_empty(&loaded, &services).await?;
         let cold = self.open_cold(&loaded, &services)?;
-        prepare(&*cold, &loaded, &record).await?;
-        let restored =
-            stream::iter(manifest.numbered()).map(|(id, saved)| restore(&store, (&*cold, id), saved, split.as_ref()));
-        restored.buffer_unordered(TRANSFERS).try_collect::<()>().await?;
-        record_store::write(&*cold, &ClusterRecord { state: StoreState::Released, ..record }).await.map_err(failed)?;
+        let copy = async {
+            prepare(&*cold, &loaded, &record).await?;
+            let restored = stream::iter(manifest.numbered())
+                .map(|(id, saved)| restore(&store, (&*cold, id), saved, split.as_ref()));
+            restored.buffer_unordered(TRANSFERS).try_collect::<()>().await?;
+            record_store::write(&*cold, &ClusterRecord { state: StoreState::Released, ..record }).await.map_err(failed)
+        };
+        audited(&format!("backup {name} in {}", store.place), copy).await?;
         let next = match services.cold {
             Some(_) => "start all nodes with new data folders".to_owned(),
             None => {

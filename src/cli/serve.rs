@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use holdfast_config::Loaded;
 use holdfast_node::{NodeError, NodeIdentity, RunningNode};
+use holdfast_runtime::audit_service::{AUDIT_TARGET, AuditEntry};
 use holdfast_runtime::{clock, watchdog_service};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};
@@ -88,7 +89,16 @@ async fn serve(
 /// Never resolves.
 async fn reload_on(hangup: &mut Signal, node: &RunningNode, load: Load<'_>, first: &toml::Table) {
     while hangup.recv().await.is_some() {
+        let mut entry = AuditEntry::begin("SIGHUP", None, "reload");
         let reloaded = load().and_then(|loaded| node.reload(&loaded).map(|()| loaded).map_err(failure));
+        match &reloaded {
+            Ok(loaded) => {
+                let names: Vec<&str> = loaded.config.http.tokens.iter().map(|token| token.name.as_str()).collect();
+                entry.describe(&format!("{} tokens: {}", names.len(), names.join(", ")));
+                entry.done();
+            }
+            Err(_) => entry.failed("nothing has changed"),
+        }
         match reloaded.map(|loaded| without_credentials(&loaded)) {
             Err(failure) => {
                 error!(reason = failure.message, "cannot reload; the tokens, keys and certificates in use stay")
@@ -172,13 +182,17 @@ fn failure(error: NodeError) -> CommandFailure {
 /// `actix_http::h1` logs each malformed request as an error of ours.
 const DEFAULT_LOG: &str = "info,actix_server=warn,actix_http::h1=off,holdfast_slave::serve::partition_actor=warn";
 
-/// Logs go to stderr, with colours only on a terminal and without NO_COLOR.
 pub fn start_logs() {
+    let wanted = std::env::var("HOLDFAST_LOG").ok().filter(|wanted| !wanted.is_empty());
+    // Filters may name a role as a module, as in `holdfast::slave=debug`.
+    start_logs_of(&wanted.as_deref().unwrap_or(DEFAULT_LOG).replace("holdfast::", "holdfast_"));
+}
+
+/// Logs go to stderr, with colours only on a terminal and without NO_COLOR. The audit log is left out only if `filter` names it.
+pub fn start_logs_of(filter: &str) {
     use std::io::IsTerminal;
     use tracing_subscriber::EnvFilter;
-    let wanted = std::env::var("HOLDFAST_LOG").unwrap_or_else(|_| DEFAULT_LOG.to_owned());
-    // Filters may name a role as a module, as in `holdfast::slave=debug`.
-    let wanted = wanted.replace("holdfast::", "holdfast_");
+    let wanted = format!("{AUDIT_TARGET}=info,{filter}");
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(wanted))

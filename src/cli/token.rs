@@ -8,7 +8,7 @@ use clap::Args;
 use holdfast_admin::access::read_lists::ListClaim;
 use holdfast_admin::access::scopes::TokenScope;
 use holdfast_admin::access::signed_tokens::ClaimedScopes;
-use holdfast_admin::access::signed_tokens::{ALL_KEYS, ClaimedKeys, Claims, LISTED_SCOPE, VerifyingKey};
+use holdfast_admin::access::signed_tokens::{ALL_KEYS, ClaimedKeys, Claims, LISTED_SCOPE, MONITOR_SCOPE, VerifyingKey};
 use holdfast_config::Loaded;
 use holdfast_model::units::Millis;
 use holdfast_rpc::caller::KeySetting;
@@ -32,7 +32,7 @@ pub struct TokenArgs {
     /// It may see all partition keys.
     #[arg(long, conflicts_with = "keys")]
     all_keys: bool,
-    /// query, rows, ingest, operate or admin. Repeat it for several.
+    /// query, rows, ingest, monitor, operate or admin. Repeat it for several.
     #[arg(long = "scope", value_name = "SCOPE", default_value = "query", value_delimiter = ' ', value_parser = scope)]
     scopes: Vec<TokenScope>,
     /// It may read only what this role of [http.roles] lists.
@@ -74,7 +74,7 @@ struct Payload<'a> {
 }
 
 fn scope(name: &str) -> Result<TokenScope, &'static str> {
-    TokenScope::named(name).ok_or("known are query, rows, ingest, operate and admin")
+    TokenScope::named(name).ok_or("known are query, rows, ingest, monitor, operate and admin")
 }
 
 impl TokenArgs {
@@ -107,8 +107,11 @@ impl TokenArgs {
             views: self.views.clone(),
         };
         let list = list.if_any();
-        let name =
-            |scope: &TokenScope| if list.is_some() && scope.is_for_queries() { LISTED_SCOPE } else { scope.name() };
+        let name = |scope: &TokenScope| match scope {
+            TokenScope::Monitor => MONITOR_SCOPE,
+            _ if list.is_some() && scope.is_for_queries() => LISTED_SCOPE,
+            _ => scope.name(),
+        };
         Claims {
             sub: KeySetting::Text(self.sub.clone()),
             exp: (Clock::System.now_ms().saturating_add(self.expires_in.as_i64()) / 1_000).into(),

@@ -70,9 +70,19 @@ pub enum ConfigError {
     Invalid { origin: ValueOrigin, message: String },
 }
 
+impl ConfigError {
+    /// Takes out the lines that show the place in the file. They may have a secret, so they are not for a log.
+    pub fn take_drawing(&mut self) -> Option<String> {
+        let Self::Invalid { origin: ValueOrigin::File { drawing, .. }, .. } = self else { return None };
+        Some(std::mem::take(drawing))
+    }
+}
+
 fn show(origin: &ValueOrigin, message: &str) -> String {
     match origin {
-        ValueOrigin::File { name, line, column, drawing } => format!("{name}:{line}:{column}: {message}\n{drawing}"),
+        ValueOrigin::File { name, line, column, drawing } => {
+            format!("{name}:{line}:{column}: {message}\n{drawing}").trim_end().to_owned()
+        }
         ValueOrigin::Outside(name) => format!("{name}: {message}"),
     }
 }

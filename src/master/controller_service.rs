@@ -10,6 +10,7 @@ use holdfast_net::control::{FromMaster, MasterReply};
 use holdfast_net::service;
 use tracing::{info, warn};
 
+use super::alerts::plain_incident::PlainIncident;
 use super::group_service::{GroupLoop, MasterEvent};
 use super::master_service::{Invitation, MasterReport, invite};
 use super::raft::consensus::Consensus;
@@ -61,7 +62,9 @@ impl GroupLoop {
     pub(super) fn step_controller(&mut self, input: events::Input) {
         let Some(mut controller) = self.controller.take() else { return };
         if matches!(input, events::Input::Tick) {
-            self.parts.webhook.set_open(self.catalog.incidents().open());
+            self.parts
+                .webhook
+                .set_open(self.catalog.incidents().open().map(|it| PlainIncident::of(it, Some(&self.catalog))));
         }
         let now_ms = self.parts.clock.now_ms();
         let effects = match &self.consensus {
@@ -102,7 +105,7 @@ impl GroupLoop {
                         None => warn!(?kind, subject, text, "incident opened"),
                         Some(_) => info!(?kind, subject, "incident closed"),
                     }
-                    self.parts.webhook.notify(&incident);
+                    self.parts.webhook.notify(PlainIncident::of(&incident, Some(&self.catalog)));
                     self.parts.scale_out.notify(&incident, &self.catalog);
                 }
             }

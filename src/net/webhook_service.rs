@@ -12,6 +12,7 @@ use holdfast_model::webhook::refusal::{RefusalKind, WebhookAnswer, WebhookRefusa
 use holdfast_model::webhook::signature::WebhookPost;
 use holdfast_runtime::http_client::{HttpClient, Trust};
 use holdfast_runtime::secret::Secret;
+use holdfast_runtime::sent_secrets::SentSecrets;
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use tokio_rustls::rustls::ClientConfig;
@@ -83,7 +84,10 @@ impl WebhookClients {
             retry_after: answer.headers().get("retry-after").and_then(|value| value.to_str().ok()),
             body: answer.body(),
         };
-        Ok(answer.refusal(format, &address))
+        let hidden = |reason: &str| SentSecrets::in_address(&address).hide(reason);
+        Ok(answer
+            .refusal(format, &address)
+            .map(|refusal| WebhookRefusal { reason: hidden(&refusal.reason), ..refusal }))
     }
 }
 

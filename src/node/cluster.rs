@@ -13,6 +13,7 @@ use holdfast_admin::status::view::ClusterView;
 use holdfast_admin::status::view_builder::ViewContext;
 use holdfast_config::Config;
 use holdfast_master::alerts::no_master::{MasterContact, NoMasterAlarm, is_reporter};
+use holdfast_master::alerts::plain_incident::PlainIncident;
 use holdfast_master::alerts::webhook_service::Webhook;
 use holdfast_member::member_service::Member;
 use holdfast_model::mode::TierStanding;
@@ -92,7 +93,7 @@ impl ClusterKnowledge {
                 None => warn!(subject = incident.subject, text = incident.text, "incident opened"),
                 Some(_) => info!(subject = incident.subject, "incident closed"),
             }
-            webhook.notify(&incident);
+            webhook.notify(PlainIncident::of(&incident, None));
         }
     }
 

@@ -106,7 +106,7 @@ fn out_of_reach(config: &Config) -> Vec<KeyPlace> {
             "their rows, and those that inherit none, have no partition key; delete them at their source",
         ),
         ("disks", "the blocks of deleted files, until the file system uses them again"),
-        ("logs", "they may quote a row that could not be counted"),
+        ("logs", "they may quote a row that could not be counted, and the audit log names the key"),
         ("the key", "masters and nodes keep its value, to refuse its rows"),
     ];
     let services = config.tiers.kinds().into_iter().filter_map(of_service);

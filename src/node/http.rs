@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use actix_web::dev::{Server, ServiceRequest};
+use actix_web::dev::{Server, ServiceRequest, ServiceResponse};
 use actix_web::middleware::DefaultHeaders;
 use actix_web::{HttpResponse, web};
 use tokio::net::TcpSocket;
@@ -43,7 +43,8 @@ use holdfast_runtime::server_http::{self, HttpSite, RequestVerdict, ServerLimits
 #[openapi(
     info(
         title = "holdfast",
-        description = "Metrics from row changes, with their quality. Errors are `application/problem+json` (RFC 9457) with a stable `code`."
+        description = "Metrics from row changes, with their quality. Errors are `application/problem+json` (RFC 9457) with a stable `code`. \
+            The scope `monitor` allows only `GET` of `/metrics` and of `/api/v1/cluster`, `events`, `incidents` and `sources`."
     ),
     paths(
         gate_http::ingest,
@@ -173,6 +174,10 @@ impl HttpSite for NodeSite {
 
     fn judge(&self, request: &ServiceRequest) -> RequestVerdict {
         self.parts.credentials.authorizer.judge(request, &self.own)
+    }
+
+    fn conclude(&self, response: ServiceResponse) -> ServiceResponse {
+        self.parts.credentials.authorizer.conclude(response)
     }
 }
 

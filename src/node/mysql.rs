@@ -3,7 +3,7 @@
 //! Invariant: a password allows what the same token allows at `/api/v1/query`.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use holdfast_model::schema::is_plain_name;
 use holdfast_query::mysql::login::{PasswordProof, Passwords};
 use holdfast_query::mysql::server_service::{MysqlFrontend, MysqlServerDeps};
 use holdfast_rpc::caller::Caller;
+use holdfast_runtime::audit_service::RefusedAccess;
 use holdfast_runtime::watchdog_service;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
@@ -49,6 +50,11 @@ impl Passwords for NodeCredentials {
             grant if grant.has_one_of(TokenScope::needed("POST", "/api/v1/query")) => Ok(grant.caller),
             grant => Err(format!("the token '{}' lacks the scope 'query'", grant.caller.name)),
         }
+    }
+
+    fn note_refusal(&self, address: IpAddr, reason: &str) {
+        let address = Some(address.to_canonical());
+        self.authorizer.refusals.write(RefusedAccess { who: None, address, action: "MySQL login", reason });
     }
 }
 

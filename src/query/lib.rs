@@ -23,6 +23,7 @@ pub mod consistency;
 pub mod coverage;
 pub mod dashboards;
 pub mod engine;
+pub mod failure_reason;
 pub mod formula;
 pub mod lookups;
 pub mod measures;
@@ -52,6 +53,7 @@ use holdfast_model::sql_error::SqlError;
 use thiserror::Error;
 
 use admission::QueryRefusal;
+use failure_reason::FailureReason;
 
 /// Why a query has no answer.
 #[derive(Debug, Error, Clone, PartialEq)]
@@ -86,10 +88,10 @@ pub enum QueryError {
     QualityNotMet(String),
     /// The query must show the rows of a request that are not counted yet, or in no tier that can be read.
     #[error("the answer does not have that request's rows yet (partition {partition}: {reason}); try again")]
-    NotVisibleYet { partition: PartitionId, reason: String },
+    NotVisibleYet { partition: PartitionId, reason: FailureReason },
     /// The query needs days that only the cold tier has.
     #[error("the cold tier cannot be read now ({reason}); without it, query days from {from} on")]
-    ColdUnavailable { from: String, reason: String },
+    ColdUnavailable { from: String, reason: FailureReason },
     #[error("a block cannot be read: {0}")]
     Damaged(#[from] CodecError),
     /// A bug. The process continues.
@@ -108,6 +110,14 @@ impl QueryError {
     /// In place of an error that might show a value which the caller must not see.
     fn hidden_value() -> Self {
         Self::Value("a view cannot compute one of its values; its operator can see which".into())
+    }
+
+    /// With what services and other nodes have said.
+    fn revealed(mut self) -> Self {
+        if let Self::NotVisibleYet { reason, .. } | Self::ColdUnavailable { reason, .. } = &mut self {
+            *reason = reason.revealed();
+        }
+        self
     }
 
     fn is_in_text(&self) -> bool {

@@ -17,6 +17,7 @@ use super::QueryError;
 use super::text::{day, rfc3339_ms};
 use super::unavailable_parts::UnavailableParts;
 use crate::consistency::Consistency;
+use crate::failure_reason::FailureReason;
 
 /// The most gaps that an answer lists. The others are counted.
 const MAX_LISTED: usize = 256;
@@ -69,22 +70,22 @@ pub struct PartitionEvidence {
 /// Why an answer may lack something.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Caveat {
-    pub reason: String,
+    pub reason: FailureReason,
     /// The days that may be incomplete. Empty: any.
     pub days: Days,
     /// Cold would have all of it. This is why it could not be read.
-    pub cold_trouble: Option<String>,
+    pub cold_trouble: Option<FailureReason>,
 }
 
-impl From<String> for Caveat {
-    fn from(reason: String) -> Self {
+impl From<FailureReason> for Caveat {
+    fn from(reason: FailureReason) -> Self {
         Self { reason, days: Days::default(), cold_trouble: None }
     }
 }
 
-impl From<&str> for Caveat {
-    fn from(reason: &str) -> Self {
-        reason.to_owned().into()
+impl From<&'static str> for Caveat {
+    fn from(reason: &'static str) -> Self {
+        FailureReason::from(reason).into()
     }
 }
 
@@ -142,7 +143,9 @@ pub struct MissingChanges {
 pub struct UnavailablePart {
     #[schema(example = "gmv_day 2026-11-22, partition 7")]
     pub what: String,
-    pub reason: String,
+    /// Only operators are told what a service has answered.
+    #[schema(value_type = String)]
+    pub reason: FailureReason,
     /// Present only if earlier days are not affected.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(example = "2026-11-22")]
@@ -157,7 +160,7 @@ pub type DayRange = (Day, Day);
 pub const ALL_DAYS: DayRange = (Day::MIN, Day::MAX);
 
 impl UnavailablePart {
-    pub fn new(what: String, reason: String, (first, last): DayRange) -> Self {
+    pub fn new(what: String, reason: FailureReason, (first, last): DayRange) -> Self {
         let (first_day, last_day) = ((first > Day::MIN).then(|| day(first)), (last < Day::MAX).then(|| day(last)));
         Self { what, reason, first_day, last_day }
     }
@@ -249,15 +252,14 @@ impl Quality {
                 unavailable.add(
                     one.partition,
                     "the age of results",
-                    "they are from the future: a clock is wrong",
+                    &"they are from the future: a clock is wrong".into(),
                     ALL_DAYS,
                 );
             }
             quality.add_record(one.partition, record, scope);
-            record
-                .unavailable
-                .iter()
-                .for_each(|part| unavailable.add(one.partition, &part.what, &part.reason, ALL_DAYS));
+            for part in &record.unavailable {
+                unavailable.add(one.partition, &part.what, &FailureReason::own(&part.reason), ALL_DAYS);
+            }
         }
         if !unavailable.is_empty() {
             // An unavailable part may lack any number of changes.
@@ -312,7 +314,7 @@ impl Quality {
 
     pub fn add_unavailable_days(&mut self, what: &str, reason: &str, days: DayRange) {
         (self.exact, self.missing_unknown) = (false, true);
-        self.unavailable.push(UnavailablePart::new(what.into(), reason.into(), days));
+        self.unavailable.push(UnavailablePart::new(what.into(), FailureReason::own(reason), days));
     }
 
     /// For an answer from what every node knows.
@@ -326,6 +328,11 @@ impl Quality {
         self.missing_unknown |= self.missing_changes > 0;
         self.missing_changes = 0;
         self.missing.iter_mut().for_each(|gap| gap.changes = None);
+    }
+
+    /// For operators: adds what services and other nodes have said.
+    pub fn reveal(&mut self) {
+        self.unavailable.iter_mut().for_each(|part| part.reason = part.reason.revealed());
     }
 
     fn complete(modes: Modes) -> Self {

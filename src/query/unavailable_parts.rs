@@ -4,6 +4,7 @@
 
 use holdfast_model::id::PartitionId;
 
+use super::failure_reason::FailureReason;
 use super::quality::{DayRange, UnavailablePart};
 
 /// The most parts that an answer lists. The others are counted.
@@ -23,7 +24,7 @@ struct Group {
     what: String,
     /// Empty if `what` is no part of a partition.
     partitions: Vec<PartitionId>,
-    reason: String,
+    reason: FailureReason,
     /// As `what` names them.
     days: DayRange,
 }
@@ -34,7 +35,7 @@ impl UnavailableParts {
     }
 
     /// `what` may end with its partition.
-    pub fn add(&mut self, partition: PartitionId, what: &str, reason: &str, days: DayRange) {
+    pub fn add(&mut self, partition: PartitionId, what: &str, reason: &FailureReason, days: DayRange) {
         let (what, in_partition) = match what.strip_suffix(&format!("partition {partition}")) {
             Some(what) => (what, Some(partition)),
             None => (what, None),
@@ -42,7 +43,7 @@ impl UnavailableParts {
         let is_same = |group: &&mut Group| {
             group.what == what
                 && group.partitions.is_empty() == in_partition.is_none()
-                && is_alike(&group.reason, reason)
+                && is_alike(group.reason.for_operators(), reason.for_operators())
         };
         let is_full = self.groups.len() == MAX_LISTED;
         match self.groups.iter_mut().find(is_same) {
@@ -50,7 +51,7 @@ impl UnavailableParts {
             None if is_full => self.more += 1,
             None => {
                 let (what, partitions) = (what.to_owned(), in_partition.into_iter().collect());
-                self.groups.push(Group { what, partitions, reason: reason.to_owned(), days });
+                self.groups.push(Group { what, partitions, reason: reason.clone(), days });
             }
         }
     }
@@ -103,9 +104,9 @@ mod tests {
     fn parts(all: &[(u16, &str, &str)]) -> Vec<(String, String)> {
         let mut parts = UnavailableParts::default();
         for (partition, what, reason) in all {
-            parts.add(PartitionId(*partition), what, reason, crate::quality::ALL_DAYS);
+            parts.add(PartitionId(*partition), what, &FailureReason::own(*reason), crate::quality::ALL_DAYS);
         }
-        parts.finish().0.into_iter().map(|part| (part.what, part.reason)).collect()
+        parts.finish().0.into_iter().map(|part| (part.what, part.reason.to_string())).collect()
     }
 
     #[test]

@@ -42,11 +42,6 @@ pub struct ReadList {
     pub views: Vec<String>,
 }
 
-/// Would the request still be let in, as the same caller? Travels in the extensions of requests for an event stream, which may outlast
-/// their token.
-#[derive(Clone)]
-pub struct StillAllowed(pub Arc<dyn Fn() -> bool + Send + Sync>);
-
 /// Follows no pointer for a single merchant: with many of them, each is a cache miss in every query.
 impl Hash for Caller {
     fn hash<H: Hasher>(&self, state: &mut H) {
@@ -69,7 +64,7 @@ mod zone_name {
     }
 }
 
-/// The address that a request without a token comes from, behind trusted proxies; travels in the request's extensions.
+/// The address that a request without a token, or an operator's command, comes from, behind trusted proxies; travels in the request's extensions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientAddress(pub core::net::IpAddr);
 
@@ -108,6 +103,12 @@ impl Caller {
 
     pub fn may_see(&self, key: &Key) -> bool {
         self.only.as_ref().is_none_or(|only| only.keys.binary_search(key).is_ok())
+    }
+
+    /// May it be told what services and other nodes have said, with their addresses? An answer for some keys goes to their merchant,
+    /// whoever asks.
+    pub fn sees_foreign_text(&self) -> bool {
+        self.is_operator && self.only.is_none()
     }
 
     pub fn has_list(&self) -> bool {

@@ -24,6 +24,13 @@ pub fn cpu_seconds() -> Option<f64> {
     Some((ticks()? + ticks()?) as f64 / 100.0)
 }
 
+/// Who runs this process. The name is only the environment's word; the id is the system's.
+pub fn user() -> String {
+    let name = ["SUDO_USER", "USER"].into_iter().find_map(|variable| std::env::var(variable).ok());
+    let id = rustix::process::getuid().as_raw();
+    name.map_or_else(|| format!("uid {id}"), |name| format!("{name} (uid {id})"))
+}
+
 /// This machine's name.
 pub fn host_name() -> Option<String> {
     let name = fs::read_to_string("/proc/sys/kernel/hostname").ok()?;

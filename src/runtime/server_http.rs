@@ -2,6 +2,7 @@
 //!
 //! Invariant: connections, timeouts and requests are bounded. No handler runs before its request was judged.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ const BACKLOG: u32 = 1_024;
 pub trait HttpSite: Send + Sync {
     fn routes(&self, config: &mut web::ServiceConfig);
     fn judge(&self, request: &ServiceRequest) -> RequestVerdict;
+    /// Sees every answer of a handler before it is sent.
+    fn conclude(&self, response: ServiceResponse) -> ServiceResponse;
 }
 
 /// As in `[http]`, but with at least one worker.
@@ -74,7 +77,8 @@ pub fn serve(
     let app = move || {
         // This runs once on each worker's thread.
         actix_web::rt::spawn(watchdog_service::watch_thread("an HTTP worker".to_owned()));
-        let guard = site.clone();
+        // Each request clones it, and workers must not share that count.
+        let guard = Rc::new(site.clone());
         let app = App::new()
             .wrap_fn(move |request, routes| {
                 let is_last = OpenConnections::asked(&request);
@@ -83,9 +87,10 @@ pub fn serve(
                     None => Ok(routes.call(request)),
                     Some(answer) => Err(request.into_response(answer)),
                 };
+                let guard = guard.clone();
                 async move {
                     let mut response = match passed {
-                        Ok(handler) => with_problem(handler.await?),
+                        Ok(handler) => guard.conclude(with_problem(handler.await?)),
                         Err(answer) => answer,
                     };
                     shared_with.add_to(response.headers_mut());

@@ -1,4 +1,4 @@
-//! Stands before an S3 server, and makes the outcome of its requests unknown.
+//! Stands before an S3 server, and makes the outcome of its requests unknown, or denies them.
 //!
 //! Invariant: whatever it calls done is done.
 
@@ -11,10 +11,15 @@ use std::time::Duration;
 /// A status that clients do not retry by themselves.
 const FAILED: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 
+/// The code with which it denies a request.
+pub const DENIAL: &str = "SignatureDoesNotMatch";
+
 #[derive(Default)]
 pub struct LyingStore {
     pub url: String,
     pub is_lying: AtomicBool,
+    /// Its errors then repeat the request's credentials, as Amazon's do.
+    pub is_denying: AtomicBool,
     /// Puts and removals that came meanwhile.
     pub writes: AtomicU64,
     /// The first line of each put.
@@ -48,6 +53,17 @@ impl LyingStore {
 
     fn serve(&self, mut client: TcpStream, server: &str) -> Result<()> {
         let request = read_request(&client)?;
+        if self.is_denying.load(Ordering::Relaxed) {
+            let text = String::from_utf8_lossy(&request);
+            let signed = text.lines().find(|line| line.starts_with("authorization: ")).unwrap_or_default();
+            let body =
+                format!("<Error><Code>{DENIAL}</Code><Message>check {signed}</Message><Sent>{signed}</Sent></Error>");
+            return write!(
+                client,
+                "HTTP/1.1 403 Forbidden\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
+                body.len()
+            );
+        }
         if request.starts_with(b"PUT") {
             self.puts.lock().expect("nobody panics with it").extend(request.lines().next().transpose()?);
         }

@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests wait for real processes and threads")]
 
 mod alerts;
+mod audit;
 mod backups;
 mod bad_cli;
 mod bad_input;
@@ -25,6 +26,7 @@ mod exports;
 mod first_steps;
 mod flights;
 mod flood;
+mod foreign_text;
 mod fuzz;
 mod history;
 mod hot_servers;

@@ -204,3 +204,30 @@ fn the_check_refuses_a_store_that_lacks_what_cold_relies_on_and_says_what() {
         assert!(!error.is_retryable() && error.to_string().contains(said), "{peculiarity}: {error}");
     }
 }
+
+#[test]
+fn an_error_has_its_code_and_message_and_no_credential() {
+    const SESSION: &str = "FwoGZXIvYXdzEBYaDHqa0AP";
+    let mock = HttpMock::start(|asked| {
+        let token = asked.header("x-amz-security-token");
+        let error = format!(
+            "<Code>ExpiredToken</Code><Message>{}... of AKIA7 is old</Message><Token-0>{token}</Token-0>",
+            &token[..16]
+        );
+        match asked.path.as_str() {
+            "/shop/cold/behind-proxy" => reply(403, format!("<html>{:?}</html>", asked.headers)),
+            _ if asked.method == "POST" => {
+                reply(200, format!("<DeleteResult><Error><Key>cold/file</Key>{error}</Error></DeleteResult>"))
+            }
+            _ => reply(400, format!("<Error>{error}<HostId>far-away</HostId></Error>")),
+        }
+    });
+    let (access_key, session_token) = ("AKIA7".into(), Some(Secret::Text(SESSION.into())));
+    let settings = Settings { access_key, session_token, ..settings(&mock.url, "s3://shop/cold") };
+    let files = bucket(&mock, &settings, None).unwrap().files();
+    let failure = |name| wait(files.get(name)).unwrap_err().to_string();
+    assert!(failure("file").ends_with("ExpiredToken: (hidden) of (hidden) is old"), "{}", failure("file"));
+    assert!(failure("behind-proxy").contains("403") && !failure("behind-proxy").contains(SESSION));
+    let removal = wait(files.remove("file")).unwrap_err().to_string();
+    assert!(removal.contains("(hidden) of (hidden) is old"), "{removal}");
+}

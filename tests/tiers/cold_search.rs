@@ -6,6 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast::model::catalog::Catalog;
+use holdfast::model::units::{ByteSize, Millis};
+use holdfast::runtime::clock::Clock;
+use holdfast::runtime::secret::Secret;
+use holdfast::tiers::cold::elasticsearch::{self, Elasticsearch};
 use holdfast::tiers::cold::elasticsearch_documents::ElasticsearchDocuments;
 use holdfast::tiers::cold::elasticsearch_indices::remove_unused;
 use holdfast::tiers::cold::file_store::FileStore;
@@ -26,6 +30,23 @@ fn a_list_that_a_shard_did_not_answer_is_an_error() {
         let mock = HttpMock::start(move |_| reply(200, answer.clone()));
         assert_eq!(wait(engine(&mock.url, "shop").list("partition=0")).is_ok(), is_whole);
     }
+}
+
+#[test]
+fn an_error_that_repeats_the_login_is_quoted_without_it() {
+    let mock = HttpMock::start(|asked| reply(401, format!("denied: {} of open-sesame", asked.header("authorization"))));
+    let settings = elasticsearch::Settings {
+        url: mock.url.clone(),
+        prefix: "shop".into(),
+        user: "holdfast".into(),
+        password: Some(Secret::Text("open-sesame".into())),
+        authority: None,
+        deadline: Millis(60_000),
+        cut_above: ByteSize(32 << 20),
+    };
+    let search = Elasticsearch::new(&settings, ".".as_ref(), Clock::System).unwrap();
+    let error = wait(search.list("partition=0")).unwrap_err().to_string();
+    assert!(error.contains("denied: Basic (hidden) of (hidden)"), "{error}");
 }
 
 #[test]

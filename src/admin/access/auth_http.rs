@@ -2,27 +2,32 @@
 //!
 //! Invariant: no request reaches a handler unless its token allows it. What the token says of the caller is attached to the request.
 //! A cookie counts only for requests that change nothing, or come from our own pages. A stopping node accepts no more rows.
+//! No handler has to remember the audit log, or that its stream must end with its token: both happen here.
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::{Arc, RwLock};
 
-use actix_web::dev::ServiceRequest;
+use actix_web::body::{BodySize, MessageBody};
+use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use actix_web::http::{Method, StatusCode};
-use actix_web::{HttpMessage, HttpResponse, ResponseError};
-use holdfast_rpc::caller::{ClientAddress, StillAllowed};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse, ResponseError};
+use holdfast_rpc::caller::{Caller, ClientAddress};
+use holdfast_runtime::audit_http;
+use holdfast_runtime::audit_service::{AuditEntry, RefusalLog, RefusedAccess};
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::locks::{read, write};
 use holdfast_runtime::problem::Problem;
 use holdfast_runtime::server_http::{RequestVerdict, SharedWith};
 use tokio::sync::Notify;
-use tracing::warn;
 
 use super::clients::{ProxyNetwork, SiteOrigin, client_address};
 use super::login_http;
 use super::other_sites::{OwnAddress, SentHeaders};
 use super::scopes::{Grant, TokenScope};
-use super::signed_tokens::TokenFault;
+use super::signed_tokens::{MONITOR_SCOPE, TokenFault};
+use super::token_stream_http::TokenStream;
 use super::tokens::{Access, Unauthenticated};
 use crate::readiness::{Phase, Readiness};
 
@@ -33,6 +38,13 @@ pub struct HttpPolicy {
     pub proxies: Vec<ProxyNetwork>,
 }
 
+impl HttpPolicy {
+    fn address_of(&self, request: &HttpRequest) -> Option<IpAddr> {
+        let lines = request.headers().get_all(header::X_FORWARDED_FOR).map(|value| value.to_str().unwrap_or_default());
+        Some(client_address(request.peer_addr()?.ip(), &lines.collect::<Vec<_>>().join(","), &self.proxies))
+    }
+}
+
 /// Middleware that refuses requests without a sufficient token.
 pub struct RequestAuthorizer {
     /// Shared with open event streams.
@@ -41,6 +53,7 @@ pub struct RequestAuthorizer {
     clock: Clock,
     /// A token has named a key that is not known.
     pub key_is_missed: Notify,
+    pub refusals: RefusalLog,
 }
 
 const PREFLIGHT: [(HeaderName, &str); 3] = [
@@ -54,7 +67,13 @@ const PREFLIGHT: [(HeaderName, &str); 3] = [
 
 impl RequestAuthorizer {
     pub fn new(policy: HttpPolicy, readiness: Readiness, clock: Clock) -> Self {
-        Self { policy: Arc::new(RwLock::new(Arc::new(policy))), readiness, clock, key_is_missed: Notify::new() }
+        Self {
+            policy: Arc::new(RwLock::new(Arc::new(policy))),
+            readiness,
+            clock,
+            key_is_missed: Notify::new(),
+            refusals: RefusalLog::default(),
+        }
     }
 
     pub fn policy(&self) -> Arc<HttpPolicy> {
@@ -82,31 +101,26 @@ impl RequestAuthorizer {
     }
 
     fn check(&self, policy: &HttpPolicy, request: &ServiceRequest) -> Result<(), Problem> {
-        // The path as the router reads it: `%62` is a `b` there.
-        let needs = TokenScope::needed(request.method().as_str(), request.match_info().as_str());
-        if policy.access.is_open() {
-            attach_address(&policy.proxies, request);
-            if wants_events(request.headers()) {
-                self.attach_check(request, |access, _| access.is_open());
+        let request = request.request();
+        let (method, path) = route_of(request);
+        let needs = TokenScope::needed(method, path);
+        let grant =
+            if policy.access.is_open() || needs.is_empty() { None } else { Some(self.grant(policy, request, needs)?) };
+        let is_audited = TokenScope::is_audited(method, path, needs);
+        if is_audited || policy.access.is_open() && !policy.proxies.is_empty() {
+            let address = policy.address_of(request);
+            if let Some(address) = address {
+                request.extensions_mut().insert(ClientAddress(address));
             }
-        } else if let Some(scope) = needs.first() {
-            let token = token_of(request)?;
-            let grant = self.authenticate(&policy.access, &token)?;
-            if !grant.has_one_of(needs) {
-                let (name, scope) = (&grant.caller.name, scope.name());
-                warn!(
-                    token = name,
-                    path = request.path(),
-                    needs = scope,
-                    "refused a request: the token lacks the scope"
-                );
-                return Err(forbidden(format!("the token '{name}' lacks the scope '{scope}'")));
+            if is_audited {
+                let who = grant.as_ref().map_or("local", |grant| &grant.caller.name);
+                request.extensions_mut().insert(AuditEntry::begin(who, address, &action_of(request)));
             }
-            if wants_events(request.headers()) {
-                let (token, caller) = (token.into_owned(), grant.caller.clone());
-                self.attach_check(request, move |access, now_ms| {
-                    access.authenticate(&token, now_ms).is_ok_and(|now| now.has_one_of(needs) && now.caller == caller)
-                });
+        }
+        if let Some(grant) = grant {
+            // The status page shows only what its token can use.
+            if path == "/" {
+                request.extensions_mut().insert(grant.clone());
             }
             request.extensions_mut().insert(grant.caller);
         }
@@ -118,10 +132,60 @@ impl RequestAuthorizer {
         Ok(())
     }
 
-    /// `allows` gets the tokens and the time of each later check.
-    fn attach_check(&self, request: &ServiceRequest, allows: impl Fn(&Access, i64) -> bool + Send + Sync + 'static) {
-        let (policy, clock) = (self.policy.clone(), self.clock.clone());
-        request.extensions_mut().insert(StillAllowed(Arc::new(move || allows(&read(&policy).access, clock.now_ms()))));
+    fn grant(&self, policy: &HttpPolicy, request: &HttpRequest, needs: &[TokenScope]) -> Result<Grant, Problem> {
+        let grant = token_of(request).and_then(|token| self.authenticate(&policy.access, &token));
+        let grant = grant.inspect_err(|problem| self.note_refusal(policy, request, None, problem))?;
+        if grant.has_one_of(needs) {
+            return Ok(grant);
+        }
+        let (name, scope) = (&grant.caller.name, needs[0].name());
+        let other = match needs.contains(&TokenScope::Monitor) {
+            true => format!(" or 'monitor' ('{MONITOR_SCOPE}' in a signed token)"),
+            false => String::new(),
+        };
+        let problem = forbidden(format!("the token '{name}' lacks the scope '{scope}'{other}"));
+        self.note_refusal(policy, request, Some(name), &problem);
+        Err(problem)
+    }
+
+    pub(super) fn note_refusal(
+        &self,
+        policy: &HttpPolicy,
+        request: &HttpRequest,
+        who: Option<&str>,
+        problem: &Problem,
+    ) {
+        let reason = if problem.detail == NO_TOKEN { "no token, or an unknown one" } else { &problem.detail };
+        self.refusals.write(RefusedAccess {
+            who,
+            address: policy.address_of(request),
+            action: &action_of(request),
+            reason,
+        });
+    }
+
+    /// For every answer of a handler.
+    pub fn conclude(&self, response: ServiceResponse) -> ServiceResponse {
+        audit_http::conclude(&response);
+        if response.response().body().size() != BodySize::Stream {
+            return response;
+        }
+        let is_allowed = self.later_check(response.request());
+        response.map_body(|_, body| TokenStream::new(body, is_allowed).boxed())
+    }
+
+    /// Would the request still be let in, as the same caller?
+    fn later_check(&self, request: &HttpRequest) -> impl Fn() -> bool + Unpin + use<> {
+        let (method, path) = route_of(request);
+        let (needs, policy, clock) = (TokenScope::needed(method, path), self.policy.clone(), self.clock.clone());
+        let (token, caller) =
+            (token_of(request).map(Cow::into_owned).ok(), request.extensions().get::<Arc<Caller>>().cloned());
+        move || {
+            let access = &read(&policy).access;
+            let grant = token.as_ref().and_then(|token| access.authenticate(token, clock.now_ms()).ok());
+            let is_same = |grant: Grant| grant.has_one_of(needs) && Some(&grant.caller) == caller.as_ref();
+            needs.is_empty() || access.is_open() || grant.is_some_and(is_same)
+        }
     }
 
     pub fn authenticate(&self, access: &Access, token: &str) -> Result<Grant, Problem> {
@@ -147,7 +211,7 @@ impl RequestAuthorizer {
     }
 }
 
-fn token_of(request: &ServiceRequest) -> Result<Cow<'_, str>, Problem> {
+fn token_of(request: &HttpRequest) -> Result<Cow<'_, str>, Problem> {
     let headers = request.headers();
     let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
     if let Some((_, token)) = authorization.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")) {
@@ -160,11 +224,15 @@ fn token_of(request: &ServiceRequest) -> Result<Cow<'_, str>, Problem> {
     Ok(token.into())
 }
 
-/// In any spelling and place, so that no handler streams without the check.
-fn wants_events(headers: &HeaderMap) -> bool {
-    const EVENTS: &[u8] = b"text/event-stream";
-    let mut parts = headers.get_all(header::ACCEPT).flat_map(|value| value.as_bytes().windows(EVENTS.len()));
-    parts.any(|part| part.eq_ignore_ascii_case(EVENTS))
+/// The path as the router reads it: `%62` is a `b` there.
+fn route_of(request: &HttpRequest) -> (&str, &str) {
+    (request.method().as_str(), request.match_info().as_str())
+}
+
+/// Without the query, where a caller may have put its token.
+fn action_of(request: &HttpRequest) -> String {
+    let (method, path) = route_of(request);
+    format!("{method} {path}")
 }
 
 /// With tokens, a page of another site has none to send.
@@ -239,13 +307,6 @@ fn preflight(is_allowed: bool) -> HttpResponse {
     response.finish()
 }
 
-fn attach_address(proxies: &[ProxyNetwork], request: &ServiceRequest) {
-    let Some(peer) = request.peer_addr().filter(|_| !proxies.is_empty()) else { return };
-    let lines = request.headers().get_all(header::X_FORWARDED_FOR).map(|value| value.to_str().unwrap_or_default());
-    let address = client_address(peer.ip(), &lines.collect::<Vec<_>>().join(","), proxies);
-    request.extensions_mut().insert(ClientAddress(address));
-}
-
 #[cfg(test)]
 mod tests {
     use actix_web::test::TestRequest;
@@ -280,16 +341,12 @@ mod tests {
     }
 
     #[test]
-    fn an_event_stream_is_allowed_only_while_its_token_means_the_same() {
+    fn a_stream_is_allowed_only_while_its_token_means_the_same() {
         let authorizer = authorizer();
-        let check_for = |accept| {
-            let request = TestRequest::post().uri("/api/v1/query").insert_header((header::ACCEPT, accept));
-            let request = request.insert_header((header::AUTHORIZATION, "Bearer shop")).to_srv_request();
-            assert!(authorizer.check(&authorizer.policy(), &request).is_ok());
-            request.extensions().get::<StillAllowed>().cloned()
-        };
-        assert!(check_for("application/json").is_none());
-        let StillAllowed(is_allowed) = check_for("text/csv, Text/Event-Stream").expect("a check");
+        let request = TestRequest::post().uri("/api/v1/query");
+        let request = request.insert_header((header::AUTHORIZATION, "Bearer shop")).to_srv_request();
+        assert!(authorizer.check(&authorizer.policy(), &request).is_ok());
+        let is_allowed = authorizer.later_check(request.request());
         for (secret, scope, list, expected) in [
             ("shop", TokenScope::Query, None, true),
             ("another", TokenScope::Query, None, false),

@@ -62,7 +62,8 @@ async fn log_in(
     if policy.access.is_open() {
         return refuse(StatusCode::BAD_REQUEST, "this cluster has no tokens, so its pages need no login");
     }
-    let grant = match authorizer.authenticate(&policy.access, token) {
+    let grant = authorizer.authenticate(&policy.access, token);
+    let grant = match grant.inspect_err(|problem| authorizer.note_refusal(&policy, &request, None, problem)) {
         Ok(grant) => grant,
         Err(problem) if token.contains('.') => return refuse(problem.status, &problem.detail),
         Err(problem) => return refuse(problem.status, "this token is not valid for this cluster"),
@@ -71,7 +72,7 @@ async fn log_in(
     if value.len() > MOST_COOKIE_BYTES {
         return refuse(StatusCode::BAD_REQUEST, "the token is too long for a cookie; open /explore#token=… with it");
     }
-    let home = if grant.caller.is_operator { "/" } else { "/explore" };
+    let home = if grant.allows("GET", "/") { "/" } else { "/explore" };
     let next = Some(login.next.as_str()).filter(|next| is_own_address(next) && *next != "/").unwrap_or(home);
     Ok(with_cookie(&request, &value, next))
 }

@@ -9,4 +9,5 @@ pub mod other_sites;
 pub mod read_lists;
 pub mod scopes;
 pub mod signed_tokens;
+mod token_stream_http;
 pub mod tokens;

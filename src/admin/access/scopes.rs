@@ -1,6 +1,7 @@
 //! Scopes: which one a request needs, and what a token with some of them is granted. Pure.
 //!
 //! Invariant: a route that is not named needs `operate` to be read, and `admin` to be changed. What needs no token has no data.
+//! Every request that may change something is audited, unless its route is named as one for queries, for rows, or for all.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,6 +24,8 @@ pub enum TokenScope {
     Query,
     /// Ask for rows of tables, too.
     Rows,
+    /// See the cluster's state, and no more.
+    Monitor,
 }
 
 /// What a valid token allows.
@@ -51,6 +54,12 @@ impl TokenScope {
             _ if path == "/docs" || path.starts_with("/docs/") => &[Self::Query],
             // A backup has all rows.
             _ if path.starts_with("/api/v1/backup") => &[Self::Admin],
+            "/" | "/page.css" | "/page.js" | "/page.svg" | "/metrics" | "/api/v1/cluster" | "/api/v1/events"
+            | "/api/v1/incidents" | "/api/v1/sources"
+                if method == "GET" =>
+            {
+                &[Self::Operate, Self::Monitor]
+            }
             _ if method == "GET" => &[Self::Operate],
             _ if ["/api/v1/tiers/", "/api/v1/nodes/", "/api/v1/sources/", "/api/v1/queries/"]
                 .iter()
@@ -62,8 +71,20 @@ impl TokenScope {
         }
     }
 
+    /// Does the request get a line in the audit log? `needs`: what `needed` gives for it.
+    pub fn is_audited(method: &str, path: &str, needs: &[Self]) -> bool {
+        match needs {
+            // A backup changes nothing, but takes all rows away.
+            _ if path == "/api/v1/backup" => true,
+            [] | [Self::Query | Self::Ingest, ..] => false,
+            _ => !matches!(method, "GET" | "HEAD" | "OPTIONS"),
+        }
+    }
+
     pub fn named(name: &str) -> Option<Self> {
-        [Self::Admin, Self::Operate, Self::Ingest, Self::Query, Self::Rows].into_iter().find(|it| it.name() == name)
+        [Self::Admin, Self::Operate, Self::Ingest, Self::Query, Self::Rows, Self::Monitor]
+            .into_iter()
+            .find(|it| it.name() == name)
     }
 
     /// Only these can be kept to some partition keys, or to a list.
@@ -78,6 +99,7 @@ impl TokenScope {
             Self::Ingest => "ingest",
             Self::Query => "query",
             Self::Rows => "rows",
+            Self::Monitor => "monitor",
         }
     }
 }
@@ -104,6 +126,10 @@ impl Grant {
             list,
         };
         Self { caller: Arc::new(caller), scopes: bits(scopes), valid_ms: i64::MIN..i64::MAX }
+    }
+
+    pub fn allows(&self, method: &str, path: &str) -> bool {
+        self.has_one_of(TokenScope::needed(method, path))
     }
 
     pub fn has_one_of(&self, needs: &[TokenScope]) -> bool {

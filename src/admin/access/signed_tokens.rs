@@ -29,6 +29,8 @@ const LEAST_RSA_SIGNATURE: usize = 342;
 pub const ALL_KEYS: &str = "*";
 /// In a token with a list, the scope `query`. Release 0.2.1 would ignore the list, but grants nothing for a scope that it does not know.
 pub const LISTED_SCOPE: &str = "listed";
+/// The scope `monitor` counts only with its prefix. Tokens that were made before it may have that word for another system.
+pub const MONITOR_SCOPE: &str = "holdfast/monitor";
 /// Of a point on P-256, uncompressed.
 const P256_POINT_BYTES: usize = 65;
 
@@ -223,7 +225,7 @@ impl Claims {
         // Any other prefix names another system.
         let named = |name: &str| match name.strip_prefix("holdfast/").unwrap_or(name) {
             LISTED_SCOPE => self.list.as_ref().map(|_| TokenScope::Query),
-            name => TokenScope::named(name),
+            own => TokenScope::named(own).filter(|scope| *scope != TokenScope::Monitor || name == MONITOR_SCOPE),
         };
         let scopes: Vec<TokenScope> = match &self.scope {
             ClaimedScopes::Spaced(text) => text.split(' ').filter_map(named).collect(),

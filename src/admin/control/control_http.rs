@@ -4,12 +4,17 @@
 //! Invariant: 200 means that a majority of the masters has stored the request, 504 that its outcome is unknown. After a
 //! 504 the same request can be repeated, except `pass` for a source: the second one could skip another error.
 
+use std::sync::Arc;
+
 use actix_web::http::StatusCode;
-use actix_web::{HttpRequest, HttpResponse, web};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 use holdfast_model::id::Key;
 use holdfast_model::mode::{Mode, Tier};
 use holdfast_model::task::{NodeName, SourceOrder};
+use holdfast_model::units::Millis;
 use holdfast_net::control::{MasterReply, MasterRequest};
+use holdfast_rpc::caller::{Caller, ClientAddress};
+use holdfast_runtime::audit_http;
 use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -18,6 +23,8 @@ use utoipa::ToSchema;
 use crate::status::status_http::AdminState;
 use crate::status::view::IncidentsView;
 
+/// Of a token's name in an incident, so that there is room for the address.
+const NAME_CHARACTERS: usize = 64;
 /// Elections take less.
 const RETRY_AFTER_S: u64 = 1;
 
@@ -93,6 +100,13 @@ pub async fn hold_tier(
         WantedMode::Normal => Some(Mode::Normal),
         WantedMode::Degraded => Some(Mode::Degraded),
     };
+    let detail = match (mode, wanted.for_ms.map(Millis)) {
+        (None, _) => "release".to_owned(),
+        (Some(Mode::Degraded), Some(time)) => format!("drill for {time}"),
+        (Some(mode), Some(time)) => format!("hold {} for {time}", mode.as_str()),
+        (Some(mode), None) => format!("hold {}", mode.as_str()),
+    };
+    audit_http::describe(&request, &detail);
     let ask = MasterRequest::HoldTier { tier, mode, for_ms: wanted.for_ms, by: caller(&request) };
     done(state.masters.ask(ask).await)
 }
@@ -176,6 +190,7 @@ pub enum WantedOrder {
     ))]
 pub async fn order_source(
     state: web::Data<AdminState>,
+    request: HttpRequest,
     name: web::Path<String>,
     body: web::Bytes,
 ) -> Result<HttpResponse, Problem> {
@@ -184,6 +199,7 @@ pub async fn order_source(
         WantedOrder::Retry => SourceOrder::Retry,
         WantedOrder::Pass => SourceOrder::Pass,
     };
+    audit_http::describe(&request, if order == SourceOrder::Pass { "pass" } else { "retry" });
     let ask = MasterRequest::OrderSource { source: name.as_str().into(), order };
     match state.masters.ask(ask).await {
         MasterReply::Unknown if order == SourceOrder::Pass => Err(unknown(
@@ -257,10 +273,17 @@ fn tier_named(name: &str) -> Result<Tier, Problem> {
     })
 }
 
-/// The operator's address, which the incident shows.
+/// The operator's token and address, which the incident shows.
 fn caller(request: &HttpRequest) -> String {
-    let address = request.peer_addr().map(|address| address.ip().to_string());
-    address.map_or_else(|| "an operator".to_owned(), |address| format!("an operator at {address}"))
+    let extensions = request.extensions();
+    let who = match extensions.get::<Arc<Caller>>() {
+        Some(caller) => format!("'{}'", String::from_iter(caller.name.escape_debug().take(NAME_CHARACTERS))),
+        None => "an operator".to_owned(),
+    };
+    match extensions.get::<ClientAddress>() {
+        Some(ClientAddress(address)) => format!("{who} at {address}"),
+        None => who,
+    }
 }
 
 /// The masters' reply as an HTTP response.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::http::StatusCode;
-use actix_web::{HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, web};
 use holdfast_model::alert::AlertConfig;
 use holdfast_model::dashboard::DashboardConfig;
 use holdfast_model::definition_set::{DefinitionSet, SourceSelection};
@@ -19,6 +19,7 @@ use holdfast_model::schema::TableConfig;
 use holdfast_model::view::View;
 use holdfast_net::control::{MasterReply, MasterRequest};
 use holdfast_rpc::sources_service::{ClusterSources, SourceCall, SourceCallError};
+use holdfast_runtime::audit_http;
 use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -213,6 +214,7 @@ pub async fn definitions(state: web::Data<DefinitionsState>) -> Result<web::Json
 pub async fn define(
     state: web::Data<DefinitionsState>,
     captures: web::Data<ClusterSources>,
+    request: HttpRequest,
     query: web::Query<DefineQuery>,
     body: web::Bytes,
 ) -> Result<HttpResponse, Problem> {
@@ -227,6 +229,13 @@ pub async fn define(
     let wanted = wanted.following(&before.definitions);
     let (changes, new) = state.definitions.check(wanted.clone()).await.map_err(problem)?;
     let is_same = changes.is_empty() && wanted == before.definitions;
+    let listed = changes.iter().map(|change| change.text.as_str()).collect::<Vec<_>>().join("; ");
+    let detail = match () {
+        () if query.dry_run => "dry run".to_owned(),
+        () if is_same => "no change".to_owned(),
+        () => format!("from version {}, {} changes: {listed}", before.version, changes.len()),
+    };
+    audit_http::describe(&request, &detail);
     let unchecked = check_sources(&captures, &before.definitions, &wanted).await?;
     let changes = changes.into_iter().map(|change| DefinitionChange { text: change.text, drops: change.drops });
     let remarks = kept

@@ -5,8 +5,9 @@
 use std::sync::Arc;
 
 use actix_web::http::StatusCode;
-use actix_web::web;
+use actix_web::{HttpRequest, web};
 use holdfast_model::id::PartitionId;
+use holdfast_runtime::audit_http;
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::problem::{Problem, ProblemDocument};
 use holdfast_tiers::TierError;
@@ -53,9 +54,14 @@ fn parse(path: &str, partitions: u16) -> Option<(Vec<u16>, &str)> {
     (status = 400, description = "The body cannot be read, or the path is not in the archive", body = ProblemDocument),
     (status = 503, description = "Cold is unavailable", body = ProblemDocument),
 ))]
-pub async fn declare_lost(state: web::Data<LostFilesState>, body: web::Bytes) -> Result<web::Json<Done>, Problem> {
+pub async fn declare_lost(
+    state: web::Data<LostFilesState>,
+    request: HttpRequest,
+    body: web::Bytes,
+) -> Result<web::Json<Done>, Problem> {
     let example = r#"{"path": "archive/partition=7/orders/4-17-0.latest"}"#;
     let DeclareLost { path } = super::control_http::read_body(&body, example)?;
+    audit_http::describe(&request, &path);
     let Some((partitions, name)) = parse(&path, state.partitions) else {
         let detail =
             format!("'{path}' is not in the archive of this cluster; give a path as `holdfast status` names it");

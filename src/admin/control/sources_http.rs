@@ -3,9 +3,10 @@
 //! Invariant: 200 to an order means that the capture has noted it. The tables' state tells when it is done.
 
 use actix_web::http::StatusCode;
-use actix_web::web;
+use actix_web::{HttpRequest, web};
 use holdfast_rpc::source_table::SourceTableState;
 use holdfast_rpc::sources_service::{ClusterSources, SourceCall, SourceCallError, SourceReply};
+use holdfast_runtime::audit_http;
 use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -39,6 +40,16 @@ pub struct OrderedTable {
     table: Option<String>,
 }
 
+impl OrderedTable {
+    fn audited(self, request: &HttpRequest) -> Option<String> {
+        audit_http::describe(
+            request,
+            &self.table.as_ref().map_or("all tables".into(), |table| format!("table {table}")),
+        );
+        self.table
+    }
+}
+
 /// Lists the captured tables, their states, and when each last matched its database.
 #[utoipa::path(get, path = "/api/v1/sources", tag = "cluster", responses(
     (status = 200, description = "All sources", body = SourcesDocument),
@@ -66,10 +77,11 @@ pub async fn sources(sources: web::Data<ClusterSources>) -> web::Json<SourcesDoc
     ))]
 pub async fn verify(
     sources: web::Data<ClusterSources>,
+    request: HttpRequest,
     name: web::Path<String>,
     query: web::Query<OrderedTable>,
 ) -> Result<web::Json<SourceDocument>, Problem> {
-    noted(&name, sources.call(&name, SourceCall::Verify(query.into_inner().table)).await)
+    noted(&name, sources.call(&name, SourceCall::Verify(query.into_inner().audited(&request))).await)
 }
 
 /// Reads tables again from their database. Queries use the previous results meanwhile. Repeat the request if the capture's node stops
@@ -83,10 +95,11 @@ pub async fn verify(
     ))]
 pub async fn reread(
     sources: web::Data<ClusterSources>,
+    request: HttpRequest,
     name: web::Path<String>,
     query: web::Query<OrderedTable>,
 ) -> Result<web::Json<SourceDocument>, Problem> {
-    noted(&name, sources.call(&name, SourceCall::Reread(query.into_inner().table)).await)
+    noted(&name, sources.call(&name, SourceCall::Reread(query.into_inner().audited(&request))).await)
 }
 
 fn noted(name: &str, reply: SourceReply) -> Result<web::Json<SourceDocument>, Problem> {

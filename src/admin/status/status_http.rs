@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use actix_web::{HttpResponse, web};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 use futures::StreamExt;
 use holdfast_runtime::locks::lock;
 use holdfast_runtime::metrics::Metrics;
@@ -19,6 +19,7 @@ use serde::Deserialize;
 use super::hub_service::{Hub, WatchForm};
 use super::view::ClusterView;
 use super::{gauges_http, page};
+use crate::access::scopes::Grant;
 use crate::ports::{MasterControl, ViewSource};
 use crate::readiness::Readiness;
 
@@ -111,7 +112,8 @@ pub struct EventsQuery {
     form: Option<String>,
 }
 
-/// The state of the cluster as server-sent events: `cluster` every second, `incidents` when they change.
+/// The state of the cluster as server-sent events: `cluster` every second, `incidents` when they change. It ends with an event
+/// `problem` once its token no longer counts.
 #[utoipa::path(get, path = "/api/v1/events", tag = "cluster", responses(
     (status = 200, description = "Events `cluster` (as /api/v1/cluster) and `incidents` (as /api/v1/incidents)",
      body = String, content_type = "text/event-stream"),
@@ -134,7 +136,8 @@ pub async fn events(state: web::Data<AdminState>, query: web::Query<EventsQuery>
 }
 
 /// The status page.
-async fn index(state: web::Data<AdminState>) -> HttpResponse {
+async fn index(state: web::Data<AdminState>, request: HttpRequest) -> HttpResponse {
+    let grant = request.extensions().get::<Grant>().cloned();
     let view = (state.view)().await;
     HttpResponse::Ok()
         .content_type("text/html; charset=utf-8")
@@ -142,7 +145,7 @@ async fn index(state: web::Data<AdminState>) -> HttpResponse {
         .insert_header(("Content-Security-Policy", PAGE_POLICY))
         .insert_header(("Referrer-Policy", "same-origin"))
         .insert_header(("X-Content-Type-Options", "nosniff"))
-        .body(page::page(&view, &ASSETS).into_string())
+        .body(page::page(&view, &ASSETS, grant.as_ref()).into_string())
 }
 
 /// A file of the page. Its address changes with its content.

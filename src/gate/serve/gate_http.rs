@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix_web::http::{StatusCode, header};
-use actix_web::{HttpRequest, HttpResponse, web};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{join_all, try_join};
@@ -16,12 +16,15 @@ use holdfast_model::id::PartitionId;
 use holdfast_model::receipt::RowsDigest;
 use holdfast_model::schema::Table;
 use holdfast_model::token::IngestToken;
+use holdfast_rpc::caller::Caller;
 use holdfast_runtime::byte_budget::{ByteBudget, ByteReservation};
 use holdfast_runtime::locks::lock;
+use holdfast_runtime::log_limit_service::LogLimit;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_runtime::present_catalog::PresentCatalog;
 use holdfast_runtime::problem::{Problem, ProblemDocument};
 use tokio::time::timeout;
+use tracing::warn;
 
 use super::encoded_part::{EncodedPart, PartEncoding};
 use super::exports_http::check_takes_exports;
@@ -60,6 +63,7 @@ pub struct IngestState {
     pub(super) visibility: Visibility,
     push_modes: PushModes,
     turns: Arc<Mutex<TurnClock>>,
+    failure_lines: LogLimit,
 }
 
 impl IngestState {
@@ -72,7 +76,19 @@ impl IngestState {
         (visibility, push_modes): (Visibility, PushModes),
     ) -> Self {
         let memory = ByteBudget::new(settings.ingest_memory.bytes());
-        Self { catalog, partitions, gates, settings, metrics, memory, visibility, push_modes, turns: Arc::default() }
+        let failure_lines = LogLimit::new(|count| warn!(count, "more failures of ingest requests were left out"));
+        Self {
+            catalog,
+            partitions,
+            gates,
+            settings,
+            metrics,
+            memory,
+            visibility,
+            push_modes,
+            turns: Arc::default(),
+            failure_lines,
+        }
     }
 }
 
@@ -190,7 +206,8 @@ async fn accept(
     })
     .await?;
     check_sizes(state, &encoded)?;
-    let outcomes = join_all(encoded.into_iter().map(|part| send(state, &table, &key, part))).await;
+    let mut outcomes = join_all(encoded.into_iter().map(|part| send(state, &table, &key, part))).await;
+    hide_foreign_text(request, state, &mut outcomes);
     // Other requests can have the memory while this one waits.
     drop(memory);
     let (mut report, token) = answer(parsed.changes, &outcomes, key.is_some())?;
@@ -328,6 +345,23 @@ async fn send(state: &IngestState, table: &Arc<Table>, key: &Option<Arc<str>>, p
     let EncodedPart { partition, changes, rows, weighted, replaces, hours, digest, body } = part;
     let request = IngestRequest { table: table.clone(), key: key.clone(), body, rows, weighted, replaces, hours };
     Outcome { partition, changes, digest, result: state.gates.ingest(partition, &request).await }
+}
+
+/// What a sender is not told goes to the log, for operators.
+fn hide_foreign_text(request: &HttpRequest, state: &IngestState, outcomes: &mut [Outcome]) {
+    if request.extensions().get::<Arc<Caller>>().is_none_or(|caller| caller.sees_foreign_text()) {
+        return;
+    }
+    let mut first = None;
+    for failure in outcomes.iter_mut().filter_map(|outcome| outcome.result.as_mut().err()) {
+        let plain = failure.without_foreign_text();
+        if plain != *failure {
+            first.get_or_insert(std::mem::replace(failure, plain));
+        }
+    }
+    if let Some(failure) = first.filter(|_| state.failure_lines.admits()) {
+        warn!(reason = failure.to_string(), "an ingest request has failed");
+    }
 }
 
 fn answer(changes: u64, outcomes: &[Outcome], has_key: bool) -> Result<(IngestReport, IngestToken), Problem> {

@@ -44,6 +44,28 @@ impl IngestRpcError {
         }
     }
 
+    /// The same failure in holdfast's own words: without what a tier or a connection has said, or its address.
+    pub fn without_foreign_text(&self) -> Self {
+        use IngestError::{
+            Backlog, Busy, Draining, Fenced, GateStopped, KeyReused, NoTierAvailable, Shed, Unavailable,
+        };
+        let see_status = || "the operator can see why".to_owned();
+        match self {
+            Self::Refused(Busy | Backlog { .. } | KeyReused | Fenced | Draining | Shed { .. } | GateStopped) => {
+                self.clone()
+            }
+            Self::Refused(NoTierAvailable { .. }) => Self::Refused(NoTierAvailable { reason: see_status() }),
+            Self::NotRouted(_) => Self::NotRouted(see_status()),
+            Self::Invalid(_) => {
+                Self::Invalid(format!("the node of the partition's gate refuses the rows: {}", see_status()))
+            }
+            Self::Refused(Unavailable(_)) | Self::OutcomeUnknown(_) => {
+                Self::OutcomeUnknown("a tier or a node has not confirmed the rows".into())
+            }
+            Self::ConnectionLost(_) => Self::ConnectionLost("the partition's gate was lost during the request".into()),
+        }
+    }
+
     /// Is it certain that nothing was taken?
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::NotRouted(_) | Self::Invalid(_))

@@ -18,6 +18,15 @@ use crate::catalog::incidents::bounded;
 use crate::scheduler::events::GroupView;
 use crate::scheduler::node_sessions::{FRESH_MS, NodeSessions};
 
+// Subjects of incidents.
+pub const TASKS_NOT_STARTED: &str = "tasks not taken up";
+pub const SLAVES_FOR_KV: &str = "slaves for kv";
+pub const FAILING_TASKS: &str = "failing tasks";
+pub const ALERTS: &str = "alerts";
+pub const ANSWERS: &str = "answers";
+pub const VERIFICATION: &str = "verification";
+pub const MASTERS: &str = "masters";
+
 /// A text lists so many items of several, and counts the others.
 const LISTED_MAX: usize = 5;
 
@@ -117,7 +126,7 @@ impl Alarms {
         let stuck: Vec<String> = stuck.filter_map(|task| Some(format!("{task} by {}", owned(task)?.0))).collect();
         Condition {
             kind: IncidentKind::Other,
-            subject: "tasks not taken up".to_owned(),
+            subject: TASKS_NOT_STARTED.to_owned(),
             text: (!stuck.is_empty()).then(|| format!("{}; see the logs of these nodes", listed(&stuck))),
             opens_after_ms: 0,
             // A new active master needs a report and then the same timeout to find them, too. Until then the incident
@@ -143,7 +152,7 @@ impl Alarms {
         let lacks_slaves = kv.mode == Mode::Degraded && count < wanted;
         Condition {
             kind: IncidentKind::Other,
-            subject: "slaves for kv".to_owned(),
+            subject: SLAVES_FOR_KV.to_owned(),
             text: lacks_slaves
                 .then(|| format!("{wanted} slaves are needed while kv is bypassed, and {count} are running")),
             opens_after_ms: 0,
@@ -272,10 +281,10 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
             2_000,
             (!withheld.is_empty()).then(|| format!("answers leave out {}", listed(&withheld))),
         ),
-        condition(IncidentKind::Other, "failing tasks", 5_000, (!failing.is_empty()).then(|| listed(&failing))),
-        condition(IncidentKind::Other, "alerts", 5_000, notices.first().map(|it| (*it).clone())),
-        condition(IncidentKind::Other, "answers", 0, (!differences.is_empty()).then(difference)),
-        condition(IncidentKind::Other, "verification", 0, (!differed.is_empty()).then(|| listed(&differed))),
+        condition(IncidentKind::Other, FAILING_TASKS, 5_000, (!failing.is_empty()).then(|| listed(&failing))),
+        condition(IncidentKind::Other, ALERTS, 5_000, notices.first().map(|it| (*it).clone())),
+        condition(IncidentKind::Other, ANSWERS, 0, (!differences.is_empty()).then(difference)),
+        condition(IncidentKind::Other, VERIFICATION, 0, (!differed.is_empty()).then(|| listed(&differed))),
     ]
 }
 
@@ -343,7 +352,7 @@ fn masters(group: &GroupView<'_>) -> Condition {
     };
     Condition {
         kind: IncidentKind::Other,
-        subject: "masters".to_owned(),
+        subject: MASTERS.to_owned(),
         text: (!unreachable.is_empty()).then(text),
         opens_after_ms: 5_000,
         closes_after_ms: 3_000,

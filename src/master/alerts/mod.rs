@@ -6,6 +6,7 @@ pub mod alarms;
 mod documents;
 pub mod history;
 pub mod no_master;
+pub mod plain_incident;
 pub mod scale_out_service;
 pub mod tier_health;
 pub mod webhook_service;

@@ -26,6 +26,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+use super::plain_incident::PlainIncident;
+
 /// Between two looks for what Alertmanager has to hear again.
 const LOOK: Duration = Duration::from_secs(5);
 
@@ -121,7 +123,8 @@ impl Webhook {
         Self { queue: Some(queue), task: Some(tokio::spawn(sender.run(incidents))), shared, has_repeats }
     }
 
-    pub fn notify(&self, incident: &Incident) {
+    pub fn notify(&self, incident: PlainIncident) {
+        let incident = incident.into_incident();
         if self.has_repeats {
             let mut open = lock(&self.shared.open);
             match incident.closed_ms {
@@ -136,9 +139,10 @@ impl Webhook {
     }
 
     /// The incidents that this sender keeps firing in Alertmanager, whichever master opened them.
-    pub fn set_open<'a>(&self, open: impl IntoIterator<Item = &'a Incident>) {
+    pub fn set_open(&self, open: impl IntoIterator<Item = PlainIncident>) {
         if self.has_repeats {
-            *lock(&self.shared.open) = open.into_iter().map(|incident| (incident.id, incident.clone())).collect();
+            *lock(&self.shared.open) =
+                open.into_iter().map(PlainIncident::into_incident).map(|it| (it.id, it)).collect();
         }
     }
 }
@@ -248,9 +252,9 @@ mod tests {
         AlertSettings { webhook, format, timeout: Millis(2_000), attempts: 3, retry, waiting: 2, signing }
     }
 
-    fn incident(closed_ms: Option<i64>) -> Incident {
+    fn incident(closed_ms: Option<i64>) -> PlainIncident {
         let (kind, subject, text) = (IncidentKind::NodeLost, "n1".into(), "it was silent".into());
-        Incident { id: 7, kind, subject, text, opened_ms: 5, closed_ms }
+        PlainIncident::of(&Incident { id: 7, kind, subject, text, opened_ms: 5, closed_ms }, None)
     }
 
     /// Takes one notice; gives what was sent.
@@ -271,8 +275,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it listens");
         let webhook = Webhook::start(&settings(format!("http://{address}/hook")), "shop");
-        webhook.notify(&incident(None));
-        webhook.notify(&incident(Some(9)));
+        webhook.notify(incident(None));
+        webhook.notify(incident(Some(9)));
         for (status, event) in [("503 Not now", "opened"), ("200 OK", "opened"), ("204 No Content", "closed")] {
             let told = answer(listener.accept().await.expect("it calls").0, status).await;
             assert!(told.starts_with("POST /hook ") && told.contains("content-type: application/json"), "{told}");
@@ -289,7 +293,7 @@ mod tests {
     #[tokio::test]
     async fn a_chat_gets_all_that_waits_in_one_message_and_again_after_its_rate_limit() {
         let (webhook, listener) = start_as(WebhookFormat::Slack).await;
-        [None, Some(9), None].into_iter().for_each(|closed_ms| webhook.notify(&incident(closed_ms)));
+        [None, Some(9), None].into_iter().for_each(|closed_ms| webhook.notify(incident(closed_ms)));
         let first = answer(listener.accept().await.expect("it calls").0, "429 Wait\r\nretry-after: 3").await;
         let refused = holdfast_runtime::clock::instant();
         for part in ["incident opened", "subject n1: it was silent", "incident closed", "were waiting: 1"] {
@@ -302,11 +306,11 @@ mod tests {
     #[tokio::test]
     async fn alertmanager_hears_of_an_incident_that_another_master_opened_and_of_its_end() {
         let (webhook, listener) = start_as(WebhookFormat::Alertmanager).await;
-        webhook.set_open([&incident(None)]);
+        webhook.set_open([incident(None)]);
         let labels = r#""condition":"incident","kind":"node_lost","subject":"n1""#;
         let told = answer(listener.accept().await.expect("it calls").0, "200 OK").await;
         assert!(told.contains(labels) && !told.contains(r#""endsAt":"1970"#), "{told}");
-        webhook.notify(&incident(Some(9)));
+        webhook.notify(incident(Some(9)));
         let told = answer(listener.accept().await.expect("it calls").0, "200 OK").await;
         assert!(told.contains(labels) && told.contains(r#""endsAt":"1970-01-01T00:00:00.009Z""#), "{told}");
     }
@@ -334,7 +338,7 @@ mod tests {
         let ((trusting, showing), (_, stranger)) = (certified(), certified());
         let clients = WebhookClients::new(Millis(2_000)).trusting(trusting);
         let webhook = Webhook::start_with(&settings(format!("https://{address}/")), "shop", clients);
-        webhook.notify(&incident(None));
+        webhook.notify(incident(None));
         let (socket, _) = listener.accept().await.expect("it calls");
         assert!(stranger.accept(socket).await.is_err());
         let (socket, _) = listener.accept().await.expect("it tries again");

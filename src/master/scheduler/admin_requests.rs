@@ -22,7 +22,7 @@ use crate::raft::wire::MasterId;
 
 /// Limit of a hold or drill with an end.
 const HOLD_MAX_MS: u64 = 7 * 86_400_000;
-const OPERATOR_CHARS_MAX: usize = 64;
+const OPERATOR_CHARS_MAX: usize = 128;
 /// Ids of masters that are added later start here, above those of the first ones. Each id contains the length of the
 /// log, which only grows, and a hash of the address, so no id is given twice.
 const ADDED_MASTERS: MasterId = 1_000;

@@ -100,7 +100,7 @@ impl TileQuality {
         for part in &quality.unavailable {
             let times =
                 start(&part.first_day, 0).unwrap_or(ALL_TIME.start)..start(&part.last_day, 1).unwrap_or(ALL_TIME.end);
-            own.add(kind_of(&part.reason, DoubtKind::Unavailable), times);
+            own.add(kind_of(part.reason.shown(), DoubtKind::Unavailable), times);
         }
         if quality.missing_more + quality.unavailable_more > 0 || !quality.exact && own.doubts.is_empty() {
             own.add(DoubtKind::Missing, ALL_TIME);

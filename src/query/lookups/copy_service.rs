@@ -25,6 +25,7 @@ use super::metric_view::{LookupTable, MetricView};
 use super::table_copy::{ArchiveDigest, PartitionCopy, PartitionNews, TableCopy};
 use super::view_lookups::ViewLookups;
 use crate::QueryError;
+use crate::failure_reason::FailureReason;
 use crate::read::blocks::ReadKey;
 use crate::read::reader_service::BlockReader;
 use crate::read::reading::no_answer;
@@ -276,13 +277,17 @@ impl Copier {
         Ok(PartitionNews::Changed { record, rows, digest })
     }
 
-    async fn state(&self, of: &LookupTable, partition: PartitionId) -> Result<(ArchiveDigest, Arc<Record>), String> {
+    async fn state(
+        &self,
+        of: &LookupTable,
+        partition: PartitionId,
+    ) -> Result<(ArchiveDigest, Arc<Record>), FailureReason> {
         let (limit, table) = (self.reader.settings.state_deadline, of.table.metric.table.name.clone());
         let answer = timeout(limit.duration(), self.reader.owners.archive(partition, table)).await;
         match answer.unwrap_or_else(|_| Err(no_answer(limit))) {
             Ok(archived) if self.knows_owner(&archived.record) => Ok((ArchiveDigest::of(&archived), archived.record)),
             Ok(_) => Err(UNKNOWN_OWNER.into()),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         }
     }
 

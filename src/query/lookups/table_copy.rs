@@ -16,6 +16,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::metric_view::LookupTable;
 use crate::QueryError;
+use crate::failure_reason::FailureReason;
 use crate::quality::{PartitionEvidence, Quality, QueryScope, ServedBy};
 use crate::relational::plan::TableScan;
 use crate::relational::run::TableReader;
@@ -41,7 +42,7 @@ pub enum PartitionNews {
         rows: RecordBatch,
         digest: Option<ArchiveDigest>,
     },
-    Unreadable(String),
+    Unreadable(FailureReason),
 }
 
 #[derive(Clone, Default)]
@@ -50,7 +51,7 @@ pub struct PartitionCopy {
     pub digest: Option<ArchiveDigest>,
     rows: Option<RecordBatch>,
     /// Why the last attempt to read it failed.
-    trouble: Option<String>,
+    trouble: Option<FailureReason>,
 }
 
 #[derive(Clone)]

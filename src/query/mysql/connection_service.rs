@@ -1,10 +1,12 @@
 //! Drives one connection: reads its packets, carries out what login and session ask for, and sends what they write.
 //!
-//! Invariant: the password is checked again before each statement, so expiry and revocation count as over HTTP. Every wait has a limit.
+//! Invariant: the password is checked again before each statement, so expiry and revocation count as over HTTP. An idle connection
+//! ends with its token, too. Every wait has a limit.
 
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::datatypes::SchemaRef;
 use bytes::Buf;
@@ -37,6 +39,8 @@ const LOGIN_BYTES: usize = 64 << 10;
 const READ_BYTES: usize = 4 << 10;
 /// Longer queries are prepared on another thread, so that other connections need not wait.
 const SHORT_QUERY_BYTES: usize = 512;
+/// Between two checks of a connection's password, whatever its client does.
+const PASSWORD_CHECK: Duration = Duration::from_secs(5);
 
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
@@ -71,10 +75,24 @@ impl MysqlFrontend {
         };
         let mut connection =
             timeout(self.deps.limits.login_timeout.duration(), listed.log_in(Box::new(stream))).await??;
+        let proof = connection.proof.clone();
         tokio::select! {
             biased;
             () = listed.entry.killed.notified() => Ok(()),
             ended = connection.run() => ended,
+            () = self.outlived(&proof) => Ok(()),
+        }
+    }
+
+    /// Resolves a while after the token has ended: a client that sends a statement meanwhile is told why.
+    async fn outlived(&self, proof: &PasswordProof) {
+        let mut was_refused = false;
+        loop {
+            sleep(PASSWORD_CHECK).await;
+            let is_refused = self.caller(proof).is_err();
+            if std::mem::replace(&mut was_refused, is_refused) && is_refused {
+                return;
+            }
         }
     }
 
@@ -116,7 +134,10 @@ impl ListedConnection<'_> {
         };
         match &admitted {
             Ok((session, _)) => session.end().ok(&mut out),
-            Err(error) => out.error(error),
+            Err(error) => {
+                deps.passwords.note_refusal(self.entry.peer.ip(), &error.message);
+                out.error(error);
+            }
         }
         send(&mut stream, &mut out).await?;
         let (session, proof) = admitted.map_err(|error| io::Error::other(error.message))?;

@@ -4,6 +4,7 @@
 //!
 //! Invariant: no password is asked for in clear text, unless the connection has TLS or stays on this machine.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_rpc::caller::Caller;
@@ -47,6 +48,8 @@ pub trait Passwords: Send + Sync {
     fn takes_signed_tokens(&self) -> bool;
     /// An error says why the client may not ask.
     fn caller(&self, proof: &PasswordProof) -> Result<Arc<Caller>, String>;
+    /// For the audit log.
+    fn note_refusal(&self, address: IpAddr, reason: &str);
 }
 
 /// What a client says of itself.

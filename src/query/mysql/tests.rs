@@ -140,6 +140,8 @@ impl Dice {
 struct OneToken;
 
 impl Passwords for OneToken {
+    fn note_refusal(&self, _: std::net::IpAddr, _: &str) {}
+
     fn digests(&self) -> Vec<[u8; 32]> {
         vec![[7; 32]]
     }

@@ -22,6 +22,7 @@ use super::date_habit::DatedText;
 use super::{pack, unpack};
 use crate::consistency::Consistency;
 use crate::coverage::Coverage;
+use crate::failure_reason::FailureReason;
 use crate::quality::{MissingChanges, Quality, ServedBy, UnavailablePart};
 use crate::text;
 
@@ -102,7 +103,7 @@ impl KeptAnswer {
 
     pub fn encode_all(answers: Vec<Self>) -> EncodedAnswers {
         let stored = |Self { subject, rows, quality }| {
-            let part = |part: UnavailablePart| (part.what, part.reason, part.first_day, part.last_day);
+            let part = |part: UnavailablePart| (part.what, part.reason.to_string(), part.first_day, part.last_day);
             StoredAnswer {
                 subject,
                 rows: encode_rows(&rows, Compression::Plain).into(),
@@ -124,7 +125,12 @@ impl KeptAnswer {
         schema: &SchemaRef,
     ) -> Result<Vec<Self>, CodecError> {
         let kept = |stored: StoredAnswer| {
-            let part = |(what, reason, first_day, last_day)| UnavailablePart { what, reason, first_day, last_day };
+            let part = |(what, reason, first_day, last_day): StoredPart| UnavailablePart {
+                what,
+                reason: FailureReason::own(reason),
+                first_day,
+                last_day,
+            };
             let quality = Quality {
                 exact: stored.exact,
                 consistency: Consistency::Unknown,

@@ -94,7 +94,7 @@ async fn i1_blocks_of_an_unfinished_emission_are_never_taken_for_complete() {
     world.emit(&*world.hot, partition(), 1, &rows, None).await;
     let read = ask(&reader, key.clone(), ANY).await;
     assert_eq!(shown(&read), (Some(ServedBy::Hot), 1, true));
-    assert!(read.evidence.caveat.is_some_and(|caveat| caveat.reason.contains("under way")));
+    assert!(read.evidence.caveat.is_some_and(|caveat| caveat.reason.shown().contains("under way")));
     world.hot.set_up(false);
     assert_eq!(shown(&ask(&reader, key, ANY).await), (Some(ServedBy::Cache), 1, true));
 }
@@ -179,7 +179,7 @@ async fn a_partition_without_a_record_has_an_unknown_state() {
     let world = World::new(|_| {});
     let read = ask(&reader(&world, 0), key(&world), ANY).await;
     assert_eq!(shown(&read), (None, 0, true));
-    assert!(read.evidence.caveat.is_some_and(|caveat| caveat.reason.contains("no record")));
+    assert!(read.evidence.caveat.is_some_and(|caveat| caveat.reason.shown().contains("no record")));
 }
 
 #[actix_web::test]

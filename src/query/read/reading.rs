@@ -19,6 +19,7 @@ use holdfast_tiers::{STATE, SinkQuery, SinkRead, TierError};
 use super::blocks::{BlockOrigin, DecodedBlock, LocalBlocks, ReadKey, RecentRead};
 use super::cold_reading::ColdAnswer;
 use crate::admission::QueryRefusal;
+use crate::failure_reason::FailureReason;
 use crate::quality::{Caveat, PartitionEvidence, ServedBy};
 use crate::settings::Settings;
 
@@ -135,7 +136,7 @@ enum ReadResult {
     Partial(SinkRead),
     /// There is no record, or none that is new enough: nothing was published here yet, or it was evicted.
     Absent,
-    Failed(String),
+    Failed(FailureReason),
 }
 
 /// A read in progress.
@@ -152,7 +153,7 @@ pub struct PartitionReading {
     from_cache: ReadResult,
     from_hot: ReadResult,
     /// `None`: it has not answered.
-    from_cold: Option<Result<ColdAnswer, String>>,
+    from_cold: Option<Result<ColdAnswer, FailureReason>>,
     from_state: ReadResult,
     /// The cache says that its owner has not written some of the days. Then hot hardly has them.
     needs_cold: bool,
@@ -237,7 +238,7 @@ impl PartitionReading {
             // Its rows are from before the metric was dropped. The owner's changes are all that there is.
             Ok(answer) if answer.written_by < self.requirement.since => Ok(ColdAnswer { rows: Vec::new(), ..answer }),
             Ok(answer) => Ok(answer),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         });
         self.go_on(matches!(&self.from_cold, Some(Ok(answer)) if self.is_cold_recent(answer)))
     }
@@ -246,7 +247,7 @@ impl PartitionReading {
     pub fn on_timeout(&mut self, limit: Millis) -> ReadStep {
         match self.origin {
             BlockOrigin::Cold => self.rest.push_back(BlockOrigin::Cold),
-            _ => self.from_state = ReadResult::Failed(no_answer(limit).to_string()),
+            _ => self.from_state = ReadResult::Failed(no_answer(limit).into()),
         }
         self.go_on(false)
     }
@@ -329,7 +330,7 @@ impl PartitionReading {
         let under_way = || Some("an emission is under way".into());
         let mut why_not_hot = match &from_hot {
             ReadResult::Failed(reason) => reason.clone(),
-            _ => "hot has no record of the partition yet".to_owned(),
+            _ => "hot has no record of the partition yet".into(),
         };
         let cold_trouble = match self.from_cold.take() {
             Some(Ok(cold)) => {
@@ -347,7 +348,7 @@ impl PartitionReading {
         };
         match from_state {
             ReadResult::Complete(state) => return self.complete_read(BlockOrigin::State, state),
-            ReadResult::Failed(reason) => why_not_hot = format!("{why_not_hot}; {reason}"),
+            ReadResult::Failed(reason) => why_not_hot = why_not_hot.followed_by("; ", &reason),
             _ => {}
         }
         match (from_hot, from_cache) {
@@ -365,11 +366,12 @@ impl PartitionReading {
             }
             (_, ReadResult::Uncommitted(cache)) => self.partition_read(BlockOrigin::Cache, cache, under_way()),
             (_, ReadResult::Partial(cache)) => {
-                let reason = format!("not all of it is in the cache any more, and {why_not_hot}");
+                let reason =
+                    FailureReason::from("not all of it is in the cache any more").followed_by(", and ", &why_not_hot);
                 let caveat = Caveat { reason, days: cache.absent.clone(), cold_trouble: None };
                 self.partition_read(BlockOrigin::Cache, cache, Some(caveat))
             }
-            (_, ReadResult::Failed(reason)) => self.failed_read(format!("{why_not_hot}; {reason}").into()),
+            (_, ReadResult::Failed(reason)) => self.failed_read(why_not_hot.followed_by("; ", &reason).into()),
             (_, ReadResult::Absent) => self.failed_read(why_not_hot.into()),
         }
     }
@@ -415,7 +417,7 @@ impl ReadResult {
     fn of(answer: Result<SinkRead, TierError>, key: &ReadKey, requirement: ReadRequirement) -> Self {
         let mut read = match answer {
             Ok(read) => read,
-            Err(error) => return Self::Failed(error.to_string()),
+            Err(error) => return Self::Failed(error.into()),
         };
         read.drop_superseded();
         read.drop_omitted(key.table, &key.days);

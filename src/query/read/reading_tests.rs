@@ -112,7 +112,7 @@ fn blocks_missing_in_the_cache_are_read_from_hot_and_then_from_the_owner() {
     assert_eq!(origin(&without_cold(&mut reading, step)), BlockOrigin::State);
     match reading.on_answer(Err(down()), &settings) {
         ReadStep::Done(PartitionRead { evidence: PartitionEvidence { caveat: Some(caveat), .. }, .. }) => {
-            assert!(caveat.days == (3..=4).into() && caveat.reason.contains("away"), "{caveat:?}");
+            assert!(caveat.days == (3..=4).into() && caveat.reason.for_operators().contains("away"), "{caveat:?}");
         }
         other => panic!("{other:?}"),
     }
@@ -175,7 +175,11 @@ fn what_hot_no_longer_keeps_is_read_from_cold() {
     let mut reading = ask(ANY);
     assert_eq!(origin(&reading.on_cold(Err(down()))), BlockOrigin::State);
     let ReadStep::Done(PartitionRead { evidence, .. }) = reading.on_answer(Err(down()), &settings) else { panic!() };
-    assert!(evidence.caveat.is_some_and(|caveat| caveat.cold_trouble.is_some_and(|trouble| trouble.contains("away"))));
+    assert!(
+        evidence
+            .caveat
+            .is_some_and(|caveat| caveat.cold_trouble.is_some_and(|trouble| trouble.for_operators().contains("away")))
+    );
 }
 
 #[test]

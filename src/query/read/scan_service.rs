@@ -28,6 +28,7 @@ use super::scan::cache::RowsCacheLease;
 pub use super::scan::partition_scan::ScanUse;
 use super::scan::partition_scan::{PartitionScan, ScanRequest, ScanStep};
 use crate::QueryError;
+use crate::failure_reason::FailureReason;
 use crate::quality::{PartitionEvidence, ServedBy};
 
 /// How often to begin again because a file was merged into another meanwhile.
@@ -76,11 +77,11 @@ enum Failure {
 }
 
 /// Tells a caveat, the inner error, from an error of the whole query.
-fn or_caveat(scanned: Result<Scanned, Failure>) -> Result<Result<Scanned, String>, QueryError> {
+fn or_caveat(scanned: Result<Scanned, Failure>) -> Result<Result<Scanned, FailureReason>, QueryError> {
     match scanned {
         Ok(scanned) => Ok(Ok(scanned)),
         Err(Failure::Query(error)) => Err(error),
-        Err(Failure::File(error)) => Ok(Err(error.to_string())),
+        Err(Failure::File(error)) => Ok(Err(error.into())),
         Err(Failure::AnotherOwner) => Ok(Err(ANOTHER_OWNER.into())),
     }
 }

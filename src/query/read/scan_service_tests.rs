@@ -155,7 +155,7 @@ impl Stage {
         let (evidence, batches) = scanned.expect("within the limits");
         let Some(caveat) = evidence.caveat else { return Ok(batches) };
         assert!(batches.is_empty() && evidence.record.is_none());
-        Err(caveat.reason)
+        Err(caveat.reason.for_operators().into())
     }
 
     async fn lines(&self, moment: &RowsMoment, columns: &[usize]) -> Vec<String> {

@@ -22,6 +22,7 @@ use super::reader_service::BlockReader;
 use super::reading::{PartitionRead, ReadRequirement};
 use crate::QueryError;
 use crate::admission::QueryRefusal;
+use crate::failure_reason::FailureReason;
 use crate::quality::Quality;
 
 /// Rows are usually counted within a few milliseconds; after a loss of their owner it takes a second.
@@ -32,7 +33,7 @@ pub fn rows_that_wait(token: &IngestToken, quality: &Quality) -> Option<QueryErr
     let waiting = quality.missing.iter().filter(|gap| is_waiting(&gap.reason));
     let mut waiting = waiting.map(|gap| (PartitionId(gap.partition), &gap.reason));
     let (partition, reason) = waiting.find(|(partition, _)| token.place_in(*partition).is_some())?;
-    Some(QueryError::NotVisibleYet { partition, reason: reason.clone() })
+    Some(QueryError::NotVisibleYet { partition, reason: FailureReason::own(reason) })
 }
 
 /// Before a query reads everything again.
@@ -98,7 +99,7 @@ impl BlockReader {
     }
 
     /// As `once_counted`. The inner error of `read` is the reason to try again.
-    pub(super) async fn retry_once_counted<T, Read: Future<Output = Result<Result<T, String>, QueryError>>>(
+    pub(super) async fn retry_once_counted<T, Read: Future<Output = Result<Result<T, FailureReason>, QueryError>>>(
         &self,
         key: &ReadKey,
         (place, until): (RowPlace, Instant),
@@ -113,8 +114,8 @@ impl BlockReader {
                     Ok(read) => return Ok(read),
                     Err(reason) => reason,
                 },
-                Ok(None) => "the partition's owner has no record yet".to_owned(),
-                Err(error) => error.to_string(),
+                Ok(None) => "the partition's owner has no record yet".into(),
+                Err(error) => error.into(),
             };
             attempts += 1;
             let pause = PAUSES.delay(attempts).duration();

@@ -179,7 +179,10 @@ async fn the_numbers_of_an_earlier_owner_say_nothing_about_a_later_one() {
 async fn rows_that_do_not_come_in_time_are_an_error_and_other_partitions_do_not_wait() {
     let stage = Stage::new(300).await;
     let error = stage.ask().await.expect_err("nobody has counted them");
-    assert!(matches!(&error, QueryError::NotVisibleYet { reason, .. } if reason.contains("not counted")), "{error}");
+    assert!(
+        matches!(&error, QueryError::NotVisibleYet { reason, .. } if reason.shown().contains("not counted")),
+        "{error}"
+    );
     let elsewhere = (0..).find(|key| partition_of_int(*key, PARTITIONS) != home()).expect("there are several");
     let sql = format!("select orders from gmv_hour where merchant_id = {elsewhere}");
     let answer = stage.world.service.answer(QueryRequest { after: Some(&stage.token), ..request(&sql) }).await;

@@ -191,7 +191,12 @@ impl QueryService {
                 skip_cache = true;
                 continue;
             }
-            let mut draft = draft?;
+            // The node's own results are stored, or go to chats.
+            let reveals = started.purpose == QueryPurpose::Client && caller.sees_foreign_text();
+            let mut draft = draft.map_err(|error| if reveals { error.revealed() } else { error })?;
+            if reveals {
+                draft.quality.reveal();
+            }
             if let Some(error) = request.after.and_then(|token| rows_that_wait(token, &draft.quality)) {
                 drop(draft);
                 pause_unless_late(self.end_of_waits(started), error).await?;

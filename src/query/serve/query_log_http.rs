@@ -4,6 +4,7 @@
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
+use holdfast_runtime::audit_http;
 use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -127,10 +128,12 @@ async fn order(precomputation: &Precomputation, id: u64, request: AnalysisReques
     )
 )]
 pub async fn pin(
+    request: HttpRequest,
     id: web::Path<u64>,
     pin: web::Json<PinOrder>,
     precomputation: web::Data<Precomputation>,
 ) -> Result<HttpResponse, Problem> {
+    audit_http::describe(&request, if pin.pinned { "pin" } else { "unpin" });
     order(&precomputation, *id, AnalysisRequest::Pin { id: *id, is_pinned: pin.pinned }).await
 }
 
@@ -204,7 +207,7 @@ pub async fn queries(
         None => None,
     };
     // Its dashboards' queries are logged under its name, and the node that analyses queries does not know its list.
-    let is_shown = !caller.has_list();
+    let (is_shown, is_told_why) = (!caller.has_list(), caller.sees_foreign_text());
     let logged = if is_shown { log.list(&caller) } else { Vec::new() };
     let queries = logged.into_iter().take(top).map(LoggedQueryDocument::from).collect();
     let listed = match request.app_data::<web::Data<Precomputation>>().filter(|_| is_shown) {
@@ -213,6 +216,7 @@ pub async fn queries(
     };
     let (list, ahead_error) = match listed {
         Ok(AnalysisReply::Listed(list)) => (list, None),
+        Err(_) if !is_told_why => (PrecomputedList::default(), Some("the analysis of queries is unavailable".into())),
         other => (PrecomputedList::default(), other.err()),
     };
     Ok(web::Json(QueriesDocument {

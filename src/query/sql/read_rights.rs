@@ -14,6 +14,7 @@ use holdfast_rpc::caller::Caller;
 
 use super::plan_cache::PreparedQuery;
 use crate::QueryError;
+use crate::failure_reason::FailureReason;
 use crate::quality::Quality;
 
 const HIDDEN_REASON: &str = "the operator can see why";
@@ -66,7 +67,7 @@ pub fn shared_plan(
 
 /// For a caller with a list. What tiers and owners say may name any table.
 pub fn without_reason(error: QueryError) -> QueryError {
-    let reason = HIDDEN_REASON.to_owned();
+    let reason = HIDDEN_REASON.into();
     match error {
         QueryError::NotVisibleYet { partition, .. } => QueryError::NotVisibleYet { partition, reason },
         QueryError::ColdUnavailable { from, .. } => QueryError::ColdUnavailable { from, reason },
@@ -89,7 +90,8 @@ pub fn hide_unlisted(quality: &mut Quality, tables: &[Arc<Table>], catalog: &Cat
     let hidden = hidden_names(tables, catalog, caller);
     let shown = |text: &str, instead: &str| if has_name(text, &hidden) { instead } else { text }.to_owned();
     for part in &mut quality.unavailable {
-        (part.what, part.reason) = (shown(&part.what, HIDDEN_PART), shown(&part.reason, HIDDEN_REASON));
+        part.what = shown(&part.what, HIDDEN_PART);
+        part.reason = FailureReason::own(shown(part.reason.shown(), HIDDEN_REASON));
     }
     for note in std::mem::take(&mut quality.notes) {
         let note = note.split_once(ADVICE_ON_ROWS).map_or(&*note, |(before, _)| before);

@@ -107,7 +107,7 @@ fn quality_keeps_what_it_says_of_listed_metrics_and_names_nothing_else() {
     assert_eq!(quality.notes[1..], [&whole.notes[1], HIDDEN_NOTE]);
     let gaps: Vec<_> = quality.missing.iter().map(|gap| (&*gap.table, &*gap.reason)).collect();
     assert_eq!(gaps, [("gmv_day", HIDDEN_REASON), ("", HIDDEN_REASON)]);
-    let parts: Vec<_> = quality.unavailable.iter().map(|part| (&*part.what, &*part.reason)).collect();
+    let parts: Vec<_> = quality.unavailable.iter().map(|part| (&*part.what, part.reason.shown())).collect();
     assert_eq!(parts, [("gmv_day, partition 1", "its state was lost"), (HIDDEN_PART, HIDDEN_REASON)]);
     assert!(!quality.exact);
 }

@@ -1,18 +1,17 @@
 //! Sends a subscription as server-sent events: `answer`, `fresh` and `problem`.
 //!
 //! Invariant: an answer is computed only when the client has taken the one before, so a slow reader costs no queue and gets the latest.
-//! Nothing is sent once its token is refused.
 
 use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::http::{StatusCode, header};
-use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
-use holdfast_rpc::caller::StillAllowed;
 use holdfast_runtime::clock::instant;
 use holdfast_runtime::problem::Problem;
 use tokio::sync::mpsc;
@@ -28,7 +27,7 @@ use crate::serve::query_service::QueryService;
 use crate::text::rfc3339_ms;
 
 const MEDIA_TYPE: &str = "text/event-stream";
-/// Clients are promised an event every 15 s. Only a write shows that a client is gone, too.
+/// Clients are promised an event every 15 s. Only a write shows that a client is gone, or that its token has ended.
 const LONGEST_SILENCE: Duration = Duration::from_secs(12);
 const FULL_RETRY_S: u64 = 10;
 
@@ -58,8 +57,7 @@ where
     let last_id = request.headers().get("last-event-id").and_then(|value| value.to_str().ok());
     let shown = last_id.and_then(|id| u64::from_str_radix(id, 16).ok()).map_or(Shown::Nothing, Shown::Answer);
     let (events, receiver) = mpsc::channel(1);
-    let still_allowed = request.extensions().get::<StillAllowed>().cloned();
-    let stream = EventStream { subscription, events, still_allowed, shown: shown.into(), sent_at: instant().into() };
+    let stream = EventStream { subscription, events, shown: shown.into(), sent_at: instant().into() };
 
     let (computation, mut schedule) = (stream.subscription.begin(), SubscriptionSchedule::default());
     let (outcome, first) = stream.answer(compute().await?)?;
@@ -90,7 +88,6 @@ enum Shown {
 struct EventStream {
     subscription: OpenSubscription,
     events: mpsc::Sender<BoxBody>,
-    still_allowed: Option<StillAllowed>,
     shown: RefCell<Shown>,
     sent_at: Cell<Instant>,
 }
@@ -102,7 +99,7 @@ impl EventStream {
     {
         let last = tokio::select! {
             last = self.send_changes(compute, schedule) => last,
-            last = self.break_silences() => last,
+            never = self.break_silences() => match never {},
         };
         // It fails only if the client is gone.
         let _ = self.events.send(problem_event(&last)).await;
@@ -122,7 +119,7 @@ impl EventStream {
             // Boxed, since an idle subscription would have room for it otherwise.
             let computed = Box::pin(compute()).await;
             drop(turn);
-            match self.check_token().and_then(|()| self.conclude(computation, computed, &mut schedule)) {
+            match self.conclude(computation, computed, &mut schedule) {
                 Err(last) => return last,
                 Ok(None) => {}
                 Ok(Some(event)) => {
@@ -166,13 +163,10 @@ impl EventStream {
         Ok((ComputationOutcome { reads: Some(reads), valid_until_ms, has_changed }, body))
     }
 
-    async fn break_silences(&self) -> Problem {
+    async fn break_silences(&self) -> Infallible {
         loop {
             sleep_until((self.sent_at.get() + LONGEST_SILENCE).into()).await;
             if self.sent_at.get().elapsed() >= LONGEST_SILENCE {
-                if let Err(last) = self.check_token() {
-                    return last;
-                }
                 // A client that has not read the last event needs no other.
                 let _ = self.events.try_send(self.reminder());
                 self.sent_at.set(instant());
@@ -187,14 +181,6 @@ impl EventStream {
         }
         let data = serde_json::json!({ "as_of": self.subscription.as_of_ms().map(rfc3339_ms) });
         BoxBody::new(event("fresh", data.to_string().as_bytes()))
-    }
-
-    fn check_token(&self) -> Result<(), Problem> {
-        if self.still_allowed.as_ref().is_none_or(|is_allowed| (is_allowed.0)()) {
-            return Ok(());
-        }
-        let detail = "the token has expired, or has other rights by now; subscribe again with a new one";
-        Err(Problem::new(StatusCode::UNAUTHORIZED, "unauthenticated", "A token is needed", detail))
     }
 }
 

@@ -27,7 +27,8 @@ impl Partition {
     pub(super) fn on_snapshot(&mut self, now_ms: i64, result: Result<Option<Snapshot>, TierError>) {
         match result {
             // A retry would not help. If kv still has all chunks, they give the same state.
-            Err(error @ TierError::Damaged { .. }) => {
+            Err(ref error @ TierError::Damaged { ref source, .. }) => {
+                self.snapshot_fault = Some(source.to_string());
                 (self.kv_error, self.standby) = (Some(error.to_string()), None);
                 self.phase.snapshot_unusable();
                 self.kv_read = KvRead::DueHead;

@@ -89,6 +89,8 @@ pub struct Partition {
     loss: Option<Loss>,
     /// kv's last error; `None` again once kv works.
     kv_error: Option<String>,
+    /// Why kv's snapshot could not be decoded. Answers may repeat it, unlike what kv itself has said.
+    snapshot_fault: Option<String>,
 
     // What is counted.
     cursor: ChunkCursor,
@@ -161,6 +163,7 @@ impl Partition {
             reconciliation: Reconciliation::Complete,
             loss: None,
             kv_error: None,
+            snapshot_fault: None,
             cursor: ChunkCursor::new(settings.retry),
             state: AggregateState::new(&catalog),
             watermarks: Watermarks::new(&catalog),

@@ -43,7 +43,8 @@ impl Partition {
     pub(super) fn check_prefix(&mut self, now_ms: i64, oldest_previous: Tip) {
         let counted = self.cursor.highest_counted();
         if oldest_previous > counted && !self.has_permanent_loss() {
-            let cause = self.kv_error.take().map(|error| format!(" ({error})")).unwrap_or_default();
+            self.kv_error = None;
+            let cause = self.snapshot_fault.take().map(|error| format!(" ({error})")).unwrap_or_default();
             let reason =
                 format!("kv holds no chunks up to {oldest_previous}, and no state goes beyond {counted}{cause}");
             let no_snapshot_before_ms = now_ms.saturating_add(self.settings.kv_keep.as_i64());

@@ -182,6 +182,7 @@ impl Partition {
             // Not fatal: if kv still has all chunks, they give the same state.
             Err(error) => {
                 self.kv_error = Some(error.to_string());
+                self.snapshot_fault = Some(error.to_string());
                 self.phase.snapshot_unusable();
                 SinkCheckpoints::default()
             }
@@ -204,7 +205,7 @@ impl Partition {
     pub(super) fn on_snapshot_put(&mut self, now_ms: i64, result: Result<(), TierError>, effects: &mut Vec<Effect>) {
         match result {
             Ok(()) => {
-                self.kv_error = None;
+                (self.kv_error, self.snapshot_fault) = (None, None);
                 if self.snapshots.succeeded(now_ms, self.settings.snapshot_interval.as_i64()) {
                     self.trim(now_ms, effects);
                 }

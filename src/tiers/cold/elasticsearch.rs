@@ -22,6 +22,7 @@ use holdfast_model::units::{ByteSize, Millis};
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::http_client::{HttpClient, HttpFailure, Trust};
 use holdfast_runtime::secret::Secret;
+use holdfast_runtime::sent_secrets::SentSecrets;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Method, Request, StatusCode, Uri};
 use serde::{Deserialize, Serialize};
@@ -107,6 +108,7 @@ pub struct Elasticsearch {
     client: HttpClient,
     base: String,
     authorization: Option<String>,
+    secrets: SentSecrets,
     pub prefix: String,
     pub clock: Clock,
     /// Without a template, the first file would decide how all can be searched.
@@ -119,6 +121,8 @@ const NO_INDEX: &str = "index_not_found_exception";
 pub struct Answer {
     pub status: StatusCode,
     pub body: Bytes,
+    /// A proxy's page may repeat the request's headers.
+    secrets: SentSecrets,
 }
 
 impl Answer {
@@ -135,7 +139,8 @@ impl Answer {
     /// What the server says of the failure.
     pub fn failure(&self) -> TierError {
         let reason = self.json().ok().and_then(|answer| answer.pointer("/error/reason")?.as_str().map(str::to_owned));
-        let reason = reason.unwrap_or_else(|| String::from_utf8_lossy(&self.body).chars().take(200).collect());
+        let page = || self.secrets.hide(&String::from_utf8_lossy(&self.body)).chars().take(200).collect();
+        let reason = reason.map_or_else(page, |reason| self.secrets.hide(&reason));
         let reason = match self.error_type().as_str() {
             "index_closed_exception" => {
                 let index = self.json().ok().and_then(|answer| answer.pointer("/error/index").cloned());
@@ -165,12 +170,12 @@ impl Elasticsearch {
         let tls = trust.tls().map_err(|error| wrong("elasticsearch.authority", error))?;
         let password = settings.password.as_ref().map(|password| password.reveal(secrets)).transpose();
         let password = password.map_err(|error| wrong("elasticsearch.password", error))?;
-        let authorization =
-            password.map(|password| format!("Basic {}", BASE64.encode(format!("{}:{password}", settings.user))));
+        let login = password.as_ref().map(|password| BASE64.encode(format!("{}:{password}", settings.user)));
         Ok(Self {
             client: HttpClient::new(tls, settings.deadline.duration(), ANSWER_BYTES),
             base: settings.url.trim_end_matches('/').to_owned(),
-            authorization,
+            secrets: SentSecrets::new(password.iter().chain(&login).map(String::as_str)),
+            authorization: login.map(|login| format!("Basic {login}")),
             prefix: settings.prefix.clone(),
             clock,
             is_set_up: Arc::default(),
@@ -193,7 +198,8 @@ impl Elasticsearch {
             HttpFailure::TooLong(_) => unavailable(format!("{failure}; query fewer days")),
             other => unavailable(other),
         })?;
-        Ok(Answer { status: answer.status(), body: answer.into_body() })
+        let (status, body) = (answer.status(), answer.into_body());
+        Ok(Answer { status, body, secrets: self.secrets.clone() })
     }
 
     /// A request without a body that has to succeed.

@@ -33,6 +33,7 @@ pub mod root;
 pub mod row_difference;
 pub mod s3;
 mod s3_check;
+mod s3_errors;
 pub mod s3_role;
 
 use std::ops::Range;

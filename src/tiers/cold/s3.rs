@@ -25,6 +25,7 @@ use thiserror::Error;
 use super::file_store::FileStore;
 use super::parquet_folder::ObjectFolder;
 use super::s3_check::{self, ABSENCE};
+use super::s3_errors::ShortErrors;
 use super::s3_role::RoleSource;
 
 /// Longer than any file.
@@ -205,7 +206,7 @@ impl S3Bucket {
                 ..RetryConfig::default()
             })
             .with_virtual_hosted_style_request(settings.virtual_hosted)
-            .with_http_connector(connector);
+            .with_http_connector(ShortErrors(connector));
         if let Some(endpoint) = endpoint {
             builder = builder.with_endpoint(endpoint);
         }

@@ -16,6 +16,7 @@ use ::redis::{
 };
 use futures::future::select_ok;
 use holdfast_runtime::secret::SecretError;
+use holdfast_runtime::sent_secrets::SentSecrets;
 use redis::IntoConnectionInfo;
 use thiserror::Error;
 use tokio::time::timeout;
@@ -102,6 +103,8 @@ pub struct RedisDialer {
     requirements: ServerNeed,
     /// For messages; without credentials.
     address: String,
+    /// A server that does not know a command repeats its arguments, also those of a login.
+    passwords: SentSecrets,
 }
 
 impl RedisDialer {
@@ -137,6 +140,8 @@ impl RedisDialer {
                 "it is only used with TLS, but the urls do not begin with rediss://".into(),
             ));
         }
+        let in_urls: Vec<_> = settings.urls.iter().filter_map(|url| url.reveal().into_connection_info().ok()).collect();
+        let passwords = SentSecrets::new(nodes.iter().chain(&in_urls).filter_map(|it| it.redis_settings().password()));
         let need = ServerNeed { forbids_eviction, cluster: nodes.len() > 1 && settings.sentinel.is_none() };
         let client = match settings.sentinel.clone() {
             Some(name) => sentinels(settings, authority).map(|sentinels| RedisClient::Sentinels {
@@ -148,7 +153,7 @@ impl RedisDialer {
             None => server(first.clone(), authority).map(RedisClient::Server),
         };
         let client = client.map_err(|error| invalid("urls", error.to_string()))?;
-        Ok(Self { tier, client, settings: settings.clone(), requirements: need, address })
+        Ok(Self { tier, client, settings: settings.clone(), requirements: need, address, passwords })
     }
 
     pub fn address(&self) -> &str {
@@ -164,7 +169,11 @@ impl RedisDialer {
     }
 
     pub fn unreachable(&self, reason: impl ToString) -> RedisError {
-        RedisError::Unreachable { tier: self.tier, address: self.address.clone(), reason: reason.to_string() }
+        RedisError::Unreachable {
+            tier: self.tier,
+            address: self.address.clone(),
+            reason: self.passwords.hide(&reason.to_string()),
+        }
     }
 
     /// Connects and checks the server.

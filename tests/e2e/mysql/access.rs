@@ -63,6 +63,8 @@ fn a_session_ends_when_its_token_is_revoked_or_expires() {
     for wrong in ["", "wrong", "a.b.c", &signed(&claims("loader", "ingest", json!("*")))] {
         assert!(shop.refusal(wrong).starts_with("error 1045"), "{wrong}");
     }
+    let logged = shop.running.log_tail();
+    assert_eq!(logged.matches(r#"audit: refused address=127.0.0.1 action="MySQL login""#).count(), 4, "{logged}");
     let mut brief = claims("shop", "query", json!([42]));
     brief["exp"] = json!(crate::client::now_ms() / 1_000 + 4);
     let sessions = [(shop.session(&signed(&brief)), "expired"), (shop.session(TOKEN), "access denied")];
@@ -72,6 +74,16 @@ fn a_session_ends_when_its_token_is_revoked_or_expires() {
         eventually(reason, || session.ask("select count(*) from gmv_day").contains(reason).then_some(()));
     }
     shop.session("another").check(&[("select count(*) from orders", "4")]);
+}
+
+#[test]
+fn an_idle_connection_ends_with_its_token() {
+    let shop = Shop::with_orders("");
+    let mut brief = claims("shop", "query", json!([42]));
+    brief["exp"] = json!(crate::client::now_ms() / 1_000 + 4);
+    let (_idle, mut operator) = (shop.session(&signed(&brief)), shop.session(TOKEN));
+    assert!(operator.ask("show processlist").contains("|shop|"));
+    eventually("it is closed", || (!operator.ask("show processlist").contains("|shop|")).then_some(()));
 }
 
 #[test]

@@ -16,6 +16,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::user_view;
 use super::view::{ClusterView, Complaint, Level};
+use crate::access::scopes::Grant;
 use crate::format::clock;
 
 /// Files that the page loads.
@@ -59,8 +60,9 @@ pub fn title(view: &ClusterView) -> String {
     }
 }
 
-/// The whole page. `assets` is the version of its files.
-pub fn page(view: &ClusterView, assets: &str) -> Markup {
+/// The whole page. `assets` is the version of its files. `grant`: `None` if there are no tokens.
+pub fn page(view: &ClusterView, assets: &str, grant: Option<&Grant>) -> Markup {
+    let may_get = |path: &str| grant.is_none_or(|grant| grant.allows("GET", path));
     let parts = parts(view);
     let content = |id: &str| {
         let part = parts.iter().find(|part| part.id == id);
@@ -84,7 +86,7 @@ pub fn page(view: &ClusterView, assets: &str) -> Markup {
                 header {
                     p.brand { b { "holdfast" } " " span { (view.name) } }
                     nav aria-label="Documents" {
-                        a href="/docs/" { "API" }
+                        @if may_get("/docs/") { a href="/docs/" { "API" } }
                         a href="/metrics" { "Metrics" }
                         a href="/api/v1/cluster" { "JSON" }
                     }
@@ -101,7 +103,7 @@ pub fn page(view: &ClusterView, assets: &str) -> Markup {
                             h2 id={ (part.id) "-title" } { (part.title.unwrap_or_default()) }
                             div id=(part.id) { (PreEscaped(&part.content)) }
                         }
-                        @if part.id == "flow" { (numbers::numbers(view)) }
+                        @if part.id == "flow" { (numbers::numbers(view, &may_get)) }
                     }
                 }
                 footer #made { (content("made")) }

@@ -7,12 +7,13 @@ use maud::{Markup, html};
 
 use crate::status::view::{ClusterView, NodeView};
 
-pub fn numbers(view: &ClusterView) -> Markup {
+/// `may_get`: does the viewer's token allow this path?
+pub fn numbers(view: &ClusterView, may_get: &dyn Fn(&str) -> bool) -> Markup {
     let does_query = |node: &&NodeView| node.roles.iter().any(|role| role == "query");
     let is_here = view.nodes.iter().filter(does_query).any(|node| node.name == view.answered_by);
     let others = view.nodes.iter().filter(does_query).filter(|node| !node.http.is_empty());
     html! {
-        @if is_here {
+        @if is_here && may_get("/api/v1/alerts") {
             section #alerts.card.of-alerts aria-labelledby="alerts-title" hidden {
                 h2 #alerts-title { "Alerts" }
                 p {}
@@ -25,29 +26,31 @@ pub fn numbers(view: &ClusterView) -> Markup {
                 }
             }
         }
-        section.card.of-numbers aria-labelledby="numbers-title" {
-            h2 #numbers-title { "Numbers" }
-            @if is_here {
-                p { a href="/explore" { "Explore them as charts" } }
-                noscript {
-                    p { "The box for queries needs JavaScript. In a terminal: " code { "holdfast query \"select * from …\"" } }
-                }
-                form #ask data-timezone=(view.timezone) hidden {
-                    p #metric-tables {}
-                    label for="sql" { "Query" }
-                    textarea #sql rows="2" spellcheck="false" autocapitalize="off" {}
-                    button { "Run" }
-                    p #quality role="status" {}
-                    div #answer.wide tabindex="0" role="region" aria-label="Answer, a scrollable table" {}
-                }
-                details #ahead hidden {
-                    summary { "Precomputed queries" }
-                    div.wide tabindex="0" role="region" aria-label="Precomputed queries, a scrollable table" {}
-                }
-            } @else {
-                p {
-                    "The box for queries is on the pages of the nodes that answer them:"
-                    @for node in others { " " a href={ (node.http) "/" } { (node.name) } }
+        @if may_get("/api/v1/queries") {
+            section.card.of-numbers aria-labelledby="numbers-title" {
+                h2 #numbers-title { "Numbers" }
+                @if is_here {
+                    p { a href="/explore" { "Explore them as charts" } }
+                    noscript {
+                        p { "The box for queries needs JavaScript. In a terminal: " code { "holdfast query \"select * from …\"" } }
+                    }
+                    form #ask data-timezone=(view.timezone) hidden {
+                        p #metric-tables {}
+                        label for="sql" { "Query" }
+                        textarea #sql rows="2" spellcheck="false" autocapitalize="off" {}
+                        button { "Run" }
+                        p #quality role="status" {}
+                        div #answer.wide tabindex="0" role="region" aria-label="Answer, a scrollable table" {}
+                    }
+                    details #ahead hidden {
+                        summary { "Precomputed queries" }
+                        div.wide tabindex="0" role="region" aria-label="Precomputed queries, a scrollable table" {}
+                    }
+                } @else {
+                    p {
+                        "The box for queries is on the pages of the nodes that answer them:"
+                        @for node in others { " " a href={ (node.http) "/" } { (node.name) } }
+                    }
                 }
             }
         }

@@ -105,6 +105,8 @@ events.addEventListener("parts", (event) => {
   if (document.title !== update.title) document.title = update.title;
   showState("live", "live");
 });
+// The token has ended or changed. The node then shows the login, or the page for its new rights.
+events.addEventListener("problem", () => location.reload());
 setInterval(() => {
   if (Date.now() - lastEventMs > SILENCE_MS) {
     showState("lost", asOf ? `no news since ${asOf}: what is shown is old` : "no news: what is shown is old");

@@ -8,7 +8,7 @@ use super::*;
 use crate::status::fixture_tests::{NOW_MS, about, broken, change_report, healthy};
 
 fn html_of(state: &ClusterState, partitions: u16) -> String {
-    page(&ClusterView::of(state, about(partitions, NOW_MS)), "1").into_string()
+    page(&ClusterView::of(state, about(partitions, NOW_MS)), "1", None).into_string()
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn the_flow_marks_the_slaves_when_results_are_late() {
     let (mut state, now_ms) = (healthy(4, 64, NOW_MS), NOW_MS + 60_000);
     state.nodes.iter_mut().for_each(|node| node.heard_ms = Some(now_ms));
     state.at_ms = now_ms;
-    let late = page(&ClusterView::of(&state, about(64, now_ms)), "1").into_string();
+    let late = page(&ClusterView::of(&state, about(64, now_ms)), "1", None).into_string();
     let says = |page: &str| page.contains("slow: results are late");
     assert!(says(&late) && !says(&html_of(&healthy(4, 64, NOW_MS), 64)));
 }

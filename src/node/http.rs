@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use actix_web::dev::{Server, ServiceRequest};
+use actix_web::dev::{Server, ServiceRequest, ServiceResponse};
 use actix_web::middleware::DefaultHeaders;
 use actix_web::{HttpMessage, HttpResponse, web};
 use tokio::net::TcpSocket;
@@ -44,7 +44,8 @@ use holdfast_runtime::server_http::{self, HttpSite, RequestVerdict, ServerLimits
 #[openapi(
     info(
         title = "holdfast",
-        description = "Metrics from row changes, with their quality. Errors are `application/problem+json` (RFC 9457) with a stable `code`."
+        description = "Metrics from row changes, with their quality. Errors are `application/problem+json` (RFC 9457) with a stable `code`. \
+            The scope `monitor` allows only `GET` of `/metrics` and of `/api/v1/cluster`, `events`, `incidents` and `sources`."
     ),
     paths(
         gate_http::ingest,
@@ -178,6 +179,10 @@ impl HttpSite for NodeSite {
 
     fn client(&self, request: &ServiceRequest) -> Option<u64> {
         request.extensions().get::<Arc<Caller>>()?.tenant
+    }
+
+    fn conclude(&self, response: ServiceResponse) -> ServiceResponse {
+        self.parts.credentials.authorizer.conclude(response)
     }
 }
 

@@ -11,6 +11,7 @@ use arrow::array::RecordBatch;
 use futures::stream::{self, StreamExt};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::label::Label;
+use holdfast_model::work_limit::WorkStep;
 use holdfast_rpc::caller::Caller;
 
 use super::definition::{Dashboard, Tile, TileKind};
@@ -24,8 +25,11 @@ use super::tile_quality::TileQuality;
 use super::tiles::{self, TileAnswer, TileMaker};
 use super::why::{self, WhyError, WhyQuery};
 use crate::admission::ClientId;
+use crate::engine::answer_bytes;
 use crate::measures::Measure;
 use crate::quality::Quality;
+use crate::relational::budget::allow;
+use crate::serve::offload_service::on_thread;
 use crate::serve::query_service::{QueryRequest, QueryService};
 use crate::sql::parameters::QueryText;
 use crate::subscriptions::Reads;
@@ -33,11 +37,13 @@ use crate::{QueryError, text};
 
 /// Few enough that two dashboards of one client are no flood.
 const QUERIES_AT_ONCE: usize = 8;
+/// The search for causes takes about so many times the memory of its rows.
+const SEARCH_FACTOR: usize = 4;
 
 /// The queries for one document.
 pub struct DashboardRun<'a> {
     pub service: &'a QueryService,
-    pub catalog: &'a Catalog,
+    pub catalog: &'a Arc<Catalog>,
     pub client: ClientId,
     /// With the dashboard's rights, if there is one.
     pub caller: Arc<Caller>,
@@ -146,9 +152,26 @@ impl DashboardRun<'_> {
         }
     }
 
+    /// The search goes over all groups of the answer, so it is no work for a worker.
+    async fn causes(&self, query: &WhyQuery<'_>, answer: TileAnswer) -> Result<ExplanationDocument, WhyError> {
+        let measure = query.measure.clone();
+        let period = query.period.clone();
+        let columns: Vec<String> = query.columns.iter().map(|it| it.to_string()).collect();
+        let currency = query.currency.map(str::to_owned);
+        let (catalog, language) = (self.catalog.clone(), self.language.to_owned());
+        let share = self.service.pools.share(self.client, &self.caller);
+        let search = on_thread(&share, move |limit| {
+            allow(&**limit, WorkStep::Holding(answer_bytes(&answer.rows) * SEARCH_FACTOR))?;
+            let columns = columns.iter().map(String::as_str).collect();
+            let query = WhyQuery { measure: &measure, columns, period: &period, currency: currency.as_deref() };
+            query.document(answer, &catalog, &language)
+        });
+        self.service.by_deadline(self.deadline, search).await?
+    }
+
     pub async fn explanation(&self, query: WhyQuery<'_>) -> Result<ExplanationDocument, WhyError> {
         let answer = self.answer(&query.sql(), have_own_clocks(&[query.measure]).contains(&true)).await?;
-        let mut document = query.document(answer, self.catalog, self.language)?;
+        let mut document = self.causes(&query, answer).await?;
         let groups = document.causes.iter_mut().flat_map(|cause| &mut cause.groups);
         let shown = groups
             .filter_map(|it| Some(Unnamed { column: &it.name, value: it.value.clone()?, label: &mut it.value_label }));

@@ -241,7 +241,7 @@ async fn computed(request: HttpRequest, name: String, service: web::Data<QuerySe
 
 fn run<'a>(
     (request, parameters): (&HttpRequest, &'a Parameters),
-    (service, catalog): (&'a QueryService, &'a Catalog),
+    (service, catalog): (&'a QueryService, &'a Arc<Catalog>),
     caller: &Caller,
     is_of_dashboard: bool,
 ) -> DashboardRun<'a> {

@@ -400,7 +400,7 @@ impl QueryService {
         let records = evidence().filter_map(|evidence| evidence.record.as_ref());
         let owner = records.map(|record| record.version.epoch).max().unwrap_or(0);
         let watched = query.watched(evidence(), self.partitions);
-        let (prepared, days, tables) = (query.prepared.clone(), query.days.clone(), query.tables());
+        let (prepared, days, tables) = (query.prepared.clone(), query.days, query.tables());
         let rows = match streamed {
             Some(streamed) => streamed.rows,
             None => {

@@ -63,7 +63,8 @@ async fn rows_that_cannot_be_read_decide_nothing() {
     let mut shop = Shop::new(alert(query, HOUR_MS)).await;
     shop.go_to(11);
     assert_eq!(shop.pass_with(&[row(10, 1, "web", 3, 1)], 5_000).await, ["unknown null 10"]);
-    assert!(shop.shown().1.contains("no owner can be reached"), "{:?}", shop.shown());
+    // The reason goes to chats, so it does not quote the call's error.
+    assert!(shop.shown().1.ends_with("the partition's owner cannot give these results now"), "{:?}", shop.shown());
 }
 
 #[test]

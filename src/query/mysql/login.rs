@@ -4,7 +4,7 @@
 //!
 //! Invariant: no password is asked for in clear text, unless the connection has TLS or stays on this machine.
 
-use std::net::IpAddr;
+use core::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_rpc::caller::Caller;

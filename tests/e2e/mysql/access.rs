@@ -81,7 +81,8 @@ fn an_idle_connection_ends_with_its_token() {
     let shop = Shop::with_orders("");
     let mut brief = claims("shop", "query", json!([42]));
     brief["exp"] = json!(crate::client::now_ms() / 1_000 + 4);
-    let (_idle, mut operator) = (shop.session(&signed(&brief)), shop.session(TOKEN));
+    let _idle = shop.session(&signed(&brief));
+    let mut operator = shop.session(&signed(&claims("ann", "admin", json!("*"))));
     assert!(operator.ask("show processlist").contains("|shop|"));
     eventually("it is closed", || (!operator.ask("show processlist").contains("|shop|")).then_some(()));
 }

@@ -86,9 +86,6 @@ def slowest_queries(binary: Path, folder: Path, seed: int, rounds: int) -> list[
         def status(sql: str) -> int:
             return server.exchange("POST", "/api/v1/query", {"sql": sql}, bearer("attacker"))[0]
 
-        def status(sql: str) -> int:
-            return server.exchange("POST", "/api/v1/query", {"sql": sql}, bearer("attacker"))[0]
-
         def cost(sql: str) -> float:
             began = time.perf_counter()
             status(sql)

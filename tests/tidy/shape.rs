@@ -11,7 +11,7 @@ const MOST_LINES: usize = 70;
 const MOST_FILES: usize = 4;
 /// Types above that limit, with their files. The numbers may only fall.
 const SPREAD_TYPES: [(&str, &str, usize); 4] =
-    [("query", "Binder", 11), ("query", "QueryService", 8), ("query", "Runner", 5), ("slave", "Partition", 12)];
+    [("query", "Binder", 11), ("query", "QueryService", 7), ("query", "Runner", 5), ("slave", "Partition", 12)];
 
 /// A folder or file, and the only ones of its role that may import it.
 const IMPORTED_ONLY_BY: [(&str, &[&str]); 5] = [

@@ -260,13 +260,19 @@ fn fuzz_command(dice: &mut Dice, session: &mut MysqlSession, context: &CommandCo
 fn fuzz_text(dice: &mut Dice, context: &CommandContext<'_>, plans: &PlanCache) {
     let (text, mut session): (String, _) = ((0..dice.below(9)).map(|_| dice.one_of(&PIECES)).collect(), session(0));
     let escaped = text.replace('\\', "\\\\").replace('\'', dice.one_of(&["\\'", "''"]));
-    let prepared =
-        session.command(b"\x16select ? from gmv_day", context).and_then(|it| carry_out(it, &mut session, plans));
+    let prepared = session
+        .command(b"\x16select ? from gmv_day", context)
+        .and_then(|it| understood(it, &mut session, context))
+        .and_then(|it| carry_out(it, &mut session, plans));
     assert!(prepared.is_ok());
     let mut execute = vec![EXECUTE, 1, 0, 0, 0, 0, 1, 0, 0, 0, 0, 1, types::VAR_STRING, 0];
     write_counted(&mut execute, &text);
     for command in [format!("\x03select '{escaped}' from gmv_day").into(), execute] {
-        let Ok(Effect::Answer(query)) = session.command(&command, context) else { panic!("{text:?} is refused") };
+        let Ok(Effect::Answer(query)) =
+            session.command(&command, context).and_then(|it| understood(it, &mut session, context))
+        else {
+            panic!("{text:?} is refused")
+        };
         let tokens = tokens(&query.sql).expect("the planner can read it");
         assert_eq!((tokens.len(), &tokens[1].token), (4, &Token::SingleQuotedString(text.clone())));
     }

@@ -13,7 +13,7 @@ use holdfast_runtime::locks::lock;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
-use super::places_service::Place;
+use super::places_service::PoolPlace;
 use super::share_service::{QueryShare, ShareNeed};
 use crate::QueryError;
 use crate::relational::budget::stopped;
@@ -62,7 +62,7 @@ impl WorkLimit for SliceLimit {
 /// The limit of work on a thread of its own, and on those that this starts. It blocks until the query has what a step needs.
 pub(crate) struct ThreadLimit {
     share: Arc<QueryShare>,
-    quick_turn: Mutex<Option<Place>>,
+    quick_turn: Mutex<Option<PoolPlace>>,
     began: Instant,
     /// Closed once nobody waits for the work.
     needs: mpsc::Sender<(ShareNeed, oneshot::Sender<()>)>,

@@ -18,7 +18,7 @@ pub struct Places {
 
 /// Given back when dropped.
 #[derive(Debug)]
-pub struct Place {
+pub struct PoolPlace {
     turn: Option<ClientTurn>,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -30,12 +30,12 @@ impl Places {
         Self { turns: ClientTurns::new(of_client), all: Arc::new(Semaphore::new(all)) }
     }
 
-    pub async fn take(&self, client: ClientId) -> Place {
+    pub async fn take(&self, client: ClientId) -> PoolPlace {
         self.with_turn(Some(self.turns.take(client).await)).await
     }
 
     /// As `take`. If `may_pause` gives a time, a client that floods pauses, so that its queue just drains within it.
-    pub async fn take_paced(&self, client: ClientId, may_pause: impl FnOnce() -> Option<Duration>) -> Place {
+    pub async fn take_paced(&self, client: ClientId, may_pause: impl FnOnce() -> Option<Duration>) -> PoolPlace {
         let mut turn = self.turns.take(client).await;
         if let Some(within) = may_pause() {
             self.turns.give_way(&mut turn, within).await;
@@ -44,16 +44,16 @@ impl Places {
     }
 
     /// For who may take them all.
-    pub async fn take_any(&self) -> Place {
+    pub async fn take_any(&self) -> PoolPlace {
         self.with_turn(None).await
     }
 
-    async fn with_turn(&self, turn: Option<ClientTurn>) -> Place {
-        Place { turn, _permit: self.all.clone().acquire_owned().await.ok() }
+    async fn with_turn(&self, turn: Option<ClientTurn>) -> PoolPlace {
+        PoolPlace { turn, _permit: self.all.clone().acquire_owned().await.ok() }
     }
 }
 
-impl Place {
+impl PoolPlace {
     pub fn is_of_flood(&self) -> bool {
         self.turn.as_ref().is_some_and(ClientTurn::is_of_flood)
     }

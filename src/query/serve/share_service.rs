@@ -16,7 +16,7 @@ use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::Clock;
 use tokio::sync::OnceCell;
 
-use super::places_service::{Place, Places};
+use super::places_service::{Places, PoolPlace};
 use crate::admission::ClientId;
 use crate::read::permit::QuerySlots;
 use crate::settings::Settings;
@@ -47,9 +47,9 @@ pub struct QueryShare {
     client: ClientId,
     /// Without tokens every client is the operator, and needs no turns of its own.
     has_token: bool,
-    turn: OnceCell<Place>,
-    room: OnceCell<Place>,
-    broad: OnceCell<Place>,
+    turn: OnceCell<PoolPlace>,
+    room: OnceCell<PoolPlace>,
+    broad: OnceCell<PoolPlace>,
 }
 
 /// What work needs beyond a quick turn.
@@ -103,7 +103,7 @@ impl QueryShare {
 
     /// Does its client flood? Then the query should keep to one core.
     pub fn is_of_flood(&self) -> bool {
-        self.turn.get().is_some_and(Place::is_of_flood)
+        self.turn.get().is_some_and(PoolPlace::is_of_flood)
     }
 
     pub async fn take(&self, need: ShareNeed) {
@@ -119,11 +119,11 @@ impl QueryShare {
         self.broad.get_or_init(|| self.pools.broad.take(self.client)).await;
     }
 
-    pub async fn quick_turn(&self) -> Place {
+    pub async fn quick_turn(&self) -> PoolPlace {
         self.turn_of(&self.pools.quick_turns).await
     }
 
-    async fn turn_of(&self, turns: &Places) -> Place {
+    async fn turn_of(&self, turns: &Places) -> PoolPlace {
         let QueryPools { slots, clock, deadline, .. } = &*self.pools;
         let may_pause = || slots.was_shared_since(clock.now_ms() - SHARED_MS).then(|| *deadline * 2 / 3);
         if self.has_token { turns.take_paced(self.client, may_pause).await } else { turns.take_any().await }

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use actix_web::{App, HttpMessage, test, web};
 use futures::poll;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::dashboard::Presentation;
 use tokio::time::timeout;
 
 use super::*;
 use crate::QueryError;
 use crate::dashboards::dashboards_http;
-use crate::fixture::{DEFINITIONS, World, row};
+use crate::fixture::{World, row};
 use crate::serve::query_service::{QueryRequest, QueryResult};
 
 const ENDLESS: &str =
@@ -105,8 +107,12 @@ async fn work_that_meets_its_deadline_stops_and_frees_its_turn() {
 #[actix_web::test]
 async fn a_dashboard_has_one_deadline_for_all_its_tiles() {
     let tiles = (1..=20).map(|limit| format!("{{ ranking = 'gmv.gmv', by = 'channel', limit = {limit} }}"));
-    let dashboard = format!("[[dashboard]]\nname = 'many'\ntiles = [{}]", tiles.collect::<Vec<_>>().join(", "));
-    let world = World::defined(&format!("{DEFINITIONS}\n{dashboard}"), Arc::new(()), |it| it.deadline.0 = 200);
+    let dashboard = format!("name = 'many'\ntiles = [{}]", tiles.collect::<Vec<_>>().join(", "));
+    let world = World::new(|settings| settings.deadline.0 = 200);
+    let mut catalog = Catalog::clone(&world.catalog);
+    let dashboards = vec![toml::from_str(&dashboard).expect("a dashboard")];
+    catalog.present_with(Presentation { dashboards, ..Presentation::default() });
+    world.service.present.put(Arc::new(catalog));
     let report = share(&world, 1);
     report.take(ShareNeed::Turn).await;
     let app = App::new().app_data(web::Data::new(world.service)).configure(dashboards_http::routes);

@@ -22,7 +22,7 @@ use super::Reads;
 use super::pace::Pace;
 use super::watches::{SubscriptionId, Watches};
 use crate::admission::ClientId;
-use crate::serve::places_service::{Place, Places};
+use crate::serve::places_service::{Places, PoolPlace};
 use crate::serve::query_service::QueryService;
 use crate::settings::Settings;
 
@@ -224,7 +224,7 @@ impl OpenSubscription {
     }
 
     /// To be held while it computes.
-    pub async fn turn(&self, schedule: &SubscriptionSchedule) -> Place {
+    pub async fn turn(&self, schedule: &SubscriptionSchedule) -> PoolPlace {
         let all = &self.service.subscribers;
         if schedule.pace.is_expensive() {
             return all.expensive.take(self.client).await;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use holdfast_model::expr::type_name;
+use holdfast_model::work_limit::Unlimited;
 use holdfast_query::QueryError;
 use holdfast_query::admission::ClientId;
 use holdfast_query::answer::{CsvTexts, csv};
@@ -92,6 +93,13 @@ pub async fn of_mysql(
     let (catalog, translations, mut reply) = (&service.catalog(), &TranslationCache::new(1 << 20), Reply::default());
     let context = CommandContext { catalog, caller, translations, now_ms: NOW_MS };
     let effect = session.command(&[&[QUERY], sql.as_bytes()].concat(), &context).map_err(|error| error.message)?;
+    let effect = match effect {
+        Effect::Read(statement) => {
+            let read = statement.read(catalog, caller, NOW_MS, &Unlimited);
+            read.and_then(|read| session.understood(read, &context)).map_err(|error| error.message)?
+        }
+        other => other,
+    };
     if let Effect::Answer(query) = effect {
         let result = answer(service, caller, &query.sql, executor).await.map_err(|error| query.error(error).message)?;
         reply = Reply::without_rows(&result);

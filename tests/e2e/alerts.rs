@@ -144,8 +144,10 @@ fn a_flood_reaches_each_service_signed_and_as_text_and_a_refusal_reaches_the_ope
         assert_eq!(chat.received().refused, refused);
     }
     eventually("the refusal is an incident", TIME_LIMIT, || {
-        told(&incidents, "'e': it answers with the error code 19021").is_some()
+        told(&incidents, "notices of alerts cannot be delivered").is_some()
     });
+    assert_eq!(told(&incidents, "error code"), None, "one chat's answer is not passed on to another");
+    assert!(run(&sandbox, "status -o json").1.contains("19021"));
     assert!(run(&sandbox, "alerts e").1.contains("[[alerts.signing]]"));
     assert_eq!(refusing.received().refused, 1);
 

@@ -77,7 +77,8 @@ fn i7_without_the_bucket_open_days_and_new_keys_go_on_and_all_else_waits_honestl
     bucket.signal("KILL");
     send(&running, 3_000..3_200, &today);
     assert_eq!(running.client.settled_number(&sales(&today)), 2, "new keys of an open day");
-    running.kill();
+    // No kill: that may take hot's last writes, and then only cold can refill it (docs/outages.md).
+    running.terminate(PATIENCE);
     let running = sandbox.start();
     send(&running, 3_200..3_300, &today);
     assert_eq!(running.client.settled_number(&sales(&today)), 3, "with an owner that began without the bucket");

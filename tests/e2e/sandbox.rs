@@ -147,6 +147,12 @@ impl Running {
         memory_bytes(self.pid(), "VmRSS:").expect("the process runs")
     }
 
+    /// Hundredths of a second that it has computed.
+    pub fn cpu_ticks(&self) -> u64 {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("it runs");
+        stat.split(' ').nth(13).and_then(|ticks| ticks.parse().ok()).expect("utime")
+    }
+
     pub fn log_tail(&self) -> String {
         let text = std::fs::read(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);

@@ -68,7 +68,9 @@ fn others_are_served_beside_costly_constants_and_long_joins() {
     let (sandbox, running) = shop(PATIENT);
     let calls = (0..100).map(|n| format!(r"regexp_like('a', concat('(?i)', repeat('\p{{Any}}', {})))", 400 + n));
     let constants = format!("select {}, misspelt from gmv_day", calls.collect::<Vec<_>>().join(", "));
+    let calm_ticks = running.cpu_ticks();
     let _open = [ENDLESS, &constants, ENDLESS, &constants].map(|sql| send(&sandbox, sql, 0));
+    crate::mysql::eventually("work on them", || (running.cpu_ticks() > calm_ticks + 50).then_some(()));
     assert_others_are_served(&running);
 }
 

@@ -36,11 +36,11 @@ def environment(clone: Path) -> dict[str, str]:
 
 
 def demo(clone: Path, log: Path) -> None:
-    command = re.search(r"^cargo [^#\n]*--demo", (clone / "README.md").read_text(), re.MULTILINE)
+    command = re.search(r"^cargo [^#\n]*demo", (clone / "README.md").read_text(), re.MULTILINE)
     if not command:
         raise FailureError("the README has no command that runs the demo")
     node = Client(free_address())
-    flags = ["--http", node.address, "--listen", free_address(), "--data", str(clone / "target/demo")]
+    flags = ["--http", node.address, "--listen", free_address(), "--data", str(clone / "holdfast-demo")]
     process = spawn([*shlex.split(command[0]), *flags], log, clone, environment(clone))
 
     def trouble() -> str | None:

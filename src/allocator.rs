@@ -4,10 +4,12 @@
 
 /// Arrow buffers and the pages of embedded stores are often allocated on one thread and freed on another. glibc's arenas
 /// return such memory late, and mimalloc needed a third more in a bulk load.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Free memory goes back to the system soon. jemalloc reads this symbol as a C string.
+#[cfg(feature = "jemalloc")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static ALLOCATOR_OPTIONS: &[u8; 19] = b"dirty_decay_ms:250\0";
 

@@ -101,8 +101,8 @@ impl Tiers {
         let embedded = Self::embedded()?;
         Ok(Self {
             hot: services.hot().unwrap_or(embedded.hot),
-            mq: services.mq.map_or(embedded.mq, |mq| mq),
-            kv: services.kv.map_or(embedded.kv, |kv| kv),
+            mq: services.mq.unwrap_or(embedded.mq),
+            kv: services.kv.unwrap_or(embedded.kv),
 
             ..embedded
         })

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::position::LogPlace;
+use holdfast_tiers::MissingDriver;
 
 /// Why a source is blocked, and how to unblock it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
@@ -39,6 +40,12 @@ pub enum BlockingErrorKind {
 
 fn place_text(place: Option<LogPlace>) -> String {
     place.map_or(String::new(), |place| format!(" (log file {}, offset {})", place.file, place.offset))
+}
+
+impl From<MissingDriver> for BlockingError {
+    fn from(missing: MissingDriver) -> Self {
+        Self::server(missing.reason(), MissingDriver::REMEDY)
+    }
 }
 
 impl BlockingError {

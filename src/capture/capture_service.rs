@@ -13,6 +13,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::interface::ChangeSource;
+#[cfg(feature = "drivers")]
 use crate::mysql::source::MysqlSource;
 use crate::postgres::source::PostgresSource;
 use crate::rows::captured_table::CapturedTable;
@@ -33,6 +34,9 @@ pub fn open_source(
     clock: Clock,
 ) -> Result<Arc<dyn ChangeSource>, BlockingError> {
     match source.kind {
+        #[cfg(not(feature = "drivers"))]
+        SourceKind::Mysql => Err(holdfast_tiers::MissingDriver("MySQL").into()),
+        #[cfg(feature = "drivers")]
         SourceKind::Mysql => Ok(Arc::new(MysqlSource::new(source, password, Arc::new(settings.clone()), clock)?)),
         SourceKind::Postgres => Ok(Arc::new(PostgresSource::new(source, password, Arc::new(settings.clone()), clock)?)),
         SourceKind::Kafka => Err(BlockingError::unreadable("a topic is no database", "set [source.kafka]")),

@@ -30,6 +30,7 @@ pub mod compare;
 pub mod join;
 
 pub mod interface;
+#[cfg(feature = "drivers")]
 pub mod mysql;
 pub mod position;
 pub mod postgres;

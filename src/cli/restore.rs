@@ -22,10 +22,10 @@ use holdfast_slave::partition::events::SnapshotCopy;
 use holdfast_slave::partition::snapshot;
 use holdfast_slave::serve::snapshot_service;
 use holdfast_slave::serve::split_service;
+use holdfast_tiers::TierError;
 use holdfast_tiers::cold::{self, Cold, PartitionFiles};
-use holdfast_tiers::kv::{Kv, Snapshot};
-use holdfast_tiers::mq::{Mq, Offset};
-use holdfast_tiers::{Sink, TierError};
+use holdfast_tiers::kv::Snapshot;
+use holdfast_tiers::mq::Offset;
 
 use super::backup_store::{BackupManifest, BackupStore, SavedPartition, TRANSFERS};
 use super::config::File;

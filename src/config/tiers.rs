@@ -41,7 +41,7 @@ pub struct MqTier {
     pub brokers: Vec<String>,
     pub topic: String,
     pub replication: u16,
-    pub kafka: mq::kafka::Settings,
+    pub kafka: mq::kafka_settings::Settings,
     /// S3's. Empty: a folder in cold's.
     pub url: String,
     /// Between two objects of a log in S3.
@@ -171,9 +171,9 @@ impl TryFrom<String> for TierPolicy {
 
 impl MqTier {
     /// The adapter's settings.
-    pub fn for_kafka(&self) -> mq::kafka::Settings {
+    pub fn for_kafka(&self) -> mq::kafka_settings::Settings {
         let (brokers, topic) = (self.brokers.clone(), self.topic.clone());
-        mq::kafka::Settings { brokers, topic, replication: self.replication, ..self.kafka.clone() }
+        mq::kafka_settings::Settings { brokers, topic, replication: self.replication, ..self.kafka.clone() }
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, try_join_all};
-use holdfast_config::{Config, SecretError, TierKind};
+use holdfast_config::{Config, TierKind};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::mode::Tier;
 use holdfast_model::report::{DOCUMENTS, TierReport};
@@ -16,7 +16,7 @@ use holdfast_runtime::clock::Clock;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::Sink;
 use holdfast_tiers::TierError;
-use holdfast_tiers::cache::redis::RedisCache;
+use holdfast_tiers::cache::AnswerCache;
 use holdfast_tiers::cold::cut_files::CutFiles;
 use holdfast_tiers::cold::elasticsearch::{Elasticsearch, ElasticsearchError};
 use holdfast_tiers::cold::elasticsearch_documents::ElasticsearchDocuments;
@@ -25,19 +25,16 @@ use holdfast_tiers::cold::hbase::{Hbase, HbaseError};
 use holdfast_tiers::cold::parquet_documents::DOCUMENTS_WAIT;
 use holdfast_tiers::cold::parquet_store::ParquetStore;
 use holdfast_tiers::cold::s3::{S3Bucket, S3Error};
-use holdfast_tiers::hot::mysql::MysqlHot;
 use holdfast_tiers::hot::sharded::{self, Shard};
-use holdfast_tiers::kv::redis::RedisKv;
-use holdfast_tiers::mq::kafka::{KafkaMq, KafkaMqError, Settings as KafkaSettings};
+use holdfast_tiers::kv::Kv;
+use holdfast_tiers::mq::Mq;
 use holdfast_tiers::mq::s3::LogBucket;
-use holdfast_tiers::mysql_connector::MysqlPassword;
-use holdfast_tiers::mysql_pool::MysqlError;
-use holdfast_tiers::redis::dialer::RedisError;
-use holdfast_tiers::redis::store::RedisStore;
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use super::drivers::{self, Driver, DriverError};
+use super::leader_probe::ReachLeaders;
 use super::record_store;
 use super::service_agreement::NO_ID;
 
@@ -49,19 +46,17 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Used bytes and their limit, where known.
-type Measured = Result<(Option<u64>, Option<u64>), ExternalError>;
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ServiceUsage {
+    pub used_bytes: Option<u64>,
+    pub limit_bytes: Option<u64>,
+}
 
 /// Why a service cannot be used.
 #[derive(Debug, Error)]
 pub enum ExternalError {
     #[error(transparent)]
-    Kafka(#[from] KafkaMqError),
-    #[error(transparent)]
-    Redis(#[from] RedisError),
-    #[error("[tiers.hot] {0}")]
-    Mysql(#[from] MysqlError),
-    #[error("[tiers.hot] password: {0}")]
-    Secret(#[from] SecretError),
+    Driver(#[from] DriverError),
     #[error(transparent)]
     S3(#[from] S3Error),
     #[error(transparent)]
@@ -76,15 +71,10 @@ impl ExternalError {
     /// Does the configuration have to change?
     pub fn is_config(&self) -> bool {
         match self {
-            Self::Kafka(error) => {
-                matches!(error, KafkaMqError::Setting { .. } | KafkaMqError::Security(_))
-            }
-            Self::Redis(error) => matches!(error, RedisError::Setting { .. }),
-            Self::Mysql(error) => matches!(error, MysqlError::Url(_)),
+            Self::Driver(error) => error.is_config(),
             Self::S3(error) => error.is_config(),
             Self::Elasticsearch(error) => error.is_config(),
             Self::Hbase(error) => error.is_config(),
-            Self::Secret(_) => true,
             Self::Tier(_) => false,
         }
     }
@@ -92,14 +82,11 @@ impl ExternalError {
     /// Can a retry succeed without any change by an operator?
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::Kafka(error) => error.is_retryable(),
-            Self::Redis(error) => error.is_retryable(),
-            Self::Mysql(error) => error.is_retryable(),
+            Self::Driver(error) => error.is_retryable(),
             Self::S3(error) => error.is_retryable(),
             Self::Elasticsearch(error) => error.is_retryable(),
             Self::Hbase(error) => error.is_retryable(),
             Self::Tier(error) => error.is_retryable(),
-            Self::Secret(_) => false,
         }
     }
 }
@@ -116,12 +103,15 @@ pub struct AdapterDeps<'a> {
 /// The services that the configuration names.
 #[derive(Clone, Default)]
 pub struct Externals {
-    pub mq: Option<Arc<KafkaMq>>,
+    pub mq: Option<Arc<dyn Mq>>,
+    pub(super) mq_leaders: Option<ReachLeaders>,
     /// mq in a bucket. Roles use it through the store.
     pub log: Option<LogBucket>,
-    pub kv: Option<Arc<RedisKv>>,
+    pub kv: Option<Arc<dyn Kv>>,
     pub hot_shards: Vec<Shard>,
-    pub cache: Option<Arc<RedisCache>>,
+    pub cache: Option<Arc<dyn Sink>>,
+    /// In the cache's service.
+    pub answers: Option<Arc<dyn AnswerCache>>,
     pub cold: Option<Arc<ParquetStore>>,
     /// Cold's rows as documents, and their server's address. No tier needs them, so they keep no node from starting.
     pub documents: Option<(ElasticsearchDocuments, String)>,
@@ -133,15 +123,12 @@ pub struct External {
     pub kind: TierKind,
     pub address: String,
     adapter: Adapter,
-    partitions: u16,
     state: Mutex<ServiceState>,
 }
 
-enum Adapter {
-    Kafka { settings: Box<KafkaSettings>, folder: std::path::PathBuf },
-    RedisKv(Arc<RedisKv>),
-    RedisCache(Arc<RedisCache>),
-    Mysql(Arc<MysqlHot>),
+pub(super) enum Adapter {
+    #[cfg_attr(not(feature = "drivers"), expect(dead_code))]
+    Driver(Driver),
     S3(S3Bucket),
     Elasticsearch(Elasticsearch),
     Hbase(Hbase),
@@ -150,8 +137,7 @@ enum Adapter {
 /// As of the last check.
 #[derive(Debug, Clone, Default)]
 struct ServiceState {
-    used_bytes: Option<u64>,
-    limit_bytes: Option<u64>,
+    usage: ServiceUsage,
     is_lost: bool,
     /// What an operator has to change. The circuit breaker reports whether the service can be reached.
     setup_error: Option<String>,
@@ -167,50 +153,15 @@ impl ServiceState {
 impl Externals {
     /// Makes the adapters, without any connection.
     pub fn open(deps: &AdapterDeps<'_>) -> Result<Self, ExternalError> {
-        let AdapterDeps { config, catalog, secrets, clock } = deps;
-        let (tiers, partitions) = (&config.tiers, config.cluster.partitions);
+        let (tiers, partitions) = (&deps.config.tiers, deps.config.cluster.partitions);
         let mut services = Self::default();
-        let service = |tier, kind, address, adapter| {
-            Arc::new(External { tier, kind, address, adapter, partitions, state: Mutex::default() })
-        };
-        let urls = |urls: &[holdfast_tiers::redis::settings::RedisUrl]| {
-            urls.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-        };
-        if tiers.mq.kind == TierKind::Kafka {
-            let settings = tiers.mq.for_kafka();
-            services.mq = Some(Arc::new(KafkaMq::open(settings.clone(), partitions, secrets)?));
-            let address = settings.brokers.join(", ");
-            let adapter = Adapter::Kafka { settings: Box::new(settings), folder: secrets.to_path_buf() };
-            services.all.push(service(Tier::Mq, TierKind::Kafka, address, adapter));
-        }
         if tiers.mq.kind == TierKind::S3 {
             let settings = tiers.for_log();
-            let bucket = S3Bucket::new(&settings, secrets)?;
+            let bucket = S3Bucket::new(&settings, deps.secrets)?;
             services.log = Some(LogBucket::new(bucket.files(), partitions));
-            services.all.push(service(Tier::Mq, TierKind::S3, settings.url, Adapter::S3(bucket)));
+            services.all.push(External::new(Tier::Mq, TierKind::S3, settings.url, Adapter::S3(bucket)));
         }
-        if tiers.kv.kind == TierKind::Redis {
-            let kv = Arc::new(RedisKv::new(&tiers.kv.for_redis(), secrets)?);
-            services.kv = Some(kv.clone());
-            services.all.push(service(Tier::Kv, TierKind::Redis, urls(&tiers.kv.urls), Adapter::RedisKv(kv)));
-        }
-        for mut settings in tiers.hot.for_mysql() {
-            let password = tiers.hot.password.as_ref().map(|it| MysqlPassword::read(it, secrets)).transpose()?;
-            let url = settings.url.clone();
-            settings.tls_roots = settings.tls_roots.map(|file| secrets.join(file));
-            let hot = MysqlHot::open(settings, password, partitions, catalog, (*clock).clone())?;
-            let hot = Arc::new(hot);
-            services.hot_shards.push((url.clone(), hot.clone()));
-            services.all.push(service(Tier::Hot, TierKind::Mysql, url, Adapter::Mysql(hot)));
-        }
-        if tiers.cache.kind == TierKind::Redis {
-            let settings = tiers.cache.for_redis();
-            let cache = RedisCache::new(&settings, tiers.cache.keep_days, secrets, (*clock).clone())?;
-            let cache = Arc::new(cache);
-            services.cache = Some(cache.clone());
-            let address = urls(&tiers.cache.urls);
-            services.all.push(service(Tier::Cache, TierKind::Redis, address, Adapter::RedisCache(cache)));
-        }
+        drivers::open(deps, &mut services)?;
         services.open_cold(deps)?;
         Ok(services)
     }
@@ -222,9 +173,6 @@ impl Externals {
     fn open_cold(&mut self, deps: &AdapterDeps<'_>) -> Result<(), ExternalError> {
         let AdapterDeps { config, catalog, secrets, clock } = deps;
         let (tiers, partitions) = (&config.tiers, config.cluster.partitions);
-        let service = |tier, kind, address, adapter| {
-            Arc::new(External { tier, kind, address, adapter, partitions, state: Mutex::default() })
-        };
         let cold = |files: Arc<dyn FileStore>, documents: Option<&ElasticsearchDocuments>| {
             let limits = (tiers.cold.memory.bytes(), super::cores());
             let store = ParquetStore::shared(files, partitions, catalog, limits);
@@ -236,7 +184,7 @@ impl Externals {
         if tiers.cold.kind == TierKind::S3 {
             let bucket = S3Bucket::new(&tiers.cold.for_s3(), secrets)?;
             self.cold = Some(cold(bucket.files(), None));
-            self.all.push(service(Tier::Cold, TierKind::S3, tiers.cold.url.clone(), Adapter::S3(bucket)));
+            self.all.push(External::new(Tier::Cold, TierKind::S3, tiers.cold.url.clone(), Adapter::S3(bucket)));
         }
         if tiers.cold.kind == TierKind::Elasticsearch {
             let engine = Elasticsearch::new(&tiers.cold.for_elasticsearch(), secrets, (*clock).clone())?;
@@ -245,7 +193,7 @@ impl Externals {
             self.cold = Some(cold(Arc::new(files), Some(&documents)));
             self.documents = Some((documents, tiers.cold.url.clone()));
             let (address, adapter) = (tiers.cold.url.clone(), Adapter::Elasticsearch(engine));
-            self.all.push(service(Tier::Cold, TierKind::Elasticsearch, address, adapter));
+            self.all.push(External::new(Tier::Cold, TierKind::Elasticsearch, address, adapter));
         }
         if tiers.cold.kind == TierKind::Hbase {
             let hbase = Hbase::new(&tiers.cold.for_hbase(), secrets)?;
@@ -256,7 +204,7 @@ impl Externals {
             self.cold = Some(cold(Arc::new(files), documents.as_ref()));
             self.documents = documents.map(|documents| (documents, tiers.cold.index.clone()));
             let (address, adapter) = (tiers.cold.url.clone(), Adapter::Hbase(hbase));
-            self.all.push(service(Tier::Cold, TierKind::Hbase, address, adapter));
+            self.all.push(External::new(Tier::Cold, TierKind::Hbase, address, adapter));
         }
         Ok(())
     }
@@ -269,8 +217,7 @@ impl Externals {
     /// Equal for all nodes that use the same data. `None`: the service does not answer, or has no id yet.
     pub async fn id(&self, tier: Tier) -> Option<String> {
         match (tier, &self.all.iter().find(|service| service.tier == tier)?.adapter) {
-            (_, Adapter::Kafka { settings, folder }) => KafkaMq::id(settings, folder).await,
-            (_, Adapter::RedisKv(kv)) => kv.id().await,
+            (_, Adapter::Driver(driver)) => driver.id().await,
             (Tier::Mq, _) => Some(self.log.as_ref()?.id(None).await.ok()?.to_string()),
             // A store without the record differs from one that has it.
             (Tier::Cold, _) => Some(
@@ -302,6 +249,10 @@ impl Externals {
 }
 
 impl External {
+    pub(super) fn new(tier: Tier, kind: TierKind, address: String, adapter: Adapter) -> Arc<Self> {
+        Arc::new(Self { tier, kind, address, adapter, state: Mutex::default() })
+    }
+
     async fn check_at_start(&self) -> Result<(), ExternalError> {
         let (tier, kind, address) = (self.tier.name(), self.kind.name(), &self.address);
         match timeout(START_TIMEOUT, self.check()).await {
@@ -325,12 +276,7 @@ impl External {
     /// better.
     pub async fn check(&self) -> Result<Vec<String>, ExternalError> {
         let checked = match &self.adapter {
-            Adapter::Kafka { settings, folder } => {
-                KafkaMq::check(settings, self.partitions, folder).await.map_err(ExternalError::from)
-            }
-            Adapter::RedisKv(kv) => kv.check(self.partitions).await.map_err(ExternalError::from),
-            Adapter::RedisCache(cache) => cache.check(self.partitions).await.map_err(ExternalError::from),
-            Adapter::Mysql(hot) => hot.check().await.map(|()| Vec::new()).map_err(ExternalError::from),
+            Adapter::Driver(driver) => driver.check().await.map_err(ExternalError::from),
             Adapter::S3(bucket) => bucket.check().await.map_err(ExternalError::from),
             Adapter::Elasticsearch(engine) => engine.check().await.map_err(ExternalError::from),
             Adapter::Hbase(hbase) => hbase.check().await.map_err(ExternalError::from),
@@ -345,7 +291,8 @@ impl External {
     }
 
     pub fn report(&self) -> TierReport {
-        let ServiceState { used_bytes, limit_bytes, setup_error, .. } = lock(&self.state).clone();
+        let ServiceState { usage: ServiceUsage { used_bytes, limit_bytes }, setup_error, .. } =
+            lock(&self.state).clone();
         TierReport {
             tier: self.tier,
             kind: self.kind.name().to_owned(),
@@ -367,9 +314,8 @@ impl External {
             };
             let (tier, kind) = (self.tier.name(), self.kind.name());
             match &measured {
-                Ok((used_bytes, limit_bytes)) => {
-                    let (used_bytes, limit_bytes) = (*used_bytes, *limit_bytes);
-                    *lock(&self.state) = ServiceState { used_bytes, limit_bytes, ..ServiceState::default() };
+                Ok(usage) => {
+                    *lock(&self.state) = ServiceState { usage: *usage, ..ServiceState::default() };
                     if was_lost {
                         info!(tier, kind, "service is back");
                     }
@@ -385,29 +331,18 @@ impl External {
         }
     }
 
-    fn measure(&self) -> BoxFuture<'_, Measured> {
-        async fn of_redis(store: &RedisStore) -> Measured {
-            let servers = store.servers().await?;
-            let limit = servers.iter().map(|server| server.limit_bytes).sum();
-            Ok((Some(servers.iter().map(|server| server.used_bytes).sum()), Some(limit).filter(|limit| *limit > 0)))
-        }
+    fn measure(&self) -> BoxFuture<'_, Result<ServiceUsage, ExternalError>> {
         async move {
             match &self.adapter {
-                // Kafka has no request for the size that all versions support. The check shows at least that it
-                // answers.
-                Adapter::Kafka { settings, folder } => {
-                    KafkaMq::check(settings, self.partitions, folder).await?;
-                    Ok((None, None))
-                }
-                Adapter::RedisKv(kv) => of_redis(kv.store()).await,
-                Adapter::RedisCache(cache) => of_redis(cache.store()).await,
-                Adapter::Mysql(hot) => Ok((Some(hot.usage().await?.disk_bytes), None)),
+                Adapter::Driver(driver) => Ok(driver.measure().await?),
                 // To list all files only for their size would cost money.
-                Adapter::S3(_) => Ok((None, None)),
-                Adapter::Elasticsearch(engine) => Ok((Some(engine.used_bytes().await?), None)),
+                Adapter::S3(_) => Ok(ServiceUsage::default()),
+                Adapter::Elasticsearch(engine) => {
+                    Ok(ServiceUsage { used_bytes: Some(engine.used_bytes().await?), limit_bytes: None })
+                }
                 Adapter::Hbase(hbase) => {
                     hbase.check().await?;
-                    Ok((None, None))
+                    Ok(ServiceUsage::default())
                 }
             }
         }

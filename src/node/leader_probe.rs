@@ -8,25 +8,28 @@ use std::time::Duration;
 use holdfast_model::mode::Tier;
 use holdfast_model::report::{LEADERS, TierReport};
 use holdfast_runtime::locks::lock;
-use holdfast_tiers::mq::kafka::KafkaMq;
+use holdfast_tiers::TierFuture;
 use tokio::time::sleep;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
+/// Asks each leader, and waits so long for it.
+pub type ReachLeaders = Arc<dyn Fn(Duration) -> TierFuture<'static, ()> + Send + Sync>;
+
 pub struct LeaderProbe {
-    mq: Arc<KafkaMq>,
+    reach: ReachLeaders,
     trouble: Mutex<Option<String>>,
 }
 
 impl LeaderProbe {
-    pub fn new(mq: Arc<KafkaMq>) -> Arc<Self> {
-        Arc::new(Self { mq, trouble: Mutex::default() })
+    pub fn new(reach: ReachLeaders) -> Arc<Self> {
+        Arc::new(Self { reach, trouble: Mutex::default() })
     }
 
     pub async fn run(&self) {
         loop {
-            let reached = self.mq.reach_leaders(TIMEOUT).await;
+            let reached = (self.reach)(TIMEOUT).await;
             *lock(&self.trouble) = reached.err().map(|error| error.to_string());
             sleep(INTERVAL).await;
         }

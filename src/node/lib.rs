@@ -10,6 +10,8 @@ mod configured_sources;
 mod credentials;
 mod data_dir;
 mod definitions;
+#[cfg_attr(not(feature = "drivers"), path = "drivers_missing.rs")]
+mod drivers;
 mod dropped_sources;
 mod embedded_tiers;
 mod erasure;

@@ -89,7 +89,7 @@ impl Tiers {
             cache: guarded_service::sink(&local.cache, guards.first(Tier::Cache), probes(Tier::Cache), table),
             answers: guarded_service::answers(&local.answers, guards.first(Tier::Cache)),
             cold: guarded_service::cold(&local.cold, guards.first(Tier::Cold), probes(Tier::Cold)),
-            leaders: probes(Tier::Mq).and(services.mq.clone()).map(LeaderProbe::new),
+            leaders: probes(Tier::Mq).and(services.mq_leaders.clone()).map(LeaderProbe::new),
             local,
             guards,
             embedded,
@@ -182,17 +182,17 @@ impl Tiers {
 
 /// Each tier's service, or else the store.
 fn elsewhere(services: &Externals, store: &Arc<RemoteStore>, deps: &AdapterDeps<'_>) -> LocalTiers {
-    let Externals { mq, log, kv, cache, cold, .. } = services.clone();
+    let Externals { mq, log, kv, cache, answers, cold, .. } = services.clone();
     LocalTiers {
         mq: match (mq, log) {
             (Some(kafka), _) => kafka,
             (None, Some(_)) => Arc::new(RemoteMq::start(store).confirming(deps.clock.clone())),
             (None, None) => Arc::new(RemoteMq::start(store)),
         },
-        kv: if let Some(redis) = kv { redis } else { Arc::new(RemoteKv::new(store)) },
+        kv: kv.unwrap_or_else(|| Arc::new(RemoteKv::new(store))),
         hot: services.hot().unwrap_or_else(|| Arc::new(RemoteSink::hot(store))),
-        cache: if let Some(redis) = cache.clone() { redis } else { Arc::new(RemoteSink::cache(store)) },
-        answers: if let Some(redis) = cache { redis } else { Arc::new(RemoteSink::cache(store)) },
+        cache: cache.unwrap_or_else(|| Arc::new(RemoteSink::cache(store))),
+        answers: answers.unwrap_or_else(|| Arc::new(RemoteSink::cache(store))),
         cold: if let Some(service) = cold { service } else { Arc::new(RemoteCold::new(store, deps.catalog)) },
         partitions: deps.config.cluster.partitions,
     }

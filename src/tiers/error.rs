@@ -9,6 +9,19 @@ use holdfast_model::mode::Tier;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thiserror::Error;
 
+/// The build lacks the feature `drivers`, and this service is asked for.
+#[derive(Debug, Error, Clone, Copy)]
+#[error("{}; {}", self.reason(), Self::REMEDY)]
+pub struct MissingDriver(pub &'static str);
+
+impl MissingDriver {
+    pub const REMEDY: &str = "install a package, or build with `cargo build --release`";
+
+    pub fn reason(self) -> String {
+        format!("this is the demo's build, which has no driver for {}", self.0)
+    }
+}
+
 /// Why a tier did not do what it was asked.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum TierError {

@@ -14,8 +14,11 @@ pub mod hot;
 pub mod kv;
 pub mod metric_tables;
 pub mod mq;
+#[cfg(feature = "drivers")]
 pub mod mysql_connector;
+#[cfg(feature = "drivers")]
 pub mod mysql_pool;
+#[cfg(feature = "drivers")]
 pub mod mysql_session;
 pub mod redis;
 pub mod remote;
@@ -44,7 +47,7 @@ use serde::{Deserialize, Serialize};
 
 use self::archive::ArchivedRows;
 use self::cold::ChangesSinceCold;
-pub use self::error::{STATE, TierError, is_error_of};
+pub use self::error::{MissingDriver, STATE, TierError, is_error_of};
 
 /// The result of a call to a tier.
 pub type TierFuture<'a, T> = BoxFuture<'a, Result<T, TierError>>;

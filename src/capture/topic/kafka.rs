@@ -19,6 +19,7 @@ use rdkafka::metadata::MetadataPartition;
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
 use super::decode::TopicMessage;
+use super::fetched::{FetchedMessages, LaneOffsets};
 use super::kafka_settings::{TopicSettings, brokers};
 use super::kafka_topic_id::topic_id;
 use super::progress::{TopicCleanup, TopicExtent};
@@ -27,22 +28,6 @@ use crate::settings::Settings;
 /// How long a fetch waits for its first message.
 const IDLE: Duration = Duration::from_millis(100);
 const CLEANUP_KEPT: Duration = Duration::from_secs(60);
-
-/// Topic, partition and offset.
-pub type LaneOffsets = Vec<(String, i32, u64)>;
-
-#[derive(Default)]
-pub struct FetchedMessages {
-    pub messages: Vec<TopicMessage>,
-    /// Behind these messages, and behind the markers and aborted messages that follow them.
-    pub reached: LaneOffsets,
-    /// A lane's offset does not exist.
-    pub is_out_of_range: bool,
-    /// A new leader lacks messages that were read.
-    pub is_truncated: bool,
-    /// Why a topic cannot be read any more, though Kafka answers.
-    pub absent: Option<String>,
-}
 
 /// `None` only while it is dropped.
 pub struct TopicClient(Option<Arc<Clients>>);
@@ -276,7 +261,8 @@ mod tests {
     fn broker_with_orders() -> (MockCluster<'static, DefaultProducerContext>, Arc<Clients>) {
         let broker = MockCluster::new(1).unwrap();
         broker.create_topic("orders", 1, 1).unwrap();
-        let (url, kafka) = (format!("kafka://{}", broker.bootstrap_servers()), toml::from_str("format = 'json'"));
+        let url = format!("kafka://{}", broker.bootstrap_servers());
+        let kafka = toml::from_str("format = 'json'");
         let clients = TopicClient::new(&url, &kafka.unwrap(), &Settings::defaults()).unwrap().0.take();
         (broker, clients.unwrap())
     }

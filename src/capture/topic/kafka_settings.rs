@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use holdfast_model::schema::{Column, Table};
 use holdfast_model::zone::Tz;
 use holdfast_runtime::secret::Secret;
-use holdfast_tiers::mq::kafka::{Security, is_broker};
+use holdfast_tiers::mq::kafka_settings::{Security, is_broker};
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 

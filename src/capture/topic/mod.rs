@@ -16,8 +16,11 @@ pub mod check_service;
 mod checkpoint_service;
 pub mod decode;
 pub mod entry;
+mod fetched;
+#[cfg_attr(not(feature = "drivers"), path = "kafka_missing.rs")]
 mod kafka;
 pub mod kafka_settings;
+#[cfg(feature = "drivers")]
 mod kafka_topic_id;
 mod keyed_rows;
 mod progress;

@@ -13,6 +13,7 @@ mod family;
 mod file;
 mod meaning;
 mod messages;
+#[cfg(feature = "drivers")]
 mod mysql;
 mod names;
 mod postgres;
@@ -47,7 +48,6 @@ use holdfast_model::window::Calendar;
 use self::address::DatabaseAddress;
 use self::database::{CaptureAccess, SourceDatabase};
 use self::file::FileHints;
-use self::mysql::MysqlDatabase;
 use self::postgres::PostgresDatabase;
 use self::proposal::{ColumnChoices, TableProposal};
 use self::shop::ShopProposal;
@@ -205,7 +205,10 @@ impl Init {
         let access = CaptureAccess::new(address, absolute(&self.password_file), self.tls, absolute(&self.tls_roots))?;
         match access.settings.kind {
             SourceKind::Postgres => self.for_tables(PostgresDatabase::connect(&access).await?, &access).await,
-            _ => self.for_tables(MysqlDatabase::connect(&access).await?, &access).await,
+            #[cfg(feature = "drivers")]
+            _ => self.for_tables(mysql::MysqlDatabase::connect(&access).await?, &access).await,
+            #[cfg(not(feature = "drivers"))]
+            _ => Err(CommandFailure::failed(holdfast_tiers::MissingDriver("MySQL").to_string())),
         }
     }
 

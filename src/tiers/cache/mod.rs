@@ -6,8 +6,11 @@
 pub mod eviction;
 pub mod memory;
 pub mod memory_answers;
+#[cfg(feature = "drivers")]
 pub mod redis;
+#[cfg(feature = "drivers")]
 mod redis_answers;
+#[cfg(feature = "drivers")]
 mod redis_read;
 pub mod sharded_cache;
 

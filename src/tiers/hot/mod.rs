@@ -8,16 +8,27 @@ pub mod embedded;
 mod embedded_keys;
 pub mod embedded_retention;
 pub mod memory;
+#[cfg(feature = "drivers")]
 pub mod mysql;
+#[cfg(feature = "drivers")]
 mod mysql_cleaning;
+#[cfg(feature = "drivers")]
 mod mysql_definitions;
+#[cfg(feature = "drivers")]
 mod mysql_error;
+#[cfg(feature = "drivers")]
 mod mysql_migration;
+#[cfg(feature = "drivers")]
 mod mysql_read;
+#[cfg(feature = "drivers")]
 mod mysql_records;
 pub mod mysql_settings;
+#[cfg(feature = "drivers")]
 mod mysql_table;
+#[cfg(feature = "drivers")]
 mod mysql_value;
+#[cfg(feature = "drivers")]
 mod mysql_write;
+#[cfg(feature = "drivers")]
 mod mysql_written;
 pub mod sharded;

@@ -10,7 +10,9 @@ pub(crate) mod chunk_chain;
 pub mod embedded;
 mod embedded_head;
 pub mod memory;
+#[cfg(feature = "drivers")]
 pub mod redis;
+#[cfg(feature = "drivers")]
 mod redis_snapshot;
 pub mod seeded;
 

@@ -26,15 +26,13 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::kafka_clients::{ActiveClients, KafkaClients};
-pub use super::kafka_connection::{
-    Login, Mechanism, Protocol, Security, SecurityError, client_config, connection_failure, is_broker,
-};
+pub use super::kafka_connection::{SecurityError, client_config, connection_failure};
 pub use super::kafka_error::KafkaMqError;
 use super::kafka_error::unavailable;
 use super::kafka_metadata::{MetadataCommand, MetadataState, MetadataWorker, WaitReply, query_ends};
 use super::kafka_publisher::KafkaPublisher;
 use super::kafka_reader::KafkaReader;
-pub use super::kafka_settings::Settings;
+use super::kafka_settings::Settings;
 use super::kafka_topic;
 use super::kafka_trimmer::Trimmer;
 use super::waits::{WaitId, Waits};

@@ -9,60 +9,17 @@ use std::sync::OnceLock;
 
 use holdfast_model::units::Millis;
 use holdfast_runtime::clock::instant;
-use holdfast_runtime::secret::{Secret, SecretError};
+use holdfast_runtime::secret::SecretError;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{ClientConfig, ClientContext};
-use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+use super::kafka_settings::{Mechanism, Protocol, Security};
 
 /// With a shorter timeout librdkafka takes a busy broker for a dead one.
 const MIN_SOCKET_TIMEOUT: Millis = Millis(2_000);
-
-/// Authentication and encryption. Needs a build with `--features kafka-tls`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Security {
-    pub protocol: Protocol,
-    /// PEM file with the authority that signs the brokers' certificates. If absent: the system's authorities.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub authority: Option<PathBuf>,
-    /// PEM files of this process, if brokers require a client certificate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub certificate: Option<PathBuf>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<PathBuf>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub login: Option<Login>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Protocol {
-    Ssl,
-    SaslPlaintext,
-    SaslSsl,
-}
-
-/// SASL credentials.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Login {
-    pub mechanism: Mechanism,
-    pub user: String,
-    pub password: Secret,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Mechanism {
-    #[serde(rename = "PLAIN")]
-    Plain,
-    #[serde(rename = "SCRAM-SHA-256")]
-    ScramSha256,
-    #[serde(rename = "SCRAM-SHA-512")]
-    ScramSha512,
-}
 
 /// Why `security` cannot be used. The caller names the section.
 #[derive(Debug, Error)]
@@ -78,12 +35,6 @@ pub enum SecurityError {
     Secret(#[from] SecretError),
     #[error("security.{key}: cannot read {}: {error}", file.display())]
     File { key: &'static str, file: PathBuf, error: std::io::Error },
-}
-
-/// Is it one `host:port`?
-pub fn is_broker(broker: &str) -> bool {
-    let (host, port) = broker.rsplit_once(':').unwrap_or_default();
-    !host.is_empty() && !host.contains([',', ' ']) && port.parse::<u16>().is_ok_and(|port| port != 0)
 }
 
 /// The configuration that all clients share. `deadline` limits one request. Relative paths start at `folder`.

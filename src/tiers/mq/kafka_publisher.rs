@@ -17,8 +17,11 @@ use tokio::time::timeout;
 use super::Offset;
 use super::kafka_clients::{ActiveClients, PendingPublication};
 use super::kafka_error::{TIER, busy, error_text, unavailable};
-use super::kafka_settings::{RECORD_OVERHEAD, Settings};
+use super::kafka_settings::Settings;
 use crate::TierError;
+
+/// The most that a record needs in addition to the batch.
+const RECORD_OVERHEAD: usize = 512;
 
 pub struct KafkaPublisher {
     current: Arc<ActiveClients>,

@@ -1,18 +1,13 @@
-//! The keys of `[tiers.mq.kafka]`, and the librdkafka configuration that they result in.
+//! The keys of `[tiers.mq.kafka]`.
 //!
 //! Invariant: every queue and every wait of the clients has a limit here.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use holdfast_model::units::{ByteSize, Millis};
-use rdkafka::ClientConfig;
+use holdfast_runtime::secret::Secret;
 use serde::{Deserialize, Serialize};
 
-use super::kafka_connection::{Security, client_config, is_broker};
-use super::kafka_error::KafkaMqError;
-
-/// The most that a record needs in addition to the batch.
-pub(super) const RECORD_OVERHEAD: usize = 512;
 /// One day: kv may have to be filled again with everything published in it.
 const MIN_RETENTION: Millis = Millis(86_400_000);
 
@@ -57,6 +52,56 @@ pub struct Settings {
     pub security: Option<Security>,
 }
 
+/// Authentication and encryption. Needs a build with `--features kafka-tls`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Security {
+    pub protocol: Protocol,
+    /// PEM file with the authority that signs the brokers' certificates. If absent: the system's authorities.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authority: Option<PathBuf>,
+    /// PEM files of this process, if brokers require a client certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<Login>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Protocol {
+    Ssl,
+    SaslPlaintext,
+    SaslSsl,
+}
+
+/// SASL credentials.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Login {
+    pub mechanism: Mechanism,
+    pub user: String,
+    pub password: Secret,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mechanism {
+    #[serde(rename = "PLAIN")]
+    Plain,
+    #[serde(rename = "SCRAM-SHA-256")]
+    ScramSha256,
+    #[serde(rename = "SCRAM-SHA-512")]
+    ScramSha512,
+}
+
+/// Is it one `host:port`?
+pub fn is_broker(broker: &str) -> bool {
+    let (host, port) = broker.rsplit_once(':').unwrap_or_default();
+    !host.is_empty() && !host.contains([',', ' ']) && port.parse::<u16>().is_ok_and(|port| port != 0)
+}
+
 impl Settings {
     /// The first invalid key, and why it is invalid.
     pub fn complaint(&self) -> Option<(&'static str, &'static str)> {
@@ -96,58 +141,4 @@ impl Settings {
         ];
         complaints.into_iter().find_map(|(is_wrong, key, reason)| is_wrong.then_some((key, reason)))
     }
-
-    /// The configuration that all clients share. Relative paths of secrets start at `folder`.
-    pub(super) fn client(&self, folder: &Path) -> Result<ClientConfig, KafkaMqError> {
-        if let Some((key, reason)) = self.complaint() {
-            return Err(KafkaMqError::Setting { key, reason });
-        }
-        Ok(client_config(&self.brokers, self.security.as_ref(), self.deadline, folder)?)
-    }
-
-    pub(super) fn producer(&self, client: &ClientConfig) -> ClientConfig {
-        let mut config = client.clone();
-        // Room for everything that the memory limit admits, so that librdkafka's own queue is never full.
-        let queue_kib = (self.publish_memory.0 / 512).clamp(1 << 10, i32::MAX as u64);
-        config
-            .set("enable.idempotence", "true")
-            .set("acks", "all")
-            // Batches are already compressed.
-            .set("compression.type", "none")
-            .set("linger.ms", self.linger.0.to_string())
-            .set("message.timeout.ms", self.publish_deadline.0.to_string())
-            .set("request.timeout.ms", self.publish_deadline.0.clamp(100, 30_000).to_string())
-            .set("retry.backoff.ms", "20")
-            .set("retry.backoff.max.ms", "500")
-            .set("topic.metadata.propagation.max.ms", self.deadline.0.to_string())
-            .set("message.max.bytes", self.batch_bytes.0.to_string())
-            .set("queue.buffering.max.messages", "0")
-            .set("queue.buffering.max.kbytes", queue_kib.to_string());
-        config
-    }
-
-    pub(super) fn consumer(&self, client: &ClientConfig) -> ClientConfig {
-        let mut config = client.clone();
-        config
-            // Partitions are assigned manually. The group is never joined, but the client requires a name.
-            .set("group.id", format!("holdfast-{}", self.topic))
-            .set("enable.auto.commit", "false")
-            .set("enable.auto.offset.store", "false")
-            .set("auto.offset.reset", "error")
-            .set("isolation.level", "read_uncommitted")
-            .set("message.max.bytes", self.batch_bytes.0.to_string())
-            .set("queued.max.messages.kbytes", (self.prefetch.0 >> 10).to_string())
-            .set("fetch.message.max.bytes", self.prefetch.0.to_string())
-            .set("fetch.max.bytes", self.fetch_bytes.max(self.batch_bytes).0.to_string())
-            .set("receive.message.max.bytes", (self.fetch_bytes.max(self.batch_bytes).0 + (1 << 20)).to_string())
-            .set("fetch.wait.max.ms", "500")
-            .set("fetch.error.backoff.ms", "50")
-            // How soon a partition is fetched again after its prefetch queue was full.
-            .set("fetch.queue.backoff.ms", "5");
-        config
-    }
 }
-
-#[cfg(test)]
-#[path = "kafka_settings_tests.rs"]
-mod tests;

@@ -1,6 +1,9 @@
 //! Tests of invalid settings and of the resulting librdkafka configuration.
 
+use holdfast_model::units::{ByteSize, Millis};
+
 use super::*;
+use crate::mq::kafka_settings::Security;
 
 fn settings() -> Settings {
     Settings {

@@ -4,18 +4,32 @@
 //! offset until it is trimmed. One suite tests every adapter for this (`tests/tiers`).
 
 pub mod embedded;
+#[cfg(feature = "drivers")]
 pub mod kafka;
+#[cfg(feature = "drivers")]
+mod kafka_client_config;
+#[cfg(feature = "drivers")]
 mod kafka_clients;
+#[cfg(feature = "drivers")]
 mod kafka_connection;
+#[cfg(feature = "drivers")]
 mod kafka_error;
+#[cfg(feature = "drivers")]
 mod kafka_hints;
+#[cfg(feature = "drivers")]
 mod kafka_metadata;
+#[cfg(feature = "drivers")]
 mod kafka_polls;
+#[cfg(feature = "drivers")]
 mod kafka_publisher;
+#[cfg(feature = "drivers")]
 mod kafka_reader;
-mod kafka_settings;
+pub mod kafka_settings;
+#[cfg(feature = "drivers")]
 mod kafka_topic;
+#[cfg(feature = "drivers")]
 mod kafka_trimmer;
+#[cfg(feature = "drivers")]
 mod kafka_unverified;
 pub mod memory;
 pub mod s3;

@@ -80,11 +80,13 @@ impl<T> Waits<T> {
         self.waits.is_empty()
     }
 
+    #[cfg(feature = "drivers")]
     pub fn has(&self, partition: PartitionId) -> bool {
         self.waits.contains_key(&partition)
     }
 
     /// Partitions with waiting callers.
+    #[cfg(feature = "drivers")]
     pub fn partitions(&self) -> impl Iterator<Item = PartitionId> {
         self.waits.keys().copied()
     }

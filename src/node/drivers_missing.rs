@@ -1,0 +1,54 @@
+//! Takes the place of `drivers` in a build without them.
+//!
+//! Invariant: a tier on Kafka, Redis or MySQL is refused, and never embedded instead.
+
+use holdfast_config::TierKind;
+use holdfast_tiers::MissingDriver;
+use thiserror::Error;
+
+use super::external::{AdapterDeps, Externals, ServiceUsage};
+
+#[derive(Debug, Error)]
+#[error("[tiers.{tier}] kind: {missing}")]
+pub struct DriverError {
+    tier: &'static str,
+    missing: MissingDriver,
+}
+
+impl DriverError {
+    pub fn is_config(&self) -> bool {
+        true
+    }
+
+    pub fn is_retryable(&self) -> bool {
+        false
+    }
+}
+
+pub enum Driver {}
+
+pub fn open(deps: &AdapterDeps<'_>, _: &mut Externals) -> Result<(), DriverError> {
+    deps.config.tiers.kinds().into_iter().try_for_each(|(tier, kind)| {
+        let service = match kind {
+            TierKind::Kafka => "Kafka",
+            TierKind::Redis => "Redis",
+            TierKind::Mysql => "MySQL",
+            TierKind::Embedded | TierKind::S3 | TierKind::Elasticsearch | TierKind::Hbase => return Ok(()),
+        };
+        Err(DriverError { tier, missing: MissingDriver(service) })
+    })
+}
+
+impl Driver {
+    pub async fn check(&self) -> Result<Vec<String>, DriverError> {
+        match *self {}
+    }
+
+    pub async fn id(&self) -> Option<String> {
+        match *self {}
+    }
+
+    pub(super) async fn measure(&self) -> Result<ServiceUsage, DriverError> {
+        match *self {}
+    }
+}

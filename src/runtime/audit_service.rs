@@ -25,7 +25,8 @@ pub struct AuditEntry {
 
 impl AuditEntry {
     pub fn begin(who: &str, address: Option<IpAddr>, action: &str) -> Self {
-        let (who, action) = (cut(who, NAME_CHARACTERS), cut(action, DETAIL_CHARACTERS));
+        let who = cut(who, NAME_CHARACTERS);
+        let action = cut(action, DETAIL_CHARACTERS);
         Self { who, address, action, detail: None, outcome: "unknown: it was interrupted".into() }
     }
 
@@ -77,7 +78,9 @@ impl RefusalLog {
     pub fn write(&self, RefusedAccess { who, address, action, reason }: RefusedAccess<'_>) {
         if self.0.admits() {
             let short = |text| cut(text, NAME_CHARACTERS);
-            let (who, action, reason) = (who.map(short), short(action), short(reason));
+            let who = who.map(short);
+            let action = short(action);
+            let reason = short(reason);
             warn!(target: AUDIT_TARGET, who, address = address.map(display), action, reason, "refused");
         }
     }

@@ -33,7 +33,8 @@ impl SentSecrets {
         let text = &text[..text.char_indices().nth(MOST_CHARACTERS).map_or(text.len(), |(at, _)| at)];
         let mut is_secret = vec![false; text.len()];
         self.0.iter().for_each(|secret| mark(text, secret, &mut is_secret));
-        let (mut shown, mut start) = (String::new(), 0);
+        let mut shown = String::new();
+        let mut start = 0;
         for piece in text.split_inclusive(ends_word) {
             let word = piece.strip_suffix(ends_word).unwrap_or(piece);
             shown.push_str(if is_secret[start..start + word.len()].contains(&true) { HIDDEN } else { word });

@@ -79,7 +79,8 @@ mod tests {
 
     #[actix_web::test]
     async fn i6_idle_clients_are_forgotten() {
-        let (busy, idle) = (used_by(0), Rc::downgrade(&used_by(1)));
+        let busy = used_by(0);
+        let idle = Rc::downgrade(&used_by(1));
         (2..2 * SWEEP_CLIENTS as u64).for_each(|client| drop(used_by(client)));
         assert!(idle.upgrade().is_none() && Rc::ptr_eq(&busy, &used_by(0)));
     }

@@ -155,7 +155,8 @@ fn a_monitor_sees_the_state_and_nothing_else() {
         assert_eq!(allowed.join(", "), expected);
     }
     let page = |token| lines(&sandbox, token, "/").collect::<String>();
-    let (whole, monitors) = (page(ADMIN), page(MONITOR));
+    let whole = page(ADMIN);
+    let monitors = page(MONITOR);
     for part in ["<button", "id=\"alerts\"", "href=\"/explore\"", "href=\"/docs/\""] {
         assert!(whole.contains(part) && !monitors.contains(part), "{part}");
     }

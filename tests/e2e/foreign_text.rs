@@ -46,7 +46,8 @@ fn orders(count: u32) -> String {
 #[test]
 fn a_buckets_refusal_reaches_only_operators_and_without_credentials() {
     let Some(bucket) = Scripted::start_if_installed("s3") else { return };
-    let (proxy, chat) = (LyingStore::before(&bucket.url), Arc::new(Mutex::new(String::new())));
+    let proxy = LyingStore::before(&bucket.url);
+    let chat = Arc::new(Mutex::new(String::new()));
     let heard = chat.clone();
     let webhook = listen(move |posted| {
         heard.lock().expect("nobody panics with it").push_str(&posted.body.to_string());
@@ -66,7 +67,8 @@ fn a_buckets_refusal_reaches_only_operators_and_without_credentials() {
     proxy.is_denying.store(true, Ordering::Relaxed);
 
     let token = |scope: &str, keys: Value| signed(&claims("somebody", scope, keys));
-    let (admin, merchant) = (token("admin", json!("*")), token("rows", json!([7])));
+    let admin = token("admin", json!("*"));
+    let merchant = token("rows", json!([7]));
     let request = |token: &str, method: Method, path: &str, body: String| {
         let headers = [("authorization", &*format!("Bearer {token}")), ("content-type", "text/csv")];
         running.client.send(method, path, &headers, body).body.to_string()

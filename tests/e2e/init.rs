@@ -301,7 +301,8 @@ fn no_secret_is_copied_and_no_unused_column_drops_a_sale_whether_tables_are_name
             json!([[1, "A", "Bonn"]]),
         ),
     ] {
-        let (sandbox, address) = (Sandbox::new(""), server.url_of("holdfast", "shop"));
+        let sandbox = Sandbox::new("");
+        let address = server.url_of("holdfast", "shop");
         fs::write(sandbox.path("password"), PASSWORD).expect("writing the file");
         let said = shell(&sandbox, &format!("holdfast init {address} --password-file password --force {flags}"), 0);
         assert_says(&said, &parts);

@@ -17,7 +17,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 fn the_first_connection_to_the_port_for_nodes_is_served() {
     let address = format!("127.0.0.1:{}", free_port());
     let sandbox = Sandbox::new(&shop::config_with(&format!("[node]\nlisten = '{address}'\n")));
-    let (mut running, began) = (sandbox.spawn(), Instant::now());
+    let mut running = sandbox.spawn();
+    let began = Instant::now();
     let mut first = loop {
         match TcpStream::connect(&address) {
             Ok(connection) => break connection,

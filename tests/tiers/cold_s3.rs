@@ -222,7 +222,8 @@ fn an_error_has_its_code_and_message_and_no_credential() {
             _ => reply(400, format!("<Error>{error}<HostId>far-away</HostId></Error>")),
         }
     });
-    let (access_key, session_token) = ("AKIA7".into(), Some(Secret::Text(SESSION.into())));
+    let access_key = "AKIA7".into();
+    let session_token = Some(Secret::Text(SESSION.into()));
     let settings = Settings { access_key, session_token, ..settings(&mock.url, "s3://shop/cold") };
     let files = bucket(&mock, &settings, None).unwrap().files();
     let failure = |name| wait(files.get(name)).unwrap_err().to_string();

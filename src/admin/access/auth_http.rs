@@ -177,7 +177,9 @@ impl RequestAuthorizer {
     /// Would the request still be let in, as the same caller?
     fn later_check(&self, request: &HttpRequest) -> impl Fn() -> bool + Unpin + use<> {
         let (method, path) = route_of(request);
-        let (needs, policy, clock) = (TokenScope::needed(method, path), self.policy.clone(), self.clock.clone());
+        let needs = TokenScope::needed(method, path);
+        let policy = self.policy.clone();
+        let clock = self.clock.clone();
         let (token, caller) =
             (token_of(request).map(Cow::into_owned).ok(), request.extensions().get::<Arc<Caller>>().cloned());
         move || {

@@ -205,7 +205,8 @@ pub trait SourceDatabase {
     ) -> Result<(), CommandFailure> {
         let name = TableName::new(database, schema.name(table));
         for at in 0..schema.tables[table].columns.len() {
-            let (survey, mut values) = (&schema.tables[table], Vec::new());
+            let survey = &schema.tables[table];
+            let mut values = Vec::new();
             let column = &survey.columns[at];
             let is_extra = proposal.columns.iter().any(|it| !it.is_needed && it.from == column.name);
             if is_extra && spare::needs_values(column) && !schema.is_reference(table, at) {

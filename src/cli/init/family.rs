@@ -155,7 +155,8 @@ impl<'a> TableFamily<'a> {
         }
         let (mut conditions, mut groups) = (Vec::new(), Vec::new());
         for status in &roles.statuses {
-            let (origin, column) = (&schema.tables[status.table], schema.column(status));
+            let origin = &schema.tables[status.table];
+            let column = schema.column(status);
             let is_group = cancelled::is_sale_status(origin, column);
             if is_group || roles.filter.is_none() {
                 let name = self.inherit(status);

@@ -154,7 +154,9 @@ impl SourceDatabase for MysqlDatabase {
         column: &str,
         order: Option<(&String, &str)>,
     ) -> Result<Vec<String>, CommandFailure> {
-        let (column, table, order) = (quoted(column), qualified(table), order_by(order));
+        let column = quoted(column);
+        let table = qualified(table);
+        let order = order_by(order);
         // As bytes, since holdfast tells apart what a collation may not.
         let query = format!(
             "select distinct cast(convert(v using utf8mb4) as binary) from (select {column} as v from {table} {order} limit 10000) \
@@ -170,7 +172,9 @@ impl SourceDatabase for MysqlDatabase {
         column: &str,
         order: Option<(&String, &str)>,
     ) -> Result<Vec<String>, CommandFailure> {
-        let (column, table, order) = (quoted(column), qualified(table), order_by(order));
+        let column = quoted(column);
+        let table = qualified(table);
+        let order = order_by(order);
         let query = format!(
             "select left(convert(v using utf8mb4), 200) from (select {column} as v from {table} {order} limit 1000) as some_rows \
              where v is not null"

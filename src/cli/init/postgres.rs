@@ -143,7 +143,9 @@ impl SourceDatabase for PostgresDatabase {
         column: &str,
         order: Option<(&String, &str)>,
     ) -> Result<Vec<String>, CommandFailure> {
-        let (column, table, order) = (escape_identifier(column), qualified(table), order_by(order));
+        let column = escape_identifier(column);
+        let table = qualified(table);
+        let order = order_by(order);
         let query = format!(
             "select distinct v collate \"C\" from (select {column}::text as v from {table} {order} limit 10000) as some_rows \
              where length(v) <= 100 limit 100"
@@ -157,7 +159,9 @@ impl SourceDatabase for PostgresDatabase {
         column: &str,
         order: Option<(&String, &str)>,
     ) -> Result<Vec<String>, CommandFailure> {
-        let (column, table, order) = (escape_identifier(column), qualified(table), order_by(order));
+        let column = escape_identifier(column);
+        let table = qualified(table);
+        let order = order_by(order);
         let query = format!(
             "select left(v::text, 200) from (select {column} as v from {table} {order} limit 1000) as some_rows where v is not null"
         );

@@ -202,7 +202,8 @@ impl TableProposal {
             Ok(kind) => kind,
             Err(reason) => return self.left_out.push((own, reason)),
         };
-        let (is_inherited, from) = (column.inherited_from.is_some(), column.inherited_from.unwrap_or(own.clone()));
+        let is_inherited = column.inherited_from.is_some();
+        let from = column.inherited_from.unwrap_or(own.clone());
         let proposed = ProposedColumn { name, from, is_inherited, is_needed, kind };
         match is_unwanted.or(is_spare.map(SpareReason::text)).filter(|_| !is_needed) {
             Some(_) if is_unwanted.is_none() && is_spare == Some(SpareReason::Unused) => self.unused.push(proposed),

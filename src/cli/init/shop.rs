@@ -165,7 +165,8 @@ impl ShopPlanner<'_> {
 
     /// Those that `--keep` names, and the related ones with a column that it names and no other table has.
     fn kept_tables(&self) -> Vec<usize> {
-        let (tables, around) = (&self.schema.tables, self.around());
+        let tables = &self.schema.tables;
+        let around = self.around();
         let is_kept = |table: &usize| {
             self.choices.keep.iter().any(|flag| {
                 let is_found = self.family.tables().any(|it| tables[it].has_column(flag));
@@ -182,7 +183,8 @@ impl ShopPlanner<'_> {
 
     /// The column with the merchants' names, in the table that their id leads to.
     fn names(&self) -> Option<ReachedColumn> {
-        let (schema, merchant) = (self.schema, self.merchant.as_ref()?);
+        let schema = self.schema;
+        let merchant = self.merchant.as_ref()?;
         let table = schema.links[merchant.table].iter().find(|link| link.column == merchant.column)?.parent;
         let survey = &schema.tables[table];
         let [key] = survey.key() else { return None };

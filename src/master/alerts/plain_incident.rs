@@ -98,7 +98,8 @@ mod tests {
         let tier = Tier::Hot;
         let outage = told_after(CatalogChange::SetMode { tier, mode: Mode::Degraded, reason: FOREIGN.into() });
         assert!(outage.starts_with("most nodes cannot use it. Queries are") && !outage.contains(FOREIGN), "{outage}");
-        let (policy, reason) = (Policy::DrillUntil(9), "drill by ann".into());
+        let policy = Policy::DrillUntil(9);
+        let reason = "drill by ann".into();
         assert!(told_after(CatalogChange::SetPolicy { tier, policy, reason }).starts_with("drill by ann. Queries"));
     }
 }

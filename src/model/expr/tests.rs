@@ -551,7 +551,8 @@ fn metric_definitions_do_not_depend_on_the_time() {
 }
 
 fn with_params(text: &str, params: &[ArrayRef]) -> Result<String, String> {
-    let (schema, calendar) = (schema(), Calendar::utc());
+    let schema = schema();
+    let calendar = Calendar::utc();
     let types: Vec<DataType> = params.iter().map(|param| param.data_type().clone()).collect();
     let scope = NameScope {
         schema: &schema,
@@ -779,7 +780,8 @@ fn steps_of(text: &str) -> (usize, bool, usize) {
         steps.lock().expect("no panic").push(step);
         true
     };
-    let (schema, calendar) = (schema(), Calendar::utc());
+    let schema = schema();
+    let calendar = Calendar::utc();
     let scope = NameScope { is_query: true, limit: &limit, ..NameScope::of_definition(&schema, text) };
     let expr = Expr::compile(&parse_whole(text).expect(text), &scope).expect(text);
     expr.evaluate(&rows(), &EvaluationContext::new(&[], 0, &calendar).within(&limit)).expect(text);

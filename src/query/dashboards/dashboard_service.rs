@@ -158,7 +158,8 @@ impl DashboardRun<'_> {
         let period = query.period.clone();
         let columns: Vec<String> = query.columns.iter().map(|it| it.to_string()).collect();
         let currency = query.currency.map(str::to_owned);
-        let (catalog, language) = (self.catalog.clone(), self.language.to_owned());
+        let catalog = self.catalog.clone();
+        let language = self.language.to_owned();
         let share = self.service.pools.share(self.client, &self.caller);
         let search = on_thread(&share, move |limit| {
             allow(&**limit, WorkStep::Holding(answer_bytes(&answer.rows) * SEARCH_FACTOR))?;

@@ -265,7 +265,9 @@ impl Connection<'_> {
         let client = caller.tenant.map_or_else(|| ClientId::of_address(self.entry.peer.ip()), ClientId);
         let effect = match effect {
             Effect::Read(statement) => {
-                let (catalog, own, now_ms) = (service.catalog(), caller.clone(), context.now_ms);
+                let catalog = service.catalog();
+                let own = caller.clone();
+                let now_ms = context.now_ms;
                 let share = service.pools.share(client, caller);
                 let read = compute(&share, move |limit| statement.read(&catalog, &own, now_ms, limit));
                 let read = service.by_deadline(service.deadline(), read).await??;

@@ -217,7 +217,8 @@ impl MysqlSession {
     }
 
     fn unread(&self, text: &str, values: &[SqlLiteral], used_to: StatementUse) -> Effect {
-        let (variables, warnings) = (self.variables.clone(), self.warnings.clone());
+        let variables = self.variables.clone();
+        let warnings = self.warnings.clone();
         Effect::Read(UnreadStatement { text: text.into(), values: values.into(), variables, warnings, used_to })
     }
 

@@ -148,7 +148,9 @@ impl Precomputation {
         share: Option<Arc<QueryShare>>,
     ) -> Option<Identified> {
         let share = share.unwrap_or_else(|| self.service.pools.share(request.client, caller));
-        let (plans, text, own) = (self.service.plans(), OwnedQueryText::from(request.text), caller.clone());
+        let plans = self.service.plans();
+        let text = OwnedQueryText::from(request.text);
+        let own = caller.clone();
         let query = compute(&share, move |limit| KeepableQuery::of(&plans, text.borrowed(), &own, at_ms, limit));
         let query = self.service.by_deadline(self.service.deadline(), query).await.ok()??;
         let ((id, dated), keys, coverage) = (identify(caller, &query.text)?, query.keys.clone(), query.coverage);

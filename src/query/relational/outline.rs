@@ -64,7 +64,8 @@ pub fn with_outline<T>(
 ) -> Result<T, QueryError> {
     let text: Arc<str> = plans.expanded(sql, caller, limit)?.as_ref().map_or(sql, |it| &it.sql).into();
     allow(limit, WorkStep::parsing(text.len()))?;
-    let (catalog, limits) = (plans.catalog(), plans.limits);
+    let catalog = plans.catalog();
+    let limits = plans.limits;
     let input = PlanningInput {
         catalog,
         caller,

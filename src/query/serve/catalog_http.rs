@@ -129,7 +129,9 @@ pub async fn metrics_catalog(
     request: HttpRequest,
     service: web::Data<QueryService>,
 ) -> Result<web::Json<CatalogDocument>, Problem> {
-    let (caller, client, plans) = (caller_of(&request), client_of(&request), service.plans());
+    let caller = caller_of(&request);
+    let client = client_of(&request);
+    let plans = service.plans();
     let _permit = service.pools.slots.acquire(client, service.now_ms()).map_err(|refusal| problem(refusal.into()))?;
     // Each view is planned, which other requests must not wait for.
     let share = service.pools.share(client, &caller);

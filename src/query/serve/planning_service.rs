@@ -41,7 +41,9 @@ pub async fn expanded(
         return Ok(None);
     }
     let share = pools.share(request.client, caller);
-    let (plans, sql, caller) = (plans.clone(), request.text.sql.to_owned(), caller.clone());
+    let plans = plans.clone();
+    let sql = request.text.sql.to_owned();
+    let caller = caller.clone();
     compute(&share, move |limit| plans.expanded(&sql, &caller, limit)).await?
 }
 
@@ -52,9 +54,12 @@ pub async fn planned(
     caller: &Arc<Caller>,
     started: Started,
 ) -> Result<PlannedText, QueryError> {
-    let (plans, text, caller) = (plans.clone(), OwnedQueryText::from(text), caller.clone());
+    let plans = plans.clone();
+    let text = OwnedQueryText::from(text);
+    let caller = caller.clone();
     compute(share, move |limit| {
-        let (text, catalog) = (text.borrowed(), plans.catalog());
+        let text = text.borrowed();
+        let catalog = plans.catalog();
         if let Some(rows) = listing(&plans, text, &caller, limit)? {
             parameters::bind(text, &mut [])?;
             return Ok(PlannedText::Listing(rows));
@@ -103,9 +108,11 @@ pub async fn columns_of(
     caller: &Arc<Caller>,
     now_ms: i64,
 ) -> Result<SchemaRef, QueryError> {
-    let (sql, caller) = (sql.to_owned(), caller.clone());
+    let sql = sql.to_owned();
+    let caller = caller.clone();
     on_thread(&share, move |limit| {
-        let (catalog, limit) = (plans.catalog(), &**limit);
+        let catalog = plans.catalog();
+        let limit = &**limit;
         if let Some(rows) = listing(&plans, sql.as_str().into(), &caller, limit)? {
             return Ok(rows.schema());
         }

@@ -208,7 +208,8 @@ pub async fn queries(
         service.pools.slots.acquire(client_of(&request), service.now_ms()).map_err(|it| problem(it.into()))?;
     service.by_deadline(service.deadline(), share.take(ShareNeed::Turn).map(Ok)).await.map_err(problem)?;
     // Its dashboards' queries are logged under its name, and the node that analyses queries does not know its list.
-    let (is_shown, is_told_why) = (!caller.has_list(), caller.sees_foreign_text());
+    let is_shown = !caller.has_list();
+    let is_told_why = caller.sees_foreign_text();
     let logged = if is_shown { log.list(&caller) } else { Vec::new() };
     let queries = logged.into_iter().take(top).map(LoggedQueryDocument::from).collect();
     let listed = match request.app_data::<web::Data<Precomputation>>().filter(|_| is_shown) {

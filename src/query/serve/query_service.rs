@@ -354,7 +354,8 @@ impl QueryService {
         started: Started,
         skip_cache: bool,
     ) -> Result<DraftAnswer, QueryError> {
-        let (catalog, share) = (plans.catalog(), self.pools.share(request.client, caller));
+        let catalog = plans.catalog();
+        let share = self.pools.share(request.client, caller);
         // Boxed, since every query's future would have room for it otherwise.
         let join = || Box::pin(self.execute_relational(request, plans, caller, started, skip_cache, &share));
         let mut query = match planning_service::planned(&share, plans, request.text, caller, started).await? {
@@ -400,11 +401,14 @@ impl QueryService {
         let records = evidence().filter_map(|evidence| evidence.record.as_ref());
         let owner = records.map(|record| record.version.epoch).max().unwrap_or(0);
         let watched = query.watched(evidence(), self.partitions);
-        let (prepared, days, tables) = (query.prepared.clone(), query.days, query.tables());
+        let prepared = query.prepared.clone();
+        let days = query.days;
+        let tables = query.tables();
         let rows = match streamed {
             Some(streamed) => streamed.rows,
             None => {
-                let (catalog, reader) = (catalog.clone(), self.reader.clone());
+                let catalog = catalog.clone();
+                let reader = self.reader.clone();
                 compute(&share, move |limit| query.rows(&reads, &catalog, &reader, limit)).await??
             }
         };

@@ -198,7 +198,8 @@ impl Elasticsearch {
             HttpFailure::TooLong(_) => unavailable(format!("{failure}; query fewer days")),
             other => unavailable(other),
         })?;
-        let (status, body) = (answer.status(), answer.into_body());
+        let status = answer.status();
+        let body = answer.into_body();
         Ok(Answer { status, body, secrets: self.secrets.clone() })
     }
 

@@ -39,7 +39,8 @@ fn init_makes_a_configuration_that_counts_and_asks_for_what_no_message_says() {
 fn init_leaves_out_what_looks_like_a_secret_unless_a_flag_uses_it() {
     let Some(topic) = Topic::new("init.secrets", 1, &[]) else { return };
     topic.send(&[with(with(row(1, 1, 5), "signing_key", "made-up"), "gateway", "0a1b2c3d4e5f6a7b8c9d0e1f")]);
-    let (sandbox, init) = (Sandbox::new(""), format!("init --force {}/init.secrets", topic.url()));
+    let sandbox = Sandbox::new("");
+    let init = format!("init --force {}/init.secrets", topic.url());
     says(&sandbox, &init, true, "'signing_key'  (it may hold secrets)");
     says(&sandbox, &init, true, "'gateway'  (its values look like secrets)");
     says(&sandbox, &format!("{init} --keep gateway --where signing_key<>''"), true, "6 columns");

@@ -8,14 +8,16 @@ use thiserror::Error;
 
 use super::external::{AdapterDeps, Externals, ServiceUsage};
 
+pub use self::{NoDriver as Driver, NoDriverError as DriverError};
+
 #[derive(Debug, Error)]
 #[error("[tiers.{tier}] kind: {missing}")]
-pub struct DriverError {
+pub struct NoDriverError {
     tier: &'static str,
     missing: MissingDriver,
 }
 
-impl DriverError {
+impl NoDriverError {
     pub fn is_config(&self) -> bool {
         true
     }
@@ -25,7 +27,7 @@ impl DriverError {
     }
 }
 
-pub enum Driver {}
+pub enum NoDriver {}
 
 pub fn open(deps: &AdapterDeps<'_>, _: &mut Externals) -> Result<(), DriverError> {
     deps.config.tiers.kinds().into_iter().try_for_each(|(tier, kind)| {
@@ -35,11 +37,11 @@ pub fn open(deps: &AdapterDeps<'_>, _: &mut Externals) -> Result<(), DriverError
             TierKind::Mysql => "MySQL",
             TierKind::Embedded | TierKind::S3 | TierKind::Elasticsearch | TierKind::Hbase => return Ok(()),
         };
-        Err(DriverError { tier, missing: MissingDriver(service) })
+        Err(NoDriverError { tier, missing: MissingDriver(service) })
     })
 }
 
-impl Driver {
+impl NoDriver {
     pub async fn check(&self) -> Result<Vec<String>, DriverError> {
         match *self {}
     }

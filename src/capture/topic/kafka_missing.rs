@@ -9,9 +9,11 @@ use super::kafka_settings::TopicSettings;
 use super::progress::TopicExtent;
 use crate::settings::Settings;
 
-pub enum TopicClient {}
+pub use self::NoTopicClient as TopicClient;
 
-impl TopicClient {
+pub enum NoTopicClient {}
+
+impl NoTopicClient {
     pub fn new(_url: &str, _: &TopicSettings, _: &Settings) -> Result<Self, String> {
         Err(MissingDriver("Kafka").to_string())
     }

@@ -164,6 +164,18 @@ fn a_column_gets_the_type_that_all_its_values_fit() {
 }
 
 #[test]
+fn an_invalid_value_changes_no_amount_and_drops_no_sale_unless_its_column_is_used() {
+    let sandbox = Sandbox::new("");
+    let valid = "a,2026-11-22,2,10.00,2026-11-23\n".repeat(20);
+    let csv = format!("shop,paid_at,quantity,price,shipped_at\n{valid}a,2026-11-22,n/a,10.00,soon\n");
+    fs::write(sandbox.path("a.csv"), csv).expect("writing the file");
+    let said = shell(&sandbox, "holdfast init a.csv --output -", 0);
+    assert_says(&said, &["sum(quantity * price)", "'quantity' has values that are no int", "some values are invalid"]);
+    assert!(!said.contains("\nshipped_at = "), "{said}");
+    assert_says(&shell(&sandbox, "holdfast init a.csv --output - --keep shipped_at", 0), &["\nshipped_at = \"date\""]);
+}
+
+#[test]
 fn a_time_that_is_named_utc_is_read_so_in_any_zone() {
     let sandbox = Sandbox::new("");
     for (name, is_utc) in [("Created (UTC)", true), ("date_created_gmt", true), ("Created", false)] {

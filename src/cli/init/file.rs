@@ -304,7 +304,7 @@ impl<'a> FileScan<'a> {
             columns[column].kind = Err(fault);
         }
         for (at, column) in columns.iter_mut().enumerate() {
-            column.is_spare = spare::by_name(column);
+            column.is_spare = spare::by_name(column).or(column.is_spare);
             if column.name.is_empty() {
                 (column.name, column.kind) = (format!("column {}", at + 1), Err("it has no name".into()));
             } else if self.names.iter().filter(|name| **name == column.name).count() > 1 {

@@ -27,9 +27,9 @@ const TIME_WORDS: &str = "at on time date datetime ts timestamp day created datu
 const TIME_PARTS: &str = "order bestell 下单 placed creat dateadd 创建 sold sale purchase paid pay bezahlt 付款";
 const LATER_TIME_PARTS: &str = "updat modif chang delet cancel ship deliver expir birth refund due approv 更新 发货";
 const CODE_WORDS: &str = "zip postal postcode zipcode plz phone sku";
-const SECRET_WORDS: &str = "password passwd pwd secret token salt cvv cvc iban ssn";
+const SECRET_WORDS: &str = "password passwd pwd secret token salt cvv cvc iban ssn otp";
 const SECRET_PARTS: &str =
-    "apikey securekey privatekey accesskey activationkey orderkey protectcode userpass cardnumber ccnumber";
+    "apikey securekey privatekey accesskey activationkey orderkey protectcode userpass cardnumber ccnumber 密码 密钥";
 /// Words of personal columns: of any type, and of texts only, unlike `email_sent`.
 const PERSONAL_WORDS: &str = "phone telephone ip dob birth birthday birthdate gender zip zipcode postcode postal latitude longitude lat lng passport cpf";
 const PERSONAL_TEXT_WORDS: &str =

@@ -1,7 +1,7 @@
 //! Finds the type of a file's column from its values, and the forms of the file's numbers and dates. Pure.
 //!
-//! Invariant: values are read by the functions that will read them in a load. A type is proposed if all values fit it; an amount or a time
-//! also if few do not, and that is told. What may mean two things is refused, with the flag that decides it.
+//! Invariant: values are read by the functions that will read them in a load. A type is proposed if all values fit it; an amount, a
+//! quantity or a time also if few do not, and that is told. What may mean two things is refused, with the flag that decides it.
 
 use holdfast_gate::parse::date_form::{DateOrder, WrittenTime, written_time};
 use holdfast_gate::parse::number_form::{NumberForm, is_null, plain_number};
@@ -12,6 +12,7 @@ use holdfast_model::schema::{ColumnType, MAX_COLUMN_PRECISION};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::meaning;
+use super::spare::SpareReason;
 use super::survey::{SECRET, SurveyedColumn};
 use crate::ingest_source::cells::TypedCell;
 
@@ -43,6 +44,7 @@ pub struct ColumnProfile {
     /// Its name or a flag says that it has amounts, or times.
     is_money: bool,
     is_time: bool,
+    is_quantity: bool,
     hashes: Option<Vec<u64>>,
     values: u64,
     has_nulls: bool,
@@ -93,7 +95,13 @@ impl Fit {
 impl ColumnProfile {
     pub fn new(name: &str, role: ColumnRole) -> Self {
         let (is_money, is_time) = (role.is_money || meaning::is_money(name), role.is_time || meaning::is_time(name));
-        Self { name: name.to_owned(), is_money, is_time, hashes: role.may_be_key.then(Vec::new), ..Self::default() }
+        let is_quantity = meaning::quantity(name).is_some();
+        let hashes = role.may_be_key.then(Vec::new);
+        Self { name: name.to_owned(), is_money, is_time, is_quantity, hashes, ..Self::default() }
+    }
+
+    fn expects_numbers(&self) -> bool {
+        self.is_money || self.is_quantity
     }
 
     pub fn add(&mut self, cell: &TypedCell<'_>) {
@@ -174,14 +182,14 @@ impl ColumnProfile {
         let number = &self.numbers[usize::from(numbers == Some(NumberForm::Comma))];
         let time = &self.times[DateOrder::ALL.into_iter().position(|order| Some(order) == dates).unwrap_or(0)];
         let (is_number, is_time) =
-            (self.fits(number, self.is_money) && !meaning::is_code(&self.name), self.fits(time, self.is_time));
+            (self.fits(number, self.expects_numbers()) && !meaning::is_code(&self.name), self.fits(time, self.is_time));
         let (kind, expected) = match () {
             () if is_number => (self.number_type(number), Some(number)),
             () if is_time => (if time.has_clock { ColumnType::Timestamp } else { ColumnType::Date }, Some(time)),
             () if self.fits(&self.bools, false) => (ColumnType::Bool, None),
             () => (
                 ColumnType::Text,
-                [(self.is_money, number), (self.is_time, time)].iter().find(|it| it.0).map(|it| it.1),
+                [(self.expects_numbers(), number), (self.is_time, time)].iter().find(|it| it.0).map(|it| it.1),
             ),
         };
         let remark = match expected.and_then(|fit| Some((fit.misfits, fit.first_misfit.as_ref()?))) {
@@ -194,7 +202,9 @@ impl ColumnProfile {
             )),
             None => None,
         };
+        let drops_rows = kind != ColumnType::Text && expected.is_some_and(|fit| fit.misfits > 0);
         SurveyedColumn {
+            is_spare: drops_rows.then_some(SpareReason::InvalidValues),
             may_be_time: is_number && is_time,
             may_be_null: self.has_nulls,
             is_unwanted: meaning::is_secret(&self.name).then_some(SECRET),
@@ -234,11 +244,11 @@ fn best_ways<const N: usize>(
 
 /// The file's decimal mark; `None`: a load needs no flag for it. `is_usual`: it was written for programs, so `1.234` has a decimal point.
 pub fn number_form(columns: &[ColumnProfile], is_usual: bool) -> Result<Option<NumberForm>, String> {
-    let is_number = |column: &&ColumnProfile| column.fits(&column.numbers[0], column.is_money);
+    let is_number = |column: &&ColumnProfile| column.fits(&column.numbers[0], column.expects_numbers());
     let mut doubts =
         columns.iter().filter(is_number).filter_map(|column| Some((&column.name, column.two_numbers.as_ref()?)));
     let doubt = doubts.find(|(_, text)| !is_usual || text.contains(','));
-    match (best_ways(columns, |column| (&column.numbers, column.is_money)).as_slice(), doubt) {
+    match (best_ways(columns, |column| (&column.numbers, column.expects_numbers())).as_slice(), doubt) {
         ([1], _) => Ok(Some(NumberForm::Comma)),
         (_, None) => Ok(None),
         ([0], Some(_)) => Ok(Some(NumberForm::Point)),

@@ -8,7 +8,7 @@ use super::meaning;
 use super::survey::{SECRET, SurveyedColumn};
 
 /// What a text is called that opens or proves something, whatever stands before it: `signing_key`, `pin_hash`.
-const SECRET_NOUNS: &str = "key hash digest signature secret credential token password passphrase";
+const SECRET_NOUNS: &str = "key hash digest signature secret credential token password passphrase cookie authorization";
 /// A shorter key could be guessed.
 const SHORTEST_KEY: usize = 20;
 
@@ -19,6 +19,7 @@ pub enum SpareReason {
     SecretName,
     SecretValues,
     TooManyDigits,
+    InvalidValues,
 }
 
 impl SpareReason {
@@ -28,6 +29,7 @@ impl SpareReason {
             Self::SecretName => SECRET,
             Self::SecretValues => "its values look like secrets",
             Self::TooManyDigits => "some values have too many digits, and their rows would be missing",
+            Self::InvalidValues => "some values are invalid, and their rows would be missing",
         }
     }
 }
@@ -94,7 +96,16 @@ mod tests {
 
     #[test]
     fn a_text_is_a_secret_by_its_last_noun_unless_it_identifies() {
-        for name in ["hmac_key", "signingKey", "merchant_key", "secrets", "credentials", "pin_hash", "refresh_tokens"] {
+        for name in [
+            "hmac_key",
+            "signingKey",
+            "merchant_key",
+            "secrets",
+            "credentials",
+            "pin_hash",
+            "refresh_tokens",
+            "session_cookie",
+        ] {
             assert_eq!(by_name(&text(name)), Some(SpareReason::SecretName), "{name}");
         }
         for name in ["user_id_hash", "key_account", "turkey", "hashtag"] {

@@ -15,6 +15,7 @@ use holdfast_model::commit::Commit;
 use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_model::metric::MetricTable;
 use holdfast_model::token::IngestToken;
+use holdfast_runtime::clock::instant;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::archive::file_service::{Compute, InBackground, OffThread};
 use holdfast_tiers::archive::{ArchivedRows, FileError};
@@ -34,6 +35,7 @@ use crate::quality::{PartitionEvidence, ServedBy};
 /// How often to begin again because a file was merged into another meanwhile.
 const ATTEMPTS: usize = 3;
 const ANOTHER_OWNER: &str = "the partition has another owner by now";
+const NO_TIME_LEFT: &str = "the query reached its deadline before it read these rows";
 
 /// What one query asks of all partitions.
 pub struct AskedRows<'a> {
@@ -74,6 +76,8 @@ enum Failure {
     Query(QueryError),
     File(FileError),
     AnotherOwner,
+    /// The query had used up its time before this scan began, so no tier is to blame.
+    NoTimeLeft,
 }
 
 /// Tells a caveat, the inner error, from an error of the whole query.
@@ -83,6 +87,7 @@ fn or_caveat(scanned: Result<Scanned, Failure>) -> Result<Result<Scanned, Failur
         Err(Failure::Query(error)) => Err(error),
         Err(Failure::File(error)) => Ok(Err(error.into())),
         Err(Failure::AnotherOwner) => Ok(Err(ANOTHER_OWNER.into())),
+        Err(Failure::NoTimeLeft) => Ok(Err(NO_TIME_LEFT.into())),
     }
 }
 
@@ -103,9 +108,10 @@ impl BlockReader {
         let pin = lock(&moment.pins).entry(partition).or_default().clone();
         let (request, pin) = (&request, &*pin);
         let scan = |shows| async move {
+            let timeout = if instant() < asked.until { Failure::File(late()) } else { Failure::NoTimeLeft };
             let scanned =
                 timeout_at(asked.until.into(), self.scan_at_pin(asked, request, (pin, moment.commit), shows)).await;
-            or_caveat(scanned.unwrap_or_else(|_| Err(Failure::File(late()))))
+            or_caveat(scanned.unwrap_or(Err(timeout)))
         };
         let scanned = match asked.after.and_then(|token| token.place_in(partition)) {
             Some(place) => Ok(self.retry_once_counted(&request.key, (place, asked.until), |it| scan(Some(it))).await?),

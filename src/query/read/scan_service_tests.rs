@@ -17,7 +17,6 @@ use holdfast_model::rows::body_schema;
 use holdfast_model::token::RowPlace;
 use holdfast_model::units::ByteSize;
 use holdfast_model::window::Calendar;
-use holdfast_runtime::clock::instant;
 use holdfast_tiers::archive::encoded_rows::EncodedRows;
 use holdfast_tiers::archive::{FileJob, JobRows, file_service, rows_file};
 use holdfast_tiers::cold::PartitionFiles;
@@ -414,4 +413,17 @@ async fn a_file_of_other_days_or_merchants_is_not_opened() {
     assert_eq!([scan(None, 1..=2).await, scan(Some(1), Day::MIN..=-2).await], [None, None]);
     lock(&stage.owner.0).files = vec!["sales/1-0.crc0a1b2c3d.parquet".into()];
     assert_eq!(scan(Some(2), 2..=2).await, None, "the name of an earlier release tells nothing");
+}
+
+#[actix_web::test]
+async fn a_scan_that_begins_after_the_deadline_blames_no_tier() {
+    let stage = Stage::new(PLAIN, |_| {});
+    let moment = RowsMoment::default();
+    let pin = lock(&moment.pins).entry(HOME).or_default().clone();
+    // Another scan that never ends holds the pin.
+    let mut endless = pin.get_or_init(std::future::pending).boxed();
+    assert!((&mut endless).now_or_never().is_none());
+    let asked = AskedRows { until: instant(), ..stage.asked() };
+    let (evidence, _) = stage.reader().scan_rows(&asked, &moment, stage.key(None), &ALL).await.expect("a caveat");
+    assert_eq!(evidence.caveat.expect("it lacks rows").reason.for_operators(), NO_TIME_LEFT);
 }

@@ -148,7 +148,8 @@ impl QueryService {
     ) -> Result<DraftAnswer, QueryError> {
         let mut plans = Cow::Borrowed(plans);
         loop {
-            match self.execute(&plans, request, caller, started, skip_cache).await {
+            // Boxed, since each caller up to the HTTP server would copy this large future otherwise.
+            match Box::pin(self.execute(&plans, request, caller, started, skip_cache)).await {
                 Ok(draft) => return Ok(draft.with_note(plans.digits.note())),
                 Err(error) => plans = Cow::Owned(Arc::new(plans.with_room_for(&error).ok_or(error)?)),
             }

@@ -98,17 +98,23 @@ impl WorkLimit for ThreadLimit {
     }
 }
 
+/// Runs `work` here. `None`: it needs a thread. For point queries, which so copy nothing that only a thread would need.
+pub(crate) fn within_slice<T>(share: &QueryShare, work: impl FnOnce(&dyn WorkLimit) -> T) -> Option<T> {
+    if share.has(ShareNeed::Turn) {
+        return None;
+    }
+    let slice = SliceLimit { began: instant(), measured_from: OnceLock::new(), is_over: AtomicBool::new(false) };
+    let done = work(&slice);
+    (!slice.is_over.into_inner()).then_some(done)
+}
+
 /// Runs `work` here. If it outlasts a slice, it runs again from its start, on a thread.
 pub(crate) async fn compute<T: Send + 'static>(
     share: &Arc<QueryShare>,
     work: impl Fn(&dyn WorkLimit) -> T + Send + 'static,
 ) -> Result<T, QueryError> {
-    if !share.has(ShareNeed::Turn) {
-        let slice = SliceLimit { began: instant(), measured_from: OnceLock::new(), is_over: AtomicBool::new(false) };
-        let done = work(&slice);
-        if !slice.is_over.into_inner() {
-            return Ok(done);
-        }
+    if let Some(done) = within_slice(share, &work) {
+        return Ok(done);
     }
     // Boxed, since every query's future would have room for it otherwise.
     Box::pin(on_thread(share, move |limit| work(&**limit))).await

@@ -10,7 +10,7 @@ use holdfast_model::work_limit::{WorkLimit, WorkStep};
 use holdfast_rpc::caller::Caller;
 
 use super::bound_query_service::BoundQuery;
-use super::offload_service::{compute, on_thread};
+use super::offload_service::{compute, on_thread, within_slice};
 use super::query_service::{QueryRequest, Started};
 use super::query_thread_service::plan_text;
 use super::share_service::{QueryPools, QueryShare};
@@ -54,24 +54,33 @@ pub async fn planned(
     caller: &Arc<Caller>,
     started: Started,
 ) -> Result<PlannedText, QueryError> {
+    if let Some(planned) = within_slice(share, |limit| plan(plans, text, caller, started, limit)) {
+        return planned;
+    }
     let plans = plans.clone();
     let text = OwnedQueryText::from(text);
     let caller = caller.clone();
-    compute(share, move |limit| {
-        let text = text.borrowed();
-        let catalog = plans.catalog();
-        if let Some(rows) = listing(&plans, text, &caller, limit)? {
-            parameters::bind(text, &mut [])?;
-            return Ok(PlannedText::Listing(rows));
-        }
-        let prepared = read_rights::shared_plan(plans.prepare_within(text, limit), catalog, &caller)?;
-        let Some(prepared) = prepared.filter(|it| started.purpose.end_of_open_windows(&it.plan.table).is_none()) else {
-            return Ok(PlannedText::Relational);
-        };
-        let query = BoundQuery::at(prepared, catalog, &caller, started.now_ms, limit)?;
-        Ok(PlannedText::SingleTable(BoundQuery { deadline: started.deadline, ..query }))
-    })
-    .await?
+    Box::pin(on_thread(share, move |limit| plan(&plans, text.borrowed(), &caller, started, &**limit))).await?
+}
+
+fn plan(
+    plans: &PlanCache,
+    text: QueryText<'_>,
+    caller: &Arc<Caller>,
+    started: Started,
+    limit: &dyn WorkLimit,
+) -> Result<PlannedText, QueryError> {
+    let catalog = plans.catalog();
+    if let Some(rows) = listing(plans, text, caller, limit)? {
+        parameters::bind(text, &mut [])?;
+        return Ok(PlannedText::Listing(rows));
+    }
+    let prepared = read_rights::shared_plan(plans.prepare_within(text, limit), catalog, caller)?;
+    let Some(prepared) = prepared.filter(|it| started.purpose.end_of_open_windows(&it.plan.table).is_none()) else {
+        return Ok(PlannedText::Relational);
+    };
+    let query = BoundQuery::at(prepared, catalog, caller, started.now_ms, limit)?;
+    Ok(PlannedText::SingleTable(BoundQuery { deadline: started.deadline, ..query }))
 }
 
 fn listing(

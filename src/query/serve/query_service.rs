@@ -35,7 +35,7 @@ use super::client_bytes_service::ClientBytes;
 use super::commit_choice_service::CommitChooser;
 pub use super::finish_service::QueryResult;
 use super::finish_service::{DraftAnswer, QueryUsage};
-use super::offload_service::{SLICE_BYTES, compute};
+use super::offload_service::{SLICE_BYTES, on_thread, within_slice};
 use super::planning_service::{self, PlannedText};
 use super::share_service::{QueryPools, QueryShare, ShareNeed};
 use crate::QueryError;
@@ -406,11 +406,14 @@ impl QueryService {
         let tables = query.tables();
         let rows = match streamed {
             Some(streamed) => streamed.rows,
-            None => {
-                let catalog = catalog.clone();
-                let reader = self.reader.clone();
-                compute(&share, move |limit| query.rows(&reads, &catalog, &reader, limit)).await??
-            }
+            None => match within_slice(&share, |limit| query.rows(&reads, catalog, &self.reader, limit)) {
+                Some(rows) => rows?,
+                None => {
+                    let catalog = catalog.clone();
+                    let reader = self.reader.clone();
+                    Box::pin(on_thread(&share, move |limit| query.rows(&reads, &catalog, &reader, &**limit))).await??
+                }
+            },
         };
         let timing = QueryTiming { plan: planned - started.at, read: read - planned, run: read.elapsed() };
         let PreparedQuery { plan, form, text, .. } = &*prepared;

@@ -11,6 +11,7 @@ pub(crate) mod client_turns_service;
 pub(crate) mod commit_choice_service;
 pub(crate) mod deleted_keys_service;
 pub(crate) mod finish_service;
+mod idle_threads_service;
 pub(crate) mod offload_service;
 pub(crate) mod places_service;
 pub(crate) mod plan_reads_service;

@@ -13,6 +13,7 @@ use holdfast_runtime::locks::lock;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
+use super::idle_threads_service::{self, work_time};
 use super::places_service::PoolPlace;
 use super::share_service::{QueryShare, ShareNeed};
 use crate::QueryError;
@@ -83,7 +84,7 @@ impl ThreadLimit {
 impl WorkLimit for ThreadLimit {
     fn allows(&self, step: WorkStep) -> bool {
         let has_outlasted =
-            || !linux_threads::has_low_priority() && instant() - self.began > QUICK && thread_time() > QUICK;
+            || !linux_threads::has_low_priority() && instant() - self.began > QUICK && work_time() > QUICK;
         let (need, is_long) = match step {
             WorkStep::Holding(bytes) if self.share.is_large(bytes) => (Some(ShareNeed::Room), true),
             WorkStep::Long => (Some(ShareNeed::Turn), true),
@@ -120,7 +121,7 @@ pub(crate) async fn compute<T: Send + 'static>(
     Box::pin(on_thread(share, move |limit| work(&**limit))).await
 }
 
-/// The thread is a new one: a priority cannot be raised again, and ingestion must never wait for a pool that queries use.
+/// Not on tokio's pool: a priority cannot be raised again, and ingestion must never wait for a pool that queries use.
 pub(crate) async fn on_thread<T: Send + 'static>(
     share: &Arc<QueryShare>,
     work: impl FnOnce(&Arc<ThreadLimit>) -> T + Send + 'static,
@@ -129,7 +130,7 @@ pub(crate) async fn on_thread<T: Send + 'static>(
     let (needs, mut needed) = mpsc::channel(1);
     let limit = Arc::new(ThreadLimit { share: share.clone(), quick_turn: quick_turn.into(), began: instant(), needs });
     let (done, result) = oneshot::channel();
-    let started = std::thread::Builder::new().name("query".into()).spawn(move || drop(done.send(work(&limit))));
+    let started = idle_threads_service::start(Box::new(move || drop(done.send(work(&limit)))));
     started.map_err(|error| QueryError::Internal(format!("cannot start a thread for the query: {error}")))?;
     while let Some((need, granted)) = needed.recv().await {
         share.take(need).await;

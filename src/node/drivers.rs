@@ -71,7 +71,8 @@ pub enum Driver {
 /// Adds the adapters that the configuration names, without any connection.
 pub fn open(deps: &AdapterDeps<'_>, services: &mut Externals) -> Result<(), DriverError> {
     let AdapterDeps { config, catalog, secrets, clock } = *deps;
-    let (tiers, partitions) = (&config.tiers, config.cluster.partitions);
+    let tiers = &config.tiers;
+    let partitions = config.cluster.partitions;
     let mut add =
         |tier, kind, address, driver| services.all.push(External::new(tier, kind, address, Adapter::Driver(driver)));
     let urls = |urls: &[RedisUrl]| urls.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");

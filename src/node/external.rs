@@ -153,7 +153,8 @@ impl ServiceState {
 impl Externals {
     /// Makes the adapters, without any connection.
     pub fn open(deps: &AdapterDeps<'_>) -> Result<Self, ExternalError> {
-        let (tiers, partitions) = (&deps.config.tiers, deps.config.cluster.partitions);
+        let tiers = &deps.config.tiers;
+        let partitions = deps.config.cluster.partitions;
         let mut services = Self::default();
         if tiers.mq.kind == TierKind::S3 {
             let settings = tiers.for_log();

@@ -8,7 +8,7 @@ use sqlparser::ast::{
 };
 
 use super::aggregate_table::{SqlAggregate, aggregate_named};
-use super::expr::{QuotientDigits, type_name};
+use super::expr::{QuotientWidth, type_name};
 use super::sql_error::SqlError;
 
 /// The aggregates that support retractions.
@@ -62,23 +62,14 @@ pub fn unrounded_output(
     function: Function,
     argument: &DataType,
     shown: Option<&DataType>,
-    digits: QuotientDigits,
+    width: QuotientWidth,
 ) -> Result<(DataType, Option<DataType>), String> {
     let output = output_type(function, shown.unwrap_or(argument))?;
     if matches!(output, DataType::Timestamp(..)) {
         return Ok((argument.clone(), shown.cloned()));
     }
-    let unrounded = digits.column_type(&output);
-    // A column may be declared for values that leave no room. Sums have 38 digits without needing them.
-    let has_room = match (argument, &unrounded) {
-        (DataType::Decimal128(precision @ ..38, scale), DataType::Decimal128(_, kept)) => {
-            *precision as i8 - scale + kept <= 38
-        }
-        _ => true,
-    };
-    let keeps_digits =
-        matches!(output, DataType::Decimal128(..)) && (shown.is_some() || function == Function::Avg && has_room);
-    Ok(if keeps_digits { (unrounded, Some(output)) } else { (output, None) })
+    let keeps_digits = matches!(output, DataType::Decimal128(..)) && (shown.is_some() || function == Function::Avg);
+    Ok(if keeps_digits { (width.column_type(&output), Some(output)) } else { (output, None) })
 }
 
 /// `function(argument) filter (where filter)`; `count(*)` has no argument.

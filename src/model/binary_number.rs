@@ -2,6 +2,7 @@
 //!
 //! Invariant: adding never rounds, and a value has only one form.
 
+use arrow::datatypes::i256;
 use num_bigint::BigInt;
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +63,10 @@ impl BinaryNumber {
         let digits = fraction as i64 | i64::from(biased > 0) << 52;
         let digits = if value.is_sign_negative() { -digits } else { digits };
         value.is_finite().then(|| Self::new(i128::from(digits) * i128::from(weight), biased.max(1) - 1075))
+    }
+
+    pub fn of_i256(digits: i256) -> Self {
+        Self::wide(BigInt::from_signed_bytes_le(&digits.to_le_bytes()), 0)
     }
 
     fn wide(digits: BigInt, exponent: i32) -> Self {

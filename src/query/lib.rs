@@ -75,7 +75,7 @@ pub enum QueryError {
     /// The query computes an impossible value, such as an invalid date.
     #[error("{0}")]
     Value(String),
-    /// A number does not fit its type. It may with fewer `QuotientDigits`.
+    /// A number does not fit its type. It may with `QuotientWidth::Wide`.
     #[error("{0}")]
     Overflow(String),
     #[error("the answer has more than {0} rows: narrow the query, or use limit")]

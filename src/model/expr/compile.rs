@@ -40,8 +40,16 @@ pub(super) fn compile(ast: &ast::Expr, scope: &NameScope<'_>) -> Result<TypedExp
 
 pub(super) fn compile_to(ast: &ast::Expr, scope: &NameScope<'_>, to: &DataType) -> Result<TypedExpr, SqlError> {
     let mut compiler = Compiler { scope, depth: 0 };
+    if let DataType::Decimal256(_, scale) = to {
+        // The rules for conversions know only the types that users have.
+        let narrow = DataType::Decimal128(types::MAX_PRECISION, *scale);
+        let typed = compiler.expr_beside(ast, &narrow)?.kept();
+        let is_exact = types::exact_digits(&typed.data_type).is_some();
+        let exact = if is_exact { typed } else { compiler.coerce(typed, &narrow, ast)? };
+        return compiler.convert(exact, to, ast);
+    }
     let typed = compiler.expr_beside(ast, to)?;
-    compiler.coerce(if matches!(to, DataType::Decimal128(..)) { typed.kept(scope.digits) } else { typed }, to, ast)
+    compiler.coerce(if matches!(to, DataType::Decimal128(..)) { typed.kept() } else { typed }, to, ast)
 }
 
 pub(super) fn compile_number(ast: &ast::Expr, scope: &NameScope<'_>) -> Result<TypedExpr, SqlError> {

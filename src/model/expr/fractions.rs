@@ -182,7 +182,10 @@ pub(super) fn round(
     let rounded = values(array).map(|one| one.map(|one| round(one).ok_or_else(too_large)).transpose());
     let (rounded, fits) = (rounded.collect::<Result<Decimal256Array, _>>()?, fits(to));
     match to {
-        DataType::Decimal256(..) => Ok(Arc::new(rounded.with_data_type(to.clone()))),
+        DataType::Decimal256(precision, _) => {
+            rounded.validate_decimal_precision(*precision).map_err(|_| too_large())?;
+            Ok(Arc::new(rounded.with_data_type(to.clone())))
+        }
         DataType::Int64 => {
             let ints: Int64Array =
                 rounded.try_unary(|it| it.to_i128().and_then(|it| it.try_into().ok()).ok_or_else(too_large))?;

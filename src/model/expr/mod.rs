@@ -63,7 +63,7 @@ pub use mixed::{MYSQL_MARK, mysql_double};
 pub use node::CompareOperator;
 pub use parser::{expect_end, parse_whole, parser};
 pub use patterns::match_patterns;
-pub use quotients::QuotientDigits;
+pub use quotients::QuotientWidth;
 pub use shown::operand_field;
 pub use time_span::TimeSpan;
 pub use tokenizer::tokenize;
@@ -81,7 +81,6 @@ pub struct NameScope<'a> {
     pub is_query: bool,
     /// For texts that have no `collate`.
     pub collation: Collation,
-    pub digits: QuotientDigits,
     /// For compiling, which evaluates constants.
     pub limit: &'a dyn WorkLimit,
 }
@@ -89,15 +88,7 @@ pub struct NameScope<'a> {
 impl<'a> NameScope<'a> {
     /// For the definitions of metrics, filters and measures.
     pub fn of_definition(schema: &'a Schema, text: &'a str) -> Self {
-        Self {
-            schema,
-            text,
-            params: &[],
-            is_query: false,
-            collation: Collation::default(),
-            digits: QuotientDigits::default(),
-            limit: &Unlimited,
-        }
+        Self { schema, text, params: &[], is_query: false, collation: Collation::default(), limit: &Unlimited }
     }
 
     fn is_mysql(&self) -> bool {
@@ -237,18 +228,17 @@ impl Expr {
     }
 
     /// Of `a = b`: the type of a column that either side can be compared in.
-    pub fn compared_type(&self) -> Option<DataType> {
+    pub fn compared_type(&self, width: QuotientWidth) -> Option<DataType> {
         let node::ExprNode::Compare(_, side, _) = &self.root.node else { return None };
         Some(match side.data_type {
-            DataType::Decimal256(_, scale) => DataType::Decimal128(types::MAX_PRECISION, scale),
+            DataType::Decimal256(_, scale) => width.decimal(scale),
             ref other => other.clone(),
         })
     }
 
     /// For a column that is computed with further.
-    pub fn unrounded(self, digits: QuotientDigits) -> Self {
-        shown::for_column(&self.root, digits)
-            .map_or(self, |(root, shown)| Self { shown: Some(shown), ..Self::of(root) })
+    pub fn unrounded(self, width: QuotientWidth) -> Self {
+        shown::for_column(&self.root, width).map_or(self, |(root, shown)| Self { shown: Some(shown), ..Self::of(root) })
     }
 
     /// Of what is `unrounded`, for `operand_field`.

@@ -10,7 +10,7 @@ use arrow::datatypes::DataType;
 use super::scalar::ScalarKernel;
 use super::time::{DatePart, Interval, TruncateTo};
 use super::time_format::TimeFormat;
-use super::types::{Operator, exact_digits};
+use super::types::{MAX_PRECISION, Operator, exact_digits};
 use super::zones::ZoneChange;
 use crate::collation::Collation;
 use crate::window::Calendar;
@@ -186,7 +186,9 @@ fn is_widening(from: &DataType, to: &DataType) -> bool {
     match (from, to) {
         (same, other) if same == other => true,
         (DataType::Null, _) | (_, DataType::Utf8 | DataType::FixedSizeBinary(_)) => true,
-        (DataType::Int64 | DataType::Decimal128(..), DataType::Decimal256(..)) => true,
+        (DataType::Int64 | DataType::Decimal128(..), DataType::Decimal256(precision, scale)) => {
+            i32::from(*precision) - i32::from(*scale) >= i32::from(MAX_PRECISION)
+        }
         (DataType::Int64 | DataType::Decimal128(..), DataType::Float64) => true,
         (DataType::Int64, DataType::Boolean) | (DataType::Boolean, DataType::Int64) => true,
         (DataType::Date32, DataType::Timestamp(..)) | (DataType::Timestamp(..), DataType::Date32) => true,

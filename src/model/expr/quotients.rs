@@ -1,6 +1,6 @@
 //! How a quotient keeps more digits than its type shows. `ExprNode::Shown` rounds it, and whatever computes further looks beneath that.
 //!
-//! Invariant: within an expression a quotient is a fraction. In a column between two operators it has `QuotientDigits`.
+//! Invariant: within an expression a quotient is a fraction. In a column between two operators it has `KEPT_DIGITS`.
 //! It is compared as if it had been in one, so it equals itself after a subquery or `max`.
 
 use arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType};
@@ -8,57 +8,46 @@ use arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType};
 use super::fractions::FRACTION;
 use super::kernels::scale_of;
 use super::node::{ExprNode, TypedExpr};
-use super::types::{MAX_PRECISION, decimal};
+use super::types::MAX_PRECISION;
 
-/// How many digits after the point a query's columns keep of quotients and averages. A column has 38 in all, and types do not say how
-/// large values are: every sum has 38. So a query begins with the most, and runs again with fewer if a value does not fit.
+/// After the point.
+const KEPT_DIGITS: i32 = 16;
+/// Fewer, so that three thirds that were kept are 1.
+const COMPARED_DIGITS: i32 = 12;
+/// Holds whatever can be shown. Times 2^63 it still fits 256 bits, so sums and interpolations cannot overflow.
+const WIDE_PRECISION: u8 = 56;
+
+/// The size of a query's columns of quotients and averages. Types do not say how large values are: every sum has 38 digits.
+/// So a query begins narrow, which is faster, and runs again wide if a value does not fit. Both keep the same digits after the point.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum QuotientDigits {
+pub enum QuotientWidth {
+    /// 128 bits, which leave 22 digits before the point.
     #[default]
-    Sixteen,
-    Twelve,
-    /// Whatever can be shown fits.
-    Shown,
+    Narrow,
+    /// 256 bits.
+    Wide,
 }
 
-impl QuotientDigits {
-    pub fn fewer(self) -> Option<Self> {
-        match self {
-            Self::Sixteen => Some(Self::Twelve),
-            Self::Twelve => Some(Self::Shown),
-            Self::Shown => None,
-        }
-    }
-
-    /// For an answer that was computed with them.
-    pub fn note(self) -> Option<String> {
-        let kept = match self {
-            Self::Sixteen => return None,
-            Self::Twelve => "12 digits after the point",
-            Self::Shown => "only the digits that they show",
-        };
-        Some(format!(
-            "a value is very large, so quotients and averages keep {kept}; last digits and comparisons may differ"
-        ))
-    }
-
-    fn kept(self) -> i32 {
-        match self {
-            Self::Sixteen => 16,
-            Self::Twelve => 12,
-            Self::Shown => 0,
-        }
+impl QuotientWidth {
+    pub fn wider(self) -> Option<Self> {
+        (self == Self::Narrow).then_some(Self::Wide)
     }
 
     /// The type of a column that holds quotients of the type `shown`.
     pub fn column_type(self, shown: &DataType) -> DataType {
-        decimal(MAX_PRECISION.into(), scale_of(shown).max(self.kept()))
+        self.decimal(scale_of(shown).max(KEPT_DIGITS) as i8)
     }
 
-    /// With fewer digits than are kept, so that three thirds that were kept are 1.
-    pub(super) fn compared_type(self, shown: &DataType) -> DataType {
-        wide_type(shown, self.kept() - 4)
+    pub(super) fn decimal(self, scale: i8) -> DataType {
+        match self {
+            Self::Narrow => DataType::Decimal128(MAX_PRECISION, scale),
+            Self::Wide => DataType::Decimal256(WIDE_PRECISION, scale),
+        }
     }
+}
+
+pub(super) fn compared_type(shown: &DataType) -> DataType {
+    wide_type(shown, COMPARED_DIGITS)
 }
 
 /// With room for any other operand.
@@ -87,9 +76,9 @@ impl TypedExpr {
     }
 
     /// A quotient, with the digits that a column would have kept.
-    pub(super) fn kept(self, digits: QuotientDigits) -> Self {
+    pub(super) fn kept(self) -> Self {
         let shown = self.data_type.clone();
         let is_fraction = matches!(&self.node, ExprNode::Shown(exact) if exact.data_type == FRACTION);
-        if is_fraction { self.rounded_to(wide_type(&shown, digits.kept())).shown_as(shown) } else { self }
+        if is_fraction { self.rounded_to(wide_type(&shown, KEPT_DIGITS)).shown_as(shown) } else { self }
     }
 }

@@ -6,7 +6,7 @@
 use arrow::datatypes::{DataType, Field, TimeUnit};
 
 use super::node::{ExprNode, TypedExpr};
-use super::quotients::QuotientDigits;
+use super::quotients::QuotientWidth;
 use super::zones::{named_calendar, of_session, session_of};
 
 /// In a field's metadata.
@@ -14,9 +14,9 @@ const DIGITS: &str = "shown_digits";
 const ZONE: &str = "shown_zone";
 
 /// What a column holds for an expression, and what it is shown as.
-pub(super) fn for_column(value: &TypedExpr, digits: QuotientDigits) -> Option<(TypedExpr, DataType)> {
+pub(super) fn for_column(value: &TypedExpr, width: QuotientWidth) -> Option<(TypedExpr, DataType)> {
     if value.is_quotient() {
-        return Some((value.clone().rounded_to(digits.column_type(&value.data_type)), value.data_type.clone()));
+        return Some((value.clone().rounded_to(width.column_type(&value.data_type)), value.data_type.clone()));
     }
     session_of(value)
         .map(|session| (value.clone(), DataType::Timestamp(TimeUnit::Microsecond, Some(session.name().into()))))
@@ -39,6 +39,10 @@ pub(super) fn column(index: usize, field: &Field) -> TypedExpr {
     match (digits, field.metadata().get(ZONE).and_then(|zone| named_calendar(zone).ok())) {
         (Some((precision, scale)), _) => column.shown_as(DataType::Decimal128(precision, scale)),
         (_, Some(session)) => of_session(column, session),
-        _ => column,
+        // Wide columns that are only compared are shown as nothing, but operators take them only as quotients.
+        _ => match column.data_type {
+            DataType::Decimal256(_, scale) => column.shown_as(QuotientWidth::Narrow.decimal(scale)),
+            _ => column,
+        },
     }
 }

@@ -57,7 +57,6 @@ fn run_in(zone: &str, text: &str) -> String {
         params: &[],
         is_query: true,
         collation: Default::default(),
-        digits: Default::default(),
         limit: &Unlimited,
     };
     let compiled = parse_whole(text).and_then(|ast| Expr::compile(&ast, &scope));
@@ -560,7 +559,6 @@ fn with_params(text: &str, params: &[ArrayRef]) -> Result<String, String> {
         params: &types,
         is_query: true,
         collation: Default::default(),
-        digits: Default::default(),
         limit: &Unlimited,
     };
     let ast = parse_whole(text).map_err(|error| error.message)?;
@@ -606,7 +604,6 @@ fn rows_or_parameters_of_another_shape_are_an_error() {
         params: &[DataType::Int64],
         is_query: false,
         collation: Default::default(),
-        digits: Default::default(),
     };
     let expr = Expr::compile(&parse_whole("$1").expect("SQL"), &scope).expect("an expression");
     assert_eq!(expr.evaluate(&rows(), &context), Err(EvaluationError::Param(1)));

@@ -16,7 +16,9 @@ pub(super) const INT_DIGITS: u8 = 19;
 pub fn type_name(data_type: &DataType) -> String {
     match data_type {
         DataType::Int64 => "int".into(),
-        DataType::Decimal128(precision, scale) => format!("decimal({precision},{scale})"),
+        DataType::Decimal128(precision, scale) | DataType::Decimal256(precision, scale) => {
+            format!("decimal({precision},{scale})")
+        }
         DataType::Float64 => "double".into(),
         DataType::Utf8 => "text".into(),
         DataType::Boolean => "bool".into(),
@@ -39,7 +41,7 @@ pub(super) fn is_supported(data_type: &DataType) -> bool {
             | DataType::Null
             | DataType::Timestamp(TimeUnit::Microsecond, None)
             | DataType::Duration(TimeUnit::Microsecond)
-    ) || matches!(data_type, DataType::Decimal128(_, scale) if *scale >= 0)
+    ) || matches!(data_type, DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) if *scale >= 0)
 }
 
 pub(super) fn is_number(data_type: &DataType) -> bool {

@@ -18,7 +18,7 @@ use super::node::{ExprNode, TypedExpr};
 use super::scalar::ScalarKernel::ToText;
 use super::types::{self, DURATION, TIMESTAMP, is_number, is_time, type_name};
 use super::zones::{by_own_clocks, is_of_a_day, session_of};
-use super::{loose, mixed};
+use super::{loose, mixed, quotients};
 use crate::aggregate_call::function_name;
 use crate::sql_error::SqlError;
 
@@ -79,10 +79,8 @@ impl Compiler<'_> {
         let all = mixed::compared(self, all, places)?;
         let all = self.texts_as_durations(all, places)?;
         let to = Some(self.common_type(&all, places)?).filter(|to| *to != DataType::Null).unwrap_or(DataType::Boolean);
-        let digits = self.scope.digits;
-        let all =
-            all.into_iter().map(|typed| if to == DataType::Float64 { typed } else { typed.kept(digits) }).collect();
-        Ok((self.coerce_all(all, places, &to, &digits.compared_type(&to))?, to))
+        let all = all.into_iter().map(|typed| if to == DataType::Float64 { typed } else { typed.kept() }).collect();
+        Ok((self.coerce_all(all, places, &to, &quotients::compared_type(&to))?, to))
     }
 
     /// A text that is compared with a duration is one. By their letters, 120 hours would be less than 48.

@@ -179,7 +179,7 @@ async fn answer(
     .await?
 }
 
-/// As for a client, the query runs again with fewer digits of quotients while a number does not fit.
+/// As for a client, the query runs again with wide quotients if a number does not fit.
 fn fitting_answer(scan: &SharedScan, plans: &PlanCache, query: &BoundQuery) -> Result<QueryResult, QueryError> {
     scan.answer(query, &Caller::local()).or_else(|error| {
         let plans = plans.with_room_for(&error).ok_or(error)?;

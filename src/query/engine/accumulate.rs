@@ -17,6 +17,7 @@ use super::codes::{self, LongTexts};
 use super::groups::Distinct;
 use super::selection::{GroupedRows, OwnedGroupedRows};
 use super::sums::Sums;
+use super::wide_totals::WideTotals;
 use crate::QueryError;
 
 /// The largest number of 38 digits, and so the largest decimal in an answer.
@@ -42,6 +43,7 @@ enum State {
     Doubles { sums: ExactTotals<DoubleSum>, is_average: bool },
     Extreme { codes: Vec<Option<i128>>, largest: bool },
     ExtremeText { texts: Vec<Option<Box<str>>>, largest: bool },
+    Wide(WideTotals),
 }
 
 impl Accumulator {
@@ -53,6 +55,9 @@ impl Accumulator {
             Function::CountDistinct => {
                 let argument = argument.expect("a distinct count has an argument").clone();
                 State::CountDistinct { counts: Vec::new(), distinct: Distinct::new(argument) }
+            }
+            _ if matches!(output, DataType::Decimal256(..)) => {
+                State::Wide(WideTotals::new(function, argument.expect("only count has no argument"), Vec::new()))
             }
             Function::Sum | Function::Avg if *output == DataType::Float64 => {
                 State::Doubles { sums: ExactTotals::default(), is_average: function == Function::Avg }
@@ -95,6 +100,7 @@ impl Accumulator {
             State::Doubles { sums, .. } => sums.grow(self.groups),
             State::Extreme { codes, .. } => codes.resize(self.groups, None),
             State::ExtremeText { texts, .. } => texts.resize(self.groups, None),
+            State::Wide(totals) => totals.resize(self.groups),
         }
     }
 
@@ -106,6 +112,7 @@ impl Accumulator {
             State::Doubles { sums, .. } => sums.bytes(),
             State::Extreme { codes, .. } => size_of_val(&codes[..]),
             State::ExtremeText { texts, .. } => size_of_val(&texts[..]) + self.text_bytes,
+            State::Wide(totals) => totals.bytes(),
         }
     }
 
@@ -142,6 +149,7 @@ impl Accumulator {
             (State::ExtremeText { texts, largest }, State::ExtremeText { texts: other, .. }) => {
                 keep_best(texts, other, ids, *largest, |one, other| text_order(self.collation, one, other))
             }
+            (State::Wide(own), State::Wide(other)) => own.merge(other, ids),
             _ => return Err(QueryError::Internal("distinct counts cannot be merged".into())),
         }
         Ok(())
@@ -174,6 +182,7 @@ impl Accumulator {
                 let values = argument.expect("a sum has an argument").as_primitive::<Float64Type>().values();
                 selected.for_each(|place, row| sums.change(group_ids[place] as usize, |sum| sum.add(values[row], 1)));
             }
+            State::Wide(totals) => totals.add(grouped_rows, argument.expect("only count has no argument")),
             State::Extreme { codes, largest } => {
                 let mut values = Vec::new();
                 codes::encode(argument.expect("an extreme has an argument"), &mut LongTexts::default(), &mut values);
@@ -207,6 +216,7 @@ impl Accumulator {
             State::Sum(sums) | State::Avg { sums, .. } => &sums.counts,
             State::Doubles { sums, .. } => return sums.all().iter().map(|sum| sum.count).max().unwrap_or(0),
             State::Extreme { .. } | State::ExtremeText { .. } => return 0,
+            State::Wide(totals) => return totals.most_values(),
         };
         counts.iter().copied().max().unwrap_or(0)
     }
@@ -239,6 +249,7 @@ impl Accumulator {
             }
             State::Extreme { codes, .. } => codes::decode(&self.output, codes.into_iter(), &LongTexts::default()),
             State::ExtremeText { texts, .. } => Arc::new(texts.into_iter().collect::<StringArray>()),
+            State::Wide(totals) => totals.finish(&self.output)?,
         })
     }
 }

@@ -1,17 +1,17 @@
 //! Encodes column values as 128-bit codes, on which grouping, minimum, maximum and sorting work.
 //!
-//! Invariant: values of a column are equal exactly if their codes are equal. Except for texts, codes have the order of
-//! the values. A code can be decoded to its value.
+//! Invariant: values of a column are equal exactly if their codes are equal. Except for texts and wide decimals, codes have the
+//! order of the values. A code can be decoded to its value.
 
 use std::sync::Arc;
 
 use arrow::array::{
-    Array, ArrayRef, AsArray, BooleanArray, Date32Array, Decimal128Array, DurationMicrosecondArray, Float64Array,
-    Int64Array, StringBuilder, TimestampMicrosecondArray, new_null_array,
+    Array, ArrayRef, AsArray, BooleanArray, Date32Array, Decimal128Array, Decimal256Array, DurationMicrosecondArray,
+    Float64Array, Int64Array, StringArray, StringBuilder, TimestampMicrosecondArray, new_null_array,
 };
 use arrow::datatypes::{
-    DataType, Date32Type, Decimal128Type, DurationMicrosecondType, Float64Type, Int64Type, TimeUnit,
-    TimestampMicrosecondType,
+    DataType, Date32Type, Decimal128Type, Decimal256Type, DurationMicrosecondType, Float64Type, Int64Type, TimeUnit,
+    TimestampMicrosecondType, i256,
 };
 use hashbrown::HashMap;
 
@@ -63,6 +63,11 @@ pub fn encode(array: &dyn Array, long: &mut LongTexts, codes: &mut Vec<i128>) {
         }
         DataType::Date32 => codes.extend(array.as_primitive::<Date32Type>().values().iter().map(|v| i128::from(*v))),
         DataType::Decimal128(..) => codes.extend_from_slice(array.as_primitive::<Decimal128Type>().values()),
+        // They are rare, so their digits share the ids of long texts.
+        DataType::Decimal256(..) => {
+            let values = array.as_primitive::<Decimal256Type>().values();
+            codes.extend(values.iter().map(|value| slow_text_code(value.to_string().as_bytes(), long)));
+        }
         DataType::Float64 => codes.extend(array.as_primitive::<Float64Type>().values().iter().map(|v| double_code(*v))),
         DataType::Boolean => codes.extend(array.as_boolean().values().iter().map(i128::from)),
         DataType::Utf8 => encode_texts(array, long, codes),
@@ -141,17 +146,23 @@ pub fn decode(data_type: &DataType, codes: impl Iterator<Item = Option<i128>>, l
         DataType::Decimal128(..) => Arc::new(codes.collect::<Decimal128Array>().with_data_type(data_type.clone())),
         DataType::Float64 => Arc::new(codes.map(|c| c.map(double_of)).collect::<Float64Array>()),
         DataType::Boolean => Arc::new(codes.map(|c| c.map(|c| c != 0)).collect::<BooleanArray>()),
-        DataType::Utf8 => {
-            let mut texts = StringBuilder::new();
-            codes.for_each(|code| match code {
-                Some(code) => append_text(&mut texts, code as u128, long),
-                None => texts.append_null(),
-            });
-            Arc::new(texts.finish())
+        DataType::Utf8 => Arc::new(decode_texts(codes, long)),
+        DataType::Decimal256(..) => {
+            let values: Decimal256Array = decode_texts(codes, long).iter().map(|it| i256::from_string(it?)).collect();
+            Arc::new(values.with_data_type(data_type.clone()))
         }
         DataType::Null => new_null_array(data_type, codes.count()),
         other => unreachable!("a plan has no columns of type {other}"),
     }
+}
+
+fn decode_texts(codes: impl Iterator<Item = Option<i128>>, long: &LongTexts) -> StringArray {
+    let mut texts = StringBuilder::new();
+    codes.for_each(|code| match code {
+        Some(code) => append_text(&mut texts, code as u128, long),
+        None => texts.append_null(),
+    });
+    texts.finish()
 }
 
 fn append_text(texts: &mut StringBuilder, code: u128, long: &LongTexts) {
@@ -166,7 +177,6 @@ fn append_text(texts: &mut StringBuilder, code: u128, long: &LongTexts) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use arrow::array::StringArray;
     use proptest::prelude::*;
 
     fn codes_of(array: &dyn Array) -> (Vec<i128>, LongTexts) {

@@ -3,7 +3,7 @@
 //! Invariant: only amounts that take part count. Zero is the same in every currency, and a null currency differs from none.
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
-use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type};
+use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Float64Type, Int64Type, i256};
 
 use super::codes::{self, LongTexts};
 use super::selection::Selection;
@@ -23,6 +23,7 @@ impl<'a> AmountRows<'a> {
         let nulls = [self.amounts.logical_nulls(), self.currencies.and_then(|it| it.logical_nulls())];
         let ints = self.amounts.as_primitive_opt::<Int64Type>();
         let decimals = self.amounts.as_primitive_opt::<Decimal128Type>();
+        let wide = self.amounts.as_primitive_opt::<Decimal256Type>();
         let doubles = self.amounts.as_primitive_opt::<Float64Type>();
         move |row| {
             nulls.iter().flatten().all(|nulls| nulls.is_valid(row))
@@ -30,6 +31,7 @@ impl<'a> AmountRows<'a> {
                 && ints.is_none_or(|all| all.value(row) != 0)
                 && doubles.is_none_or(|all| all.value(row) != 0.0)
                 && decimals.is_none_or(|all| all.value(row) != 0)
+                && wide.is_none_or(|all| all.value(row) != i256::ZERO)
         }
     }
 }

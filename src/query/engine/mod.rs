@@ -15,6 +15,7 @@ pub mod order;
 pub mod row_blocks;
 pub mod selection;
 pub mod sums;
+pub mod wide_totals;
 
 use std::sync::atomic::AtomicBool;
 

@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::buffer::NullBuffer;
-use arrow::datatypes::DataType;
+use arrow::datatypes::{DataType, Decimal256Type, i256};
 use holdfast_model::collation::Collation;
 
 use super::codes::{self, LongTexts};
@@ -36,6 +36,7 @@ impl Slice {
 enum Key<'a> {
     Codes(Vec<i128>),
     Texts(&'a StringArray),
+    Wide(&'a [i256]),
 }
 
 struct SortColumn<'a> {
@@ -48,6 +49,7 @@ impl<'a> SortColumn<'a> {
     fn new(array: &'a ArrayRef, direction: SortOrder) -> Self {
         let key = match array.data_type() {
             DataType::Utf8 => Key::Texts(array.as_string()),
+            DataType::Decimal256(..) => Key::Wide(array.as_primitive::<Decimal256Type>().values()),
             _ => {
                 let mut values = Vec::new();
                 codes::encode(array, &mut LongTexts::default(), &mut values);
@@ -73,6 +75,7 @@ impl<'a> SortColumn<'a> {
         let order = match &self.key {
             Key::Codes(values) => values[a].cmp(&values[b]),
             Key::Texts(texts) => self.direction.collation.compare(texts.value(a), texts.value(b)),
+            Key::Wide(values) => values[a].cmp(&values[b]),
         };
         if self.direction.descending { order.reverse() } else { order }
     }

@@ -140,7 +140,6 @@ impl StatementScope<'_> {
             params: &[],
             is_query: true,
             collation: self.catalog.collation(),
-            digits: Default::default(),
             limit: self.limit,
         };
         let context =

@@ -27,7 +27,7 @@ use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::collation::Collation;
-use holdfast_model::expr::{EvaluationContext, MYSQL_MARK, QuotientDigits, type_name};
+use holdfast_model::expr::{EvaluationContext, MYSQL_MARK, QuotientWidth, type_name};
 use holdfast_model::sql_error::SqlError;
 use holdfast_model::suggestions::advice;
 use holdfast_model::view::View;
@@ -60,7 +60,7 @@ pub struct PlanningInput<'a> {
     pub limit: &'a dyn WorkLimit,
     /// The text is a view's.
     pub is_of_view: bool,
-    pub digits: QuotientDigits,
+    pub width: QuotientWidth,
 }
 
 /// The plan of one query for one caller. It needs a stack of `PLANNER_STACK_BYTES`.
@@ -106,7 +106,7 @@ impl RelationalPlan {
             params: &types,
             context,
             collation,
-            digits: input.digits,
+            width: input.width,
             is_private: false,
         };
         let (mut pushdown, mut scans) = (Pushdown::new(compiler), 0);
@@ -164,15 +164,7 @@ impl RelationalPlan {
             offset: None,
         };
         // The conditions are checked already, and that dialect accepts those of both.
-        planner::plan(
-            MYSQL_MARK,
-            clauses,
-            types_of(&self.params),
-            catalog,
-            usize::MAX,
-            QuotientDigits::default(),
-            limit,
-        )
+        planner::plan(MYSQL_MARK, clauses, types_of(&self.params), catalog, usize::MAX, QuotientWidth::default(), limit)
     }
 }
 
@@ -238,7 +230,7 @@ pub fn view_plan(view: &View, catalog: &Catalog) -> Result<RelationalPlan, Query
         now_us: 0,
         limit: &Unlimited,
         is_of_view: true,
-        digits: QuotientDigits::default(),
+        width: QuotientWidth::default(),
     };
     let collation = collation_within(view, catalog.collation());
     let mut plan = RelationalPlan::of_tokens(&view.sql, sql.tokens, Vec::new(), &input, collation)?;

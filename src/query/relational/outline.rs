@@ -66,15 +66,8 @@ pub fn with_outline<T>(
     allow(limit, WorkStep::parsing(text.len()))?;
     let catalog = plans.catalog();
     let limits = plans.limits;
-    let input = PlanningInput {
-        catalog,
-        caller,
-        limits,
-        now_us: now_ms * 1_000,
-        limit,
-        is_of_view: false,
-        digits: plans.digits,
-    };
+    let input =
+        PlanningInput { catalog, caller, limits, now_us: now_ms * 1_000, limit, is_of_view: false, width: plans.width };
     stacker::grow(PLANNER_STACK_BYTES, || {
         let sql = NormalisedSql::of_any(&*text, limits)?;
         let (plan, form) = (RelationalPlan::new(&text, &sql, &input)?, QueryForm::of(&sql));

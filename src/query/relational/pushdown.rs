@@ -182,7 +182,7 @@ impl<'a> Pushdown<'a> {
             && !scalar.expr.is_json()
             && !has_part(&mut ast, &mut changes_zone)
             && self.compiler.scalar(ast, None).is_ok_and(|plain| {
-                plain.expr.clone().unrounded(self.compiler.digits).shown_type().is_none()
+                plain.expr.clone().unrounded(self.compiler.width).shown_type().is_none()
                     && plain.expr.data_type() == scalar.expr.data_type()
             })
     }

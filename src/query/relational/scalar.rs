@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow::array::{RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::datatypes::{DataType, Schema, SchemaRef};
 use holdfast_model::collation::Collation;
-use holdfast_model::expr::{EvaluationContext, Expr, NameScope, QuotientDigits, operand_field, type_name};
+use holdfast_model::expr::{EvaluationContext, Expr, NameScope, QuotientWidth, operand_field, type_name};
 use holdfast_model::sql_error::SqlError;
 use sqlparser::ast::{self, BinaryOperator, Spanned, UnaryOperator};
 
@@ -33,8 +33,8 @@ pub struct Scalar {
 }
 
 impl Scalar {
-    pub fn unrounded(self, digits: QuotientDigits) -> Self {
-        Self { expr: self.expr.unrounded(digits), ..self }
+    pub fn unrounded(self, width: QuotientWidth) -> Self {
+        Self { expr: self.expr.unrounded(width), ..self }
     }
 
     pub fn as_column(&self) -> Option<ColumnNumber> {
@@ -115,7 +115,7 @@ pub struct ScalarCompiler<'a> {
     pub params: &'a [DataType],
     pub context: &'a EvaluationContext<'a>,
     pub collation: Collation,
-    pub digits: QuotientDigits,
+    pub width: QuotientWidth,
     pub is_private: bool,
 }
 
@@ -151,7 +151,6 @@ impl ScalarCompiler<'_> {
             params: self.params,
             is_query: true,
             collation: self.collation,
-            digits: self.digits,
             limit: self.context.limit(),
         };
         let expr = compile(&ast, &scope)?;
@@ -173,14 +172,14 @@ impl ScalarCompiler<'_> {
 
     /// As `common_type`, for values that are computed with further. Of quotients, with the type that they are shown as.
     pub fn unrounded_type(&self, all: Vec<ast::Expr>) -> Result<(DataType, Option<DataType>), SqlError> {
-        let either = self.scalar(call("coalesce", all), None)?.expr.unrounded(self.digits);
+        let either = self.scalar(call("coalesce", all), None)?.expr.unrounded(self.width);
         Ok((either.data_type().clone(), either.shown_type().cloned()))
     }
 
     /// It may be another than their `common_type`: MySQL compares a text and a number as numbers.
     pub fn compared_type(&self, one: &ast::Expr, other: &ast::Expr) -> Result<DataType, SqlError> {
         let equality = self.scalar(binary(one.clone(), BinaryOperator::Eq, other.clone()), None)?;
-        equality.expr.compared_type().map_or_else(|| self.common_type(vec![one.clone(), other.clone()]), Ok)
+        equality.expr.compared_type(self.width).map_or_else(|| self.common_type(vec![one.clone(), other.clone()]), Ok)
     }
 
     /// By which these are compared, once they have the type `to`.

@@ -64,7 +64,7 @@ impl Numbers {
             now_us: 0,
             limit: &Unlimited,
             is_of_view: false,
-            digits: Default::default(),
+            width: Default::default(),
         };
         stacker::grow(PLANNER_STACK_BYTES, || {
             let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, limits)?, &input)?;
@@ -154,7 +154,7 @@ fn no_condition_of_a_tenant_meets_the_rows_of_others_in_a_view() {
             now_us: 0,
             limit: &Unlimited,
             is_of_view: false,
-            digits: Default::default(),
+            width: Default::default(),
         };
         let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, VIEW_LIMITS).unwrap(), &input).unwrap();
         plan.scans().map(|scan| scan.conditions.len()).collect::<Vec<_>>()

@@ -137,7 +137,7 @@ impl QueryService {
         answer.map(|answer| QueryResult { share: None, ..answer })
     }
 
-    /// As `execute`, and again with fewer digits of quotients while a number does not fit.
+    /// As `execute`, and again with wide quotients if a number does not fit.
     async fn execute_until_it_fits(
         &self,
         plans: &Arc<PlanCache>,
@@ -150,7 +150,7 @@ impl QueryService {
         loop {
             // Boxed, since each caller up to the HTTP server would copy this large future otherwise.
             match Box::pin(self.execute(&plans, request, caller, started, skip_cache)).await {
-                Ok(draft) => return Ok(draft.with_note(plans.digits.note())),
+                Ok(draft) => return Ok(draft),
                 Err(error) => plans = Cow::Owned(Arc::new(plans.with_room_for(&error).ok_or(error)?)),
             }
         }

@@ -143,7 +143,7 @@ pub async fn columns_of(
             now_us: now_ms * 1_000,
             limit,
             is_of_view: false,
-            digits: plans.digits,
+            width: plans.width,
         };
         stacker::grow(PLANNER_STACK_BYTES, || Ok(plan_text(text, &input)?.1.schema()))
     })

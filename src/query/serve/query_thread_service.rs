@@ -8,7 +8,7 @@ use std::time::Instant;
 use arrow::array::{RecordBatch, StringArray};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::commit::Commit;
-use holdfast_model::expr::{EvaluationContext, QuotientDigits};
+use holdfast_model::expr::{EvaluationContext, QuotientWidth};
 use holdfast_model::mode::Modes;
 use holdfast_model::schema::Table;
 use holdfast_model::work_limit::WorkStep;
@@ -47,7 +47,7 @@ pub struct QueryThread {
     pub modes: Modes,
     pub now_ms: i64,
     pub purpose: QueryPurpose,
-    pub digits: QuotientDigits,
+    pub width: QuotientWidth,
     pub deadline: Instant,
     pub requests: mpsc::Sender<ThreadRequest>,
 }
@@ -102,12 +102,12 @@ impl QueryThread {
             now_us: self.now_ms.saturating_mul(1_000),
             limit: &**limit,
             is_of_view: false,
-            digits: self.digits,
+            width: self.width,
         };
         stacker::grow(PLANNER_STACK_BYTES, || {
             let (sql, plan) = plan_text(QueryText { sql: &self.sql, params: self.params.as_deref() }, &input)?;
             self.compute(&sql, &plan, &input, limit).map_err(|error| match error {
-                QueryError::Overflow(_) if self.digits.fewer().is_some() => error,
+                QueryError::Overflow(_) if self.width.wider().is_some() => error,
                 // With the literals in their places, planning may find where the value is.
                 QueryError::Value(_) | QueryError::Overflow(_) => {
                     RelationalPlan::as_written(&self.sql, &sql, &input).err().unwrap_or(error)

@@ -12,7 +12,7 @@ use futures::future::join;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::commit::Commit;
-use holdfast_model::expr::QuotientDigits;
+use holdfast_model::expr::QuotientWidth;
 use holdfast_model::id::Epoch;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
@@ -40,7 +40,7 @@ const EARLIEST_REFUSAL: Duration = Duration::from_millis(100);
 struct Attempt<'a> {
     service: &'a QueryService,
     catalog: &'a Arc<Catalog>,
-    digits: QuotientDigits,
+    width: QuotientWidth,
     request: QueryRequest<'a>,
     caller: &'a Arc<Caller>,
     /// Waits for tiers and owners end then.
@@ -72,7 +72,7 @@ impl QueryService {
         let mut attempt = Attempt {
             service: self,
             catalog: plans.catalog(),
-            digits: plans.digits,
+            width: plans.width,
             request,
             caller,
             until,
@@ -108,7 +108,7 @@ impl Attempt<'_> {
             modes: service.modes(),
             now_ms: started.now_ms,
             purpose: started.purpose,
-            digits: self.digits,
+            width: self.width,
             deadline: started.deadline,
             requests,
         };

@@ -156,7 +156,7 @@ fn relational_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<String> {
         now_us: 0,
         limit: &Unlimited,
         is_of_view: false,
-        digits: Default::default(),
+        width: Default::default(),
     };
     let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, limits).unwrap(), &input).expect(sql);
     let context = EvaluationContext::new(&plan.params, 0, catalog.calendar());

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use arrow::array::ArrayRef;
 use arrow::datatypes::DataType;
 use holdfast_model::catalog::Catalog;
-use holdfast_model::expr::{EvaluationContext, QuotientDigits};
+use holdfast_model::expr::{EvaluationContext, QuotientWidth};
 use holdfast_model::sql_error::SqlError;
 use holdfast_model::window::Calendar;
 use holdfast_model::work_limit::{Unlimited, WorkLimit, WorkStep};
@@ -98,7 +98,7 @@ pub struct PlanCache {
     /// By name. Each is planned at its first use.
     metric_views: Arc<HashMap<String, PlannedView>>,
     dashboards: OnceLock<Dashboards>,
-    pub(crate) digits: QuotientDigits,
+    pub(crate) width: QuotientWidth,
 }
 
 type PlannedView = OnceLock<Result<Arc<MetricView>, QueryError>>;
@@ -139,14 +139,14 @@ impl PlanCache {
         let names = views.filter(|view| view.metric).map(|view| view.name.clone());
         let metric_views = Arc::new(names.map(|name| (name, OnceLock::new())).collect());
         let (limits, sql_limit) = (settings.into(), settings.sql_limit.bytes());
-        let (dashboards, digits) = Default::default();
-        Self { catalog, limits, sql_limit, texts, shapes, metric_views, dashboards, digits }
+        let dashboards = OnceLock::new();
+        Self { catalog, limits, sql_limit, texts, shapes, metric_views, dashboards, width: QuotientWidth::Narrow }
     }
 
     /// The plans for another run of a query, if they may avoid its error. Few queries need them, so none is cached.
     pub fn with_room_for(&self, error: &QueryError) -> Option<Self> {
         Some(Self {
-            digits: self.digits.fewer().filter(|_| matches!(error, QueryError::Overflow(_)))?,
+            width: self.width.wider().filter(|_| matches!(error, QueryError::Overflow(_)))?,
             catalog: self.catalog.clone(),
             texts: ShardedCache::new(0),
             shapes: ShardedCache::new(0),
@@ -271,10 +271,10 @@ impl PlanCache {
     ) -> Result<QueryPlan, QueryError> {
         let query = query.ok_or_else(not_plain)?;
         let Some(view) = self.catalog.view(&query.table.value).filter(|view| view.metric) else {
-            return plan(text, query, types, &self.catalog, self.limits.nesting, self.digits, limit);
+            return plan(text, query, types, &self.catalog, self.limits.nesting, self.width, limit);
         };
         let planned = self.metric_views[&view.name].get_or_init(|| MetricView::new(view, &self.catalog).map(Arc::new));
-        plan_over_view(text, query, &types, &planned.clone()?, self.limits.nesting, self.digits, limit)
+        plan_over_view(text, query, &types, &planned.clone()?, self.limits.nesting, self.width, limit)
     }
 
     pub fn catalog(&self) -> &Arc<Catalog> {

@@ -8,7 +8,7 @@ use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use holdfast_model::aggregate_call::{AggregateCall, Function, unrounded_output};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::collation::Collation;
-use holdfast_model::expr::{Expr, NameScope, QuotientDigits, operand_field, type_name};
+use holdfast_model::expr::{Expr, NameScope, QuotientWidth, operand_field, type_name};
 use holdfast_model::metric::MetricTable;
 use holdfast_model::sql_error::SqlError;
 use holdfast_model::work_limit::WorkLimit;
@@ -34,7 +34,7 @@ pub fn plan(
     params: Vec<DataType>,
     catalog: &Catalog,
     nesting: usize,
-    digits: QuotientDigits,
+    width: QuotientWidth,
     limit: &dyn WorkLimit,
 ) -> Result<QueryPlan, QueryError> {
     let table = tables::find(&query.table, catalog, text)?;
@@ -44,7 +44,7 @@ pub fn plan(
         table,
         view: None,
         collation: catalog.collation(),
-        digits,
+        width,
         money: amounts::of_table(table, catalog.money()),
         limit,
     };
@@ -58,7 +58,7 @@ pub fn plan_over_view(
     params: &[DataType],
     view: &Arc<MetricView>,
     nesting: usize,
-    digits: QuotientDigits,
+    width: QuotientWidth,
     limit: &dyn WorkLimit,
 ) -> Result<QueryPlan, QueryError> {
     let planner = Planner {
@@ -67,7 +67,7 @@ pub fn plan_over_view(
         table: &view.table,
         view: Some(view),
         collation: view.collation,
-        digits,
+        width,
         money: money_of(view),
         limit,
     };
@@ -88,7 +88,7 @@ struct Planner<'a> {
     table: &'a Arc<MetricTable>,
     view: Option<&'a MetricView>,
     collation: Collation,
-    digits: QuotientDigits,
+    width: QuotientWidth,
     /// For each column of `table`; empty if it has no currency.
     money: Vec<ColumnMoney<usize>>,
     limit: &'a dyn WorkLimit,
@@ -352,7 +352,7 @@ impl Planner<'_> {
 
     fn grouping(&self, groups: &Groups, having: Option<&ast::Expr>, over: &SchemaRef) -> Result<Grouping, SqlError> {
         let key =
-            |key| self.compile(key, over).map(|key| if groups.are_outputs { key } else { key.unrounded(self.digits) });
+            |key| self.compile(key, over).map(|key| if groups.are_outputs { key } else { key.unrounded(self.width) });
         let keys: Vec<_> = groups.keys.iter().map(key).collect::<Result<_, _>>()?;
         let calls: Vec<_> = groups
             .aggregates
@@ -397,12 +397,12 @@ impl Planner<'_> {
             .as_ref()
             .map(|argument| compile(argument, &self.scope(over)))
             .transpose()?
-            .map(|argument| argument.unrounded(self.digits));
+            .map(|argument| argument.unrounded(self.width));
         let filter = aggregate.filter.as_ref().map(|filter| self.condition(filter, over)).transpose()?;
         let argument_type = argument.as_ref().map_or(&DataType::Int64, Expr::data_type);
         let shown = argument.as_ref().and_then(Expr::shown_type);
         let (output, shown) =
-            unrounded_output(aggregate.function, argument_type, shown, self.digits).map_err(|reason| {
+            unrounded_output(aggregate.function, argument_type, shown, self.width).map_err(|reason| {
                 let place = aggregate.argument.as_ref().map_or_else(Span::empty, Spanned::span);
                 SqlError::at(self.text, place, reason)
             })?;
@@ -495,7 +495,6 @@ impl Planner<'_> {
             params: self.params,
             is_query: true,
             collation: self.collation,
-            digits: self.digits,
             limit: self.limit,
         }
     }

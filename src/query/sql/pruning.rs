@@ -244,7 +244,6 @@ impl ConditionFinder<'_> {
             params: self.params,
             is_query: true,
             collation: self.collation,
-            digits: Default::default(),
             limit: self.limit,
         }
     }

@@ -9,7 +9,7 @@ use arrow::datatypes::{DataType, Decimal128Type};
 use holdfast_model::aggregate_call::{AggregateCall, Function, function_name, unrounded_output};
 use holdfast_model::aggregate_table::{SqlAggregate, aggregate_named};
 use holdfast_model::collation::Collation;
-use holdfast_model::expr::{QuotientDigits, type_name};
+use holdfast_model::expr::{QuotientWidth, type_name};
 use sqlparser::ast::{
     self, BinaryOperator, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments,
     Spanned,
@@ -190,13 +190,13 @@ impl Binder<'_> {
         filter: Option<Scalar>,
         is_distinct: bool,
     ) -> Planned<GroupCall> {
-        let digits = self.input.digits;
-        let argument = argument.map(|argument| argument.unrounded(digits));
+        let width = self.input.width;
+        let argument = argument.map(|argument| argument.unrounded(width));
         let shown = argument.as_ref().and_then(|argument| argument.expr.shown_type());
         let of = argument.as_ref().map_or(&DataType::Int64, |argument| argument.expr.data_type());
         let (name, output) = match function {
-            GroupFunction::Plain(plain) => (plain.as_str(), unrounded_output(plain, of, shown, digits)),
-            GroupFunction::Percentile(rank) => ("percentile", percentile_type(rank, of, shown, digits)),
+            GroupFunction::Plain(plain) => (plain.as_str(), unrounded_output(plain, of, shown, width)),
+            GroupFunction::Percentile(rank) => ("percentile", percentile_type(rank, of, shown, width)),
             GroupFunction::Dispersion(_) => ("dispersion", Ok((DataType::Float64, None))),
             GroupFunction::Bits(_) => ("bits", Ok((DataType::Int64, None))),
             GroupFunction::StringAgg(_) => ("string_agg", Ok((DataType::Utf8, None))),
@@ -285,12 +285,12 @@ fn percentile_type(
     rank: PercentileRank,
     of: &DataType,
     shown: Option<&DataType>,
-    digits: QuotientDigits,
+    width: QuotientWidth,
 ) -> Result<(DataType, Option<DataType>), String> {
     match of {
         _ if !rank.interpolates => Ok((of.clone(), shown.cloned())),
         DataType::Int64 | DataType::Decimal128(..) | DataType::Float64 => {
-            unrounded_output(Function::Avg, of, shown, digits)
+            unrounded_output(Function::Avg, of, shown, width)
         }
         other => Err(format!("median and percentile_cont need numbers; for {} use percentile_disc", type_name(other))),
     }

@@ -136,7 +136,7 @@ impl Binder<'_> {
             params: self.params,
             context: self.context,
             collation: self.scope.collation,
-            digits: self.input.digits,
+            width: self.input.width,
             is_private,
         }
     }
@@ -159,13 +159,13 @@ impl Binder<'_> {
     /// The column of `plan` with the expression's values. It is added, unless there is one.
     fn column(&mut self, plan: &mut PlanNode, expr: ast::Expr, to: Option<&DataType>) -> Planned<ColumnNumber> {
         let scalar = self.scalar(plan, expr, to)?;
-        self.column_of(plan, if to.is_none() { scalar.unrounded(self.input.digits) } else { scalar })
+        self.column_of(plan, if to.is_none() { scalar.unrounded(self.input.width) } else { scalar })
     }
 
     /// As `column`, for what a query selects or sorts by.
     fn result_column(&mut self, plan: &mut PlanNode, expr: ast::Expr) -> Planned<ColumnNumber> {
         let scalar = self.scalar(plan, expr, None)?;
-        self.column_of(plan, if self.keeps_digits { scalar.unrounded(self.input.digits) } else { scalar })
+        self.column_of(plan, if self.keeps_digits { scalar.unrounded(self.input.width) } else { scalar })
     }
 
     fn with_digits<T>(&mut self, keeps_digits: bool, work: impl FnOnce(&mut Self) -> T) -> T {

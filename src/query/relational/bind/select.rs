@@ -85,7 +85,7 @@ impl<'a> Binder<'a> {
             }
             // Above a subquery, grouping sets may make one of the two null.
             if result.columns.contains(&column) {
-                let same = self.compiler().scalar(column.ast(), None)?.unrounded(self.input.digits);
+                let same = self.compiler().scalar(column.ast(), None)?.unrounded(self.input.width);
                 column = self.facts.columns.add_like(column);
                 result.plan.compute(column, same);
             }

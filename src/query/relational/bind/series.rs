@@ -67,7 +67,7 @@ fn series(
         return binder.fail(place, format!("{NAME} takes ints, decimals, dates or timestamps, not {found}: use cast"));
     }
     if !is_interval
-        && binder.compiler().scalar(step.clone(), None)?.expr.unrounded(binder.input.digits).shown_type().is_some()
+        && binder.compiler().scalar(step.clone(), None)?.expr.unrounded(binder.input.width).shown_type().is_some()
     {
         return binder.fail(place, "a step that is a quotient may miss the stop: round it, or divide a series of ints");
     }

@@ -174,7 +174,7 @@ impl Binder<'_> {
     fn columns_of_one_type(&mut self, plan: &mut PlanNode, both: [ast::Expr; 2]) -> Planned<[ColumnNumber; 2]> {
         let ((to, shown), [one, other]) = (self.compiler().unrounded_type(both.to_vec())?, both);
         // They go together, so only a constant that is too large for the digits of a quotient can fail.
-        let may_fit = shown.is_some() && self.input.digits.fewer().is_some();
+        let may_fit = shown.is_some() && self.input.width.wider().is_some();
         let mut column = |value| match self.column(plan, value, Some(&to)) {
             Err(QueryError::Sql(error)) if may_fit => Err(QueryError::Overflow(error.message)),
             other => other,

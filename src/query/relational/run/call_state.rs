@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array};
-use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type};
+use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Float64Type, Int64Type};
 use holdfast_model::aggregate_table::BitFold;
 use holdfast_model::binary_number::BinaryNumber;
 use holdfast_model::exact_totals::{Dispersion, ExactTotals, SumOfSquares};
@@ -18,6 +18,7 @@ use crate::QueryError;
 use crate::engine::accumulate::Accumulator;
 use crate::engine::block::is_small;
 use crate::engine::selection::{GroupedRows, OwnedGroupedRows};
+use crate::engine::wide_totals::scale_of;
 use crate::relational::plan::{GroupCall, GroupFunction};
 
 pub enum CallState<'a> {
@@ -138,15 +139,12 @@ fn add_bits(own: &mut Option<i64>, more: Option<i64>, fold: BitFold) {
     });
 }
 
-pub fn scale_of(number: &DataType) -> u32 {
-    if let DataType::Decimal128(_, scale) = number { scale.unsigned_abs().into() } else { 0 }
-}
-
 /// A decimal is in units of its last digit. `None`: it is not finite.
 pub fn number(values: &ArrayRef, row: usize) -> Option<BinaryNumber> {
     match values.data_type() {
         DataType::Float64 => BinaryNumber::of_double(values.as_primitive::<Float64Type>().value(row), 1),
         DataType::Int64 => Some(BinaryNumber::new(values.as_primitive::<Int64Type>().value(row).into(), 0)),
+        DataType::Decimal256(..) => Some(BinaryNumber::of_i256(values.as_primitive::<Decimal256Type>().value(row))),
         _ => Some(BinaryNumber::new(values.as_primitive::<Decimal128Type>().value(row), 0)),
     }
 }

@@ -8,7 +8,7 @@ use arrow::array::{Array, ArrayRef, AsArray, UInt32Array, make_comparator};
 use arrow::buffer::NullBuffer;
 use arrow::compute::SortOptions;
 use arrow::compute::kernels::cmp;
-use arrow::datatypes::{DataType, Float64Type, Int64Type};
+use arrow::datatypes::{DataType, Decimal256Type, Float64Type, Int64Type};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::batch::{BATCH_ROWS, gather};
@@ -204,6 +204,8 @@ fn hashes(keys: &[ArrayRef], rows: usize) -> Vec<u64> {
             mix(&mut hashes, ints.values().iter().map(|int| *int as u64));
         } else if let Some(texts) = key.as_string_opt::<i32>() {
             mix(&mut hashes, (0..rows).map(|row| xxh3_64(texts.value(row).as_bytes())));
+        } else if let Some(wide) = key.as_primitive_opt::<Decimal256Type>() {
+            mix(&mut hashes, wide.values().iter().map(|value| xxh3_64(&value.to_le_bytes())));
         } else {
             let mut all = Vec::new();
             codes::encode(key, &mut LongTexts::default(), &mut all);

@@ -4,15 +4,18 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Decimal128Array, Float64Array, UInt32Array};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, Decimal128Array, Decimal256Array, Float64Array, UInt32Array,
+};
 use arrow::compute::{and, filter, is_not_null};
-use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type, i256};
+use arrow::datatypes::{DataType, Float64Type, i256};
 use holdfast_model::collation::Collation;
 
 use super::batch::{bytes_of, gather};
 use super::workspace::joined;
 use crate::QueryError;
 use crate::engine::order::{RowComparator, without_ties};
+use crate::engine::wide_totals::{rounded_quotient, scale_of, wide_reader};
 use crate::relational::budget::WorkBudget;
 use crate::relational::plan::PercentileRank;
 
@@ -85,8 +88,7 @@ impl GroupedValues {
             };
             return Ok(Arc::new(found.into_iter().map(|it| it.map(between)).collect::<Float64Array>()));
         }
-        let exact = found.into_iter().map(|it| it.map(|it| interpolated(values, it, &self.output)).transpose());
-        Ok(Arc::new(exact.collect::<Result<Decimal128Array, _>>()?.with_data_type(self.output)))
+        fitted(found.into_iter().map(|it| it.map(|it| interpolated(values, it, &self.output))).collect(), self.output)
     }
 
     fn select(&self, rows: &mut [u32], order: &RowComparator<'_>) -> Option<Between> {
@@ -101,20 +103,21 @@ impl GroupedValues {
     }
 }
 
-fn interpolated(
-    values: &ArrayRef,
-    Between { low, high, part }: Between,
-    output: &DataType,
-) -> Result<i128, QueryError> {
-    let scale = |of: &DataType| if let DataType::Decimal128(_, scale) = of { *scale } else { 0 };
-    let wide = i256::from_i128;
-    let value = |row| match values.as_primitive_opt::<Int64Type>() {
-        Some(ints) => wide(ints.value(row).into()),
-        None => wide(values.as_primitive::<Decimal128Type>().value(row)),
+fn interpolated(values: &ArrayRef, Between { low, high, part }: Between, output: &DataType) -> i256 {
+    let value = wide_reader(values);
+    let weighted = value(low) * i256::from_i128(WHOLE - part) + value(high) * i256::from_i128(part);
+    rounded_quotient(weighted, WHOLE / 10i128.pow(scale_of(output) - scale_of(values.data_type())))
+}
+
+fn fitted(values: Decimal256Array, output: DataType) -> Result<ArrayRef, QueryError> {
+    let (DataType::Decimal128(precision, _) | DataType::Decimal256(precision, _)) = output else {
+        unreachable!("a value between exact numbers is a decimal, not {output}")
     };
-    let weighted = value(low) * wide(WHOLE - part) + value(high) * wide(part);
-    let unit = WHOLE / 10i128.pow((scale(output) - scale(values.data_type())) as u32);
-    let rounded = (weighted + weighted.signum() * wide(unit / 2)) / wide(unit);
-    let fitting = rounded.to_i128().filter(|value| value.unsigned_abs() < 10u128.pow(38));
-    fitting.ok_or_else(|| QueryError::Overflow("a percentile has more than 38 digits".into()))
+    let too_large = |_| QueryError::Overflow("a percentile has more than 38 digits".into());
+    values.validate_decimal_precision(precision).map_err(too_large)?;
+    if matches!(output, DataType::Decimal256(..)) {
+        return Ok(Arc::new(values.with_data_type(output)));
+    }
+    let narrow: Decimal128Array = values.unary(i256::as_i128);
+    Ok(Arc::new(narrow.with_data_type(output)))
 }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array, UInt32Array};
 use arrow::compute::{not, nullif};
-use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type, i256};
+use arrow::datatypes::{DataType, Float64Type, i256};
 use holdfast_model::aggregate_call::Function;
 use holdfast_model::exact_totals::{DoubleSum, SumOfSquares};
 
 use super::aggregation::{Aggregation, note};
 use super::batch::{LazyBatch, bytes_of, gather};
-use super::call_state::{number, scale_of};
+use super::call_state::number;
 use super::frames::{WindowLayout, WindowPlace};
 use super::sort::Sorter;
 use super::workspace::{CollectedRows, Workspace, joined};
@@ -23,6 +23,7 @@ use crate::engine::codes::{self, LongTexts};
 use crate::engine::currencies::AmountRows;
 use crate::engine::order::{RowComparator, SortOrder, without_ties};
 use crate::engine::sums::Sums;
+use crate::engine::wide_totals::{WideTotal, WideTotals, scale_of, wide_reader};
 use crate::relational::plan::{ALL_ROWS, GroupCall, GroupFunction, WindowBy, WindowCall, WindowFunction};
 
 /// For each row, while one function is computed: positions, bounds and running sums.
@@ -162,14 +163,16 @@ impl SortedWindow<'_> {
             let add = |sum: &mut DoubleSum, row, weight| sum.add(doubles.value(row), weight);
             return self.sliding(&values, frames, add, |sum| sum.result(function == Function::Avg));
         }
-        let (ints, decimals) = (values.as_primitive_opt::<Int64Type>(), values.as_primitive_opt::<Decimal128Type>());
-        let value = |row| decimals.map(|all| all.value(row)).or_else(|| ints.map(|all| all.value(row).into()));
-        let sums =
-            sums_of(frames, |row| value(row).filter(|_| values.is_valid(row)).map_or(i256::ZERO, i256::from_i128));
-        let sums = sums.map(|sum| sum.to_i128().ok_or_else(overflow)).collect::<Result<_, _>>()?;
+        let value = wide_reader(&values);
+        let sums = sums_of(frames, |row| if values.is_valid(row) { value(row) } else { i256::ZERO });
         self.work.budget.check()?;
-        let accumulator =
-            Accumulator::new(function, Some(values.data_type()), &self.work.columns[call.output].data_type);
+        let output = &self.work.columns[call.output].data_type;
+        if matches!(output, DataType::Decimal256(..)) {
+            let totals = sums.zip(counts).map(|(value, count)| WideTotal { value, count }).collect();
+            return WideTotals::new(function, values.data_type(), totals).finish(output);
+        }
+        let sums = sums.map(|sum| sum.to_i128().ok_or_else(overflow)).collect::<Result<_, _>>()?;
+        let accumulator = Accumulator::new(function, Some(values.data_type()), output);
         accumulator.with_sums(Sums { sums, counts }).finish(frames.len())
     }
 

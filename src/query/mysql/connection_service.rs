@@ -152,7 +152,9 @@ impl ListedConnection<'_> {
             collation: catalog.collation(),
             limits,
         };
-        let mut session = MysqlSession::new(facts, client.capabilities);
+        let mut memory = self.server.statements.nothing(self.entry.client());
+        let mut session =
+            MysqlSession::new(facts, client.capabilities).reserving(Box::new(move |bytes| memory.try_resize(bytes)));
         session.variables.uses_catalog =
             !client.database.is_empty() && session.variables.is_catalog(&client.database)?;
         Ok(session)

@@ -1,7 +1,7 @@
 //! A connection's prepared statements, and the values of their parameters. Pure.
 //!
 //! Invariant: a value becomes one token after the text was split into tokens, so no value is ever read as SQL. The number of statements and
-//! their memory are limited.
+//! their memory are limited, and that memory is reserved.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +16,11 @@ use super::tree::SqlLiteral;
 const UNSIGNED: u8 = 0x80;
 /// For each piece of a parameter, besides its bytes.
 const PIECE_OVERHEAD_BYTES: usize = 64;
+/// For each statement, besides its text.
+const STATEMENT_OVERHEAD_BYTES: usize = 256;
+
+/// Sets the bytes that a connection's statements have of their client's share. False: they do not get so many.
+pub type ReserveBytes = Box<dyn FnMut(usize) -> bool + Send>;
 
 #[derive(Default)]
 struct Statement {
@@ -26,23 +31,68 @@ struct Statement {
     /// Values that were sent ahead in pieces, by parameter.
     pieces: BTreeMap<usize, Vec<u8>>,
     pieces_bytes: usize,
-    /// Pieces get no reply, so the next execution tells that one was refused.
-    lacks_piece: bool,
+    /// Pieces get no reply, so the next execution tells why one was refused.
+    refused_piece: Option<FullMemory>,
+}
+
+#[derive(Clone, Copy)]
+enum FullMemory {
+    OfConnection,
+    OfClient,
+}
+
+impl From<FullMemory> for ClientError {
+    fn from(full: FullMemory) -> Self {
+        ErrorCode::TooManyStatements.because(match full {
+            FullMemory::OfConnection => {
+                "the connection's prepared statements take too much memory ([mysql.limits] statement_memory)"
+            }
+            FullMemory::OfClient => {
+                "prepared statements take too much of the node's memory; close some, or raise [query] unread_memory"
+            }
+        })
+    }
 }
 
 #[derive(Default)]
 pub struct PreparedStatements {
     by_id: BTreeMap<u32, Statement>,
     last_id: u32,
+    /// Of texts and pieces.
     bytes: usize,
-}
-
-fn out_of_memory() -> ClientError {
-    ErrorCode::TooManyStatements
-        .because("the connection's prepared statements take too much memory ([mysql.limits] statement_memory)")
+    /// Of all statements. The type of each is kept.
+    parameters: usize,
+    reserve: Option<ReserveBytes>,
 }
 
 impl PreparedStatements {
+    pub fn reserving(reserve: ReserveBytes) -> Self {
+        Self { reserve: Some(reserve), ..Self::default() }
+    }
+
+    /// Reserves what is kept now, and `more`.
+    fn reserve(&mut self, more: usize) -> bool {
+        let bytes = self.bytes + 2 * self.parameters + self.by_id.len() * STATEMENT_OVERHEAD_BYTES + more;
+        self.reserve.as_mut().is_none_or(|reserve| reserve(bytes))
+    }
+
+    /// `statement_memory` does not count the overhead.
+    fn take(&mut self, bytes: usize, overhead: usize, limits: &MysqlLimits) -> Result<(), FullMemory> {
+        if self.bytes + bytes > limits.statement_memory.bytes() {
+            return Err(FullMemory::OfConnection);
+        }
+        if !self.reserve(bytes + overhead) {
+            return Err(FullMemory::OfClient);
+        }
+        self.bytes += bytes;
+        Ok(())
+    }
+
+    fn free(&mut self, bytes: usize) {
+        self.bytes -= bytes;
+        self.reserve(0);
+    }
+
     pub fn add(&mut self, text: Arc<str>, parameters: usize, limits: &MysqlLimits) -> Result<u32, ClientError> {
         if self.by_id.len() >= limits.statements {
             let reason = format!(
@@ -51,12 +101,10 @@ impl PreparedStatements {
             );
             return Err(ErrorCode::TooManyStatements.because(reason));
         }
-        if self.bytes + text.len() > limits.statement_memory.bytes() {
-            return Err(out_of_memory());
-        }
         let used_up = || ErrorCode::TooManyStatements.because("the numbers for statements are used up; connect again");
         self.last_id = self.last_id.checked_add(1).ok_or_else(used_up)?;
-        self.bytes += text.len();
+        self.take(text.len(), 2 * parameters + STATEMENT_OVERHEAD_BYTES, limits)?;
+        self.parameters += parameters;
         self.by_id.insert(self.last_id, Statement { text, parameters, ..Statement::default() });
         Ok(self.last_id)
     }
@@ -68,29 +116,38 @@ impl PreparedStatements {
     }
 
     pub fn close(&mut self, id: u32) {
-        self.bytes -= self.by_id.remove(&id).map_or(0, |closed| closed.text.len() + closed.pieces_bytes);
+        let Some(closed) = self.by_id.remove(&id) else { return };
+        self.parameters -= closed.parameters;
+        self.free(closed.text.len() + closed.pieces_bytes);
     }
 
     /// Their numbers are not used again.
     pub fn close_all(&mut self) {
-        *self = Self { last_id: self.last_id, ..Self::default() };
+        self.by_id.clear();
+        self.parameters = 0;
+        self.free(self.bytes);
     }
 
     pub fn forget_pieces(&mut self, id: u32) -> Result<(), ClientError> {
         let statement = self.get(id)?;
-        (statement.pieces, statement.lacks_piece) = (BTreeMap::new(), false);
+        statement.pieces.clear();
+        statement.refused_piece = None;
         let freed = std::mem::take(&mut statement.pieces_bytes);
-        self.bytes -= freed;
+        self.free(freed);
         Ok(())
     }
 
     pub fn add_piece(&mut self, id: u32, parameter: usize, piece: &[u8], limits: &MysqlLimits) {
-        let (Some(statement), bytes) = (self.by_id.get_mut(&id), piece.len() + PIECE_OVERHEAD_BYTES) else { return };
-        statement.lacks_piece |= self.bytes + bytes > limits.statement_memory.bytes();
-        if !statement.lacks_piece {
+        if self.by_id.get(&id).is_none_or(|statement| statement.refused_piece.is_some()) {
+            return;
+        }
+        let bytes = piece.len() + PIECE_OVERHEAD_BYTES;
+        let taken = self.take(bytes, 0, limits);
+        let statement = self.by_id.get_mut(&id).expect("it was just found");
+        statement.refused_piece = taken.err();
+        if taken.is_ok() {
             statement.pieces.entry(parameter).or_default().extend_from_slice(piece);
             statement.pieces_bytes += bytes;
-            self.bytes += bytes;
         }
     }
 
@@ -108,8 +165,8 @@ impl Statement {
         if self.parameters > 0 && payload.int(1)? != 0 {
             self.types = payload.take(self.parameters * 2)?.to_vec();
         }
-        if self.lacks_piece {
-            return Err(out_of_memory());
+        if let Some(full) = self.refused_piece {
+            return Err(full.into());
         }
         let value = |index: usize| match (self.pieces.get(&index), self.types.get(index * 2..index * 2 + 2)) {
             (Some(pieces), _) => Ok(SqlLiteral::Text(utf8(pieces)?.into())),
@@ -161,5 +218,33 @@ fn time_text(kind: u8, bytes: &[u8]) -> String {
         date
     } else {
         format!("{date} {:02}:{:02}:{:02}.{:06}", next(1), next(1), next(1), next(4))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::super::tests::session;
+    use super::*;
+
+    #[test]
+    fn i6_statements_and_pieces_are_reserved_until_they_are_dropped() {
+        let limits = session(0).variables.facts.limits.clone();
+        let reserved = Arc::new(AtomicUsize::new(0));
+        let own = reserved.clone();
+        let mut all = PreparedStatements::reserving(Box::new(move |bytes| {
+            own.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |_| (bytes <= 700).then_some(bytes)).is_ok()
+        }));
+        let [first, second, third] = [(); 3].map(|()| all.add("select ?".into(), 1, &limits).ok());
+        assert_eq!([first, second, third], [Some(1), Some(2), None]);
+        all.add_piece(1, 0, &[b'x'; 100], &limits);
+        all.add_piece(1, 0, &[b'x'; 100], &limits);
+        assert_eq!(reserved.load(Ordering::Relaxed), 696);
+        assert!(all.bind(1, PayloadReader(&[0, 0])).is_err_and(|error| error.message.contains("unread_memory")));
+        all.close(2);
+        assert_eq!(reserved.load(Ordering::Relaxed), 266);
+        all.close_all();
+        assert_eq!(reserved.load(Ordering::Relaxed), 0);
     }
 }

@@ -20,7 +20,9 @@ use super::login::Passwords;
 use super::session::TranslationCache;
 use super::settings::MysqlLimits;
 use super::show::{ints, listing, texts};
+use crate::admission::ClientId;
 use crate::precomputed::precomputation_service::Precomputation;
+use crate::serve::client_bytes_service::ClientBytes;
 use crate::serve::query_service::QueryService;
 
 /// Of a statement in `show processlist`.
@@ -39,6 +41,8 @@ pub struct MysqlServerDeps {
 pub struct MysqlFrontend {
     pub(super) deps: MysqlServerDeps,
     pub(super) translations: TranslationCache,
+    /// For prepared ones. They stay for hours, so they share no pool with requests or answers.
+    pub(super) statements: ClientBytes,
     connections: Mutex<BTreeMap<u32, Arc<ConnectionEntry>>>,
     next_id: AtomicU32,
 }
@@ -71,6 +75,10 @@ impl ConnectionEntry {
         self.caller.get()?.tenant
     }
 
+    pub fn client(&self) -> ClientId {
+        self.tenant().map_or_else(|| ClientId::of_address(self.peer.ip()), ClientId)
+    }
+
     fn is_seen_by(&self, caller: &Caller) -> bool {
         self.caller.get().is_some_and(|own| caller.sees_queries_of(own))
     }
@@ -83,7 +91,8 @@ impl ConnectionEntry {
 impl MysqlFrontend {
     pub fn new(deps: MysqlServerDeps) -> Self {
         let translations = TranslationCache::new(deps.limits.translation_memory.bytes());
-        Self { translations, connections: Mutex::default(), next_id: deps.first_id.into(), deps }
+        let statements = ClientBytes::new(deps.service.settings().unread_memory.bytes() / 2);
+        Self { translations, statements, connections: Mutex::default(), next_id: deps.first_id.into(), deps }
     }
 
     pub fn is_answering(&self) -> bool {

@@ -16,7 +16,7 @@ use holdfast_tiers::cache::sharded_cache::ShardedCache;
 use super::error::{ClientError, ErrorCode};
 use super::login::{DEPRECATE_EOF, MULTI_STATEMENTS};
 use super::packet::{PacketWriter, PayloadReader, utf8, write_counted};
-use super::prepared::PreparedStatements;
+use super::prepared::{PreparedStatements, ReserveBytes};
 use super::reading::{ReadStatement, StatementUse, UnreadStatement};
 use super::results::{self, ReplyEnd, UnsentRows, write_column, write_header};
 use super::statement::{ClientStatement, StatementScope};
@@ -115,6 +115,11 @@ impl MysqlSession {
             unsent: None,
             rest,
         }
+    }
+
+    /// Without this, only the connection's own limits apply to prepared statements.
+    pub(super) fn reserving(self, reserve: ReserveBytes) -> Self {
+        Self { prepared: PreparedStatements::reserving(reserve), ..self }
     }
 
     pub fn command(&mut self, payload: &[u8], context: &CommandContext<'_>) -> Result<Effect, ClientError> {

@@ -171,7 +171,7 @@ fn fuzz_login(dice: &mut Dice) {
     }
 }
 
-fn session(capabilities: u32) -> MysqlSession {
+pub(super) fn session(capabilities: u32) -> MysqlSession {
     let (size, time) = (ByteSize(PACKET_BYTES as u64), Millis(1_000));
     let limits = MysqlLimits {
         connections: 1,

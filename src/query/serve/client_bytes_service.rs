@@ -1,4 +1,4 @@
-//! Memory that waits for clients: requests that they are sending, and answers that they have not read.
+//! Memory that waits for clients: requests that they are sending, their prepared statements, and answers that they have not read.
 //!
 //! Invariant: at most the budget and a spare half of it are reserved. Of the spare a client gets no more than stays free, so none
 //! can fill it. A client is remembered only while it has a reservation.
@@ -35,8 +35,12 @@ impl ClientBytes {
 
     /// `None`: too much is reserved. What is larger than the budget gets all of it, so that it can succeed at all.
     pub fn try_reserve(&self, client: ClientId, bytes: usize) -> Option<ClientReservation> {
-        let mut reservation = ClientReservation { pool: self.clone(), client, bytes: 0 };
+        let mut reservation = self.nothing(client);
         reservation.try_grow_to(bytes).then_some(reservation)
+    }
+
+    pub fn nothing(&self, client: ClientId) -> ClientReservation {
+        ClientReservation { pool: self.clone(), client, bytes: 0 }
     }
 
     pub fn reserved_bytes(&self) -> usize {
@@ -61,20 +65,31 @@ impl ClientReservation {
         }
         fits
     }
+
+    pub fn try_resize(&mut self, bytes: usize) -> bool {
+        self.shrink_to(bytes);
+        self.try_grow_to(bytes)
+    }
+
+    fn shrink_to(&mut self, bytes: usize) {
+        let freed = self.bytes.saturating_sub(bytes);
+        if freed == 0 {
+            return;
+        }
+        self.bytes = bytes;
+        let mut pool = lock(&self.pool.0);
+        pool.all -= freed;
+        let own = pool.of_client.get_mut(&self.client).expect("a client with a reservation is remembered");
+        *own -= freed;
+        if *own == 0 {
+            pool.of_client.remove(&self.client);
+        }
+    }
 }
 
 impl Drop for ClientReservation {
     fn drop(&mut self) {
-        if self.bytes == 0 {
-            return;
-        }
-        let mut pool = lock(&self.pool.0);
-        pool.all -= self.bytes;
-        let own = pool.of_client.get_mut(&self.client).expect("a client with a reservation is remembered");
-        *own -= self.bytes;
-        if *own == 0 {
-            pool.of_client.remove(&self.client);
-        }
+        self.shrink_to(0);
     }
 }
 

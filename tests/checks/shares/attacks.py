@@ -26,6 +26,7 @@ ROUTES = [
     "/embed.js",
 ]
 PREPARE = b"\x16"
+FIRST_PARAMETER = b"\x18\x01\0\0\0\0\0"
 HOLD_S = 5
 
 
@@ -87,6 +88,15 @@ class Attacker:
                     connection.send(PREPARE + sql.encode())
                     connection.receive()
 
+    def held_statements(self) -> None:
+        """Parameters that are sent ahead get no reply, and stay until their statement runs."""
+        connection = Connection(self.mysql_port, self.token)
+        with connection.socket, connection.input:
+            for command in [PREPARE + b"select ?", *[FIRST_PARAMETER + bytes(250_000)] * 4]:
+                connection.number = 0
+                connection.send(command)
+            self.is_over.wait(HOLD_S)
+
     def silent_connections(self) -> None:
         with ExitStack() as streams:
             for port in [self.mysql_port, int(self.node.address.rpartition(":")[2])] * 6:
@@ -105,6 +115,7 @@ ATTACKS: list[Callable[[Attacker], None]] = [
     Attacker.unfinished_requests,
     Attacker.subscriptions,
     Attacker.mysql_statements,
+    Attacker.held_statements,
     Attacker.silent_connections,
     Attacker.everything,
 ]

@@ -115,6 +115,20 @@ fn connections_packets_and_statements_have_limits() {
 }
 
 #[test]
+fn i6_the_prepared_statements_of_a_clients_connections_have_one_share() {
+    let shop = Shop::with_orders("[query]\nunread_memory = '1MiB'");
+    let sql = format!("select 1 /* {} */", "x".repeat(100_000));
+    let mut sessions: Vec<_> = (0..6).map(|_| shop.session(TOKEN)).collect();
+    let answers: Vec<_> = sessions.iter_mut().map(|session| session.execute(&sql, Vec::new())).collect();
+    assert_eq!(answers[..5], ["1"; 5]);
+    assert!(answers[5].starts_with("error 1461") && answers[5].contains("unread_memory"), "{}", answers[5]);
+    assert_eq!(shop.session(&signed(&claims("shop", "query", json!([42])))).execute(&sql, Vec::new()), "1");
+    let mut refused = sessions.remove(5);
+    drop(sessions);
+    eventually("the share is free again", || (refused.execute(&sql, Vec::new()) == "1").then_some(()));
+}
+
+#[test]
 fn a_statement_that_is_no_query_has_a_deadline_too() {
     let shop = Shop::with_orders("[query]\ndeadline = '1s'");
     let calls = (0..32).map(|n| format!(r"@v{n} = regexp_like('a', repeat('(?i)\\p{{Any}}', {}))", 250 + n));

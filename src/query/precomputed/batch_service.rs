@@ -42,7 +42,7 @@ pub struct BatchContext {
     pub deleted: Arc<BTreeSet<Key>>,
     /// For all answers in the cache tier.
     pub budget: usize,
-    /// For planning the queries of one pattern.
+    /// For planning the queries of one pattern, and for answering them. Patterns that share a scan begin within it, too.
     pub deadline: Duration,
 }
 
@@ -76,6 +76,12 @@ pub async fn compute(
     Ok(outcomes)
 }
 
+/// The first, and others while there is time. So one merchant's slow queries cannot hold up a batch for minutes.
+fn begun_within<T>(time: Duration, all: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    let end = instant() + time;
+    all.into_iter().enumerate().map_while(move |(index, one)| (index == 0 || instant() < end).then_some(one))
+}
+
 fn are_plain(variants: &Variants) -> bool {
     variants.iter().all(|(_, query)| query.plain.is_some())
 }
@@ -89,7 +95,7 @@ async fn one_by_one(
 ) -> Option<PatternAnswers> {
     let (started, mut room, mut answers) = (instant(), context.room(), Vec::new());
     let requirement = QualityRequirement { exact: true, ..QualityRequirement::default() };
-    for (subject, query) in variants {
+    for (subject, query) in begun_within(context.deadline, variants) {
         let request = QueryRequest { requirement, ..QueryRequest::plain(&query.text, ClientId::NODE) };
         match service.answer_at(plans, request, &due.pattern.caller, subject.at_ms, QueryPurpose::Precomputation).await
         {
@@ -103,10 +109,6 @@ async fn one_by_one(
             Err(error) if error.is_retryable() => return None,
             // It would fail for its caller, too.
             Err(_) => {}
-        }
-        // The likeliest variants are first.
-        if started.elapsed() > service.settings().deadline.duration() {
-            break;
         }
     }
     let (due, context, took_us) = (due.clone(), context.clone(), started.elapsed().as_micros() as u64);
@@ -124,8 +126,10 @@ async fn from_one_scan(
     let (patterns, common) = (batch.clone(), context.clone());
     let catalog = plans.catalog().clone();
     let (mut variants, plan) = in_background(move || {
-        let mut variants: Vec<Variants> =
-            patterns.iter().map(|due| variants(&plans, due, &common)).take_while(are_plain).collect();
+        let mut variants: Vec<Variants> = begun_within(common.deadline, patterns.iter())
+            .map(|due| variants(&plans, due, &common))
+            .take_while(are_plain)
+            .collect();
         let table = variants.iter().flatten().find_map(|(_, it)| Some(it.plain.as_ref()?.prepared.plan.table.clone()));
         let plan = table.map(|table| {
             // A form ignores letter case, so it may have two tables. The patterns of the other stay due.
@@ -163,7 +167,7 @@ async fn from_one_scan(
     in_background(move || {
         let scan = reads.map(|reads| reads.decode()).transpose()?;
         let (mut outcomes, mut bytes) = (Vec::new(), 0);
-        for (due, variants) in batch.iter().zip(variants) {
+        for (due, variants) in begun_within(context.deadline, batch.iter().zip(variants)) {
             let outcome = answer(scan.as_ref(), due, variants, &context);
             bytes += outcome.0.bytes;
             outcomes.push(outcome);
@@ -207,7 +211,7 @@ fn variants(plans: &PlanCache, due: &DuePattern, context: &BatchContext) -> Vari
 fn answer(scan: Option<&SharedScan>, due: &DuePattern, variants: Variants, context: &BatchContext) -> PatternAnswers {
     let mut room = context.room();
     let mut answers = Vec::new();
-    for (subject, query) in variants {
+    for (subject, query) in begun_within(context.deadline, variants) {
         // One that fails would fail for its caller, too.
         let Some(Ok(QueryResult { rows, quality, .. })) =
             scan.zip(query.plain).map(|(scan, query)| scan.answer(&query, &due.pattern.caller))
@@ -237,4 +241,15 @@ fn encoded(answers: Vec<KeptAnswer>, due: &DuePattern, context: &BatchContext) -
     let encoded = (!answers.is_empty()).then(|| KeptAnswer::encode_all(answers));
     computed.bytes = encoded.as_ref().map_or(0, |encoded| encoded.0.len());
     (computed, encoded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn i6_without_time_only_the_first_piece_of_a_batch_begins() {
+        assert_eq!(begun_within(Duration::ZERO, 1..=3).collect::<Vec<_>>(), [1]);
+        assert_eq!(begun_within(Duration::from_secs(3_600), 1..=3).collect::<Vec<_>>(), [1, 2, 3]);
+    }
 }

@@ -17,15 +17,12 @@ const MOST_IDLE: usize = 4;
 
 type Work = Box<dyn FnOnce() + Send>;
 
-static IDLE: Mutex<Vec<SyncSender<Work>>> = Mutex::new(Vec::new());
+static IDLE: IdleThreads = IdleThreads::new();
 
 thread_local!(static EARLIER_WORK: Cell<Duration> = const { Cell::new(Duration::ZERO) });
 
 pub fn start(work: Work) -> io::Result<()> {
-    let Some(idle) = lock(&IDLE).pop() else {
-        return std::thread::Builder::new().name("query".into()).spawn(move || serve(work)).map(drop);
-    };
-    idle.send(work).map_err(|_| io::Error::other("an idle thread has ended"))
+    IDLE.start(work)
 }
 
 /// The processor time of the calling thread's present work.
@@ -33,50 +30,79 @@ pub fn work_time() -> Duration {
     thread_time() - EARLIER_WORK.get()
 }
 
-fn serve(first: Work) {
-    let mut next = Some(first);
-    while let Some(work) = next {
-        work();
-        EARLIER_WORK.set(thread_time());
-        next = if linux_threads::has_low_priority() { None } else { wait_for_work() };
-    }
-}
+struct IdleThreads(Mutex<Vec<SyncSender<Work>>>);
 
-/// `None`: enough threads are idle.
-fn wait_for_work() -> Option<Work> {
-    let (sender, receiver) = sync_channel(1);
-    let mut idle = lock(&IDLE);
-    if idle.len() >= MOST_IDLE {
-        return None;
+impl IdleThreads {
+    const fn new() -> Self {
+        Self(Mutex::new(Vec::new()))
     }
-    idle.push(sender);
-    drop(idle);
-    receiver.recv().ok()
+
+    fn start(&'static self, work: Work) -> io::Result<()> {
+        let Some(idle) = lock(&self.0).pop() else {
+            return std::thread::Builder::new().name("query".into()).spawn(move || self.serve(work)).map(drop);
+        };
+        idle.send(work).map_err(|_| io::Error::other("an idle thread has ended"))
+    }
+
+    fn serve(&self, first: Work) {
+        let mut next = Some(first);
+        while let Some(work) = next {
+            work();
+            EARLIER_WORK.set(thread_time());
+            next = if linux_threads::has_low_priority() { None } else { self.wait_for_work() };
+        }
+    }
+
+    /// `None`: enough threads are idle.
+    fn wait_for_work(&self) -> Option<Work> {
+        let (sender, receiver) = sync_channel(1);
+        let mut idle = lock(&self.0);
+        if idle.len() >= MOST_IDLE {
+            return None;
+        }
+        idle.push(sender);
+        drop(idle);
+        receiver.recv().ok()
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
+    use std::thread;
+
+    use holdfast_runtime::clock::instant;
 
     use super::*;
 
-    fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    fn run<T: Send + 'static>(threads: &'static IdleThreads, work: impl FnOnce() -> T + Send + 'static) -> T {
         let (done, result) = sync_channel(1);
-        start(Box::new(move || drop(done.send(work())))).expect("a thread");
+        threads.start(Box::new(move || drop(done.send(work())))).expect("a thread");
         result.recv().expect("the work ends")
     }
 
     #[test]
-    fn threads_are_used_again() {
-        let threads: HashSet<_> = (0..200).map(|_| run(|| std::thread::current().id())).collect();
-        assert!(threads.len() < 200);
+    fn an_idle_thread_is_used_again_and_its_earlier_time_is_not_charged() {
+        static THREADS: IdleThreads = IdleThreads::new();
+        const SPENT: Duration = Duration::from_millis(20);
+        let first = run(&THREADS, || {
+            while work_time() < SPENT {}
+            thread::current().id()
+        });
+        let began = instant();
+        while lock(&THREADS.0).is_empty() {
+            assert!(began.elapsed() < Duration::from_secs(30), "the thread has not stayed");
+            thread::yield_now();
+        }
+        let (second, is_spared) = run(&THREADS, || (thread::current().id(), work_time() + SPENT <= thread_time()));
+        assert_eq!(second, first);
+        assert!(is_spared);
     }
 
     #[test]
     fn no_work_inherits_a_low_priority() {
         for _ in 0..200 {
-            run(linux_threads::lower_priority);
-            assert!(!run(linux_threads::has_low_priority));
+            run(&IDLE, linux_threads::lower_priority);
+            assert!(!run(&IDLE, linux_threads::has_low_priority));
         }
     }
 }

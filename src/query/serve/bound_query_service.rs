@@ -180,7 +180,7 @@ impl BoundQuery {
         let plan = &self.prepared.plan;
         let mut reads = self.lookups.as_ref().map_or_else(Reads::default, |lookups| lookups.reads().clone());
         reads.add(&plan.table, (self.bound.scan.keys.as_deref(), partitions), evidence);
-        reads.depends_on_now = plan.depends_on_now() || plan.rows_depend_on_now();
+        reads.depends_on_now = self.prepared.summary.depends_on_now;
         reads
     }
 

@@ -183,7 +183,9 @@ pub async fn query(
         // A copy, since the buffer that it was read into is larger.
         let body = Bytes::copy_from_slice(&read_body(&request, payload, SUBSCRIPTION_BYTES, &service).await?.bytes);
         let asked = request.clone();
-        return stream_http::stream(&request, move || computed(asked.clone(), body.clone(), service.clone())).await;
+        let compute = move || computed(asked.clone(), body.clone(), service.clone());
+        // Boxed, since every request's future would have room for it otherwise.
+        return Box::pin(stream_http::stream(&request, compute)).await;
     }
     let form = accepted_form(&request)?;
     // Every character of the SQL may be escaped as \uXXXX.

@@ -5,6 +5,7 @@
 //!
 //! Invariant: an admitted query ends within the deadline, and is always released.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
@@ -290,12 +291,14 @@ impl QueryService {
         instant() + self.settings().deadline.duration()
     }
 
-    pub(crate) async fn by_deadline<T>(
+    /// An `async fn` would hold `work` twice, and each caller would copy that.
+    pub(crate) fn by_deadline<T>(
         &self,
         deadline: Instant,
         work: impl Future<Output = Result<T, QueryError>>,
-    ) -> Result<T, QueryError> {
-        timeout_at(deadline.into(), work).await.unwrap_or(Err(QueryError::Deadline(self.settings().deadline.0)))
+    ) -> impl Future<Output = Result<T, QueryError>> {
+        let limit_ms = self.settings().deadline.0;
+        timeout_at(deadline.into(), work).map(move |done| done.unwrap_or(Err(QueryError::Deadline(limit_ms))))
     }
 
     /// Counts what a client gets, for `/metrics`.
@@ -332,7 +335,7 @@ impl QueryService {
             return Err(QueryError::Deadline(self.settings().deadline.0));
         }
         let _permit = self.pools.slots.acquire(request.client, started.now_ms)?;
-        let answer = async {
+        let answer = pin!(async {
             match self.run_to_end(request, caller, started).await {
                 Err(error) if caller.has_list() => Err(read_rights::without_reason(error)),
                 Err(error @ (QueryError::Value(_) | QueryError::Overflow(_))) => {
@@ -341,7 +344,7 @@ impl QueryService {
                 }
                 answer => answer,
             }
-        };
+        });
         self.by_deadline(deadline, answer).await
     }
 
@@ -375,7 +378,7 @@ impl QueryService {
             return Err(QueryError::RowsForbidden);
         }
         let mut read_requirement =
-            self.read_requirement(&query, request, cold_columns(&query.prepared.plan, &query.bound.scan));
+            self.read_requirement(&query, request, cold_columns(&query.prepared, &query.bound.scan));
         read_requirement.skip_cache = skip_cache;
         if read_requirement.is_broad {
             share.take_broad().await;
@@ -549,7 +552,7 @@ impl QueryService {
             yield_now().await;
             read(key).await
         });
-        let mut reads = std::pin::pin!(reads.buffered(at_once));
+        let mut reads = pin!(reads.buffered(at_once));
         let (mut found, mut bytes) = (Vec::new(), 0usize);
         while let Some(read) = reads.next().await {
             let read = read?;

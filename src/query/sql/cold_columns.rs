@@ -9,10 +9,11 @@ use holdfast_model::expr::Expr;
 use holdfast_tiers::cold::Columns;
 
 use super::plan::QueryPlan;
+use super::plan_cache::PreparedQuery;
 use super::pruning::Scan;
 
-pub fn cold_columns(plan: &QueryPlan, scan: &Scan) -> Columns {
-    with_sums(plan, scan).unwrap_or_else(|| Columns::of(plan.columns()))
+pub fn cold_columns(query: &PreparedQuery, scan: &Scan) -> Columns {
+    with_sums(&query.plan, scan).unwrap_or(query.summary.columns)
 }
 
 /// `None`: single rows matter.

@@ -16,6 +16,7 @@ use holdfast_model::window::Calendar;
 use holdfast_model::work_limit::{Unlimited, WorkLimit, WorkStep};
 use holdfast_rpc::caller::Caller;
 use holdfast_tiers::cache::sharded_cache::ShardedCache;
+use holdfast_tiers::cold::Columns;
 
 use super::normalised_sql::{NormalisedSql, TextLimits};
 use super::parameters::QueryText;
@@ -37,10 +38,19 @@ pub struct PreparedQuery {
     pub text: Arc<str>,
     pub form: QueryForm,
     pub plan: Arc<QueryPlan>,
+    pub summary: PlanSummary,
     /// Values of the plan's parameters, each an array of length 1.
     pub params: Vec<ArrayRef>,
     /// The evaluated constants of the plan, if they do not change with time.
     bound: Option<BoundPlan>,
+}
+
+/// What each run would otherwise search the plan's expressions for.
+#[derive(Debug, Clone, Copy)]
+pub struct PlanSummary {
+    pub columns: Columns,
+    /// In its windows, its limit or its rows.
+    pub depends_on_now: bool,
 }
 
 impl PreparedQuery {
@@ -51,16 +61,17 @@ impl PreparedQuery {
         calendar: &Calendar,
         limit: &dyn WorkLimit,
     ) -> Self {
-        let SharedPlan { plan, form } = shared;
+        let SharedPlan { plan, summary, form } = shared;
         let context = EvaluationContext::new(&params, 0, plan.table.metric.calendar(calendar)).within(limit);
         // An error here is reported when the query is executed.
         let bound = if plan.depends_on_now() { None } else { plan.bind(&context).ok() };
-        Self { text, form, plan, params, bound }
+        Self { text, form, plan, summary, params, bound }
     }
 
     /// For a plan that is bound once.
     pub fn of_plan(text: Arc<str>, form: QueryForm, plan: QueryPlan, params: Vec<ArrayRef>) -> Self {
-        Self { text, form, plan: Arc::new(plan), params, bound: None }
+        let SharedPlan { plan, summary, form } = SharedPlan::new(plan, form);
+        Self { text, form, plan, summary, params, bound: None }
     }
 
     pub fn context<'a>(&'a self, catalog: &'a Catalog, now_us: i64) -> EvaluationContext<'a> {
@@ -84,7 +95,16 @@ impl PreparedQuery {
 #[derive(Debug, Clone)]
 struct SharedPlan {
     plan: Arc<QueryPlan>,
+    summary: PlanSummary,
     form: QueryForm,
+}
+
+impl SharedPlan {
+    fn new(plan: QueryPlan, form: QueryForm) -> Self {
+        let depends_on_now = plan.depends_on_now() || plan.rows_depend_on_now();
+        let summary = PlanSummary { columns: Columns::of(plan.columns()), depends_on_now };
+        Self { plan: Arc::new(plan), summary, form }
+    }
 }
 
 /// The plans of one catalog.
@@ -231,14 +251,14 @@ impl PlanCache {
         let planned = general.and_then(|query| self.plan(text, query, types, limit));
         allow(limit, WorkStep::Short)?;
         if let Ok(plan) = planned {
-            let shared = SharedPlan { plan: Arc::new(plan), form };
+            let shared = SharedPlan::new(plan, form);
             let bytes = text_bytes(&shape.shape) + PLAN_BYTES;
             self.shapes.insert(shape.shape, Some(shared.clone()), bytes);
             return Ok((shared, shape.literals));
         }
         // Errors contain values, and some clauses need one: plan the text as written.
         let query = parse(text, shape.tokens, self.limits.nesting)?;
-        Ok((SharedPlan { plan: Arc::new(self.plan(text, query, Vec::new(), limit)?), form }, Vec::new()))
+        Ok((SharedPlan::new(self.plan(text, query, Vec::new(), limit)?, form), Vec::new()))
     }
 
     /// Adds the position to an error about a value, if the compiler finds it; otherwise returns `error`.

@@ -26,6 +26,8 @@ def measure(binary: Path, benchmark: str, folder: str) -> Figures:
     if benchmark == "peers":
         flags = ["--alone", "--shape", "day", "--metric", "shipped", "--keep", folder, "--runs", "1"]
         command = [sys.executable, "-m", "bench.peers", str(binary), *flags]
+    elif benchmark == "queries":
+        command = [sys.executable, "-m", "bench.queries", str(binary)]
     else:
         command = [str(binary.resolve()), "bench", benchmark, RUNS_FLAG[benchmark], "1"]
     done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
@@ -53,7 +55,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("old", type=Path)
     parser.add_argument("new", type=Path)
-    parser.add_argument("benchmark", choices=[*RUNS_FLAG, "peers"])
+    parser.add_argument("benchmark", choices=[*RUNS_FLAG, "peers", "queries"])
     parser.add_argument("--pairs", type=int, default=10, help="[10]")
     options = parser.parse_args()
     if options.pairs < 1:

@@ -225,6 +225,14 @@ class Server(Client):
     def until(self, what: str, is_done: Callable[[], object], every: float = 0.1) -> None:
         self.wait(what, lambda: None if is_done() else "in vain", every)
 
+    def come_to_rest(self) -> None:
+        def is_idle() -> bool:
+            before = cpu_seconds(self.pid)
+            time.sleep(0.5)
+            return cpu_seconds(self.pid) - before < 0.25
+
+        self.until("the end of earlier work", is_idle)
+
     def exact(self, sql: str, every: float, timeout: float = 0, **more: object) -> list[list[Any]]:
         """The rows of the first exact answer."""
         answer: Json = {}

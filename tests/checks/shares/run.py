@@ -24,7 +24,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from tests.checks.ddl.wire import RefusedError
-from tests.checks.harness import CSV, Client, Server, cpu_seconds, proc_number
+from tests.checks.harness import CSV, Client, Server, proc_number
 from tests.checks.shares import costly_sql
 from tests.checks.shares.attacks import ATTACKS, Attacker
 
@@ -67,15 +67,6 @@ def start(server: Server, days: int) -> None:
     ]
     csv = "\n".join(["order_id,merchant_id,status,channel,amount,buyer_id,paid_at", *rows])
     server.request("POST", "/api/v1/ingest/orders?wait=50s", csv, CSV | bearer("loader"))
-
-
-def come_to_rest(server: Server) -> None:
-    def is_idle() -> bool:
-        before = cpu_seconds(server.pid)
-        time.sleep(0.5)
-        return cpu_seconds(server.pid) - before < 0.25
-
-    server.until("the end of abandoned work", is_idle)
 
 
 def slowest_queries(binary: Path, folder: Path, seed: int, rounds: int) -> list[str]:
@@ -170,7 +161,7 @@ def main() -> int:
         with Server(options.binary, Path(folder) / "node", CONFIG) as server:
             start(server, days=365)
             for index, kind in enumerate(ATTACKS):
-                come_to_rest(server)
+                server.come_to_rest()
                 calm.add(watch(server, seconds / 4))
                 plan = (server.address, server.mysql_port, queries, index, seconds, options.connections)
                 attacker = multiprocessing.Process(target=attack, args=plan, daemon=True)

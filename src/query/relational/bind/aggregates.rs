@@ -289,7 +289,7 @@ fn percentile_type(
 ) -> Result<(DataType, Option<DataType>), String> {
     match of {
         _ if !rank.interpolates => Ok((of.clone(), shown.cloned())),
-        DataType::Int64 | DataType::Decimal128(..) | DataType::Float64 => {
+        DataType::Int64 | DataType::Decimal128(..) | DataType::Decimal256(..) | DataType::Float64 => {
             unrounded_output(Function::Avg, of, shown, width)
         }
         other => Err(format!("median and percentile_cont need numbers; for {} use percentile_disc", type_name(other))),

@@ -106,5 +106,5 @@ fn who_leaves_answers_unread_or_requests_unfinished_is_refused_and_others_are_no
 fn a_request_that_never_ends_is_refused_at_the_deadline() {
     let sandbox = Sandbox::new(&jwt_config("[cluster]\npartitions = 1\n[query]\ndeadline = '200ms'"));
     let _running = sandbox.start();
-    assert_eq!(status(&mut send(&sandbox, "select 1", 1)), "400");
+    assert_eq!(status(&mut send(&sandbox, "select 1", 1)), "408");
 }

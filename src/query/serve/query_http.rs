@@ -167,6 +167,7 @@ pub struct QueryAnswer {
         (status = 400, description = "sql-invalid, sql-value, body-invalid, token-invalid, keys-invalid", body = ProblemDocument),
         (status = 404, description = "metric-table-unknown", body = ProblemDocument),
         (status = 406, description = "form-unknown", body = ProblemDocument),
+        (status = 408, description = "body-timeout", body = ProblemDocument),
         (status = 413, description = "query-too-long", body = ProblemDocument),
         (status = 422, description = "answer-too-large, scan-too-large, query-memory", body = ProblemDocument),
         (status = 429, description = "query-limit, subscription-limit", body = ProblemDocument),

@@ -83,7 +83,10 @@ async fn read_rest(
         Err(too_many())
     };
     let deadline = service.settings().deadline;
-    let late = |_| body_problem(format!("the body has not arrived within {} ms ([query] deadline)", deadline.0));
+    let late = |_| {
+        let detail = format!("the body has not arrived within {} ms ([query] deadline)", deadline.0);
+        Problem::new(StatusCode::REQUEST_TIMEOUT, "body-timeout", "The body stopped coming", detail)
+    };
     timeout(deadline.duration(), read).await.map_err(late)??;
     Ok(RequestBody { _memory: (2 * bytes.len() > CONNECTION_BYTES).then_some(memory), bytes })
 }

@@ -16,6 +16,7 @@ use super::plan::{KeyCollations, SortKey};
 use super::trees::{binary, call, columns_in};
 use crate::engine::order::SortOrder;
 use crate::sql::rewrite::without_parentheses;
+use crate::sql::sort_value::{compared_quotient, is_quotient};
 
 #[derive(Debug, Clone)]
 pub struct Scalar {
@@ -129,6 +130,11 @@ impl ScalarCompiler<'_> {
 
     pub fn number(&self, ast: ast::Expr) -> Result<Scalar, SqlError> {
         self.compiled(ast, Expr::compile_number)
+    }
+
+    /// What a quotient is sorted by. `None`: it is no quotient.
+    pub fn sorted_quotient(&self, value: &Scalar) -> Result<Option<Scalar>, SqlError> {
+        is_quotient(&value.expr).then(|| self.compiled((*value.ast).clone(), compared_quotient)).transpose()
     }
 
     fn compiled(

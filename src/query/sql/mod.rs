@@ -19,5 +19,6 @@ pub mod pruning;
 pub mod query_form;
 pub mod read_rights;
 pub mod rewrite;
+pub mod sort_value;
 pub mod tables;
 pub mod visible_tables;

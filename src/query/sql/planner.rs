@@ -22,6 +22,7 @@ use super::parse::{OrderItem, SelectClauses, SelectItem};
 use super::plan::{Grouping, OrderKey, OrderValue, PlannedAggregate, QueryPlan};
 use super::pruning::{ConditionFinder, Pruning, PruningCoverage, conjuncts};
 use super::rewrite::{check_depth, contains, replace, without_parentheses};
+use super::sort_value::{compared_quotient, is_quotient};
 use super::tables;
 use crate::QueryError;
 use crate::engine::order::SortOrder;
@@ -183,7 +184,7 @@ impl Planner<'_> {
             day_filter,
             filter,
             read_columns: read,
-            order: self.order_keys(order, &compiled, over)?,
+            order: self.order_keys(order, &outputs, &compiled, over)?,
             outputs: compiled,
             limit: self.row_count(query.limit, "limit")?,
             offset: self.row_count(query.offset, "offset")?,
@@ -202,13 +203,19 @@ impl Planner<'_> {
     fn order_keys(
         &self,
         order: Vec<(OrderTarget, SortOrder)>,
+        written: &Outputs<'_>,
         outputs: &[Expr],
         over: &Schema,
     ) -> Result<Vec<OrderKey>, SqlError> {
+        let compared = |quotient: &ast::Expr| compared_quotient(quotient, &self.scope(over)).map(OrderValue::Expr);
         let key = |(ordered, direction)| {
             let value = match ordered {
+                OrderTarget::Output(index) if is_quotient(&outputs[index]) => compared(&written.columns[index].ast)?,
                 OrderTarget::Output(index) => OrderValue::Output(index),
-                OrderTarget::Expr(expr) => OrderValue::Expr(self.compile(&expr, over)?),
+                OrderTarget::Expr(expr) => match self.compile(&expr, over)? {
+                    value if is_quotient(&value) => compared(&expr)?,
+                    value => OrderValue::Expr(value),
+                },
             };
             let collation = match &value {
                 OrderValue::Output(index) => self.collation_of(&outputs[*index], over),

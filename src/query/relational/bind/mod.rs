@@ -162,9 +162,8 @@ impl Binder<'_> {
         self.column_of(plan, if to.is_none() { scalar.unrounded(self.input.width) } else { scalar })
     }
 
-    /// As `column`, for what a query selects or sorts by.
-    fn result_column(&mut self, plan: &mut PlanNode, expr: ast::Expr) -> Planned<ColumnNumber> {
-        let scalar = self.scalar(plan, expr, None)?;
+    /// As `column_of`, for what a query selects or sorts by.
+    fn result_column(&mut self, plan: &mut PlanNode, scalar: Scalar) -> Planned<ColumnNumber> {
         self.column_of(plan, if self.keeps_digits { scalar.unrounded(self.input.width) } else { scalar })
     }
 

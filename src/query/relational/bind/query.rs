@@ -128,6 +128,7 @@ impl Binder<'_> {
                 self.grow(0, place)?;
                 let column = self.with_names(VisibleNames::default(), |binder| {
                     let value = binder.resolved(value, Aliases::No)?;
+                    let value = binder.scalar(&mut relation.plan, value, None)?;
                     binder.result_column(&mut relation.plan, value)
                 })?;
                 relation.columns.push(column);

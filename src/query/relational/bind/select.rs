@@ -77,9 +77,12 @@ impl<'a> Binder<'a> {
 
     fn result(&mut self, plan: PlanNode, outputs: Outputs<'_>, order: Order, is_distinct: bool) -> Planned<Relation> {
         let mut result = Relation { plan, ..Relation::default() };
+        let mut selected = Vec::new();
         for OutputColumn { name, ast, .. } in outputs.columns {
             let named = ColumnNumber::of(&ast);
-            let mut column = self.result_column(&mut result.plan, ast)?;
+            let value = self.scalar(&mut result.plan, ast, None)?;
+            selected.push(value.clone());
+            let mut column = self.result_column(&mut result.plan, value)?;
             if named != Some(column) {
                 currencies::mark_computed(column, &result.plan, &mut self.facts.columns);
             }
@@ -101,9 +104,21 @@ impl<'a> Binder<'a> {
                 .plan
                 .push(PlanOperator::distinct(result.columns.clone(), self.compiler().key_collations(&result.columns)));
         }
-        let key = |(target, direction)| match target {
-            OrderTarget::Output(index) => Ok((result.columns[index], direction)),
-            OrderTarget::Expr(expr) => Ok((self.result_column(&mut result.plan, expr)?, direction)),
+        let key = |(target, direction)| {
+            let column = match target {
+                // Only the selected columns are left.
+                OrderTarget::Output(index) if is_distinct => result.columns[index],
+                OrderTarget::Output(index) => match self.compiler().sorted_quotient(&selected[index])? {
+                    Some(quotient) => self.column_of(&mut result.plan, quotient)?,
+                    None => result.columns[index],
+                },
+                OrderTarget::Expr(expr) => {
+                    let value = self.scalar(&mut result.plan, expr, None)?;
+                    let value = self.compiler().sorted_quotient(&value)?.unwrap_or(value);
+                    self.result_column(&mut result.plan, value)?
+                }
+            };
+            Ok((column, direction))
         };
         let order: Vec<_> = order.into_iter().map(key).collect::<Planned<_>>()?;
         if !order.is_empty() {

@@ -9,6 +9,8 @@ Row = list[bytes | None]
 PROTOCOL_41, SECURE_CONNECTION, PLUGIN_AUTH = 0x200, 0x8000, 0x80000
 UTF8MB4 = 45
 OK, NULL, END, ERROR = 0x00, 0xFB, 0xFE, 0xFF
+SWITCH_TO_SHA2 = b"\xfecaching_sha2_password\0"
+SHA2_ACCEPTED = b"\x01\x03"
 
 
 class RefusedError(Exception):
@@ -20,6 +22,12 @@ def native_proof(password: str, challenge: bytes) -> bytes:
         return b""
     digest = hashlib.sha1(password.encode()).digest()
     mask = hashlib.sha1(challenge + hashlib.sha1(digest).digest()).digest()
+    return bytes(one ^ other for one, other in zip(digest, mask, strict=True))
+
+
+def sha2_proof(password: str, challenge: bytes) -> bytes:
+    digest = hashlib.sha256(password.encode()).digest()
+    mask = hashlib.sha256(hashlib.sha256(digest).digest() + challenge).digest()
     return bytes(one ^ other for one, other in zip(digest, mask, strict=True))
 
 
@@ -39,8 +47,11 @@ class Connection:
         login = struct.pack("<IIB23x", PROTOCOL_41 | SECURE_CONNECTION | PLUGIN_AUTH, 1 << 24, UTF8MB4)
         self.send(login + b"root\0" + bytes([len(proof)]) + proof + b"mysql_native_password\0")
         # The server may ask for another method. The empty password is the same in all.
-        while self.receive()[0] != OK:
-            self.send(b"")
+        while (reply := self.receive())[0] != OK:
+            if self.password and reply.startswith(SWITCH_TO_SHA2):
+                self.send(sha2_proof(self.password, reply.removeprefix(SWITCH_TO_SHA2)[:20]))
+            elif reply != SHA2_ACCEPTED:
+                self.send(b"")
 
     def send(self, payload: bytes) -> None:
         self.socket.sendall(len(payload).to_bytes(3, "little") + bytes([self.number]) + payload)

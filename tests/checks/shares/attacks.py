@@ -12,7 +12,8 @@ from tests.checks.ddl.wire import Connection, RefusedError
 from tests.checks.harness import Client
 
 ROUTES = [
-    "/api/v1/dashboards/seller?span=3660d&grain=day",
+    "/api/v1/dashboards/seller?span=731d&grain=day",
+    "/api/v1/dashboards/seller?span=3660d&grain=week",
     "/api/v1/dashboards/gmv?span=365d",
     "/api/v1/why?measure=gmv.gmv&span=365d&by=channel",
     "/api/v1/dashboards",

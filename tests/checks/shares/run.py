@@ -23,10 +23,10 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from tests.checks.ddl.wire import RefusedError
+from tests.checks.ddl.wire import Connection, RefusedError
 from tests.checks.harness import CSV, Client, Server, proc_number
 from tests.checks.shares import costly_sql
-from tests.checks.shares.attacks import ATTACKS, Attacker
+from tests.checks.shares.attacks import ATTACKS, ROUTES, Attacker
 
 BUDGET_MIB = 1024
 MOST_SLOWDOWN, MOST_PROBE_MS = 3, 100
@@ -67,6 +67,16 @@ def start(server: Server, days: int) -> None:
     ]
     csv = "\n".join(["order_id,merchant_id,status,channel,amount,buyer_id,paid_at", *rows])
     server.request("POST", "/api/v1/ingest/orders?wait=50s", csv, CSV | bearer("loader"))
+
+
+def check_access(server: Server) -> None:
+    """Attacks ignore refusals, so a wrong login or address would pass as harmless."""
+    for route in ROUTES:
+        server.request("GET", route, None, bearer("attacker"))
+    server.request("POST", "/api/v1/query", {"sql": "select 1"}, bearer("attacker"))
+    connection = Connection(server.mysql_port, TOKENS["attacker"])
+    with connection.socket, connection.input:
+        connection.run("select 1")
 
 
 def slowest_queries(binary: Path, folder: Path, seed: int, rounds: int) -> list[str]:
@@ -160,6 +170,7 @@ def main() -> int:
         queries = slowest_queries(options.binary, Path(folder) / "search", options.seed, options.rounds)
         with Server(options.binary, Path(folder) / "node", CONFIG) as server:
             start(server, days=365)
+            check_access(server)
             for index, kind in enumerate(ATTACKS):
                 server.come_to_rest()
                 calm.add(watch(server, seconds / 4))

@@ -17,6 +17,18 @@ use crate::relational::plan::{
 use crate::relational::syntax::has_foreign_end;
 use crate::relational::trees::{collated, written};
 
+/// Otherwise it compares rows, and more digits would change which of them stay.
+fn keeps_all_rows(body: &SetExpr) -> bool {
+    match body {
+        SetExpr::Select(select) => select.distinct != Some(ast::Distinct::Distinct),
+        SetExpr::Query(query) => keeps_all_rows(&query.body),
+        SetExpr::SetOperation { left, op: SetOperator::Union, set_quantifier: SetQuantifier::All, right } => {
+            keeps_all_rows(left) && keeps_all_rows(right)
+        }
+        other => matches!(other, SetExpr::Values(_)),
+    }
+}
+
 impl Binder<'_> {
     pub(super) fn query(&mut self, query: ast::Query) -> Planned<Relation> {
         self.query_of(query, None)
@@ -103,6 +115,10 @@ impl Binder<'_> {
     pub(super) fn body(&mut self, body: SetExpr, order: Vec<OrderByExpr>) -> Planned<Relation> {
         let relation = match body {
             SetExpr::Select(select) => return self.select(*select, order),
+            // Quotients are rounded only after they are sorted.
+            body if !order.is_empty() && keeps_all_rows(&body) => {
+                self.with_digits(true, |binder| binder.body(body, Vec::new()))?
+            }
             SetExpr::Query(query) => self.query(*query)?,
             SetExpr::Values(values) => self.values(values)?,
             SetExpr::SetOperation { left, op, set_quantifier, right } => {

@@ -72,10 +72,10 @@ async fn without_a_snapshot_a_purged_log_stops_the_source_and_names_the_gap() {
     let Some((mut setup, capture)) = following_without_snapshot(&[]).await else { return };
     capture.stop().await;
     setup.server.sql("insert into shop.kinds (shop) values (5); flush binary logs; flush binary logs");
-    // The server keeps a file that a client is still reading.
+    // The server keeps a file that a client or its own recovery may still need, and all later ones.
     eventually("purged", Duration::from_secs(10), || {
         setup.server.sql("purge binary logs to 'binlog.000003'");
-        !setup.server.sql("show binary logs").contains("binlog.000001")
+        !setup.server.sql("show binary logs").contains("binlog.000002")
     });
     setup.server.sql("insert into shop.kinds (shop) values (6)");
     let capture = setup.start();

@@ -4,6 +4,7 @@ import json
 import random
 import re
 import subprocess
+import time
 from datetime import datetime
 from decimal import Decimal
 from pathlib import Path
@@ -14,6 +15,13 @@ from compat.stored import check_answers, check_old_requests, check_truth, first_
 
 NAMES = ["mariadb", "redis", "kafka"]
 SCRIPT = Path(__file__).resolve().parents[3] / "scripts/services"
+# No incident may occur, but a broker that has just started on a busy machine is slower than the default timeouts.
+# A batch that times out is sent again, later ones overtake it, and holdfast rightly reports a gap meanwhile.
+SLOW_BROKER = {
+    "HOLDFAST_BREAKER__SILENCE": "30s",
+    "HOLDFAST_TIERS__MQ__KAFKA__DEADLINE": "30s",
+    "HOLDFAST_TIERS__MQ__KAFKA__PUBLISH_DEADLINE": "60s",
+}
 
 
 class Services:
@@ -133,12 +141,21 @@ def check_inherited(node, services, known, say):
         say("tables are read again, instead of going on with the stored index")
 
 
+def settled_incidents(node):
+    """An incident closes only some seconds after its cause has ended."""
+    end = time.monotonic() + 30
+    while True:
+        incidents = json.loads(node.get("/api/v1/cluster")[1])["incidents"]
+        if all(it.get("closed") for it in incidents if it["subject"] == "old answers") or time.monotonic() > end:
+            return incidents
+        time.sleep(0.2)
+
+
 def go_on(binary, stored, services, say, tell, *, lacks_timeless):
     opened = now()
     # Verification needs mq's batches since it began. The stored configuration keeps them for two seconds.
     keep = {"HOLDFAST_GATE__MQ_KEEP": "1h"} if lacks_timeless else {}
-    # No incident may occur, but a broker that has just started on a busy machine is silent for longer than the default.
-    node = Node(binary, stored.folder, HOLDFAST_BREAKER__SILENCE="10s", **keep)
+    node = Node(binary, stored.folder, **SLOW_BROKER, **keep)
     try:
         tell("ready")
         check_answers(node, stored.answers, opened, say)
@@ -156,7 +173,7 @@ def go_on(binary, stored, services, say, tell, *, lacks_timeless):
         node.start()
         check_truth(node, stored.live, now(), say, "after new changes and another start")
         tell("another start")
-        for incident in json.loads(node.get("/api/v1/cluster")[1])["incidents"]:
+        for incident in settled_incidents(node):
             # Stored results are months old, and a busy machine may need long to renew them.
             if incident["subject"] == "old answers" and incident.get("closed"):
                 continue
@@ -165,6 +182,7 @@ def go_on(binary, stored, services, say, tell, *, lacks_timeless):
             # The stored data has the history of its own making.
             if incident.get("closed") and datetime.fromisoformat(incident["closed"]) < opened:
                 continue
-            say(f"an incident is open: {json.dumps(incident, ensure_ascii=False)[:300]}")
+            say(f"an incident has occurred: {json.dumps(incident, ensure_ascii=False)[:300]}")
+            tell("\n".join(re.findall(r".* (?:WARN|ERROR) .*", node.log.read_text(errors="replace"))[:20]))
     finally:
         node.stop()

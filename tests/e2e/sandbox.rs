@@ -221,7 +221,8 @@ pub fn run_bounded(mut command: Command, limit: Duration) -> Finished {
     let started = Instant::now();
     let mut peak = 0;
     let status = loop {
-        peak = peak_bytes(child.id()).unwrap_or(0).max(peak);
+        // The last reading, not the largest: `spawn` may return while the child still shares this process's memory.
+        peak = peak_bytes(child.id()).unwrap_or(peak);
         if let Some(status) = child.try_wait().expect("the process can be asked") {
             break status;
         }

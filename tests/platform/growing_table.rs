@@ -257,9 +257,10 @@ pub fn wait_counted(platform: &mut Platform) {
 fn without_mq_answers_state_the_exact_number_of_missing_rows() {
     let Some(mut platform) = Platform::start_if_installed() else { return };
     let ports = ["query-0", "query-1"].map(|name| platform.node(name).http);
-    let visits = GrowingTable::open(platform.source.url_of("root", "shop"), ports, 7);
-    // Its snapshot waits for the queue; what is read from the log can go past it.
+    // Only what is read from the log can go past the queue. The end of a snapshot that is still in it would be a gap of unknown size.
     platform.wait_following();
+    wait_counted(&mut platform);
+    let visits = GrowingTable::open(platform.source.url_of("root", "shop"), ports, 7);
     platform.kafka.kill();
     platform.wait("answers say how many rows are missing", |_| match visits.lacking() {
         many if many >= 20 => Ok(()),

@@ -6,6 +6,7 @@ use holdfast_model::applied::Applied;
 use holdfast_model::batch::{BatchTime, Chunk};
 use holdfast_model::id::{SourceId, Tip};
 use holdfast_model::position::{Position, Span};
+use holdfast_model::units::ByteSize;
 use holdfast_runtime::byte_budget::ByteBudget;
 use holdfast_tiers::SinkQuery;
 use holdfast_tiers::cache::memory::MemoryCache;
@@ -166,7 +167,9 @@ async fn a_sink_that_was_away_or_came_back_empty_gets_everything() {
 async fn a_stopped_partition_has_emitted_and_saved_everything_and_the_next_owner_goes_on_from_there() {
     let mut tiers = Tiers::new();
     let local = LocalPartitions::default();
-    let slave = ComputeTask::supervise(tiers.parts(), local.clone());
+    // A stop does not wait for files. So no day leaves memory here, and no row: the next owner would have to finish the last chunk.
+    let settings = Settings { open_days: u16::MAX, archive_memory: ByteSize(1 << 20), ..Settings::for_tests() };
+    let slave = ComputeTask::supervise(SlaveParts { settings, ..tiers.parts() }, local.clone());
     slave.assign(PARTITION, epoch(1));
     let chunk = tiers.append(&changes(0)).await;
     tiers.wait_until_exact().await;

@@ -8,7 +8,7 @@ spec:
   serviceName: holdfast-nodes
   # No node is ready before a majority runs.
   podManagementPolicy: Parallel
-  # Nodes are upgraded together: an old slave cannot read what a new one has saved.
+  # You delete the pods: one at a time, or all at once if the upgrade skips a release.
   updateStrategy: { type: OnDelete }
   selector:
     matchLabels: { app: holdfast }

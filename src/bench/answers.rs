@@ -179,7 +179,7 @@ async fn write(
     let tip = Tip::new(expect.epoch + 1, 1);
     let blocks = blocks.filter_map(|(name, rows)| Some((name, StoredBlock { version: tip, rows: rows? }))).collect();
     let as_of_ms = Clock::System.now_ms();
-    let record = Record { version: tip, base: tip, as_of_ms, missing: vec![], missing_more: 0, unavailable: vec![] };
+    let record = Record { version: tip, base: tip, as_of_ms, ..Record::default() };
     Ok(sink.write(partition, SinkWrite { expect, tip, blocks, record: Some(record), ..SinkWrite::default() }).await?)
 }
 

@@ -160,7 +160,7 @@ impl Stage {
         for day in 0..days {
             let (tip, base) = (Tip::new(epoch, u64::from(day) + 1), Tip::new(epoch, 1));
             let as_of_ms = Clock::System.now_ms();
-            let record = Record { version: tip, base, as_of_ms, missing: vec![], missing_more: 0, unavailable: vec![] };
+            let record = Record { version: tip, base, as_of_ms, ..Record::default() };
             let writes =
                 (0..partitions).zip(&tips).zip(self.results(day, &mut random)?).map(|((at, expect), results)| {
                     let block = |(name, rows)| (name, StoredBlock { version: tip, rows });

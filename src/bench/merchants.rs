@@ -67,8 +67,7 @@ async fn filled(catalog: &Catalog, partitions: u16, merchants: i64) -> Result<Me
     let (tip, as_of_ms) = (Tip::new(1, 1), Clock::System.now_ms());
     for (partition, mut blocks) in blocks.into_iter().enumerate() {
         blocks.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-        let record =
-            Record { version: tip, base: tip, as_of_ms, missing: vec![], missing_more: 0, unavailable: vec![] };
+        let record = Record { version: tip, base: tip, as_of_ms, ..Record::default() };
         let write = SinkWrite { tip, blocks, record: Some(record), ..SinkWrite::default() };
         cache.write(PartitionId(partition as u16), write).await?;
     }

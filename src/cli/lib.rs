@@ -17,6 +17,7 @@ mod demo;
 mod demo_details;
 mod demo_history;
 mod doctor;
+mod doubts;
 mod failure;
 mod first_rows;
 mod ingest;
@@ -79,6 +80,7 @@ enum Command {
     Why(why::WhyArgs),
     Token(token::TokenArgs),
     Status(status::Status),
+    Doubts(doubts::DoubtsArgs),
     Tier(operate::TierArgs),
     Drill(operate::Drill),
     NodeDrain(operate::NodeDrain),
@@ -118,6 +120,7 @@ pub fn run(build: &'static str) -> ExitCode {
         Command::Why(why) => client::block_on(why.run()),
         Command::Token(token) => token.run(),
         Command::Status(status) => client::block_on(status.run()),
+        Command::Doubts(doubts) => doubts.run(),
         Command::Tier(tier) => client::block_on(tier.run()),
         Command::Drill(drill) => client::block_on(drill.run()),
         Command::NodeDrain(drain) => client::block_on(drain.run()),

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{Args, ValueEnum};
 use holdfast_admin::format::duration;
 use holdfast_admin::status::view::parse_rfc3339;
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::mode::Mode;
 use holdfast_model::report::OLD_MS;
 use holdfast_model::units::Millis;
@@ -103,6 +104,8 @@ struct Quality {
 
 #[derive(Debug, Deserialize)]
 struct Missing {
+    /// Servers up to 0.3.0 give none.
+    code: Option<DoubtCode>,
     table: String,
     partition: u16,
     from: Option<String>,
@@ -113,6 +116,7 @@ struct Missing {
 
 #[derive(Debug, Deserialize)]
 struct Unavailable {
+    code: Option<DoubtCode>,
     what: String,
     reason: String,
 }
@@ -228,6 +232,10 @@ fn note(quality: &Quality) {
     for unavailable in &quality.unavailable {
         eprintln!("  unavailable: {}: {}", visible(&unavailable.what), visible(&unavailable.reason));
     }
+    let codes = quality.missing.iter().map(|gap| gap.code).chain(quality.unavailable.iter().map(|part| part.code));
+    for code in codes.flatten().collect::<BTreeSet<_>>() {
+        eprintln!("  {code}: {}", code.way_out());
+    }
 }
 
 /// Such as `, as of 2026-11-22T10:03:04.120Z (38 s ago)`.
@@ -277,6 +285,7 @@ mod tests {
     #[test]
     fn gaps_of_one_kind_in_many_partitions_are_one_line() {
         let gap = |partition, changes, reason: &str| Missing {
+            code: None,
             table: "orders".into(),
             partition,
             from: None,

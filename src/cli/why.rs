@@ -254,6 +254,7 @@ fn doubt(doubt: &Doubt) -> String {
         "unavailable" => "data is unavailable",
         "not_kept" => "data is no longer kept",
         "no_rate" => "an exchange rate is missing",
+        "names" => "names may be out of date",
         other => other,
     };
     let end =

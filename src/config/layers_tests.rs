@@ -140,6 +140,16 @@ fn an_error_in_an_environment_variable_names_it() {
 }
 
 #[test]
+fn the_cluster_version_is_a_known_one_and_may_differ_between_nodes() {
+    let plain = load("", &[]).expect("valid").config.cluster;
+    for held in [load("[cluster]\nversion = 5", &[]), load("", &[("HOLDFAST_CLUSTER__VERSION", "5")])] {
+        let held = held.expect("valid").config.cluster;
+        assert_eq!((held.version.map(|it| it.0), held.agreed()), (Some(5), plain.agreed()));
+    }
+    assert!(load("[cluster]\nversion = 99", &[]).expect_err("unknown").contains("not 99"));
+}
+
+#[test]
 fn an_empty_token_is_refused() {
     let tokens = "[http]\ntokens = [{name='a', token=' ', scopes=['admin']}]\n";
     assert!(load(tokens, &[]).expect_err("nobody could use it").to_string().contains("the token is empty"));

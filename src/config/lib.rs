@@ -25,6 +25,7 @@ use holdfast_model::alert::AlertConfig;
 use holdfast_model::catalog::{Catalog, CatalogError};
 use holdfast_model::dashboard::DashboardConfig;
 use holdfast_model::definition_set::{DefinitionSet, SourceSelection};
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::measure::{DimensionConfig, MeasureConfig};
 use holdfast_model::metric::{MetricConfig, MetricError};
 use holdfast_model::money::Money;
@@ -148,16 +149,28 @@ pub struct ClusterSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
     pub masters: Vec<HostPort>,
+    /// `None`: it rises by itself after an upgrade.
+    #[serde(default, deserialize_with = "known_version", skip_serializing_if = "Option::is_none")]
+    pub version: Option<ClusterVersion>,
+}
+
+fn known_version<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<ClusterVersion>, D::Error> {
+    // An environment variable gives a text, since the key has no default.
+    let value = toml::Value::deserialize(deserializer)?;
+    let version = value.as_str().map_or_else(|| value.to_string(), str::to_owned).parse().map(ClusterVersion);
+    let known = ClusterVersion::POSITIONAL..=ClusterVersion::NEWEST;
+    let reason = || format!("this release has the cluster versions {} to {}, not {value}", known.start(), known.end());
+    version.ok().filter(|it| known.contains(it)).map(Some).ok_or_else(|| serde::de::Error::custom(reason()))
 }
 
 impl ClusterSettings {
     /// The keys and values that two nodes compare when they connect. Without the secret, which both have proved by
-    /// then, and without the masters, which may change while nodes run.
+    /// then, and without the masters and the version, which may change while nodes run.
     pub fn agreed(&self) -> Vec<(String, String)> {
         let table = toml::Table::try_from(self).expect("plain values are TOML");
         table
             .into_iter()
-            .filter(|(key, _)| key != "secret" && key != "masters")
+            .filter(|(key, _)| !["secret", "masters", "version"].contains(&key.as_str()))
             .map(|(key, value)| (format!("[cluster] {key}"), value.to_string()))
             .collect()
     }

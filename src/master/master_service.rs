@@ -357,6 +357,7 @@ impl Handler for ControlEndpoint {
             | FromNode::Tiers { node, .. }
             | FromNode::Released { node, .. }
             | FromNode::Clock { node, .. }
+            | FromNode::Version { node, .. }
             | FromNode::Leaving { node, .. }) = &message;
             if *node.0 != *peer.name {
                 return warn!(peer = peer.name, %node, "refused a message that a node sent in another node's name");

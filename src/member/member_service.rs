@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use holdfast_model::codec;
+use holdfast_model::format::version::{ClusterVersion, VersionOffer};
 use holdfast_model::report::{CLOCK_OFF_MAX_MS, CLOCKS_AGREE_MS, NodeReport, TierReport};
 use holdfast_model::task::{NodeName, NodeProfile, SourceOrder};
 use holdfast_model::units::Millis;
@@ -63,6 +64,8 @@ pub struct MemberParts {
     /// host:port, as configured.
     pub masters: Vec<String>,
     pub settings: Settings,
+    /// `[cluster] version`.
+    pub configured_version: Option<ClusterVersion>,
     pub net: Arc<dyn Net>,
     pub tasks: Arc<dyn Tasks>,
     pub reporter: Reporter,
@@ -74,6 +77,8 @@ pub struct MemberParts {
 /// Inputs that may wait.
 const QUEUE: usize = 1_024;
 const REPORT_INTERVAL: Millis = Millis(1_000);
+/// An offer may be lost. It is repeated seldom, since masters of 0.3.0 log each one as a message that they cannot decode.
+const OFFER_INTERVAL_MS: i64 = 30_000;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between attempts of one request.
 const REQUEST_BACKOFF: Backoff = Backoff { first: Millis(20), most: Millis(200) };
@@ -155,6 +160,7 @@ impl Member {
         let links = Links::default();
         let masters: BTreeSet<String> = parts.masters.iter().cloned().collect();
         let agent_loop = AgentLoop {
+            offered_ms: 0,
             agent,
             parts,
             inputs: mailbox.inputs.clone(),
@@ -298,6 +304,8 @@ struct AgentLoop {
     links: Links,
     directory: watch::Sender<Arc<Directory>>,
     updates: watch::Sender<ClusterUpdates>,
+    /// When the last `VersionOffer` was sent.
+    offered_ms: i64,
 }
 
 impl AgentLoop {
@@ -327,7 +335,7 @@ impl AgentLoop {
         }
     }
 
-    fn carry_out(&self, effect: Effect) {
+    fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Send { .. } if !*self.parts.may_join.borrow() => {}
             Effect::Send { to, message } => self.send(&to, message),
@@ -384,13 +392,26 @@ impl AgentLoop {
         }
     }
 
-    fn send(&self, to: &str, message: FromNode) {
+    fn offer_before(&mut self, message: &FromNode) -> Option<FromNode> {
+        let now_ms = self.parts.clock.now_ms();
+        let is_repeated = self.agent.directory().cluster_version < ClusterVersion::NEWEST
+            && (now_ms - self.offered_ms).abs() >= OFFER_INTERVAL_MS;
+        if !is_repeated && !matches!(message, FromNode::Hello { .. }) {
+            return None;
+        }
+        self.offered_ms = now_ms;
+        let offer = VersionOffer { reads: ClusterVersion::NEWEST, configured: self.parts.configured_version };
+        Some(FromNode::Version { node: self.parts.profile.name.clone(), boot: self.parts.profile.boot, offer })
+    }
+
+    fn send(&mut self, to: &str, message: FromNode) {
         let Some(link) = lock(&self.links).get(to).cloned() else { return };
+        let offer = self.offer_before(&message);
         let MemberParts { profile, clock, .. } = &self.parts;
         let needs_clock = matches!(message, FromNode::Hello { .. } | FromNode::Heartbeat { report: Some(_), .. });
         let reading = ClockReading { machine_ms: clock.machine_ms(), process_ms: clock.now_ms() };
         let clock = needs_clock.then(|| FromNode::Clock { node: profile.name.clone(), boot: profile.boot, reading });
-        for message in clock.into_iter().chain([message]) {
+        for message in offer.into_iter().chain(clock).chain([message]) {
             // A lost message is repeated with the next heartbeat or on the next connection.
             if let Err(error) = link.send(service::CONTROL, codec::encode(&message).into()) {
                 debug!(%error, "cannot send a message to a master");

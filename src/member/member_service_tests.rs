@@ -149,6 +149,7 @@ async fn stage_with(reporter: Reporter) -> Stage {
         (Arc::new(Mailbox::default()), Arc::new(Services::default()), Arc::new(Done::default()));
     services.set([(service::NODE, mailbox.clone() as Arc<dyn Handler>)].into());
     let parts = MemberParts {
+        configured_version: None,
         may_join: watch::channel(true).1,
         profile: profile(),
         masters: vec!["m1:1".into(), "m2:1".into()],
@@ -206,7 +207,8 @@ async fn a_node_joins_works_reports_and_hands_over() {
     stage.done.may_end.notify_one();
     until("it says so", || master.count(released) == 1).await;
     assert_eq!(
-        stage.masters[1].count(|said| !matches!(said, FromNode::Hello { .. } | FromNode::Clock { .. })),
+        stage.masters[1]
+            .count(|said| !matches!(said, FromNode::Hello { .. } | FromNode::Clock { .. } | FromNode::Version { .. })),
         0,
         "standbys are left alone"
     );
@@ -319,6 +321,7 @@ async fn a_node_may_be_its_own_master() {
     let net: Arc<dyn Net> = Arc::new(net.expect("no certificates"));
     let listening = net.listen("127.0.0.1:0").await.expect("a free port");
     let parts = MemberParts {
+        configured_version: None,
         may_join: watch::channel(true).1,
         profile: profile(),
         masters: vec![listening.address.clone()],

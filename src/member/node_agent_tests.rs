@@ -41,6 +41,7 @@ fn directory(version: u64, boot: BootId, owners: &[(&str, Epoch)]) -> Arc<Direct
         modes: Vec::new(),
         holds: Vec::new(),
         deleted_keys: Arc::default(),
+        cluster_version: Default::default(),
         tables_since: Default::default(),
         adding_tables: None,
         definitions: None,

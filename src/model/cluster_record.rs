@@ -3,6 +3,7 @@
 //! Invariant: masters that know less than a record, or than any tier, have lost their log or a part of it. They go on in a new era: their
 //! next epoch is above all that the lost log can have given out, also those that no tier shows.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -11,12 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use super::block::MetricTableId;
 use super::codec::{self, CodecError};
+use super::format::lead::{Lead, WithLead};
+use super::format::version::ClusterVersion;
 use super::id::{Epoch, Key};
 
 /// An era has so many epochs.
 const ERA: Epoch = 10_000_000;
-/// Grows with every change of the stored form.
-const FORM: u32 = 1;
+/// The form before sections. Later ones are numbered by their cluster version, so a release refuses the data of a cluster that is ahead.
+const FIRST_FORM: u32 = 1;
 const WHAT: &str = "cluster record";
 
 pub fn era(epoch: Epoch) -> u64 {
@@ -30,13 +33,31 @@ pub fn next_era(highest: Epoch) -> Epoch {
 
 /// The part of the masters' catalog that cannot be made again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct MasterDecisions {
+    #[serde(skip)]
     pub last_epoch: Epoch,
     pub definitions: Option<DecidedDefinitions>,
     pub deleted_keys: Arc<BTreeSet<Key>>,
     /// By the source's name.
     pub checkpoints: BTreeMap<Arc<str>, DecidedCheckpoint>,
+    #[serde(skip)]
+    pub cluster_version: ClusterVersion,
 }
+
+impl WithLead for MasterDecisions {
+    fn split(&self) -> (Lead, Cow<'_, Self>) {
+        (Lead::new(self.cluster_version, self.last_epoch), Cow::Borrowed(self))
+    }
+
+    fn join(&mut self, lead: &mut Lead) -> Result<(), CodecError> {
+        self.last_epoch = lead.first;
+        self.cluster_version = lead.version;
+        Ok(())
+    }
+}
+
+crate::serde_with_lead!(MasterDecisions);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecidedDefinitions {
@@ -68,6 +89,7 @@ impl MasterDecisions {
     /// Do `others` have anything that masters with these decisions cannot have decided?
     pub fn lack(&self, others: &Self) -> bool {
         others.last_epoch > self.last_epoch
+            || others.cluster_version > self.cluster_version
             || others.version() > self.version()
             || !others.deleted_keys.is_subset(&self.deleted_keys)
     }
@@ -97,12 +119,14 @@ pub struct ClusterRecord {
 
 impl ClusterRecord {
     pub fn encode(&self) -> Bytes {
-        codec::encode(&(FORM, codec::to_bytes(self))).into()
+        let version = self.decisions.cluster_version;
+        let form = if version.has_sections() { version.0 } else { FIRST_FORM };
+        codec::encode(&(form, codec::to_bytes(self))).into()
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         match codec::decode::<(u32, Vec<u8>)>(WHAT, bytes)? {
-            (FORM, record) => codec::from_bytes(WHAT, &record),
+            (form, record) if form <= ClusterVersion::NEWEST.0 => codec::from_bytes(WHAT, &record),
             (form, _) => Err(CodecError::malformed(WHAT, format!("a later release has written it, in form {form}"))),
         }
     }

@@ -15,11 +15,8 @@ use crate::batch::Batch;
 use crate::catalog::Catalog;
 use crate::id::SourceId;
 use crate::position::{Position, Span};
-use crate::quality::{Missing, Record};
+use crate::quality::Record;
 use crate::rows::split_message;
-
-/// A record has no field for commits. They stand in it as expired days of this table, which cannot exist.
-const COMMITS: &str = "/commits";
 
 /// A digest of a source's streams, in any order, each with the position that it has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +52,7 @@ impl CommitMarker {
 
 /// Stands for the incarnations of all streams of a source. A failover, or a table that is read again, begins another one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TimelineId(u64);
+pub struct TimelineId(pub(crate) u64);
 
 impl TimelineId {
     pub fn new<'a>(streams: impl IntoIterator<Item = &'a SourceId>) -> Self {
@@ -73,7 +70,7 @@ pub struct Commit {
 }
 
 /// The commits of one source that a partition's state shows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShownCommits {
     /// The last one that is counted.
     pub reached: Commit,
@@ -90,41 +87,20 @@ impl ShownCommits {
         (self.reached.timeline == other.reached.timeline).then_some(shared)
     }
 
-    /// The form in which a record has it.
-    pub fn to_entry(self, source: Arc<str>) -> Missing {
-        let Commit { timeline, position, as_of_ms } = self.reached;
-        Missing {
-            source: SourceId::Stream { name: source, incarnation: timeline.0 },
-            span: Span::new(self.whole_from.unwrap_or(position), position),
-            changes: self.whole_from.map(|_| 0),
-            ..Missing::expired(COMMITS, as_of_ms)
-        }
+    /// From the first commit that it shows to the last.
+    pub fn span(self) -> Span {
+        Span { from: self.whole_from.unwrap_or(self.reached.position), to: self.reached.position }
     }
 
     pub fn of(record: &Record, source: &str) -> Option<Self> {
-        record.missing.iter().filter(|entry| entry.names_commits()).find_map(|entry| match &entry.source {
-            SourceId::Stream { name, incarnation } if **name == *source => {
-                let (timeline, position) = (TimelineId(*incarnation), entry.span.to);
-                let reached = Commit { timeline, position, as_of_ms: entry.hours_ms?.1 };
-                Some(Self { reached, whole_from: entry.changes.map(|_| entry.span.from) })
-            }
-            _ => None,
-        })
+        record.commits.iter().find(|commits| *commits.source == *source).map(|commits| commits.shown)
     }
 }
 
-impl Missing {
-    /// Is it a `ShownCommits`, and no gap?
-    pub fn names_commits(&self) -> bool {
-        self.table == COMMITS
-    }
-}
-
-impl Record {
-    /// Owners count what they undo for an earlier commit in its entry.
-    pub fn is_rolled_back(&self) -> bool {
-        self.missing.iter().any(|entry| entry.names_commits() && entry.changes > Some(0))
-    }
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceCommits {
+    pub source: Arc<str>,
+    pub shown: ShownCommits,
 }
 
 impl Catalog {

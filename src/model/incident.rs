@@ -10,6 +10,8 @@ pub const OLD_ANSWERS: &str = "old answers";
 pub const NO_STORE: &str = "no store";
 /// The subject of the incident about nodes whose clock is off, or that are cut off from a tier.
 pub const UNFIT_NODES: &str = "unfit nodes";
+/// The subject of the incident about nodes that cannot read the cluster version's formats.
+pub const OUTDATED_NODES: &str = "outdated nodes";
 /// The subject of the incident that nodes keep for themselves while no master can.
 pub const NO_MASTER: &str = "no active master";
 

@@ -20,8 +20,8 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::codec::CodecError;
+use crate::doubt::Doubt;
 use crate::nesting::NestedTable;
-use crate::quality::Missing;
 use crate::rows::{body_schema, weights};
 use crate::schema::{Column, ColumnType, Table};
 use crate::table_history::{day_text, parse_day};
@@ -163,9 +163,9 @@ impl NestedTable {
     }
 
     /// What the items lack if their parent has this gap. Nobody knows how many they are.
-    pub fn gap(&self, parent: &Table, gap: &Missing) -> Missing {
+    pub fn gap(&self, parent: &Table, gap: &Doubt) -> Doubt {
         let hours_ms = gap.hours_ms.filter(|_| self.origins[self.table.time] == Some(parent.time));
-        Missing { table: self.table.name.to_string(), hours_ms, changes: None, ..gap.clone() }
+        Doubt { table: self.table.name.to_string(), hours_ms, changes: None, ..gap.clone() }
     }
 }
 

@@ -1,20 +1,32 @@
 //! Days that an owner does not write to hot or the cache. Their records say so, and readers go on to cold. Pure.
 //!
-//! Invariant: a record has them in the form of gaps. So a reader that does not look for them, such as an earlier release, calls no answer
-//! over them exact.
+//! Invariant: they are gaps until a reader has split them off. So one that does not look for them calls no answer over them exact.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::block::{BlockKey, Day, MetricTableId};
 use crate::catalog::Catalog;
-use crate::id::SourceId;
-use crate::position::{Position, Span};
-use crate::quality::{Missing, Record};
+use crate::doubt::{Doubt, DoubtCode};
+use crate::quality::Record;
 
-const OMITTED: &str = "/omitted";
-const REASON: &str = "only the cold tier has these days, and this node does not know that; upgrade it";
+/// The omitted days of one metric table, in a record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OmittedTable {
+    pub id: MetricTableId,
+    pub name: Arc<str>,
+    pub first_written: Day,
+    /// When that day begins, Unix milliseconds.
+    pub before_ms: i64,
+}
+
+impl OmittedTable {
+    pub fn doubt(&self) -> Doubt {
+        Doubt::new(DoubtCode::OnlyInCold, &self.name).during((0, self.before_ms))
+    }
+}
 
 /// By metric table, the first day that is not omitted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,36 +68,22 @@ impl OmittedDays {
     }
 
     /// The form in which a record has them.
-    pub fn entries(&self, catalog: &Catalog) -> impl Iterator<Item = Missing> {
+    pub fn entries(&self, catalog: &Catalog) -> impl Iterator<Item = OmittedTable> {
         catalog.metric_tables().iter().filter_map(|table| {
             let day = *self.0.get(&table.id)?;
             let before_ms = catalog.calendar().day_start(day).div_euclid(1_000);
-            Some(Missing {
-                source: SourceId::Stream { name: OMITTED.into(), incarnation: table.id.0 },
-                span: Span::new(Position::ZERO, Position(day.cast_unsigned().into())),
-                ..Missing::of_table(&table.name, Some((0, before_ms)), None, REASON)
-            })
+            Some(OmittedTable { id: table.id, name: table.name.clone(), first_written: day, before_ms })
         })
     }
 
     /// What a record omits.
     pub fn of(record: &Record) -> Self {
-        record.missing.iter().filter_map(read_entry).collect()
+        record.omitted.iter().map(|table| (table.id, table.first_written)).collect()
     }
 
     /// The same, and the record without that. `None`: it omits nothing.
     pub fn split_off(record: &Record) -> Option<(Self, Record)> {
         let omitted = Some(Self::of(record)).filter(|it| !it.is_empty())?;
-        let missing = record.missing.iter().filter(|entry| read_entry(entry).is_none()).cloned().collect();
-        Some((omitted, Record { missing, unavailable: record.unavailable.clone(), ..*record }))
-    }
-}
-
-fn read_entry(entry: &Missing) -> Option<(MetricTableId, Day)> {
-    match &entry.source {
-        SourceId::Stream { name, incarnation } if **name == *OMITTED => {
-            Some((MetricTableId(*incarnation), (entry.span.to.0 as u32).cast_signed()))
-        }
-        _ => None,
+        Some((omitted, Record { omitted: Vec::new(), ..record.clone() }))
     }
 }

@@ -8,17 +8,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::doubt::Doubt;
+use super::format::former;
 use crate::id::{Epoch, Key};
 use crate::metric::MetricTable;
-use crate::quality::{Missing, Record};
+use crate::quality::Record;
 use crate::schema::Table;
 
 /// Then the oldest are dropped.
 pub const MOST_CHANGES: usize = 4_096;
-
-/// The reason of a gap that only a table's rows have, not its metrics.
-pub const NOT_ARCHIVED: &str =
-    "the archive does not have all of these rows: they have expired, were declared lost, or came when it kept none";
 
 /// An owner's state, as `quality::state_of` gives it.
 pub type OwnerStateId = (Epoch, u64);
@@ -61,7 +59,8 @@ pub struct OwnerChanges {
     /// Of the last state of `changes`.
     pub record: Arc<Record>,
     /// What queries over rows lack besides.
-    pub archive_gaps: Vec<Missing>,
+    #[serde(with = "former::doubts")]
+    pub archive_gaps: Vec<Doubt>,
     pub changes: RecentChanges,
 }
 

@@ -2,10 +2,16 @@
 //!
 //! Invariant: a report describes one moment of one process. Wherever it is shown, its age is shown, too.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::codec::CodecError;
+use super::format::former;
+use super::format::lead::{Lead, WithLead};
+use super::format::sections::SectionTag;
+use super::format::version::ClusterVersion;
 use super::id::Epoch;
 use super::mode::Tier;
 use super::task::Task;
@@ -129,8 +135,10 @@ pub struct Freshness {
 
 /// A process, as it reports itself.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct NodeReport {
     /// When it was made, by the node's clock, Unix milliseconds.
+    #[serde(skip)]
     pub at_ms: i64,
     pub started_ms: i64,
     pub version: String,
@@ -142,9 +150,38 @@ pub struct NodeReport {
     pub freshness: Freshness,
     pub tasks: Vec<TaskReport>,
     pub tiers: Vec<TierReport>,
-    /// Recent differences between the cache and its fallbacks, and what begins with `UNDELIVERED`.
+    /// Recent differences between the cache and its fallbacks.
     pub differences: Vec<String>,
+    /// A webhook of alerts that fails, and why.
+    #[serde(skip)]
+    pub undelivered: Option<String>,
+    /// As the node knows it. Decides the report's form.
+    #[serde(skip)]
+    pub cluster_version: ClusterVersion,
 }
 
-/// Begins the report of a webhook that fails. Earlier releases could not read a field of its own.
-pub const UNDELIVERED: &str = "notices cannot be delivered: ";
+const UNDELIVERED: SectionTag<Option<String>> = SectionTag::ignorable(1);
+
+impl WithLead for NodeReport {
+    fn split(&self) -> (Lead, Cow<'_, Self>) {
+        let mut lead = Lead::new(self.cluster_version, self.at_ms.cast_unsigned());
+        let mut rest = Cow::Borrowed(self);
+        lead.sections.put(UNDELIVERED, &self.undelivered);
+        if !lead.version.has_sections() {
+            former::write_report(rest.to_mut());
+        }
+        (lead, rest)
+    }
+
+    fn join(&mut self, lead: &mut Lead) -> Result<(), CodecError> {
+        self.at_ms = lead.first.cast_signed();
+        self.cluster_version = lead.version;
+        self.undelivered = lead.sections.take(UNDELIVERED)?;
+        if !lead.version.has_sections() {
+            former::read_report(self);
+        }
+        Ok(())
+    }
+}
+
+crate::serde_with_lead!(NodeReport);

@@ -10,6 +10,7 @@ use sqlparser::tokenizer::{Location, Span, TokenizerError};
 /// What is wrong in a text, and where. `Display` shows the message and the line with a caret under the column.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct SqlError {
+    pub kind: SqlErrorKind,
     pub message: String,
     /// The whole text that line and column refer to.
     pub text: String,
@@ -17,6 +18,24 @@ pub struct SqlError {
     pub line: u64,
     /// 1-based, in characters.
     pub column: u64,
+}
+
+/// What programs may act on. Messages change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SqlErrorKind {
+    Invalid,
+    UnknownColumn,
+    UnknownTable,
+}
+
+impl SqlErrorKind {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Invalid => "invalid",
+            Self::UnknownColumn => "unknown-column",
+            Self::UnknownTable => "unknown-table",
+        }
+    }
 }
 
 /// A position in a text, made from sqlparser's locations and spans.
@@ -49,7 +68,11 @@ impl SqlError {
         let line = place.line.clamp(1, last);
         let length = line_of(text, line).chars().count() as u64;
         let column = if place.line == 0 { 1 } else { place.column.clamp(1, length + 1) };
-        Self { message: message.into(), text: text.to_string(), line, column }
+        Self { kind: SqlErrorKind::Invalid, message: message.into(), text: text.to_string(), line, column }
+    }
+
+    pub fn of_kind(self, kind: SqlErrorKind) -> Self {
+        Self { kind, ..self }
     }
 
     /// An error just behind the end of the text.
@@ -57,7 +80,7 @@ impl SqlError {
         let trimmed = text.trim_end();
         let line = trimmed.split('\n').count() as u64;
         let column = line_of(trimmed, line).chars().count() as u64 + 1;
-        Self { message: message.into(), text: text.to_string(), line, column }
+        Self { kind: SqlErrorKind::Invalid, message: message.into(), text: text.to_string(), line, column }
     }
 
     /// sqlparser gives the position only within the message; it is taken out of there.

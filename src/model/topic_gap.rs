@@ -5,6 +5,7 @@
 //!
 //! Invariant: it is a gap in `Applied` like any other, so it is stated even if its reason is not understood.
 
+use crate::doubt::DoubtCode;
 use crate::id::SourceId;
 use crate::position::{Position, Span};
 
@@ -37,13 +38,13 @@ impl TopicGap {
         all.into_iter().find(|it| is_status && *it as u8 == gap.to.0 as u8)
     }
 
-    pub fn reason(self) -> &'static str {
+    pub fn code(self) -> DoubtCode {
         match self {
-            Self::Reading => "the table is being read from its topic",
-            Self::Parked => "its topic cannot be followed; `holdfast status` says why",
-            Self::Lost => "its topic has lost messages that were not read; `holdfast status` names them",
-            Self::Unreadable => "messages of its topic cannot be counted; `holdfast status` names them",
-            Self::Snapshot => "its topic has another snapshot, which omits deleted rows; see `holdfast status`",
+            Self::Reading => DoubtCode::TopicBeingRead,
+            Self::Parked => DoubtCode::TopicStopped,
+            Self::Lost => DoubtCode::TopicLostMessages,
+            Self::Unreadable => DoubtCode::TopicInvalidMessages,
+            Self::Snapshot => DoubtCode::TopicNewSnapshot,
         }
     }
 }

@@ -46,8 +46,6 @@ struct StoredRules(i32, Vec<(i64, i32)>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RulesMark {
     pub digest: u64,
-    /// Up to here they are those of `FIRST_VERSION`.
-    pub from_us: i64,
 }
 
 impl ZoneRules {
@@ -157,12 +155,13 @@ impl ZoneRules {
 
     /// `None`: they are the rules that `FIRST_VERSION` has for this zone.
     pub(super) fn mark(&self, zone: &str) -> Option<RulesMark> {
-        let from_us = match Self::of_first_version(zone) {
-            Some(first) => self.differences(first).into_iter().find(|period| period.end > 0)?.start.max(0),
-            None => 0,
-        };
+        if Self::of_first_version(zone)
+            .is_some_and(|first| self.differences(first).iter().all(|period| period.end <= 0))
+        {
+            return None;
+        }
         let since_1970 = (self.offset_us(0), &self.0[self.place(0) + 1..]);
-        Some(RulesMark { digest: xxh3_64(&codec::to_bytes(&since_1970)), from_us })
+        Some(RulesMark { digest: xxh3_64(&codec::to_bytes(&since_1970)) })
     }
 }
 
@@ -210,9 +209,12 @@ mod tests {
         for zone in ["UTC", "Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "Asia/Shanghai"] {
             assert_eq!((present(zone).differences(first(zone)), present(zone).mark(zone)), (vec![], None), "{zone}");
         }
-        let mark = present("America/Vancouver").mark("America/Vancouver").expect("its clocks stay ahead");
+        let zone = "America/Vancouver";
+        assert!(present(zone).mark(zone).is_some(), "its clocks stay ahead");
+        let change =
+            present(zone).differences(first(zone)).into_iter().find(|period| period.end > 0).expect("they differ");
         assert_eq!(
-            DateTime::from_timestamp_micros(mark.from_us).expect("a time").to_rfc3339(),
+            DateTime::from_timestamp_micros(change.start).expect("a time").to_rfc3339(),
             "2026-11-01T09:00:00+00:00"
         );
     }

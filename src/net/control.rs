@@ -13,15 +13,18 @@
 //! Invariant: directories are ordered by `version` (the index in the masters' Raft log). A node never goes back to an
 //! older one, so a deposed master that has not noticed its deposition cannot revoke anything.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::cluster_record::MasterDecisions;
-use holdfast_model::codec;
+use holdfast_model::codec::{self, CodecError};
 use holdfast_model::definition_set::NewDefinitions;
 use holdfast_model::first_rows::{FirstRows, FirstRowsByPartition};
+use holdfast_model::format::lead::{Lead, WithLead};
+use holdfast_model::format::version::{ClusterVersion, UpgradeWait, VersionOffer};
 use holdfast_model::id::{Epoch, Key, PartitionId};
 use holdfast_model::incident::Incident;
 use holdfast_model::mode::{Hold, Mode, Tier, TierStanding};
@@ -48,6 +51,8 @@ pub enum FromNode {
     Leaving { node: NodeName, boot: BootId },
     /// Goes ahead of each `Hello` and each report. The answer is `Fitness`.
     Clock { node: NodeName, boot: BootId, reading: ClockReading },
+    /// Goes ahead of each `Hello`, and is repeated during an upgrade. Releases up to 0.3.0 do not send it.
+    Version { node: NodeName, boot: BootId, offer: VersionOffer },
 }
 
 /// Unix milliseconds.
@@ -93,9 +98,11 @@ pub enum FromMaster {
 
 /// The cluster as the masters last decided it: nodes, assignments, tier modes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Directory {
     /// The Raft log index of the last command that it includes; zero before the first one. The highest bits have the era of its
     /// epochs, since the index begins again when masters have lost their log.
+    #[serde(skip)]
     pub version: u64,
     pub term: u64,
     /// Sorted by name.
@@ -117,7 +124,24 @@ pub struct Directory {
     pub adding_tables: Option<BTreeSet<Arc<str>>>,
     /// `None`: not known yet.
     pub definitions: Option<DirectoryDefinitions>,
+    /// The formats that nodes write.
+    #[serde(skip)]
+    pub cluster_version: ClusterVersion,
 }
+
+impl WithLead for Directory {
+    fn split(&self) -> (Lead, Cow<'_, Self>) {
+        (Lead::new(self.cluster_version, self.version), Cow::Borrowed(self))
+    }
+
+    fn join(&mut self, lead: &mut Lead) -> Result<(), CodecError> {
+        self.version = lead.first;
+        self.cluster_version = lead.version;
+        Ok(())
+    }
+}
+
+holdfast_model::serde_with_lead!(Directory);
 
 /// The tables and metrics in force.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -191,6 +215,8 @@ pub enum MasterRequest {
     FirstRows(PartitionId),
     /// Partitions that have first rows keep theirs.
     SaveFirstRows(FirstRowsByPartition),
+    /// Reads what the next cluster version waits for.
+    Upgrade,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -225,6 +251,8 @@ pub enum MasterReply {
     FirstRows(Option<FirstRows>),
     /// Never sent: a master of an earlier release could not read the request.
     Unsupported,
+    /// `None`: the active master knows no later cluster version.
+    Upgrade(Option<UpgradeWait>),
 }
 
 /// The active master's view of the cluster, for the status page and the command line.

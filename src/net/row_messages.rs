@@ -121,7 +121,8 @@ pub fn check_key(key: &Key) -> Result<(), CodecError> {
 }
 
 pub fn check_record(record: &Record) -> Result<(), CodecError> {
-    record.missing.iter().try_for_each(|missing| check_span(missing.span))
+    record.commits.iter().try_for_each(|commits| check_span(commits.shown.span()))?;
+    record.missing.iter().flat_map(|doubt| &doubt.positions).try_for_each(|positions| check_span(positions.span))
 }
 
 fn check_progress(progress: &Progress) -> Result<(), CodecError> {

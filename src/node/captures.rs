@@ -24,7 +24,6 @@ use holdfast_config::{Config, SecretError};
 use holdfast_member::member_service::Member;
 use holdfast_member::task_run::TaskRun;
 use holdfast_model::catalog::Catalog;
-use holdfast_model::codec;
 use holdfast_model::definition_set::DefinitionSet;
 use holdfast_model::id::Epoch;
 use holdfast_model::task::{SourceOrder, Task};
@@ -410,7 +409,7 @@ impl CheckpointStore for MasterCheckpoints {
             }
             match self.ask(MasterRequest::Checkpoint { source: source.into(), epoch }).await? {
                 MasterReply::Checkpoint { state } if state.is_empty() => Ok(None),
-                MasterReply::Checkpoint { state } => codec::decode("a checkpoint", &state).map(Some).map_err(|error| {
+                MasterReply::Checkpoint { state } => Checkpoint::decode(&state).map(Some).map_err(|error| {
                     TierError::Damaged { tier: MASTERS, place: format!("the checkpoint of {source}"), source: error }
                 }),
                 answer => {
@@ -429,7 +428,7 @@ impl CheckpointStore for MasterCheckpoints {
     fn save<'a>(&'a self, source: &'a str, epoch: Epoch, checkpoint: Checkpoint) -> TierFuture<'a, ()> {
         async move {
             let source: Arc<str> = source.into();
-            let state = Bytes::from(codec::encode(&checkpoint));
+            let state = Bytes::from(checkpoint.encode(self.masters.cluster_version()));
             // Until the outcome is known, neither this checkpoint nor the one before it may be the masters' one.
             lock(&self.saved).remove(&source);
             self.ask(MasterRequest::SaveCheckpoint { source: source.clone(), epoch, state }).await?;

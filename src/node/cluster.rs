@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_admin::ports::MasterControl;
 use holdfast_admin::readiness::Readiness;
+use holdfast_admin::status::upgrade::UpgradeState;
 use holdfast_admin::status::view::ClusterView;
 use holdfast_admin::status::view_builder::ViewContext;
 use holdfast_config::Config;
@@ -16,6 +17,7 @@ use holdfast_master::alerts::no_master::{MasterContact, NoMasterAlarm, is_report
 use holdfast_master::alerts::plain_incident::PlainIncident;
 use holdfast_master::alerts::webhook_service::Webhook;
 use holdfast_member::member_service::Member;
+use holdfast_model::format::version::{ClusterVersion, UpgradeWait};
 use holdfast_model::mode::TierStanding;
 use holdfast_model::task::NodeName;
 use holdfast_net::control::{ClusterState, Directory, MasterReply, MasterRequest, MasterStatus, NodeStatus, Sample};
@@ -107,6 +109,7 @@ impl ClusterKnowledge {
             _ => self.own_state().await,
         };
         state.history = lock(&self.past).with(&state.history);
+        let upgrade = self.upgrade(&state).await;
         let now_ms = self.clock.now_ms();
         let alone_since_ms = state.active.is_none().then(|| *lock(&self.alone_since_ms).get_or_insert(now_ms));
         let no_master_since_ms = lock(&self.no_master).open().map(|open| open.opened_ms).or(alone_since_ms);
@@ -119,6 +122,7 @@ impl ClusterKnowledge {
             node: self.me.clone(),
             phase: self.readiness.phase(),
             no_master_since_ms,
+            upgrade,
             manual: self.config.tiers.manual(),
             adding_tables: {
                 let directory = self.member.directory().borrow().clone();
@@ -127,6 +131,19 @@ impl ClusterKnowledge {
             },
         };
         ClusterView::of(&state, about)
+    }
+
+    async fn upgrade(&self, state: &ClusterState) -> UpgradeState {
+        let version = self.member.directory().borrow().cluster_version;
+        let mut upgrade = UpgradeState { version, configured: self.config.cluster.version, wait: None };
+        if let Some(active) = state.active.as_ref().filter(|_| version < ClusterVersion::NEWEST) {
+            upgrade.wait = match self.member.ask(&MasterRequest::Upgrade, STATE_TIMEOUT).await {
+                MasterReply::Upgrade(wait) => wait,
+                MasterReply::Unsupported => Some(UpgradeWait::Behind(vec![active.to_string()])),
+                _ => None,
+            };
+        }
+        upgrade
     }
 
     /// The last directory and this node's own report. Other nodes' reports go to the masters only.

@@ -13,6 +13,7 @@ use std::sync::Mutex;
 use holdfast_capture::join::folder_service::JOIN_FOLDER;
 use holdfast_config::Config;
 use holdfast_model::definition_set::DefinitionSet;
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::Epoch;
 use holdfast_model::left_out::keep_left_out;
 use holdfast_model::nesting;
@@ -29,9 +30,13 @@ use tracing::info;
 
 use super::record_store;
 
-/// Stored in the state file; a build with a lower number refuses the folder. To be raised when the format or the
-/// meaning of stored data changes.
-const FORMAT: u32 = 9;
+/// Stored in the state file; a build with a lower number refuses the folder. It rises with the cluster version, so a node can go back
+/// to the former release until then.
+const fn format_of(version: ClusterVersion) -> u32 {
+    version.0 + 4
+}
+const FORMAT: u32 = format_of(ClusterVersion::NEWEST);
+const FIRST_WRITTEN_FORMAT: u32 = format_of(ClusterVersion::POSITIONAL);
 /// Its stores had no write-ahead log. They open as they are.
 const FIRST_RELEASED_FORMAT: u32 = 4;
 pub const STATE_FILE: &str = "node.json";
@@ -161,7 +166,7 @@ impl DataDir {
         let (of_filters, definitions) = (of_filters.transpose()?, in_force.unwrap_or(file));
         let made_with = made_with(config, &definitions);
         let mut state = known.unwrap_or_else(|| State {
-            format: FORMAT,
+            format: FIRST_WRITTEN_FORMAT,
             epoch: 0,
             made_with: made_with.clone(),
             keeps_rows: true,
@@ -178,7 +183,8 @@ impl DataDir {
             return Err(DataDirError::WithoutRows { folder: folder.to_owned(), what, before });
         }
         state.epoch += 1;
-        (state.format, state.made_with, state.keeps_rows) = (FORMAT, made_with, true);
+        state.format = state.format.max(FIRST_WRITTEN_FORMAT);
+        (state.made_with, state.keeps_rows) = (made_with, true);
         (state.file, state.definitions) = ((!is_file_edited).then_some(file_fingerprint), Some(definitions.clone()));
         write(folder, &state).map_err(io)?;
         let ZoneDatabase { version, origin, .. } = ZoneDatabase::in_use();
@@ -208,6 +214,17 @@ impl DataDir {
         state.made_with = made_with(config, definitions);
         state.definitions = Some(definitions.clone());
         write(&self.folder, &state)
+    }
+
+    /// From now on, releases that cannot read this version refuse the folder.
+    pub fn set_cluster_version(&self, version: ClusterVersion) -> io::Result<()> {
+        let mut state = lock(&self.state);
+        let format = format_of(version);
+        if format > state.format {
+            write(&self.folder, &State { format, ..state.clone() })?;
+            state.format = format;
+        }
+        Ok(())
     }
 
     pub fn cluster_id(&self) -> Option<u64> {
@@ -374,6 +391,18 @@ mod tests {
         let epoch = first.epoch;
         drop(first);
         assert!(DataDir::open(&data, &config(&[])).expect("free again").epoch > epoch);
+    }
+
+    #[test]
+    fn the_format_rises_only_with_the_cluster_version_and_never_falls() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let format_after = |version| {
+            let data = DataDir::open(folder.path(), &config(&[])).expect("it is ours");
+            data.set_cluster_version(version).expect("it is ours");
+            read(&folder.path().join(STATE_FILE)).expect("it is whole").expect("it is there").format
+        };
+        let versions = [ClusterVersion::POSITIONAL, ClusterVersion::SECTIONS, ClusterVersion::POSITIONAL];
+        assert_eq!(versions.map(format_after), [9, 10, 10]);
     }
 
     #[test]

@@ -142,8 +142,6 @@ impl Observer {
         let sampled = lock(&self.sampled).clone();
         let mut tiers = self.observed.tiers.reports();
         tiers.iter_mut().zip(sampled.call_rates).for_each(|(tier, calls)| tier.calls = calls);
-        let mut differences = self.observed.differences.recent(self.observed.clock.now_ms());
-        differences.extend(self.observed.alerts.as_ref().and_then(|alerts| alerts.undelivered()));
         NodeReport {
             at_ms: self.observed.clock.now_ms(),
             started_ms: self.started_ms,
@@ -155,7 +153,9 @@ impl Observer {
             freshness: sampled.freshness,
             tasks,
             tiers,
-            differences,
+            differences: self.observed.differences.recent(self.observed.clock.now_ms()),
+            undelivered: self.observed.alerts.as_ref().and_then(|alerts| alerts.undelivered()),
+            cluster_version: self.observed.directories.borrow().cluster_version,
         }
     }
 

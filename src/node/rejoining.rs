@@ -48,13 +48,17 @@ pub async fn keep_in_group(master: MasterHandle, member: Arc<Member>, mut rejoin
     }
 }
 
-/// For as long as the node runs.
-pub async fn remember_masters(mut directories: DirectoryWatch, configured: Vec<String>, data: Arc<DataDir>) {
+/// Notes the masters and the cluster version for the next start, for as long as the node runs.
+pub async fn remember_cluster(mut directories: DirectoryWatch, configured: Vec<String>, data: Arc<DataDir>) {
     while directories.changed().await.is_ok() {
-        let (masters, configured, data) =
-            (directories.borrow_and_update().masters.clone(), configured.clone(), data.clone());
-        if let Ok(Err(error)) = spawn_blocking(move || data.set_masters(configured, masters)).await {
-            warn!(%error, "cannot note in the data folder where the masters are");
+        let directory = directories.borrow_and_update().clone();
+        let (configured, data) = (configured.clone(), data.clone());
+        let note = move || {
+            data.set_cluster_version(directory.cluster_version)?;
+            data.set_masters(configured, directory.masters.clone())
+        };
+        if let Ok(Err(error)) = spawn_blocking(note).await {
+            warn!(%error, "cannot note the masters and the cluster version in the data folder");
         }
     }
 }

@@ -49,7 +49,7 @@ use super::http::{self, HttpParts};
 use super::observe::{Observed, Observer};
 use super::queries::QueryRole;
 use super::recovery::{RecordKeeper, RunningKeeper};
-use super::rejoining::{keep_in_group, remember_masters};
+use super::rejoining::{keep_in_group, remember_cluster};
 use super::roles::{Roles, WantedRoles};
 use super::service_admission::ServiceAdmission;
 use super::store_admission::StoreAdmission;
@@ -355,6 +355,7 @@ impl StartingNode {
                     heartbeat: config.master.node_heartbeat,
                     reclaim: Millis(config.master.handover.0 * 2),
                 },
+                configured_version: config.cluster.version,
                 net: net.clone(),
                 tasks: Arc::new(roles.clone()),
                 may_join: self.service_admission.may_join(),
@@ -394,7 +395,7 @@ impl StartingNode {
             actix_web::rt::spawn(tiers.guards.clone().follow(directories.clone(), clock.clone(), metrics.clone())),
             actix_web::rt::spawn(report_tiers(tiers.clone(), member.clone())),
             actix_web::rt::spawn(roles.kv_routes.clone().clear_after_bypass()),
-            actix_web::rt::spawn(remember_masters(directories.clone(), self.masters.clone(), self.data.clone())),
+            actix_web::rt::spawn(remember_cluster(directories.clone(), self.masters.clone(), self.data.clone())),
         ];
         if let Some(master) = master {
             let rejoin = Rejoin::new(self.identity.advertised(self.listen), self.masters.clone());

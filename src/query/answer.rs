@@ -163,6 +163,10 @@ fn write_quality(out: &mut Vec<u8>, quality: &Quality) {
         out.extend_from_slice(b",\"notes\":");
         write_document(out, &quality.notes);
     }
+    if let Some(note) = quality.currency_note() {
+        out.extend_from_slice(b",\"currency_note\":");
+        write_json_text(out, note);
+    }
     write_modes(out, quality.modes);
     out.push(b'}');
 }

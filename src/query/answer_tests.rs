@@ -7,6 +7,7 @@ use arrow::array::{
     TimestampMicrosecondArray,
 };
 use arrow::ipc::reader::StreamReader;
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::mode::Mode;
 use serde_json::{Value, json as value};
 
@@ -70,8 +71,17 @@ fn the_quality_contains_everything_that_is_known() {
     known.missing_changes = 132;
     let (from, to) = (Some("2026-11-22T10:00:00.000Z".into()), None);
     let reason = "\"shed\"".to_owned();
-    known.missing = vec![MissingChanges { table: "orders".into(), partition: 7, from, to, changes: Some(132), reason }];
+    known.missing = vec![MissingChanges {
+        code: DoubtCode::Shed,
+        table: "orders".into(),
+        partition: 7,
+        from,
+        to,
+        changes: Some(132),
+        reason,
+    }];
     known.unavailable = vec![UnavailablePart {
+        code: DoubtCode::Withheld,
         what: "gmv_day, partition 7".into(),
         reason: "bypass".into(),
         first_day: None,
@@ -82,10 +92,10 @@ fn the_quality_contains_everything_that_is_known() {
     let expected = value!({
         "exact": false, "consistent": false, "as_of": "1970-01-01T00:00:01.000Z", "as_of_newest": "1970-01-01T00:00:01.500Z",
         "age_ms": 4_200, "served_by": ["local", "hot"], "missing_changes": 132,
-        "missing": [{"table": "orders", "partition": 7, "from": "2026-11-22T10:00:00.000Z", "to": null,
+        "missing": [{"code": "shed", "table": "orders", "partition": 7, "from": "2026-11-22T10:00:00.000Z", "to": null,
                      "changes": 132, "reason": "\"shed\""}],
         "missing_more": 3,
-        "unavailable": [{"what": "gmv_day, partition 7", "reason": "bypass"}],
+        "unavailable": [{"code": "withheld", "what": "gmv_day, partition 7", "reason": "bypass"}],
         "unavailable_more": 4,
         "modes": {"mq": "normal", "kv": "recovering", "hot": "normal", "cache": "normal", "cold": "degraded"},
     });
@@ -130,11 +140,16 @@ fn only_texts_that_a_spreadsheet_would_run_get_an_apostrophe_in_csv() {
 #[test]
 fn the_quality_header_is_short_ascii_and_counts_what_it_omits() {
     let mut large = quality();
-    large.unavailable =
-        vec![
-            UnavailablePart { what: "größe".repeat(100), reason: "\u{7}".into(), first_day: None, last_day: None };
-            50
-        ];
+    large.unavailable = vec![
+        UnavailablePart {
+            code: DoubtCode::Withheld,
+            what: "größe".repeat(100),
+            reason: "\u{7}".into(),
+            first_day: None,
+            last_day: None
+        };
+        50
+    ];
     let header = quality_header(&large);
     assert!(header.len() <= HEADER_LIMIT && header.bytes().all(|byte| (b' '..0x7f).contains(&byte)), "{header}");
     let found: Value = serde_json::from_str(&header).expect("JSON");

@@ -245,14 +245,7 @@ impl World {
 }
 
 pub fn record(number: u64, as_of_ms: i64) -> Record {
-    Record {
-        version: Tip::new(1, number),
-        base: Tip::new(1, 1),
-        as_of_ms,
-        missing: Vec::new(),
-        missing_more: 0,
-        unavailable: Vec::new(),
-    }
+    Record { version: Tip::new(1, number), base: Tip::new(1, 1), as_of_ms, ..Record::default() }
 }
 
 pub fn request(sql: &str) -> QueryRequest<'_> {

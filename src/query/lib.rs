@@ -28,6 +28,7 @@ pub mod formula;
 pub mod lookups;
 pub mod measures;
 pub mod mysql;
+pub mod note;
 pub mod precomputed;
 pub mod quality;
 pub mod query_log;
@@ -47,9 +48,11 @@ pub mod sql;
 
 use arrow::error::ArrowError;
 use holdfast_model::codec::CodecError;
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::expr::EvaluationError;
 use holdfast_model::id::PartitionId;
-use holdfast_model::sql_error::SqlError;
+use holdfast_model::sql_error::{SqlError, SqlErrorKind};
+use sqlparser::ast::Ident;
 use thiserror::Error;
 
 use admission::QueryRefusal;
@@ -65,13 +68,16 @@ pub enum QueryError {
     #[error(transparent)]
     Sql(#[from] SqlError),
     #[error("{error}")]
-    UnknownTable { error: SqlError, near: Vec<String> },
+    UnknownTable { error: SqlError, name: Box<str>, near: Vec<String> },
     /// The caller may see results alone.
     #[error("the token does not allow rows of tables, only metrics; it needs the scope rows")]
     RowsForbidden,
     /// The partition keys of a token or a request do not fit the tables.
     #[error("{0}")]
     Keys(String),
+    /// A measure is unknown where the answer may not show that. The query then runs again, and states the doubt.
+    #[error("{}", .0.cause())]
+    Doubt(DoubtCode),
     /// The query computes an impossible value, such as an invalid date.
     #[error("{0}")]
     Value(String),
@@ -134,6 +140,11 @@ impl QueryError {
         }
     }
 
+    fn unknown_table(text: &str, name: &Ident, message: String, near: Vec<String>) -> Self {
+        let error = SqlError::at(text, name.span, message).of_kind(SqlErrorKind::UnknownTable);
+        Self::UnknownTable { error, name: name.value.as_str().into(), near }
+    }
+
     /// With what services and other nodes have said.
     fn revealed(mut self) -> Self {
         if let Self::NotVisibleYet { reason, .. } | Self::ColdUnavailable { reason, .. } = &mut self {
@@ -172,6 +183,7 @@ impl From<EvaluationError> for QueryError {
                 Self::Internal(error.to_string())
             }
             EvaluationError::Overflow { .. } => Self::Overflow(error.to_string()),
+            EvaluationError::Doubt(code) => Self::Doubt(code),
             other => Self::Value(other.to_string()),
         }
     }

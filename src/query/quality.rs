@@ -7,17 +7,21 @@ use std::sync::Arc;
 
 use holdfast_model::block::Day;
 use holdfast_model::days::Days;
+use holdfast_model::doubt::{Doubt, DoubtCode};
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::mode::Modes;
-use holdfast_model::quality::{Missing, Record};
+use holdfast_model::omitted_days::OmittedTable;
+use holdfast_model::quality::Record;
 use holdfast_model::report::CLOCK_OFF_MAX_MS;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::QueryError;
 use super::text::{day, rfc3339_ms};
 use super::unavailable_parts::UnavailableParts;
 use crate::consistency::Consistency;
 use crate::failure_reason::FailureReason;
+use crate::note::{AnswerNote, NoteKind};
 
 /// The most gaps that an answer lists. The others are counted.
 const MAX_LISTED: usize = 256;
@@ -132,8 +136,11 @@ pub struct QueryScope<'a> {
 }
 
 /// Changes that an answer lacks.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, utoipa::ToSchema)]
 pub struct MissingChanges {
+    /// Stable, unlike `reason`. `holdfast doubts` explains each.
+    #[schema(value_type = String, example = "not-received")]
+    pub code: DoubtCode,
     pub table: String,
     pub partition: u16,
     /// The hours to which the missing changes belong; null if unknown.
@@ -148,6 +155,9 @@ pub struct MissingChanges {
 /// Something that could not be read.
 #[derive(Debug, Clone, PartialEq, Serialize, utoipa::ToSchema)]
 pub struct UnavailablePart {
+    /// Stable, unlike `reason`. `holdfast doubts` explains each.
+    #[schema(value_type = String, example = "unreadable")]
+    pub code: DoubtCode,
     #[schema(example = "gmv_day 2026-11-22, partition 7")]
     pub what: String,
     /// Only operators are told what a service has answered.
@@ -167,9 +177,9 @@ pub type DayRange = (Day, Day);
 pub const ALL_DAYS: DayRange = (Day::MIN, Day::MAX);
 
 impl UnavailablePart {
-    pub fn new(what: String, reason: FailureReason, (first, last): DayRange) -> Self {
+    pub fn new(code: DoubtCode, what: String, reason: FailureReason, (first, last): DayRange) -> Self {
         let (first_day, last_day) = ((first > Day::MIN).then(|| day(first)), (last < Day::MAX).then(|| day(last)));
-        Self { what, reason, first_day, last_day }
+        Self { code, what, reason, first_day, last_day }
     }
 }
 
@@ -211,13 +221,19 @@ pub struct Quality {
     #[schema(required = false)]
     pub unavailable_more: u64,
     /// Notes on numbers that are easily misread, with a better query. Absent if there are none.
-    #[schema(required = false)]
-    pub notes: Vec<String>,
+    #[schema(required = false, value_type = Vec<String>)]
+    pub notes: Vec<AnswerNote>,
     #[schema(value_type = Object)]
     pub modes: Modes,
     /// Is there a gap or an unavailable part of unknown size?
     #[schema(ignore)]
     pub missing_unknown: bool,
+    /// Some doubt is about rows whose times need not be the answer's, as a buyer's first order decides who is new today.
+    #[schema(ignore)]
+    pub affects_all_times: bool,
+    /// The newest of its records. Decides the form in which it may be stored.
+    #[schema(ignore, value_type = u32)]
+    pub cluster_version: ClusterVersion,
 }
 
 /// The lowest quality that the caller accepts.
@@ -247,7 +263,9 @@ impl Quality {
             }
             if let Some(caveat) = &one.caveat {
                 let parts = caveat.affected(scope.metric_table, one.partition);
-                parts.iter().for_each(|(what, days)| unavailable.add(one.partition, what, &caveat.reason, *days));
+                parts.iter().for_each(|(what, days)| {
+                    unavailable.add(DoubtCode::Unreadable, one.partition, what, &caveat.reason, *days)
+                });
             }
             let Some(record) = &one.record else {
                 (known, quality.missing_unknown) = (false, true);
@@ -256,16 +274,18 @@ impl Quality {
             (oldest, newest) = (oldest.min(record.as_of_ms), newest.max(record.as_of_ms));
             if record.as_of_ms.saturating_sub(now_ms) > CLOCK_OFF_MAX_MS {
                 known = false;
-                unavailable.add(
-                    one.partition,
-                    "the age of results",
-                    &"they are from the future: a clock is wrong".into(),
-                    ALL_DAYS,
-                );
+                let code = DoubtCode::WrongClock;
+                unavailable.add(code, one.partition, "the age of results", &FailureReason::own(code.cause()), ALL_DAYS);
             }
             quality.add_record(one.partition, record, scope);
             for part in &record.unavailable {
-                unavailable.add(one.partition, &part.what, &FailureReason::own(&part.reason), ALL_DAYS);
+                unavailable.add(
+                    DoubtCode::Withheld,
+                    one.partition,
+                    &part.what,
+                    &FailureReason::own(&part.reason),
+                    ALL_DAYS,
+                );
             }
         }
         if !unavailable.is_empty() {
@@ -297,6 +317,8 @@ impl Quality {
         self.as_of_newest_ms = newest.filter(|newest| self.as_of_ms.is_some_and(|oldest| *newest > oldest));
         self.age_ms = self.age_ms.zip(other.age_ms).map(|(own, more)| own.max(more));
         self.exact &= other.exact;
+        self.affects_all_times |= other.affects_all_times;
+        self.cluster_version = self.cluster_version.max(other.cluster_version);
         self.consistency = self.consistency.and(other.consistency);
         // Of gaps that are not listed, nobody can tell whether they are the same.
         self.missing_unknown |= other.missing_unknown || other.missing_more > 0;
@@ -311,17 +333,27 @@ impl Quality {
         self.add_notes(other.notes);
     }
 
-    pub fn add_notes(&mut self, notes: impl IntoIterator<Item = String>) {
-        add_new(&mut self.notes, notes);
+    pub fn add_notes(&mut self, notes: impl IntoIterator<Item = impl Into<AnswerNote>>) {
+        add_new(&mut self.notes, notes.into_iter().map(Into::into));
     }
 
-    pub fn add_unavailable(&mut self, what: &str, reason: &str) {
-        self.add_unavailable_days(what, reason, ALL_DAYS);
+    pub fn currency_note(&self) -> Option<&AnswerNote> {
+        self.notes.iter().find(|note| note.kind == NoteKind::MixedCurrencies)
     }
 
-    pub fn add_unavailable_days(&mut self, what: &str, reason: &str, days: DayRange) {
+    /// A doubt about all days, for the cause that its code names.
+    pub fn add_doubt(&mut self, code: DoubtCode, what: &str) {
+        self.add_unavailable(code, what, &code.cause(), ALL_DAYS);
+    }
+
+    pub fn add_unavailable(&mut self, code: DoubtCode, what: &str, reason: &str, days: DayRange) {
         (self.exact, self.missing_unknown) = (false, true);
-        self.unavailable.push(UnavailablePart::new(what.into(), FailureReason::own(reason), days));
+        self.unavailable.push(UnavailablePart::new(code, what.into(), FailureReason::own(reason), days));
+    }
+
+    /// Of the gaps, then of the unavailable parts.
+    pub fn codes(&self) -> impl Iterator<Item = DoubtCode> {
+        self.missing.iter().map(|gap| gap.code).chain(self.unavailable.iter().map(|part| part.code))
     }
 
     /// For an answer from what every node knows.
@@ -360,22 +392,27 @@ impl Quality {
             notes: Vec::new(),
             modes,
             missing_unknown: false,
+            affects_all_times: false,
+            cluster_version: ClusterVersion::default(),
         }
     }
 
     fn add_record(&mut self, partition: PartitionId, record: &Record, scope: QueryScope<'_>) {
-        for gap in record.missing.iter().filter(|gap| gap.marked_rules().is_none() && is_relevant(gap, scope)) {
+        self.cluster_version = self.cluster_version.max(record.cluster_version);
+        let omitted: Vec<Doubt> = record.omitted.iter().map(OmittedTable::doubt).collect();
+        for gap in record.missing.iter().chain(&omitted).filter(|gap| is_relevant(gap, scope)) {
             self.exact = false;
             self.missing_changes = self.missing_changes.saturating_add(gap.changes.unwrap_or(0));
             self.missing_unknown |= gap.changes.is_none();
             if self.missing.len() < MAX_LISTED {
                 self.missing.push(MissingChanges {
+                    code: gap.code,
                     table: gap.table.clone(),
                     partition: partition.0,
                     from: gap.hours_ms.map(|(from, _)| rfc3339_ms(from)),
                     to: gap.hours_ms.map(|(_, to)| rfc3339_ms(to)),
                     changes: gap.changes,
-                    reason: gap.reason.clone(),
+                    reason: gap.reason(),
                 });
             } else {
                 self.missing_more += 1;
@@ -422,8 +459,11 @@ impl Quality {
 
     /// Why it is not exact.
     pub fn first_reason(&self) -> String {
-        let gap = || self.missing.first().map(|gap| format!("partition {}: {}", gap.partition, gap.reason));
-        let part = self.unavailable.first().map(|part| format!("{}: {}", part.what, part.reason));
+        let gap = || {
+            self.missing.first().map(|gap| format!("partition {}: {} ({})", gap.partition, gap.reason, gap.code.link()))
+        };
+        let part =
+            self.unavailable.first().map(|part| format!("{}: {} ({})", part.what, part.reason, part.code.link()));
         part.or_else(gap).unwrap_or_else(|| "gaps are known that are not listed".to_owned())
     }
 }
@@ -442,7 +482,7 @@ fn cut_off<T>(listed: &mut Vec<T>) -> u64 {
 }
 
 /// Does the gap affect what was asked for?
-fn is_relevant(gap: &Missing, scope: QueryScope<'_>) -> bool {
+fn is_relevant(gap: &Doubt, scope: QueryScope<'_>) -> bool {
     if !gap.concerns(scope.keys) {
         return false;
     }

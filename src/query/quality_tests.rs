@@ -1,7 +1,6 @@
 //! Merged quality: what may not be exact is never called exact.
 
-use holdfast_model::id::{SourceId, Tip};
-use holdfast_model::position::{Position, Span};
+use holdfast_model::id::Tip;
 use holdfast_model::quality::Unavailable;
 use proptest::prelude::*;
 
@@ -19,26 +18,12 @@ const ASKED: QueryScope<'static> = QueryScope {
     beside_ms: 0,
 };
 
-fn gap(table: &str, hours_ms: Option<(i64, i64)>, changes: Option<u64>) -> Missing {
-    Missing {
-        source: SourceId::push(table, 1),
-        table: table.into(),
-        span: Span::new(Position(0), Position(5)),
-        hours_ms,
-        changes,
-        reason: "shed".into(),
-    }
+fn gap(table: &str, hours_ms: Option<(i64, i64)>, changes: Option<u64>) -> Doubt {
+    Doubt::new(DoubtCode::Shed, table).during(hours_ms).lacking(changes)
 }
 
 fn record(as_of_ms: i64) -> Record {
-    Record {
-        version: Tip::new(1, 1),
-        base: Tip::default(),
-        as_of_ms,
-        missing: Vec::new(),
-        missing_more: 0,
-        unavailable: Vec::new(),
-    }
+    Record { version: Tip::new(1, 1), base: Tip::default(), as_of_ms, ..Record::default() }
 }
 
 fn evidence(record: Option<Record>) -> PartitionEvidence {

@@ -6,9 +6,11 @@
 use std::cell::Cell;
 
 use holdfast_model::block::Day;
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::expr::{EvaluationContext, Expr, TimeSpan};
 
 use super::lookups::metric_view::ViewUse;
+use super::note::{AnswerNote, NoteKind};
 use super::quality::Quality;
 use super::sql::matching_days::{STEPS, ends_of};
 use super::sql::plan::{Grouping, QueryPlan};
@@ -46,9 +48,10 @@ impl RetentionCut {
         if self.is_asked_for {
             let time = plan.table.schema.field(0).name();
             let reason = format!("{reason}; to leave them out, add where {time} >= '{first}'");
-            quality.add_unavailable_days(&what, &reason, (Day::MIN, self.first_day - 1));
+            quality.add_unavailable(DoubtCode::Expired, &what, &reason, (Day::MIN, self.first_day - 1));
         } else {
-            quality.notes.push(format!("without {what}: {reason}"));
+            let kind = NoteKind::DaysNotKept { without_name: format!("without data before {first}: {reason}") };
+            quality.notes.push(AnswerNote { text: format!("without {what}: {reason}"), kind });
         }
     }
 }

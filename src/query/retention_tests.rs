@@ -4,21 +4,25 @@ use std::sync::Arc;
 
 use arrow::array::AsArray;
 use arrow::datatypes::Decimal128Type;
+use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::PartitionId;
 use holdfast_model::omitted_days::OmittedDays;
-use holdfast_model::quality::{Missing, Record};
+use holdfast_model::quality::Record;
 
 use crate::fixture::{DAY_START_US, DEFINITIONS, NOW_MS, PARTITIONS, World, record, request, row};
 
 /// One order on each of the last 40 days, in all sinks. The owners state `missing`.
-async fn world(keep_days: &str, missing: Vec<Missing>) -> World {
+async fn world(keep_days: &str, missing: Vec<Doubt>) -> World {
+    world_with(keep_days, Record { missing, ..record(1, NOW_MS) }).await
+}
+
+async fn world_with(keep_days: &str, record: Record) -> World {
     let definitions = DEFINITIONS.replace("name = \"gmv\"", &format!("name = \"gmv\"\n{keep_days}"));
     let world = World::defined(&definitions, Arc::new(()), |_| {});
     let rows: Vec<_> = (0..40).map(|ago| row(-24 * ago, 7, "web", 1, 100)).collect();
     for partition in (0..PARTITIONS).map(PartitionId) {
-        let record = Record { missing: missing.clone(), ..record(1, NOW_MS) };
         world.emit(&*world.cache, partition, 0, &rows, Some(record.clone())).await;
-        world.emit(&*world.hot, partition, 0, &rows, Some(record)).await;
+        world.emit(&*world.hot, partition, 0, &rows, Some(record.clone())).await;
     }
     world
 }
@@ -65,7 +69,7 @@ async fn i1_an_answer_ends_at_the_first_kept_day_and_is_exact_only_if_earlier_on
 #[actix_web::test]
 async fn i1_days_that_an_owner_has_removed_are_missing_once_more_are_kept() {
     let before_ms = DAY_START_US / 1_000 - 8 * 86_400_000;
-    let removed = || vec![Missing::expired("gmv_hour", before_ms)];
+    let removed = || vec![Doubt::expired("gmv_hour", before_ms)];
     assert_eq!(ask(&world("keep_days = 7", removed()).await, "sum(orders)", "").await, (8, true, true));
     // The sinks still have the record of an owner that kept 7 days.
     for keep_days in ["keep_days = 30", ""] {
@@ -84,7 +88,7 @@ async fn i1_days_that_an_owner_has_removed_are_missing_once_more_are_kept() {
 #[actix_web::test]
 async fn i13_a_gap_does_not_touch_the_windows_that_end_where_it_begins_or_begin_where_it_ends() {
     let today_ms = DAY_START_US / 1_000;
-    let yesterday = Missing::of_table("orders", Some((today_ms - 86_400_000, today_ms)), None, "they were shed");
+    let yesterday = Doubt::new(DoubtCode::Shed, "orders").during((today_ms - 86_400_000, today_ms));
     let world = world("", vec![yesterday]).await;
     for (rest, is_exact) in [
         ("and window_start < '2026-11-21'", true),
@@ -101,7 +105,8 @@ async fn i13_a_gap_does_not_touch_the_windows_that_end_where_it_begins_or_begin_
 async fn the_embedded_cache_frees_the_days_that_its_record_omits() {
     let all = world("", Vec::new()).await;
     let today = all.catalog.calendar().day_of(DAY_START_US);
-    let omitting = world("", OmittedDays::before(&all.catalog, today - 7).entries(&all.catalog).collect()).await;
+    let omitted = OmittedDays::before(&all.catalog, today - 7).entries(&all.catalog).collect();
+    let omitting = world_with("", Record { omitted, ..record(1, NOW_MS) }).await;
     assert_eq!([&all, &omitting].map(|world| world.cache.usage().blocks), [40, 8]);
     assert_eq!(ask(&omitting, "sum(orders)", "and window_start >= '2026-11-15'").await, (8, true, false));
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: no partition is left out silently: a part counts all of them, though it may not name each.
 
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::id::PartitionId;
 
 use super::failure_reason::FailureReason;
@@ -20,6 +21,7 @@ pub struct UnavailableParts {
 
 #[derive(Debug)]
 struct Group {
+    code: DoubtCode,
     /// Without its partition.
     what: String,
     /// Empty if `what` is no part of a partition.
@@ -35,13 +37,14 @@ impl UnavailableParts {
     }
 
     /// `what` may end with its partition.
-    pub fn add(&mut self, partition: PartitionId, what: &str, reason: &FailureReason, days: DayRange) {
+    pub fn add(&mut self, code: DoubtCode, partition: PartitionId, what: &str, reason: &FailureReason, days: DayRange) {
         let (what, in_partition) = match what.strip_suffix(&format!("partition {partition}")) {
             Some(what) => (what, Some(partition)),
             None => (what, None),
         };
         let is_same = |group: &&mut Group| {
-            group.what == what
+            group.code == code
+                && group.what == what
                 && group.partitions.is_empty() == in_partition.is_none()
                 && is_alike(group.reason.for_operators(), reason.for_operators())
         };
@@ -51,7 +54,7 @@ impl UnavailableParts {
             None if is_full => self.more += 1,
             None => {
                 let (what, partitions) = (what.to_owned(), in_partition.into_iter().collect());
-                self.groups.push(Group { what, partitions, reason: reason.clone(), days });
+                self.groups.push(Group { code, what, partitions, reason: reason.clone(), days });
             }
         }
     }
@@ -79,7 +82,7 @@ impl Group {
                 format!("{}{} partitions ({})", self.what, self.partitions.len(), ranges(&self.partitions))
             }
         };
-        UnavailablePart::new(what, self.reason, self.days)
+        UnavailablePart::new(self.code, what, self.reason, self.days)
     }
 }
 
@@ -104,7 +107,13 @@ mod tests {
     fn parts(all: &[(u16, &str, &str)]) -> Vec<(String, String)> {
         let mut parts = UnavailableParts::default();
         for (partition, what, reason) in all {
-            parts.add(PartitionId(*partition), what, &FailureReason::own(*reason), crate::quality::ALL_DAYS);
+            parts.add(
+                DoubtCode::Unreadable,
+                PartitionId(*partition),
+                what,
+                &FailureReason::own(*reason),
+                crate::quality::ALL_DAYS,
+            );
         }
         parts.finish().0.into_iter().map(|part| (part.what, part.reason.to_string())).collect()
     }

@@ -1,4 +1,4 @@
-//! Nodes get another release in the order of the manual, while rows and queries go on.
+//! Nodes get another release one at a time, while rows and queries go on.
 //!
 //! `HOLDFAST_EARLIER_RELEASE` names the binary to begin with. `scripts/check --all` sets it to the last release. Without
 //! it, this is only a rolling restart.
@@ -11,27 +11,15 @@ use crate::client::Client;
 use crate::cluster::{Cluster, TIME_LIMIT};
 
 const QUERIES: [&str; 2] = ["query-0", "query-1"];
-const ORDER: [&[&str]; 9] = [
-    &["master-0"],
-    &["master-1"],
-    &["master-2"],
-    &["store"],
-    &["slave-0", "slave-1"],
-    &["gate-0"],
-    &["gate-1"],
-    &["query-0"],
-    &["query-1"],
-];
+/// Any order will do.
+const ORDER: [&str; 10] =
+    ["slave-0", "query-0", "master-0", "gate-0", "master-1", "store", "master-2", "gate-1", "slave-1", "query-1"];
 
-fn upgrade(cluster: &mut Cluster, names: &[&str]) {
-    names.iter().for_each(|name| cluster.node(name).signal("TERM"));
-    for name in names {
-        assert!(cluster.node(name).wait(TIME_LIMIT).success(), "{name}");
-    }
-    for name in names {
-        cluster.node(name).release = None;
-        cluster.node(name).start();
-    }
+fn upgrade(cluster: &mut Cluster, name: &str) {
+    cluster.node(name).signal("TERM");
+    assert!(cluster.node(name).wait(TIME_LIMIT).success(), "{name}");
+    cluster.node(name).release = None;
+    cluster.node(name).start();
     cluster.wait_balanced();
 }
 
@@ -40,7 +28,9 @@ fn lacks_rows_of_kv(quality: &serde_json::Value) -> bool {
     let gaps = quality["missing"].as_array().expect("a list");
     quality["unavailable"] == serde_json::json!([])
         && !gaps.is_empty()
-        && gaps.iter().all(|gap| gap["reason"] == "kv has lost rows that mq did not have")
+        && gaps
+            .iter()
+            .all(|gap| gap["code"] == "lost-by-kv" || gap["reason"] == "kv has lost rows that mq did not have")
 }
 
 fn version(program: &Path) -> String {
@@ -64,9 +54,9 @@ fn i7_every_query_has_an_exact_answer_during_a_rolling_upgrade() {
         Cluster::full_with("archive_memory = \"4KiB\"\ncold_interval = \"1s\"\nopen_days = 36500", earlier);
     cluster.ingest("gate-0", 100);
     cluster.assert_truth(&QUERIES);
-    for names in ORDER {
+    for name in ORDER {
         let flow = cluster.flow(&["gate-0", "gate-1"], &QUERIES);
-        let port = cluster.http(QUERIES[usize::from(names == ["query-0"])]);
+        let port = cluster.http(QUERIES[usize::from(name == "query-0")]);
         let is_done = std::sync::Arc::new(AtomicBool::new(false));
         let asking = std::thread::spawn({
             let (client, is_done) = (Client::new(), is_done.clone());
@@ -75,13 +65,13 @@ fn i7_every_query_has_an_exact_answer_during_a_rolling_upgrade() {
                     let answer = client.ask(port, "select sum(orders) from gmv_hour").expect("an answer");
                     let quality = &answer["quality"];
                     assert!(
-                        quality["exact"] == true || names == ["store"] && lacks_rows_of_kv(quality),
-                        "{names:?}: {answer}"
+                        quality["exact"] == true || name == "store" && lacks_rows_of_kv(quality),
+                        "{name}: {answer}"
                     );
                 }
             }
         });
-        upgrade(&mut cluster, names);
+        upgrade(&mut cluster, name);
         cluster.next = flow.end().next;
         cluster.assert_truth(&QUERIES);
         is_done.store(true, Ordering::Relaxed);

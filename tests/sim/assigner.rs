@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use holdfast::gate::partition::load_shedder::LoadShedder;
 use holdfast::gate::partition::{Input, PartitionGate};
+use holdfast::model::format::version::ClusterVersion;
 use holdfast::model::id::{Epoch, PartitionId};
 use holdfast::slave::partition::Partition;
 
@@ -67,7 +68,11 @@ impl World {
         let role = match task.kind {
             Kind::Gate => Role::Gate(Box::new(self.new_gate(node, partition, epoch))),
             Kind::Slave => {
-                let core = Partition::new(partition, epoch, self.plan.catalog(), self.plan.slave.clone());
+                let mut core = Partition::new(partition, epoch, self.plan.catalog(), self.plan.slave.clone());
+                // So that both forms of records and snapshots are written.
+                if partition.0 % 2 == 1 {
+                    core.raise_cluster_version(ClusterVersion::NEWEST);
+                }
                 Role::Slave { core: self.with_standby(partition, core), timer_ms: None }
             }
             _ => panic!("{task:?} is not assigned"),

@@ -10,6 +10,7 @@ use holdfast::master::catalog::command::{CatalogChange, Command};
 use holdfast::model::applied::NewPart;
 use holdfast::model::batch::{Batch, Chunk};
 use holdfast::model::days::Days;
+use holdfast::model::doubt::DoubtCode;
 use holdfast::model::gap_note::GapNote;
 use holdfast::model::id::{Key, PartitionId, SourceId, Tip};
 use holdfast::model::position::{Position, Span};
@@ -266,10 +267,10 @@ impl World {
                 record.missing_more = 0;
             }
             (Bug::LateDaysUnstated, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
-                record.missing.retain(|missing| !missing.reason.contains("wait for earlier results"));
+                record.missing.retain(|missing| missing.code != DoubtCode::LateChangesWait);
             }
             (Bug::DeferredRowsUnstated, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
-                record.missing.retain(|missing| !missing.reason.contains("updates wait"));
+                record.missing.retain(|missing| missing.code != DoubtCode::UpdatesWait);
             }
             (Bug::GapOfOtherDays, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
                 for (from_ms, to_ms) in record.missing.iter_mut().filter_map(|missing| missing.hours_ms.as_mut()) {
@@ -281,10 +282,12 @@ impl World {
                 record.missing = record.missing.drain(..).map(|missing| missing.only_of([&other])).collect();
             }
             (Bug::StoppedMetricUnstated, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
-                record.missing.retain(|missing| !missing.reason.contains("is stopped"));
+                record.missing.retain(|missing| missing.code != DoubtCode::MetricStopped);
             }
             (Bug::OpenTransactionUnstated, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
-                record.missing.iter_mut().filter(|it| it.names_commits()).for_each(|it| it.changes = Some(0));
+                for commits in &mut record.commits {
+                    commits.shown.whole_from.get_or_insert(commits.shown.reached.position);
+                }
             }
             (Bug::RecordAsOfNow, Operation::Write(_, SinkWrite { record: Some(record), .. })) => {
                 record.as_of_ms = self.now_ms;

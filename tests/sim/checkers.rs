@@ -15,6 +15,7 @@ use holdfast::model::aggregate::Supply;
 use holdfast::model::applied::{Applied, NewPart, Progress};
 use holdfast::model::batch::Batch;
 use holdfast::model::block::BlockKey;
+use holdfast::model::doubt::DoubtCode;
 use holdfast::model::id::{Epoch, Key, PartitionId, SourceId, Tip};
 use holdfast::model::quality::Record;
 use holdfast::model::rows::{WEIGHT, decode_rows};
@@ -335,7 +336,7 @@ impl Checkers {
         let counted = |version: Tip| self.counted.get(&(origin_of(name), partition, version));
         let (before, after) = (before.and_then(counted), counted(record.version));
         if let (Some(before), Some(after)) = (before, after) {
-            let is_owned_up = record.missing.iter().any(|missing| missing.reason.contains("kv had let go of it"));
+            let is_owned_up = record.missing.iter().any(|missing| missing.code == DoubtCode::TrimmedByKv);
             ensure(is_owned_up || truth.covers(partition, &after.cut, &before.cut), "I1", || {
                 format!("{tier:?} {partition}: {:?} replaces {:?}, which has more", after.cut, before.cut)
             })?;

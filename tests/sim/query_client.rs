@@ -264,7 +264,7 @@ impl World {
         };
         // I13: gaps of other days and merchants do not matter. But the truth is known only of states that lack no span of a source.
         let mut gaps = evidence.iter().flat_map(|evidence| &evidence.record).flat_map(|record| &record.missing);
-        if gaps.any(|gap| !gap.span.is_empty()) {
+        if gaps.any(|gap| gap.positions.as_ref().is_some_and(|it| !it.span.is_empty())) {
             (asked.keys, asked.from_ms, asked.to_ms) = (None, i64::MIN, i64::MAX);
         }
         let quality = Quality::of(&evidence, asked, Modes::default(), self.clock_ms(QUERY_NODE));

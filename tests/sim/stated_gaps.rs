@@ -22,10 +22,15 @@ pub fn check(truth: &Truth, partition: PartitionId, record: &Record, counted: &P
     let lacking: Vec<(Position, i64)> =
         truth.made(partition).iter().filter(|(position, _)| !is_counted(*position)).copied().collect();
     let source = capture::source();
-    let stated = || record.missing.iter().filter(|missing| missing.source == source);
+    let stated = || {
+        record
+            .missing
+            .iter()
+            .filter_map(|missing| Some((missing, missing.positions.as_ref().filter(|it| it.source == source)?.span)))
+    };
     let mut numbers = 0;
-    for missing in stated() {
-        let here = || lacking.iter().filter(|(position, _)| missing.span.contains(*position));
+    for (missing, span) in stated() {
+        let here = || lacking.iter().filter(|(position, _)| span.contains(*position));
         if let Some(changes) = missing.changes {
             numbers += 1;
             let actual = here().count() as u64;
@@ -40,7 +45,7 @@ pub fn check(truth: &Truth, partition: PartitionId, record: &Record, counted: &P
             })?;
         }
     }
-    let is_stated = |position: Position| stated().any(|missing| missing.span.contains(position));
+    let is_stated = |position: Position| stated().any(|(_, span)| span.contains(position));
     let without_changes = lacking.iter().find(|(position, _)| *position <= counted.top() && !is_stated(*position));
     ensure(without_changes.is_none() || record.missing_more > 0, "I2", || {
         format!("partition {partition}: {without_changes:?} is missing without a word in {record:?}")

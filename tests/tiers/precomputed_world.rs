@@ -42,7 +42,7 @@ struct KeepsNothing(Clock);
 
 fn record(number: u64, as_of_ms: i64) -> Record {
     let (version, base) = (Tip::new(1, number), Tip::new(1, 1));
-    Record { version, base, as_of_ms, missing: Vec::new(), missing_more: 0, unavailable: Vec::new() }
+    Record { version, base, as_of_ms, ..Record::default() }
 }
 
 impl Sink for KeepsNothing {

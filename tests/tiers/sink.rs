@@ -42,14 +42,7 @@ pub fn block(version: Tip, bytes: usize) -> StoredBlock {
 }
 
 pub fn record(version: Tip) -> Record {
-    Record {
-        version,
-        base: Tip::default(),
-        as_of_ms: version.number as i64,
-        missing: vec![],
-        missing_more: 0,
-        unavailable: vec![],
-    }
+    Record { version, base: Tip::default(), as_of_ms: version.number as i64, ..Record::default() }
 }
 
 pub fn query(keys: Option<&[i64]>, days: RangeInclusive<Day>) -> SinkQuery {

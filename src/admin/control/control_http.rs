@@ -294,6 +294,7 @@ pub(super) fn done(reply: MasterReply) -> Result<HttpResponse, Problem> {
         | MasterReply::Checkpoint { .. }
         | MasterReply::Decisions { .. }
         | MasterReply::FirstRows(_)
+        | MasterReply::Upgrade(_)
         | MasterReply::OtherStore { .. } => Ok(HttpResponse::Ok().json(Done { done: true })),
         MasterReply::Refused { reason } => {
             Err(Problem::new(StatusCode::CONFLICT, "refused", "The masters refused this", reason))

@@ -3,11 +3,11 @@
 /**
  * @typedef {{name: string, type: string}} Column
  * @typedef {string | number | boolean | null} Value
- * @typedef {{from: string | null, to: string | null, changes: number | null, reason: string}} Gap
- * @typedef {{what: string, reason: string, first_day?: string, last_day?: string}} Unavailable
+ * @typedef {{code: string, from: string | null, to: string | null, changes: number | null, reason: string}} Gap
+ * @typedef {{code: string, what: string, reason: string, first_day?: string, last_day?: string}} Unavailable
  * @typedef {{exact: boolean, as_of: string | null, age_ms: number | null, served_by: string[], missing: Gap[],
  *   missing_more?: number, unavailable: Unavailable[], unavailable_more?: number, notes?: string[],
- *   modes: Record<string, string>}} Quality
+ *   currency_note?: string, modes: Record<string, string>}} Quality
  * @typedef {{columns: Column[], rows: Value[][], quality: Quality}} Answer
  * @typedef {{sql: string, params?: string[], keys?: string[]}} Query
  * @typedef {{name: string, function: string, type: string, combined: string | null}} Aggregate

@@ -12,7 +12,7 @@ import { plusDays, written } from "./days.js";
 import { offerDrills, showModes } from "./drills.js";
 import * as panels from "./panels.js";
 import { choice, element, failure, make, show } from "./panels.js";
-import { currencyNote, marksOf, verdictOf } from "./quality.js";
+import { marksOf, verdictOf } from "./quality.js";
 import * as queries from "./queries.js";
 import { address, change, filterName, PRESETS, read } from "./selection.js";
 import { forgetView, showView } from "./views.js";
@@ -165,7 +165,7 @@ async function showChart(selection, isOwn) {
   );
   try {
     const answer = await ask(span);
-    if (currencyNote(answer.quality) && await chooseCurrency(selection, isOwn)) return;
+    if (answer.quality.currency_note && await chooseCurrency(selection, isOwn)) return;
     const line = lineOf(selection, span, answer, marksOf(answer.quality, selection));
     const notes = [...answer.quality.notes ?? []];
     if (value.combined === null) {

@@ -4,7 +4,7 @@
 /** @import {Mark} from "./quality.js" */
 /** @import {Selection} from "./selection.js" */
 import { clockOf, written } from "./days.js";
-import { currencyNote, verdictOf } from "./quality.js";
+import { verdictOf } from "./quality.js";
 import { MOST_ROWS, RANKED } from "./queries.js";
 
 /** @template {HTMLElement} [T=HTMLElement] @param {string} id @returns {T} */
@@ -90,7 +90,7 @@ export function figures({ metric, value: chosen }, total, compared) {
 /** What a panel's own answer lacks. @param {Quality} quality */
 function remarks(quality) {
   const [level, words] = verdictOf(quality);
-  const reason = currencyNote(quality) ?? [...quality.unavailable, ...quality.missing][0]?.reason;
+  const reason = quality.currency_note ?? [...quality.unavailable, ...quality.missing][0]?.reason;
   return level === "good" ? [] : [make("p", { className: level }, reason ? `${words}: ${reason}` : words)];
 }
 
@@ -131,7 +131,7 @@ export function table({ columns, rows, quality }, zone) {
   return [
     ...remarks(quality),
     make("div", { className: "wide", tabIndex: 0, role: "region", ariaLabel: "A scrollable table" }, grid),
-    ...[`${count}. Times are in ${zone}.`, ...quality.notes ?? []].filter((it) => it !== currencyNote(quality)).map((
+    ...[`${count}. Times are in ${zone}.`, ...quality.notes ?? []].filter((it) => it !== quality.currency_note).map((
       it,
     ) => make("p", { className: "quiet" }, it)),
   ];

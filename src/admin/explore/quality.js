@@ -12,7 +12,7 @@ import { DAY_MS, plusDays, startOf, written } from "./days.js";
 
 // As OLD_MS in model/report.rs.
 const OLD_MS = 15000;
-const BUILDING = /being computed|% of the rows/;
+const BUILDING = ["backfilling", "zone-recount"];
 
 /** What stands in for a tier that rows pass on their way in. @type {Record<string, string>} */
 const WITHOUT = { mq: "new rows go straight to kv", kv: "new rows go to the bypass buffer" };
@@ -25,7 +25,6 @@ export function marksOf(quality, { zone, metric, now }) {
   const marks = [];
   /** @param {Kind} kind @param {string} label @param {string} reason */
   const add = (kind, label, reason, from = -Infinity, to = Infinity) => {
-    if (kind !== "fallback" && BUILDING.test(reason)) [kind, label] = ["building", "Being built"];
     // Partitions lack the same for the same reason, apart from their numbers.
     const words = (/** @type {string} */ text) => text.replace(/\d+/g, "");
     const same = marks.find((it) => words(it.reason) === words(reason) && it.from <= to && from <= it.to);
@@ -34,9 +33,10 @@ export function marksOf(quality, { zone, metric, now }) {
   };
   // By its own clocks, a row may be in a window a day away.
   const beside = metric.zone_by ? DAY_MS : 0;
-  for (const { from, to, reason } of quality.missing) {
+  for (const { code, from, to, reason } of quality.missing) {
     const ends = [from ? Date.parse(from) - beside : -Infinity, to ? Date.parse(to) + beside : Infinity];
-    add("missing", "Changes missing", reason, ends[0], ends[1]);
+    if (BUILDING.includes(code)) add("building", "Being built", reason, ends[0], ends[1]);
+    else add("missing", "Changes missing", reason, ends[0], ends[1]);
   }
   for (const { first_day: first, last_day: last, reason } of quality.unavailable) {
     const ends = [first ? startOf(first, zone) : -Infinity, last ? startOf(plusDays(last, 1), zone) : Infinity];
@@ -73,11 +73,6 @@ export function doubtsAt(marks, from, to) {
   return marks.filter((it) => it.kind !== "fallback" && it.from < to && from < it.to);
 }
 
-/** The note of an answer whose amounts are, or may be, in several currencies. @param {Quality} quality */
-export function currencyNote(quality) {
-  return quality.notes?.find((it) => it.includes("different currencies"));
-}
-
 /** A level and a few words; never a colour alone. @param {Quality} quality @returns {[string, string]} */
 export function verdictOf(quality, mayBeAmount = true) {
   const seconds = Math.round((quality.age_ms ?? 0) / 1000);
@@ -86,7 +81,7 @@ export function verdictOf(quality, mayBeAmount = true) {
     : seconds < 7200
     ? `${Math.round(seconds / 60)} min`
     : `${Math.round(seconds / 3600)} h`;
-  if (mayBeAmount && currencyNote(quality)) return ["warn", "▲ Mixed currencies"];
+  if (mayBeAmount && quality.currency_note) return ["warn", "▲ Mixed currencies"];
   if (!quality.exact) return ["warn", "▲ Not exact"];
   if (isOld(quality)) return ["bad", `✖ ${age} old`];
   return ["good", seconds < 3 ? "✓ Exact, live" : `✓ Exact as of ${age} ago`];

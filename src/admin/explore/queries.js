@@ -118,7 +118,12 @@ export async function askWhatThereIs(query, range) {
     const answer = await ask(query({ ...range, from }));
     const reason = "these days are only in the cold tier, which cannot be read now";
     answer.quality.exact = false;
-    answer.quality.unavailable.push({ what: `days before ${from}`, reason, last_day: plusDays(from, -1) });
+    answer.quality.unavailable.push({
+      code: "only-in-cold",
+      what: `days before ${from}`,
+      reason,
+      last_day: plusDays(from, -1),
+    });
     return answer;
   }
 }

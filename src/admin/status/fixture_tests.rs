@@ -18,6 +18,7 @@ const STARTED_MS: i64 = NOW_MS - 7_200_000;
 
 pub fn about(partitions: u16, now_ms: i64) -> ViewContext {
     ViewContext {
+        upgrade: Default::default(),
         name: "shop".to_owned(),
         version: "0.1.0".to_owned(),
         timezone: "Europe/Berlin".to_owned(),
@@ -47,6 +48,8 @@ fn node(name: &str, role: Role, now_ms: i64) -> NodeStatus {
     let number: u32 = name.bytes().map(u32::from).sum();
     let busy = matches!(role, Role::Slave | Role::Gate);
     let report = NodeReport {
+        undelivered: None,
+        cluster_version: Default::default(),
         at_ms: now_ms,
         started_ms: STARTED_MS,
         version: "0.1.0".to_owned(),

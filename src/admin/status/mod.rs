@@ -20,6 +20,7 @@ pub mod partitions;
 pub mod redundancy;
 mod root_cause;
 pub mod status_http;
+pub mod upgrade;
 pub mod user_view;
 pub mod view;
 pub mod view_builder;

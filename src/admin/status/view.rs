@@ -22,6 +22,9 @@ pub struct ClusterView {
     pub name: String,
     /// holdfast's version on the answering node.
     pub version: String,
+    /// The format version that nodes write. It rises once all nodes are upgraded.
+    #[serde(default)]
+    pub cluster_version: u32,
     /// RFC 3339, UTC.
     pub now: String,
     /// IANA name: decides where hours and days begin.

@@ -15,6 +15,7 @@ use holdfast_net::control::{ClusterState, MasterStatus, NodeStatus, Sample};
 
 use super::health::{self, Findings, SETTLING_MS};
 use super::redundancy::RedundancyView;
+use super::upgrade::UpgradeState;
 use super::user_view::{AnswersView, IntakeView};
 use super::view::{
     ClusterView, Complaint, FreshnessView, IncidentView, Level, MasterView, Memory, NodeState, NodeView, Rates,
@@ -43,6 +44,7 @@ pub struct ViewContext {
     pub manual: BTreeSet<Tier>,
     /// Tables whose pushed rows count beside those with their keys.
     pub adding_tables: Vec<String>,
+    pub upgrade: UpgradeState,
 }
 
 /// Reports of nodes that send heartbeats.
@@ -62,6 +64,7 @@ impl ClusterView {
         let mut view = Self {
             name: about.name.clone(),
             version: about.version.clone(),
+            cluster_version: about.upgrade.version.0,
             now: to_rfc3339(about.now_ms),
             timezone: about.timezone.clone(),
             partitions: about.partitions,
@@ -94,6 +97,7 @@ impl ClusterView {
         let Findings { complaints, notes } = health::findings(&view);
         (view.complaints, view.notes) = (complaints, notes);
         view.notes.extend(building(&current));
+        view.notes.extend(about.upgrade.note());
         view.notes.extend(about.adding_tables.iter().map(|table| Complaint {
             level: Level::Good,
             what: format!("{table}: a row that is pushed twice counts twice"),

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use futures::FutureExt;
 use futures::future::ready;
-use holdfast_model::codec;
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Epoch, Tip};
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::{TierError, TierFuture};
@@ -38,11 +38,11 @@ impl MemoryCheckpoints {
         let mut kept = lock(&self.stored);
         let Some(bytes) = check_epoch(&mut kept, source, epoch)? else { return Ok(None) };
         let damaged = |error| TierError::Damaged { tier: TIER, place: source.to_owned(), source: error };
-        codec::decode("checkpoint", bytes).map(Some).map_err(damaged)
+        Checkpoint::decode(bytes).map(Some).map_err(damaged)
     }
 
     fn store(&self, source: &str, epoch: Epoch, checkpoint: &Checkpoint) -> Result<(), TierError> {
-        *check_epoch(&mut lock(&self.stored), source, epoch)? = Some(codec::encode(checkpoint));
+        *check_epoch(&mut lock(&self.stored), source, epoch)? = Some(checkpoint.encode(ClusterVersion::NEWEST));
         Ok(())
     }
 }

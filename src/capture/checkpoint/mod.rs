@@ -5,6 +5,7 @@
 //! replaces a newer owner's.
 
 pub mod acks;
+mod later_fields;
 pub mod memory;
 pub mod resume;
 pub mod retraction;
@@ -23,14 +24,12 @@ use holdfast_tiers::TierFuture;
 use holdfast_tiers::mq::Offset;
 use serde::{Deserialize, Serialize};
 
-use self::stored::EncodedCheckpoint;
 use crate::cascade::rule::CascadeRule;
 use crate::cascade::watched::WatchedTable;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::TableName;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "EncodedCheckpoint", into = "EncodedCheckpoint")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
     /// Identifies the server: positions mean nothing in another server's log.
     pub server: String,

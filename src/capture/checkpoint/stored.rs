@@ -5,10 +5,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::codec::{self, CodecError};
+use holdfast_model::format::sections::Sections;
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::position::Position;
 use holdfast_tiers::mq::Offset;
 use serde::{Deserialize, Serialize};
 
+use super::later_fields;
 use super::{Checkpoint, Generations, LogCheckpoint, Stage, TableGeneration};
 use crate::binlog::column_definition::TableDefinition;
 use crate::binlog::gtid::GtidSet;
@@ -19,7 +23,7 @@ use crate::rows::column_conversion::DeclaredColumn;
 use crate::rows::table_names::TableName;
 
 #[derive(Serialize, Deserialize)]
-pub struct EncodedCheckpoint {
+struct EncodedCheckpoint {
     server: String,
     incarnation: u64,
     stage: StoredStage,
@@ -38,21 +42,12 @@ enum StoredStage {
     // Some table was read by difference. Earlier releases refuse this form, and must: they would publish under a sealed id.
     Reread { readings: Numbers, stage: Box<StoredStage> },
     Topics(String),
+    // Around all others, once the cluster version has sections.
+    WithSections { sections: Sections, stage: Box<StoredStage> },
 }
 
 /// By the name of a `[[table]]`.
 type Numbers = BTreeMap<String, u32>;
-
-/// Behind a table's name among the zones: the value is its `TableReading`, as JSON.
-const READING: &str = "/reading";
-
-/// Among the zones: the log's identity and whether its server was promoted, as JSON.
-const LOG: &str = "/log";
-
-/// Among the zones: the `JoinRuns`, as JSON.
-const JOINS: &str = "/joins";
-/// Among the zones: the `WalResume`, as JSON.
-const WAL: &str = "/wal";
 
 #[derive(Serialize, Deserialize)]
 struct StoredLog {
@@ -65,42 +60,23 @@ struct StoredLog {
     gtids: Option<GtidSet>,
     mq_from: Vec<Offset>,
     direct_path_used: bool,
-    /// What later releases have added is here, too, where earlier ones pass it over.
     zones: BTreeMap<String, String>,
 }
 
 impl From<LogCheckpoint> for StoredLog {
     fn from(checkpoint: LogCheckpoint) -> Self {
-        let LogCheckpoint { position, at_ms, resume, mq_from, direct_path_used, mut zones, readings, joins } =
-            checkpoint;
-        let Resume { log, place, skip_to, tables, gtids, identity, is_promoted, wal } = resume;
-        zones.extend(wal.map(|wal| (WAL.to_owned(), json(&wal))));
-        zones.extend(readings.into_iter().map(|(table, reading)| (table + READING, json(&reading))));
-        zones.extend((!joins.is_empty()).then(|| (JOINS.to_owned(), json(&joins))));
-        zones.extend(identity.map(|_| (LOG.to_owned(), json(&(identity, is_promoted)))));
+        let LogCheckpoint { position, at_ms, resume, mq_from, direct_path_used, zones, .. } = checkpoint;
+        let Resume { log, place, skip_to, tables, gtids, .. } = resume;
         Self { log, position, at_ms, place, skip_to, tables, gtids, mq_from, direct_path_used, zones }
     }
 }
 
-fn json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("it is plain data")
-}
-
 impl From<StoredLog> for LogCheckpoint {
     fn from(stored: StoredLog) -> Self {
-        let StoredLog { log, position, at_ms, place, skip_to, tables, gtids, mq_from, direct_path_used, mut zones } =
+        let StoredLog { log, position, at_ms, place, skip_to, tables, gtids, mq_from, direct_path_used, zones } =
             stored;
-        let (identity, is_promoted) =
-            zones.remove(LOG).and_then(|it| serde_json::from_str(&it).ok()).unwrap_or_default();
-        let wal = zones.remove(WAL).and_then(|it| serde_json::from_str(&it).ok());
-        let joins = zones.remove(JOINS).and_then(|it| serde_json::from_str(&it).ok()).unwrap_or_default();
-        let reading = |(key, value): (&String, &String)| {
-            Some((key.strip_suffix(READING)?.to_owned(), serde_json::from_str(value).unwrap_or_default()))
-        };
-        let readings = zones.iter().filter_map(reading).collect();
-        zones.retain(|key, _| !key.ends_with(READING));
-        let resume = Resume { log, place, skip_to, tables, gtids, identity, is_promoted, wal };
-        Self { position, at_ms, resume, mq_from, direct_path_used, zones, readings, joins }
+        let resume = Resume { log, place, skip_to, tables, gtids, ..Resume::default() };
+        Self { position, at_ms, resume, mq_from, direct_path_used, zones, ..Self::default() }
     }
 }
 
@@ -148,6 +124,7 @@ impl StoredStage {
             Self::Log { generations, log } => (generations, Stage::Log(log.into())),
             Self::FailingOver { generations, from, log } => (generations, Stage::FailingOver { from, log: log.into() }),
             Self::Topics(json) => (Numbers::new(), Stage::Topics(json)),
+            Self::WithSections { stage, .. } => return stage.read(),
             Self::Reread { readings, stage } => {
                 let (mut generations, stage) = stage.read();
                 readings.into_iter().for_each(|(table, count)| generations.entry(table).or_default().readings = count);
@@ -158,10 +135,38 @@ impl StoredStage {
     }
 }
 
-impl From<EncodedCheckpoint> for Checkpoint {
-    fn from(EncodedCheckpoint { server, incarnation, stage, open_gaps }: EncodedCheckpoint) -> Self {
-        let (generations, stage) = stage.read();
-        Self { server, incarnation, generations, stage, open_gaps }
+impl Checkpoint {
+    pub fn encode(&self, version: ClusterVersion) -> Vec<u8> {
+        let mut checkpoint = self.clone();
+        let mut sections = Sections::default();
+        if let Stage::Log(log) | Stage::FailingOver { log, .. } = &mut checkpoint.stage {
+            match version.has_sections() {
+                true => later_fields::write_sections(log, &mut sections),
+                false => later_fields::write_among_zones(log),
+            }
+        }
+        let mut encoded = EncodedCheckpoint::from(checkpoint);
+        if version.has_sections() {
+            encoded.stage = StoredStage::WithSections { sections, stage: Box::new(encoded.stage) };
+        }
+        codec::encode(&encoded)
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        let EncodedCheckpoint { server, incarnation, stage, open_gaps } = codec::decode("a checkpoint", bytes)?;
+        let mut sections = match &stage {
+            StoredStage::WithSections { sections, .. } => Some(sections.clone()),
+            _ => None,
+        };
+        let (generations, mut stage) = stage.read();
+        if let Stage::Log(log) | Stage::FailingOver { log, .. } = &mut stage {
+            match &mut sections {
+                Some(sections) => later_fields::read_sections(log, sections)?,
+                None => later_fields::read_among_zones(log)?,
+            }
+        }
+        sections.unwrap_or_default().finish()?;
+        Ok(Self { server, incarnation, generations, stage, open_gaps })
     }
 }
 

@@ -132,7 +132,7 @@ mod tests {
     use crate::checkpoint::{Checkpoint, Stage, TableGeneration};
 
     use crate::rows::table_names::TablePattern;
-    use holdfast_model::codec;
+    use holdfast_model::format::version::ClusterVersion;
     use holdfast_model::schema::Table;
 
     fn captured(name: &str, amount: &str) -> CapturedTable {
@@ -167,7 +167,9 @@ mod tests {
         let generations = [("orders".to_owned(), TableGeneration { number: 7, readings: 2 })].into();
         let (server, stage) = ("a".to_owned(), Stage::Log(log.clone()));
         let saved = Checkpoint { server, incarnation: 1, generations, stage, open_gaps: Vec::new() };
-        assert_eq!(codec::decode("a checkpoint", &codec::encode(&saved)), Ok(saved));
+        for version in [ClusterVersion::POSITIONAL, ClusterVersion::NEWEST] {
+            assert_eq!(Checkpoint::decode(&saved.encode(version)).as_ref(), Ok(&saved));
+        }
         log
     }
 

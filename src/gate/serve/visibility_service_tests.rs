@@ -29,7 +29,7 @@ impl OwnerReads for Owner {
 }
 
 fn record(version: Tip) -> Record {
-    Record { version, base: Tip::default(), as_of_ms: 1, missing: Vec::new(), missing_more: 0, unavailable: Vec::new() }
+    Record { version, base: Tip::default(), as_of_ms: 1, ..Record::default() }
 }
 
 fn version(epoch: u64, state: u64) -> Tip {

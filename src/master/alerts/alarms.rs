@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_model::id::Epoch;
 use holdfast_model::incident::{IncidentKind, NO_STORE, OLD_ANSWERS};
 use holdfast_model::mode::{Mode, Tier};
-use holdfast_model::report::UNDELIVERED;
 use holdfast_model::report::{EMBEDDED, OLD_MS, TaskReport, TaskState};
 use holdfast_model::task::{Role, Task};
 use holdfast_tiers::is_error_of;
@@ -216,7 +215,7 @@ fn unowned(group: &GroupView<'_>, required: &BTreeSet<Task>) -> Vec<Condition> {
     KINDS.into_iter().zip(counts).map(condition).collect()
 }
 
-fn condition(kind: IncidentKind, subject: &str, opens_after_ms: i64, text: Option<String>) -> Condition {
+pub fn condition(kind: IncidentKind, subject: &str, opens_after_ms: i64, text: Option<String>) -> Condition {
     Condition { kind, subject: subject.to_owned(), text, opens_after_ms, closes_after_ms: 5_000 }
 }
 
@@ -224,6 +223,7 @@ fn condition(kind: IncidentKind, subject: &str, opens_after_ms: i64, text: Optio
 fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> [Condition; 6] {
     let (mut gaps, mut withheld, mut differences) = (BTreeSet::new(), vec![], BTreeSet::new());
     let mut differed = Vec::new();
+    let mut undelivered = BTreeSet::new();
     // By reason, so that one that many tasks share is listed once.
     let mut failing: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     // A tier that is not in use has an incident of its own.
@@ -233,6 +233,7 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
     };
     for (node, report, _) in sessions.reports(now_ms, group.catalog) {
         differences.extend(&report.differences);
+        undelivered.extend(&report.undelivered);
         for reported in
             report.tasks.iter().filter(|it| it.state != TaskState::Running || it.gaps > 0 || it.inexact.is_some())
         {
@@ -263,8 +264,8 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
     // The reason first: an incident's text is cut off at its limit.
     let failing: Vec<String> = failing.iter().map(|(reason, tasks)| format!("{reason} ({})", listed(tasks))).collect();
     let gaps: Vec<u16> = gaps.into_iter().collect();
-    let (notices, differences): (Vec<&String>, Vec<_>) =
-        differences.into_iter().partition(|it| it.starts_with(UNDELIVERED));
+    let differences = Vec::from_iter(differences);
+    let undelivered = undelivered.first().map(|why| format!("notices cannot be delivered: {why}"));
     let difference = || {
         format!("{}; drain the node that computes the partition: its new owner writes both again", listed(&differences))
     };
@@ -282,7 +283,7 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
             (!withheld.is_empty()).then(|| format!("answers leave out {}", listed(&withheld))),
         ),
         condition(IncidentKind::Other, FAILING_TASKS, 5_000, (!failing.is_empty()).then(|| listed(&failing))),
-        condition(IncidentKind::Other, ALERTS, 5_000, notices.first().map(|it| (*it).clone())),
+        condition(IncidentKind::Other, ALERTS, 5_000, undelivered),
         condition(IncidentKind::Other, ANSWERS, 0, (!differences.is_empty()).then(difference)),
         condition(IncidentKind::Other, VERIFICATION, 0, (!differed.is_empty()).then(|| listed(&differed))),
     ]

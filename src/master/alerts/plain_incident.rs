@@ -3,7 +3,7 @@
 //! Invariant: an incident's own text leaves the cluster only if its kind, or its subject, is listed here as one that quotes nothing.
 //! The status and the log have the whole text.
 
-use holdfast_model::incident::{Incident, IncidentKind, NO_MASTER, NO_STORE, OLD_ANSWERS, UNFIT_NODES};
+use holdfast_model::incident::{Incident, IncidentKind, NO_MASTER, NO_STORE, OLD_ANSWERS, OUTDATED_NODES, UNFIT_NODES};
 use holdfast_model::mode::{Policy, Tier};
 use holdfast_model::report::{DOCUMENTS, OLD_MS};
 use holdfast_model::task::Task;
@@ -51,7 +51,7 @@ fn of_degraded_tier(incident: &Incident, catalog: Option<&ClusterCatalog>) -> St
 
 fn of_subject(subject: &str) -> Option<String> {
     Some(match subject {
-        NO_MASTER | NO_STORE | UNFIT_NODES | SLAVES_FOR_KV | TASKS_NOT_STARTED => return None,
+        NO_MASTER | NO_STORE | UNFIT_NODES | OUTDATED_NODES | SLAVES_FOR_KV | TASKS_NOT_STARTED => return None,
         OLD_ANSWERS => format!("answers of some partitions are more than {} s old.", OLD_MS / 1_000),
         FAILING_TASKS => "a source or another task fails.".into(),
         MASTERS => "not all masters can be reached.".into(),

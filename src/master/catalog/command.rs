@@ -12,6 +12,7 @@ use holdfast_model::cluster_record::MasterDecisions;
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::definition_set::{ConfiguredTables, NewDefinitions};
 use holdfast_model::first_rows::FirstRowsByPartition;
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Epoch, Key};
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Mode, Policy, Tier};
@@ -120,6 +121,8 @@ pub enum CatalogChange {
     Recover(Box<MasterDecisions>),
     ClaimStore(StoreClaim),
     SaveFirstRows(FirstRowsByPartition),
+    /// All nodes read this cluster version.
+    RaiseVersion(ClusterVersion),
 }
 
 /// Gives a task another owner or standby.
@@ -162,6 +165,7 @@ pub enum Effect {
         fingerprint: u64,
     },
     KeysDeleted,
+    VersionRaised,
     Opened {
         incident: u64,
     },

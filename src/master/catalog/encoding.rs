@@ -1,19 +1,26 @@
-//! The stored forms of the catalog. Each release has added its fields behind the earlier ones.
+//! The stored forms of the catalog. Releases up to 0.3.0 added their fields behind the earlier ones. Later fields are sections.
 //!
-//! Invariant: every earlier form is read. Fields that only stores and slaves fill are left out while they are empty: masters are upgraded
-//! first, and read each other's catalogs meanwhile.
+//! Invariant: every earlier form is read. Sections are written only once the cluster version has them.
 
 use bytes::Bytes;
 use holdfast_model::codec::{self, CodecError};
+use holdfast_model::format::sections::{SectionTag, Sections};
+use holdfast_model::format::version::ClusterVersion;
 
 use super::ClusterCatalog;
 
 const WHAT: &str = "catalog";
+const CLUSTER_VERSION: SectionTag<ClusterVersion> = SectionTag::required(1);
 
 pub fn encode(catalog: &ClusterCatalog) -> Bytes {
     let fields =
         (catalog, &catalog.deleted_keys, &catalog.tables_since, &catalog.pushed_rows, &catalog.definition_text);
     Bytes::from(match &catalog.store {
+        store if catalog.cluster_version.has_sections() => {
+            let mut sections = Sections::default();
+            sections.put(CLUSTER_VERSION, &catalog.cluster_version);
+            codec::encode(&(fields, store, &catalog.first_rows, sections))
+        }
         store if !catalog.first_rows.is_empty() => codec::encode(&(fields, store, &catalog.first_rows)),
         Some(store) => codec::encode(&(fields, store)),
         None => codec::encode(&fields),
@@ -28,6 +35,11 @@ pub fn decode(bytes: &[u8]) -> Result<ClusterCatalog, CodecError> {
         definition_text,
         ..catalog
     };
+    if let Ok((fields, store, first_rows, mut sections)) = codec::decode::<(_, _, _, Sections)>(WHAT, bytes) {
+        let cluster_version = sections.take(CLUSTER_VERSION)?;
+        sections.finish()?;
+        return Ok(ClusterCatalog { store, first_rows, cluster_version, ..of(fields) });
+    }
     if let Ok((fields, store, first_rows)) = codec::decode(WHAT, bytes) {
         return Ok(ClusterCatalog { store, first_rows, ..of(fields) });
     }

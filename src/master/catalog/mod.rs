@@ -19,6 +19,7 @@ use bytes::Bytes;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::codec::CodecError;
 use holdfast_model::first_rows::FirstRowsByPartition;
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Epoch, Key};
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Tier, TierStanding};
@@ -81,9 +82,12 @@ pub struct ClusterCatalog {
     /// Stored as the field before, if there is one.
     #[serde(skip)]
     store: Option<StoreClaim>,
-    /// Stored last, if there are any.
+    /// Stored as the field before, if there are any.
     #[serde(skip)]
     first_rows: FirstRowsByPartition,
+    /// Stored in a section, as all later fields are.
+    #[serde(skip)]
+    cluster_version: ClusterVersion,
 }
 
 impl ClusterCatalog {
@@ -168,6 +172,10 @@ impl ClusterCatalog {
         &self.first_rows
     }
 
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.cluster_version
+    }
+
     pub fn incidents(&self) -> &Incidents {
         &self.incidents
     }
@@ -224,6 +232,10 @@ impl ClusterCatalog {
             CatalogChange::SaveFirstRows(mut rows) => {
                 rows.append(&mut self.first_rows);
                 self.first_rows = rows;
+            }
+            CatalogChange::RaiseVersion(version) => {
+                self.cluster_version = self.cluster_version.max(version);
+                effects.push(Effect::VersionRaised);
             }
         }
         effects

@@ -50,12 +50,13 @@ fn refuse<T>(reason: impl Into<String>) -> Result<T, String> {
 }
 
 /// The action for a request, or the reason for a refusal. The controller answers `State`, `Decisions`, `FirstRows`,
-/// `Checkpoint` and `OrderSource` itself.
+/// `Upgrade`, `Checkpoint` and `OrderSource` itself.
 pub fn action_for(now_ms: i64, group: &GroupView<'_>, request: MasterRequest) -> Result<AdminAction, String> {
     match request {
-        MasterRequest::State { .. } | MasterRequest::Decisions | MasterRequest::FirstRows(_) => {
-            Ok(AdminAction::Nothing)
-        }
+        MasterRequest::State { .. }
+        | MasterRequest::Decisions
+        | MasterRequest::FirstRows(_)
+        | MasterRequest::Upgrade => Ok(AdminAction::Nothing),
         MasterRequest::Recover(Some(found)) if group.catalog.decisions().lack(&found) => {
             Ok(AdminAction::Propose(CatalogChange::Recover(found)))
         }

@@ -55,6 +55,10 @@ impl Controller {
                 let reply = MasterReply::FirstRows(group.catalog.first_rows().get(partition).cloned());
                 return effects.push(Effect::Answer { caller, reply });
             }
+            (MasterRequest::Upgrade, _) => {
+                let wait = self.upgrade.wait(&self.config.me, group, &self.sessions);
+                return effects.push(Effect::Answer { caller, reply: MasterReply::Upgrade(wait) });
+            }
             (MasterRequest::Recover(_), Start::AwaitsTiers(asker)) => *asker = Some(caller),
             (MasterRequest::Define(_), Start::AwaitsTiers(_)) => {
                 return effects.push(refused(caller, "the masters are starting; try again in a moment"));

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use holdfast_model::definition_set::NewDefinitions;
 use holdfast_model::definition_set::captured_sources;
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::mode::Tier;
 use holdfast_model::report::NodeReport;
 use holdfast_model::task::{BootId, NodeName, NodeProfile, NodeStanding, Task};
@@ -35,6 +36,7 @@ use super::overview;
 use super::plan::standing_tasks;
 use super::proposals::{ProposalLimits, Proposals, Purpose};
 use super::rebalancing::outdated;
+use super::upgrade::{self, Upgrade};
 use super::weights::Weights;
 use crate::alerts::alarms::{self, Alarms};
 use crate::alerts::history::History;
@@ -88,6 +90,7 @@ pub struct Controller {
     pub(super) handovers: Handovers,
     pub(super) weights: Weights,
     pub(super) fitness: Fitness,
+    pub(super) upgrade: Upgrade,
     pub(super) balanced_ms: i64,
     /// Nodes that the detector found lost, with the reason, until a command says so.
     pub(super) pending_lost: BTreeMap<NodeName, (BootId, &'static str)>,
@@ -136,6 +139,7 @@ impl Controller {
             handovers: Handovers::new(settings.handover.as_i64(), settings.handovers),
             weights: Weights::default(),
             fitness: Fitness::new(now_ms),
+            upgrade: Upgrade::default(),
             balanced_ms: now_ms,
             pending_lost: BTreeMap::new(),
             early_nodes: BTreeMap::new(),
@@ -175,6 +179,9 @@ impl Controller {
 
     pub fn step(&mut self, now_ms: i64, group: &GroupView<'_>, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
+        if !self.awaits_tiers() {
+            self.upgrade.notice_new_cluster(group.catalog);
+        }
         match input {
             Input::Tick => self.tick(now_ms, group, &mut effects),
             Input::Applied { effects: applied } => self.applied(group, applied, &mut effects),
@@ -247,7 +254,7 @@ impl Controller {
                     self.weights.forget(&task);
                     self.is_directory_due = true;
                 }
-                command::Effect::KeysDeleted => self.is_directory_due = true,
+                command::Effect::KeysDeleted | command::Effect::VersionRaised => self.is_directory_due = true,
                 command::Effect::Defined { .. } => {
                     self.required_tasks = required_tasks(&self.config, group);
                     (self.is_directory_due, self.is_plan_due) = (true, true);
@@ -317,6 +324,10 @@ impl Controller {
                 self.is_plan_due |= self.fitness.update(now_ms, group.catalog, &self.sessions);
                 let message = self.fitness.verdict(now_ms, group.catalog, &node, reading);
                 effects.push(Effect::Send { to: vec![session], message });
+            }
+            FromNode::Version { node, boot, offer } => {
+                self.connected(session, &node, boot);
+                self.sessions.offered(session, offer);
             }
             FromNode::Tiers { node, boot, tiers } => {
                 self.sessions.tiers(&node, boot, tiers);
@@ -431,11 +442,16 @@ impl Controller {
         }
         let mut conditions = alarms::conditions(now_ms, group, &self.sessions, &self.required_tasks);
         conditions.push(self.fitness.condition());
+        conditions.push(upgrade::outdated_nodes(group.catalog, &self.sessions));
         conditions.extend(self.config.manual.iter().map(|tier| self.health.alarm(*tier, group)));
         conditions.push(self.alarms.slaves(group, self.config.slave_factor));
         conditions.push(self.alarms.not_started(now_ms, group, &self.sessions));
         for (name, change) in self.alarms.changes(now_ms, group, conditions) {
             self.propose(now_ms, Purpose::Incident(name), false, change, effects);
+        }
+        if self.upgrade.is_due(now_ms, &self.config.me, group, &self.sessions) {
+            let change = CatalogChange::RaiseVersion(ClusterVersion::NEWEST);
+            self.propose(now_ms, Purpose::RaiseVersion, false, change, effects);
         }
         self.define(now_ms, group, effects);
         self.drain_again(now_ms, group, effects);

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_model::definition_set::NewDefinitions;
+use holdfast_model::format::version::VersionOffer;
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::Tier;
 use holdfast_model::report::{NodeReport, TierReport};
@@ -54,6 +55,7 @@ pub struct Process {
     /// How far its clocks are ahead. `None`: it reports neither them nor kv.
     pub ahead: Option<ClockReading>,
     pub lacks_kv: bool,
+    offer: Option<VersionOffer>,
     pub other_tiers: Vec<TierReport>,
     /// Whether its clock was confirmed, and its trouble.
     pub verdict: (bool, Option<String>),
@@ -72,7 +74,7 @@ pub struct World {
     pub proposed: usize,
     pub term: u64,
     index: u64,
-    masters: RaftMembers,
+    pub masters: RaftMembers,
     reachable: BTreeSet<u64>,
     commits: Vec<(i64, u64, RequestToken, Command)>,
     highest: BTreeMap<Task, Epoch>,
@@ -85,6 +87,10 @@ pub struct World {
     pub sources: Vec<Arc<str>>,
     /// Also learnt by the next elected master.
     pub slave_factor: u32,
+    /// Also learnt by the next elected master: its own node.
+    pub me: NodeName,
+    /// Of the processes that start from now on. `None`: their release has no cluster version.
+    pub offer: Option<VersionOffer>,
 }
 
 pub fn name(number: u8) -> NodeName {
@@ -120,6 +126,8 @@ impl World {
             manual: BTreeSet::new(),
             sources: Vec::new(),
             slave_factor: 1,
+            me: NodeName::new("m"),
+            offer: None,
         };
         world.elect();
         world
@@ -147,7 +155,7 @@ impl World {
         let config = ControllerConfig {
             is_store_a_task: false,
             settings: self.settings.clone(),
-            me: NodeName::new("m"),
+            me: self.me.clone(),
             partitions: PARTITIONS,
             sources: self.sources.clone(),
             manual: self.manual.clone(),
@@ -187,6 +195,7 @@ impl World {
             leaves: false,
             ahead,
             lacks_kv: false,
+            offer: self.offer,
             other_tiers: Vec::new(),
             verdict: (false, None),
         };
@@ -200,6 +209,10 @@ impl World {
         node.session = Some(session);
         if node.paused_until <= self.now_ms {
             let message = FromNode::Hello { profile: node.profile.clone() };
+            if let Some(offer) = node.offer {
+                let boot = node.profile.boot;
+                self.hear(session, FromNode::Version { node: name(number), boot, offer });
+            }
             self.report(number, session);
             self.step(Input::Heard { session, message });
         }

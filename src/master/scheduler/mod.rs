@@ -22,4 +22,5 @@ pub mod proposals;
 pub mod rebalancing;
 pub mod sessions_service;
 mod tier_access;
+mod upgrade;
 pub mod weights;

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_model::format::version::VersionOffer;
 use holdfast_model::report::{NodeReport, TierReport};
 use holdfast_model::task::{BootId, NodeName, NodeStanding};
 
@@ -28,6 +29,8 @@ pub struct NodeSession {
     /// Version of the newest directory that was sent to it or that it has reported.
     pub directory: u64,
     sent_ms: i64,
+    /// Until it says more, that of a release without cluster versions.
+    pub offer: VersionOffer,
 }
 
 /// A node's last heartbeat, and its last report.
@@ -53,7 +56,10 @@ impl NodeSessions {
         if is_known || self.sessions.len() >= SESSIONS_MAX {
             return false;
         }
-        self.sessions.insert(session, NodeSession { node: node.clone(), boot, directory: 0, sent_ms: i64::MIN });
+        self.sessions.insert(
+            session,
+            NodeSession { node: node.clone(), boot, directory: 0, sent_ms: i64::MIN, offer: VersionOffer::default() },
+        );
         true
     }
 
@@ -66,6 +72,20 @@ impl NodeSessions {
     pub fn session(&self, node: &NodeName, boot: BootId) -> Option<SessionId> {
         let is_it = |it: &NodeSession| it.node == *node && it.boot == boot;
         self.sessions.iter().rev().find(|(_, it)| is_it(it)).map(|(session, _)| *session)
+    }
+
+    pub fn processes(&self) -> impl Iterator<Item = &NodeSession> {
+        self.sessions.values()
+    }
+
+    pub fn offered(&mut self, session: SessionId, offer: VersionOffer) {
+        if let Some(process) = self.sessions.get_mut(&session) {
+            process.offer = offer;
+        }
+    }
+
+    pub fn offer_of(&self, node: &NodeName, boot: BootId) -> VersionOffer {
+        self.session(node, boot).map(|session| self.sessions[&session].offer).unwrap_or_default()
     }
 
     /// The session of the process that the catalog has under this name.

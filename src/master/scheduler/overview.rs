@@ -20,6 +20,7 @@ const INDEX_BITS: u32 = 40;
 pub fn directory(group: &GroupView<'_>) -> Directory {
     Directory {
         version: era(group.catalog.last_epoch()) << INDEX_BITS | group.index,
+        cluster_version: group.catalog.cluster_version(),
         term: group.term,
         nodes: group.catalog.nodes().map(|node| (node.profile.clone(), node.state)).collect(),
         tasks: group.catalog.tasks().map(|(task, assignment)| (task.clone(), assignment.clone())).collect(),
@@ -79,7 +80,7 @@ pub fn state(
     }
 }
 
-fn masters(me: &NodeName, group: &GroupView<'_>) -> Vec<MasterStatus> {
+pub(super) fn masters(me: &NodeName, group: &GroupView<'_>) -> Vec<MasterStatus> {
     let node_at = |address: &str| {
         let is_it = |node: &&crate::catalog::NodeRecord| node.profile.listen.as_deref() == Some(address);
         group.catalog.nodes().find(is_it).map(|node| node.profile.name.clone())

@@ -34,6 +34,7 @@ pub enum Purpose {
     EndTask(Task),
     Define,
     PassTime,
+    RaiseVersion,
     Mode(Tier),
     Incident(String),
     /// A request, which may need no proposal until later.

@@ -9,6 +9,7 @@
 //! Invariant: one command that moves tasks is pending at a time; if nothing calls for a change, nothing moves.
 
 use holdfast_model::definition_set::captured_sources;
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::{Mode, Tier};
 use holdfast_model::task::{Assignment, BootId, NodeName, NodeProfile, NodeStanding, Role, Task};
@@ -62,6 +63,12 @@ impl Controller {
 
     /// Adds a node to the catalog that is new, has restarted, or is back after it was lost.
     pub(super) fn join(&mut self, now_ms: i64, group: &GroupView<'_>, profile: NodeProfile, effects: &mut Vec<Effect>) {
+        // A version that is proposed may be committed before this node's command.
+        let is_rising = !self.proposals.is_free(now_ms, &Purpose::RaiseVersion);
+        let needed = if is_rising { ClusterVersion::NEWEST } else { group.catalog.cluster_version() };
+        if self.sessions.offer_of(&profile.name, profile.boot).reads < needed {
+            return;
+        }
         // Its tasks need epochs by which queries know that their owners have the present definitions.
         // It gets none while the masters wait for the tiers, which may be on this node.
         if !self.awaits_tiers() && !self.define(now_ms, group, effects) {

@@ -17,7 +17,7 @@ use super::scalar::ScalarKernel;
 use super::types::{self, DURATION, TIMESTAMP, is_number, type_name};
 use super::zones::by_own_clocks;
 use super::{EvaluationContext, EvaluationError, Expr, NameScope, collated, mixed, shown};
-use crate::sql_error::SqlError;
+use crate::sql_error::{SqlError, SqlErrorKind};
 use crate::suggestions::advice;
 use crate::window::Calendar;
 use crate::work_limit::WorkStep;
@@ -217,7 +217,8 @@ impl Compiler<'_> {
         let Some((column, field)) = found else {
             let known = advice(&name.value, schema.fields().iter().map(|field| field.name().as_str()));
             let text = if name.quote_style.is_some() { ". Texts are written in single quotes" } else { "" };
-            return self.fail_at(name, format!("there is no column '{}'{known}{text}", name.value));
+            let message = format!("there is no column '{}'{known}{text}", name.value);
+            return Err(SqlError::at(self.scope.text, name.span, message).of_kind(SqlErrorKind::UnknownColumn));
         };
         if !types::is_supported(field.data_type()) {
             return self.fail_at(name, format!("columns of type {} are not supported", field.data_type()));

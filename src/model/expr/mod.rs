@@ -52,6 +52,7 @@ use super::collation::Collation;
 use super::sql_error::SqlError;
 use super::window::{Calendar, UnknownZone};
 use super::work_limit::{Unlimited, WorkLimit, WorkStep};
+use crate::doubt::DoubtCode;
 use node::TypedExpr;
 
 pub use collated::sort_keys;
@@ -158,6 +159,9 @@ pub enum EvaluationError {
     PatternTooLong,
     #[error("the regular expression is refused: {0}")]
     Regexp(String),
+    /// From `doubt_unless`.
+    #[error("{}", .0.cause())]
+    Doubt(DoubtCode),
     #[error("the query was stopped")]
     Stopped,
     #[error("parameter ${0} is missing or has another type")]

@@ -69,6 +69,10 @@ impl RowArguments<'_> {
         self.values[index].array().as_primitive::<T>().value(self.values[index].place_of(self.row))
     }
 
+    pub fn bool(&self, index: usize) -> bool {
+        self.values[index].array().as_boolean().value(self.values[index].place_of(self.row))
+    }
+
     pub fn int(&self, index: usize) -> i64 {
         self.primitive::<Int64Type>(index)
     }

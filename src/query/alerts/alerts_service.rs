@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use futures::future::{BoxFuture, join_all};
 use holdfast_model::alert::AlertConfig;
 use holdfast_model::id::Key;
-use holdfast_model::report::UNDELIVERED;
 use holdfast_model::task::{BootId, NodeName};
 use holdfast_model::units::Millis;
 use holdfast_model::webhook::refusal::WebhookRefusal;
@@ -245,7 +244,7 @@ impl Alerts {
         let (name, error) = entries.find_map(|(_, it)| {
             Some((&it.rule.config.name, replica.webhook_error(now_ms, &it.rule, !it.record.outbox.is_empty())?))
         })?;
-        Some(format!("{UNDELIVERED}the webhook of '{name}': {error}; see `holdfast alerts`"))
+        Some(format!("the webhook of '{name}': {error}; see `holdfast alerts`"))
     }
 
     /// Answers another node.

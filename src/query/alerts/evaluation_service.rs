@@ -92,8 +92,7 @@ async fn evaluate_all(
     let chosen = in_background(move || {
         let records = evidence.iter().map(|it| {
             let record = it.record.as_ref()?;
-            let gaps: Vec<_> = record.missing.iter().filter(|entry| !entry.names_commits()).collect();
-            Some((gaps, record.missing_more, &record.unavailable))
+            Some((&record.missing, record.missing_more, &record.unavailable, &record.omitted, record.zone_rules))
         });
         let gaps = xxh3_64(&codec::to_bytes(&records.collect::<Vec<_>>()));
         let evidence: BTreeMap<_, _> = evidence.iter().map(|it| (it.partition, it)).collect();

@@ -29,11 +29,11 @@ async fn a_window_function_waits_for_complete_results_and_fires_for_each_owner()
 async fn a_gap_in_any_table_keeps_only_its_checks_undecided() {
     let visits = "select 1 from visits_hour where window_start = now() - interval '1 hour'";
     let mut shop = Shop::new(alert(&format!("{QUIET_HOUR} and not exists ({visits})"), HOUR_MS)).await;
-    let gap = |hours| Missing::of_table("visits", Some((NOW_MS, NOW_MS + hours * HOUR_MS)), Some(3), "they were shed");
+    let gap = |hours| Doubt::new(DoubtCode::Shed, "visits").during((NOW_MS, NOW_MS + hours * HOUR_MS)).lacking(3);
     let (now_ms, rows) = (shop.go_to(13), [1, 2, 3].map(|merchant| row(9 + merchant, merchant, "web", 1, 1)));
     shop.publish(&rows, now_ms, &[gap(2)]).await;
     assert_eq!(shop.pass(5_000).await, ["firing 3 13", "unknown null 11"]);
-    assert!(shop.shown().1.contains("they were shed"));
+    assert!(shop.shown().1.contains("holdfast doubts shed"));
     shop.publish(&rows, now_ms, &[gap(1)]).await;
     assert_eq!(shop.pass(3_000).await, ["fired 2 12"]);
     shop.publish(&rows, now_ms, &[]).await;
@@ -64,7 +64,13 @@ async fn rows_that_cannot_be_read_decide_nothing() {
     shop.go_to(11);
     assert_eq!(shop.pass_with(&[row(10, 1, "web", 3, 1)], 5_000).await, ["unknown null 10"]);
     // The reason goes to chats, so it does not quote the call's error.
-    assert!(shop.shown().1.ends_with("the partition's owner cannot give these results now"), "{:?}", shop.shown());
+    assert!(
+        shop.shown()
+            .1
+            .ends_with("the partition's owner cannot give these results now (see `holdfast doubts unreadable`)"),
+        "{:?}",
+        shop.shown()
+    );
 }
 
 #[test]

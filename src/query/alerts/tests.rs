@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use holdfast_model::alert::AlertConfig;
+use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::{Key, PartitionId};
-use holdfast_model::quality::{Missing, Record};
+use holdfast_model::quality::Record;
 use holdfast_model::task::NodeName;
 use holdfast_model::token::RowPlace;
 use holdfast_model::units::Millis;
@@ -124,7 +125,7 @@ impl Shop {
     }
 
     /// Gaps are in all partitions.
-    async fn publish(&mut self, rows: &[Row], as_of_ms: i64, missing: &[Missing]) {
+    async fn publish(&mut self, rows: &[Row], as_of_ms: i64, missing: &[Doubt]) {
         for partition in (0..PARTITIONS).map(PartitionId) {
             let record = Record { missing: missing.to_vec(), ..record(self.emissions + 1, as_of_ms) };
             self.world.emit(&*self.world.cache, partition, self.emissions, rows, Some(record)).await;
@@ -223,11 +224,11 @@ async fn a_window_that_is_not_complete_is_unknown_and_every_one_is_decided_after
 #[actix_web::test]
 async fn a_gap_makes_only_its_hours_unknown_and_what_fired_in_them_is_told_later() {
     let mut shop = Shop::new(alert(QUIET_HOUR, HOUR_MS)).await;
-    let gap = Missing::of_table("orders", Some((NOW_MS, NOW_MS + HOUR_MS)), Some(3), "they were shed");
+    let gap = Doubt::new(DoubtCode::Shed, "orders").during((NOW_MS, NOW_MS + HOUR_MS)).lacking(3);
     let now_ms = shop.go_to(12);
     shop.publish(&[row(10, 1, "web", 2, 1), row(10, 2, "web", 2, 1), row(11, 3, "web", 1, 1)], now_ms, &[gap]).await;
     assert_eq!(shop.pass(5_000).await, ["firing 3 12", "unknown null 11"]);
-    assert!(shop.shown().1.contains("they were shed"));
+    assert!(shop.shown().1.contains("holdfast doubts shed"));
     shop.publish(&[row(10, 1, "web", 5, 1)], now_ms, &[]).await;
     assert_eq!(shop.pass(1_000).await, ["fired 2 11", "known null 12"]);
 }
@@ -409,7 +410,7 @@ async fn a_sink_that_is_still_exact_decides_a_check_though_a_newer_record_has_a_
     let (now_ms, rows) = (shop.go_to(11), [row(10, 1, "web", 9, 1)]);
     shop.publish(&rows, now_ms, &[]).await;
     shop.world.clock.advance(1_600);
-    let newer = Record { missing: vec![Missing::of_table("orders", None, None, "shed")], ..record(1, now_ms + 900) };
+    let newer = Record { missing: vec![Doubt::new(DoubtCode::Shed, "orders")], ..record(1, now_ms + 900) };
     for partition in (0..PARTITIONS).map(PartitionId) {
         shop.world.emit(&*shop.world.hot, partition, 0, &rows, Some(newer.clone())).await;
     }

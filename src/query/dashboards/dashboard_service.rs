@@ -94,20 +94,28 @@ impl DashboardRun<'_> {
         Ok(TileAnswer { rows, quality: TileQuality::of(&quality, self.catalog.calendar(), has_own_clocks) })
     }
 
-    /// Where names cannot be read, the ids stay.
-    async fn name(&self, shown: Vec<Unnamed<'_>>) {
+    /// Where names cannot be read, the ids stay. Gives the quality of the others, by their column.
+    async fn name(&self, shown: Vec<Unnamed<'_>>) -> BTreeMap<String, TileQuality> {
         let mut found = BTreeMap::new();
+        let mut qualities = BTreeMap::new();
         for (source, ids) in names::wanted(&shown, self.catalog) {
             let Ok(table) = NameTable::new(source, self.catalog) else { continue };
             let Some((sql, params)) = table.query(&ids) else { continue };
             // The ids are from the caller's own rows.
             let only = self.caller.only.clone().filter(|_| table.has_owner || !self.is_of_dashboard);
             let caller = Arc::new(Caller { only, ..Caller::clone(&self.caller) });
-            if let Ok((rows, _)) = self.ask(QueryText { sql: &sql, params: Some(&params) }, &caller).await {
+            if let Ok((rows, quality)) = self.ask(QueryText { sql: &sql, params: Some(&params) }, &caller).await
+                && rows.num_rows() > 0
+            {
                 found.insert(source, rows);
+                qualities.insert(source, TileQuality::of_names(&quality, self.catalog.calendar()));
             }
         }
+        let of_column = |column: &str| qualities.get(self.catalog.presentation().dimension(column)?.names.as_deref()?);
+        let by_column =
+            shown.iter().filter_map(|it| Some((it.column.to_owned(), of_column(it.column)?.clone()))).collect();
         names::label(shown, &found, self.catalog, self.language);
+        by_column
     }
 
     /// A ranking of merchants says nothing to one of them.
@@ -129,7 +137,11 @@ impl DashboardRun<'_> {
         let answers: Vec<_> = answers.buffered(QUERIES_AT_ONCE).collect().await;
         let maker = TileMaker { period, catalog: self.catalog, language: self.language, answers: &answers, problem };
         let mut tiles: Vec<_> = queries.tiles.iter().map(|(tile, places)| maker.tile(tile, places)).collect();
-        self.name(tiles.iter_mut().flat_map(tiles::unnamed).collect()).await;
+        let of_names = self.name(tiles.iter_mut().flat_map(tiles::unnamed).collect()).await;
+        for tile in &mut tiles {
+            let shown: Vec<_> = tiles::unnamed(tile).iter().filter_map(|it| of_names.get(it.column)).collect();
+            shown.into_iter().for_each(|quality| tile.quality.merge(quality));
+        }
         let described = |measure: &Measure| {
             let explains = measure.formula.can_be_split()
                 && !why::usual_columns(measure, Some(&dashboard.why), &self.caller).is_empty();
@@ -176,7 +188,7 @@ impl DashboardRun<'_> {
         let groups = document.causes.iter_mut().flat_map(|cause| &mut cause.groups);
         let shown = groups
             .filter_map(|it| Some(Unnamed { column: &it.name, value: it.value.clone()?, label: &mut it.value_label }));
-        self.name(shown.collect()).await;
+        self.name(shown.collect()).await.values().for_each(|quality| document.quality.merge(quality));
         Ok(document)
     }
 }

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use chrono::{DateTime, NaiveDate};
 use holdfast_model::block::Day;
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::window::{Calendar, DAY_US};
 use serde::{Serialize, Serializer};
 use utoipa::ToSchema;
@@ -30,12 +31,13 @@ pub struct TileQuality {
     pub delayed: bool,
     /// A tier is not in normal use. That alone makes no number wrong.
     pub fallback: bool,
-    pub doubts: Vec<Doubt>,
+    pub doubts: Vec<TileDoubt>,
 }
 
 /// The times whose numbers are not exact. Null is an open end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, ToSchema)]
-pub struct Doubt {
+#[schema(as = Doubt)]
+pub struct TileDoubt {
     pub kind: DoubtKind,
     #[serde(serialize_with = "time")]
     #[schema(value_type = Option<String>)]
@@ -53,6 +55,8 @@ pub enum DoubtKind {
     Unavailable,
     NotKept,
     NoRate,
+    /// The numbers are right, but the names of their groups may be out of date.
+    Names,
 }
 
 fn time<S: Serializer>(at_us: &i64, serializer: S) -> Result<S::Ok, S::Error> {
@@ -73,7 +77,7 @@ pub fn parse_day(text: &str) -> Option<Day> {
 
 impl TileQuality {
     pub fn unavailable() -> Self {
-        let doubts = vec![Doubt { kind: DoubtKind::Unavailable, from: ALL_TIME.start, to: ALL_TIME.end }];
+        let doubts = vec![TileDoubt { kind: DoubtKind::Unavailable, from: ALL_TIME.start, to: ALL_TIME.end }];
         Self { exact: false, as_of: ALL_TIME.start, delayed: false, fallback: false, doubts }
     }
 
@@ -92,7 +96,7 @@ impl TileQuality {
         for gap in &quality.missing {
             let from = instant(&gap.from).map_or(ALL_TIME.start, |from| from - beside);
             own.add(
-                kind_of(&gap.reason, DoubtKind::Missing),
+                kind_of(gap.code, DoubtKind::Missing),
                 from..instant(&gap.to).map_or(ALL_TIME.end, |to| to + beside),
             );
         }
@@ -100,10 +104,24 @@ impl TileQuality {
         for part in &quality.unavailable {
             let times =
                 start(&part.first_day, 0).unwrap_or(ALL_TIME.start)..start(&part.last_day, 1).unwrap_or(ALL_TIME.end);
-            own.add(kind_of(part.reason.shown(), DoubtKind::Unavailable), times);
+            own.add(kind_of(part.code, DoubtKind::Unavailable), times);
+        }
+        if quality.affects_all_times {
+            for TileDoubt { kind, .. } in own.doubts.clone() {
+                own.add(kind, ALL_TIME);
+            }
         }
         if quality.missing_more + quality.unavailable_more > 0 || !quality.exact && own.doubts.is_empty() {
             own.add(DoubtKind::Missing, ALL_TIME);
+        }
+        own
+    }
+
+    /// Of the answer that gave the names of a tile's ids.
+    pub fn of_names(quality: &Quality, calendar: &Calendar) -> Self {
+        let mut own = Self { doubts: Vec::new(), ..Self::of(quality, calendar, false) };
+        if !quality.exact {
+            own.add(DoubtKind::Names, ALL_TIME);
         }
         own
     }
@@ -112,7 +130,7 @@ impl TileQuality {
     pub fn add(&mut self, kind: DoubtKind, times: Range<i64>) {
         let touching = self.doubts.extract_if(.., |it| it.kind == kind && it.from <= times.end && times.start <= it.to);
         let (from, to) = touching.fold((times.start, times.end), |(from, to), it| (from.min(it.from), to.max(it.to)));
-        self.doubts.push(Doubt { kind, from, to });
+        self.doubts.push(TileDoubt { kind, from, to });
         self.doubts.sort_unstable();
         self.exact = false;
     }
@@ -132,15 +150,17 @@ impl TileQuality {
 
     /// May rows of these times be missing?
     pub fn may_lack(&self, times: &Range<i64>) -> bool {
-        self.doubts.iter().any(|it| it.kind != DoubtKind::NoRate && it.from < times.end && times.start < it.to)
+        self.doubts.iter().any(|it| {
+            ![DoubtKind::NoRate, DoubtKind::Names].contains(&it.kind) && it.from < times.end && times.start < it.to
+        })
     }
 }
 
-/// Slaves of any release say these only in words.
-fn kind_of(reason: &str, otherwise: DoubtKind) -> DoubtKind {
-    match reason {
-        _ if reason.contains("% of the rows") => DoubtKind::Building,
-        _ if reason.starts_with("kept for") || reason.contains("keep_days") => DoubtKind::NotKept,
+fn kind_of(code: DoubtCode, otherwise: DoubtKind) -> DoubtKind {
+    match code {
+        DoubtCode::Backfilling | DoubtCode::ZoneRecount => DoubtKind::Building,
+        DoubtCode::Expired | DoubtCode::RemovedEarlier => DoubtKind::NotKept,
+        DoubtCode::NoExchangeRate => DoubtKind::NoRate,
         _ => otherwise,
     }
 }

@@ -112,6 +112,7 @@ impl TableCopy {
         let scope =
             QueryScope { metric_table, table, source, keys: None, from_ms: i64::MIN, to_ms: i64::MAX, beside_ms: 0 };
         let mut quality = Quality::of(&self.evidence(), scope, Modes::default(), now_ms);
+        quality.affects_all_times = !quality.exact;
         let trouble = self.partitions.iter().find_map(|copy| copy.record.as_ref().and(copy.trouble.as_ref()));
         quality.add_notes(trouble.map(|reason| format!("later changes of {metric_table} cannot be read: {reason}")));
         quality

@@ -17,10 +17,13 @@ use holdfast_model::suggestions::advice;
 use holdfast_model::window::WindowKind;
 use holdfast_rpc::caller::Caller;
 use sqlparser::keywords::{Keyword, RESERVED_FOR_TABLE_ALIAS};
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Word};
+use sqlparser::tokenizer::Token;
 
+use super::null_visibility::{NullVisibility, UnknownValue};
+use super::query_tokens::{NameCall, QueryTokens};
 use super::select::{MeasureSelect, quoted};
 use super::{Measure, Measures, listing};
+use crate::note::{AnswerNote, NoteKind};
 use crate::quality::add_new;
 use crate::sql::normalised_sql::{TextLimits, check, tokens};
 
@@ -32,13 +35,16 @@ const MOST_USES: usize = 200;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Expansion {
     pub sql: String,
-    notes: Vec<String>,
+    /// The same, but it stops with `QueryError::Doubt` where a measure is unknown. `None`: the answer would show that.
+    pub strict_sql: Option<String>,
+    pub nulls: NullVisibility,
+    notes: Vec<AnswerNote>,
     /// Each for an answer whose column of this name has nulls.
-    notes_on_nulls: Vec<(String, String)>,
+    notes_on_nulls: Vec<(String, AnswerNote)>,
 }
 
 impl Expansion {
-    pub fn notes_for(&self, rows: &RecordBatch) -> Vec<String> {
+    pub fn notes_for(&self, rows: &RecordBatch) -> Vec<AnswerNote> {
         let has_nulls = |name: &str| {
             let mut named = rows
                 .schema_ref()
@@ -82,167 +88,63 @@ pub fn expand(
 ) -> Result<Option<Expansion>, SqlError> {
     // The planners say what is wrong with such a text.
     let Some(tokens) = tokens(sql).ok().filter(|tokens| check(sql, tokens, limits).is_ok()) else { return Ok(None) };
-    let text = Text { sql, selects: selects_of(&tokens), tokens };
+    let text = QueryTokens::new(sql, tokens);
     let tables: Vec<_> = (0..text.tokens.len()).filter_map(|at| Some((at, text.table_at(at, catalog)?))).collect();
     if tables.is_empty() {
         return Ok(None);
     }
     let readable = all.readable_by(caller, catalog);
-    let mut expander = Expander {
-        text: &text,
-        readable: &readable,
-        all: (!caller.has_list()).then_some(all),
-        edits: Vec::new(),
-        result: Expansion::default(),
-    };
-    for (place, (at, grain)) in tables.iter().enumerate() {
-        if tables[..place].iter().any(|(other, _)| text.selects[*other].0 == text.selects[*at].0) {
-            return Err(text.error(*at, "one table of measures in each select; put the others into subqueries"));
+    let expanded = |is_strict| {
+        let all = (!caller.has_list()).then_some(all);
+        let mut expander = Expander {
+            text: &text,
+            readable: &readable,
+            all,
+            is_strict,
+            unknown: Vec::new(),
+            edits: Vec::new(),
+            result: Expansion::default(),
+        };
+        for (place, (at, grain)) in tables.iter().enumerate() {
+            if tables[..place].iter().any(|(other, _)| text.selects[*other].0 == text.selects[*at].0) {
+                return Err(text.error(*at, "one table of measures in each select; put the others into subqueries"));
+            }
+            expander.table(*at, *grain)?;
         }
-        expander.table(*at, *grain)?;
+        let Expander { mut edits, mut result, unknown, .. } = expander;
+        edits.sort_by_key(|(range, _)| range.start);
+        let mut done = 0;
+        for (range, replacement) in edits {
+            result.sql.extend([&sql[done..range.start], &replacement]);
+            done = range.end;
+        }
+        result.sql.push_str(&sql[done..]);
+        Ok((result, unknown))
+    };
+    let (mut result, unknown) = expanded(false)?;
+    result.nulls = NullVisibility::of(&text, unknown);
+    if result.nulls != NullVisibility::Shown {
+        result.strict_sql = Some(expanded(true)?.0.sql);
     }
-    let Expander { mut edits, mut result, .. } = expander;
-    edits.sort_by_key(|(range, _)| range.start);
-    let mut done = 0;
-    for (range, replacement) in edits {
-        result.sql.extend([&sql[done..range.start], &replacement]);
-        done = range.end;
-    }
-    result.sql.push_str(&sql[done..]);
     Ok(Some(result))
 }
 
-fn note_on_nulls(measure: &Measure) -> Option<String> {
+fn note_on_nulls(measure: &Measure) -> Option<AnswerNote> {
     let (name, is_converted) = (&measure.name, measure.formula.parts().iter().any(|part| part.is_converted()));
     match measure.apart_by() {
-        Some(column) => Some(format!("{name} is null for a group with several currencies; group by {column}")),
-        None => is_converted.then(|| format!("{name} is null for a group that lacks an exchange rate")),
-    }
-}
-
-/// For each token: the place of its innermost `select`, and whether it is outside of any further parentheses.
-fn selects_of(tokens: &[TokenWithSpan]) -> Vec<(usize, bool)> {
-    let mut open = vec![(0, true)];
-    let mut of_token = |(at, token): (usize, &TokenWithSpan)| {
-        let last = open.len() - 1;
-        match &token.token {
-            Token::LParen => open.push((open[last].0, false)),
-            Token::RParen if last > 0 => open.truncate(last),
-            Token::Word(Word { keyword: Keyword::SELECT, .. }) => open[last] = (at, true),
-            _ => {}
-        }
-        open[open.len() - 1]
-    };
-    tokens.iter().enumerate().map(&mut of_token).collect()
-}
-
-struct Text<'a> {
-    sql: &'a str,
-    tokens: Vec<TokenWithSpan>,
-    selects: Vec<(usize, bool)>,
-}
-
-/// `function(name)`, as places of tokens.
-struct Call {
-    function: String,
-    name: String,
-    tokens: Range<usize>,
-}
-
-impl Text<'_> {
-    fn is(&self, at: usize, token: &Token) -> bool {
-        self.tokens.get(at).is_some_and(|it| it.token == *token)
-    }
-
-    fn word(&self, at: usize) -> Option<&Word> {
-        if let Token::Word(word) = &self.tokens.get(at)?.token { Some(word) } else { None }
-    }
-
-    fn is_keyword(&self, at: usize, keywords: &[Keyword]) -> bool {
-        self.word(at).is_some_and(|word| keywords.contains(&word.keyword))
-    }
-
-    fn error(&self, at: usize, message: impl Into<String>) -> SqlError {
-        SqlError::at(self.sql, self.tokens[at].span, message)
-    }
-
-    fn has_word(&self, name: &str) -> bool {
-        (0..self.tokens.len()).any(|at| self.word(at).is_some_and(|word| word.value.eq_ignore_ascii_case(name)))
-    }
-
-    /// Where the `select` of `table` names a column. `None` also if that is an alias.
-    fn column_in(&self, name: &str, table: usize) -> Option<usize> {
-        let is_it = |at: &usize| self.word(*at).is_some_and(|word| word.value.eq_ignore_ascii_case(name));
-        let is_column = |at: &usize| {
-            !self.is(at + 1, &Token::LParen) && !self.is(at + 1, &Token::Period) && !self.is(at - 1, &Token::Period)
-        };
-        let places = || (1..self.tokens.len()).filter(|at| self.selects[*at].0 == self.selects[table].0).filter(is_it);
-        places().find(is_column).filter(|_| !places().any(|at| self.is_keyword(at - 1, &[Keyword::AS])))
-    }
-
-    fn table_at(&self, at: usize, catalog: &Catalog) -> Option<WindowKind> {
-        let name = &self.word(at).filter(|_| at > 0 && self.is_keyword(at - 1, &[Keyword::FROM, Keyword::JOIN]))?.value;
-        let grain = grain_of(name, catalog).filter(|_| self.selects[at].1)?;
-        let defines_it = |at: usize| {
-            self.word(at).is_some_and(|word| word.value.eq_ignore_ascii_case(name))
-                && (self.is(at + 1, &Token::LParen)
-                    || self.is_keyword(at + 1, &[Keyword::AS]) && self.is(at + 2, &Token::LParen))
-        };
-        (!(0..at).any(defines_it)).then_some(grain)
-    }
-
-    /// The name that begins here, with its dots, and the place behind it.
-    fn name_at(&self, mut at: usize) -> Option<(String, usize)> {
-        let mut name = self.word(at)?.value.clone();
-        while let Some(more) = self.word(at + 2).filter(|_| self.is(at + 1, &Token::Period)) {
-            (name, at) = (format!("{name}.{}", more.value), at + 2);
-        }
-        Some((name, at + 1))
-    }
-
-    fn call_at(&self, at: usize) -> Option<Call> {
-        let function = self.word(at).filter(|_| self.is(at + 1, &Token::LParen))?.value.to_ascii_lowercase();
-        let (name, end) = self.name_at(at + 2)?;
-        self.is(end, &Token::RParen).then_some(Call { function, name, tokens: at..end + 1 })
-    }
-
-    /// Is it all of an entry in the list of its `select`, whose table is at `table`?
-    fn is_whole_item(&self, tokens: &Range<usize>, table: usize) -> bool {
-        let begins = self.is(tokens.start - 1, &Token::Comma) || self.is_keyword(tokens.start - 1, &[Keyword::SELECT]);
-        let ends = self.is(tokens.end, &Token::Comma) || self.is_keyword(tokens.end, &[Keyword::FROM]);
-        begins && ends && self.selects[tokens.start].1 && tokens.end < table
-    }
-
-    /// Its name in the answer, if it is all of a column there. `own`: the name without an alias.
-    fn answer_column(&self, tokens: &Range<usize>, table: usize, own: &str) -> Option<String> {
-        let alias_at = tokens.end + usize::from(self.is_keyword(tokens.end, &[Keyword::AS]));
-        let name = match self.is_whole_item(tokens, table) {
-            true => own,
-            false => &self.word(alias_at).filter(|_| self.is_whole_item(&(tokens.start..alias_at + 1), table))?.value,
-        };
-        (self.selects[table].0 == 0 && self.is_keyword(0, &[Keyword::SELECT])).then(|| name.to_owned())
-    }
-
-    fn bytes(&self, tokens: &Range<usize>) -> Range<usize> {
-        let offset = |place: Location| {
-            let line: usize = self.sql.split_inclusive('\n').take(place.line as usize - 1).map(str::len).sum();
-            line + self.sql[line..].chars().take(place.column as usize - 1).map(char::len_utf8).sum::<usize>()
-        };
-        let (mut start, mut end) =
-            (offset(self.tokens[tokens.start].span.start), offset(self.tokens[tokens.end - 1].span.end));
-        // The span of a name is without its backticks.
-        if self.sql[..start].ends_with('`') && self.sql[end..].starts_with('`') {
-            (start, end) = (start - 1, end + 1);
-        }
-        start..end
+        Some(column) => Some(format!("{name} is null for a group with several currencies; group by {column}").into()),
+        None => is_converted.then(|| format!("{name} is null for a group that lacks an exchange rate").into()),
     }
 }
 
 struct Expander<'a> {
-    text: &'a Text<'a>,
+    text: &'a QueryTokens<'a>,
     readable: &'a [Arc<Measure>],
     /// All measures, if the caller may know of them.
     all: Option<&'a Measures>,
+    is_strict: bool,
+    /// Where the text has measures that may be unknown.
+    unknown: Vec<UnknownValue>,
     edits: Vec<(Range<usize>, String)>,
     result: Expansion,
 }
@@ -283,7 +185,7 @@ impl<'a> Expander<'a> {
         }
         let relation = match (uses.is_empty(), others.first()) {
             (false, None) => self.rows_behind(at, grain, &uses)?,
-            (false, Some(Call { function, tokens, .. })) => {
+            (false, Some(NameCall { function, tokens, .. })) => {
                 let message =
                     format!("{function} of a measure needs a subquery that computes the measure for each group");
                 return Err(text.error(tokens.start, message));
@@ -323,10 +225,8 @@ impl<'a> Expander<'a> {
         let mut currencies = Vec::new();
         add_new(&mut currencies, measures.iter().filter_map(|measure| measure.sole_currency()));
         if currencies.len() > 1 {
-            add_new(
-                &mut self.result.notes,
-                [format!("the measures are in different currencies: {}", currencies.join(", "))],
-            );
+            let text = format!("the measures are in different currencies: {}", currencies.join(", "));
+            add_new(&mut self.result.notes, [AnswerNote { text, kind: NoteKind::MixedCurrencies }]);
         }
         let is_needed =
             |name: &&str| self.text.has_word(name) || measures.iter().any(|it| it.apart_by() == Some(*name));
@@ -334,11 +234,16 @@ impl<'a> Expander<'a> {
         Ok((select, dimensions))
     }
 
-    fn rows_behind(&mut self, at: usize, grain: WindowKind, uses: &[(Call, &'a Measure)]) -> Result<String, SqlError> {
+    fn rows_behind(
+        &mut self,
+        at: usize,
+        grain: WindowKind,
+        uses: &[(NameCall, &'a Measure)],
+    ) -> Result<String, SqlError> {
         let (select, dimensions) =
             self.select(at, grain, &uses.iter().map(|(_, measure)| *measure).collect::<Vec<_>>())?;
         self.check_bare_measures(at, uses, &dimensions)?;
-        for (Call { function, tokens, .. }, measure) in uses {
+        for (NameCall { function, tokens, .. }, measure) in uses {
             let name = &measure.name;
             if self.text.is_keyword(tokens.end, &[Keyword::OVER, Keyword::FILTER]) {
                 return Err(self.text.error(
@@ -349,7 +254,7 @@ impl<'a> Expander<'a> {
             if function == "sum" && !measure.formula.adds_up() {
                 add_new(
                     &mut self.result.notes,
-                    [format!("{name} does not add up, so sum({name}) is its value for the whole group")],
+                    [format!("{name} does not add up, so sum({name}) is its value for the whole group").into()],
                 );
             }
             let alias =
@@ -359,13 +264,31 @@ impl<'a> Expander<'a> {
                 (Some(note), Some(column)) => self.result.notes_on_nulls.push((column, note)),
                 (note, _) => add_new(&mut self.result.notes, note),
             }
-            self.edits.push((self.text.bytes(tokens), format!(" ({}){alias}", select.checked(measure))));
+            self.watch(measure, tokens.clone());
+            let value = self.value(&select, measure);
+            self.edits.push((self.text.bytes(tokens), format!(" ({value}){alias}")));
         }
         Ok(select.relation(&dimensions))
     }
 
+    fn value(&self, select: &MeasureSelect<'_>, measure: &Measure) -> String {
+        if self.is_strict { select.strictly_checked(measure) } else { select.checked(measure) }
+    }
+
+    /// These tokens stand for the measure.
+    fn watch(&mut self, measure: &Measure, tokens: Range<usize>) {
+        if note_on_nulls(measure).is_some() {
+            self.unknown.push(UnknownValue { tokens, measure: measure.name.clone(), name: measure.name.clone() });
+        }
+    }
+
     /// Before `group by`, such a name would mean a column of the measure's source, or nothing. Later it may be an alias.
-    fn check_bare_measures(&self, at: usize, uses: &[(Call, &Measure)], dimensions: &[&str]) -> Result<(), SqlError> {
+    fn check_bare_measures(
+        &self,
+        at: usize,
+        uses: &[(NameCall, &Measure)],
+        dimensions: &[&str],
+    ) -> Result<(), SqlError> {
         let text = self.text;
         let own = (1..text.tokens.len()).filter(|other| text.selects[*other].0 == text.selects[at].0);
         for other in own.take_while(|it| !text.is_keyword(*it, &[Keyword::GROUP, Keyword::HAVING, Keyword::ORDER])) {
@@ -392,15 +315,21 @@ impl<'a> Expander<'a> {
         grain: WindowKind,
         own: impl Iterator<Item = usize>,
     ) -> Result<String, SqlError> {
-        let (text, mut measures, mut has_star) = (self.text, Vec::new(), false);
+        let (text, mut measures, mut star) = (self.text, Vec::new(), None);
         for other in own {
-            let named = text.name_at(other).and_then(|(name, _)| self.measure(&name));
-            measures.extend(named.filter(|it| !measures.iter().any(|known: &&Measure| known.name == it.name)));
-            has_star |= text.is(other, &Token::Mul)
-                && (text.is(other + 1, &Token::Comma) || text.is_keyword(other + 1, &[Keyword::FROM]));
+            if let Some((measure, end)) = text.name_at(other).and_then(|(name, end)| Some((self.measure(&name)?, end)))
+            {
+                self.watch(measure, other..end);
+                measures
+                    .extend(Some(measure).filter(|it| !measures.iter().any(|known: &&Measure| known.name == it.name)));
+            }
+            star = star.or(text.is_star(other).then_some(other));
         }
-        if has_star || measures.is_empty() {
+        if star.is_some() || measures.is_empty() {
             measures = listing::columns_among(self.readable, grain);
+        }
+        if let Some(star) = star {
+            measures.iter().for_each(|measure| self.watch(measure, star..star + 1));
         }
         if measures.is_empty() {
             return Err(text.error(at, format!("there is no measure by the {grain}")));
@@ -416,11 +345,11 @@ impl<'a> Expander<'a> {
         if !unsummable.is_empty() {
             let (names, table) = (unsummable.join(", "), table_name(grain));
             let note = format!("do not add up {names} over rows of {table}; select measure(…) from it, for any group");
-            add_new(&mut self.result.notes, [note]);
+            add_new(&mut self.result.notes, [note.into()]);
         }
         let keys: Vec<_> = [WINDOW_START].iter().chain(&dimensions).map(|name| quoted(name)).collect();
         let values: Vec<_> =
-            measures.iter().map(|it| format!("{} as {}", select.checked(it), quoted(&it.name))).collect();
+            measures.iter().map(|it| format!("{} as {}", self.value(&select, it), quoted(&it.name))).collect();
         let (keys, values, relation) = (keys.join(", "), values.join(", "), select.relation(&dimensions));
         Ok(format!("(select {keys}, {values} from {relation} as measured group by {keys})"))
     }

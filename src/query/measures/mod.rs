@@ -15,6 +15,8 @@ mod definition;
 pub mod expansion;
 pub mod formula;
 pub mod listing;
+pub mod null_visibility;
+mod query_tokens;
 pub mod select;
 pub mod source;
 

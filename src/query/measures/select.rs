@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::metric::{Function, WINDOW_START};
 use holdfast_model::window::WindowKind;
 
@@ -175,8 +176,23 @@ impl<'a> MeasureSelect<'a> {
 
     /// The value, or null where it lacks a rate or has several currencies.
     pub fn checked(&self, measure: &Measure) -> String {
+        self.value_if(self.is_known(measure), measure)
+    }
+
+    /// As `checked`, but the query stops with `QueryError::Doubt` in place of such a null.
+    pub fn strictly_checked(&self, measure: &Measure) -> String {
+        let code = if measure.apart_by().is_some() { DoubtCode::SeveralCurrencies } else { DoubtCode::NoExchangeRate };
+        self.value_if(self.is_known(measure).map(|is_known| format!("doubt_unless({is_known}, '{code}')")), measure)
+    }
+
+    fn value_if(&self, condition: Option<String>, measure: &Measure) -> String {
         let value = self.value(&measure.formula, None);
-        let is_sound = match measure.apart_by().map(quoted) {
+        condition.map_or_else(|| value.clone(), |condition| format!("case when {condition} then {value} end"))
+    }
+
+    /// A condition on a group. `None`: it always holds.
+    fn is_known(&self, measure: &Measure) -> Option<String> {
+        match measure.apart_by().map(quoted) {
             Some(_) if self.has_currencies_apart() => {
                 let own = self.sources.iter().enumerate().filter(|(_, source)| measure.sources().contains(source));
                 let columns: Vec<_> = own.map(|(place, _)| format!("\"currency {place}\"")).collect();
@@ -184,8 +200,7 @@ impl<'a> MeasureSelect<'a> {
             }
             Some(of) => Some(format!("count({of}) = 0 or count({of}) = count(*) and min({of}) = max({of})")),
             None => self.lacking_rates(&measure.formula, None).map(|count| format!("{count} = 0")),
-        };
-        is_sound.map_or_else(|| value.clone(), |is_sound| format!("case when {is_sound} then {value} end"))
+        }
     }
 }
 

@@ -163,3 +163,46 @@ fn a_query_that_a_measure_cannot_answer_is_refused() {
     let without_rows = expanded("select measure(heads) from measures_day", &Caller::for_tests(1, Some(&[7])));
     assert!(without_rows.is_err_and(|error| error.contains("needs the scope rows")));
 }
+
+#[test]
+fn i1_an_unknown_measure_is_a_doubt_only_where_its_null_may_be_hidden() {
+    use null_visibility::NullVisibility::{Hidden, Shown, ShownBelow};
+    let catalog = catalog(&format!("{RATES}[measure]\nm = {{ value = 'sold.price' }}")).expect("valid");
+    let (measures, limits) = (Measures::new(&catalog).expect("valid"), TextLimits { tokens: 2_000, nesting: 40 });
+    for (sql, expected) in [
+        ("GROUPS order by kind limit 9", Shown),
+        ("GROUPS order by 1 limit 9", Shown),
+        ("GROUPS order by total", Shown),
+        ("GROUPS having sum(sold.n) > 0", Shown),
+        ("GROUPS union all GROUPS", Shown),
+        ("select round(cast(sum(m) as double) / 2, 2) from measures_day", Shown),
+        ("select * from measures_day limit 9", Shown),
+        ("select t.kind, t.total from (GROUPS) as t limit 9", Shown),
+        ("with t as (GROUPS) select * from t", Shown),
+        ("GROUPS order by 2 desc limit 9", ShownBelow(9)),
+        ("GROUPS order by sum(m) limit 9", ShownBelow(9)),
+        ("GROUPS order by (2) limit 9", ShownBelow(9)),
+        ("select * from (GROUPS order by total) t limit 9", ShownBelow(9)),
+        ("select * from (GROUPS order by total limit 9) t limit 100", ShownBelow(9)),
+        ("select * from (GROUPS) t order by 2 limit 9", ShownBelow(9)),
+        ("GROUPS order by total limit 9 offset 1", Hidden),
+        ("GROUPS having total > 5", Hidden),
+        ("select coalesce(sum(m), 0) from measures_day", Hidden),
+        ("select case when sum(m) > 5 then 1 else 0 end from measures_day", Hidden),
+        ("select max(m) from measures_day", Hidden),
+        ("select kind from measures_day where m > 5", Hidden),
+        ("select sum(m) from (select * from measures_day) t", Hidden),
+        ("select sum(x) from (select total as x from (GROUPS) a) b", Hidden),
+        ("select sum(b) from (GROUPS) as t (a, b)", Hidden),
+        ("with t (a, b) as (GROUPS) select sum(b) from t", Hidden),
+        ("select * from (GROUPS order by total limit 9) t where kind = 'a'", Hidden),
+        ("select sum(m) 'x' from measures_day having x > 5", Hidden),
+        ("select kind from measures_day group by 1 order by sum(m)", Hidden),
+        ("select 1 where 5 < (select sum(m) from measures_day)", Hidden),
+    ] {
+        let sql = sql.replace("GROUPS", "select kind, sum(m) as total from measures_day group by 1");
+        let found = expansion::expand(&sql, limits, &measures, &catalog, &Caller::local()).expect(&sql).expect(&sql);
+        assert_eq!((found.nulls, found.strict_sql.is_some()), (expected, expected != Shown), "{sql}");
+    }
+    assert_eq!([8, 9].map(|rows| ShownBelow(9).is_hidden_among(rows)), [false, true]);
+}

@@ -83,7 +83,7 @@ impl From<QueryError> for ClientError {
                     .because(format!("{}; {way_out}", reason.replace("max_age_ms", "holdfast_max_age")));
             }
             QueryError::RowsForbidden | QueryError::Keys(_) => ErrorCode::Forbidden,
-            QueryError::Value(_) | QueryError::Overflow(_) => ErrorCode::OutOfRange,
+            QueryError::Value(_) | QueryError::Overflow(_) | QueryError::Doubt(_) => ErrorCode::OutOfRange,
             QueryError::TooLong { .. }
             | QueryError::RowsLimit(_)
             | QueryError::ScanLimit(_)

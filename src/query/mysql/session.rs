@@ -384,7 +384,7 @@ impl MysqlSession {
     }
 
     pub fn answered(&mut self, query: &Translation, rows: UnsentRows, quality: Quality, now_ms: i64) -> Effect {
-        self.warnings = quality.notes.iter().map(|note| ("Note", ErrorCode::Other.because(note))).collect();
+        self.warnings = quality.notes.iter().map(|note| ("Note", ErrorCode::Other.because(&note.text))).collect();
         if !quality.exact {
             self.warnings.push((
                 "Warning",

@@ -10,7 +10,7 @@ use arrow::datatypes::{DataType, Schema};
 use holdfast_model::collation::Collation;
 use holdfast_model::expr::{MYSQL_MARK, local_time};
 use holdfast_model::schema::is_plain_name;
-use holdfast_model::sql_error::SqlError;
+use holdfast_model::sql_error::{SqlError, SqlErrorKind};
 use sqlparser::keywords::ALL_KEYWORDS;
 
 use super::calls::{computed_interval, is_call};
@@ -78,9 +78,7 @@ impl Translation {
     pub fn error(&self, error: QueryError) -> ClientError {
         let (code, error) = match error {
             QueryError::UnknownTable { error, .. } => (ErrorCode::UnknownTable, error),
-            QueryError::Sql(error) if error.message.starts_with("there is no column") => {
-                (ErrorCode::UnknownColumn, error)
-            }
+            QueryError::Sql(error) if error.kind == SqlErrorKind::UnknownColumn => (ErrorCode::UnknownColumn, error),
             QueryError::Sql(error) => (ErrorCode::Syntax, error),
             other => return other.into(),
         };

@@ -10,6 +10,8 @@ use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use holdfast_model::block::Day;
 use holdfast_model::codec::{self, CodecError};
+use holdfast_model::doubt::{Doubt, DoubtCode};
+use holdfast_model::format::sections::Sections;
 use holdfast_model::id::Key;
 use holdfast_model::mode::Modes;
 use holdfast_model::rows::{Compression, decode_rows, encode_rows};
@@ -19,11 +21,10 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::date_habit::DatedText;
+use super::stored_quality::{StoredQuality, sections_of};
 use super::{pack, unpack};
-use crate::consistency::Consistency;
 use crate::coverage::Coverage;
-use crate::failure_reason::FailureReason;
-use crate::quality::{MissingChanges, Quality, ServedBy, UnavailablePart};
+use crate::quality::{ALL_DAYS, Quality, ServedBy};
 use crate::text;
 
 /// A longer text is not precomputed.
@@ -75,16 +76,8 @@ struct StoredAnswer {
     subject: AnswerSubject,
     #[serde(with = "codec::byte_string")]
     rows: Bytes,
-    exact: bool,
-    as_of_ms: (Option<i64>, Option<i64>),
-    missing: (Vec<MissingChanges>, u64),
-    missing_changes: (u64, bool),
-    unavailable: (Vec<StoredPart>, u64),
-    notes: Vec<String>,
+    quality: StoredQuality,
 }
-
-/// What, why, first and last day.
-type StoredPart = (String, String, Option<String>, Option<String>);
 
 impl AnswerSubject {
     /// May its answer stand for this one's, at least with a caveat? `kept_from_us`: earlier windows have expired.
@@ -102,20 +95,15 @@ impl KeptAnswer {
     }
 
     pub fn encode_all(answers: Vec<Self>) -> EncodedAnswers {
-        let stored = |Self { subject, rows, quality }| {
-            let part = |part: UnavailablePart| (part.what, part.reason.to_string(), part.first_day, part.last_day);
-            StoredAnswer {
-                subject,
-                rows: encode_rows(&rows, Compression::Plain).into(),
-                exact: quality.exact,
-                as_of_ms: (quality.as_of_ms, quality.as_of_newest_ms),
-                missing: (quality.missing, quality.missing_more),
-                missing_changes: (quality.missing_changes, quality.missing_unknown),
-                unavailable: (quality.unavailable.into_iter().map(part).collect(), quality.unavailable_more),
-                notes: quality.notes,
-            }
+        let has_sections = answers.iter().any(|answer| answer.quality.cluster_version.has_sections());
+        let sections: Vec<Sections> = answers.iter().map(|answer| sections_of(&answer.quality)).collect();
+        let stored = |Self { subject, rows, quality }| StoredAnswer {
+            subject,
+            rows: encode_rows(&rows, Compression::Plain).into(),
+            quality: StoredQuality::of(quality),
         };
-        EncodedAnswers(pack(&answers.into_iter().map(stored).collect::<Vec<_>>()))
+        let stored: Vec<StoredAnswer> = answers.into_iter().map(stored).collect();
+        EncodedAnswers(if has_sections { pack(&(stored, sections)) } else { pack(&stored) })
     }
 
     /// Only those with the dates, the table and the selection of `wanted`, whose answers have `schema`.
@@ -124,32 +112,15 @@ impl KeptAnswer {
         wanted: &AnswerSubject,
         schema: &SchemaRef,
     ) -> Result<Vec<Self>, CodecError> {
-        let kept = |stored: StoredAnswer| {
-            let part = |(what, reason, first_day, last_day): StoredPart| UnavailablePart {
-                what,
-                reason: FailureReason::own(reason),
-                first_day,
-                last_day,
-            };
-            let quality = Quality {
-                exact: stored.exact,
-                consistency: Consistency::Unknown,
-                as_of_ms: stored.as_of_ms.0,
-                as_of_newest_ms: stored.as_of_ms.1,
-                missing: stored.missing.0,
-                missing_more: stored.missing.1,
-                missing_changes: stored.missing_changes.0,
-                missing_unknown: stored.missing_changes.1,
-                unavailable: stored.unavailable.0.into_iter().map(part).collect(),
-                unavailable_more: stored.unavailable.1,
-                notes: stored.notes,
-                ..Quality::current(Modes::default(), 0)
-            };
-            Ok(Self { subject: stored.subject, rows: decode_rows(schema, &stored.rows)?, quality })
+        let (stored, mut sections): (Vec<StoredAnswer>, Vec<Sections>) =
+            unpack(WHAT, &encoded.0).or_else(|_| unpack(WHAT, &encoded.0).map(|stored| (stored, Vec::new())))?;
+        sections.resize_with(stored.len(), Sections::default);
+        let kept = |(StoredAnswer { subject, rows, quality }, sections)| {
+            Ok(Self { subject, rows: decode_rows(schema, &rows)?, quality: quality.into_quality(sections)? })
         };
         let asked = |it: &AnswerSubject| (it.coverage.table, it.coverage.selection);
         let is_of_use = |it: &StoredAnswer| it.subject.dates == wanted.dates && asked(&it.subject) == asked(wanted);
-        unpack::<Vec<StoredAnswer>>(WHAT, &encoded.0)?.into_iter().filter(is_of_use).map(kept).collect()
+        stored.into_iter().zip(sections).filter(|(answer, _)| is_of_use(answer)).map(kept).collect()
     }
 
     /// The best of these answers for `wanted`, with the quality that it has now.
@@ -163,11 +134,8 @@ impl KeptAnswer {
         (quality.served_by, quality.modes) = (vec![ServedBy::Precomputed], modes);
         quality.age_ms = quality.as_of_ms.map(|as_of_ms| wanted.at_ms.saturating_sub(as_of_ms).max(0));
         if best.subject.coverage != wanted.coverage {
-            let reason = format!(
-                "the cold tier is unavailable; in this result now() is {}",
-                text::rfc3339_ms(best.subject.at_ms)
-            );
-            quality.add_unavailable("the windows that the query means now", &reason);
+            let doubt = Doubt::new(DoubtCode::PrecomputedEarlier, "").with_detail(text::rfc3339_ms(best.subject.at_ms));
+            quality.add_unavailable(doubt.code, "the windows that the query means now", &doubt.reason(), ALL_DAYS);
         }
         Some(best)
     }

@@ -23,6 +23,7 @@ pub mod kept_answer;
 mod list_files_service;
 mod log_service;
 pub mod precomputation_service;
+mod stored_quality;
 
 use bytes::Bytes;
 use holdfast_model::codec::{self, CodecError};

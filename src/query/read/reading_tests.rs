@@ -248,8 +248,8 @@ fn cold_that_is_behind_without_the_owners_changes_answers_only_if_no_tier_has_ne
 #[test]
 fn days_that_the_cache_omits_are_asked_of_cold_before_hot() {
     let (settings, catalog) = (Settings::for_tests(), crate::fixture::catalog());
-    let missing = OmittedDays::before(&catalog, 5).entries(&catalog).collect();
-    let record = Some(Record { missing, ..crate::fixture::record(2, 900) }.into());
+    let omitted = OmittedDays::before(&catalog, 5).entries(&catalog).collect();
+    let record = Some(Record { omitted, ..crate::fixture::record(2, 900) }.into());
     let evicted = SinkRead { record, blocks: Vec::new(), absent: (7..=7).into() };
     let ask = |days| {
         let mut reading =

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use futures::TryFutureExt;
 use holdfast_model::id::{Epoch, PartitionId};
-use holdfast_model::quality::{is_waiting, state_of};
+use holdfast_model::quality::state_of;
 use holdfast_model::token::{IngestToken, RowPlace};
 use holdfast_model::units::Millis;
 use holdfast_runtime::backoff::Backoff;
@@ -30,7 +30,7 @@ const PAUSES: Backoff = Backoff { first: Millis(5), most: Millis(100) };
 
 /// The owner has taken the request's rows, but they may be among those that wait for a file.
 pub fn rows_that_wait(token: &IngestToken, quality: &Quality) -> Option<QueryError> {
-    let waiting = quality.missing.iter().filter(|gap| is_waiting(&gap.reason));
+    let waiting = quality.missing.iter().filter(|gap| gap.code.is_waiting());
     let mut waiting = waiting.map(|gap| (PartitionId(gap.partition), &gap.reason));
     let (partition, reason) = waiting.find(|(partition, _)| token.place_in(*partition).is_some())?;
     Some(QueryError::NotVisibleYet { partition, reason: FailureReason::own(reason) })

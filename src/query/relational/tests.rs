@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use arrow::array::{Int64Array, RecordBatch, new_null_array};
 use arrow::util::display::array_value_to_string;
-use holdfast_model::id::{Key, SourceId, partition_of_int};
-use holdfast_model::position::{self, Position};
-use holdfast_model::quality::Missing;
+use holdfast_model::doubt::{Doubt, DoubtCode};
+use holdfast_model::id::{Key, partition_of_int};
 use holdfast_model::window::Calendar;
 use holdfast_model::work_limit::Unlimited;
 use holdfast_rpc::caller::{KeySet, KeySetting};
@@ -261,14 +260,7 @@ async fn an_answer_is_exact_only_if_all_its_reads_are_and_a_gap_counts_once() {
     let home = partition_of_int(1, PARTITIONS);
     let other = (2..).find(|key| partition_of_int(*key, PARTITIONS) != home).unwrap();
     let mut with_gap = record(3, NOW_MS - 500);
-    with_gap.missing.push(Missing {
-        source: SourceId::push("orders", 1),
-        table: "orders".into(),
-        span: position::Span::new(Position(0), Position(7)),
-        hours_ms: None,
-        changes: Some(7),
-        reason: "shed".into(),
-    });
+    with_gap.missing.push(Doubt::new(DoubtCode::Shed, "orders").lacking(7));
     world.emit(&*world.cache, home, 2, &[], Some(with_gap.clone())).await;
     world.emit(&*world.hot, home, 2, &[], Some(with_gap)).await;
     let quality = async |one, two| {

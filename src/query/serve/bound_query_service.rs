@@ -8,6 +8,7 @@ use std::time::Instant;
 use arrow::array::RecordBatch;
 use holdfast_model::block::Day;
 use holdfast_model::catalog::Catalog;
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::expr::EvaluationContext;
 use holdfast_model::id::PartitionId;
 use holdfast_model::mode::Modes;
@@ -24,6 +25,7 @@ use crate::coverage::Coverage;
 use crate::engine::block::Block;
 use crate::engine::{BlocksNeeded, Execution};
 use crate::lookups::view_lookups::ViewLookups;
+use crate::note::AnswerNote;
 use crate::quality::{PartitionEvidence, Quality, QueryScope};
 use crate::read::blocks::{BlockOrigin, ReadKey, runs};
 use crate::read::reader_service::BlockReader;
@@ -58,13 +60,10 @@ pub fn read_keys(plan: &QueryPlan, scan: &Scan, partitions: u16) -> Vec<ReadKey>
     chunks.map(|chunk| read(chunk[0].0, Some(chunk.iter().map(|(_, key)| (*key).clone()).collect()))).collect()
 }
 
-const OTHER_RULES: &str = "its days are cut by other rules of the time zone than this node has. If that lasts, update tzdata on all \
-                           nodes, and restart them";
-
 /// Rows, and what their reader should know of them.
 pub struct NotedRows {
     pub rows: RecordBatch,
-    pub notes: Vec<String>,
+    pub notes: Vec<AnswerNote>,
 }
 
 /// A plan with everything that one execution needs.
@@ -160,7 +159,7 @@ impl BoundQuery {
         };
         let mut quality = Quality::of(evidence.into_iter().inspect(compare), scope, modes, now_ms);
         if is_cut_otherwise && !table.is_of_rows() {
-            quality.add_unavailable(&table.name, OTHER_RULES);
+            quality.add_doubt(DoubtCode::ZoneRulesDiffer, &table.name);
         }
         if let Some(looked_up) = self.lookups.as_ref().and_then(|lookups| lookups.quality(now_ms)) {
             quality.merge(looked_up);
@@ -170,7 +169,9 @@ impl BoundQuery {
         }
         if !table.is_of_rows() && catalog.is_changing(&table.metric.name) {
             let name = &table.metric.name;
-            quality.notes.push(format!("by the earlier definition of '{name}': the new one is still being computed"));
+            quality
+                .notes
+                .push(format!("by the earlier definition of '{name}': the new one is still being computed").into());
         }
         quality
     }

@@ -114,7 +114,7 @@ async fn without_cold(scan_limit: u64) -> World {
     let today = world.catalog.calendar().day_of(NOW_MS * 1_000);
     for partition in 0..PARTITIONS {
         let omitted = OmittedDays::before(&world.catalog, today - 5 + i32::from(partition));
-        let record = Record { missing: omitted.entries(&world.catalog).collect(), ..record(1, NOW_MS) };
+        let record = Record { omitted: omitted.entries(&world.catalog).collect(), ..record(1, NOW_MS) };
         world.emit(&*world.hot, PartitionId(partition), 0, &rows(), Some(record)).await;
     }
     world

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use holdfast_model::catalog::Catalog;
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::id::Epoch;
 use holdfast_model::schema::Table;
 use holdfast_rpc::caller::Caller;
@@ -190,10 +191,14 @@ impl QueryService {
         started: Started,
     ) -> Result<QueryResult, QueryError> {
         let (patience, mut skip_cache) = (started.at + DIRECTORY_PATIENCE, false);
+        let mut unknown_measure = None;
         loop {
             let plans = self.plans();
             let expanded = planning_service::expanded(&self.pools, &plans, request, caller).await?;
-            let text = QueryText { sql: expanded.as_ref().map_or(request.text.sql, |it| &it.sql), ..request.text };
+            let sql = expanded
+                .as_ref()
+                .map(|it| it.strict_sql.as_deref().filter(|_| unknown_measure.is_none()).unwrap_or(&it.sql));
+            let text = QueryText { sql: sql.unwrap_or(request.text.sql), ..request.text };
             let request = QueryRequest { text, ..request };
             let draft = match self.execute_until_it_fits(&plans, request, caller, started, skip_cache).await {
                 Ok(draft) if draft.needs_commit(request) => {
@@ -213,6 +218,10 @@ impl QueryService {
                 skip_cache = true;
                 continue;
             }
+            if let (Err(QueryError::Doubt(code)), None) = (&draft, unknown_measure) {
+                unknown_measure = Some(*code);
+                continue;
+            }
             // The node's own results are stored, or go to chats.
             let reveals = started.purpose == QueryPurpose::Client && caller.sees_foreign_text();
             let mut draft = draft.map_err(|error| if reveals { error.revealed() } else { error })?;
@@ -225,9 +234,13 @@ impl QueryService {
                 continue;
             }
             draft.quality.add_notes(expanded.as_ref().map(|it| it.notes_for(&draft.rows)).unwrap_or_default());
+            let is_hidden = expanded.as_ref().is_some_and(|it| it.nulls.is_hidden_among(draft.rows.num_rows()));
+            unknown_measure
+                .filter(|_| is_hidden)
+                .into_iter()
+                .for_each(|code| draft.quality.add_doubt(code, "some groups"));
             if is_unknown() {
-                let reason = "it has not heard from the masters since a partition got another owner";
-                draft.quality.add_unavailable("this node", reason);
+                draft.quality.add_doubt(DoubtCode::NodeCutOff, "this node");
                 draft.reads.retry();
             }
             // A view may have read the rows of others, and how many there are is not the caller's to know.

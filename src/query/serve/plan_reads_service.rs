@@ -18,6 +18,7 @@ use super::query_thread_service::{QueryThread, ThreadRequest};
 use crate::asked_days::AskedDays;
 use crate::caller_view::note_on_clocks;
 use crate::engine::BlocksNeeded;
+use crate::note::AnswerNote;
 use crate::quality::{PartitionEvidence, Quality};
 use crate::read::shared_rows::SharedRows;
 use crate::relational::PlanningInput;
@@ -42,7 +43,7 @@ pub struct PlanReads<'a> {
     /// The commit of `results`, if rows are to be read at it.
     shown: Option<Commit>,
     quality: Option<Quality>,
-    notes: Vec<String>,
+    notes: Vec<AnswerNote>,
 }
 
 struct TableRead {
@@ -67,7 +68,9 @@ impl<'a> PlanReads<'a> {
             let read = PlannedRead::new(plan, scan, form, text, input)?;
             let mut query = BoundQuery::of(read.prepared, read.view);
             if scan.table.metric.table.has_time() {
-                notes.extend(note_on_clocks(&query.prepared.plan, &thread.caller, catalog.calendar()));
+                notes.extend(
+                    note_on_clocks(&query.prepared.plan, &thread.caller, catalog.calendar()).map(AnswerNote::from),
+                );
             }
             if let Some(end_us) = thread.purpose.end_of_open_windows(&scan.table) {
                 query.bound.scan.close_before(end_us, catalog.calendar());
@@ -113,7 +116,7 @@ impl<'a> PlanReads<'a> {
         self.quality.as_ref().map(|_| AskedDays::of(&days.unwrap_or(Day::MIN..=Day::MAX), calendar.day_of(now_us)))
     }
 
-    pub fn into_quality(self, notes: Vec<String>) -> Quality {
+    pub fn into_quality(self, notes: Vec<AnswerNote>) -> Quality {
         let mut quality = self.quality.unwrap_or_else(|| Quality::current(self.thread.modes, self.thread.now_ms));
         quality.add_notes(notes.into_iter().chain(self.notes));
         quality
@@ -201,12 +204,15 @@ impl TableReader for PlanReads<'_> {
         let is_own = |it: &&PartitionEvidence| {
             own.as_ref().is_none_or(|own| own.iter().any(|key| key.partition == it.partition))
         };
-        let quality = query.quality(
+        let mut quality = query.quality(
             read.evidence.iter().filter(is_own),
             &thread.catalog,
             thread.modes,
             thread.reader.clock.now_ms(),
         );
+        // A span of the answer's time would have bounded this read, if it had the same time.
+        let days = &query.bound.scan.days;
+        quality.affects_all_times |= !quality.exact && (*days.start() == Day::MIN || *days.end() == Day::MAX);
         match &mut self.quality {
             Some(all) => all.merge(quality),
             None => self.quality = Some(quality),

@@ -239,7 +239,7 @@ async fn answer(request: &HttpRequest, body: &QueryBody<'_>, service: &QueryServ
         None => service.answer_for(query, &caller).await,
     };
     let mut answer = answer.map_err(problem)?;
-    answer.quality.notes.extend(note);
+    answer.quality.add_notes(note);
     Ok(answer)
 }
 
@@ -338,7 +338,7 @@ fn internal(detail: String) -> Problem {
 }
 
 fn with_position(problem: Problem, error: &SqlError) -> Problem {
-    problem.with("line", error.line).with("column", error.column)
+    problem.with("kind", error.kind.as_str()).with("line", error.line).with("column", error.column)
 }
 
 /// A tier that is unavailable is tried again about as often.
@@ -351,13 +351,15 @@ pub fn problem(error: QueryError) -> Problem {
     match error {
         QueryError::TooLong { .. } => new(StatusCode::PAYLOAD_TOO_LARGE, "query-too-long", "Query too long"),
         QueryError::Sql(error) => with_position(new(StatusCode::BAD_REQUEST, "sql-invalid", "Invalid SQL"), &error),
-        QueryError::UnknownTable { error, near } => {
+        QueryError::UnknownTable { error, near, .. } => {
             let problem = new(StatusCode::NOT_FOUND, "metric-table-unknown", "Unknown metric table");
             with_position(problem, &error).with("near", near)
         }
         QueryError::RowsForbidden => new(StatusCode::FORBIDDEN, "forbidden", "The token does not allow this"),
         QueryError::Keys(_) => new(StatusCode::BAD_REQUEST, "keys-invalid", "The keys do not fit the table"),
-        QueryError::Value(_) | QueryError::Overflow(_) => new(StatusCode::BAD_REQUEST, "sql-value", "Impossible value"),
+        QueryError::Value(_) | QueryError::Overflow(_) | QueryError::Doubt(_) => {
+            new(StatusCode::BAD_REQUEST, "sql-value", "Impossible value")
+        }
         QueryError::RowsLimit(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "answer-too-large", "Answer too large"),
         QueryError::ScanLimit(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "scan-too-large", "Too much to read"),
         QueryError::WorkMemory(_) => {

@@ -421,7 +421,7 @@ impl QueryService {
         let timing = QueryTiming { plan: planned - started.at, read: read - planned, run: read.elapsed() };
         let PreparedQuery { plan, form, text, .. } = &*prepared;
         quality.notes.extend(rows.notes);
-        quality.notes.extend(note_on_clocks(plan, caller, catalog.calendar()));
+        quality.add_notes(note_on_clocks(plan, caller, catalog.calendar()));
         let usage = Some(QueryUsage { form: form.clone(), text: text.clone(), days, read_bytes });
         Ok(DraftAnswer { rows: rows.rows, quality, tables, reads: watched, timing, share: Some(share), owner, usage })
     }

@@ -7,9 +7,9 @@ use arrow::datatypes::{Decimal128Type, Int64Type};
 use futures::FutureExt;
 use futures::future::{join_all, pending};
 use holdfast_model::block::StoredBlock;
-use holdfast_model::id::{PartitionId, SourceId, Tip, partition_of_int};
-use holdfast_model::position::{Position, Span};
-use holdfast_model::quality::{Missing, Record, Unavailable};
+use holdfast_model::doubt::{Doubt, DoubtCode};
+use holdfast_model::id::{PartitionId, Tip, partition_of_int};
+use holdfast_model::quality::{Record, Unavailable};
 use holdfast_model::work_limit::Unlimited;
 use holdfast_tiers::cold::parquet_store::ParquetStore;
 use holdfast_tiers::{SinkHead, SinkQuery, SinkRead, SinkWrite, TierFuture};
@@ -51,7 +51,7 @@ async fn an_answer_says_if_its_number_is_easily_misread() {
     let noted = notes("select count(distinct orders) as n from gmv_hour").await;
     assert!(noted.len() == 1 && noted[0].contains("use sum(orders)"), "{noted:?}");
     for sql in [ALL, "select count(*), count(distinct merchant_id) from gmv_hour", "select orders from gmv_hour"] {
-        assert_eq!(notes(sql).await, Vec::<String>::new(), "{sql}");
+        assert_eq!(notes(sql).await, Vec::<&str>::new(), "{sql}");
     }
 }
 
@@ -470,8 +470,7 @@ async fn every_executor_hides_counts_from_tenants_and_gives_the_time_of_verifica
     captured.capture("orders".into(), "db/shop.orders".into());
     let service = QueryService { present: Arc::new(captured).into(), ..world.another_service() };
     service.agreed("orders", NOW_MS - 9);
-    let (source, span) = (SourceId::push("orders", 1), Span::new(Position(0), Position(7)));
-    let gap = Missing { source, table: "orders".into(), span, hours_ms: None, changes: Some(7), reason: "shed".into() };
+    let gap = Doubt::new(DoubtCode::Shed, "orders").lacking(7);
     let (home, with_gap) = (partition_of_int(1, PARTITIONS), Record { missing: vec![gap], ..record(2, NOW_MS) });
     world.emit(&*world.cache, home, 1, &[], Some(with_gap.clone())).await;
     world.emit(&*world.hot, home, 1, &[], Some(with_gap)).await;

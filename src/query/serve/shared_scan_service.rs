@@ -196,7 +196,7 @@ impl SharedScan {
         let mut quality = query.quality(evidence, catalog, self.modes, reader.clock.now_ms());
         let rows = query.rows(&reads, catalog, reader, &until(query.deadline))?;
         quality.notes.extend(rows.notes);
-        quality.notes.extend(note_on_clocks(&query.prepared.plan, caller, catalog.calendar()));
+        quality.add_notes(note_on_clocks(&query.prepared.plan, caller, catalog.calendar()));
         Ok(DraftAnswer::new(rows.rows, quality, query.tables()).for_caller(caller, catalog, &self.agreements))
     }
 }

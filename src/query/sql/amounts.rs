@@ -12,6 +12,7 @@ use sqlparser::ast::{self, BinaryOperator};
 
 use super::pruning::conjuncts;
 use super::rewrite::{children, without_parentheses};
+use crate::note::{AnswerNote, NoteKind};
 
 /// Their result is in the currency of their arguments.
 const KEEP_CURRENCY: [&str; 13] = [
@@ -44,7 +45,7 @@ impl<C> AmountCurrency<C> {
     }
 
     /// For an aggregate whose group has, or may have, several currencies. It has no names: a view may hide them from the caller.
-    pub fn note(&self) -> String {
+    pub fn note(&self) -> AnswerNote {
         let note = match self {
             Self::In(_) => {
                 "amounts in different currencies are added up or compared; group by the currency, or choose one in where"
@@ -58,7 +59,7 @@ impl<C> AmountCurrency<C> {
                  the currency; select it there, too"
             }
         };
-        note.to_owned()
+        AnswerNote { text: note.to_owned(), kind: NoteKind::MixedCurrencies }
     }
 }
 

@@ -19,6 +19,7 @@ use crate::engine::Execution;
 use crate::engine::block::Block;
 use crate::fixture::catalog_of;
 use crate::lookups::view_lookups::ViewLookups;
+use crate::note::AnswerNote;
 use crate::relational::budget::WorkBudget;
 use crate::relational::plan::TableScan;
 use crate::relational::run::lookup_index::LookupIndex;
@@ -121,7 +122,7 @@ impl TableReader for Tables<'_> {
 }
 
 /// Each row is a block of its own. Keys choose blocks, so conditions on the seller are written as `seller + 0`.
-fn single_table_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<String> {
+fn single_table_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<AnswerNote> {
     let prepared = PlanCache::new(catalog.clone(), &Settings::for_tests()).prepare(sql).expect(sql);
     let (plan, context) = (&prepared.plan, EvaluationContext::new(&prepared.params, 0, catalog.calendar()));
     let mut execution = Execution::new(plan, &plan.bind(&context).unwrap(), 100);
@@ -146,7 +147,7 @@ fn single_table_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<String> {
     notes
 }
 
-fn relational_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<String> {
+fn relational_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<AnswerNote> {
     let (caller, limits, budget) =
         (&*Caller::local(), TextLimits { tokens: 999, nesting: 40 }, &WorkBudget::new(1 << 24));
     let input = PlanningInput {
@@ -163,7 +164,7 @@ fn relational_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<String> {
     run(&plan, &mut Tables(Some(&plan)), [&context; 2], RunLimits { budget, threads: 1, rows: 100 }).expect(sql).1
 }
 
-type Executor = fn(&Arc<Catalog>, &str) -> Vec<String>;
+type Executor = fn(&Arc<Catalog>, &str) -> Vec<AnswerNote>;
 const BOTH: [Executor; 2] = [single_table_notes, relational_notes];
 
 fn check(catalog: &Arc<Catalog>, executors: &[Executor], sql: &str, part: &str) {

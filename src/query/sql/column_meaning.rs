@@ -6,12 +6,14 @@ use holdfast_model::expr::Expr;
 use holdfast_model::metric::{Aggregate, Function, Metric, MetricTable};
 use holdfast_model::window::{Calendar, WindowKind};
 
+use crate::note::{AnswerNote, NoteKind};
+
 /// A note for answers with an aggregate that is easily misread.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caution {
     /// It applies if a group has at least this many values.
     pub least_values: i64,
-    pub note: String,
+    pub note: AnswerNote,
 }
 
 /// The metric's aggregate in a column of its tables.
@@ -121,10 +123,10 @@ pub fn caution(table: &MetricTable, function: Function, column: usize) -> Option
             });
             let note = format!(
                 "sum({name}) counts a value once for each row of {table} that it is in, so it can be larger than the number \
-                 of different values. That number is known only for each row: select {name} without sum{}",
-                of_rows.unwrap_or_default()
+                 of different values. That number is known only for each row: select {name} without sum"
             );
-            (2, note)
+            let text = format!("{note}{}", of_rows.unwrap_or_default());
+            (2, AnswerNote { text, kind: NoteKind::AdvisesRows { without_advice: note } })
         }
         (Function::Count | Function::CountDistinct, Function::Count | Function::CountDistinct) => {
             let counted = match function {
@@ -135,7 +137,7 @@ pub fn caution(table: &MetricTable, function: Function, column: usize) -> Option
                 Function::Count => format!("for the number itself use sum({name})"),
                 _ => format!("{name} is itself the count of different values: select {name}"),
             };
-            (1, format!("{counted}; {instead}"))
+            (1, format!("{counted}; {instead}").into())
         }
         (Function::Avg | Function::Sum, Function::Avg) => {
             let instead = match weighted(metric, aggregate) {
@@ -143,7 +145,7 @@ pub fn caution(table: &MetricTable, function: Function, column: usize) -> Option
                 None => "for the average over all, add the sum and the count to the metric".to_owned(),
             };
             let function = function.as_str();
-            (2, format!("{function}({name}) gives each average in {table} the same weight; {instead}"))
+            (2, format!("{function}({name}) gives each average in {table} the same weight; {instead}").into())
         }
         _ => return None,
     };
@@ -208,7 +210,7 @@ mod tests {
         let table = catalog.metric_table("gmv_day").expect("defined");
         let caution = |function, name: &str| {
             let found = caution(table, function, table.schema.index_of(name).expect("a column"));
-            found.map(|caution| (caution.least_values, caution.note))
+            found.map(|caution| (caution.least_values, caution.note.text))
         };
         for (function, name, least, part) in [
             (Function::Sum, "buyers", 2, "once for each row of gmv_day"),

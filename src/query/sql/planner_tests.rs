@@ -96,7 +96,7 @@ fn errors_have_the_right_position() {
 #[test]
 fn an_unknown_table_is_an_error_with_similar_names() {
     match plans().prepare("select a from gmv_hours") {
-        Err(QueryError::UnknownTable { error, near }) => {
+        Err(QueryError::UnknownTable { error, near, .. }) => {
             assert_eq!((error.column, near[0].as_str()), (15, "gmv_hour"));
             let expected = "there is no metric table 'gmv_hours'; did you mean 'gmv_hour'? There are gmv_hour, gmv_day, visits_hour";
             assert_eq!(error.message, expected);

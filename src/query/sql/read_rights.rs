@@ -15,13 +15,12 @@ use holdfast_rpc::caller::Caller;
 use super::plan_cache::PreparedQuery;
 use crate::QueryError;
 use crate::failure_reason::FailureReason;
+use crate::note::{AnswerNote, NoteKind};
 use crate::quality::Quality;
 
 const HIDDEN_REASON: &str = "the operator can see why";
 const HIDDEN_PART: &str = "a part of what the query reads";
 const HIDDEN_NOTE: &str = "a note is left out, since it names something that the token may not read";
-/// Begins the last sentence of a caution.
-const ADVICE_ON_ROWS: &str = ". For any time and group query the rows";
 
 /// Does the caller's list allow this name in `from`? Its scopes and keys may still forbid it. A list allows no unknown name.
 pub fn is_listed(name: &str, catalog: &Catalog, caller: &Caller) -> bool {
@@ -93,18 +92,20 @@ pub fn hide_unlisted(quality: &mut Quality, tables: &[Arc<Table>], catalog: &Cat
         part.what = shown(&part.what, HIDDEN_PART);
         part.reason = FailureReason::own(shown(part.reason.shown(), HIDDEN_REASON));
     }
-    for note in std::mem::take(&mut quality.notes) {
-        let note = note.split_once(ADVICE_ON_ROWS).map_or(&*note, |(before, _)| before);
-        // Only this note tells that an exact answer lacks the days which are not kept.
-        let cut = note.strip_prefix("without ").and_then(|rest| rest.split_once(" before "));
-        let instead = cut.map_or(HIDDEN_NOTE.to_owned(), |(_, rest)| format!("without data before {rest}"));
-        quality.add_notes([shown(note, &instead)]);
+    for AnswerNote { text, kind } in std::mem::take(&mut quality.notes) {
+        quality.add_notes([match kind {
+            NoteKind::Plain => shown(&text, HIDDEN_NOTE).into(),
+            // It has no names.
+            NoteKind::MixedCurrencies => AnswerNote { text, kind },
+            NoteKind::AdvisesRows { without_advice } => shown(&without_advice, HIDDEN_NOTE).into(),
+            NoteKind::DaysNotKept { without_name } => shown(&text, &without_name).into(),
+        }]);
     }
 }
 
 /// In lower case. A name that a listed metric has, too, is no secret.
 fn hidden_names(tables: &[Arc<Table>], catalog: &Catalog, caller: &Caller) -> BTreeSet<String> {
-    // The note on mixed currencies has this word, whatever their column is called.
+    // Notes on currencies have this word, whatever their column is called.
     let (mut hidden, mut known) = (Vec::new(), vec!["currency"]);
     for table in catalog.metric_tables() {
         let names = if caller.may_read_metric(&table.metric.name) { &mut known } else { &mut hidden };

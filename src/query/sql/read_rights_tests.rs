@@ -1,3 +1,4 @@
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::metric::Function;
 use holdfast_model::mode::Modes;
 use holdfast_model::window::Calendar;
@@ -5,6 +6,7 @@ use holdfast_rpc::caller::ReadList;
 
 use super::*;
 use crate::fixture::catalog_of;
+use crate::quality::ALL_DAYS;
 use crate::quality::MissingChanges;
 use crate::sql::column_meaning::caution;
 use crate::sql::visible_tables;
@@ -88,6 +90,7 @@ fn quality_keeps_what_it_says_of_listed_metrics_and_names_nothing_else() {
     for table in ["gmv_day", "orders"] {
         let reason = "buyer 4711 overflows".into();
         quality.missing.push(MissingChanges {
+            code: DoubtCode::UncomputableHistory,
             table: table.into(),
             partition: 0,
             from: None,
@@ -96,15 +99,15 @@ fn quality_keeps_what_it_says_of_listed_metrics_and_names_nothing_else() {
             reason,
         });
     }
-    quality.add_unavailable("gmv_day, partition 1", "its state was lost");
-    quality.add_unavailable("rates, partition 1", "the file cold/Rates/7 is damaged");
+    quality.add_unavailable(DoubtCode::Withheld, "gmv_day, partition 1", "its state was lost", ALL_DAYS);
+    quality.add_unavailable(DoubtCode::Withheld, "rates, partition 1", "the file cold/Rates/7 is damaged", ALL_DAYS);
     let whole = quality.clone();
     hide_unlisted(&mut quality, catalog.tables(), &catalog, &Caller::for_tests(1, None));
     assert_eq!(quality, whole);
 
     hide_unlisted(&mut quality, catalog.tables(), &catalog, &with_list(&["gmv"], &[]));
     assert!(quality.notes[0].ends_with("select buyers without sum"), "{:?}", quality.notes);
-    assert_eq!(quality.notes[1..], [&whole.notes[1], HIDDEN_NOTE]);
+    assert_eq!(quality.notes[1..], [&*whole.notes[1], HIDDEN_NOTE]);
     let gaps: Vec<_> = quality.missing.iter().map(|gap| (&*gap.table, &*gap.reason)).collect();
     assert_eq!(gaps, [("gmv_day", HIDDEN_REASON), ("", HIDDEN_REASON)]);
     let parts: Vec<_> = quality.unavailable.iter().map(|part| (&*part.what, part.reason.shown())).collect();

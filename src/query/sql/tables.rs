@@ -4,7 +4,6 @@
 
 use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::MetricTable;
-use holdfast_model::sql_error::SqlError;
 use holdfast_model::suggestions::{advice, nearest};
 use sqlparser::ast::Ident;
 
@@ -25,6 +24,6 @@ pub fn find<'a>(name: &Ident, catalog: &'a Catalog, text: &str) -> Result<&'a Ar
         true => (advice(&name.value, known.clone()), nearest(&name.value, known)),
         false => (format!("; its metric tables are {}", meant.join(", ")), meant),
     };
-    let error = SqlError::at(text, name.span, format!("there is no metric table '{}'{advice}", name.value));
-    Err(QueryError::UnknownTable { error, near: near.into_iter().map(str::to_owned).collect() })
+    let message = format!("there is no metric table '{}'{advice}", name.value);
+    Err(QueryError::unknown_table(text, name, message, near.into_iter().map(str::to_owned).collect()))
 }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use arrow::datatypes::{Field, FieldRef, SchemaRef};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::MetricTable;
-use holdfast_model::sql_error::SqlError;
 use holdfast_model::suggestions::{advice, nearest};
 use holdfast_model::view::View;
 use holdfast_model::window::WindowKind;
@@ -90,7 +89,7 @@ pub fn unlisted(name: &Ident, text: &str, catalog: &Catalog, caller: &Caller) ->
     let known = visible.iter().map(VisibleTable::name);
     let message = format!("there is no table '{}'{}", name.value, advice(&name.value, known.clone()));
     let near = nearest(&name.value, known).into_iter().map(str::to_owned).collect();
-    QueryError::UnknownTable { error: SqlError::at(text, name.span, message), near }
+    QueryError::unknown_table(text, name, message, near)
 }
 
 /// Who may read a view depends on the tables in it, so the planner is asked.

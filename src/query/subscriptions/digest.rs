@@ -32,6 +32,7 @@ mod tests {
     use std::sync::Arc;
 
     use arrow::array::{ArrayRef, StringArray};
+    use holdfast_model::doubt::DoubtCode;
     use holdfast_model::mode::{Mode, Modes};
 
     use super::*;
@@ -55,7 +56,7 @@ mod tests {
         let others = [
             digest("b", |_| {}),
             digest("a", |it| it.age_ms = Some(DELAYED_MS + 1)),
-            digest("a", |it| it.add_unavailable("partition 1", "no owner")),
+            digest("a", |it| it.add_doubt(DoubtCode::Unreadable, "partition 1")),
             digest("a", |it| it.notes.push("a note".into())),
             digest("a", |it| it.modes.cache = Mode::Degraded),
         ];

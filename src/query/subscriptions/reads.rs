@@ -4,9 +4,10 @@
 
 use std::sync::Arc;
 
+use holdfast_model::doubt::Doubt;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::metric::MetricTable;
-use holdfast_model::quality::{Missing, Record};
+use holdfast_model::quality::Record;
 use holdfast_model::recent_changes::TableKey;
 
 use crate::quality::PartitionEvidence;
@@ -48,7 +49,7 @@ impl Reads {
         let watched = evidence.into_iter().filter_map(|PartitionEvidence { partition, record, caveat, .. }| {
             self.lacks_parts |= caveat.is_some();
             // What was rolled back lacks changes of the state that its record names.
-            self.needs_retry |= caveat.is_some() || record.as_ref().is_none_or(|record| record.is_rolled_back());
+            self.needs_retry |= caveat.is_some() || record.as_ref().is_none_or(|record| record.is_rolled_back);
             let keys =
                 keys.map(|all| all.iter().filter(|key| key.partition(partitions) == *partition).cloned().collect());
             Some(WatchedRead { table: table.clone(), partition: *partition, keys, record: record.clone()? })
@@ -90,7 +91,7 @@ impl Reads {
 }
 
 impl WatchedRead {
-    pub fn is_concerned_by(&self, gap: &Missing) -> bool {
+    pub fn is_concerned_by(&self, gap: &Doubt) -> bool {
         ["", &*self.table.name, &*self.table.metric.table.name].contains(&gap.table.as_str())
             && gap.concerns(self.keys.as_deref())
     }

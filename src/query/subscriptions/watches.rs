@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
-use holdfast_model::id::{PartitionId, SourceId};
-use holdfast_model::quality::{Missing, Record, state_of};
+use holdfast_model::doubt::Doubt;
+use holdfast_model::id::PartitionId;
+use holdfast_model::quality::{Record, state_of};
 use holdfast_model::recent_changes::{OwnerChanges, OwnerStateId, RecentChanges, TableKey};
 use holdfast_model::report::CLOCK_OFF_MAX_MS;
 
@@ -165,7 +166,7 @@ impl PartitionWatch {
             let latest = &mut self.latest;
             is_for_all = !latest.changes.append(&changes)
                 || latest.archive_gaps != archive_gaps
-                || !has_same_gaps(&latest.record, (&record, &[]), |gap| !gap.names_commits());
+                || !has_same_gaps(&latest.record, (&record, &[]), |_| true);
             (latest.record, latest.archive_gaps) = (record, archive_gaps);
         }
         let is_delayed = is_delayed(self.latest.record.as_of_ms, now_ms);
@@ -198,13 +199,11 @@ fn is_behind(read: &WatchedRead, watch: Option<&PartitionWatch>, computed_ms: [i
 }
 
 /// `more`: gaps that `other` has besides.
-fn has_same_gaps(one: &Record, (other, more): (&Record, &[Missing]), matters: impl Fn(&Missing) -> bool) -> bool {
-    type Shown<'a> = (&'a str, Option<(i64, i64)>, Option<u64>, &'a str, &'a SourceId);
-    fn shown(gap: &Missing) -> Shown<'_> {
-        (&gap.table, gap.hours_ms, gap.changes, &gap.reason, &gap.source)
-    }
+fn has_same_gaps(one: &Record, (other, more): (&Record, &[Doubt]), matters: impl Fn(&Doubt) -> bool) -> bool {
+    // An answer does not show positions.
+    let shown = |gap: &Doubt| Doubt { positions: None, ..gap.clone() };
     let theirs = other.missing.iter().chain(more).filter(|gap| matters(gap)).map(shown);
-    (one.missing_more, &one.unavailable) == (other.missing_more, &other.unavailable)
+    (one.missing_more, &one.unavailable, one.zone_rules) == (other.missing_more, &other.unavailable, other.zone_rules)
         && one.missing.iter().filter(|gap| matters(gap)).map(shown).eq(theirs)
 }
 

@@ -1,7 +1,6 @@
-use holdfast_model::commit::{Commit, ShownCommits, TimelineId};
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::id::{Key, Tip};
 use holdfast_model::metric::MetricTable;
-use holdfast_model::position::Position;
 use holdfast_model::quality::EMISSION_BITS;
 use proptest::prelude::*;
 
@@ -19,7 +18,7 @@ fn table(name: &str) -> Arc<MetricTable> {
 
 fn record((epoch, state): OwnerStateId, as_of_ms: i64) -> Record {
     let (version, base) = (Tip::new(epoch, state << EMISSION_BITS), Tip::default());
-    Record { version, base, as_of_ms, missing: Vec::new(), missing_more: 0, unavailable: Vec::new() }
+    Record { version, base, as_of_ms, ..Record::default() }
 }
 
 /// `merchant`: `None` for all.
@@ -35,8 +34,8 @@ fn reads(name: &str, merchant: Option<i64>, record: Record) -> Reads {
 struct Stage {
     watches: Watches,
     owner: RecentChanges,
-    gaps: Vec<Missing>,
-    archive_gaps: Vec<Missing>,
+    gaps: Vec<Doubt>,
+    archive_gaps: Vec<Doubt>,
     now_ms: i64,
 }
 
@@ -124,12 +123,12 @@ fn a_gap_outdates_the_answers_that_it_concerns_when_it_opens_and_closes() {
         stage.answer(id, name, Some(merchant));
     }
     stage.poll();
-    stage.gaps.push(Missing::of_table("orders", None, Some(2), "they wait").only_of([&Key::int(7)]));
+    stage.gaps.push(Doubt::new(DoubtCode::Shed, "orders").lacking(2).only_of([&Key::int(7)]));
     assert_eq!(stage.poll(), [1]);
     assert!(stage.answer(1, "gmv_day", Some(7)));
     stage.gaps.clear();
     assert_eq!(stage.poll(), [1]);
-    stage.archive_gaps.push(Missing::of_table("orders", None, None, "a file is lost"));
+    stage.archive_gaps.push(Doubt::new(DoubtCode::Shed, "orders"));
     assert_eq!(stage.poll(), [4]);
 }
 
@@ -169,14 +168,11 @@ fn without_the_owner_a_later_state_in_a_sink_outdates_everything() {
 
 #[test]
 fn a_read_that_was_rolled_back_does_not_hold() {
-    let reached = Commit { timeline: TimelineId::new([]), position: Position::ZERO, as_of_ms: 900 };
-    let entry = ShownCommits { reached, whole_from: Some(Position::ZERO) }.to_entry("shop".into());
-    let holds = |undone| {
-        let record =
-            Record { missing: vec![Missing { changes: Some(undone), ..entry.clone() }], ..record((1, 10), 900) };
+    let holds = |is_rolled_back| {
+        let record = Record { is_rolled_back, ..record((1, 10), 900) };
         Watches::default().watch(1, reads("orders", Some(7), record), [1_000; 2])
     };
-    assert_eq!([0, 1].map(holds), [true, false]);
+    assert_eq!([false, true].map(holds), [true, false]);
 }
 
 #[test]

@@ -11,9 +11,9 @@ use arrow::array::RecordBatch;
 use holdfast_model::aggregate::Supply;
 use holdfast_model::block::{BlockKey, Day};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::Key;
 use holdfast_model::metric::MetricTable;
-use holdfast_model::quality::{EXTREMES_WAIT, Missing};
 use holdfast_model::schema::Table;
 use holdfast_model::units::Millis;
 use holdfast_model::window::Calendar;
@@ -32,8 +32,6 @@ const JOB_ROWS: u64 = 1 << 20;
 const STATED_DAYS: usize = 8;
 /// After the archive had other rows than a block. Once may be chance: the table began from scratch meanwhile.
 const AFTER_MISMATCH: Backoff = Backoff { first: Millis(500), most: Millis(3_600_000) };
-const ROWS_ARE_GONE: &str = "a min or max was taken back, and the archive lacks rows to find the next one. Drop the metric and \
-                             define it again, to go on with the rows that it has";
 
 #[derive(Debug, Default)]
 pub struct Refills {
@@ -149,9 +147,9 @@ impl Refills {
     }
 
     /// The days and keys with unknown extremes.
-    pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Vec<Missing> {
+    pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Vec<Doubt> {
         let (mut missing, ms) = (Vec::new(), |day| calendar.day_start(day).div_euclid(1_000));
-        for (are_gone, reason) in [(false, EXTREMES_WAIT), (true, ROWS_ARE_GONE)] {
+        for (are_gone, code) in [(false, DoubtCode::ExtremesWait), (true, DoubtCode::ExtremesLost)] {
             let mut days: BTreeMap<Day, Vec<&Key>> = BTreeMap::new();
             for (name, block) in &self.short {
                 if name.table == table.id && block.is_unknown && (block.mismatches > 1) == are_gone {
@@ -162,7 +160,7 @@ impl Refills {
             for days in days.chunks(days.len().div_ceil(STATED_DAYS).max(1)) {
                 let hours_ms = (ms(days[0].0), ms(table.window.next_first_day(days[days.len() - 1].0)));
                 let keys: BTreeSet<&Key> = days.iter().flat_map(|(_, keys)| keys).copied().collect();
-                missing.push(Missing::of_table(&table.name, Some(hours_ms), None, reason).only_of(keys));
+                missing.push(Doubt::new(code, &table.name).during(hours_ms).only_of(keys));
             }
         }
         missing

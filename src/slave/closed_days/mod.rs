@@ -16,9 +16,9 @@ use std::sync::Arc;
 
 use holdfast_model::block::{BlockKey, Day, MetricTableId};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::Key;
 use holdfast_model::omitted_days::OmittedDays;
-use holdfast_model::quality::{LATE_CHANGES_WAIT, Missing};
 use holdfast_runtime::backoff::Backoff;
 use holdfast_tiers::archive::FileError;
 use holdfast_tiers::cold::BlockPlace;
@@ -243,22 +243,21 @@ impl ClosedDays {
     }
 
     /// What answers lack because states are not read yet, or cannot be.
-    pub fn missing(&self, catalog: &Catalog) -> Vec<Missing> {
+    pub fn missing(&self, catalog: &Catalog) -> Vec<Doubt> {
         let mut missing = Vec::new();
         for table in catalog.metric_tables().iter().filter(|_| !self.late.is_empty() || !self.lost.is_empty()) {
-            let of_days = |first: Day, last: Day, reason: String| {
+            let of_days = |first: Day, last: Day, code| {
                 let ms = |day| catalog.calendar().day_start(day).div_euclid(1_000);
-                Missing::of_table(&table.name, Some((ms(first), ms(table.window.next_first_day(last)))), None, reason)
+                Doubt::new(code, &table.name).during((ms(first), ms(table.window.next_first_day(last))))
             };
             let late = || self.late.iter().filter(|name| name.table == table.id);
             if let Some((first, last)) = late().map(|name| name.day).min().zip(late().map(|name| name.day).max()) {
                 let keys: BTreeSet<&Key> = late().map(|name| &name.key).collect();
-                missing.push(of_days(first, last, LATE_CHANGES_WAIT.into()).only_of(keys));
+                missing.push(of_days(first, last, DoubtCode::LateChangesWait).only_of(keys));
             }
             for (name, lost) in self.lost.iter().filter(|(_, lost)| lost.table == table.id) {
-                let way_out = "copy the folder 'archive' there from where cold was before, or from a backup";
-                let what = format!("earlier results are in {name}, which cold's store cannot give ({})", lost.reason);
-                missing.push(of_days(lost.first, lost.last, format!("{what}: {way_out}")));
+                let doubt = of_days(lost.first, lost.last, DoubtCode::ResultsFileLost);
+                missing.push(doubt.with_detail(name).with_detail(&lost.reason));
             }
         }
         missing

@@ -7,9 +7,12 @@ use std::collections::{BTreeSet, HashMap};
 use bytes::Bytes;
 use holdfast_model::applied::Applied;
 use holdfast_model::block::{BlockKey, MetricTableId};
+use holdfast_model::commit::SourceCommits;
+use holdfast_model::doubt::{Doubt, DoubtCode};
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::Tip;
-use holdfast_model::omitted_days::OmittedDays;
-use holdfast_model::quality::{Missing, Unavailable};
+use holdfast_model::omitted_days::{OmittedDays, OmittedTable};
+use holdfast_model::quality::{Record, Unavailable};
 use holdfast_tiers::{SinkHead, SinkWrite};
 use serde::{Deserialize, Serialize};
 
@@ -19,21 +22,54 @@ use crate::state::AggregateState;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QualityStatement {
     pub as_of_ms: i64,
-    pub missing: Vec<Missing>,
+    pub missing: Vec<Doubt>,
     /// How many more gaps there are than `missing` names.
     pub missing_more: u64,
     pub unavailable: Vec<Unavailable>,
+    pub omitted: Vec<OmittedTable>,
+    pub zone_rules: Option<u64>,
+    pub commits: Vec<SourceCommits>,
+    pub cluster_version: ClusterVersion,
 }
 
 impl QualityStatement {
+    pub fn into_record(self, version: Tip, base: Tip) -> Record {
+        let Self { as_of_ms, missing, missing_more, unavailable, omitted, zone_rules, commits, cluster_version } = self;
+        Record {
+            version,
+            base,
+            as_of_ms,
+            missing,
+            missing_more,
+            unavailable,
+            omitted,
+            zone_rules,
+            commits,
+            is_rolled_back: false,
+            cluster_version,
+        }
+    }
+
+    /// Does it say more than the record, apart from a later watermark and later commits?
+    pub fn differs_from(&self, record: &Record) -> bool {
+        self.missing != record.missing
+            || self.missing_more != record.missing_more
+            || self.unavailable != record.unavailable
+            || self.omitted != record.omitted
+            || self.zone_rules != record.zone_rules
+    }
+
     /// Why answers over the partition are not exact: the worst reason, and how many more there are. `None`: they are exact.
     pub fn worst_gap(&self) -> Option<String> {
-        let part = self.unavailable.first().map(|part| format!("{}: {}", part.what, part.reason));
+        let part = self
+            .unavailable
+            .first()
+            .map(|part| format!("{}: {} ({})", part.what, part.reason, DoubtCode::Withheld.link()));
         let gap = || {
             let gap = self.missing.first()?;
             let count = gap.changes.map_or_else(|| "changes".to_owned(), |count| format!("{count} changes"));
             let table = if gap.table.is_empty() { String::new() } else { format!(" of {}", gap.table) };
-            Some(format!("{count}{table} are missing: {}", gap.reason))
+            Some(format!("{count}{table} are missing: {} ({})", gap.reason(), gap.code.link()))
         };
         let all = (self.unavailable.len() + self.missing.len()) as u64 + self.missing_more;
         let worst = part.or_else(gap).or_else(|| (all > 0).then(|| "changes are missing".to_owned()))?;
@@ -132,26 +168,23 @@ pub struct EmissionReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_model::id::SourceId;
-    use holdfast_model::position::{Position, Span};
 
     #[test]
     fn the_worst_reason_why_answers_are_inexact_comes_first() {
-        let missing = Missing {
-            source: SourceId::push("orders", 1),
-            table: "orders".into(),
-            span: Span::new(Position(0), Position(5)),
-            hours_ms: None,
-            changes: Some(132),
-            reason: "shed".into(),
-        };
+        let missing = Doubt::new(DoubtCode::NotReceived, "orders").lacking(132);
         let mut claim = QualityStatement::default();
         assert_eq!(claim.worst_gap(), None);
         claim.missing_more = 1;
         assert_eq!(claim.worst_gap().as_deref(), Some("changes are missing"));
         claim.missing = vec![missing];
-        assert_eq!(claim.worst_gap().as_deref(), Some("132 changes of orders are missing: shed, and 1 more"));
+        assert_eq!(
+            claim.worst_gap().as_deref(),
+            Some("132 changes of orders are missing: not received (see `holdfast doubts not-received`), and 1 more")
+        );
         claim.unavailable = vec![Unavailable { what: "gmv_day".into(), reason: "its state was lost".into() }];
-        assert_eq!(claim.worst_gap().as_deref(), Some("gmv_day: its state was lost, and 2 more"));
+        assert_eq!(
+            claim.worst_gap().as_deref(),
+            Some("gmv_day: its state was lost (see `holdfast doubts withheld`), and 2 more")
+        );
     }
 }

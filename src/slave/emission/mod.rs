@@ -301,11 +301,7 @@ impl SinkWriter {
             return false;
         }
         let Some(written) = &self.written else { return true };
-        // A later commit is no more urgent than a later watermark.
-        let [before, now] = [&written.missing, &quality.missing].map(|all| all.iter().filter(|it| !it.names_commits()));
-        if before.ne(now)
-            || (written.missing_more, &written.unavailable) != (quality.missing_more, &quality.unavailable)
-        {
+        if quality.differs_from(written) {
             return true;
         }
         let is_withheld = !quality.unavailable.is_empty();
@@ -350,15 +346,7 @@ impl SinkWriter {
             // Blocks older than the base count as deleted, and this emission does not write them again.
             None => Tip::default(),
         };
-        let quality = input.quality.clone();
-        let record = Record {
-            version,
-            base,
-            as_of_ms: quality.as_of_ms,
-            missing: quality.missing,
-            missing_more: quality.missing_more,
-            unavailable: quality.unavailable,
-        };
+        let record = input.quality.clone().into_record(version, base);
         let last = rest.back_mut().expect("there is at least one write");
         last.record = Some(record.clone());
         last.anew.clone_from(&self.anew);

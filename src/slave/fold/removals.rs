@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use holdfast_model::block::{Day, MetricTableId};
+use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::Key;
 use holdfast_model::metric::MetricTable;
-use holdfast_model::quality::Missing;
 use holdfast_model::window::Calendar;
 
 /// By metric table: something of the days before this one was removed.
@@ -106,11 +106,11 @@ impl Removals {
     }
 
     /// What a record says of the days that this table has lost.
-    pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Option<Missing> {
+    pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Option<Doubt> {
         let before_ms = calendar.day_start(*self.removed.get(&table.id)?).div_euclid(1_000);
-        let mut missing = Missing::expired(&table.name, before_ms);
+        let mut missing = Doubt::expired(&table.name, before_ms);
         if self.removed_too_early(table).is_some() {
-            missing.reason = "the metric's keep_days was lower, and they were removed".into();
+            missing.code = DoubtCode::RemovedEarlier;
         }
         Some(missing)
     }

@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_model::block::{Day, MetricTableId};
+use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::Key;
 use holdfast_model::metric::MetricTable;
-use holdfast_model::quality::Missing;
 use holdfast_model::window::Calendar;
 use serde::{Deserialize, Serialize};
 
@@ -49,7 +49,7 @@ impl UncomputedRows {
         self.0.get(&table).map_or(0, BTreeMap::len) * ENTRY_BYTES
     }
 
-    pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Vec<Missing> {
+    pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Vec<Doubt> {
         let rows: Vec<(&(Key, Day), &i64)> = self.0.get(&table.id).into_iter().flatten().collect();
         // By a row's own clocks it may be another day.
         let beside = Day::from(table.metric.zone_by.is_some());
@@ -57,12 +57,10 @@ impl UncomputedRows {
             let days = || rows.iter().map(|((_, day), _)| *day);
             let first = table.window.first_day(days().min()?.saturating_sub(beside));
             let end = table.window.next_first_day(table.window.first_day(days().max()?.saturating_add(beside)));
-            let hours_ms = [first, end].map(|day| calendar.day_start(day).div_euclid(1_000)).into();
-            let changes = rows.iter().map(|(_, weight)| weight.unsigned_abs()).sum();
-            let reason =
-                "the metric cannot be computed over some rows; the slave's log says why. Mend them, or the metric";
+            let hours_ms: (i64, i64) = [first, end].map(|day| calendar.day_start(day).div_euclid(1_000)).into();
+            let changes: u64 = rows.iter().map(|(_, weight)| weight.unsigned_abs()).sum();
             let keys: BTreeSet<&Key> = rows.iter().map(|((key, _), _)| key).collect();
-            Some(Missing::of_table(&table.name, Some(hours_ms), Some(changes), reason).only_of(keys))
+            Some(Doubt::new(DoubtCode::UncomputableRows, &table.name).during(hours_ms).lacking(changes).only_of(keys))
         };
         rows.chunks(if rows.len() <= STATED { 1 } else { rows.len() }).filter_map(state).collect()
     }

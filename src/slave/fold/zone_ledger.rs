@@ -9,9 +9,9 @@ use std::ops::{Range, RangeInclusive};
 use holdfast_model::block::{Day, MetricTableId};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::days::Days;
+use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::expr::Expr;
 use holdfast_model::metric::{Metric, MetricTable};
-use holdfast_model::quality::Missing;
 use holdfast_model::schema::ColumnType;
 use holdfast_model::window::Calendar;
 use holdfast_model::zone::{Tz, ZoneDatabase};
@@ -114,32 +114,35 @@ impl ZoneLedger {
         self.doubts.days.retain(|(table, doubt), _| *doubt != ZoneDoubt::Miscut || !tables.contains(table));
     }
 
-    pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Vec<Missing> {
+    pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Vec<Doubt> {
         let start_ms = |day: Day| calendar.day_start(day).div_euclid(1_000).clamp(*SHOWN_MS.start(), *SHOWN_MS.end());
         let gap = |doubt, (first, last)| {
             let hours_ms = (start_ms(first), start_ms(table.window.next_first_day(last)));
-            Missing::of_table(&table.name, Some(hours_ms), None, self.reason(doubt, table))
+            self.doubt(doubt, table).during(hours_ms)
         };
         self.doubts.of(table.id).flat_map(|((_, doubt), days)| days.ranges().map(|days| gap(*doubt, days))).collect()
     }
 
-    fn reason(&self, doubt: ZoneDoubt, table: &MetricTable) -> String {
+    /// The rows of a table have the wrong times that its metrics have counted.
+    pub fn misread_rows(&self, table: &str, catalog: &Catalog) -> Vec<Doubt> {
+        let metrics = catalog.metric_tables().iter().filter(|metric| *metric.metric.table.name == *table);
+        let doubts = metrics.flat_map(|metric| self.missing(metric, catalog.calendar()));
+        let misread = doubts.filter(|doubt| doubt.code == DoubtCode::ZoneTimesDiffer);
+        let mut of_rows: Vec<Doubt> = misread.map(|doubt| Doubt { table: table.to_owned(), ..doubt }).collect();
+        of_rows.sort_by_key(|doubt| doubt.hours_ms);
+        of_rows.dedup();
+        of_rows
+    }
+
+    fn doubt(&self, doubt: ZoneDoubt, table: &MetricTable) -> Doubt {
         match doubt {
-            ZoneDoubt::Miscut => {
-                "they were counted by other rules of time zones, and the archive does not have all rows to count them \
-                                  again. Drop the metric and define it again, to go on with the rows that it has"
-                    .to_owned()
+            ZoneDoubt::Miscut => Doubt::new(DoubtCode::ZoneDaysDiffer, &table.name),
+            ZoneDoubt::Misread => {
+                Doubt::new(DoubtCode::ZoneTimesDiffer, &table.name).with_detail(table.metric.table.zone)
             }
-            ZoneDoubt::Misread => format!(
-                "the rules of {} have changed for these days, so times that were sent without a zone are off. Replace such rows, if there \
-                 are any. Then drop the metric and define it again",
-                table.metric.table.zone
-            ),
-            ZoneDoubt::Outdated => format!(
-                "the slave has the rules of time zones {}, and an earlier one had {}: update its tzdata, and restart it",
-                ZoneDatabase::in_use().version,
-                self.doubts.newer.as_deref().unwrap_or_default()
-            ),
+            ZoneDoubt::Outdated => Doubt::new(DoubtCode::ZoneRulesOutdated, &table.name)
+                .with_detail(&ZoneDatabase::in_use().version)
+                .with_detail(self.doubts.newer.as_deref().unwrap_or_default()),
         }
     }
 }

@@ -32,8 +32,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::codec;
+use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::Key;
-use holdfast_model::quality::{Missing, UPDATES_WAIT};
 use holdfast_model::receipt::RowOutcomes;
 use holdfast_model::rows::{Compression, decode_table_rows, encode_rows};
 use holdfast_model::schema::Table;
@@ -55,7 +55,6 @@ pub use upsert_batch::{CountedRows, UpsertBatch};
 
 /// Deferred rows may need this many times `archive_memory`. Then counting waits.
 const DEFERRED_FACTOR: usize = 8;
-const IN_DOUBT: &str = "the changes of some rows came out of order, and do not fit together; send those that are missing, or the rows as they are now";
 
 #[derive(Debug, Default)]
 pub struct KeyIndex {
@@ -248,16 +247,13 @@ impl KeyIndex {
     }
 
     /// What answers lack: rows that are deferred or in doubt, and earlier rows that are lost.
-    pub fn missing(&self) -> impl Iterator<Item = Missing> {
+    pub fn missing(&self) -> impl Iterator<Item = Doubt> {
         self.tables.iter().flat_map(|(name, table)| {
             let keys = table.deferred.keys();
-            let deferred = (!keys.is_empty()).then(|| Missing::of_table(name, None, None, UPDATES_WAIT).only_of(keys));
-            let lost = table.lost.iter().map(|why| {
-                let reason = format!("part of the key index is lost, so updated rows may count twice: {why}");
-                Missing::of_table(name, None, None, reason)
-            });
+            let deferred = (!keys.is_empty()).then(|| Doubt::new(DoubtCode::UpdatesWait, name).only_of(keys));
+            let lost = table.lost.iter().map(|why| Doubt::new(DoubtCode::KeyIndexLost, name).with_detail(why));
             let keys = table.doubts.keys();
-            let doubts = (keys.len() > 0).then(|| Missing::of_table(name, None, None, IN_DOUBT).only_of(keys));
+            let doubts = (keys.len() > 0).then(|| Doubt::new(DoubtCode::AmbiguousChanges, name).only_of(keys));
             deferred.into_iter().chain(doubts).chain(lost)
         })
     }

@@ -9,10 +9,9 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use holdfast_model::block::Day;
 use holdfast_model::commit::Commit;
+use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::SourceId;
 use holdfast_model::metric::MetricTable;
-use holdfast_model::quality::Missing;
-use holdfast_model::recent_changes::NOT_ARCHIVED;
 use holdfast_rpc::counted_table::{CountedPlaces, CountedTable};
 use holdfast_tiers::TierError;
 use holdfast_tiers::archive::{ArchivedRows, FileError};
@@ -122,15 +121,19 @@ impl Partition {
     /// Where the rows of a table are, as of this moment.
     pub fn archived_rows(&mut self, table: &str) -> Result<ArchivedRows, TierError> {
         let mut record = self.read_record()?;
-        record.missing.extend(self.archive_gap(table));
+        record.missing.extend(self.archive_gaps(table));
         let CountedPlaces { files, waiting, deleted_keys } = self.row_places(table);
         Ok(ArchivedRows { record: record.into(), files, waiting, deleted_keys })
     }
 
-    pub(super) fn archive_gap(&self, table: &str) -> Option<Missing> {
+    /// What queries over a table's rows lack, besides the gaps of the record.
+    pub(super) fn archive_gaps(&self, table: &str) -> Vec<Doubt> {
+        let mut gaps = self.state.fold.zones.misread_rows(table, &self.catalog);
         let complete_from = self.state.archive.complete_from(table);
-        (complete_from > Day::MIN)
-            .then(|| Missing::of_table(table, self.hours_before(complete_from), None, NOT_ARCHIVED))
+        if complete_from > Day::MIN {
+            gaps.push(Doubt::new(DoubtCode::RowsNotArchived, table).during(self.hours_before(complete_from)));
+        }
+        gaps
     }
 
     /// As `archived_rows`, at this commit if that is possible.
@@ -179,7 +182,7 @@ impl Partition {
     // --- what metrics lack ---
 
     /// What the metrics in force lack of the rows that the partition has counted.
-    pub(super) fn missing_history(&self) -> impl Iterator<Item = Missing> {
+    pub(super) fn missing_history(&self) -> impl Iterator<Item = Doubt> {
         let miscut = |table| self.state.fold.zones.missing(table, self.catalog.calendar());
         self.catalog
             .metric_tables()
@@ -200,32 +203,30 @@ impl Partition {
         self.complete_from(table).max(kept_from.unwrap_or(Day::MIN))
     }
 
-    pub(super) fn missing_history_of(&self, table: &MetricTable) -> Vec<Missing> {
+    pub(super) fn missing_history_of(&self, table: &MetricTable) -> Vec<Doubt> {
         let mut missing = self.state.fold.uncomputed.missing(table, self.catalog.calendar());
         missing.extend(self.state.refills.missing(table, self.catalog.calendar()));
-        let mut add =
-            |hours, changes, reason: String| missing.push(Missing::of_table(&table.name, hours, changes, reason));
+        let doubt = |code| Doubt::new(code, &table.name);
         if self.state.fold.is_stopped(table.id) {
-            add(None, None, "the metric is stopped: it needs more memory than its slave has for results".into());
+            missing.push(doubt(DoubtCode::MetricStopped));
         }
         if self.complete_from(table) > Day::MIN {
-            let reason = "it is newer than these rows, and the archive does not have all of them";
-            add(self.hours_before(self.complete_from(table)), None, reason.into());
+            missing.push(doubt(DoubtCode::MetricLacksHistory).during(self.hours_before(self.complete_from(table))));
         }
         let history = self.state.backfill.missing(table.id);
         if let Some(history) = history {
             if let Some(percent) = history.percent() {
                 let is_recounted = self.state.fold.zones.recounted.contains(&table.id);
-                let why = if is_recounted { "the rules of time zones have changed" } else { "it is new" };
-                add(None, None, format!("{why}: {percent} % of the rows from before are counted"));
+                let code = if is_recounted { DoubtCode::ZoneRecount } else { DoubtCode::Backfilling };
+                missing.push(doubt(code).with_detail(percent));
             }
             if let Some((rows, reason)) = &history.rejected {
-                add(None, Some(*rows), format!("it cannot be computed over some rows from before: {reason}"));
+                missing.push(doubt(DoubtCode::UncomputableHistory).lacking(*rows).with_detail(reason));
             }
         }
         // The record may outlive this definition, and the next one may keep these days.
         let from = history.map(|it| it.complete_from).filter(|from| *from > self.complete_from(table));
-        missing.extend(from.and_then(|day| self.hours_before(day)).map(|(_, ms)| Missing::expired(&table.name, ms)));
+        missing.extend(from.and_then(|day| self.hours_before(day)).map(|(_, ms)| Doubt::expired(&table.name, ms)));
         missing
     }
 

@@ -110,7 +110,7 @@ impl World {
         self.run();
     }
 
-    fn missing(&self) -> Vec<Missing> {
+    fn missing(&self) -> Vec<Doubt> {
         self.owner.missing_history().collect()
     }
 
@@ -198,7 +198,7 @@ fn a_new_metric_says_how_much_it_lacks_until_it_is_complete() {
     let missing = world.missing();
     assert_eq!(missing.len(), 2, "hours and days: {missing:?}");
     assert!(
-        missing.iter().all(|missing| missing.table.starts_with("returns_") && missing.reason.contains("0 %")),
+        missing.iter().all(|missing| missing.table.starts_with("returns_") && missing.reason().contains("0 %")),
         "{missing:?}"
     );
     assert!(world.owner.quality_statement().missing == missing, "answers say so");

@@ -379,7 +379,7 @@ fn i4_days_whose_files_are_lost_say_so_until_the_store_has_them_again() {
     world.push(&[today]);
     (0..20).for_each(|_| world.pass(50));
     let missing = world.owner.quality_statement().missing;
-    assert!(missing.iter().any(|missing| missing.reason.contains("copy the folder 'archive'")), "{missing:?}");
+    assert!(missing.iter().any(|missing| missing.reason().contains("copy the folder 'archive'")), "{missing:?}");
     let (table, day) = (world.catalog.metric_table("gmv_day"), world.catalog.calendar().day_of(NOW_MS * 1_000));
     let of_today = SinkQuery { table: table.expect("it is defined").id, keys: None, days: day..=day };
     let read = now(world.sinks[SinkName::Hot as usize].read(PARTITION, of_today)).expect("it is in memory");
@@ -535,7 +535,7 @@ fn i10_rows_that_are_declared_lost_are_stated_up_to_their_last_day() {
     declare_lost(&mut world, &files);
     let last_ms = all.iter().filter_map(|change| change.at_us).max().expect("there are rows") / 1_000;
     let missing = world.owner.quality_statement().missing;
-    let is_right = |gap: &holdfast_model::quality::Missing| {
+    let is_right = |gap: &holdfast_model::doubt::Doubt| {
         gap.hours_ms.is_some_and(|(_, until_ms)| (last_ms..=last_ms + 86_400_000).contains(&until_ms))
     };
     assert!(!missing.is_empty() && missing.iter().all(is_right), "{missing:?}");

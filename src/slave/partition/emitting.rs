@@ -7,11 +7,12 @@ use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 use holdfast_model::block::{BlockKey, Day};
+use holdfast_model::doubt::{Doubt, DoubtCode, SourceSpan};
 use holdfast_model::gap_note::{GapNote, GapReason};
 use holdfast_model::id::BatchKind;
 use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::position::{Position, Span};
-use holdfast_model::quality::{Missing, Unavailable};
+use holdfast_model::quality::Unavailable;
 use holdfast_model::topic_gap::TopicGap;
 use holdfast_tiers::archive::FileError;
 use holdfast_tiers::cold::{self, BlockPlace};
@@ -151,7 +152,7 @@ impl Partition {
             if !sink.can_write(now_ms, is_stopping) {
                 continue;
             }
-            quality.missing.extend(sink.omitted().entries(&self.catalog));
+            quality.omitted.extend(sink.omitted().entries(&self.catalog));
             if sink.should_write(now_ms, &quality, is_stopping) {
                 sink.drop_omitted(|name| self.state.fold.has(name));
                 due.push((name, quality));
@@ -282,68 +283,61 @@ impl Partition {
                 .chain(self.missing_history())
                 .chain(self.state.closed.missing(&self.catalog))
                 .chain(self.half_deleted_keys())
-                .chain(Missing::marking_rules(&self.catalog))
-                .chain(self.state.undo.shown())
                 .collect(),
             missing_more: more as u64 + self.state.uncertain_requests + deficits,
             unavailable: self.withheld_reason().into_iter().map(unavailable).collect(),
+            omitted: Vec::new(),
+            zone_rules: self.catalog.calendar().mark().map(|mark| mark.digest),
+            commits: self.state.undo.shown().collect(),
+            cluster_version: self.state.cluster_version,
         }
     }
 
-    fn with_gaps_of_items(&self, gap: Missing) -> Vec<Missing> {
+    fn with_gaps_of_items(&self, gap: Doubt) -> Vec<Doubt> {
         let Some(table) = self.catalog.table(&gap.table) else { return vec![gap] };
         let mut gaps: Vec<_> = table.nested.iter().map(|nested| nested.gap(table, &gap)).collect();
         gaps.insert(0, gap);
         gaps
     }
 
-    fn removed_days(&self) -> impl Iterator<Item = Missing> {
+    fn removed_days(&self) -> impl Iterator<Item = Doubt> {
         let tables = self.catalog.metric_tables().iter();
         tables.filter_map(|table| self.state.fold.removals.missing(table, self.catalog.calendar()))
     }
 
-    fn missing(&self, gap: Gap) -> Missing {
+    fn missing(&self, gap: Gap) -> Doubt {
         let Gap { source, span, note } = gap;
-        let table = self.state.tables.get(&source).map(|table| table.to_string()).unwrap_or_default();
-        match note {
-            Some(GapNote { table, hours, changes, reason, .. }) => Missing {
-                source,
-                table: table.to_string(),
-                span,
-                hours_ms: hours.map(|(first, last)| (i64::from(first) * HOUR_MS, (i64::from(last) + 1) * HOUR_MS)),
-                changes,
-                reason: match reason {
-                    GapReason::LostByKv => "kv had let go of it before it was counted".into(),
-                    GapReason::Rejected => {
-                        "an earlier release left it out: a metric could not be computed over it".into()
-                    }
-                    GapReason::Unreadable => {
-                        "its values cannot be read; mend them in the source, whose log names row and column".into()
-                    }
-                    GapReason::Emptied => {
-                        "the tiers lack all earlier rows: check the addresses in [tiers], or restore a backup".into()
-                    }
-                    GapReason::Shed(_) => "shed while mq was degraded".into(),
-                },
-            },
+        let doubt = match note {
+            Some(GapNote { table, hours, changes, reason, .. }) => {
+                let code = match reason {
+                    GapReason::LostByKv => DoubtCode::TrimmedByKv,
+                    GapReason::Rejected => DoubtCode::RejectedRows,
+                    GapReason::Unreadable => DoubtCode::InvalidValues,
+                    GapReason::Emptied => DoubtCode::TiersEmptied,
+                    GapReason::Shed(_) => DoubtCode::Shed,
+                };
+                let hours_ms = hours.map(|(first, last)| (i64::from(first) * HOUR_MS, (i64::from(last) + 1) * HOUR_MS));
+                Doubt::new(code, &table).during(hours_ms).lacking(changes)
+            }
             None => {
-                let reason = match source.kind() {
-                    BatchKind::MqOffsets => "mq forgot it before kv had it",
-                    BatchKind::LossMarker { .. } => "kv has lost rows that mq did not have",
+                let code = match source.kind() {
+                    BatchKind::MqOffsets => DoubtCode::LostByMq,
+                    BatchKind::LossMarker { .. } => DoubtCode::LostByKv,
                     // The first position of a reading is published last.
                     BatchKind::Captured { .. } if span == Span::new(Position::ZERO, Position(1)) => {
-                        "the table is being read from its database, or waits for that"
+                        DoubtCode::TableBeingRead
                     }
-                    BatchKind::Retraction { .. } => "counted rows differ from the database's, and are read again",
+                    BatchKind::Retraction { .. } => DoubtCode::RowsDiffer,
                     BatchKind::Captured { .. }
                     | BatchKind::Pushed { .. }
                     | BatchKind::Request
-                    | BatchKind::GapNote { .. } => "not received",
+                    | BatchKind::GapNote { .. } => DoubtCode::NotReceived,
                 };
-                let reason = TopicGap::of(&source, span).map_or(reason, TopicGap::reason);
-                Missing { source, table, span, hours_ms: None, changes: None, reason: reason.into() }
+                let table = self.state.tables.get(&source).map_or("", |table| table);
+                Doubt::new(TopicGap::of(&source, span).map_or(code, TopicGap::code), table)
             }
-        }
+        };
+        Doubt { positions: Some(SourceSpan { source, span }), ..doubt }
     }
 
     // --- blocks of closed days ---

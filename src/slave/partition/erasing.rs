@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_model::block::BlockKey;
+use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::{Key, Tip};
-use holdfast_model::quality::Missing;
 use holdfast_tiers::SinkName;
 use holdfast_tiers::cold::BlockPlace;
 
@@ -115,12 +115,11 @@ impl Partition {
     }
 
     /// While closed days cannot be read, sinks keep a deleted key's blocks of these days, and have lost the others.
-    pub(super) fn half_deleted_keys(&self) -> impl Iterator<Item = Missing> {
+    pub(super) fn half_deleted_keys(&self) -> impl Iterator<Item = Doubt> {
         let keys = self.state.fold.removals.keys();
         let is_stuck = self.removal.is_failing() && !keys.is_empty() && !self.state.closed.has_erased(keys.len());
-        let reason = "a deletion is not complete: results of earlier days stay until cold's store can be read";
         let tables = self.catalog.metric_tables().iter().filter(move |_| is_stuck);
-        tables.map(move |table| Missing::of_table(&table.name, None, None, reason).only_of(keys.iter()))
+        tables.map(move |table| Doubt::new(DoubtCode::DeletionWaits, &table.name).only_of(keys.iter()))
     }
 
     /// Finds closed blocks that are not to be kept, so that sinks remove them.

@@ -40,6 +40,7 @@ use holdfast_model::applied::Applied;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::first_rows::FirstRows;
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Epoch, Key, PartitionId};
 use holdfast_model::units::Millis;
 use holdfast_tiers::mq::Offset;
@@ -226,6 +227,11 @@ impl Partition {
         }
     }
 
+    /// A snapshot may have told of a later one before this node's directory does.
+    pub fn raise_cluster_version(&mut self, version: ClusterVersion) {
+        self.state.cluster_version = self.state.cluster_version.max(version);
+    }
+
     pub fn set_cache_capacity(&mut self, bytes: Option<usize>) {
         self.cache_capacity = bytes;
     }
@@ -282,7 +288,7 @@ impl Partition {
         let building = self.building();
         let mut quality = self.quality_statement();
         // That a metric is new, or keeps only some days, is no trouble.
-        quality.missing.retain(|missing| !building.contains_key(&missing.table) && missing.is_trouble());
+        quality.missing.retain(|missing| !building.contains_key(&missing.table) && !missing.is_expired());
         let paused = self.pause().and_then(PauseReason::trouble).map(str::to_owned);
         PartitionReport {
             partition: self.id,

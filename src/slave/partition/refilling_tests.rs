@@ -1,6 +1,6 @@
 //! Extremes are taken back until their candidates run out, while days close, owners crash and the store fails.
 
-use holdfast_model::quality::{EXTREMES_WAIT, Missing};
+use holdfast_model::doubt::{Doubt, DoubtCode};
 
 use super::*;
 
@@ -29,7 +29,7 @@ impl World {
         Some(all.pop_first()?.expect("an exact answer has its extreme"))
     }
 
-    fn gaps(&self) -> Vec<Missing> {
+    fn gaps(&self) -> Vec<Doubt> {
         self.owner.quality_statement().missing
     }
 }
@@ -84,7 +84,7 @@ fn i13_an_unknown_extreme_concerns_its_key_and_day_until_the_next_owner_has_foun
     assert_eq!((world.largest(), world.gaps().len()), (None, 2));
     for gap in world.gaps() {
         assert_eq!([1, 2].map(|key| gap.concerns(Some(&[Key::int(key)]))), [true, false]);
-        assert_eq!((&*gap.reason, gap.hours_ms), (EXTREMES_WAIT, Some((1_699_916_400_000, 1_700_002_800_000))));
+        assert_eq!((gap.code, gap.hours_ms), (DoubtCode::ExtremesWait, Some((1_699_916_400_000, 1_700_002_800_000))));
     }
     world.store.is_away = false;
     (0..5).for_each(|_| world.pass(50));
@@ -124,7 +124,7 @@ fn i1_an_archive_that_has_lost_rows_gives_no_extreme_and_its_day_stays_in_memory
     world.owner.settings.open_days = 0;
     (0..20).for_each(|_| world.count(&[Change { paid: false, ..Change::simple(2, 1) }]));
     assert_eq!(world.largest(), None);
-    assert!(world.gaps().iter().all(|gap| gap.reason.contains("the archive lacks rows")), "{:?}", world.gaps());
+    assert!(world.gaps().iter().all(|gap| gap.code == DoubtCode::ExtremesLost), "{:?}", world.gaps());
 }
 
 #[test]

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use holdfast_model::aggregate::Supply;
 use holdfast_model::block::{BlockKey, Day};
 use holdfast_model::catalog::Catalog;
-use holdfast_model::commit::{Commit, ShownCommits};
-use holdfast_model::quality::{Missing, Record};
+use holdfast_model::commit::{Commit, ShownCommits, SourceCommits};
+use holdfast_model::quality::Record;
 use holdfast_tiers::SinkQuery;
 
 use crate::fold::{Fold, extremes};
@@ -64,8 +64,8 @@ impl RolledBack {
 
 /// Makes the record of the present one of an earlier commit. That lacks no more than the present does. `undone`: batches or blocks.
 pub(super) fn date_back(record: &mut Record, source: Arc<str>, commit: Commit, undone: usize) {
-    record.missing.retain(|entry| !entry.names_commits());
-    let entry = ShownCommits { reached: commit, whole_from: Some(commit.position) }.to_entry(source);
-    record.missing.push(Missing { changes: Some(undone as u64), ..entry });
+    let shown = ShownCommits { reached: commit, whole_from: Some(commit.position) };
+    record.commits = vec![SourceCommits { source, shown }];
+    record.is_rolled_back = undone > 0;
     record.as_of_ms = commit.as_of_ms;
 }

@@ -11,6 +11,7 @@ use holdfast_model::applied::Applied;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::codec::{self, CodecError};
+use holdfast_model::format::sections::Sections;
 use holdfast_model::id::Tip;
 use holdfast_tiers::SINKS;
 use holdfast_tiers::kv::Snapshot;
@@ -19,7 +20,7 @@ use thiserror::Error;
 
 use super::snapshot_forms::{
     Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, Rows, SnapshotHeader,
-    UnsentDefinitions,
+    UnsentDefinitions, form_of,
 };
 use super::watermarks::Watermarks;
 use crate::archive::Archive;
@@ -120,7 +121,11 @@ pub fn encode(
             let pending = Pending { file_days, deferred, uncomputed, erasure };
             let parts = (checkpoints, removed, rows, key_index, closed, body, publication, pending);
             let parts = (parts, (doubts, &state.receipts), state.fold.zones.snapshot(catalog), omitted);
-            (FORM, compressed(number, &parts).expect("compressing in memory does not fail"))
+            let body = match state.cluster_version.has_sections() {
+                true => compressed(number, &(parts, Sections::default())),
+                false => compressed(number, &parts),
+            };
+            (form_of(state.cluster_version), body.expect("compressing in memory does not fail"))
         }
         Err(reason) => (FORM_WITHHELD, codec::to_bytes(&(reason, body))),
     };
@@ -214,6 +219,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         closed,
         replaced,
         erasure,
+        cluster_version: parts.cluster_version,
         ..AggregateState::new(catalog)
     };
     for (name, lost) in state.closed.lost() {

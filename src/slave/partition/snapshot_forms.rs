@@ -9,6 +9,8 @@ use bytes::Bytes;
 use holdfast_model::applied::Applied;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::codec::{self, CodecError};
+use holdfast_model::format::sections::Sections;
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::SourceId;
 use holdfast_model::omitted_days::OmittedDays;
 use holdfast_tiers::SINKS;
@@ -30,9 +32,16 @@ use crate::state::erasure::Erasure;
 use crate::state::gap_ledger::GapLedger;
 use crate::state::receipts::Receipts;
 
-/// Grows with every change of the form; frames have a version of their own. The snapshot's number, then `Parts` in their order, compressed
-/// by zstd.
-pub(super) const FORM: u32 = 15;
+/// From 0.3.0 on, each cluster version has one form. So an owner that is behind waits, and takes no snapshot for damaged.
+pub(super) const fn form_of(version: ClusterVersion) -> u32 {
+    version.0 + FORMS_BEFORE_VERSIONS
+}
+const FORMS_BEFORE_VERSIONS: u32 = 10;
+
+/// The snapshot's number, then `Parts` in their order and sections, compressed by zstd. A new part is a section.
+pub(super) const FORM: u32 = form_of(ClusterVersion::NEWEST);
+const FORM_WITH_SECTIONS: u32 = form_of(ClusterVersion::SECTIONS);
+const FORM_WITHOUT_SECTIONS: u32 = form_of(ClusterVersion::POSITIONAL);
 /// Every sink got all days.
 const FORM_WITHOUT_OMISSIONS: u32 = 14;
 /// It had the filters of all keys, since their files had none.
@@ -82,6 +91,7 @@ pub(super) struct Parts {
     pub doubts: DoubtsSnapshot,
     pub receipts: Receipts,
     pub zones: Option<ZoneLedgerSnapshot>,
+    pub cluster_version: ClusterVersion,
 }
 
 /// The rows that were counted, and the metric tables that have them.
@@ -142,6 +152,7 @@ impl Parts {
             doubts,
             receipts,
             zones: None,
+            cluster_version: ClusterVersion::POSITIONAL,
         }
     }
 
@@ -193,11 +204,19 @@ impl Parts {
         bytes: &[u8],
         convert: fn(K) -> KeyIndexSnapshot,
     ) -> Result<Self, CodecError> {
+        let mut sections = Sections::default();
         let none = <[OmittedDays; SINKS.len()]>::default();
         let (parts, (doubts, receipts), zones, omitted) = match form {
             FORM_WITHOUT_DOUBTS => (read(bytes)?, Default::default(), None, none),
             FORM_WITHOUT_ZONES => read(bytes).map(|(parts, pushed)| (parts, pushed, None, none))?,
-            FORM => read(bytes).map(|(parts, pushed, zones, omitted)| (parts, pushed, Some(zones), omitted))?,
+            FORM_WITH_SECTIONS.. => {
+                let ((parts, pushed, zones, omitted), stored) = read(bytes)?;
+                sections = stored;
+                (parts, pushed, Some(zones), omitted)
+            }
+            FORM_WITHOUT_SECTIONS => {
+                read(bytes).map(|(parts, pushed, zones, omitted)| (parts, pushed, Some(zones), omitted))?
+            }
             _ => read(bytes).map(|(parts, pushed, zones)| (parts, pushed, Some(zones), none))?,
         };
         let (checkpoints, removed, rows, key_index, closed, body, publication, pending) = parts;
@@ -208,6 +227,21 @@ impl Parts {
             }
         }
         let (checkpoints, rows, key_index) = (Ok(checkpoints), Some(rows), convert(key_index));
-        Ok(Self { checkpoints, removed, rows, key_index, closed, body, publication, pending, doubts, receipts, zones })
+        let cluster_version = ClusterVersion(form.max(FORM_WITHOUT_SECTIONS) - FORMS_BEFORE_VERSIONS);
+        sections.finish()?;
+        Ok(Self {
+            checkpoints,
+            removed,
+            rows,
+            key_index,
+            closed,
+            body,
+            publication,
+            pending,
+            doubts,
+            receipts,
+            zones,
+            cluster_version,
+        })
     }
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use holdfast_model::arrival::with_arrival;
 use holdfast_model::batch::BatchTime;
 use holdfast_model::block::{BlockKey, MetricTableId};
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::gap_note::{GapNote, GapReason};
 use holdfast_model::id::Key;
 use holdfast_model::id::SourceId;
@@ -138,5 +139,16 @@ fn i4_snapshots_of_earlier_releases_are_read() {
         };
         assert_eq!(closed(&found.closed), closed(&aggregates.closed));
         assert_eq!(rows(&mut found), rows(&mut aggregates));
+    }
+}
+
+#[test]
+fn a_snapshot_has_the_form_of_its_cluster_version_and_tells_that_to_the_next_owner() {
+    for (version, stored_form) in [(ClusterVersion::POSITIONAL, 15), (ClusterVersion::SECTIONS, 16)] {
+        let (position, watermarks, mut state) = state();
+        state.cluster_version = version;
+        let bytes = encode(&sample::catalog(), (1, position), Ok(SinkCheckpoints::default()), &watermarks, &state);
+        let (.., read) = decode(&sample::catalog(), &bytes).expect("it is whole");
+        assert_eq!((form(&bytes), read.cluster_version, read.rows), (stored_form, version, state.rows));
     }
 }

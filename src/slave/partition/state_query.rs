@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use holdfast_model::block::{BlockKey, StoredBlock};
 use holdfast_model::commit::Commit;
+use holdfast_model::doubt::Doubt;
 use holdfast_model::id::Tip;
-use holdfast_model::quality::{EMISSION_BITS, Missing, Record};
+use holdfast_model::quality::{EMISSION_BITS, Record};
 use holdfast_model::receipt::Receipt;
 use holdfast_model::recent_changes::{OwnerChanges, OwnerStateId};
 use holdfast_model::token::RowPlace;
@@ -78,7 +79,7 @@ impl Partition {
         }
         // While a changed metric changes over, owners that have it staged answer. Their records say nothing of what it lacks.
         let staged = self.catalog.counted_tables().find(|it| it.id == query.table && self.catalog.is_staged(it.id));
-        let is_ready = staged.is_some_and(|table| self.missing_history_of(table).iter().all(Missing::is_expired));
+        let is_ready = staged.is_some_and(|table| self.missing_history_of(table).iter().all(Doubt::is_expired));
         if !is_ready && !self.catalog.is_in_force(query.table) {
             return Err(unavailable("the partition's owner does not have this metric yet"));
         }
@@ -131,7 +132,7 @@ impl Partition {
     /// Which partition keys have changed after the state `known`.
     pub fn changed_keys(&mut self, known: Option<OwnerStateId>) -> Result<OwnerChanges, TierError> {
         let record = self.read_record()?.into();
-        let archive_gaps = self.catalog.tables().iter().filter_map(|table| self.archive_gap(&table.name)).collect();
+        let archive_gaps = self.catalog.tables().iter().flat_map(|table| self.archive_gaps(&table.name)).collect();
         let changes = self.state.journal.since(known, (self.epoch, self.blocks_version));
         Ok(OwnerChanges { record, archive_gaps, changes })
     }
@@ -198,14 +199,8 @@ impl Partition {
             }
         }
         self.state_reads += 1;
-        let mut record = Record {
-            version: Tip::new(self.epoch, (self.blocks_version << EMISSION_BITS) + self.state_reads),
-            base: Tip::default(),
-            as_of_ms: quality.as_of_ms,
-            missing: quality.missing,
-            missing_more: quality.missing_more,
-            unavailable: quality.unavailable,
-        };
+        let version = Tip::new(self.epoch, (self.blocks_version << EMISSION_BITS) + self.state_reads);
+        let mut record = quality.into_record(version, Tip::default());
         if let Some(RolledBack { source, commit, names, .. }) = earlier {
             date_back(&mut record, source, commit, names.len());
         }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_model::catalog::Catalog;
+use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::{BatchKind, SourceId};
-use holdfast_model::quality::Missing;
 use holdfast_model::report::CLOCK_OFF_MAX_MS;
 use serde::{Deserialize, Serialize};
 
@@ -71,15 +71,13 @@ impl Watermarks {
     }
 
     /// `as_of_ms` for answers, and what it leaves out: a new source that cannot be read must not stop all other tables.
-    pub fn stated(&self, catalog: &Catalog) -> (i64, Vec<Missing>) {
+    pub fn stated(&self, catalog: &Catalog) -> (i64, Vec<Doubt>) {
         let known = self.pushed_ms.iter().chain(self.captured_ms.values().filter(|at_ms| **at_ms > 0));
         let all =
             catalog.tables().iter().flat_map(|table| catalog.streams(&table.name).map(move |stream| (table, stream)));
-        let unread =
-            all.filter(|(_, stream)| self.captured_ms.get(*stream) == Some(&0)).map(|(table, stream)| Missing {
-                source: SourceId::Stream { name: stream.clone(), incarnation: 0 },
-                ..Missing::of_table(&table.name, None, None, "its source has not read it yet")
-            });
+        let unread = all
+            .filter(|(_, stream)| self.captured_ms.get(*stream) == Some(&0))
+            .map(|(table, _)| Doubt::new(DoubtCode::SourceNotRead, &table.name));
         (known.min().or(self.former_ms.as_ref()).map_or(0, |before_ms| (before_ms - 1).max(0)), unread.collect())
     }
 

@@ -152,8 +152,9 @@ impl PartitionActor {
             self.kv.switched(is_bypassed);
         }
         self.core.set_cpu_share(self.parts.thread.share());
-        let deleted_keys = self.parts.directories.borrow().deleted_keys.clone();
-        self.core.set_deleted_keys(&deleted_keys, self.parts.partitions);
+        let directory = self.parts.directories.borrow().clone();
+        self.core.set_deleted_keys(&directory.deleted_keys, self.parts.partitions);
+        self.core.raise_cluster_version(directory.cluster_version);
         self.core.set_has_cold(self.parts.files.has_cold());
         self.core.set_cache_capacity(self.parts.cache.partition_capacity());
         let now_ms = self.parts.clock.now_ms();

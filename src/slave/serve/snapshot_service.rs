@@ -282,7 +282,8 @@ mod tests {
     #[test]
     fn an_owner_waits_if_a_later_release_has_saved_the_state() {
         let mut state = codec::unseal("snapshot", &saved(2, 1).state).expect("it is whole").to_vec();
-        state[1] += 1;
+        // The lowest byte of its form.
+        state[1] = u8::MAX;
         codec::seal(&mut state);
         let later = Snapshot { epoch: 2, state: state.into() };
         let error =

@@ -28,6 +28,7 @@ use holdfast_model::batch::{Batch, BatchHeader, Chunk};
 use holdfast_model::block::{BlockKey, MetricTableId};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::codec::CodecError;
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Key, SourceId};
 use holdfast_model::position::{FULL_SPAN, Position, Span};
 
@@ -65,6 +66,8 @@ pub enum CountError {
 /// Everything counted of one partition.
 #[derive(Debug)]
 pub struct AggregateState {
+    /// Decides the forms of its snapshots and records.
+    pub cluster_version: ClusterVersion,
     pub fold: Fold,
     pub applied: Applied,
     /// Known gaps: their reasons, and how many changes are missing.
@@ -136,6 +139,7 @@ pub enum OffsetCoverage {
 impl AggregateState {
     pub fn new(catalog: &Catalog) -> Self {
         Self {
+            cluster_version: ClusterVersion::default(),
             fold: Fold::new(catalog),
             applied: Applied::default(),
             ledger: GapLedger::default(),

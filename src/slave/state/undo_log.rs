@@ -13,10 +13,9 @@ use bytes::Bytes;
 use holdfast_model::applied::Applied;
 use holdfast_model::batch::Batch;
 use holdfast_model::catalog::Catalog;
-use holdfast_model::commit::{Commit, CommitMarker, ShownCommits, TimelineId};
+use holdfast_model::commit::{Commit, CommitMarker, ShownCommits, SourceCommits, TimelineId};
 use holdfast_model::id::{Key, SourceId};
 use holdfast_model::position::Position;
-use holdfast_model::quality::Missing;
 use holdfast_model::rows::{Compression, POSITION, body_schema, decode_table_rows, encode_rows};
 use holdfast_model::schema::Table;
 use holdfast_tiers::archive::encoded_rows::EncodedRows;
@@ -140,10 +139,10 @@ impl UndoLogs {
     }
 
     /// For a record.
-    pub fn shown(&self) -> impl Iterator<Item = Missing> {
+    pub fn shown(&self) -> impl Iterator<Item = SourceCommits> {
         self.0.iter().map(|(source, UndoLog { reached, last_row, .. })| {
             let whole_from = Some(*last_row).filter(|last| *last <= reached.position);
-            ShownCommits { reached: *reached, whole_from }.to_entry(source.clone())
+            SourceCommits { source: source.clone(), shown: ShownCommits { reached: *reached, whole_from } }
         })
     }
 

@@ -1,7 +1,7 @@
 //! A partition is saved under the rules of 2025b, and restored under today's. Vancouver's clocks were not set back in November 2026.
 
+use holdfast_model::doubt::Doubt;
 use holdfast_model::id::SourceId;
-use holdfast_model::quality::Missing;
 use holdfast_model::window::Calendar;
 use holdfast_model::zone_rules::ZoneRules;
 
@@ -61,7 +61,7 @@ fn days(state: &AggregateState) -> BTreeSet<Day> {
     state.fold.blocks().map(|block| block.day).collect()
 }
 
-fn gaps(state: &AggregateState, catalog: &Catalog) -> Vec<Missing> {
+fn gaps(state: &AggregateState, catalog: &Catalog) -> Vec<Doubt> {
     state.fold.zones.missing(catalog.metric_table("gmv_day").expect("it is defined"), catalog.calendar())
 }
 
@@ -101,7 +101,9 @@ fn i1_days_whose_times_may_have_come_without_a_zone_are_not_exact_until_the_metr
     assert_eq!(gaps(&restored(&counted(&before, &[JULY_US]), (&before, &after)), &after), []);
     let state = restored(&restored(&counted(&before, &[CHRISTMAS_US]), (&before, &after)), (&after, &after));
     assert_eq!(days(&state), [CHRISTMAS].into());
-    assert!(matches!(&gaps(&state, &after)[..], [gap] if gap.reason.contains("sent without a zone")));
+    assert!(matches!(&gaps(&state, &after)[..], [gap] if gap.reason().contains("sent without a zone")));
+    let of_rows = Doubt { table: "orders".into(), ..gaps(&state, &after)[0].clone() };
+    assert!(state.fold.zones.misread_rows("orders", &after).contains(&of_rows));
     let state = restored(&restored(&state, (&after, &dropped)), (&dropped, &after));
     assert_eq!((days(&state), gaps(&state, &after)), ([CHRISTMAS].into(), vec![]));
 }

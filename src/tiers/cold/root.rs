@@ -123,7 +123,7 @@ mod tests {
 
     fn record(base: Tip) -> Record {
         let version = Tip::new(9, 9);
-        Record { version, base, as_of_ms: 1, missing: Vec::new(), missing_more: 0, unavailable: Vec::new() }
+        Record { version, base, as_of_ms: 1, ..Record::default() }
     }
 
     #[test]

@@ -55,8 +55,7 @@ fn key(key: Key) -> BlockKey {
 
 fn write() -> SinkWrite {
     let version = Tip::new(1, 2);
-    let record =
-        Record { version, base: Tip::new(1, 1), as_of_ms: 7, missing: vec![], missing_more: 0, unavailable: vec![] };
+    let record = Record { version, base: Tip::new(1, 1), as_of_ms: 7, ..Record::default() };
     SinkWrite {
         expect: Tip::new(1, 1),
         tip: version,

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use holdfast::model::doubt::DoubtCode;
 use holdfast::model::id::Tip;
 use holdfast::model::quality::Record;
 use holdfast::tiers::SINKS;
@@ -32,7 +33,7 @@ fn i1_i2_changes_that_no_tier_has_any_more_are_stated_as_missing() {
     };
     run_story_until(story, change, |world| {
         for record in records(world) {
-            assert!(!record.is_complete() && record.missing[0].source.is_mq(), "{record:?}");
+            assert!(!record.is_complete() && record.missing[0].code == DoubtCode::LostByMq, "{record:?}");
             assert_ne!(record.unavailable, [], "what was published is better than what is left");
         }
         // An operator who empties all tiers starts again with what is left.
@@ -48,7 +49,7 @@ fn i1_i2_changes_that_no_tier_has_any_more_are_stated_as_missing() {
         world.assign_to(OWNER, 3);
         world.advance(3_000);
         for record in records(world) {
-            assert!(record.missing[0].source.is_mq() && record.unavailable.is_empty(), "{record:?}");
+            assert!(record.missing[0].code == DoubtCode::LostByMq && record.unavailable.is_empty(), "{record:?}");
             assert_ne!(record.base, Tip::default(), "its blocks are there");
         }
     });
@@ -129,7 +130,7 @@ fn i2_what_mq_trims_beyond_the_copy_is_stated_as_missing() {
         // Cold may keep its earlier record, which is old and right.
         let [hot, cache, _] = records(world);
         for record in [hot, cache] {
-            assert!(record.missing.iter().any(|gap| gap.source.is_mq()), "{record:?}");
+            assert!(record.missing.iter().any(|gap| gap.code == DoubtCode::LostByMq), "{record:?}");
         }
     });
 }
@@ -162,7 +163,7 @@ fn i14_a_partition_that_had_rows_is_not_new_when_every_tier_is_empty() {
             world.advance(9_000);
             let [hot, cache, _] = records(world);
             for record in [hot, cache] {
-                assert!(record.missing.iter().any(|gap| gap.reason.contains("lack all earlier rows")), "{record:?}");
+                assert!(record.missing.iter().any(|gap| gap.code == DoubtCode::TiersEmptied), "{record:?}");
             }
             world.kill(OWNER);
             world.assign_to(OWNER, node);

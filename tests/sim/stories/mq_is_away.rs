@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use holdfast::gate::settings::Settings;
+use holdfast::model::doubt::DoubtCode;
 use holdfast::model::units::ByteSize;
 use holdfast::tiers::SinkQuery;
 use holdfast::tiers::{SINKS, SinkName};
@@ -174,7 +175,7 @@ fn i4_a_partition_goes_on_after_kv_lost_rows_that_only_kv_had() {
             let asked = SinkQuery { table: shop::metric_table(shop::WINDOWS[0]).id, keys: None, days: 0..=0 };
             let record = world.tiers.read_sink(name, HERE, asked).record.expect("its owner says what it knows");
             assert!(
-                record.missing.iter().any(|missing| missing.reason.contains("let go of it")),
+                record.missing.iter().any(|missing| missing.code == DoubtCode::TrimmedByKv),
                 "{name:?}: {record:?}"
             );
             assert_eq!(record.unavailable, [], "{name:?}: the others are counted");

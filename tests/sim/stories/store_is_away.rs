@@ -142,7 +142,7 @@ fn a_closed_day_with_a_flipped_bit(world: &mut World) -> Checked {
     let sound = change_files(world, ".states", with_a_flipped_bit);
     send(world, LAST_DAY - 1, same_buyer(1), false)?;
     let (record, is_fresh) = record(world);
-    let is_named = record.missing.iter().any(|gap| gap.reason.contains(".states"));
+    let is_named = record.missing.iter().any(|gap| gap.reason().contains(".states"));
     ensure(is_fresh && is_named, "damage is named", || format!("{record:?}"))?;
     put_back(world, sound);
     world.run_for(10_000)?;

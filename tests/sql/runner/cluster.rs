@@ -42,7 +42,7 @@ struct Owners(Mutex<PartitionRows>);
 
 fn complete_record() -> Arc<Record> {
     let (tip, (missing, unavailable)) = (Tip::new(1, 1), Default::default());
-    Arc::new(Record { version: tip, base: tip, as_of_ms: NOW_MS, missing, missing_more: 0, unavailable })
+    Arc::new(Record { version: tip, base: tip, as_of_ms: NOW_MS, missing, unavailable, ..Record::default() })
 }
 
 impl OwnerReads for Owners {

@@ -34,7 +34,12 @@ impl Reply {
     fn without_rows(result: &QueryResult) -> Self {
         let fields = result.rows.schema_ref().fields().iter();
         let (names, types) = fields.map(|field| (field.name().clone(), type_name(field.data_type()))).unzip();
-        Self { names, types, rows: Vec::new(), notes: result.quality.notes.clone() }
+        Self {
+            names,
+            types,
+            rows: Vec::new(),
+            notes: result.quality.notes.iter().map(|note| note.text.clone()).collect(),
+        }
     }
 }
 

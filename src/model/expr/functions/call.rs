@@ -115,6 +115,7 @@ impl CallSite<'_, '_> {
         let (compiler, ast) = (&mut *self.compiler, self.arguments[index]);
         match self.kinds[index.min(self.kinds.len() - 1)] {
             "any" => compiler.expr(ast),
+            "bool" => compiler.expr(ast).and_then(|it| compiler.convert(it, &DataType::Boolean, ast)),
             "number" => compiler.number(ast),
             "timestamp" => compiler.time(ast),
             "int" if self.is_mysql => {

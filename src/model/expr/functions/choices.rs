@@ -9,11 +9,12 @@ use arrow::compute::kernels::{cmp, zip::zip};
 use arrow::datatypes::DataType;
 
 use super::Availability::{Both, Mysql, Own};
-use super::Body::{Compile, Written};
+use super::Body::{Compile, Row, Written};
 use super::{CallSite, Compiled, Declaration};
+use crate::doubt::DoubtCode;
 use crate::expr::node::{ExprNode, TypedExpr};
 use crate::expr::scalar::RowArguments;
-use crate::expr::scalar::ScalarKernel::{Columns, ToTextOfNulls};
+use crate::expr::scalar::ScalarKernel::{Columns, ToBool, ToTextOfNulls};
 use crate::expr::types::{self, is_number};
 use crate::expr::{EvaluationError, mixed};
 
@@ -32,7 +33,16 @@ pub(super) const FUNCTIONS: &[Declaration] = &[
     (Mysql, "xor(bool, bool) bool", "", Written("((not ($1)) <> (not ($2)))")),
     // `Compiler::expr_beside` may take the second.
     (Mysql, "literal(any, any) any", "", Compile(|it| it.argument(0))),
+    // For the SQL of measures: it stops the query with the doubt that has this code.
+    (Own, "doubt_unless(bool, text) bool", "", Row(ToBool(doubt_unless))),
 ];
+
+fn doubt_unless(row: &RowArguments<'_>) -> Result<Option<bool>, EvaluationError> {
+    match row.bool(0) {
+        true => Ok(Some(true)),
+        false => Err(EvaluationError::Doubt(DoubtCode::named(row.text(1)).unwrap_or(DoubtCode::Other))),
+    }
+}
 
 fn coalesce(call: &mut CallSite<'_, '_>) -> Compiled {
     let (alternatives, to) = call.compiler.alternatives(call.arguments)?;

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a name means a column of the innermost `select` that has one of that name. If that has two, it is an error.
 
+use holdfast_model::sql_error::{SqlError, SqlErrorKind};
 use holdfast_model::suggestions::advice;
 use sqlparser::ast::{self, Ident, NamedWindowDefinition, Spanned};
 
@@ -153,7 +154,8 @@ impl Binder<'_> {
         let Some(first) = found.first() else {
             let known = advice(value, names.all_of(table).map(|it| it.name.as_str()));
             let text = if name.quote_style.is_some() { ". Texts are written in single quotes" } else { "" };
-            return self.fail(name.span, format!("there is no column '{value}'{known}{text}"));
+            let error = SqlError::at(self.scope.text, name.span, format!("there is no column '{value}'{known}{text}"));
+            return Err(error.of_kind(SqlErrorKind::UnknownColumn).into());
         };
         let way_out = match found.iter().find(|other| other.column != first.column) {
             None => return Ok(first.column),

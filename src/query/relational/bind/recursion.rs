@@ -62,9 +62,7 @@ impl RecursionBinder<'_, '_> {
     fn union(&mut self, first: SetExpr, later: &[LaterPart]) -> Planned<Relation> {
         let (name, place) = (&self.alias.name, start_of(&first));
         let mut first = match self.binder.body(first, Vec::new()) {
-            Err(QueryError::UnknownTable { error, .. })
-                if error.message.contains(&format!("table '{}'", name.value)) =>
-            {
+            Err(QueryError::UnknownTable { name: unknown, .. }) if *unknown == name.value => {
                 return self.fail(place, "must begin with a select that does not read it, followed by union");
             }
             other => other?,

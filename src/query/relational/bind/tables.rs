@@ -95,7 +95,7 @@ impl<'a> Binder<'a> {
             (_, other) => return other,
         };
         let message = format!("there is no table '{}'{}", name.value, advice(&name.value, known));
-        QueryError::UnknownTable { error: SqlError::at(self.scope.text, name.span, message), near }
+        QueryError::unknown_table(self.scope.text, name, message, near)
     }
 
     fn listing(&mut self, name: &Ident) -> Planned<Relation> {

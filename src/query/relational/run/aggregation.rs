@@ -18,6 +18,7 @@ use crate::engine::collated_groups::CollatedGroups;
 use crate::engine::currencies::{AmountRows, GroupCurrencies};
 use crate::engine::groups::{Distinct, GroupKeys};
 use crate::engine::selection::{GroupedRows, Selection, count_by_group};
+use crate::note::AnswerNote;
 use crate::relational::budget::HeldMemory;
 use crate::relational::columns::ColumnNumber;
 use crate::relational::plan::{GroupBy, GroupCall, KeyCollations, PlanNode};
@@ -111,7 +112,7 @@ impl<'a> Aggregation<'a> {
     }
 
     /// One row for each group.
-    pub fn finish(self, notes: &mut Vec<String>) -> Result<CollectedRows<'a>, QueryError> {
+    pub fn finish(self, notes: &mut Vec<AnswerNote>) -> Result<CollectedRows<'a>, QueryError> {
         let mut held = self.work.budget.hold(self.groups.values_bytes())?;
         let mut rows = self.key_rows();
         for RunningCall { call, state, currencies, .. } in self.calls {
@@ -133,7 +134,7 @@ impl<'a> Aggregation<'a> {
 }
 
 /// `most_values`: of one group or frame.
-pub fn note(call: &GroupCall, most_values: i64) -> Option<String> {
+pub fn note(call: &GroupCall, most_values: i64) -> Option<AnswerNote> {
     call.caution.as_ref().filter(|caution| most_values >= caution.least_values).map(|caution| caution.note.clone())
 }
 

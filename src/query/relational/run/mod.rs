@@ -39,6 +39,7 @@ use super::plan::{PlanNode, PlanOperator, TableScan};
 use super::scalar::Scalar;
 use crate::QueryError;
 use crate::engine::{CASE_NOTE, MAX_ANSWER_BYTES, MAX_NOTES};
+use crate::note::AnswerNote;
 use crate::quality::add_new;
 use batch::{LazyBatch, bytes_of};
 use key_filter::JoinKeyFilter;
@@ -81,7 +82,7 @@ struct Runner<'a> {
     outer_values: BTreeMap<ColumnNumber, LazyBatch>,
     /// For recursions: their last rounds, and the rows that all rounds share.
     kept: BTreeMap<ColumnNumber, RowPipeline<'a>>,
-    notes: Vec<String>,
+    notes: Vec<AnswerNote>,
 }
 
 /// The answer, and the notes on it. `contexts`: as in `Workspace`.
@@ -90,7 +91,7 @@ pub fn run(
     reader: &mut dyn TableReader,
     contexts: [&EvaluationContext<'_>; 2],
     limits: RunLimits<'_>,
-) -> Result<(RecordBatch, Vec<String>), QueryError> {
+) -> Result<(RecordBatch, Vec<AnswerNote>), QueryError> {
     // Below a barrier, conditions meet rows that the caller may not see.
     let sees_all =
         !plan.roots().flat_map(PlanNode::nodes).any(|node| matches!(node.operator, PlanOperator::Barrier(_)));
@@ -113,7 +114,7 @@ pub fn run(
     if columns.iter().map(bytes_of).sum::<usize>() > MAX_ANSWER_BYTES {
         return Err(EvaluationError::TooLarge(MAX_ANSWER_BYTES).into());
     }
-    let mut notes = Vec::from_iter(has_case_miss.load(Ordering::Relaxed).then(|| CASE_NOTE.to_owned()));
+    let mut notes = Vec::from_iter(has_case_miss.load(Ordering::Relaxed).then(|| AnswerNote::from(CASE_NOTE)));
     add_new(&mut notes, runner.notes);
     notes.truncate(MAX_NOTES);
     Ok((RecordBatch::try_new(plan.schema(), columns)?, notes))

@@ -24,6 +24,7 @@ use crate::engine::currencies::AmountRows;
 use crate::engine::order::{RowComparator, SortOrder, without_ties};
 use crate::engine::sums::Sums;
 use crate::engine::wide_totals::{WideTotal, WideTotals, scale_of, wide_reader};
+use crate::note::AnswerNote;
 use crate::relational::plan::{ALL_ROWS, GroupCall, GroupFunction, WindowBy, WindowCall, WindowFunction};
 
 /// For each row, while one function is computed: positions, bounds and running sums.
@@ -35,7 +36,7 @@ pub fn apply<'a>(
     work: Workspace<'a>,
     mut all: CollectedRows<'a>,
     window: &'a WindowBy,
-    notes: &mut Vec<String>,
+    notes: &mut Vec<AnswerNote>,
 ) -> Result<CollectedRows<'a>, QueryError> {
     let mut layout = None;
     for call in &window.calls {
@@ -74,7 +75,12 @@ struct SortedWindow<'a> {
 }
 
 impl SortedWindow<'_> {
-    fn values(&self, call: &WindowCall, rows: &mut LazyBatch, notes: &mut Vec<String>) -> Result<ArrayRef, QueryError> {
+    fn values(
+        &self,
+        call: &WindowCall,
+        rows: &mut LazyBatch,
+        notes: &mut Vec<AnswerNote>,
+    ) -> Result<ArrayRef, QueryError> {
         let (layout, sorted, budget) = (self.layout, &self.layout.sorted.rows, self.work.budget);
         let from_one = |index: &dyn Fn(&WindowPlace<'_>) -> usize| -> Result<ArrayRef, QueryError> {
             Ok(Arc::new(Int64Array::from(layout.map(|at| index(at) as i64 + 1)?)))
@@ -134,7 +140,7 @@ impl SortedWindow<'_> {
         call: &GroupCall,
         frames: &[Range<u32>],
         rows: &LazyBatch,
-        notes: &mut Vec<String>,
+        notes: &mut Vec<AnswerNote>,
     ) -> Result<ArrayRef, QueryError> {
         let values = self.counted_values(call, rows)?;
         if let Some(check) = call.currencies {

@@ -156,8 +156,14 @@ impl GroupLoop {
         let master = self.parts.config.me.clone();
         let standing = FromMaster::Leadership { term, master, is_active, active: self.address_of(active) };
         if self.standing.as_ref() != Some(&standing) {
-            self.standing = Some(standing.clone());
-            self.send(&self.parts.sessions.all(), &standing);
+            self.standing = Some(standing);
+            self.send_standing(&self.parts.sessions.all());
+        }
+    }
+
+    pub(super) fn send_standing(&self, to: &[SessionId]) {
+        if let Some(standing) = &self.standing {
+            self.send(to, standing);
         }
     }
 

@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_model::task::{BootId, NodeName};
@@ -46,6 +47,8 @@ use super::scheduler::sessions_service::SessionLinks;
 
 /// Limit of events that are handled before a tick that is due.
 const EVENTS_BEFORE_TICK: usize = 256;
+/// A standing is lost with a connection that closes, while its session may go on over another one. So it is repeated.
+const STANDING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What reaches a master from outside.
 pub enum MasterEvent {
@@ -182,6 +185,8 @@ impl GroupLoop {
         let JournalWriter { records, mut written, task } = journal_service::start(self.parts.journal.clone());
         let mut tick = interval(self.parts.config.settings.tick.duration());
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut repeat = interval(STANDING_INTERVAL);
+        repeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         if let Some(stored) = self.parts.stored.take() {
             self.begin(&stored);
         }
@@ -204,6 +209,7 @@ impl GroupLoop {
                     self.step(Input::Persisted(now.durable));
                 }
                 Some(event) = events.recv() => self.handle(event).await,
+                _ = repeat.tick() => self.send_standing(&self.parts.sessions.all()),
                 _ = tick.tick() => {
                     // First the messages that have arrived by now: after a pause of this process they show who is
                     // alive.
@@ -253,9 +259,7 @@ impl GroupLoop {
                 }
             }
             MasterEvent::Opened { session, peer } => {
-                if let Some(standing) = self.standing.clone() {
-                    self.send(&[session], &standing);
-                }
+                self.send_standing(&[session]);
                 if let Ok(boot) = peer.boot.try_into() {
                     self.step_controller(events::Input::Opened { session, node: NodeName::new(&peer.name), boot });
                 }
@@ -264,11 +268,10 @@ impl GroupLoop {
                 self.sessions_of_masters.retain(|_, it| *it != session);
                 self.step_controller(events::Input::Closed { session });
             }
-            MasterEvent::Heard { session, message } => match (&self.controller, self.standing.clone()) {
-                (Some(_), _) => self.step_controller(events::Input::Heard { session, message }),
+            MasterEvent::Heard { session, message } => match &self.controller {
+                Some(_) => self.step_controller(events::Input::Heard { session, message }),
                 // The standing names the active master.
-                (None, Some(standing)) => self.send(&[session], &standing),
-                (None, None) => {}
+                None => self.send_standing(&[session]),
             },
             MasterEvent::Refused { node, boot } => self.step_controller(events::Input::Refused { node, boot }),
             MasterEvent::Asked { request, reply } => self.asked(request, reply),

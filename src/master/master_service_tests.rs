@@ -146,6 +146,7 @@ struct Node {
     newest: Mutex<Directory>,
     links: Mutex<Vec<Arc<dyn Link>>>,
     name: NodeName,
+    knows_active: Mutex<bool>,
 }
 
 struct NodeDoor(Arc<Node>);
@@ -167,7 +168,8 @@ impl Handler for NodeDoor {
                 FromMaster::Release { task, epoch } => {
                     self.0.say(&FromNode::Released { node: self.0.name.clone(), boot: 5, task, epoch });
                 }
-                FromMaster::Leadership { .. } | FromMaster::Order { .. } | FromMaster::Fitness { .. } => {}
+                FromMaster::Leadership { is_active, .. } => *lock(&self.0.knows_active) |= is_active,
+                FromMaster::Order { .. } | FromMaster::Fitness { .. } => {}
             }
         })
     }
@@ -175,7 +177,12 @@ impl Handler for NodeDoor {
 
 impl Node {
     async fn start(test: &Test, name: &str, masters: u8) -> Arc<Self> {
-        let node = Arc::new(Self { newest: Mutex::default(), links: Mutex::default(), name: NodeName::new(name) });
+        let node = Arc::new(Self {
+            newest: Mutex::default(),
+            links: Mutex::default(),
+            name: NodeName::new(name),
+            knows_active: Mutex::default(),
+        });
         let services = Arc::new(Services::default());
         let door: Arc<dyn Handler> = Arc::new(NodeDoor(node.clone()));
         services.set([(service::NODE, door)].into());
@@ -239,6 +246,17 @@ async fn a_single_master_is_active_at_once_and_remembers() {
     }
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(node.directory().tasks, before.tasks, "nothing moves because the master was away");
+    test.stop(1).await;
+}
+
+#[tokio::test]
+async fn a_node_that_has_missed_the_active_masters_standing_gets_it_again() {
+    let mut test = Test::new(1).await;
+    test.until_active().await;
+    let node = Node::start(&test, "n1", 1).await;
+    for _ in 0..3 {
+        eventually("it is told", || std::mem::take(&mut *lock(&node.knows_active))).await;
+    }
     test.stop(1).await;
 }
 

@@ -160,7 +160,7 @@ impl NodeAgent {
         if self.lifecycle == Lifecycle::Displaced {
             return;
         }
-        // A master answers `Hello` with its standing.
+        // A standby answers `Hello` with its standing.
         effects
             .extend(self.masters.without_standing().map(|to| Effect::Send { to: to.clone(), message: self.hello() }));
         if self.masters.active().is_some_and(|(_, link)| self.registered_on == Some(link.connection)) {

@@ -16,6 +16,10 @@ SHA2_ACCEPTED = b"\x01\x03"
 class RefusedError(Exception):
     """The server's answer to a statement is an error."""
 
+    def __init__(self, message: object, number: int = 0) -> None:
+        super().__init__(message)
+        self.number = number
+
 
 def native_proof(password: str, challenge: bytes) -> bytes:
     if not password:
@@ -63,7 +67,7 @@ class Connection:
         self.number = (header[3] + 1) % 256
         payload = self.input.read(int.from_bytes(header[:3], "little"))
         if payload[0] == ERROR:
-            raise RefusedError(payload[9:].decode(errors="replace"))
+            raise RefusedError(payload[9:].decode(errors="replace"), int.from_bytes(payload[1:3], "little"))
         return payload
 
     def run(self, statement: str, encoding: str = "utf-8") -> list[Row]:

@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use holdfast_gate::parse::file_form::KnownForms;
 use holdfast_gate::parse::partitioned_rows::{PushMode, RequestLimits};
-use holdfast_gate::parse::row_error::RowError;
+use holdfast_gate::parse::row_error::{RowError, RowErrorKind};
 use holdfast_gate::parse::row_options::RowOptions;
 use holdfast_gate::parse::row_reader::{Parsed, RowReader};
-use holdfast_gate::parse::value::ValueError;
 use holdfast_model::schema::Table;
 
 use super::cut::{Cut, RowFormat};
@@ -52,7 +51,7 @@ impl RowCheck {
         }
         self.rows += cut.rows;
         match self.read(&cut.body) {
-            Err(error) if error.message == ValueError::OtherCurrency.to_string() => {
+            Err(error) if error.kind == RowErrorKind::OtherCurrency => {
                 Err(RowError { line: cut.input_line(error.line), ..error })
             }
             read => Ok(read.is_err() && adds_up),

@@ -338,7 +338,7 @@ fn check_origins(config: &Config, catalog: &Catalog) -> Result<(), Mistake> {
     let has_dropped_source = !config.dropped_sources.is_empty() || config.sources.iter().any(|it| it.dropped);
     catalog.tables().iter().try_for_each(|table| {
         nesting::check_source(catalog, table, has_dropped_source).map_err(|reason| {
-            let error = SchemaError { table: table.present_name.to_string(), field: "parent", reason: reason.into() };
+            let error = SchemaError::new(&table.present_name, "parent", reason.into());
             definition_mistake(config, CatalogError::Table(error))
         })
     })
@@ -397,11 +397,7 @@ fn definition_mistake(config: &Config, error: CatalogError) -> Mistake {
         CatalogError::Table(error) => {
             let index = config.tables.iter().rposition(|table| table.name == error.table);
             let mut place = entry("table", index, error.field);
-            let columns = index.map(|index| &config.tables[index].columns).filter(|_| error.field == "columns");
-            let is_named = |name: &&String| error.reason.contains(&format!("'{name}'"));
-            place.0.extend(
-                columns.and_then(|columns| columns.keys().find(is_named)).map(|name| PathStep::Key(name.clone())),
-            );
+            place.0.extend(error.column.map(PathStep::Key));
             Mistake::new(place, error.reason)
         }
         CatalogError::Metric { metric, field, error } => {

@@ -222,7 +222,7 @@ impl Member {
         let links = lock(&self.links);
         let why = |(address, link): (&String, &Arc<dyn Link>)| match &*link.state().borrow() {
             LinkState::Up { .. } => None,
-            LinkState::Down { reason } => Some(format!("{address}: {reason}")),
+            LinkState::Down { reason, .. } => Some(format!("{address}: {reason}")),
         };
         let reasons: Option<Vec<String>> = links.iter().map(why).collect();
         reasons.map(|reasons| format!("no master accepts this node; retrying. {}", reasons.join("; ")))

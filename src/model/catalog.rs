@@ -93,7 +93,7 @@ impl Catalog {
             catalog.add_table(config).map_err(CatalogError::Table)?;
         }
         for table in &catalog.tables.clone() {
-            let wrong = |reason| SchemaError { table: table.present_name.to_string(), field: "parent", reason };
+            let wrong = |reason| SchemaError::new(&table.present_name, "parent", reason);
             let checked = catalog.check_parent(table).and_then(|()| catalog.nest(table));
             checked.map_err(|reason| CatalogError::Table(wrong(reason)))?;
         }
@@ -166,14 +166,15 @@ impl Catalog {
     }
 
     fn add_table(&mut self, config: &TableConfig) -> Result<(), SchemaError> {
-        let fail = |field, reason| Err(SchemaError { table: config.name.clone(), field, reason });
+        let fail = |field, reason| Err(SchemaError::new(&config.name, field, reason));
         let is_namesake = |table: &Arc<Table>| table.is_named(&config.name) || table.is_named(config.first_name());
         if self.tables.iter().chain(&self.dropped_tables).any(is_namesake) {
             return fail("name", "there are two tables of this name".into());
         }
         // Rows carry columns of their own with such names.
         if let Some((name, _)) = config.columns.iter().find(|(name, _)| name.starts_with('_')) {
-            return fail("columns", format!("'{name}' starts with an underscore; such names are taken"));
+            let reason = format!("'{name}' starts with an underscore; such names are taken");
+            return Err(SchemaError::of_column(&config.name, name, reason));
         }
         let mut table = Table::new(config)?;
         if config.datetime_zone.is_none() {

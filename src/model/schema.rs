@@ -144,7 +144,19 @@ pub struct SchemaError {
     /// The key of the definition that is wrong: `name`, `key`, `version`, `partition_by`, `time`, `datetime_zone`,
     /// `parent`, `where`, `keep_days` or `columns`.
     pub field: &'static str,
+    /// The key below `columns`, if that is what is wrong.
+    pub column: Option<String>,
     pub reason: String,
+}
+
+impl SchemaError {
+    pub fn new(table: &str, field: &'static str, reason: String) -> Self {
+        Self { table: table.to_owned(), field, column: None, reason }
+    }
+
+    pub fn of_column(table: &str, column: &str, reason: String) -> Self {
+        Self { column: Some(column.to_owned()), ..Self::new(table, "columns", reason) }
+    }
 }
 
 /// One column of a table.
@@ -326,11 +338,11 @@ impl Table {
 
     /// Without a `datetime_zone` the table's zone is UTC.
     pub fn new(config: &TableConfig) -> Result<Self, SchemaError> {
-        let fail = |field, reason| SchemaError { table: config.name.clone(), field, reason };
+        let fail = |field, reason| SchemaError::new(&config.name, field, reason);
         if !is_plain_name(&config.name) || !is_plain_name(config.first_name()) {
             return Err(fail("name", "a name is letters, digits and underscores, not starting with a digit".into()));
         }
-        let mut columns = read_columns(config).map_err(|reason| fail("columns", reason))?;
+        let mut columns = read_columns(config)?;
         let first = columns.partition_point(|column| !column.added);
         if let Some(setting) = config.setting_without_time() {
             return Err(fail(
@@ -426,20 +438,21 @@ pub fn is_plain_name(name: &str) -> bool {
 }
 
 /// In their stored order: the first ones, the placeholder of a missing time, then those that were added.
-fn read_columns(config: &TableConfig) -> Result<Vec<Column>, String> {
+fn read_columns(config: &TableConfig) -> Result<Vec<Column>, SchemaError> {
+    let wrong = |column: &str, reason| SchemaError::of_column(&config.name, column, reason);
     let mut columns = Vec::with_capacity(config.columns.len());
     for (name, column) in &config.columns {
         if !is_plain_name(name) {
             let remedy = "letters, digits and underscores; another name in files goes into its 'from'";
-            return Err(format!("'{name}' is not a name: {remedy}"));
+            return Err(wrong(name, format!("'{name}' is not a name: {remedy}")));
         }
         let ColumnConfig { kind, first_type, from, was, added, dropped, inherited } =
-            ColumnConfig::read(column).map_err(|reason| format!("column '{name}': {reason}"))?;
+            ColumnConfig::read(column).map_err(|reason| wrong(name, format!("column '{name}': {reason}")))?;
         if let Some(first) = first_type.filter(|first| !kind.holds(*first)) {
-            return Err(format!("column '{name}': {kind} is no wider form of its first_type, {first}"));
+            return Err(wrong(name, format!("column '{name}': {kind} is no wider form of its first_type, {first}")));
         }
         if inherited && !dropped && config.parent.is_none() {
-            return Err(format!("column '{name}' is inherited, and the table has no `parent`"));
+            return Err(wrong(name, format!("column '{name}' is inherited, and the table has no `parent`")));
         }
         let name = name.clone();
         columns.push(Column { name, was, from, kind, first_type, nullable: true, added, dropped, inherited });
@@ -451,10 +464,13 @@ fn read_columns(config: &TableConfig) -> Result<Vec<Column>, String> {
         others.any(|other| other.names().any(|name| Some(name) == column.was.as_ref()))
     };
     if let Some(Column { name, .. }) = columns.iter().find(has_namesake) {
-        return Err(format!("column '{name}': the name in its 'was' stays taken; no other column can have it"));
+        return Err(wrong(
+            name,
+            format!("column '{name}': the name in its 'was' stays taken; no other column can have it"),
+        ));
     }
     if let Some((name, other, shared)) = shared_name(&columns) {
-        return Err(format!("column '{name}': '{shared}' in its 'from' also means '{other}'"));
+        return Err(wrong(name, format!("column '{name}': '{shared}' in its 'from' also means '{other}'")));
     }
     Ok(columns)
 }

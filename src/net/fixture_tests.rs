@@ -136,7 +136,7 @@ pub async fn until_up(link: &Arc<dyn Link>) {
 
 /// Waits until the link is down and the reason contains `words`.
 pub async fn until_down(link: &Arc<dyn Link>, words: &str) {
-    until(link, |state| matches!(state, LinkState::Down { reason } if reason.contains(words))).await;
+    until(link, |state| matches!(state, LinkState::Down { reason, .. } if reason.contains(words))).await;
 }
 
 /// Waits until the condition is true.

@@ -61,29 +61,26 @@ pub trait Link: Send + Sync {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LinkState {
     /// `connection` differs for each connection of a process, so that a quick reconnect is visible as a change.
-    Up {
-        peer: Arc<Peer>,
-        connection: u64,
-    },
+    Up { peer: Arc<Peer>, connection: u64 },
     Down {
         reason: Arc<str>,
+        /// The first attempt to connect has not ended yet.
+        is_initial: bool,
     },
 }
 
-const NOT_CONNECTED_YET: &str = "not connected yet";
-
 impl LinkState {
     pub fn down(reason: &str) -> Self {
-        Self::Down { reason: reason.into() }
+        Self::Down { reason: reason.into(), is_initial: false }
     }
 
     /// The state before the first attempt to connect has ended.
     pub fn initial() -> Self {
-        Self::down(NOT_CONNECTED_YET)
+        Self::Down { reason: "not connected yet".into(), is_initial: true }
     }
 
     pub fn is_initial(&self) -> bool {
-        matches!(self, Self::Down { reason } if &**reason == NOT_CONNECTED_YET)
+        matches!(self, Self::Down { is_initial: true, .. })
     }
 
     /// Waits for the end of the first attempt to connect: a link is dialed when it is first used, and before that says nothing about

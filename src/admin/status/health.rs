@@ -28,10 +28,6 @@ const BEHIND_SECONDS: f64 = 10.0;
 /// Fewer changes than this are no backlog, however slowly they are processed.
 const BEHIND_CHANGES: u64 = 1_000;
 
-/// How complaints about slow stages begin; the page's flow looks for them.
-pub const GATES_BEHIND: &str = "Gates are behind";
-pub const RESULTS_LATE: &str = "Results are up to";
-
 /// What is wrong, and what happens on purpose.
 #[derive(Debug, Default)]
 pub struct Findings {
@@ -332,7 +328,7 @@ impl Found<'_> {
             let samples = self.view.history.iter().rev();
             let earlier = samples.take_while(|sample| seconds_behind(sample.freshness.lag, sample.rates).is_some());
             let since = earlier.last().map(|sample| to_rfc3339(sample.at_ms));
-            let what = format!("{GATES_BEHIND}: {} changes wait in mq", count(lag as f64));
+            let what = format!("Gates are behind: {} changes wait in mq", count(lag as f64));
             let work = duration(seconds * 1e3);
             let advice =
                 format!("That is about {work} of work. More nodes with the roles gate and slave help at once.");
@@ -348,7 +344,7 @@ impl Found<'_> {
         let age = |task: &TaskView| self.view.age_ms(task.as_of.as_deref()?);
         if let Some(oldest) = old.iter().max_by_key(|task| age(task)) {
             let by = duration(age(oldest).unwrap_or_default() as f64);
-            let what = format!("{RESULTS_LATE} {by} old {}", among(&old));
+            let what = format!("Results are up to {by} old {}", among(&old));
             let owner = oldest.owner.as_deref().unwrap_or("nobody");
             let advice = format!(
                 "Partition {} is the oldest. Check the load of its owner {owner}, and whether sources are behind.",
@@ -434,7 +430,7 @@ fn since(tasks: &[&TaskView]) -> Option<String> {
 }
 
 /// How long the backlog in mq takes, if that is worth a complaint.
-fn seconds_behind(lag: u64, rates: Rates) -> Option<f64> {
+pub(super) fn seconds_behind(lag: u64, rates: Rates) -> Option<f64> {
     let seconds = lag as f64 / rates.changes_applied.max(1.0);
     (lag >= BEHIND_CHANGES && seconds > BEHIND_SECONDS).then_some(seconds)
 }

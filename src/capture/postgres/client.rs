@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use holdfast_runtime::http_client::Trust;
 use percent_encoding::percent_decode_str;
+use postgres_protocol::escape::escape_identifier;
 use postgres_protocol::message::frontend;
 use reqwest::Url;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -15,7 +16,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::connection::{PostgresConnection, lost_connection, within};
+use super::connection::{NO_PRIVILEGE, PostgresConnection, PostgresRefusal, lost_connection, within};
 use super::login::PostgresLogin;
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::settings::Settings;
@@ -106,7 +107,7 @@ impl PostgresClient {
     /// The server gives a query up when we do. Otherwise each retry would leave another one waiting.
     pub async fn connect(&self) -> Result<PostgresConnection, WorkError> {
         let more = [("statement_timeout", &*self.settings.answer.0.to_string())];
-        within(self.settings.answer.duration(), Box::pin(self.open(&more))).await
+        Ok(within(self.settings.answer.duration(), Box::pin(self.open(&more))).await??)
     }
 
     /// It also takes the commands of replication. The server ends its stream if we are silent.
@@ -116,10 +117,18 @@ impl PostgresClient {
             ("statement_timeout", "0"),
             ("wal_sender_timeout", &self.settings.silence.0.to_string()),
         ];
-        within(self.settings.answer.duration(), Box::pin(self.open(&more))).await
+        within(self.settings.answer.duration(), Box::pin(self.open(&more))).await?.map_err(|refusal| {
+            if refusal.code != NO_PRIVILEGE {
+                return refusal.into();
+            }
+            let role = escape_identifier(&self.user);
+            let remedy = format!("as an administrator, run `alter role {role} replication;`");
+            BlockingError::server(refusal.reason(), remedy).into()
+        })
     }
 
-    async fn open(&self, more: &[(&str, &str)]) -> Result<PostgresConnection, WorkError> {
+    /// The inner error: the server has taken the login, and refuses the session.
+    async fn open(&self, more: &[(&str, &str)]) -> Result<Result<PostgresConnection, PostgresRefusal>, WorkError> {
         let socket = TcpStream::connect((&*self.host, self.port)).await.map_err(lost_connection)?;
         socket.set_nodelay(true).map_err(lost_connection)?;
         let mut login = PostgresLogin { user: &self.user, password: self.password.as_deref(), certificate: None };
@@ -133,8 +142,10 @@ impl PostgresClient {
         let parameters = [&[("user", &*self.user), ("database", &*self.database)], more, &SESSION].concat();
         connection.send(|frame| frontend::startup_message(parameters, frame)).await?;
         login.authenticate(&mut connection).await?;
-        connection.answer().await??;
-        connection.query(LATER_SETTINGS).await.map(|_| connection)
+        if let Err(refusal) = connection.answer().await? {
+            return Ok(Err(refusal));
+        }
+        connection.query(LATER_SETTINGS).await.map(|_| Ok(connection))
     }
 
     async fn encrypt(&self, mut socket: TcpStream) -> Result<TlsStream<TcpStream>, WorkError> {

@@ -74,13 +74,16 @@ impl PostgresRefusal {
     }
 }
 
+/// The SQLSTATE `insufficient_privilege`.
+pub const NO_PRIVILEGE: &str = "42501";
+
 impl From<PostgresRefusal> for WorkError {
     fn from(refusal: PostgresRefusal) -> Self {
         let remedy = match &*refusal.code {
             "28P01" => "check the user and the password of the [[source]], which are read again automatically",
             "28000" => "check the user and `tls` of the [[source]], and the server's pg_hba.conf",
             "3D000" => "check the database at the end of the source's url",
-            "42501" => "the role needs the attribute replication, and select on the captured tables",
+            NO_PRIVILEGE => "the role needs the attribute replication, and select on the captured tables",
             "42704" => "the server must be PostgreSQL 15 or later",
             "53400" => "raise max_replication_slots: a source needs one, and a second while a snapshot begins",
             "08P01" => "connect to the server directly, not through a pooler such as PgBouncer",

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use holdfast_runtime::clock::Clock;
-use postgres_protocol::escape::escape_identifier;
 
 use super::client::PostgresClient;
 use super::connection::PostgresConnection;
@@ -60,17 +59,7 @@ impl PostgresSource {
         &self,
         of: &PostgresFacts,
     ) -> Result<(PostgresConnection, PostgresFacts), WorkError> {
-        let mut connection = self.client.connect_for_replication().await.map_err(|error| match error {
-            WorkError::Blocked(error) if error.reason.ends_with("(42501)") => {
-                let role = escape_identifier(&self.client.user);
-                BlockingError::server(
-                    error.reason,
-                    format!("as an administrator, run `alter role {role} replication;`"),
-                )
-                .into()
-            }
-            error => error,
-        })?;
+        let mut connection = self.client.connect_for_replication().await?;
         let facts = PostgresFacts::ask(&mut connection, &self.slot.name).await?;
         match (&facts.identity, &facts.run) == (&of.identity, &of.run) {
             true => Ok((connection, facts)),

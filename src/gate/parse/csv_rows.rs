@@ -397,7 +397,7 @@ impl CsvRows {
                 let field = cells.mapping.columns[column].map(|index| cells.fields[index]);
                 let from = field.map_or(0, |field| field.from);
                 let line = self.line + memchr_iter(b'\n', &cells.record[..from]).count() as u64;
-                let error = RowError::new(line, error.to_string()).in_column(&cells.table.columns[column].name);
+                let error = RowError::of_value(line, &error).in_column(&cells.table.columns[column].name);
                 match field {
                     Some(field) if field.from < field.to => error.showing(&field.text(cells.record)),
                     _ => error,

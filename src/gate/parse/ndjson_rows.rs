@@ -222,7 +222,7 @@ impl NdjsonRows {
             AddRowError::Cell(column, error) => {
                 let prefix = if row.place == Place::Before { "_before." } else { "" };
                 let name = format!("{prefix}{}", row.table.columns[column].name);
-                let told = RowError::new(self.line, error.to_string()).in_column(&name);
+                let told = RowError::of_value(self.line, &error).in_column(&name);
                 match row.values[column] {
                     Some(value) => told.showing(value.get().as_bytes()),
                     None if error == ValueError::Null => RowError { message: self.names.missing_column(), ..told },

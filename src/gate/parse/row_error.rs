@@ -4,6 +4,8 @@
 
 use std::fmt;
 
+use super::value::ValueError;
+
 /// How many characters of a bad value are shown.
 const EXCERPT_CHARS: usize = 40;
 
@@ -12,6 +14,8 @@ const EXCERPT_CHARS: usize = 40;
 pub enum RowErrorKind {
     /// The row does not fit its table.
     Malformed,
+    /// An amount is in another currency than the file's others.
+    OtherCurrency,
     /// The request as a whole exceeds a limit.
     TooLarge,
 }
@@ -32,6 +36,14 @@ pub struct RowError {
 impl RowError {
     pub fn new(line: u64, message: impl Into<String>) -> Self {
         Self { kind: RowErrorKind::Malformed, line, column: None, value: None, message: message.into() }
+    }
+
+    pub fn of_value(line: u64, error: &ValueError) -> Self {
+        let kind = match error {
+            ValueError::OtherCurrency => RowErrorKind::OtherCurrency,
+            _ => RowErrorKind::Malformed,
+        };
+        Self { kind, ..Self::new(line, error.to_string()) }
     }
 
     pub fn too_large(line: u64, message: impl Into<String>) -> Self {

@@ -472,7 +472,7 @@ fn busy(detail: String) -> Problem {
 fn bad_row(error: RowError) -> Problem {
     let detail = format!("{error}; no row was counted");
     let problem = match error.kind {
-        RowErrorKind::Malformed => {
+        RowErrorKind::Malformed | RowErrorKind::OtherCurrency => {
             Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-row", "A row cannot be read", detail)
         }
         RowErrorKind::TooLarge => {

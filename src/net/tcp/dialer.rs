@@ -74,7 +74,7 @@ impl DialedLink {
             (None, Some(connection)) => Ok(AcceptedLink(connection.clone())),
             (Some(reason), _) => Err(self.lost(reason)),
             (None, None) => match &*self.link_state.borrow() {
-                LinkState::Down { reason } => Err(self.lost(reason)),
+                LinkState::Down { reason, .. } => Err(self.lost(reason)),
                 LinkState::Up { .. } => Err(self.lost("the connection is closing")),
             },
         }

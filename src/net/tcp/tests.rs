@@ -262,7 +262,7 @@ async fn a_link_comes_back_when_the_listener_does() {
     drop(listening);
     tokio::time::timeout(SOON, state.changed()).await.expect("in time").expect("the link lives");
     let down = state.borrow().clone();
-    assert!(matches!(&down, LinkState::Down { reason } if !reason.contains("sent nothing")), "at once: {down:?}");
+    assert!(matches!(&down, LinkState::Down { reason, .. } if !reason.contains("sent nothing")), "at once: {down:?}");
     assert!(matches!(link.send(MESSAGES, Bytes::new()), Err(NetError::Lost { .. })));
     assert!(first.state().borrow().peer().is_none());
     eventually("the port is closed", || std::net::TcpListener::bind(&address).is_ok()).await;
@@ -436,14 +436,14 @@ async fn with_tls_both_sides_check_each_others_certificate() {
     assert_eq!(pair.link.call(ECHO, body.clone(), SOON).await, Ok(body));
     for (stranger, words) in [(tls_node("c", &others), "TLS"), (node("d"), "")] {
         let link = stranger.0.dial(&pair.listening.address);
-        until(&link, |state| matches!(state, LinkState::Down { reason } if &**reason != "not connected yet")).await;
+        until(&link, |state| matches!(state, LinkState::Down { is_initial: false, .. })).await;
         until_down(&link, words).await;
     }
     // This node trusts the listener, but presents a certificate that the listener does not trust.
     let mixed = TlsFiles { authority: ours.authority.clone(), ..others };
     let (mixed, _services) = tls_node("e", &mixed);
     let link = mixed.dial(&pair.listening.address);
-    until(&link, |state| matches!(state, LinkState::Down { reason } if &**reason != "not connected yet")).await;
+    until(&link, |state| matches!(state, LinkState::Down { is_initial: false, .. })).await;
     assert!(link.state().borrow().peer().is_none());
     assert_eq!(lock(&pair.services.links).len(), 1);
 }

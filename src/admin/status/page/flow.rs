@@ -8,8 +8,9 @@ use maud::{Markup, html};
 
 use super::sign;
 use crate::format::{bytes, count, duration};
-use crate::status::health::{GATES_BEHIND, RESULTS_LATE};
+use crate::status::health::seconds_behind;
 use crate::status::partitions::{state_level, task_level};
+use crate::status::user_view::old;
 use crate::status::view::{ClusterView, Level, TaskKind, TierView};
 
 /// A role or a tier.
@@ -114,13 +115,11 @@ fn role(view: &ClusterView, name: &'static str, job: &'static str, kind: TaskKin
     }
     let all = tasks().count();
     let slow = match kind {
-        TaskKind::Gate => Some((GATES_BEHIND, "slow: work waits in mq")),
-        TaskKind::Compute => Some((RESULTS_LATE, "slow: results are late")),
+        TaskKind::Gate => seconds_behind(view.freshness.lag, view.rates).map(|_| "slow: work waits in mq"),
+        TaskKind::Compute => (!old(view).is_empty()).then_some("slow: results are late"),
         _ => None,
     };
-    if let Some((complaint, words)) = slow
-        && view.complaints.iter().any(|it| it.what.starts_with(complaint))
-    {
+    if let Some(words) = slow {
         level = level.max(Level::Warn);
         troubles.push(words.to_owned());
     }

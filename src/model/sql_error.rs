@@ -23,17 +23,23 @@ pub struct SqlError {
 /// What programs may act on. Messages change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SqlErrorKind {
-    Invalid,
+    Syntax,
     UnknownColumn,
     UnknownTable,
+    /// Of a function, a measure, a window or an alias.
+    UnknownName,
+    /// Anything else. It may depend on the values or the types of parameters.
+    Invalid,
 }
 
 impl SqlErrorKind {
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Invalid => "invalid",
+            Self::Syntax => "syntax",
             Self::UnknownColumn => "unknown-column",
             Self::UnknownTable => "unknown-table",
+            Self::UnknownName => "unknown-name",
+            Self::Invalid => "invalid",
         }
     }
 }
@@ -59,6 +65,8 @@ impl From<Span> for SqlPosition {
 
 /// Characters of a line shown on each side of the caret.
 const SHOWN: usize = 60;
+/// How sqlparser begins an error of syntax.
+const EXPECTED: &str = "Expected: ";
 
 impl SqlError {
     /// An error at `place`; a place that sqlparser does not know (line 0) becomes the start of the text.
@@ -92,11 +100,13 @@ impl SqlError {
             }
         };
         let place = message.rfind(" at Line: ").and_then(|at| Some((at, read_place(&message[at..])?)));
-        match place {
+        let error = match place {
             Some((at, place)) => Self::at(text, place, readable(&message[..at])),
             None if message.contains("found: EOF") => Self::at_end(text, readable(&message)),
             None => Self::at(text, Location::new(1, 1), readable(&message)),
-        }
+        };
+        // Its other errors are about values, such as a number that is too large.
+        if message.starts_with(EXPECTED) { error.of_kind(SqlErrorKind::Syntax) } else { error }
     }
 
     pub fn from_tokenizer(text: &str, error: &TokenizerError) -> Self {
@@ -113,7 +123,7 @@ fn read_place(text: &str) -> Option<SqlPosition> {
 /// `Expected: an expression, found: EOF` in the style of our own messages.
 fn readable(message: &str) -> String {
     let message = message.trim().replace("found: EOF", "found the end").replace("found: ", "found ");
-    match message.strip_prefix("Expected: ") {
+    match message.strip_prefix(EXPECTED) {
         Some(rest) => format!("expected {rest}"),
         None => message,
     }

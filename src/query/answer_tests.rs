@@ -12,6 +12,7 @@ use holdfast_model::mode::Mode;
 use serde_json::{Value, json as value};
 
 use super::*;
+use crate::named_data::NamedData;
 use crate::quality::{MissingChanges, QueryScope, ServedBy, UnavailablePart};
 
 fn sample() -> RecordBatch {
@@ -86,6 +87,7 @@ fn the_quality_contains_everything_that_is_known() {
         reason: "bypass".into(),
         first_day: None,
         last_day: None,
+        names: NamedData::Unknown,
     }];
     (known.missing_more, known.unavailable_more) = (3, 4);
     (known.modes.kv, known.modes.cold) = (Mode::Recovering, Mode::Degraded);
@@ -146,7 +148,8 @@ fn the_quality_header_is_short_ascii_and_counts_what_it_omits() {
             what: "größe".repeat(100),
             reason: "\u{7}".into(),
             first_day: None,
-            last_day: None
+            last_day: None,
+            names: NamedData::Unknown,
         };
         50
     ];

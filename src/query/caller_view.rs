@@ -15,6 +15,8 @@ use super::asked_days::AskedDays;
 use super::retention::RetentionCut;
 use super::sql::plan::{BoundPlan, QueryPlan};
 use super::sql::plan_cache::PreparedQuery;
+use crate::named_data::NamedData;
+use crate::note::AnswerNote;
 
 /// A plan's constants for one caller at one time.
 #[derive(Debug)]
@@ -102,9 +104,9 @@ pub fn check_token_keys(catalog: &Catalog, token: &Caller) -> Result<(), QueryEr
 }
 
 /// Says so if times in the query do not go by the clocks that its caller would expect.
-pub fn note_on_clocks(plan: &QueryPlan, caller: &Caller, calendar: &Calendar) -> Option<String> {
+pub fn note_on_clocks(plan: &QueryPlan, caller: &Caller, calendar: &Calendar) -> Option<AnswerNote> {
     let (table, cluster) = (&plan.table.name, calendar.name());
-    match (plan.table.metric.zone_by, caller.timezone) {
+    let text = match (plan.table.metric.zone_by, caller.timezone) {
         (Some(_), None) if plan.depends_on_now() || plan.rows_depend_on_now() => Some(format!(
             "now() and current_date go by {cluster}, but {table} by each row's own clocks; give the merchant's \"timezone\" in the \
              request or the token"
@@ -114,5 +116,6 @@ pub fn note_on_clocks(plan: &QueryPlan, caller: &Caller, calendar: &Calendar) ->
             false => format!("{table} and current_date go by {cluster}, not by {zone}: its metric has no zone_by"),
         }),
         _ => None,
-    }
+    };
+    text.map(|text| AnswerNote::new(text, NamedData::table(table)))
 }

@@ -28,6 +28,7 @@ pub mod formula;
 pub mod lookups;
 pub mod measures;
 pub mod mysql;
+pub mod named_data;
 pub mod note;
 pub mod precomputed;
 pub mod quality;

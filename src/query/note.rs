@@ -6,17 +6,22 @@ use std::ops::Deref;
 
 use serde::{Serialize, Serializer};
 
+use crate::named_data::NamedData;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AnswerNote {
     pub text: String,
     pub kind: NoteKind,
+    pub names: NamedData,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NoteKind {
     Plain,
-    /// Amounts are, or may be, in several currencies.
+    /// Amounts may be in several currencies.
     MixedCurrencies,
+    /// An aggregate has met several currencies. A plain query may mean to; for a measure it is a doubt.
+    AddedCurrencies,
     /// It ends with a query over rows, which a caller with a list may not run.
     AdvisesRows {
         without_advice: String,
@@ -27,9 +32,19 @@ pub enum NoteKind {
     },
 }
 
-impl<T: Into<String>> From<T> for AnswerNote {
-    fn from(text: T) -> Self {
-        Self { text: text.into(), kind: NoteKind::Plain }
+impl NoteKind {
+    pub fn is_about_currencies(&self) -> bool {
+        matches!(self, Self::MixedCurrencies | Self::AddedCurrencies)
+    }
+}
+
+impl AnswerNote {
+    pub fn new(text: impl Into<String>, names: NamedData) -> Self {
+        Self { text: text.into(), kind: NoteKind::Plain, names }
+    }
+
+    pub fn of_kind(self, kind: NoteKind) -> Self {
+        Self { kind, ..self }
     }
 }
 

@@ -21,6 +21,7 @@ use super::text::{day, rfc3339_ms};
 use super::unavailable_parts::UnavailableParts;
 use crate::consistency::Consistency;
 use crate::failure_reason::FailureReason;
+use crate::named_data::NamedData;
 use crate::note::{AnswerNote, NoteKind};
 
 /// The most gaps that an answer lists. The others are counted.
@@ -101,9 +102,8 @@ impl From<&'static str> for Caveat {
 }
 
 impl Caveat {
-    /// Names the affected parts: one for each range of days.
-    fn affected(&self, table: &str, partition: PartitionId) -> Vec<(String, DayRange)> {
-        let named = |days: String| format!("{table}{days}, partition {partition}");
+    /// One part for each range of days.
+    fn affected(&self, table: &str) -> Vec<UnavailablePart> {
         let stretch = |stretch| match stretch {
             (Day::MIN, Day::MAX) => String::new(),
             (Day::MIN, to) => format!(" until {}", day(to)),
@@ -111,9 +111,13 @@ impl Caveat {
             (from, to) if from == to => format!(" {}", day(from)),
             (from, to) => format!(" {} to {}", day(from), day(to)),
         };
+        let part = |days: DayRange| {
+            let what = format!("{table}{}", stretch(days));
+            UnavailablePart::new(DoubtCode::Unreadable, what, self.reason.clone(), NamedData::table(table)).during(days)
+        };
         match self.days.is_empty() {
-            true => vec![(named(String::new()), ALL_DAYS)],
-            false => self.days.ranges().map(|days| (named(stretch(days)), days)).collect(),
+            true => vec![part(ALL_DAYS)],
+            false => self.days.ranges().map(part).collect(),
         }
     }
 }
@@ -170,6 +174,9 @@ pub struct UnavailablePart {
     /// Present only if later days are not affected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_day: Option<String>,
+    /// In `what` and `reason`.
+    #[serde(skip)]
+    pub names: NamedData,
 }
 
 /// First and last day. `Day::MIN` and `Day::MAX` are open ends.
@@ -177,9 +184,17 @@ pub type DayRange = (Day, Day);
 pub const ALL_DAYS: DayRange = (Day::MIN, Day::MAX);
 
 impl UnavailablePart {
-    pub fn new(code: DoubtCode, what: String, reason: FailureReason, (first, last): DayRange) -> Self {
-        let (first_day, last_day) = ((first > Day::MIN).then(|| day(first)), (last < Day::MAX).then(|| day(last)));
-        Self { code, what, reason, first_day, last_day }
+    /// About all days.
+    pub fn new(code: DoubtCode, what: impl Into<String>, reason: FailureReason, names: NamedData) -> Self {
+        Self { code, what: what.into(), reason, first_day: None, last_day: None, names }
+    }
+
+    pub fn during(self, (first, last): DayRange) -> Self {
+        Self {
+            first_day: (first > Day::MIN).then(|| day(first)),
+            last_day: (last < Day::MAX).then(|| day(last)),
+            ..self
+        }
     }
 }
 
@@ -262,10 +277,9 @@ impl Quality {
                 served[served_by as usize] = true;
             }
             if let Some(caveat) = &one.caveat {
-                let parts = caveat.affected(scope.metric_table, one.partition);
-                parts.iter().for_each(|(what, days)| {
-                    unavailable.add(DoubtCode::Unreadable, one.partition, what, &caveat.reason, *days)
-                });
+                for part in caveat.affected(scope.metric_table) {
+                    unavailable.add(part, Some(one.partition));
+                }
             }
             let Some(record) = &one.record else {
                 (known, quality.missing_unknown) = (false, true);
@@ -275,16 +289,15 @@ impl Quality {
             if record.as_of_ms.saturating_sub(now_ms) > CLOCK_OFF_MAX_MS {
                 known = false;
                 let code = DoubtCode::WrongClock;
-                unavailable.add(code, one.partition, "the age of results", &FailureReason::own(code.cause()), ALL_DAYS);
+                let reason = FailureReason::own(code.cause());
+                unavailable.add(UnavailablePart::new(code, "the age of results", reason, NamedData::Nothing), None);
             }
             quality.add_record(one.partition, record, scope);
             for part in &record.unavailable {
+                let reason = FailureReason::own(&part.reason);
                 unavailable.add(
-                    DoubtCode::Withheld,
-                    one.partition,
-                    &part.what,
-                    &FailureReason::own(&part.reason),
-                    ALL_DAYS,
+                    UnavailablePart::new(DoubtCode::Withheld, "", reason, NamedData::Unknown),
+                    Some(one.partition),
                 );
             }
         }
@@ -333,22 +346,29 @@ impl Quality {
         self.add_notes(other.notes);
     }
 
-    pub fn add_notes(&mut self, notes: impl IntoIterator<Item = impl Into<AnswerNote>>) {
-        add_new(&mut self.notes, notes.into_iter().map(Into::into));
+    pub fn add_notes(&mut self, notes: impl IntoIterator<Item = AnswerNote>) {
+        add_new(&mut self.notes, notes);
     }
 
     pub fn currency_note(&self) -> Option<&AnswerNote> {
-        self.notes.iter().find(|note| note.kind == NoteKind::MixedCurrencies)
+        self.notes.iter().find(|note| note.kind.is_about_currencies())
+    }
+
+    /// For an answer over measures, which must never add one currency to another.
+    pub fn doubt_added_currencies(&mut self) {
+        if self.notes.iter().any(|note| note.kind == NoteKind::AddedCurrencies) {
+            self.add_doubt(DoubtCode::AddedCurrencies, "some groups", NamedData::Nothing);
+        }
     }
 
     /// A doubt about all days, for the cause that its code names.
-    pub fn add_doubt(&mut self, code: DoubtCode, what: &str) {
-        self.add_unavailable(code, what, &code.cause(), ALL_DAYS);
+    pub fn add_doubt(&mut self, code: DoubtCode, what: &str, names: NamedData) {
+        self.add_unavailable(UnavailablePart::new(code, what, FailureReason::own(code.cause()), names));
     }
 
-    pub fn add_unavailable(&mut self, code: DoubtCode, what: &str, reason: &str, days: DayRange) {
+    pub fn add_unavailable(&mut self, part: UnavailablePart) {
         (self.exact, self.missing_unknown) = (false, true);
-        self.unavailable.push(UnavailablePart::new(code, what.into(), FailureReason::own(reason), days));
+        self.unavailable.push(part);
     }
 
     /// Of the gaps, then of the unavailable parts.
@@ -432,7 +452,7 @@ impl Quality {
             match self.age_ms {
                 None => return fail(format!("the age of the answer is not known: {}", self.first_reason())),
                 Some(age_ms) if u64::try_from(age_ms).unwrap_or(0) > limit => {
-                    return fail(format!("the answer is {age_ms} ms old, max_age_ms is {limit}"));
+                    return fail(format!("the answer is {age_ms} ms old, and may be at most {limit} ms old"));
                 }
                 Some(_) => {}
             }

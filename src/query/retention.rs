@@ -9,9 +9,11 @@ use holdfast_model::block::Day;
 use holdfast_model::doubt::DoubtCode;
 use holdfast_model::expr::{EvaluationContext, Expr, TimeSpan};
 
+use super::failure_reason::FailureReason;
 use super::lookups::metric_view::ViewUse;
+use super::named_data::NamedData;
 use super::note::{AnswerNote, NoteKind};
-use super::quality::Quality;
+use super::quality::{Quality, UnavailablePart};
 use super::sql::matching_days::{STEPS, ends_of};
 use super::sql::plan::{Grouping, QueryPlan};
 use super::sql::pruning::Scan;
@@ -45,13 +47,15 @@ impl RetentionCut {
     pub fn state(&self, plan: &QueryPlan, quality: &mut Quality) {
         let (first, days) = (text::day(self.first_day), plan.table.metric.keep_days.unwrap_or_default());
         let (what, reason) = (format!("{} before {first}", plan.table.name), format!("kept for {days} days"));
+        let names = NamedData::table(&plan.table.name);
         if self.is_asked_for {
             let time = plan.table.schema.field(0).name();
             let reason = format!("{reason}; to leave them out, add where {time} >= '{first}'");
-            quality.add_unavailable(DoubtCode::Expired, &what, &reason, (Day::MIN, self.first_day - 1));
+            let part = UnavailablePart::new(DoubtCode::Expired, what, FailureReason::own(reason), names);
+            quality.add_unavailable(part.during((Day::MIN, self.first_day - 1)));
         } else {
             let kind = NoteKind::DaysNotKept { without_name: format!("without data before {first}: {reason}") };
-            quality.notes.push(AnswerNote { text: format!("without {what}: {reason}"), kind });
+            quality.notes.push(AnswerNote::new(format!("without {what}: {reason}"), names).of_kind(kind));
         }
     }
 }

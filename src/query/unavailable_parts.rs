@@ -2,11 +2,9 @@
 //!
 //! Invariant: no partition is left out silently: a part counts all of them, though it may not name each.
 
-use holdfast_model::doubt::DoubtCode;
 use holdfast_model::id::PartitionId;
 
-use super::failure_reason::FailureReason;
-use super::quality::{DayRange, UnavailablePart};
+use super::quality::UnavailablePart;
 
 /// The most parts that an answer lists. The others are counted.
 const MAX_LISTED: usize = 256;
@@ -21,14 +19,10 @@ pub struct UnavailableParts {
 
 #[derive(Debug)]
 struct Group {
-    code: DoubtCode,
-    /// Without its partition.
-    what: String,
-    /// Empty if `what` is no part of a partition.
+    /// Without its partitions.
+    part: UnavailablePart,
+    /// Empty if it is no part of a partition.
     partitions: Vec<PartitionId>,
-    reason: FailureReason,
-    /// As `what` names them.
-    days: DayRange,
 }
 
 impl UnavailableParts {
@@ -36,26 +30,19 @@ impl UnavailableParts {
         self.groups.is_empty()
     }
 
-    /// `what` may end with its partition.
-    pub fn add(&mut self, code: DoubtCode, partition: PartitionId, what: &str, reason: &FailureReason, days: DayRange) {
-        let (what, in_partition) = match what.strip_suffix(&format!("partition {partition}")) {
-            Some(what) => (what, Some(partition)),
-            None => (what, None),
-        };
+    /// An empty `what` is all of the partition.
+    pub fn add(&mut self, part: UnavailablePart, partition: Option<PartitionId>) {
         let is_same = |group: &&mut Group| {
-            group.code == code
-                && group.what == what
-                && group.partitions.is_empty() == in_partition.is_none()
-                && is_alike(group.reason.for_operators(), reason.for_operators())
+            group.part.code == part.code
+                && group.part.what == part.what
+                && group.partitions.is_empty() == partition.is_none()
+                && is_alike(group.part.reason.for_operators(), part.reason.for_operators())
         };
         let is_full = self.groups.len() == MAX_LISTED;
         match self.groups.iter_mut().find(is_same) {
-            Some(group) => group.partitions.extend(in_partition),
+            Some(group) => group.partitions.extend(partition),
             None if is_full => self.more += 1,
-            None => {
-                let (what, partitions) = (what.to_owned(), in_partition.into_iter().collect());
-                self.groups.push(Group { code, what, partitions, reason: reason.clone(), days });
-            }
+            None => self.groups.push(Group { part, partitions: partition.into_iter().collect() }),
         }
     }
 
@@ -73,16 +60,15 @@ fn is_alike(one: &str, other: &str) -> bool {
 
 impl Group {
     fn finish(mut self) -> UnavailablePart {
-        let what = match self.partitions.as_slice() {
-            [] => self.what,
-            [one] => format!("{}partition {one}", self.what),
-            _ => {
-                self.partitions.sort_unstable();
-                self.partitions.dedup();
-                format!("{}{} partitions ({})", self.what, self.partitions.len(), ranges(&self.partitions))
-            }
+        self.partitions.sort_unstable();
+        self.partitions.dedup();
+        let partitions = match self.partitions.as_slice() {
+            [] => return self.part,
+            [one] => format!("partition {one}"),
+            all => format!("{} partitions ({})", all.len(), ranges(all)),
         };
-        UnavailablePart::new(self.code, what, self.reason, self.days)
+        let separator = if self.part.what.is_empty() { "" } else { ", " };
+        UnavailablePart { what: format!("{}{separator}{partitions}", self.part.what), ..self.part }
     }
 }
 
@@ -102,18 +88,18 @@ fn ranges(sorted: &[PartitionId]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use holdfast_model::doubt::DoubtCode;
 
-    fn parts(all: &[(u16, &str, &str)]) -> Vec<(String, String)> {
+    use super::*;
+    use crate::failure_reason::FailureReason;
+    use crate::named_data::NamedData;
+
+    fn parts(all: &[(Option<u16>, &str, &str)]) -> Vec<(String, String)> {
         let mut parts = UnavailableParts::default();
         for (partition, what, reason) in all {
-            parts.add(
-                DoubtCode::Unreadable,
-                PartitionId(*partition),
-                what,
-                &FailureReason::own(*reason),
-                crate::quality::ALL_DAYS,
-            );
+            let part =
+                UnavailablePart::new(DoubtCode::Unreadable, *what, FailureReason::own(*reason), NamedData::Nothing);
+            parts.add(part, partition.map(PartitionId));
         }
         parts.finish().0.into_iter().map(|part| (part.what, part.reason.to_string())).collect()
     }
@@ -121,9 +107,8 @@ mod tests {
     #[test]
     fn what_fails_for_one_reason_in_many_partitions_is_one_part() {
         let reason = |partition: u16| format!("compute/{partition}: its node cannot be reached");
-        let what = |partition: u16| format!("gmv_day, partition {partition}");
-        let all: Vec<_> = [0, 1, 2, 7].map(|partition| (partition, what(partition), reason(partition))).into();
-        let all: Vec<_> = all.iter().map(|(partition, what, reason)| (*partition, &**what, &**reason)).collect();
+        let all = [0, 1, 2, 7].map(|partition| (partition, reason(partition)));
+        let all: Vec<_> = all.iter().map(|(partition, reason)| (Some(*partition), "gmv_day", &**reason)).collect();
         assert_eq!(parts(&all), [("gmv_day, 4 partitions (0 to 2, 7)".into(), reason(0))]);
         assert_eq!(parts(&all[3..]), [("gmv_day, partition 7".into(), reason(7))]);
     }
@@ -131,19 +116,18 @@ mod tests {
     #[test]
     fn other_parts_and_other_reasons_stay_apart() {
         let all = [
-            (1, "gmv_day, partition 1", "evicted"),
-            (2, "gmv_day, partition 2", "hot is away"),
-            (2, "gmv_hour, partition 2", "hot is away"),
-            (3, "gmv_hour", "hot is away"),
-            (4, "gmv_hour", "hot is away"),
+            (Some(1), "gmv_day", "evicted"),
+            (Some(2), "gmv_day", "hot is away"),
+            (Some(2), "gmv_hour", "hot is away"),
+            (None, "gmv_hour", "hot is away"),
+            (None, "gmv_hour", "hot is away"),
         ];
         assert_eq!(parts(&all).len(), 4);
     }
 
     #[test]
     fn i6_a_part_names_only_so_many_ranges() {
-        let what: Vec<String> = (0..100).map(|partition| format!("partition {}", partition * 2)).collect();
-        let all: Vec<_> = what.iter().enumerate().map(|(index, what)| (index as u16 * 2, &**what, "away")).collect();
+        let all: Vec<_> = (0..100).map(|index| (Some(index * 2), "", "away")).collect();
         assert_eq!(parts(&all)[0].0, "100 partitions (0, 2, 4, 6, 8, 10, 12, 14, …)");
     }
 }

@@ -4,6 +4,7 @@
 //! arrives at another node as the same kind of error.
 
 use holdfast_model::codec::CodecError;
+use holdfast_model::format::former::BUSY_OWNER;
 use holdfast_model::id::Tip;
 use holdfast_model::mode::Tier;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -50,6 +51,15 @@ pub enum TierError {
 }
 
 impl TierError {
+    /// A refusal that passes within a moment: the owner reads earlier results of a day that has changed.
+    pub fn busy_owner() -> Self {
+        Self::Unavailable { tier: crate::STATE, reason: BUSY_OWNER.into() }
+    }
+
+    pub fn is_busy_owner(&self) -> bool {
+        matches!(self, Self::Unavailable { reason, .. } if reason == BUSY_OWNER)
+    }
+
     /// May the same call succeed later without the caller changing anything?
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Unavailable { .. } | Self::Busy { .. } | Self::Full { .. })

@@ -13,3 +13,8 @@ fn every_tile_measure_and_explanation_equals_the_arithmetic_of_a_generated_marke
 fn i1_doubts_about_earlier_days_rates_and_names_reach_tiles_queries_and_alerts() {
     check_script("dashboards.doubts", &[]);
 }
+
+#[test]
+fn i1_a_measure_that_adds_up_currencies_is_not_exact() {
+    check_script("dashboards.currencies", &[]);
+}

@@ -201,6 +201,9 @@ codes! {
     NoExchangeRate "no-exchange-rate":
         "a measure is unknown for a group that lacks an exchange rate, and the answer may not show that",
         "Add the rate to the table in `[money] rates`.";
+    AddedCurrencies "added-currencies":
+        "a measure adds up or compares amounts in different currencies",
+        "Group by the currency, or choose one in `where`. If the measure is over a view, let the view select the amount as it is.";
     SeveralCurrencies "several-currencies":
         "a measure is unknown for a group with several currencies, and the answer may not show that",
         "Group by the currency, choose one in `where`, or set `[money] rates`.";

@@ -10,7 +10,7 @@ use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
 
 use super::tokenizer::tokenize;
-use crate::sql_error::SqlError;
+use crate::sql_error::{SqlError, SqlErrorKind};
 
 /// The deepest nesting of parentheses, functions and the like.
 const NESTING: usize = 50;
@@ -52,6 +52,8 @@ pub fn expect_end(parser: &Parser<'_>, text: &str) -> Result<(), SqlError> {
     let next = parser.peek_token();
     match next.token {
         Token::EOF => Ok(()),
-        other => Err(SqlError::at(text, next.span, format!("expected the end, found {other}"))),
+        other => {
+            Err(SqlError::at(text, next.span, format!("expected the end, found {other}")).of_kind(SqlErrorKind::Syntax))
+        }
     }
 }

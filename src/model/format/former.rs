@@ -8,6 +8,7 @@
 //! | omitted days | a gap whose position is a day |
 //! | zone rules | a gap whose source's incarnation is their digest |
 //! | a failing webhook | a difference of the cache, with a prefix |
+//! | an owner that is busy for a moment | the reason why it is unavailable |
 //!
 //! Invariant: no other module knows this. Every text here is stored data, and never changes.
 
@@ -32,6 +33,7 @@ const OMITTED_REASON: &str = "only the cold tier has these days, and this node d
 const RULES: &str = "/rules";
 const RULES_REASON: &str = "they are cut by newer rules of the time zone than this node has; upgrade it";
 const UNDELIVERED: &str = "notices cannot be delivered: ";
+pub const BUSY_OWNER: &str = "the partition's owner reads earlier results of a day that has changed";
 
 /// A gap, or another fact in the form of one.
 #[derive(Serialize, Deserialize)]

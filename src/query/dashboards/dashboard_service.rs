@@ -86,7 +86,11 @@ impl DashboardRun<'_> {
     }
 
     async fn answer(&self, sql: &str, has_own_clocks: bool) -> Result<TileAnswer, QueryError> {
-        let (rows, quality) = self.ask(sql.into(), &self.caller).await?;
+        let (rows, mut quality) = self.ask(sql.into(), &self.caller).await?;
+        // Without that list any decimal is taken for an amount, also a weight.
+        if self.catalog.money().amounts.is_some() {
+            quality.doubt_added_currencies();
+        }
         // Of some table nothing could be read. Sales less no refunds would look like a number.
         if quality.as_of_ms.is_none() && !quality.exact {
             return Err(QueryError::QualityNotMet(quality.first_reason()));

@@ -55,6 +55,8 @@ pub enum DoubtKind {
     Unavailable,
     NotKept,
     NoRate,
+    /// Amounts in different currencies are added up.
+    Currencies,
     /// The numbers are right, but the names of their groups may be out of date.
     Names,
 }
@@ -151,7 +153,9 @@ impl TileQuality {
     /// May rows of these times be missing?
     pub fn may_lack(&self, times: &Range<i64>) -> bool {
         self.doubts.iter().any(|it| {
-            ![DoubtKind::NoRate, DoubtKind::Names].contains(&it.kind) && it.from < times.end && times.start < it.to
+            ![DoubtKind::NoRate, DoubtKind::Currencies, DoubtKind::Names].contains(&it.kind)
+                && it.from < times.end
+                && times.start < it.to
         })
     }
 }
@@ -161,6 +165,7 @@ fn kind_of(code: DoubtCode, otherwise: DoubtKind) -> DoubtKind {
         DoubtCode::Backfilling | DoubtCode::ZoneRecount => DoubtKind::Building,
         DoubtCode::Expired | DoubtCode::RemovedEarlier => DoubtKind::NotKept,
         DoubtCode::NoExchangeRate => DoubtKind::NoRate,
+        DoubtCode::AddedCurrencies => DoubtKind::Currencies,
         _ => otherwise,
     }
 }

@@ -28,6 +28,7 @@ use holdfast_model::work_limit::WorkStep;
 
 use super::QueryError;
 use super::sql::plan::{BoundPlan, Grouping, OrderValue, QueryPlan};
+use crate::named_data::NamedData;
 use crate::note::AnswerNote;
 use accumulate::Accumulator;
 use block::Block;
@@ -223,7 +224,7 @@ impl<'a> Execution<'a> {
 
     /// What readers of the answer should know of its numbers.
     pub fn notes(&self) -> Vec<AnswerNote> {
-        let mut notes = Vec::from_iter(self.has_case_miss.then(|| AnswerNote::from(CASE_NOTE)));
+        let mut notes = Vec::from_iter(self.has_case_miss.then(|| AnswerNote::new(CASE_NOTE, NamedData::Nothing)));
         let Reduction::Groups(grouped) = &self.reduction else { return notes };
         let calls = grouping_of(self.plan).aggregates.iter().zip(&grouped.accumulators);
         let apply = calls.filter_map(|(call, accumulator)| {

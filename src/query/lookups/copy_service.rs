@@ -26,6 +26,8 @@ use super::table_copy::{ArchiveDigest, PartitionCopy, PartitionNews, TableCopy};
 use super::view_lookups::ViewLookups;
 use crate::QueryError;
 use crate::failure_reason::FailureReason;
+use crate::named_data::NamedData;
+use crate::note::AnswerNote;
 use crate::read::blocks::ReadKey;
 use crate::read::reader_service::BlockReader;
 use crate::read::reading::no_answer;
@@ -90,7 +92,7 @@ pub enum LookupRoute {
     /// `None`: it is not over a metric view.
     Copy(Option<ViewLookups>),
     /// It runs as any join, perhaps with a note that says why.
-    Join(Option<String>),
+    Join(Option<AnswerNote>),
 }
 
 impl LookupCopies {
@@ -124,7 +126,10 @@ impl LookupCopies {
             Some(Ok(copy)) if copy.quality(answered_ms()).is_none_or(|it| it.check(request.requirement).is_ok()) => {
                 LookupRoute::Copy(Some(copy.for_caller(caller)))
             }
-            Some(Err(QueryError::QualityNotMet(reason))) => LookupRoute::Join(Some(format!("a slower join: {reason}"))),
+            Some(Err(QueryError::QualityNotMet(reason))) => {
+                let view = plan.view.as_ref().map_or(NamedData::Unknown, |it| NamedData::table(&it.view.table.name));
+                LookupRoute::Join(Some(AnswerNote::new(format!("a slower join: {reason}"), view)))
+            }
             Some(_) => LookupRoute::Join(None),
         }
     }

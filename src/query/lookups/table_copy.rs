@@ -17,6 +17,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::metric_view::LookupTable;
 use crate::QueryError;
 use crate::failure_reason::FailureReason;
+use crate::named_data::NamedData;
+use crate::note::AnswerNote;
 use crate::quality::{PartitionEvidence, Quality, QueryScope, ServedBy};
 use crate::relational::plan::TableScan;
 use crate::relational::run::TableReader;
@@ -114,7 +116,8 @@ impl TableCopy {
         let mut quality = Quality::of(&self.evidence(), scope, Modes::default(), now_ms);
         quality.affects_all_times = !quality.exact;
         let trouble = self.partitions.iter().find_map(|copy| copy.record.as_ref().and(copy.trouble.as_ref()));
-        quality.add_notes(trouble.map(|reason| format!("later changes of {metric_table} cannot be read: {reason}")));
+        let text = trouble.map(|reason| format!("later changes of {metric_table} cannot be read: {reason}"));
+        quality.add_notes(text.map(|text| AnswerNote::new(text, NamedData::table(metric_table))));
         quality
     }
 }

@@ -12,7 +12,7 @@ use arrow::array::{Array, RecordBatch};
 use holdfast_model::aggregate_table::aggregate_named;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::WINDOW_START;
-use holdfast_model::sql_error::SqlError;
+use holdfast_model::sql_error::{SqlError, SqlErrorKind};
 use holdfast_model::suggestions::advice;
 use holdfast_model::window::WindowKind;
 use holdfast_rpc::caller::Caller;
@@ -23,6 +23,7 @@ use super::null_visibility::{NullVisibility, UnknownValue};
 use super::query_tokens::{NameCall, QueryTokens};
 use super::select::{MeasureSelect, quoted};
 use super::{Measure, Measures, listing};
+use crate::named_data::NamedData;
 use crate::note::{AnswerNote, NoteKind};
 use crate::quality::add_new;
 use crate::sql::normalised_sql::{TextLimits, check, tokens};
@@ -38,6 +39,8 @@ pub struct Expansion {
     /// The same, but it stops with `QueryError::Doubt` where a measure is unknown. `None`: the answer would show that.
     pub strict_sql: Option<String>,
     pub nulls: NullVisibility,
+    /// An aggregate may meet several currencies, and the answer be right: the measure is then null, or is no money.
+    pub may_mix_currencies: bool,
     notes: Vec<AnswerNote>,
     /// Each for an answer whose column of this name has nulls.
     notes_on_nulls: Vec<(String, AnswerNote)>,
@@ -101,6 +104,7 @@ pub fn expand(
             readable: &readable,
             all,
             is_strict,
+            are_amounts_named: catalog.money().amounts.is_some(),
             unknown: Vec::new(),
             edits: Vec::new(),
             result: Expansion::default(),
@@ -129,11 +133,16 @@ pub fn expand(
     Ok(Some(result))
 }
 
+/// It names only measures that the caller may read, and their groups.
+fn noted(text: String) -> AnswerNote {
+    AnswerNote::new(text, NamedData::Nothing)
+}
+
 fn note_on_nulls(measure: &Measure) -> Option<AnswerNote> {
     let (name, is_converted) = (&measure.name, measure.formula.parts().iter().any(|part| part.is_converted()));
     match measure.apart_by() {
-        Some(column) => Some(format!("{name} is null for a group with several currencies; group by {column}").into()),
-        None => is_converted.then(|| format!("{name} is null for a group that lacks an exchange rate").into()),
+        Some(column) => Some(noted(format!("{name} is null for a group with several currencies; group by {column}"))),
+        None => is_converted.then(|| noted(format!("{name} is null for a group that lacks an exchange rate"))),
     }
 }
 
@@ -143,6 +152,8 @@ struct Expander<'a> {
     /// All measures, if the caller may know of them.
     all: Option<&'a Measures>,
     is_strict: bool,
+    /// Otherwise any decimal is taken for an amount, also a weight.
+    are_amounts_named: bool,
     /// Where the text has measures that may be unknown.
     unknown: Vec<UnknownValue>,
     edits: Vec<(Range<usize>, String)>,
@@ -173,9 +184,8 @@ impl<'a> Expander<'a> {
                 }
                 (None, "measure") => {
                     let known = advice(&call.name, self.readable.iter().map(|it| it.name.as_str()));
-                    return Err(
-                        text.error(call.tokens.start + 2, format!("there is no measure '{}'{known}", call.name))
-                    );
+                    let message = format!("there is no measure '{}'{known}", call.name);
+                    return Err(text.error(call.tokens.start + 2, message).of_kind(SqlErrorKind::UnknownName));
                 }
                 _ => {}
             }
@@ -222,11 +232,12 @@ impl<'a> Expander<'a> {
         }
         let names_inner = |name: &&str| self.measure(name).is_none() && self.text.column_in(name, at).is_some();
         let select = if select.inner_columns().iter().any(names_inner) { select.into_subquery() } else { select };
+        self.result.may_mix_currencies |= !self.are_amounts_named && measures.iter().any(|it| it.apart_by().is_none());
         let mut currencies = Vec::new();
         add_new(&mut currencies, measures.iter().filter_map(|measure| measure.sole_currency()));
         if currencies.len() > 1 {
             let text = format!("the measures are in different currencies: {}", currencies.join(", "));
-            add_new(&mut self.result.notes, [AnswerNote { text, kind: NoteKind::MixedCurrencies }]);
+            add_new(&mut self.result.notes, [noted(text).of_kind(NoteKind::MixedCurrencies)]);
         }
         let is_needed =
             |name: &&str| self.text.has_word(name) || measures.iter().any(|it| it.apart_by() == Some(*name));
@@ -254,7 +265,7 @@ impl<'a> Expander<'a> {
             if function == "sum" && !measure.formula.adds_up() {
                 add_new(
                     &mut self.result.notes,
-                    [format!("{name} does not add up, so sum({name}) is its value for the whole group").into()],
+                    [noted(format!("{name} does not add up, so sum({name}) is its value for the whole group"))],
                 );
             }
             let alias =
@@ -264,6 +275,7 @@ impl<'a> Expander<'a> {
                 (Some(note), Some(column)) => self.result.notes_on_nulls.push((column, note)),
                 (note, _) => add_new(&mut self.result.notes, note),
             }
+            self.result.may_mix_currencies |= measure.apart_by().is_some();
             self.watch(measure, tokens.clone());
             let value = self.value(&select, measure);
             self.edits.push((self.text.bytes(tokens), format!(" ({value}){alias}")));
@@ -332,7 +344,9 @@ impl<'a> Expander<'a> {
             measures.iter().for_each(|measure| self.watch(measure, star..star + 1));
         }
         if measures.is_empty() {
-            return Err(text.error(at, format!("there is no measure by the {grain}")));
+            return Err(text
+                .error(at, format!("there is no measure by the {grain}"))
+                .of_kind(SqlErrorKind::UnknownName));
         }
         let (select, mut dimensions) = self.select(at, grain, &measures)?;
         let owner =
@@ -345,7 +359,7 @@ impl<'a> Expander<'a> {
         if !unsummable.is_empty() {
             let (names, table) = (unsummable.join(", "), table_name(grain));
             let note = format!("do not add up {names} over rows of {table}; select measure(…) from it, for any group");
-            add_new(&mut self.result.notes, [note.into()]);
+            add_new(&mut self.result.notes, [noted(note)]);
         }
         let keys: Vec<_> = [WINDOW_START].iter().chain(&dimensions).map(|name| quoted(name)).collect();
         let values: Vec<_> =

@@ -79,8 +79,7 @@ impl From<QueryError> for ClientError {
         let code = match &error {
             QueryError::QualityNotMet(reason) => {
                 let way_out = "to get it as it is: set holdfast_require = 'any', holdfast_max_age = default";
-                return ErrorCode::Quality
-                    .because(format!("{}; {way_out}", reason.replace("max_age_ms", "holdfast_max_age")));
+                return ErrorCode::Quality.because(format!("{reason}; {way_out}"));
             }
             QueryError::RowsForbidden | QueryError::Keys(_) => ErrorCode::Forbidden,
             QueryError::Value(_) | QueryError::Overflow(_) | QueryError::Doubt(_) => ErrorCode::OutOfRange,

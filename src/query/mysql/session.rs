@@ -9,6 +9,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::sql_error::SqlErrorKind;
 use holdfast_model::work_limit::Unlimited;
 use holdfast_rpc::caller::Caller;
 use holdfast_tiers::cache::sharded_cache::ShardedCache;
@@ -320,10 +321,7 @@ impl MysqlSession {
         columns: Result<SchemaRef, QueryError>,
     ) -> Result<Effect, ClientError> {
         let schema = match columns {
-            Err(QueryError::Sql(error))
-                if parameters > 0
-                    && !["expected", "there is no", "unknown"].iter().any(|it| error.message.starts_with(it)) =>
-            {
+            Err(QueryError::Sql(error)) if parameters > 0 && error.kind == SqlErrorKind::Invalid => {
                 let named = query.names.iter().filter(|_| !query.names.contains(&ItemName::All));
                 Arc::new(Schema::new(named.map(|_| Field::new("", DataType::Utf8, true)).collect::<Vec<_>>()))
             }

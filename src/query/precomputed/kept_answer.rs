@@ -24,7 +24,9 @@ use super::date_habit::DatedText;
 use super::stored_quality::{StoredQuality, sections_of};
 use super::{pack, unpack};
 use crate::coverage::Coverage;
-use crate::quality::{ALL_DAYS, Quality, ServedBy};
+use crate::failure_reason::FailureReason;
+use crate::named_data::NamedData;
+use crate::quality::{Quality, ServedBy, UnavailablePart};
 use crate::text;
 
 /// A longer text is not precomputed.
@@ -135,7 +137,9 @@ impl KeptAnswer {
         quality.age_ms = quality.as_of_ms.map(|as_of_ms| wanted.at_ms.saturating_sub(as_of_ms).max(0));
         if best.subject.coverage != wanted.coverage {
             let doubt = Doubt::new(DoubtCode::PrecomputedEarlier, "").with_detail(text::rfc3339_ms(best.subject.at_ms));
-            quality.add_unavailable(doubt.code, "the windows that the query means now", &doubt.reason(), ALL_DAYS);
+            let what = "the windows that the query means now";
+            let reason = FailureReason::own(doubt.reason());
+            quality.add_unavailable(UnavailablePart::new(doubt.code, what, reason, NamedData::Nothing));
         }
         Some(best)
     }

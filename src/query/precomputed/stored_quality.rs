@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::consistency::Consistency;
 use crate::failure_reason::FailureReason;
+use crate::named_data::NamedData;
 use crate::note::{AnswerNote, NoteKind};
 use crate::quality::{MissingChanges, Quality, UnavailablePart};
 
@@ -57,7 +58,7 @@ pub fn sections_of(quality: &Quality) -> Sections {
     let mut sections = Sections::default();
     sections.put(CLUSTER_VERSION, &quality.cluster_version);
     sections.put(CODES, &quality.codes().collect());
-    sections.put(MIXES_CURRENCIES, &quality.notes.iter().map(|note| note.kind == NoteKind::MixedCurrencies).collect());
+    sections.put(MIXES_CURRENCIES, &quality.notes.iter().map(|note| note.kind.is_about_currencies()).collect());
     sections
 }
 
@@ -98,11 +99,12 @@ impl StoredQuality {
         let missing = self.missing.into_iter().map(gap).collect();
         let part = |part| {
             let StoredPart { what, reason, first_day, last_day } = part;
-            UnavailablePart { code: next_code(&reason), what, reason: FailureReason::own(reason), first_day, last_day }
+            let part = UnavailablePart::new(next_code(&reason), what, FailureReason::own(reason), NamedData::Unknown);
+            UnavailablePart { first_day, last_day, ..part }
         };
-        let note = |text| match mixes_currencies.next() {
-            Some(true) => AnswerNote { text, kind: NoteKind::MixedCurrencies },
-            _ => text.into(),
+        let note = |text: String| match mixes_currencies.next() {
+            Some(true) => AnswerNote::new(text, NamedData::Nothing).of_kind(NoteKind::MixedCurrencies),
+            _ => AnswerNote::new(text, NamedData::Unknown),
         };
         Ok(Quality {
             exact: self.exact,

@@ -10,7 +10,7 @@ use arrow::array::RecordBatch;
 use holdfast_model::block::{BlockKey, StoredBlock};
 use holdfast_model::id::Epoch;
 use holdfast_model::quality::Record;
-use holdfast_tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, Columns, READS_EARLIER_RESULTS, TIER};
+use holdfast_tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, Columns, TIER};
 use holdfast_tiers::{SinkQuery, TierError};
 
 /// How often to ask again if an emission to cold ended in between.
@@ -63,8 +63,7 @@ impl ColdReading {
 
     pub fn on_changes(&mut self, changes: Result<ChangesSinceCold, TierError>) -> ColdStep {
         self.attempts += 1;
-        self.is_owner_busy =
-            matches!(&changes, Err(TierError::Unavailable { reason, .. }) if reason == READS_EARLIER_RESULTS);
+        self.is_owner_busy = changes.as_ref().is_err_and(TierError::is_busy_owner);
         let (blocks, columns) = (self.blocks.clone(), self.columns);
         let newer = match changes {
             Ok(ChangesSinceCold { state, newer }) => {

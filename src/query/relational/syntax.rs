@@ -6,7 +6,7 @@ use std::any::TypeId;
 use std::cell::Cell;
 
 use holdfast_model::expr::expect_end;
-use holdfast_model::sql_error::SqlError;
+use holdfast_model::sql_error::{SqlError, SqlErrorKind};
 use sqlparser::ast;
 use sqlparser::dialect::{Dialect, Precedence};
 use sqlparser::keywords::{Keyword, RESERVED_FOR_COLUMN_ALIAS, RESERVED_FOR_TABLE_ALIAS};
@@ -45,7 +45,7 @@ pub fn parse(text: &str, mut tokens: Vec<TokenWithSpan>, nesting: usize) -> Resu
     if LATER_CLAUSES.contains(&keyword_of(next)) {
         let message =
             format!("expected where, group by, having, order by, limit or offset, in this order, found {next}");
-        return Err(SqlError::at(text, next.span, message));
+        return Err(SqlError::at(text, next.span, message).of_kind(SqlErrorKind::Syntax));
     }
     expect_end(&parser, text)?;
     Ok(ParsedQuery { query, is_explain })

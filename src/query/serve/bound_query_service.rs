@@ -25,6 +25,7 @@ use crate::coverage::Coverage;
 use crate::engine::block::Block;
 use crate::engine::{BlocksNeeded, Execution};
 use crate::lookups::view_lookups::ViewLookups;
+use crate::named_data::NamedData;
 use crate::note::AnswerNote;
 use crate::quality::{PartitionEvidence, Quality, QueryScope};
 use crate::read::blocks::{BlockOrigin, ReadKey, runs};
@@ -159,7 +160,7 @@ impl BoundQuery {
         };
         let mut quality = Quality::of(evidence.into_iter().inspect(compare), scope, modes, now_ms);
         if is_cut_otherwise && !table.is_of_rows() {
-            quality.add_doubt(DoubtCode::ZoneRulesDiffer, &table.name);
+            quality.add_doubt(DoubtCode::ZoneRulesDiffer, &table.name, NamedData::table(&table.name));
         }
         if let Some(looked_up) = self.lookups.as_ref().and_then(|lookups| lookups.quality(now_ms)) {
             quality.merge(looked_up);

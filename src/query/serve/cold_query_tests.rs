@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::FutureExt;
 use futures::future::{pending, ready};
+use holdfast_model::format::former::BUSY_OWNER;
 use holdfast_model::id::{PartitionId, Tip, partition_of_int};
 use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::quality::Record;
 use holdfast_model::token::RowPlace;
 use holdfast_model::units::ByteSize;
-use holdfast_tiers::cold::{ChangesSinceCold, NewerBlocks, READS_EARLIER_RESULTS};
+use holdfast_tiers::cold::{ChangesSinceCold, NewerBlocks};
 use holdfast_tiers::{OwnerReads, STATE, SinkQuery, SinkRead, TierError, TierFuture};
 
 use crate::QueryError;
@@ -96,7 +97,7 @@ impl OwnerReads for SlowOwner {
 
 #[actix_web::test]
 async fn a_busy_owner_is_awaited_before_cold_answers_alone_but_one_that_is_gone_is_not() {
-    for (refusal, as_of_ms) in [(None, NOW_MS + 9), (Some(READS_EARLIER_RESULTS), NOW_MS + 9), (Some("gone"), NOW_MS)] {
+    for (refusal, as_of_ms) in [(None, NOW_MS + 9), (Some(BUSY_OWNER), NOW_MS + 9), (Some("gone"), NOW_MS)] {
         let world = World::with_owners(Arc::new(SlowOwner { refusal, asked: 0.into() }), |it| it.deadline.0 = 60_000);
         let (partition, rows) = (partition_of_int(3, PARTITIONS), [row(1, 3, "app", 1, 100)]);
         world.emit_to_cold(0, &rows).await;

@@ -23,6 +23,8 @@ use super::share_service::QueryShare;
 use crate::QueryError;
 use crate::asked_days::AskedDays;
 use crate::consistency::Consistency;
+use crate::named_data::NamedData;
+use crate::note::AnswerNote;
 use crate::quality::{Quality, ServedBy};
 use crate::query_log::AnsweredQuery;
 use crate::read::waiting_service::{pause_unless_late, rows_that_wait};
@@ -85,7 +87,7 @@ impl DraftAnswer {
         Self { rows, quality, tables, reads, timing, share: None, owner: 0, usage: None }
     }
 
-    pub fn with_note(mut self, note: Option<String>) -> Self {
+    pub fn with_note(mut self, note: Option<AnswerNote>) -> Self {
         self.quality.add_notes(note);
         self
     }
@@ -111,7 +113,7 @@ impl DraftAnswer {
         if caller.only.is_some() {
             quality.hide_counts();
         }
-        read_rights::hide_unlisted(&mut quality, &tables, catalog, caller);
+        read_rights::hide_unlisted(&mut quality, catalog, caller);
         reads.set_as_of(quality.as_of_ms);
         if !is_of_now {
             reads.retry();
@@ -225,7 +227,8 @@ impl QueryService {
             // The node's own results are stored, or go to chats.
             let reveals = started.purpose == QueryPurpose::Client && caller.sees_foreign_text();
             let mut draft = draft.map_err(|error| if reveals { error.revealed() } else { error })?;
-            if reveals {
+            // Foreign text may name what a list hides.
+            if reveals && !caller.has_list() {
                 draft.quality.reveal();
             }
             if let Some(error) = request.after.and_then(|token| rows_that_wait(token, &draft.quality)) {
@@ -234,13 +237,16 @@ impl QueryService {
                 continue;
             }
             draft.quality.add_notes(expanded.as_ref().map(|it| it.notes_for(&draft.rows)).unwrap_or_default());
+            if expanded.as_ref().is_some_and(|it| !it.may_mix_currencies) {
+                draft.quality.doubt_added_currencies();
+            }
             let is_hidden = expanded.as_ref().is_some_and(|it| it.nulls.is_hidden_among(draft.rows.num_rows()));
             unknown_measure
                 .filter(|_| is_hidden)
                 .into_iter()
-                .for_each(|code| draft.quality.add_doubt(code, "some groups"));
+                .for_each(|code| draft.quality.add_doubt(code, "some groups", NamedData::Nothing));
             if is_unknown() {
-                draft.quality.add_doubt(DoubtCode::NodeCutOff, "this node");
+                draft.quality.add_doubt(DoubtCode::NodeCutOff, "this node", NamedData::Nothing);
                 draft.reads.retry();
             }
             // A view may have read the rows of others, and how many there are is not the caller's to know.

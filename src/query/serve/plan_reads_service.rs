@@ -68,9 +68,7 @@ impl<'a> PlanReads<'a> {
             let read = PlannedRead::new(plan, scan, form, text, input)?;
             let mut query = BoundQuery::of(read.prepared, read.view);
             if scan.table.metric.table.has_time() {
-                notes.extend(
-                    note_on_clocks(&query.prepared.plan, &thread.caller, catalog.calendar()).map(AnswerNote::from),
-                );
+                notes.extend(note_on_clocks(&query.prepared.plan, &thread.caller, catalog.calendar()));
             }
             if let Some(end_us) = thread.purpose.end_of_open_windows(&scan.table) {
                 query.bound.scan.close_before(end_us, catalog.calendar());

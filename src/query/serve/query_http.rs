@@ -31,6 +31,8 @@ use crate::admission::ClientId;
 use crate::answer::{AnswerForm, arrow_stream, check_json_size, csv, json, quality_header};
 use crate::caller_view::check_token_keys;
 use crate::engine::answer_bytes;
+use crate::named_data::NamedData;
+use crate::note::AnswerNote;
 use crate::precomputed::precomputation_service::Precomputation;
 use crate::quality::{Quality, QualityRequirement};
 use crate::relational::budget::allow;
@@ -239,7 +241,7 @@ async fn answer(request: &HttpRequest, body: &QueryBody<'_>, service: &QueryServ
         None => service.answer_for(query, &caller).await,
     };
     let mut answer = answer.map_err(problem)?;
-    answer.quality.add_notes(note);
+    answer.quality.add_notes(note.map(|text| AnswerNote::new(text, NamedData::Nothing)));
     Ok(answer)
 }
 

@@ -12,6 +12,7 @@ use sqlparser::ast::{self, BinaryOperator};
 
 use super::pruning::conjuncts;
 use super::rewrite::{children, without_parentheses};
+use crate::named_data::NamedData;
 use crate::note::{AnswerNote, NoteKind};
 
 /// Their result is in the currency of their arguments.
@@ -59,7 +60,8 @@ impl<C> AmountCurrency<C> {
                  the currency; select it there, too"
             }
         };
-        AnswerNote { text: note.to_owned(), kind: NoteKind::MixedCurrencies }
+        let kind = if matches!(self, Self::In(_)) { NoteKind::AddedCurrencies } else { NoteKind::MixedCurrencies };
+        AnswerNote::new(note, NamedData::Nothing).of_kind(kind)
     }
 }
 

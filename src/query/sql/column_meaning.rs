@@ -6,6 +6,7 @@ use holdfast_model::expr::Expr;
 use holdfast_model::metric::{Aggregate, Function, Metric, MetricTable};
 use holdfast_model::window::{Calendar, WindowKind};
 
+use crate::named_data::NamedData;
 use crate::note::{AnswerNote, NoteKind};
 
 /// A note for answers with an aggregate that is easily misread.
@@ -110,6 +111,7 @@ pub fn caution(table: &MetricTable, function: Function, column: usize) -> Option
     let metric = &table.metric;
     let aggregate = aggregate_at(metric, column)?;
     let (name, table) = (&aggregate.name, &table.name);
+    let noted = |text: String| AnswerNote::new(text, NamedData::table(table));
     let (least_values, note) = match (function, aggregate.function) {
         (Function::Sum, Function::CountDistinct) => {
             let of_rows = aggregate.argument.as_ref().and_then(Expr::as_column).map(|column| {
@@ -126,7 +128,7 @@ pub fn caution(table: &MetricTable, function: Function, column: usize) -> Option
                  of different values. That number is known only for each row: select {name} without sum"
             );
             let text = format!("{note}{}", of_rows.unwrap_or_default());
-            (2, AnswerNote { text, kind: NoteKind::AdvisesRows { without_advice: note } })
+            (2, noted(text).of_kind(NoteKind::AdvisesRows { without_advice: note }))
         }
         (Function::Count | Function::CountDistinct, Function::Count | Function::CountDistinct) => {
             let counted = match function {
@@ -137,7 +139,7 @@ pub fn caution(table: &MetricTable, function: Function, column: usize) -> Option
                 Function::Count => format!("for the number itself use sum({name})"),
                 _ => format!("{name} is itself the count of different values: select {name}"),
             };
-            (1, format!("{counted}; {instead}").into())
+            (1, noted(format!("{counted}; {instead}")))
         }
         (Function::Avg | Function::Sum, Function::Avg) => {
             let instead = match weighted(metric, aggregate) {
@@ -145,7 +147,7 @@ pub fn caution(table: &MetricTable, function: Function, column: usize) -> Option
                 None => "for the average over all, add the sum and the count to the metric".to_owned(),
             };
             let function = function.as_str();
-            (2, format!("{function}({name}) gives each average in {table} the same weight; {instead}").into())
+            (2, noted(format!("{function}({name}) gives each average in {table} the same weight; {instead}")))
         }
         _ => return None,
     };

@@ -3,18 +3,16 @@
 //! Invariant: to a caller with a list, what is not on it looks as if it did not exist: in plans, errors and quality. A view on the list
 //! may read anything, and nothing shows what that is.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::MetricTable;
-use holdfast_model::schema::Table;
 use holdfast_model::view::View;
 use holdfast_rpc::caller::Caller;
 
 use super::plan_cache::PreparedQuery;
 use crate::QueryError;
-use crate::failure_reason::FailureReason;
+use crate::named_data::NamedData;
 use crate::note::{AnswerNote, NoteKind};
 use crate::quality::Quality;
 
@@ -74,9 +72,9 @@ pub fn without_reason(error: QueryError) -> QueryError {
     }
 }
 
-/// Takes out of an answer's quality what the caller's list hides. How good the answer is stays. `tables`: those that it is made from.
-pub fn hide_unlisted(quality: &mut Quality, tables: &[Arc<Table>], catalog: &Catalog, caller: &Caller) {
-    if !caller.has_list() || quality.missing.is_empty() && quality.unavailable.is_empty() && quality.notes.is_empty() {
+/// Takes out of an answer's quality what the caller's list hides. How good the answer is stays.
+pub fn hide_unlisted(quality: &mut Quality, catalog: &Catalog, caller: &Caller) {
+    if !caller.has_list() {
         return;
     }
     for gap in &mut quality.missing {
@@ -86,48 +84,26 @@ pub fn hide_unlisted(quality: &mut Quality, tables: &[Arc<Table>], catalog: &Cat
         // It may name anything in a database.
         gap.reason = HIDDEN_REASON.into();
     }
-    let hidden = hidden_names(tables, catalog, caller);
-    let shown = |text: &str, instead: &str| if has_name(text, &hidden) { instead } else { text }.to_owned();
-    for part in &mut quality.unavailable {
-        part.what = shown(&part.what, HIDDEN_PART);
-        part.reason = FailureReason::own(shown(part.reason.shown(), HIDDEN_REASON));
+    let is_shown = |names: &NamedData| match names {
+        NamedData::Nothing => true,
+        // A listed metric may have the name of a table, whose columns stay hidden.
+        NamedData::Table(name) => {
+            is_listed(name, catalog, caller) && catalog.metric_table(name).is_none_or(|table| !table.is_of_rows())
+        }
+        NamedData::Unknown => false,
+    };
+    for part in quality.unavailable.iter_mut().filter(|part| !is_shown(&part.names)) {
+        part.what = HIDDEN_PART.into();
+        part.reason = HIDDEN_REASON.into();
     }
-    for AnswerNote { text, kind } in std::mem::take(&mut quality.notes) {
-        quality.add_notes([match kind {
-            NoteKind::Plain => shown(&text, HIDDEN_NOTE).into(),
-            // It has no names.
-            NoteKind::MixedCurrencies => AnswerNote { text, kind },
-            NoteKind::AdvisesRows { without_advice } => shown(&without_advice, HIDDEN_NOTE).into(),
-            NoteKind::DaysNotKept { without_name } => shown(&text, &without_name).into(),
+    for note in std::mem::take(&mut quality.notes) {
+        quality.add_notes([match (note.kind, is_shown(&note.names)) {
+            (NoteKind::AdvisesRows { without_advice }, true) => AnswerNote::new(without_advice, note.names),
+            (kind, true) => AnswerNote::new(note.text, note.names).of_kind(kind),
+            (NoteKind::DaysNotKept { without_name }, false) => AnswerNote::new(without_name, NamedData::Nothing),
+            (_, false) => AnswerNote::new(HIDDEN_NOTE, NamedData::Nothing),
         }]);
     }
-}
-
-/// In lower case. A name that a listed metric has, too, is no secret.
-fn hidden_names(tables: &[Arc<Table>], catalog: &Catalog, caller: &Caller) -> BTreeSet<String> {
-    // Notes on currencies have this word, whatever their column is called.
-    let (mut hidden, mut known) = (Vec::new(), vec!["currency"]);
-    for table in catalog.metric_tables() {
-        let names = if caller.may_read_metric(&table.metric.name) { &mut known } else { &mut hidden };
-        names.extend([&*table.name, &*table.metric.name]);
-        names.extend(table.schema.fields().iter().map(|field| field.name().as_str()));
-    }
-    for view in catalog.views() {
-        if caller.may_read_view(&view.name) { &mut known } else { &mut hidden }.push(&view.name);
-    }
-    hidden.extend(catalog.tables().iter().flat_map(|table| [&*table.name, &*table.present_name]));
-    hidden.extend(tables.iter().flat_map(|table| &table.columns).map(|column| column.name.as_str()));
-    let lower = |names: Vec<&str>| names.into_iter().map(str::to_lowercase).collect::<BTreeSet<_>>();
-    &lower(hidden) - &lower(known)
-}
-
-/// As a whole word.
-fn has_name(text: &str, names: &BTreeSet<String>) -> bool {
-    let (text, is_of_name) = (text.to_lowercase(), |it: char| it.is_alphanumeric() || it == '_');
-    let is_whole = |(at, name): (usize, &str)| {
-        !text[..at].ends_with(is_of_name) && !text[at + name.len()..].starts_with(is_of_name)
-    };
-    names.iter().any(|name| text.match_indices(name.as_str()).any(is_whole))
 }
 
 #[cfg(test)]

@@ -6,8 +6,7 @@ use holdfast_rpc::caller::ReadList;
 
 use super::*;
 use crate::fixture::catalog_of;
-use crate::quality::ALL_DAYS;
-use crate::quality::MissingChanges;
+use crate::quality::{MissingChanges, UnavailablePart};
 use crate::sql::column_meaning::caution;
 use crate::sql::visible_tables;
 
@@ -99,18 +98,26 @@ fn quality_keeps_what_it_says_of_listed_metrics_and_names_nothing_else() {
             reason,
         });
     }
-    quality.add_unavailable(DoubtCode::Withheld, "gmv_day, partition 1", "its state was lost", ALL_DAYS);
-    quality.add_unavailable(DoubtCode::Withheld, "rates, partition 1", "the file cold/Rates/7 is damaged", ALL_DAYS);
+    for (what, reason, names) in [
+        ("gmv_day, partition 1", "its state was lost", NamedData::table("gmv_day")),
+        ("rates, partition 1", "the file cold/Rates/7 is damaged", NamedData::table("rates")),
+        ("partition 2", "it lacks rows of rates", NamedData::Unknown),
+    ] {
+        quality.add_unavailable(UnavailablePart::new(DoubtCode::Unreadable, what, reason.into(), names));
+    }
     let whole = quality.clone();
-    hide_unlisted(&mut quality, catalog.tables(), &catalog, &Caller::for_tests(1, None));
+    hide_unlisted(&mut quality, &catalog, &Caller::for_tests(1, None));
     assert_eq!(quality, whole);
 
-    hide_unlisted(&mut quality, catalog.tables(), &catalog, &with_list(&["gmv"], &[]));
+    hide_unlisted(&mut quality, &catalog, &with_list(&["gmv"], &[]));
     assert!(quality.notes[0].ends_with("select buyers without sum"), "{:?}", quality.notes);
     assert_eq!(quality.notes[1..], [&*whole.notes[1], HIDDEN_NOTE]);
     let gaps: Vec<_> = quality.missing.iter().map(|gap| (&*gap.table, &*gap.reason)).collect();
     assert_eq!(gaps, [("gmv_day", HIDDEN_REASON), ("", HIDDEN_REASON)]);
     let parts: Vec<_> = quality.unavailable.iter().map(|part| (&*part.what, part.reason.shown())).collect();
-    assert_eq!(parts, [("gmv_day, partition 1", "its state was lost"), (HIDDEN_PART, HIDDEN_REASON)]);
+    assert_eq!(
+        parts,
+        [("gmv_day, partition 1", "its state was lost"), (HIDDEN_PART, HIDDEN_REASON), (HIDDEN_PART, HIDDEN_REASON)]
+    );
     assert!(!quality.exact);
 }

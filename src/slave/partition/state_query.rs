@@ -14,7 +14,7 @@ use holdfast_model::receipt::Receipt;
 use holdfast_model::recent_changes::{OwnerChanges, OwnerStateId};
 use holdfast_model::token::RowPlace;
 use holdfast_model::units::ByteSize;
-use holdfast_tiers::cold::{ChangesSinceCold, NewerBlocks, READS_EARLIER_RESULTS};
+use holdfast_tiers::cold::{ChangesSinceCold, NewerBlocks};
 use holdfast_tiers::{STATE, SinkName, SinkQuery, SinkRead, TierError};
 
 use super::Partition;
@@ -104,7 +104,7 @@ impl Partition {
         self.prepare_answer(None)?;
         let late = &self.state.closed.late();
         if late.iter().any(|name| name.table == query.table && query.days.contains(&name.day)) {
-            return Err(unavailable(READS_EARLIER_RESULTS));
+            return Err(TierError::busy_owner());
         }
         let lacks = self.sinks[SinkName::Cold as usize].lacks();
         let (than, names) =

@@ -167,9 +167,6 @@ pub fn read_schema(schema: &SchemaRef, columns: Columns) -> SchemaRef {
     Arc::new(Schema::new(schema.fields().iter().enumerate().map(field).collect::<Vec<_>>()))
 }
 
-/// An owner's refusal that passes within a moment. Earlier releases have the same words.
-pub const READS_EARLIER_RESULTS: &str = "the partition's owner reads earlier results of a day that has changed";
-
 /// What a partition's owner has counted since its last emission to cold.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ChangesSinceCold {

@@ -14,7 +14,7 @@ use crate::expr::mixed;
 use crate::expr::node::{ExprNode, TypedExpr};
 use crate::expr::scalar::ScalarKernel;
 use crate::expr::types::{DURATION, MAX_PRECISION};
-use crate::sql_error::SqlError;
+use crate::sql_error::{SqlError, SqlErrorKind};
 use crate::suggestions::similar;
 
 /// Where other functions of MySQL's need an int, they cut a text at its point, and round a double half to even.
@@ -51,7 +51,9 @@ pub fn compile_named(compiler: &mut Compiler<'_>, name: &str, arguments: &[&ast:
         _ => (name, &[Stored, Both, Own]),
     };
     let Some(found) = signatures(name, among).find(|it| it.takes(arguments.len())) else {
-        return compiler.fail(ast, refusal(name, among));
+        let is_known = signatures(name, among).next().is_some();
+        let kind = if is_known { SqlErrorKind::Invalid } else { SqlErrorKind::UnknownName };
+        return compiler.fail(ast, refusal(name, among)).map_err(|error| error.of_kind(kind));
     };
     let is_mysql = among[0] == Mysql && compiler.is_mysql();
     let mut call = CallSite { compiler, name, arguments, ast, is_mysql, kinds: &found.kinds };

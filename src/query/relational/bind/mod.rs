@@ -26,7 +26,7 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::{DataType, Int64Type};
 use holdfast_model::collation::Collation;
 use holdfast_model::expr::{EvaluationContext, TimeSpan, type_name};
-use holdfast_model::sql_error::SqlError;
+use holdfast_model::sql_error::{SqlError, SqlErrorKind};
 use holdfast_model::view::View;
 use holdfast_model::work_limit::WorkStep;
 use sqlparser::ast::{self, Spanned};
@@ -110,6 +110,10 @@ pub fn bind(
 impl Binder<'_> {
     fn fail<T>(&self, place: Span, message: impl Into<String>) -> Planned<T> {
         Err(SqlError::at(self.scope.text, place, message).into())
+    }
+
+    fn fail_as<T>(&self, kind: SqlErrorKind, place: Span, message: impl Into<String>) -> Planned<T> {
+        Err(SqlError::at(self.scope.text, place, message).of_kind(kind).into())
     }
 
     /// Counts parts of expressions or plans that the text has only once.

@@ -175,6 +175,6 @@ impl Binder<'_> {
             [only] => format!("the only table here is '{only}'"),
             _ => format!("there is no table '{}' here{}", table.value, advice(&table.value, known.iter().copied())),
         };
-        self.fail(table.span, message)
+        self.fail_as(SqlErrorKind::UnknownName, table.span, message)
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: the columns of a set operation have the type that `coalesce` of them would have.
 
 use holdfast_model::aggregate_call::Function;
+use holdfast_model::sql_error::SqlErrorKind;
 use sqlparser::ast::{self, LimitClause, OrderByExpr, OrderByKind, SetExpr, SetOperator, SetQuantifier, Spanned};
 use sqlparser::tokenizer::Span;
 
@@ -74,7 +75,7 @@ impl Binder<'_> {
         for ast::Cte { alias, query, from, .. } in with.cte_tables {
             let name = &alias.name;
             if let Some(from) = from {
-                return self.fail(from.span, "expected select before from");
+                return self.fail_as(SqlErrorKind::Syntax, from.span, "expected select before from");
             }
             if self.scope.with[first..].iter().any(|(known, _)| known.eq_ignore_ascii_case(&name.value)) {
                 return self.fail(name.span, format!("with has two queries named '{}'", name.value));

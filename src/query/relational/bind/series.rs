@@ -4,6 +4,7 @@
 
 use arrow::datatypes::{DataType, TimeUnit};
 use holdfast_model::expr::type_name;
+use holdfast_model::sql_error::SqlErrorKind;
 use sqlparser::ast::{self, BinaryOperator, FunctionArg, FunctionArgExpr, Ident, ObjectName, Spanned, Value};
 use sqlparser::tokenizer::Span;
 
@@ -24,7 +25,11 @@ pub(super) fn plan(
 ) -> Planned<(Relation, Ident)> {
     let place = name.span();
     if !name.to_string().eq_ignore_ascii_case(NAME) {
-        return binder.fail(place, format!("there is no table function '{name}'; known: {NAME}"));
+        return binder.fail_as(
+            SqlErrorKind::UnknownName,
+            place,
+            format!("there is no table function '{name}'; known: {NAME}"),
+        );
     }
     let plain = |it| if let FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) = it { Some(value) } else { None };
     let values: Option<Vec<_>> = arguments.args.into_iter().map(plain).collect();

@@ -6,6 +6,7 @@ use arrow::array::AsArray;
 use arrow::datatypes::DataType;
 use holdfast_model::aggregate_call::function_name;
 use holdfast_model::aggregate_table::{SqlWindowFunction, aggregate_named, all_names, window_function_named};
+use holdfast_model::sql_error::SqlErrorKind;
 use sqlparser::ast::{
     self, BinaryOperator, NamedWindowExpr, Spanned, WindowFrameBound, WindowFrameUnits, WindowSpec, WindowType,
 };
@@ -44,7 +45,11 @@ impl Binder<'_> {
         let mut known = &self.names().windows[..];
         while let Some(name) = spec.window_name.take() {
             let Some(index) = known.iter().rposition(|window| window.0.value.eq_ignore_ascii_case(&name.value)) else {
-                return self.fail(name.span, format!("there is no window '{}'", name.value));
+                return self.fail_as(
+                    SqlErrorKind::UnknownName,
+                    name.span,
+                    format!("there is no window '{}'", name.value),
+                );
             };
             let mut base = match &known[index].1 {
                 NamedWindowExpr::NamedWindow(name) => based_on(name),

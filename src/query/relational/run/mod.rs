@@ -39,6 +39,7 @@ use super::plan::{PlanNode, PlanOperator, TableScan};
 use super::scalar::Scalar;
 use crate::QueryError;
 use crate::engine::{CASE_NOTE, MAX_ANSWER_BYTES, MAX_NOTES};
+use crate::named_data::NamedData;
 use crate::note::AnswerNote;
 use crate::quality::add_new;
 use batch::{LazyBatch, bytes_of};
@@ -114,7 +115,8 @@ pub fn run(
     if columns.iter().map(bytes_of).sum::<usize>() > MAX_ANSWER_BYTES {
         return Err(EvaluationError::TooLarge(MAX_ANSWER_BYTES).into());
     }
-    let mut notes = Vec::from_iter(has_case_miss.load(Ordering::Relaxed).then(|| AnswerNote::from(CASE_NOTE)));
+    let mut notes =
+        Vec::from_iter(has_case_miss.load(Ordering::Relaxed).then(|| AnswerNote::new(CASE_NOTE, NamedData::Nothing)));
     add_new(&mut notes, runner.notes);
     notes.truncate(MAX_NOTES);
     Ok((RecordBatch::try_new(plan.schema(), columns)?, notes))

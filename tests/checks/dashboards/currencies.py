@@ -1,0 +1,76 @@
+"""Checks that a measure which adds one currency to another is not exact, and that right answers stay exact.
+
+python3 -m tests.checks.dashboards.currencies target/release/holdfast
+"""
+
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.checks.dashboards.doubts import day, expect, send
+from tests.checks.harness import Server, document
+
+CONFIG = """
+[cluster]
+partitions = 2
+
+[[table]]
+name = "items"
+key = ["id"]
+partition_by = "seller"
+time = "at"
+columns = { id = "int", seller = "int", currency = "text", cents = "int", kg = "decimal(8,3)", at = "date" }
+
+[[view]]
+name = "lines"
+owner = "seller"
+sql = "select seller, at, currency, 2 * cents as line_cents from items"
+
+[money]
+amounts = ["cents"]
+
+[measure]
+sales = { from = "items", value = "sum(cents) / 100" }
+weight = { from = "items", value = "sum(kg)", unit = "kg" }
+doubled = { from = "lines", value = "sum(line_cents) / 100" }
+
+[[dashboard]]
+name = "right"
+tiles = [{ figures = ["sales", "weight"] }, { series = "sales" }, { ranking = "sales", by = "id" }]
+
+[[dashboard]]
+name = "added"
+tiles = [{ figures = ["doubled"] }]
+"""
+
+
+def kinds(server: Server, dashboard: str, seller: int) -> set[str]:
+    tiles = document(server.request("GET", f"/api/v1/dashboards/{dashboard}?key={seller}&span=7d"))["tiles"]
+    return {doubt["kind"] for tile in tiles for doubt in tile["quality"]["doubts"]}
+
+
+def codes(server: Server, sql: str) -> list[str]:
+    return [part["code"] for part in server.query(sql)["quality"]["unavailable"]]
+
+
+def main() -> None:
+    with tempfile.TemporaryDirectory() as folder, Server(sys.argv[1], Path(folder), CONFIG) as server:
+        server.start()
+        rows = [f"1,1,USD,100,2,{day(2)}", f"2,1,SEK,900,2,{day(2)}", f"3,2,USD,300,1,{day(2)}"]
+        send(server, "items", "id,seller,currency,cents,kg,at", *rows)
+        expect("a plain query", server.exact("select sum(cents) from items", 0), [[1300]])
+        expect("two currencies are added", kinds(server, "added", 1), {"currencies"})
+        expect("one currency", kinds(server, "added", 2), set())
+        expect("currencies apart", kinds(server, "right", 1), set())
+        for sql, wanted in [
+            ("select measure(doubled) from measures_day", ["added-currencies"]),
+            ("select sum(sales) from (select sales from measures_day) as days", ["added-currencies"]),
+            ("select measure(doubled) from measures_day where seller = 2", []),
+            ("select measure(sales), measure(weight) from measures_day", []),
+            ("select measure(weight) from measures_day", []),
+        ]:
+            expect(sql, codes(server, sql), wanted)
+
+
+if __name__ == "__main__":
+    main()

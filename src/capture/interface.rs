@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use futures::future::BoxFuture;
 use holdfast_model::id::Epoch;
 use holdfast_model::position::Position;
+use holdfast_model::suspicion::SuspicionCause;
 
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::cascade::parent_deletes::ParentDelete;
@@ -25,8 +26,16 @@ pub type Work<'a, T> = BoxFuture<'a, Result<T, WorkError>>;
 /// All that the primary had committed by this time (Unix milliseconds) lies before this place.
 pub type LogEndMark = (i64, LogPlace);
 
-/// The furthest position that any owner has published. It is awaited only where it matters.
-pub type Published<'a> = BoxFuture<'a, Position>;
+/// It is awaited only where it matters.
+pub type Published<'a> = BoxFuture<'a, PublishedEnd>;
+
+/// The furthest position that any owner has published.
+#[derive(Debug, Clone, Copy)]
+pub struct PublishedEnd {
+    pub position: Position,
+    /// If not, later rows may be counted that mq does not show.
+    pub is_certain: bool,
+}
 
 pub trait ChangeSource: Send + Sync {
     /// Fails unless the server is set up for capture.
@@ -160,8 +169,10 @@ pub struct CutChanges {
     /// An update is one.
     pub changes: u64,
     pub notable: NotableRows,
-    /// Tables whose rows may have changed, though nothing says so.
+    /// Tables to verify as a precaution. Nothing suggests that their rows have changed.
     pub doubted: BTreeSet<usize>,
+    /// Tables whose answers are not exact until they are verified.
+    pub suspected: BTreeSet<(usize, SuspicionCause)>,
     pub have_tables_changed: bool,
 }
 

@@ -63,6 +63,7 @@ pub mod sql_error;
 pub mod store_claim;
 pub mod stored_meaning;
 pub mod suggestions;
+pub mod suspicion;
 mod table_config;
 pub mod table_filter;
 pub mod table_history;

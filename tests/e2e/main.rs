@@ -64,6 +64,7 @@ mod shop;
 mod sql;
 mod store_away;
 mod subscriptions;
+mod suspected_tables;
 mod topics;
 mod typed_files;
 mod upserts;

@@ -62,8 +62,10 @@ pub struct SourceTables {
     pub can_read_again: bool,
     /// Tables that belong to a `[[table]]` and are known to exist, though they have no definition here.
     pub undefined: BTreeSet<TableName>,
-    /// The `[[table]]`s whose rows are only trusted to be the same.
+    /// The `[[table]]`s to verify as a precaution.
     pub doubted: BTreeSet<usize>,
+    /// Those with a table whose place a copy has taken. Nothing shows that the copy has the same rows.
+    pub swapped: BTreeSet<usize>,
 }
 
 type Change = Result<(), RowsChanged>;
@@ -76,6 +78,7 @@ impl SourceTables {
             can_read_again: true,
             undefined: BTreeSet::new(),
             doubted: BTreeSet::new(),
+            swapped: BTreeSet::new(),
         }
     }
 
@@ -311,7 +314,7 @@ impl SourceTables {
                 (&self.tables[known].role, &self.tables[replaced].role)
             && let Ok(after) = self.kept_rows(captured[*target], table).replaced(before, definition.clone())
         {
-            self.doubted.insert(*target);
+            self.swapped.insert(*target);
             self.tables[known].role = TableRole::Captured(*target, Arc::new(after));
             self.tables.remove(replaced);
             return Ok(());

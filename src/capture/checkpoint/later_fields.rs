@@ -88,7 +88,7 @@ mod tests {
         let resume = Resume {
             identity: Some(LogIdentity { end: Default::default(), created_s: 9 }),
             is_promoted: true,
-            wal: Some(WalResume { run: ServerRun::default(), last, tables: Default::default() }),
+            wal: Some(WalResume { run: ServerRun::default(), last, tables: Default::default(), released: Vec::new() }),
             ..Resume::default()
         };
         let saved = checkpoint(LogCheckpoint {

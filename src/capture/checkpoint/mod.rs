@@ -11,6 +11,7 @@ pub mod resume;
 pub mod retraction;
 pub mod rewind_offsets;
 mod stored;
+pub mod suspicions;
 
 pub use crate::binlog::source_tables::DefinedTable;
 pub use crate::checkpoint::resume::Resume;
@@ -20,12 +21,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_model::block::Day;
 use holdfast_model::id::{self, Epoch, SourceId};
 use holdfast_model::position::Position;
+use holdfast_model::suspicion::SuspicionCause;
 use holdfast_tiers::TierFuture;
 use holdfast_tiers::mq::Offset;
 use serde::{Deserialize, Serialize};
 
 use crate::cascade::rule::CascadeRule;
 use crate::cascade::watched::WatchedTable;
+use crate::checkpoint::suspicions::TableSuspicions;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::TableName;
 
@@ -95,9 +98,12 @@ pub struct TableReading {
     /// Its tables that the log knows to exist, and that the checkpoint does not define.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub undefined: BTreeSet<TableName>,
-    /// When its rows last became doubtful, so that they are to be verified. Unix milliseconds.
+    /// When something last made it worth verifying ahead of its turn. Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub doubted_ms: Option<i64>,
+    /// While one is open, its answers are not exact.
+    #[serde(skip_serializing_if = "TableSuspicions::is_unused")]
+    pub suspicions: TableSuspicions,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -162,6 +168,11 @@ const CORRECTIONS: u64 = 1 << 31;
 /// The id of the rows by which verification corrects an incarnation.
 pub fn correction_id(source: &str, table: &CapturedTable, generations: &Generations, incarnation: u64) -> SourceId {
     retraction_id(source, table, generations, incarnation | CORRECTIONS)
+}
+
+/// The id of the gaps that state suspicions of an incarnation.
+pub fn suspicion_id(source: &str, table: &CapturedTable, of: &Checkpoint, cause: SuspicionCause) -> SourceId {
+    retraction_id(source, table, &of.generations, of.incarnation | cause.incarnation_bits())
 }
 
 /// The incarnation with its generation, if these are the rows of that stream itself.

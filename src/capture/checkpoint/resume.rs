@@ -12,6 +12,7 @@ use crate::binlog::gtid::GtidSet;
 use crate::binlog::identity::LogIdentity;
 use crate::binlog::source_tables::DefinedTable;
 use crate::blocking_error::BlockingError;
+use crate::pgoutput::lsn::Lsn;
 use crate::pgoutput::resume::WalResume;
 use crate::position::{LogName, LogPlace};
 use crate::rows::column_conversion::UsedColumn;
@@ -39,6 +40,14 @@ pub struct Resume {
 impl Resume {
     pub fn wal(&self) -> Result<&WalResume, BlockingError> {
         self.wal.as_ref().ok_or_else(|| BlockingError::lost_log("the checkpoint is of another kind of server"))
+    }
+
+    /// For the checkpoint that follows the `saved` one.
+    pub fn after(mut self, saved: &Self) -> Self {
+        if let Some((own, earlier)) = self.wal.as_mut().zip(saved.wal.as_ref()) {
+            own.follow(earlier, Lsn::of(saved.place));
+        }
+        self
     }
 
     /// Goes on here with the tables that `read` has, in place of those that are `meant`.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_model::id::Epoch;
 use holdfast_model::position::Position;
+use holdfast_model::suspicion::SuspicionCause;
 
 use super::files;
 use super::log_check::check_same_log;
@@ -183,6 +184,7 @@ impl SourceLog for MysqlLog {
         if have_tables_changed {
             self.definitions = Arc::new(reader.sources().defined());
         }
+        let swapped = std::mem::take(&mut reader.mapping().sources_mut().swapped);
         CutChanges {
             to,
             is_commit: without_time(to) == reader.resume().position(),
@@ -191,6 +193,7 @@ impl SourceLog for MysqlLog {
             changes: reader.take_changes(),
             notable: std::mem::take(&mut reader.mapping().notable),
             doubted: std::mem::take(&mut reader.mapping().sources_mut().doubted),
+            suspected: swapped.into_iter().map(|table| (table, SuspicionCause::Swap)).collect(),
             have_tables_changed,
         }
     }

@@ -51,7 +51,7 @@ pub async fn check_same_log(
     if ends.iter().all(|end| end.file <= known.end.file) {
         return Ok(());
     }
-    let published = LogPlace::of(published.await).max(known.end);
+    let published = LogPlace::of(published.await.position).max(known.end);
     check_retained(&ends, log, published)?;
     // Which files of these names an earlier owner has read is not known. Without a snapshot, that doubt would stop the source.
     for file in (known.end.file + 1..=published.file).filter(|_| source.can_read) {

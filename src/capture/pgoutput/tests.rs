@@ -157,8 +157,12 @@ fn a_restarted_server_must_show_all_that_was_published() {
         let mut fingerprint = TableFingerprint::default();
         fingerprint.since = Lsn(since);
         let last = LastRead::Transaction(CommitRecord { lsn: Lsn(2_000), time_us: 0, xid: 1 });
-        let wal =
-            WalResume { run: Default::default(), last, tables: Arc::new([("orders".into(), fingerprint)].into()) };
+        let wal = WalResume {
+            run: Default::default(),
+            last,
+            tables: Arc::new([("orders".into(), fingerprint)].into()),
+            released: Vec::new(),
+        };
         wal.check_restart(Lsn(3_000), Lsn(published), Lsn(confirmed)).is_ok()
     };
     assert!(is_trusted(1_000, 3_000, 500) && is_trusted(2_500, 3_000, 2_500));

@@ -10,6 +10,7 @@ use bytes::Buf;
 use futures::FutureExt;
 use holdfast_model::id::Epoch;
 use holdfast_model::position::Position;
+use holdfast_model::suspicion::SuspicionCause;
 use postgres_protocol::escape::escape_identifier;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -40,11 +41,16 @@ pub struct PostgresLog {
     reader: WalReader,
     definitions: Arc<Vec<DefinedTable>>,
     fingerprints: Arc<TableFingerprints>,
+    /// Where the slot is, if it was not touched by others and is beyond the last transaction.
+    released: Vec<Lsn>,
+    /// An end of the log was reached, so no former owner has published more than was read.
+    has_caught_up: bool,
     open: Option<OpenStream>,
 }
 
 struct OpenStream {
     run: ServerRun,
+    may_be_restored: bool,
     task: JoinSet<Result<Infallible, WorkError>>,
     messages: mpsc::Receiver<CheckedMessages>,
     /// Without the frames that were read.
@@ -54,13 +60,19 @@ struct OpenStream {
     alive: Interval,
 }
 
+/// The places to which this checkpoint and those before it have advanced the slot.
+fn released_by(saved: &Resume) -> Vec<Lsn> {
+    saved.wal.iter().flat_map(|wal| &wal.released).copied().chain([Lsn::of(saved.place)]).collect()
+}
+
 impl PostgresLog {
     pub fn new(
         session: &PostgresSession,
         at: &LogCheckpoint,
         tables: Vec<FollowedTable>,
     ) -> Result<Self, BlockingError> {
-        let (source, WalResume { run, last, tables: saved }) = (session.source.clone(), at.resume.wal()?.clone());
+        let source = session.source.clone();
+        let WalResume { run, last, tables: saved, .. } = at.resume.wal()?.clone();
         let followed = tables.iter().filter(|it| !it.is_parked).map(|it| it.captured.table.name.to_string());
         // To an empty one, every table is new.
         let fingerprints = followed.map(|name| (name.clone(), saved.get(&name).cloned().unwrap_or_default())).collect();
@@ -69,6 +81,8 @@ impl PostgresLog {
             server: session.server(),
             definitions: at.resume.tables.clone(),
             fingerprints: Arc::new(fingerprints),
+            released: released_by(&at.resume),
+            has_caught_up: false,
             open: None,
             source,
             run,
@@ -83,8 +97,14 @@ impl PostgresLog {
         source.slot.take_over(&mut replication, &facts, epoch).await?;
         let published = published.shared();
         session.check_log(&self.resume(), published.clone().boxed()).await?;
+        // Such rows hold positions that the server may have given to other rows. No verification frees those.
+        let may_be_behind = session.facts.run != self.run && !self.has_caught_up && source.can_read;
+        if may_be_behind && !published.clone().await.is_certain {
+            let reason = "the server was restarted or replaced, and mq cannot say which of its changes were counted";
+            return Err(BlockingError::lost_log(reason).into());
+        }
         let has_partitions = self.fingerprints.values().any(|table| table.is_partitioned);
-        let published = if has_partitions { Lsn::of(LogPlace::of(published.await)) } else { read };
+        let published = if has_partitions { Lsn::of(LogPlace::of(published.await.position)) } else { read };
         let (slot, publication) = (&source.slot.name, escape_identifier(&source.publication).replace('\'', "''"));
         let start = format!(
             "START_REPLICATION SLOT \"{slot}\" LOGICAL {} (proto_version '1', publication_names '{publication}')",
@@ -93,7 +113,9 @@ impl PostgresLog {
         replication.try_query(&start).await?.map_err(stream_error)?;
         // Only now can nobody else move it.
         session.facts = PostgresFacts::ask(&mut session.connection, slot).await?;
-        self.reader.reconnect(session.check_slot(read)?, published);
+        let confirmed = session.check_slot(read)?;
+        let may_be_restored = self.wal().may_be_restored(&facts.run, confirmed);
+        self.reader.reconnect(confirmed, published);
 
         let (mut polling, mut task) = (session.connection, JoinSet::new());
         let tables = self.reader.tables().iter().map(|it| it.captured.clone()).collect();
@@ -102,7 +124,12 @@ impl PostgresLog {
         let alive = interval(source.settings.server_heartbeat.duration());
         let replication = (replication, facts.pid);
         task.spawn(SlotStream { source, replication, polling, catalog, saved: saved.subscribe() }.run(output));
-        Ok(OpenStream { run: facts.run, task, messages, last: None, saved, alive })
+        Ok(OpenStream { run: facts.run, may_be_restored, task, messages, last: None, saved, alive })
+    }
+
+    fn wal(&self) -> WalResume {
+        let (_, last) = self.reader.resume();
+        WalResume { run: self.run.clone(), last, tables: self.fingerprints.clone(), released: self.released.clone() }
     }
 
     async fn read_available(&mut self) -> Result<(), WorkError> {
@@ -167,6 +194,7 @@ impl SourceLog for PostgresLog {
 
     fn reach(&mut self, (at_ms, place): LogEndMark, is_heartbeat: bool) -> bool {
         let is_reached = self.reader.is_same_log() && Lsn::of(place) <= self.reader.resume().0;
+        self.has_caught_up |= is_reached;
         if is_reached && is_heartbeat {
             self.reader.advance_idle(at_ms);
         }
@@ -179,8 +207,12 @@ impl SourceLog for PostgresLog {
 
     fn cut(&mut self, _: Option<LogPlace>) -> CutChanges {
         let mut cut = self.reader.cut();
+        let Some(open) = self.open.as_ref().filter(|open| open.run != self.run) else { return cut };
+        if open.may_be_restored {
+            cut.suspected.extend((0..cut.rows.len()).map(|table| (table, SuspicionCause::Restore)));
+        }
         // Its files may have been restored or damaged under an unchanged log.
-        if let Some(open) = self.open.as_ref().filter(|open| open.run != self.run && self.reader.is_same_log()) {
+        if self.reader.is_same_log() {
             self.run.clone_from(&open.run);
             cut.doubted.extend(0..cut.rows.len());
         }
@@ -188,13 +220,15 @@ impl SourceLog for PostgresLog {
     }
 
     fn resume(&self) -> Resume {
-        let (read, last) = self.reader.resume();
-        let wal = Some(WalResume { run: self.run.clone(), last, tables: self.fingerprints.clone() });
-        Resume { place: read.place(), tables: self.definitions.clone(), wal, ..Resume::default() }
+        let (read, _) = self.reader.resume();
+        Resume { place: read.place(), tables: self.definitions.clone(), wal: Some(self.wal()), ..Resume::default() }
     }
 
     fn release(&mut self, saved: &Resume) {
-        if let Some(open) = self.open.as_ref().filter(|_| self.reader.is_same_log()) {
+        self.released = released_by(saved);
+        // Until a checkpoint has the suspicion, only the slot's place shows it to the next owner.
+        let may_move = |open: &&OpenStream| !open.may_be_restored || saved.wal().is_ok_and(|it| it.run == open.run);
+        if let Some(open) = self.open.as_ref().filter(may_move).filter(|_| self.reader.is_same_log()) {
             let saved = Lsn::of(saved.place);
             open.saved.send_if_modified(|last| std::mem::replace(last, saved) != saved);
         }

@@ -123,7 +123,7 @@ impl SourceSession for PostgresSession {
                 wal.check_fork(&history.unwrap_or_default().concat().pop().unwrap_or_default(), confirmed)?;
             }
             if wal.run != self.facts.run {
-                wal.check_restart(read, Lsn::of(LogPlace::of(published.await)), confirmed)?;
+                wal.check_restart(read, Lsn::of(LogPlace::of(published.await.position)), confirmed)?;
             }
             Ok(())
         })

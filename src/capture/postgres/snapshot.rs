@@ -200,7 +200,7 @@ impl SourceSnapshot for PostgresSnapshot {
         Box::pin(std::future::ready(Ok(Resume {
             place: self.place(),
             tables: Arc::new(self.trees.iter().flatten().map(defined).collect()),
-            wal: Some(WalResume { run, last, tables: Arc::new(self.fingerprints.clone()) }),
+            wal: Some(WalResume { run, last, tables: Arc::new(self.fingerprints.clone()), released: Vec::new() }),
             ..Resume::default()
         })))
     }

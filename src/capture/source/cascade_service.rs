@@ -24,6 +24,7 @@ use super::by_difference_service::{COUNTING_WAIT, progress};
 use super::joining_service::GrowingCut;
 use super::parts_service::CaptureParts;
 use super::retraction_service::partitions;
+use super::suspicion_service::has_all_rows;
 use crate::blocking_error::BlockingError;
 use crate::cascade::child_rows::{self, DeletedParents};
 use crate::cascade::parent_deletes::{CascadeLink, ParentDelete};
@@ -133,15 +134,14 @@ impl ChildLookup<'_> {
         let (table, partition) = (&*self.parents.table, self.partition);
         let published = self.cut.cutter.sent_to(self.child, partition);
         let has_reached = |found: &CountedTable| self.counted_to(found) >= published;
-        let is_whole = |found: &CountedTable| found.sources.iter().all(|(_, it)| it.beyond().is_empty());
         let waited = async {
             self.counted.once((table, partition), COUNTING_WAIT, has_reached).await?;
-            self.counted.once((table, partition), GAP_WAIT, is_whole).await
+            self.counted.once((table, partition), GAP_WAIT, has_all_rows).await
         };
         waited.await.map_err(|error| anyhow!(error.to_text()))?;
         let read = self.counted.request(table, partition, true);
         let mut found = self.counted.owners.read(read).await?;
-        let is_usable = has_reached(&found) && is_whole(&found) && self.counted_to(&found) < Position::LAST;
+        let is_usable = has_reached(&found) && has_all_rows(&found) && self.counted_to(&found) < Position::LAST;
         let places = found.rows.take().filter(|_| is_usable);
         Ok((found, places.with_context(|| format!("partition {partition} lacks some of its changes"))?))
     }

@@ -9,6 +9,7 @@ use holdfast_rpc::source_table::Verification;
 use holdfast_runtime::locks::lock;
 
 use crate::cascade::rule::KeyActions;
+use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{DefinedTable, TableReading, TableReadings};
 use crate::rows::table_names::TableName;
 
@@ -30,6 +31,8 @@ pub struct KnownTable {
     pub wants_verification: bool,
     pub is_verifying: bool,
     pub verification: Option<Verification>,
+    /// The last verification has left it suspected. The next one waits until then, Unix milliseconds.
+    pub rests_until_ms: i64,
     /// When a difference from the database was last found (Unix milliseconds), and which.
     pub difference: Option<(i64, String)>,
     /// The last attempt to read it has published no row, so the next one goes on under its ids.
@@ -43,6 +46,10 @@ impl KnownTable {
     pub fn logged(&self) -> BTreeSet<TableName> {
         let undefined = self.reading.iter().flat_map(|reading| &reading.undefined);
         self.defined.iter().map(|table| &table.name).chain(undefined).cloned().collect()
+    }
+
+    pub fn is_suspected(&self) -> bool {
+        self.reading.as_ref().is_some_and(|reading| reading.suspicions.open().next().is_some())
     }
 
     /// Has it verified soon.
@@ -62,6 +69,13 @@ impl KnownTables {
 
     pub fn change(&self, table: &str, change: impl FnOnce(&mut KnownTable)) {
         change(lock(&self.0).entry(table.to_owned()).or_default());
+    }
+
+    /// A table without a reading has none, and gives the default.
+    pub fn suspicions<T: Default>(&self, table: &str, change: impl FnOnce(&mut TableSuspicions) -> T) -> T {
+        let mut tables = lock(&self.0);
+        let reading = tables.get_mut(table).and_then(|table| table.reading.as_mut());
+        reading.map(|reading| change(&mut reading.suspicions)).unwrap_or_default()
     }
 
     /// What `pick` gives of each table.

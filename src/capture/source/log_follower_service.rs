@@ -4,7 +4,9 @@
 //! Invariant: mq has acknowledged every change before a checkpoint. The checkpoint also keeps the table definitions
 //! that are valid there.
 
+use holdfast_model::block::Day;
 use holdfast_model::position::Position;
+use holdfast_model::suspicion::SuspicionCause;
 use holdfast_runtime::metrics::SourceLabel;
 use holdfast_tiers::TierError;
 use tokio::sync::watch;
@@ -17,6 +19,7 @@ use super::joining_service::{GrowingCut, SourceJoins, join_failure};
 use super::parts_service::{CaptureParts, CaptureReport};
 use super::publishing_service::{AckedBatch, BatchPublisher};
 use super::retraction_service::{StreamIncarnation, close_gaps};
+use super::suspicion_service::SuspectedTable;
 use crate::blocking_error::BlockingError;
 use crate::cascade::parent_deletes::{CascadeLink, cascade_links};
 use crate::checkpoint::acks::{AckTracker, CheckpointCandidate};
@@ -73,6 +76,8 @@ pub struct LogFollower {
     direct_until_ms: i64,
     /// A cut was lost, since its cascades or joins are not known. Nothing later may be published: the next follower begins at the checkpoint.
     lost_cut: Option<BlockingError>,
+    /// They open the gaps of suspected tables, ahead of the next cut.
+    openings: Vec<OutgoingBatch>,
 }
 
 /// The outcome of saving a checkpoint.
@@ -119,6 +124,8 @@ impl LogFollower {
         // A table that was read again later has everything up to then.
         let from: Vec<Position> = since.iter().map(|since| at.position.max(*since)).collect();
         let of = StreamIncarnation { generations: &checkpoint.generations, incarnation: checkpoint.incarnation };
+        let openings = |captured| SuspectedTable { parts, captured, followed: checkpoint }.openings();
+        let openings = parts.tables.iter().flat_map(openings).collect();
         Ok(Self {
             cutter: batch_cutter(parts, of, parts.tables.iter().zip(from.iter().copied())),
             acks: AckTracker::new(&from, parts.partitions),
@@ -149,6 +156,7 @@ impl LogFollower {
             blocked_at: None,
             is_fenced: false,
             lost_cut: None,
+            openings,
             direct_until_ms: if at.direct_path_used { parts.clock.now_ms() } else { i64::MIN },
         })
     }
@@ -173,13 +181,16 @@ impl LogFollower {
         }
         // Do not use the events' own times: a session can set them to anything.
         let at_ms = self.at_ms;
-        let CutChanges { to, is_commit, rows, deletes, changes, notable, doubted, have_tables_changed } =
+        let CutChanges { to, is_commit, rows, deletes, changes, notable, doubted, suspected, have_tables_changed } =
             self.log.cut(self.blocked_at);
         if have_tables_changed {
             self.note_tables(parts);
         }
         for table in doubted {
             parts.known.change(&parts.tables[table].table.name, |table| table.doubt(now_ms));
+        }
+        for (table, cause) in suspected {
+            self.suspect(parts, &parts.tables[table], cause, None, to);
         }
         self.unreadable = notable.unreadable.or(self.unreadable.take());
         self.unreported_changes += changes;
@@ -206,11 +217,44 @@ impl LogFollower {
             self.joins.add_candidate(to);
             self.acks.add_candidate(CheckpointCandidate { to, at_ms, resume, mq_from });
         }
+        self.open_gaps_of_suspicions(parts).await;
         for batch in outgoing {
             self.publish(parts, batch).await;
         }
         if !self.open_gaps.is_empty() && self.at_ms > self.started_at_ms && !self.publisher.is_mq_down() {
             self.close_gaps(parts).await;
+        }
+    }
+
+    /// Also suspects the tables that inherit from it. `before`: only rows of earlier days are affected.
+    fn suspect(
+        &mut self,
+        parts: &CaptureParts,
+        table: &CapturedTable,
+        cause: SuspicionCause,
+        before: Option<Day>,
+        read_to: Position,
+    ) {
+        for captured in parts.tables.iter().filter(|it| it.lineage().any(|it| it.table.name == table.table.name)) {
+            let suspected = SuspectedTable { parts, captured, followed: &self.saved };
+            self.openings.extend(suspected.raise(cause, before, LogPlace::of(read_to)));
+        }
+    }
+
+    /// Waits for mq, since later batches overtake one that is retried. The direct path keeps their order.
+    async fn open_gaps_of_suspicions(&mut self, parts: &CaptureParts) {
+        if self.openings.is_empty() {
+            return;
+        }
+        // Their spans lie below those of the log, so `acks` ignores them.
+        for batch in std::mem::take(&mut self.openings) {
+            self.publish(parts, batch).await;
+        }
+        while self.publisher.in_flight() > 0 && !self.publisher.is_mq_down() {
+            let acked = tokio::time::timeout(parts.settings.flush.duration(), self.publisher.next_acked()).await;
+            if let Ok(Some(acked)) = acked {
+                self.acknowledged(acked);
+            }
         }
     }
 
@@ -282,10 +326,14 @@ impl LogFollower {
     }
 
     fn checkpoint(&self, parts: &CaptureParts, candidate: &CheckpointCandidate, joins: JoinRuns) -> Checkpoint {
+        let resume = match &self.saved.stage {
+            Stage::Log(saved) => candidate.resume.clone().after(&saved.resume),
+            _ => candidate.resume.clone(),
+        };
         let log = LogCheckpoint {
             position: candidate.to,
             at_ms: candidate.at_ms,
-            resume: candidate.resume.clone(),
+            resume,
             mq_from: candidate.mq_from.to_vec(),
             zones: parts.zones(),
             readings: parts.known.readings(),

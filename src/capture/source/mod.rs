@@ -25,6 +25,7 @@ mod snapshot_rows_service;
 mod snapshot_service;
 pub(crate) mod source_service;
 pub mod state;
+mod suspicion_service;
 pub(super) mod table_orders_service;
 mod verification_service;
 mod verified_snapshot_service;

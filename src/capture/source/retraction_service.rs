@@ -13,6 +13,7 @@ use super::publishing_service::BatchPublisher;
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::checkpoint::retraction::{OPENING_SPAN, Retraction, beyond};
 use crate::checkpoint::{Checkpoint, Generations, Stage, retraction_id, source_id};
+use crate::interface::PublishedEnd;
 use crate::rows::batch_cutter::OutgoingBatch;
 use crate::rows::captured_table::CapturedTable;
 
@@ -28,30 +29,36 @@ pub async fn mq_ends(parts: &CaptureParts) -> Result<Vec<Offset>, WorkError> {
     Ok(reads.into_iter().map(|read| read.end).collect())
 }
 
-/// How far owners have published beyond this checkpoint. What mq does not show soon is left to verification.
-pub async fn furthest_published(parts: &CaptureParts, checkpoint: &Checkpoint) -> Position {
+/// How far owners have published beyond this checkpoint. mq is searched only briefly.
+pub async fn furthest_published(parts: &CaptureParts, checkpoint: &Checkpoint) -> PublishedEnd {
     const MOST_READS: usize = 16;
-    let Checkpoint { stage: Stage::Log(log), generations, incarnation, .. } = checkpoint else { return Position::ZERO };
+    let Checkpoint { stage: Stage::Log(log), generations, incarnation, .. } = checkpoint else {
+        return PublishedEnd { position: Position::ZERO, is_certain: false };
+    };
     let ids: Vec<_> =
         parts.tables.iter().map(|it| source_id(&parts.source.name, it, generations, *incarnation)).collect();
     let mut furthest = log.position;
     let search = async {
+        let mut has_seen_all = true;
         for (partition, mut offset) in partitions(parts).zip(log.mq_from.clone()) {
-            for _ in 0..MOST_READS {
+            for reads in 1..=MOST_READS {
                 let Ok(read) = parts.mq.read(partition, offset, parts.settings.read_bytes.bytes()).await else {
-                    return;
+                    return false;
                 };
+                has_seen_all &= read.low <= offset;
                 let own = read.batches.iter().map(|(_, batch)| &batch.header).filter(|it| ids.contains(&it.source));
                 furthest = own.map(|it| it.span.to).filter(|to| *to < Position::LAST).fold(furthest, Position::max);
                 offset = read.batches.last().map_or(read.end, |(last, _)| last + 1);
                 if offset >= read.end {
                     break;
                 }
+                has_seen_all &= reads < MOST_READS;
             }
         }
+        has_seen_all
     };
-    let _ = tokio::time::timeout(parts.settings.answer.duration(), search).await;
-    furthest
+    let has_seen_all = tokio::time::timeout(parts.settings.answer.duration(), search).await.unwrap_or(false);
+    PublishedEnd { position: furthest, is_certain: has_seen_all && !log.direct_path_used }
 }
 
 /// An incarnation of the source's streams.

@@ -29,8 +29,10 @@ use super::parts_service::{CaptureParts, tier_failure};
 use super::publishing_service::BatchPublisher;
 use super::retraction_service::{mq_ends, partitions};
 use super::snapshot_rows_service::SnapshotRows;
+use super::suspicion_service::{SuspectedTable, has_all_rows};
 use super::verified_snapshot_service::VerifiedSnapshot;
 use crate::blocking_error::WorkError;
+use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{Checkpoint, correction_id, source_id};
 use crate::compare::compared_rows::ComparedSide;
 use crate::compare::comparison_service::TableComparison;
@@ -45,6 +47,8 @@ use crate::rows::captured_table::CapturedTable;
 const POLL: Duration = Duration::from_millis(50);
 /// After a start or a failure, the next verification that nobody has asked for waits so long at most.
 const FIRST_WAIT_MS: i64 = 300_000;
+/// A table that stays suspected rests so many times as long as its verification took, within `FIRST_WAIT_MS`.
+const REST_FACTOR: i64 = 3;
 /// More keys go only if a second snapshot, that of a reading, lacks them too.
 const MOST_REMOVED: u64 = 100;
 const MOST_NAMED: usize = 1_000;
@@ -71,6 +75,7 @@ pub struct TableWatcher {
 impl TableWatcher {
     pub async fn run(self) {
         let mut looked_at = instant();
+        let mut in_turn = (0..self.parts.partitions).map(PartitionId).cycle();
         loop {
             sleep(POLL).await;
             for captured in self.parts.tables.iter().filter(|captured| self.is_due(captured)) {
@@ -79,9 +84,17 @@ impl TableWatcher {
             if looked_at.elapsed() >= self.parts.settings.retry_most.duration() {
                 fitness_service::look_at_parked(&self.parts, &*self.source).await;
                 self.look_for_seals().await;
+                let partition = in_turn.next().expect("a cluster has partitions");
+                for captured in &self.parts.tables {
+                    self.suspected(captured).adopt(partition).await;
+                }
                 looked_at = instant();
             }
         }
+    }
+
+    fn suspected<'a>(&'a self, captured: &'a CapturedTable) -> SuspectedTable<'a> {
+        SuspectedTable { parts: &self.parts, captured, followed: &self.followed }
     }
 
     /// A source that was dropped or renamed and is back has its old checkpoint, though another has replaced its rows.
@@ -111,7 +124,9 @@ impl TableWatcher {
                 Some(_) if doubted_ms > table.verification.as_ref().map(|last| last.began_ms) => now_ms,
                 _ => doubted_ms.unwrap_or(agreed_ms.saturating_add(every_ms)).max(tried_ms.saturating_add(pause_ms)),
             };
-            let is_wanted = table.wants_verification || every_ms > 0 && now_ms >= due_ms && self.parts.can_verify();
+            let is_its_time =
+                every_ms > 0 && now_ms >= due_ms || table.is_suspected() && now_ms >= table.rests_until_ms;
+            let is_wanted = table.wants_verification || is_its_time && self.parts.can_verify();
             is_due = is_wanted && table.trouble.is_none() && table.wants_reading.is_none();
         });
         is_due
@@ -121,7 +136,7 @@ impl TableWatcher {
         let (known, name, source) = (&self.parts.known, &*captured.table.name, &self.parts.source.name);
         known.change(name, |table| (table.wants_verification, table.is_verifying) = (false, true));
         let mut found = Verification { began_ms: self.parts.clock.now_ms(), ..Verification::default() };
-        let outcome = self.compare(captured, &mut found).await;
+        let outcome = self.compare_and_clear(captured, &mut found).await;
         found.ended_ms = self.parts.clock.now_ms();
         found.error = outcome.as_ref().err().map(WorkError::to_text);
         found.is_read_again = matches!(outcome, Ok(Some(_)));
@@ -152,18 +167,65 @@ impl TableWatcher {
                 }
                 (Err(_), _) => {}
             }
+            table.rests_until_ms = if table.is_suspected() { found.ended_ms + self.rest_ms(&found) } else { 0 };
             (table.is_verifying, table.verification) = (false, Some(found));
         });
+    }
+
+    /// Causes or failures that repeat must not keep the database busy.
+    fn rest_ms(&self, last: &Verification) -> i64 {
+        let settings = &self.parts.settings;
+        let rest_ms = ((last.ended_ms - last.began_ms) * REST_FACTOR).min(FIRST_WAIT_MS);
+        match last.error {
+            // Only an operator removes those.
+            _ if last.left > 0 => settings.verify_every.as_i64().max(FIRST_WAIT_MS),
+            Some(_) => rest_ms.max(settings.retry_most.as_i64()),
+            None => rest_ms,
+        }
+    }
+
+    /// As `compare`. If the table agrees or is corrected, what it was suspected of before is cleared.
+    async fn compare_and_clear(
+        &self,
+        captured: &CapturedTable,
+        found: &mut Verification,
+    ) -> Result<Option<String>, WorkError> {
+        let open = self.parts.known.suspicions(&captured.table.name, TableSuspicions::begin_verification);
+        if !open.is_empty() && !captured.keeps_other_rows() && !self.keeps_rows(captured).await? {
+            return Ok(Some("it is in doubt, and the cluster keeps no rows to compare".into()));
+        }
+        let causes_end = open.iter().filter_map(|(_, open)| open.place).max();
+        let reason = self.compare(captured, causes_end, found).await?;
+        if reason.is_none() {
+            for (cause, open) in open {
+                self.suspected(captured).close(cause, open.gap).await?;
+            }
+        }
+        Ok(reason)
+    }
+
+    fn counted(&self) -> Result<&CountedSide, WorkError> {
+        self.parts.counted.as_ref().ok_or_else(|| WorkError::Failed("no partition can be reached".into()))
+    }
+
+    async fn keeps_rows(&self, captured: &CapturedTable) -> Result<bool, WorkError> {
+        let found = self.counted()?.once((&captured.table, PartitionId(0)), COUNTING_WAIT, |_| true).await?;
+        Ok(found.complete_from != Day::MAX)
     }
 
     fn id(&self, captured: &CapturedTable) -> SourceId {
         source_id(&self.parts.source.name, captured, &self.followed.generations, self.followed.incarnation)
     }
 
-    /// Gives the reason why the whole table has to be read again, if it has.
-    async fn compare(&self, captured: &CapturedTable, found: &mut Verification) -> Result<Option<String>, WorkError> {
+    /// Gives the reason why the whole table has to be read again, if it has. The snapshot must have all before `causes_end`.
+    async fn compare(
+        &self,
+        captured: &CapturedTable,
+        causes_end: Option<LogPlace>,
+        found: &mut Verification,
+    ) -> Result<Option<String>, WorkError> {
         let (parts, table) = (&self.parts, &captured.table);
-        let counted = parts.counted.as_ref().ok_or_else(|| WorkError::Failed("no partition can be reached".into()))?;
+        let counted = self.counted()?;
         let mut session = self.source.connect().await?;
         if session.server() != self.followed.server {
             return Err(WorkError::other_server());
@@ -176,6 +238,10 @@ impl TableWatcher {
         let mq_from = mq_ends(parts).await?;
         let mut snapshot = session.snapshot(lineage.clone(), true).await?;
         let (comparison, place, mut corrected) = (counted.comparison(table)?, snapshot.place(), Vec::new());
+        // A commit that waits for a replica is in the log before queries see it.
+        if causes_end > Some(place) {
+            return Err(WorkError::Failed("the database does not show the last commits of its log yet".into()));
+        }
         for (partition, offset) in partitions(parts).zip(mq_from) {
             match self.add_counted((counted, &comparison), captured, (partition, offset), place).await? {
                 Some(position) => corrected.push(position),
@@ -204,8 +270,7 @@ impl TableWatcher {
         let (parts, table, id) = (&self.parts, &*captured.table, self.id(captured));
         let top = |found: &CountedTable| progress(found, &id).map_or(Position::ZERO, Progress::top);
         let has_reached = |found: &CountedTable| top(found) >= place.position() && top(found) < Position::LAST;
-        let is_whole =
-            |found: &CountedTable| has_reached(found) && found.sources.iter().all(|(_, it)| it.beyond().is_empty());
+        let is_whole = |found: &CountedTable| has_reached(found) && has_all_rows(found);
         if counted.once((table, partition), COUNTING_WAIT, has_reached).await?.complete_from == Day::MAX {
             return Err(WorkError::Failed("the cluster keeps no rows to compare; give it a cold tier".into()));
         }

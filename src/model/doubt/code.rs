@@ -77,6 +77,12 @@ codes! {
     RowsDiffer "rows-differ":
         "counted rows differ from the database's, and are read again",
         "Wait: it ends by itself.";
+    TableSwapped "table-swapped":
+        "a copy has taken the table's place in its database, and is not verified yet",
+        "Wait: it is verified at once. If it lasts, `holdfast verify` says why.";
+    DatabaseRestored "database-restored":
+        "its database may have been restored without its last commits, and is not verified yet",
+        "Wait: it is verified at once. If it lasts, `holdfast verify` says why.";
     InvalidValues "invalid-values":
         "its values cannot be read; mend them in the source, whose log names row and column",
         "Correct or delete the rows that the capture node's log names.";

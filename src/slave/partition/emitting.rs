@@ -13,6 +13,7 @@ use holdfast_model::id::BatchKind;
 use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::position::{Position, Span};
 use holdfast_model::quality::Unavailable;
+use holdfast_model::suspicion::{SuspicionCause, SuspicionGap};
 use holdfast_model::topic_gap::TopicGap;
 use holdfast_tiers::archive::FileError;
 use holdfast_tiers::cold::{self, BlockPlace};
@@ -334,7 +335,10 @@ impl Partition {
                     | BatchKind::GapNote { .. } => DoubtCode::NotReceived,
                 };
                 let table = self.state.tables.get(&source).map_or("", |table| table);
-                Doubt::new(TopicGap::of(&source, span).map_or(code, TopicGap::code), table)
+                match SuspicionCause::of(&source) {
+                    Some(cause) => Doubt::new(cause.code(), table).during(SuspicionGap::ending_at(span.to).hours_ms()),
+                    None => Doubt::new(TopicGap::of(&source, span).map_or(code, TopicGap::code), table),
+                }
             }
         };
         Doubt { positions: Some(SourceSpan { source, span }), ..doubt }

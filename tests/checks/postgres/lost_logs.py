@@ -191,6 +191,35 @@ def a_restored_disk_has_reused_positions(shop: Shop) -> None:
 
 
 @case()
+def a_slot_that_is_made_again_on_a_restored_disk_hides_no_lost_commit(shop: Shop) -> None:
+    """It begins between the last commit that was read and the checkpoint, where the true slot could be, too."""
+    barrier = shop.barrier()
+    shop.start()
+    shop.db.back_up()
+    shop.trade()
+    shop.write_log(megabytes=2)
+    shop.until_confirmed()
+    barrier.lead_to(None)
+    with shop.changing():
+        shop.db.restart(from_backup=True)
+    shop.write_log(megabytes=1)
+    shop.run(DROP_SLOT, "select pg_create_logical_replication_slot('holdfast_shop', 'pgoutput')")
+    shop.write_log(megabytes=3)
+    barrier.lead_to(shop.db)
+
+
+@case()
+def a_restart_with_the_slot_beyond_the_last_commit_causes_no_doubt(shop: Shop) -> None:
+    shop.start()
+    with shop.without_reread():
+        for _ in range(3):
+            shop.run("checkpoint")
+            shop.until_confirmed()
+        shop.db.shut_down()
+        shop.db.start()
+
+
+@case()
 def a_file_that_is_restored_under_an_unchanged_log_is_verified(shop: Shop) -> None:
     shop.capture["verify_every"] = "6h"
     shop.start()

@@ -1,0 +1,141 @@
+//! What a table is suspected of, from its cause in the log until a verification has cleared it. Checkpoints keep it. Pure.
+//!
+//! Invariant: only a verification that began after all causes of a gap closes it. Causes share a gap where they can, so gaps are few.
+
+use std::collections::BTreeMap;
+
+use holdfast_model::block::Day;
+use holdfast_model::suspicion::{SuspicionCause, SuspicionGap};
+use serde::{Deserialize, Serialize};
+
+use crate::position::LogPlace;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TableSuspicions {
+    last_number: u64,
+    open: BTreeMap<SuspicionCause, OpenSuspicion>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenSuspicion {
+    pub gap: SuspicionGap,
+    /// Its causes lie before this place. `None`: another owner has seen them.
+    #[serde(skip)]
+    pub place: Option<LogPlace>,
+    #[serde(skip)]
+    stage: SuspicionStage,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum SuspicionStage {
+    /// No verification has begun since its last cause.
+    Waiting,
+    Verifying,
+    /// This owner or a former one may close the gap at any time, so a further cause needs another.
+    #[default]
+    Closable,
+}
+
+impl TableSuspicions {
+    pub fn is_unused(&self) -> bool {
+        self.last_number == 0
+    }
+
+    pub fn open(&self) -> impl Iterator<Item = (SuspicionCause, OpenSuspicion)> + '_ {
+        self.open.iter().map(|(cause, open)| (*cause, *open))
+    }
+
+    /// Notes a cause before `place`, which affects the rows `before` a day, or all. Gives the gap to open, unless one states it already.
+    pub fn raise(
+        &mut self,
+        cause: SuspicionCause,
+        before: Option<Day>,
+        place: LogPlace,
+        now_ms: i64,
+    ) -> Option<SuspicionGap> {
+        let earlier = self.open.get(&cause).copied();
+        let before = earlier.map_or(before, |it| it.gap.before.zip(before).map(|(one, other)| one.max(other)));
+        let shared = earlier.filter(|it| it.stage != SuspicionStage::Closable && it.gap.before == before);
+        // By the time, since a former owner may have used numbers that no checkpoint has.
+        let number = u64::try_from(now_ms).unwrap_or(0).max(self.last_number + 1);
+        let gap = shared.map_or(SuspicionGap { number, before }, |it| it.gap);
+        self.last_number = self.last_number.max(gap.number);
+        self.open.insert(cause, OpenSuspicion { gap, place: Some(place), stage: SuspicionStage::Waiting });
+        shared.is_none().then_some(gap)
+    }
+
+    /// A partition has this gap. A former owner may have opened it after its last checkpoint.
+    pub fn adopt(&mut self, cause: SuspicionCause, gap: SuspicionGap) {
+        self.last_number = self.last_number.max(gap.number);
+        if self.open.get(&cause).is_none_or(|open| open.gap.number < gap.number) {
+            self.open.insert(cause, OpenSuspicion { gap, place: None, stage: SuspicionStage::Closable });
+        }
+    }
+
+    /// Gives those that it can clear.
+    pub fn begin_verification(&mut self) -> Vec<(SuspicionCause, OpenSuspicion)> {
+        let waiting = self.open.values_mut().filter(|open| open.stage == SuspicionStage::Waiting);
+        waiting.for_each(|open| open.stage = SuspicionStage::Verifying);
+        self.open().collect()
+    }
+
+    /// The verification has succeeded. False: there was another cause meanwhile, so the gap stays.
+    pub fn begin_closing(&mut self, cause: SuspicionCause, gap: SuspicionGap) -> bool {
+        let open = self.open.get_mut(&cause).filter(|open| open.gap == gap && open.stage != SuspicionStage::Waiting);
+        open.map(|open| open.stage = SuspicionStage::Closable).is_some()
+    }
+
+    /// All partitions have closed this gap.
+    pub fn closed(&mut self, cause: SuspicionCause, gap: SuspicionGap) {
+        self.open.retain(|of, open| *of != cause || open.gap != gap);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SWAP: SuspicionCause = SuspicionCause::Swap;
+
+    fn raise(suspicions: &mut TableSuspicions, now_ms: i64) -> Option<SuspicionGap> {
+        suspicions.raise(SWAP, None, LogPlace::new(1, 4), now_ms)
+    }
+
+    #[test]
+    fn i1_a_cause_during_a_verification_keeps_the_gap_open_for_the_next_one() {
+        let mut suspicions = TableSuspicions::default();
+        let gap = raise(&mut suspicions, 10).expect("it is the first");
+        suspicions.begin_verification();
+        assert_eq!(raise(&mut suspicions, 11), None);
+        assert!(!suspicions.begin_closing(SWAP, gap));
+        suspicions.begin_verification();
+        assert!(suspicions.begin_closing(SWAP, gap));
+        suspicions.closed(SWAP, gap);
+        assert_eq!(suspicions.open().count(), 0);
+    }
+
+    #[test]
+    fn i1_a_gap_that_may_be_closed_takes_no_further_cause_though_the_clock_goes_back() {
+        let mut suspicions = TableSuspicions::default();
+        let first = raise(&mut suspicions, 10).expect("it is the first");
+        let stored = serde_json::to_string(&suspicions).expect("plain data");
+        let mut next_owner: TableSuspicions = serde_json::from_str(&stored).expect("it was just written");
+        assert_eq!(raise(&mut next_owner, 5).map(|gap| gap.number), Some(11));
+
+        suspicions.begin_verification();
+        assert!(suspicions.begin_closing(SWAP, first));
+        assert_eq!(raise(&mut suspicions, 5).map(|gap| gap.number), Some(11));
+        suspicions.closed(SWAP, first);
+        assert_eq!(suspicions.open().count(), 1);
+    }
+
+    #[test]
+    fn a_gap_that_no_checkpoint_has_is_closed_by_the_next_verification() {
+        let mut suspicions = TableSuspicions::default();
+        let gap = SuspicionGap { number: 99, before: None };
+        suspicions.adopt(SWAP, gap);
+        assert_eq!(suspicions.begin_verification().len(), 1);
+        assert!(suspicions.begin_closing(SWAP, gap));
+    }
+}

@@ -1,0 +1,56 @@
+//! A table that capture suspects has no exact answers until it is verified.
+//!
+//! Invariant: a verification that reads a row a second stands for one that has not ended.
+
+use crate::captured_shop::{CapturedShop, LONG, TOTAL};
+use crate::client::now_ms;
+use crate::services::database::Kind;
+use crate::services::eventually;
+
+const SLOWLY: &str = "verify_rate = 1\nverify_every = '0s'";
+
+/// The codes of the doubts in an answer that has all changes so far.
+fn doubts(shop: &CapturedShop, sql: &str) -> Vec<String> {
+    let (since_ms, mut codes) = (now_ms(), Vec::new());
+    eventually("an answer has all changes", LONG, || {
+        let reply = shop.server.client.query(sql);
+        let Some(answer) = (reply.status == 200).then(|| reply.answer()) else { return false };
+        let missing = answer.quality["missing"].as_array().into_iter().flatten();
+        codes = missing.map(|gap| gap["code"].as_str().unwrap_or_default().to_owned()).collect();
+        answer.as_of_ms > Some(since_ms) && answer.exact == codes.is_empty()
+    });
+    codes.dedup();
+    codes
+}
+
+/// Kills it, and starts it with this `verify_rate`.
+fn restarted(mut shop: CapturedShop, rate: u32) -> CapturedShop {
+    shop.server.kill();
+    shop.sandbox.configure(&shop.config.replace("verify_rate = 1", &format!("verify_rate = {rate}")));
+    shop.server = shop.sandbox.start();
+    shop
+}
+
+#[test]
+fn i1_a_swapped_table_is_not_exact_until_it_is_verified_also_after_a_crash() {
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, SLOWLY, |it| it) else { return };
+    shop.database.sql(
+        "use shop; create table _orders_new like orders; insert into _orders_new select * from orders where id >= 10; \
+         rename table orders to _orders_old, _orders_new to orders",
+    );
+    assert_eq!(doubts(&shop, TOTAL), ["table-swapped"], "{:?}", shop.answer());
+    let shop = restarted(shop, 1);
+    assert_eq!(doubts(&shop, TOTAL), ["table-swapped"]);
+    let shop = restarted(shop, 0);
+    assert_eq!(shop.total(), 9_900);
+}
+
+#[test]
+fn a_verification_without_a_suspicion_causes_no_doubt() {
+    let Some(mut shop) = CapturedShop::start(Kind::MariaDb, "verify_rate = 1", |it| it) else { return };
+    shop.database.kill();
+    shop.database.start_again();
+    let activity = || shop.get("/api/v1/sources")["sources"][0]["tables"][0]["activity"].clone();
+    eventually("it is verified as a precaution", LONG, || activity() == "verifying");
+    assert_eq!(doubts(&shop, TOTAL), [""; 0]);
+}

@@ -189,6 +189,11 @@ pub trait SourceLog: Send + Sync {
     /// The newest end that is known, and what an operator has to repair.
     fn end(&mut self) -> Result<(Option<LogEndMark>, Option<String>), WorkError>;
 
+    /// Are the times of its ends those of a replica whose lag cannot be read? `None`: that is not known now.
+    fn is_lag_hidden(&self) -> Option<bool> {
+        Some(false)
+    }
+
     /// Has reading passed this end? With `is_heartbeat`, an idle log's position advances with its time.
     fn reach(&mut self, end: LogEndMark, is_heartbeat: bool) -> bool;
 

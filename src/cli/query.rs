@@ -87,6 +87,8 @@ struct Quality {
     exact: bool,
     as_of: Option<String>,
     age_ms: Option<u64>,
+    #[serde(default)]
+    lag_hidden: bool,
     missing_changes: Option<u64>,
     #[serde(default)]
     served_by: Vec<String>,
@@ -241,6 +243,7 @@ fn note(quality: &Quality) {
 /// Such as `, as of 2026-11-22T10:03:04.120Z (38 s ago)`.
 fn age(quality: &Quality) -> String {
     match (&quality.as_of, quality.age_ms) {
+        _ if quality.lag_hidden => ", of unknown age: the replica's lag is hidden".to_owned(),
         // A partition that has not heard from every source has its time at zero.
         (Some(as_of), _) if parse_rfc3339(as_of) == Some(0) => ", of unknown age".to_owned(),
         (Some(as_of), Some(age_ms)) => format!(", as of {as_of} ({} ago)", duration(age_ms as f64)),

@@ -206,6 +206,10 @@ pub struct Quality {
     /// `topic`, if a table is from Kafka: exact then means equal to the topic, and nothing is verified against a database.
     #[schema(rename = "equal_to", value_type = Option<String>, example = "topic")]
     pub is_of_topic: bool,
+    /// Present if a table is read from a replica whose lag the source's user may not see. Then `as_of` and `age_ms` are null, and
+    /// `replica_as_of` says up to when the answer has the replica's changes.
+    #[schema(rename = "lag_hidden", required = false)]
+    pub is_lag_hidden: bool,
     /// `local`: memory of the node that answers; `cache`, `hot`: the tiers; `state`: memory of the partitions' owners, if no tier has
     /// everything; `cold`: long spans of days, from the tier of that name; `precomputed`: a precomputed answer, because cold is
     /// unavailable; `archive`: rows of a table.
@@ -317,6 +321,7 @@ impl Quality {
         self.as_of_newest_ms = newest.filter(|newest| self.as_of_ms.is_some_and(|oldest| *newest > oldest));
         self.age_ms = self.age_ms.zip(other.age_ms).map(|(own, more)| own.max(more));
         self.exact &= other.exact;
+        self.is_lag_hidden |= other.is_lag_hidden;
         self.affects_all_times |= other.affects_all_times;
         self.cluster_version = self.cluster_version.max(other.cluster_version);
         self.consistency = self.consistency.and(other.consistency);
@@ -383,6 +388,7 @@ impl Quality {
             age_ms: None,
             verified_ms: None,
             is_of_topic: false,
+            is_lag_hidden: false,
             served_by: Vec::new(),
             missing_changes: 0,
             missing: Vec::new(),

@@ -31,6 +31,8 @@ pub enum SourceCall {
     Check(String),
     /// Take over the source's other keys from the node's configuration file.
     Reload,
+    /// Only the tables that come from a replica whose lag cannot be read. Nodes know it from cluster version 6 on.
+    HiddenLag,
 }
 
 /// Why a call was not carried out.
@@ -79,6 +81,16 @@ pub struct ClusterSources {
 impl ClusterSources {
     pub fn names(&self) -> Vec<Arc<str>> {
         self.catalog.now().source_names().to_vec()
+    }
+
+    /// The present names of the source's tables, if it reads a replica whose lag is hidden. `None`: that is not known now.
+    pub async fn tables_with_hidden_lag(&self, source: &str) -> Option<Vec<String>> {
+        let version = self.router.directories.borrow().cluster_version;
+        if !version.has_sections() {
+            return None;
+        }
+        let states = self.call(source, SourceCall::HiddenLag).await.ok()?;
+        Some(states.0.into_iter().map(|state| state.table).collect())
     }
 
     pub async fn call(&self, source: &str, call: SourceCall) -> SourceReply {

@@ -28,6 +28,7 @@ mod flights;
 mod flood;
 mod foreign_text;
 mod fuzz;
+mod hidden_lag;
 mod history;
 mod hot_servers;
 mod hung;

@@ -30,6 +30,9 @@ pub struct SourceDocument {
     pub tables: Vec<SourceTableState>,
     /// Why its capture cannot be reached. Then `tables` is empty.
     pub unavailable: Option<String>,
+    /// Present if it reads a replica whose lag its user may not see.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lag_hidden: bool,
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -60,7 +63,9 @@ pub async fn sources(sources: web::Data<ClusterSources>) -> web::Json<SourcesDoc
             Ok(states) => (states.0, None),
             Err(SourceCallError::Unavailable(reason) | SourceCallError::Refused(reason)) => (Vec::new(), Some(reason)),
         };
-        SourceDocument { name: name.to_owned(), tables, unavailable }
+        let lag_hidden =
+            unavailable.is_none() && sources.tables_with_hidden_lag(name).await.is_some_and(|it| !it.is_empty());
+        SourceDocument { name: name.to_owned(), tables, unavailable, lag_hidden }
     };
     web::Json(SourcesDocument {
         sources: futures::future::join_all(sources.names().iter().map(|name| state(name))).await,
@@ -104,7 +109,12 @@ pub async fn reread(
 
 fn noted(name: &str, reply: SourceReply) -> Result<web::Json<SourceDocument>, Problem> {
     match reply {
-        Ok(states) => Ok(web::Json(SourceDocument { name: name.to_owned(), tables: states.0, unavailable: None })),
+        Ok(states) => Ok(web::Json(SourceDocument {
+            name: name.to_owned(),
+            tables: states.0,
+            unavailable: None,
+            lag_hidden: false,
+        })),
         Err(SourceCallError::Refused(reason)) => {
             Err(Problem::new(StatusCode::CONFLICT, "refused", "This command is not possible", reason))
         }

@@ -13,6 +13,7 @@ use super::files;
 use super::log_check::check_same_log;
 use super::log_end_poller::{LogEndPoller, PolledEnd};
 use super::log_stream::LogStream;
+use super::replication::Replication;
 use super::session::ServerSession;
 use super::source::MysqlSource;
 use crate::binlog::column_mapping::ColumnMapping;
@@ -159,6 +160,13 @@ impl SourceLog for MysqlLog {
     fn end(&mut self) -> Result<(Option<LogEndMark>, Option<String>), WorkError> {
         let PolledEnd { mark, replication } = self.open.as_ref().ok_or_else(WorkError::silence)?.1.latest()?;
         Ok((mark, replication.trouble(self.is_promoted.load(Ordering::Relaxed)).map(str::to_owned)))
+    }
+
+    fn is_lag_hidden(&self) -> Option<bool> {
+        let PolledEnd { mark, replication } = self.open.as_ref()?.1.latest().ok()?;
+        let is_hidden = replication == Replication::Running { lag_ms: None };
+        // Until there is a newer time, answers keep the one that was taken so.
+        (is_hidden || mark.is_some()).then_some(is_hidden)
     }
 
     fn reach(&mut self, (at_ms, place): LogEndMark, is_heartbeat: bool) -> bool {

@@ -43,7 +43,7 @@ impl Replication {
     pub fn trouble(self, is_promoted: bool) -> Option<&'static str> {
         match self {
             Self::Running { lag_ms: None } => Some(
-                "the server is a replica whose lag is hidden, so answers may be older than they say; grant the user slave monitor",
+                "the server is a replica whose lag is hidden, so the age of answers is unknown; grant the user slave monitor",
             ),
             Self::Stopped { .. } if !self.is_primary(is_promoted) => Some(
                 "the server is a replica whose replication has stopped, so answers grow old; start it. If it is a primary now, \
@@ -73,6 +73,7 @@ impl PrimaryTime {
             return replication.is_primary(is_promoted).then_some(now_ms);
         };
         let connected_ms = *self.connected_ms.get_or_insert(now_ms);
+        // With a hidden lag it is only the replica's own time, and answers say so.
         self.looks.push_back((now_ms, now_ms - lag_ms.unwrap_or(0)));
         let first = self.looks.iter().rposition(|(at_ms, _)| *at_ms <= now_ms - STEADY_MS)?;
         self.looks.drain(..first);

@@ -435,6 +435,7 @@ impl LogFollower {
             report.place = LogPlace::of(self.log.position());
             report.at_ms = self.at_ms;
             report.parked = trouble;
+            report.is_lag_hidden = self.log.is_lag_hidden().or(report.is_lag_hidden);
             report.in_flight = self.publisher.in_flight();
         });
     }

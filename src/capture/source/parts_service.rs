@@ -135,6 +135,9 @@ pub struct CaptureReport {
     pub unreadable: Option<String>,
     /// Why the source goes on without some of its tables, or without the primary's time.
     pub parked: Option<String>,
+    /// The server is a replica whose lag cannot be read. `None`: not known yet.
+    #[serde(skip)]
+    pub is_lag_hidden: Option<bool>,
     /// The server keeps too much log for this source.
     pub log_warning: Option<String>,
     /// What a verification has found within the last minute.

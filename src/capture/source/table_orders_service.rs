@@ -14,6 +14,12 @@ use crate::rows::captured_table::CapturedTable;
 const REPORTED_MS: i64 = 60_000;
 
 pub fn call(parts: &CaptureParts, report: &CaptureReport, call: &SourceCall) -> SourceReply {
+    if *call == SourceCall::HiddenLag {
+        let unknown = || SourceCallError::Unavailable(format!("{} has not looked at its server yet", report.source));
+        if !report.is_lag_hidden.ok_or_else(unknown)? {
+            return Ok(SourceTableStates::default());
+        }
+    }
     if let SourceCall::Verify(table) | SourceCall::Reread(table) = call {
         let verifies = matches!(call, SourceCall::Verify(_));
         for captured in ordered(parts, table.as_deref(), verifies).map_err(SourceCallError::Refused)? {

@@ -108,6 +108,7 @@ impl DraftAnswer {
             agreements.of_all(catalog, &tables).filter(|at_ms| is_of_now || Some(*at_ms) <= quality.as_of_ms);
         quality.is_of_topic |= tables.iter().any(|table| catalog.is_from_topic(&table.name));
         quality.verified_ms = verified_ms.or(quality.verified_ms).filter(|_| !quality.is_of_topic);
+        quality.is_lag_hidden |= agreements.is_lag_hidden(&tables);
         if caller.only.is_some() {
             quality.hide_counts();
         }

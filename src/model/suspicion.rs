@@ -22,10 +22,11 @@ const CAUSE_SHIFT: u32 = 26;
 pub enum SuspicionCause {
     Swap = 1,
     Restore = 2,
+    OldInsert = 3,
 }
 
 impl SuspicionCause {
-    const ALL: &[Self] = &[Self::Swap, Self::Restore];
+    const ALL: &[Self] = &[Self::Swap, Self::Restore, Self::OldInsert];
 
     /// What its stream adds to the table's incarnation.
     pub fn incarnation_bits(self) -> u64 {
@@ -45,6 +46,7 @@ impl SuspicionCause {
         match self {
             Self::Swap => DoubtCode::TableSwapped,
             Self::Restore => DoubtCode::DatabaseRestored,
+            Self::OldInsert => DoubtCode::OldRowInserted,
         }
     }
 }

@@ -54,3 +54,18 @@ fn a_verification_without_a_suspicion_causes_no_doubt() {
     eventually("it is verified as a precaution", LONG, || activity() == "verifying");
     assert_eq!(doubts(&shop, TOTAL), [""; 0]);
 }
+
+#[test]
+fn i3_an_archived_row_that_is_inserted_again_puts_the_old_days_in_doubt_and_then_counts_once() {
+    let archiving = |config: String| config.replace("key =", "archived_after_days = 50\nkey =");
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, SLOWLY, archiving) else { return };
+    shop.database.sql(
+        "use shop; create table archive select * from orders where id >= 990; delete from orders where id >= 990; \
+         update orders set shop = shop + 1 where id = 800; insert into orders values (5000, 1, 5, 0, now())",
+    );
+    assert_eq!(doubts(&shop, TOTAL), [""; 0], "neither a purge nor an update of an old row is suspected");
+    shop.database.sql("insert into shop.orders select * from shop.archive where id = 995");
+    assert_eq!(doubts(&shop, TOTAL), ["old-row-inserted"], "{:?}", shop.answer());
+    assert_eq!(doubts(&shop, &format!("{TOTAL} where day >= now() - interval '40 days'")), [""; 0]);
+    assert_eq!(restarted(shop, 0).total(), 10_005);
+}

@@ -16,6 +16,7 @@ pub mod comparison_service;
 pub mod counted_service;
 pub mod difference;
 pub mod later_changes;
+pub mod old_inserts;
 pub mod range_sums;
 
 #[cfg(test)]

@@ -20,11 +20,13 @@ use super::parts_service::{CaptureParts, CaptureReport};
 use super::publishing_service::{AckedBatch, BatchPublisher};
 use super::retraction_service::{StreamIncarnation, close_gaps};
 use super::suspicion_service::SuspectedTable;
+use super::verification_service::deleted_until_us;
 use crate::blocking_error::BlockingError;
 use crate::cascade::parent_deletes::{CascadeLink, cascade_links};
 use crate::checkpoint::acks::{AckTracker, CheckpointCandidate};
 use crate::checkpoint::rewind_offsets::RewindOffsets;
 use crate::checkpoint::{Checkpoint, Generations, JoinRuns, LogCheckpoint, Stage, source_id};
+use crate::compare::old_inserts;
 use crate::interface::{CutChanges, FollowedTable, LogEndMark, LoggedTables, SourceLog, SourceSession};
 use crate::position::{LogPlace, without_time};
 use crate::rows::batch_cutter::{BatchCutter, OutgoingBatch};
@@ -191,6 +193,11 @@ impl LogFollower {
         }
         for (table, cause) in suspected {
             self.suspect(parts, &parts.tables[table], cause, None, to);
+        }
+        for (captured, rows) in parts.tables.iter().zip(&rows) {
+            if let Some(before) = old_inserts::days_in_doubt(&captured.table, rows, deleted_until_us(parts)) {
+                self.suspect(parts, captured, SuspicionCause::OldInsert, Some(before), to);
+            }
         }
         self.unreadable = notable.unreadable.or(self.unreadable.take());
         self.unreported_changes += changes;

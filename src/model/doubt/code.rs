@@ -83,6 +83,9 @@ codes! {
     DatabaseRestored "database-restored":
         "its database may have been restored without its last commits, and is not verified yet",
         "Wait: it is verified at once. If it lasts, `holdfast verify` says why.";
+    OldRowInserted "old-row-inserted":
+        "a row was inserted that may count as archived already, and the table is not verified yet",
+        "Wait, or query later days. If it lasts, `holdfast verify` says why.";
     InvalidValues "invalid-values":
         "its values cannot be read; mend them in the source, whose log names row and column",
         "Correct or delete the rows that the capture node's log names.";

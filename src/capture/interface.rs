@@ -9,6 +9,7 @@ use holdfast_model::id::Epoch;
 use holdfast_model::position::Position;
 use holdfast_model::suspicion::SuspicionCause;
 
+use crate::binlog::unsure_labels::ShownLabel;
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::cascade::parent_deletes::ParentDelete;
 use crate::cascade::rule::KeyActions;
@@ -134,6 +135,11 @@ pub trait SourceSnapshot: Send {
         Box::pin(async { Ok(None) })
     }
 
+    /// The labels with a question mark that the rows of this table had.
+    fn confirmed_labels(&self, _table: usize) -> BTreeSet<ShownLabel> {
+        BTreeSet::new()
+    }
+
     fn end(self: Box<Self>) -> Work<'static, ()>;
 }
 
@@ -173,6 +179,8 @@ pub struct CutChanges {
     pub doubted: BTreeSet<usize>,
     /// Tables whose answers are not exact until they are verified.
     pub suspected: BTreeSet<(usize, SuspicionCause)>,
+    /// Labels of these changes that may be damaged, each with the index of its table.
+    pub unsure_labels: BTreeSet<(usize, ShownLabel)>,
     pub have_tables_changed: bool,
 }
 

@@ -23,10 +23,11 @@ pub enum SuspicionCause {
     Swap = 1,
     Restore = 2,
     OldInsert = 3,
+    Label = 4,
 }
 
 impl SuspicionCause {
-    const ALL: &[Self] = &[Self::Swap, Self::Restore, Self::OldInsert];
+    const ALL: &[Self] = &[Self::Swap, Self::Restore, Self::OldInsert, Self::Label];
 
     /// What its stream adds to the table's incarnation.
     pub fn incarnation_bits(self) -> u64 {
@@ -47,6 +48,7 @@ impl SuspicionCause {
             Self::Swap => DoubtCode::TableSwapped,
             Self::Restore => DoubtCode::DatabaseRestored,
             Self::OldInsert => DoubtCode::OldRowInserted,
+            Self::Label => DoubtCode::LabelUnknown,
         }
     }
 }

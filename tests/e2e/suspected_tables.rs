@@ -69,3 +69,18 @@ fn i3_an_archived_row_that_is_inserted_again_puts_the_old_days_in_doubt_and_then
     assert_eq!(doubts(&shop, &format!("{TOTAL} where day >= now() - interval '40 days'")), [""; 0]);
     assert_eq!(restarted(shop, 0).total(), 10_005);
 }
+
+#[test]
+fn i1_a_label_that_may_be_damaged_is_in_doubt_unless_a_snapshot_has_confirmed_it() {
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, SLOWLY, |it| it) else { return };
+    let sql = |statements: &str| shop.database.sql(&format!("set names utf8mb4; use shop; {statements}"));
+    sql("alter table orders add mood enum('ok', 'why?', 'glad 😀'); update orders set mood = 'why?' where id = 1");
+    let config = shop.config.replace("columns = { ", "columns = { mood = \"text\", ");
+    shop.totals_while_read_again(|| shop.edit_and_apply(&config));
+    sql("update orders set mood = 'why?' where id = 2; update orders set mood = 'ok' where id = 3");
+    assert_eq!(doubts(&shop, TOTAL), [""; 0]);
+    sql("update orders set mood = 'glad 😀' where id = 4");
+    assert_eq!(doubts(&shop, TOTAL), ["label-unknown"]);
+    let shop = restarted(CapturedShop { config, ..shop }, 0);
+    assert_eq!(shop.server.client.settled_number("select count(*) from orders where mood = 'glad 😀'"), 1);
+}

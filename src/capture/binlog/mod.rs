@@ -27,3 +27,4 @@ pub mod statement;
 pub mod table_map;
 pub mod table_mapping;
 pub mod transaction_state;
+pub mod unsure_labels;

@@ -3,7 +3,7 @@
 //! Invariant: a row is decoded with the table map that precedes it, and with the table's definition at that place in the
 //! log. If the log does not show what happened to rows, their table is to be read again (design I2).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_model::position::Position;
@@ -16,6 +16,7 @@ use super::logged_statement::LoggedStatement;
 use super::row::{RowDecodeError, RowDecoder};
 use super::source_tables::{RowsChanged, SourceTable, SourceTables};
 use super::table_map::{self, StorageType, TableMapError};
+use super::unsure_labels::{ShownLabel, UnsureLabels};
 use crate::blocking_error::{BlockingError, BlockingErrorKind};
 use crate::cascade::parent_deletes::{CascadeLink, LoggedRow, ParentDeletes, ParentEvent, may_unlink};
 use crate::cascade::statement_deletes::StatementDeletes;
@@ -43,6 +44,7 @@ struct MappedTable {
     target: usize,
     mapping: Arc<ColumnMapping>,
     layout: LogLayout,
+    labels: UnsureLabels,
 }
 
 /// Gives rows their positions: the place of their event, or of the compressed transaction around it, and a running
@@ -67,6 +69,10 @@ pub struct TableMapping {
     changes: u64,
     definitions_changed: bool,
     pub notable: NotableRows,
+    /// Those that rows have had since the last cut, each with the index of its `[[table]]`.
+    pub unsure_labels: BTreeSet<(usize, ShownLabel)>,
+    /// Those of any XA transaction. Its rows count only from its commit on.
+    prepared_labels: BTreeSet<(usize, ShownLabel)>,
     pub parent_deletes: ParentDeletes,
     /// Each with the index of the `[[table]]` that it may change.
     pub watched: Vec<(usize, WatchedTable)>,
@@ -87,6 +93,8 @@ impl TableMapping {
             changes: 0,
             definitions_changed: false,
             notable: NotableRows::default(),
+            unsure_labels: BTreeSet::new(),
+            prepared_labels: BTreeSet::new(),
             parent_deletes: ParentDeletes::default(),
             watched: Vec::new(),
             watched_maps: BTreeMap::new(),
@@ -138,6 +146,7 @@ impl TableMapping {
     /// Adds rows of an XA transaction that is committed at this place.
     pub fn add_taken(&mut self, taken: Vec<RowBuffer>, place: LogPlace, floor: Position) {
         let mut number = 0;
+        self.unsure_labels.extend(self.prepared_labels.iter().cloned());
         for (target, (table, mut rows)) in self.targets.iter_mut().zip(taken).enumerate() {
             if self.sources.is_in_snapshot(target, place.position()) {
                 continue;
@@ -266,7 +275,13 @@ impl TableMapping {
                 match captured(&name) {
                     None => None,
                     Some((target, mapping)) => match mapping.layout(&map) {
-                        Ok(layout) => Some(MappedTable { name, target, mapping, layout }),
+                        Ok(layout) => Some(MappedTable {
+                            labels: UnsureLabels::new(&name, &mapping),
+                            name,
+                            target,
+                            mapping,
+                            layout,
+                        }),
                         // Nobody can alter a table before the XA transaction has ended, so the snapshot has its rows.
                         Err(_) if self.sources.is_in_snapshot(target, at) => None,
                         Err(reason) => {
@@ -379,7 +394,8 @@ impl TableMapping {
         action: Action,
         unit: RowCounter<'_>,
     ) -> Result<bool, BlockingError> {
-        let Some((_, Some(MappedTable { name, target, mapping, layout }))) = self.maps.get(&rows.table_id) else {
+        let Some((_, Some(MappedTable { name, target, mapping, layout, labels }))) = self.maps.get(&rows.table_id)
+        else {
             return Ok(false);
         };
         let changed = |error: RowDecodeError| {
@@ -390,6 +406,7 @@ impl TableMapping {
         let mut cascading = self.parent_events(*target, (event, action), unit.place.position());
         let has_heirs = self.targets.iter().any(|it| it.captured.inherits_from(&self.targets[*target].captured));
         let buffer = &mut self.targets[*target].buffer;
+        let unsure = if unit.place == UNCOMMITTED { &mut self.prepared_labels } else { &mut self.unsure_labels };
         // If a row cannot be decoded, the rows before it are never cut: the event was not passed.
         let (before, mut failed, mut writer) = (buffer.size(), None, ChangeWriter::new(name, &mapping.used, has_heirs));
         while let Some((is_after, mut cells)) = reader.read_next().unwrap_or_else(|error| {
@@ -425,6 +442,7 @@ impl TableMapping {
                 Action::Delete => RowImage::Deleted { at_s: event.timestamp },
                 Action::Insert => RowImage::Inserted,
             };
+            labels.note_logged(*target, cells, unsure);
             writer.push((buffer, &mut self.notable), image, cells, position);
             self.changes += u64::from(action != Action::Update || is_after);
         }

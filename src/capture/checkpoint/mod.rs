@@ -26,6 +26,7 @@ use holdfast_tiers::TierFuture;
 use holdfast_tiers::mq::Offset;
 use serde::{Deserialize, Serialize};
 
+use crate::binlog::unsure_labels::ShownLabel;
 use crate::cascade::rule::CascadeRule;
 use crate::cascade::watched::WatchedTable;
 use crate::checkpoint::suspicions::TableSuspicions;
@@ -104,6 +105,9 @@ pub struct TableReading {
     /// While one is open, its answers are not exact.
     #[serde(skip_serializing_if = "TableSuspicions::is_unused")]
     pub suspicions: TableSuspicions,
+    /// Labels whose question marks are their own.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub confirmed_labels: BTreeSet<ShownLabel>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -202,6 +202,7 @@ impl SourceLog for MysqlLog {
             notable: std::mem::take(&mut reader.mapping().notable),
             doubted: std::mem::take(&mut reader.mapping().sources_mut().doubted),
             suspected: swapped.into_iter().map(|table| (table, SuspicionCause::Swap)).collect(),
+            unsure_labels: std::mem::take(&mut reader.mapping().unsure_labels),
             have_tables_changed,
         }
     }

@@ -21,6 +21,7 @@ use super::{SourceClient, key_actions};
 use crate::binlog::cell::decimal_text;
 use crate::binlog::column_mapping::ColumnMapping;
 use crate::binlog::source_tables::DefinedTable;
+use crate::binlog::unsure_labels::{ShownLabel, UnsureLabels};
 use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::checkpoint::resume::{Resume, other_definition};
 use crate::interface::{SnapshotSink, SourceSnapshot, Work};
@@ -36,6 +37,8 @@ pub struct MysqlSnapshot {
     reader: PoliteReader,
     start: SnapshotStart,
     tables: Vec<(CapturedTable, Vec<FoundTable>)>,
+    /// By table.
+    confirmed: Vec<BTreeSet<ShownLabel>>,
 }
 
 async fn check_unchanged(
@@ -76,7 +79,7 @@ impl MysqlSnapshot {
         let ServerSession { source, mut conn, facts } = session;
         source.client.ask(conn.query_drop("set character_set_results = binary")).await?;
         let reader = PoliteReader::new(&source.client, conn, if yields { &names } else { &[] });
-        Ok(Self { source, facts, reader, start, tables })
+        Ok(Self { source, facts, reader, start, confirmed: vec![BTreeSet::new(); tables.len()], tables })
     }
 }
 
@@ -100,10 +103,11 @@ impl SourceSnapshot for MysqlSnapshot {
 
     fn read<'a>(&'a mut self, table: usize, sink: &'a mut dyn SnapshotSink, must_count: bool) -> Work<'a, ()> {
         let (client, (captured, found)) = (&self.source.client, &self.tables[table]);
+        let confirmed = &mut self.confirmed[table];
         Box::pin(self.reader.read(async move |conn| {
             for table in found {
                 let begun = instant();
-                let rows = read_rows(client, conn, (&table.name, &table.mapping(captured)?), sink).await?;
+                let rows = read_rows(client, conn, (&table.name, &table.mapping(captured)?), sink, confirmed).await?;
                 if must_count {
                     check_count(conn, &table.name, rows, client.timeout + begun.elapsed() * 2).await?;
                 }
@@ -126,6 +130,10 @@ impl SourceSnapshot for MysqlSnapshot {
         })
     }
 
+    fn confirmed_labels(&self, table: usize) -> BTreeSet<ShownLabel> {
+        self.confirmed[table].clone()
+    }
+
     fn end(self: Box<Self>) -> Work<'static, ()> {
         Box::pin(self.reader.end())
     }
@@ -136,6 +144,7 @@ async fn read_rows(
     conn: &mut Conn,
     (name, mapping): (&TableName, &ColumnMapping),
     sink: &mut dyn SnapshotSink,
+    confirmed: &mut BTreeSet<ShownLabel>,
 ) -> Result<u64, WorkError> {
     let column = |(used, column): (&UsedColumn, &DeclaredColumn)| match used.conversion {
         // A definition may show labels damaged.
@@ -147,9 +156,12 @@ async fn read_rows(
     let columns: Vec<String> = mapping.used.iter().zip(mapping.read_columns()).map(column).collect();
     let query = format!("select {} from {}", columns.join(", "), qualified(name));
     let (mut rows, mut count) = (client.ask(conn.exec_stream::<Row, _, _>(query, ())).await?, 0);
+    let labels = UnsureLabels::new(name, mapping);
     while let Some(row) = client.ask(async { rows.next().await.transpose() }).await? {
         count += 1;
-        if sink.push(name, &mapping.used, &cells(&row, mapping)) {
+        let cells = cells(&row, mapping);
+        labels.note_read(&cells, confirmed);
+        if sink.push(name, &mapping.used, &cells) {
             sink.flush().await?;
         }
     }

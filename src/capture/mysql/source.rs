@@ -12,6 +12,7 @@ use super::server::{self, Facts, Flavour};
 use super::session::ServerSession;
 use super::write_pause::WritePause;
 use super::{SourceClient, key_actions, tables};
+use crate::binlog::unsure_labels::UnsureLabels;
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::interface::{ChangeSource, FitFor, SourceSession, Work};
 use crate::position::{LogName, LogPlace};
@@ -74,6 +75,9 @@ impl ChangeSource for MysqlSource {
                 for table in found {
                     loose.extend(
                         tables::loose_texts(&self.client, &mut session.conn, &table, &table.mapping(captured)?).await?,
+                    );
+                    notes.extend(
+                        UnsureLabels::new(&table.name, &table.mapping(captured)?).advice().filter(|_| self.can_read),
                     );
                     names.push(table.name);
                 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use holdfast_rpc::source_table::Verification;
 use holdfast_runtime::locks::lock;
 
+use crate::binlog::unsure_labels::ShownLabel;
 use crate::cascade::rule::KeyActions;
 use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{DefinedTable, TableReading, TableReadings};
@@ -50,6 +51,12 @@ impl KnownTable {
 
     pub fn is_suspected(&self) -> bool {
         self.reading.as_ref().is_some_and(|reading| reading.suspicions.open().next().is_some())
+    }
+
+    pub fn confirm_labels(&mut self, labels: BTreeSet<ShownLabel>) {
+        if let Some(reading) = &mut self.reading {
+            reading.confirmed_labels.extend(labels);
+        }
     }
 
     /// Has it verified soon.

@@ -183,8 +183,18 @@ impl LogFollower {
         }
         // Do not use the events' own times: a session can set them to anything.
         let at_ms = self.at_ms;
-        let CutChanges { to, is_commit, rows, deletes, changes, notable, doubted, suspected, have_tables_changed } =
-            self.log.cut(self.blocked_at);
+        let CutChanges {
+            to,
+            is_commit,
+            rows,
+            deletes,
+            changes,
+            notable,
+            doubted,
+            suspected,
+            unsure_labels,
+            have_tables_changed,
+        } = self.log.cut(self.blocked_at);
         if have_tables_changed {
             self.note_tables(parts);
         }
@@ -193,6 +203,12 @@ impl LogFollower {
         }
         for (table, cause) in suspected {
             self.suspect(parts, &parts.tables[table], cause, None, to);
+        }
+        for (table, label) in unsure_labels {
+            let captured = &parts.tables[table];
+            if parts.known.get(&captured.table.name).reading.is_none_or(|it| !it.confirmed_labels.contains(&label)) {
+                self.suspect(parts, captured, SuspicionCause::Label, None, to);
+            }
         }
         for (captured, rows) in parts.tables.iter().zip(&rows) {
             if let Some(before) = old_inserts::days_in_doubt(&captured.table, rows, deleted_until_us(parts)) {

@@ -222,6 +222,7 @@ async fn read_tables(
     let (resume, position) = (snapshot.resume().await?, snapshot.place().position());
     let mut consumer = PublishedSnapshot { publishing: &mut reading, worker, indexes };
     let rows = SnapshotRows::read(parts, (&mut *snapshot, &wanted), &mut consumer).await?;
+    let labels = Vec::from_iter((0..wanted.len()).map(|table| snapshot.confirmed_labels(table)));
     // Migrations wait for the transaction.
     snapshot.end().await?;
     let joins = rows.join().await?.named();
@@ -230,6 +231,9 @@ async fn read_tables(
     let to = if without_time(followed_to) == position { followed_to } else { position };
     reading.finish(parts, to, at_ms).await?;
     note_readings(parts, captured, Some(begun_ms));
+    for (captured, labels) in wanted.iter().zip(labels) {
+        parts.known.change(&captured.table.name, |table| table.confirm_labels(labels));
+    }
     Ok(LogCheckpoint { position, at_ms, resume, joins, ..LogCheckpoint::default() })
 }
 

@@ -254,6 +254,7 @@ impl TableWatcher {
         }
         let mut consumer = VerifiedSnapshot::new(&comparison, &parts.settings, &mut found.rows);
         let rows = SnapshotRows::read(parts, (&mut *snapshot, &lineage), &mut consumer).await?;
+        parts.known.change(&table.name, |table| table.confirm_labels(snapshot.confirmed_labels(0)));
         snapshot.end().await?;
         rows.join().await?;
         self.correct((counted, &comparison), captured, &corrected, found).await

@@ -86,6 +86,9 @@ codes! {
     OldRowInserted "old-row-inserted":
         "a row was inserted that may count as archived already, and the table is not verified yet",
         "Wait, or query later days. If it lasts, `holdfast verify` says why.";
+    LabelUnknown "label-unknown":
+        "a changed row has a label of an enum or set that its database may show damaged, and is not verified yet",
+        "Wait: it is verified at once. If the label has an emoji, make the column a `varchar`.";
     InvalidValues "invalid-values":
         "its values cannot be read; mend them in the source, whose log names row and column",
         "Correct or delete the rows that the capture node's log names.";

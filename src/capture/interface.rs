@@ -179,6 +179,8 @@ pub struct CutChanges {
     pub doubted: BTreeSet<usize>,
     /// Tables whose answers are not exact until they are verified.
     pub suspected: BTreeSet<(usize, SuspicionCause)>,
+    /// Tables that may lack the rows of a partition that is gone. A later cut has them as `suspected`.
+    pub lacking_partition: BTreeSet<usize>,
     /// Labels of these changes that may be damaged, each with the index of its table.
     pub unsure_labels: BTreeSet<(usize, ShownLabel)>,
     pub have_tables_changed: bool,

@@ -24,10 +24,12 @@ pub enum SuspicionCause {
     Restore = 2,
     OldInsert = 3,
     Label = 4,
+    /// The rows are right again once the log has passed it, so it needs no comparison.
+    PassingPartition = 5,
 }
 
 impl SuspicionCause {
-    const ALL: &[Self] = &[Self::Swap, Self::Restore, Self::OldInsert, Self::Label];
+    const ALL: &[Self] = &[Self::Swap, Self::Restore, Self::OldInsert, Self::Label, Self::PassingPartition];
 
     /// What its stream adds to the table's incarnation.
     pub fn incarnation_bits(self) -> u64 {
@@ -49,6 +51,7 @@ impl SuspicionCause {
             Self::Restore => DoubtCode::DatabaseRestored,
             Self::OldInsert => DoubtCode::OldRowInserted,
             Self::Label => DoubtCode::LabelUnknown,
+            Self::PassingPartition => DoubtCode::PartitionPassed,
         }
     }
 }

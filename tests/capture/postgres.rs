@@ -9,8 +9,15 @@ fn traps_pass(kind: &str, names: &[&str]) {
 #[test]
 fn i1_the_main_traps_make_no_answer_wrong_and_do_the_database_no_harm() {
     let server = ["harm.", "lost_logs.", "no_harm", "yields", "rewritten", "tls"];
-    let tables =
-        ["every_type", "not_archived", "no_reread_for_a_new", "unseen.a_", "live.the_publication", "parked_while_the"];
+    let tables = [
+        "every_type",
+        "not_archived",
+        "no_reread_for_a_new",
+        "unseen.a_",
+        "live.the_publication",
+        "parked_while_the",
+        "came_and_went",
+    ];
     traps_pass("postgres18", &[&server[..], &tables].concat());
 }
 

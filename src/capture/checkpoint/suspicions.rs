@@ -20,7 +20,7 @@ pub struct TableSuspicions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenSuspicion {
     pub gap: SuspicionGap,
-    /// Its causes lie before this place. `None`: another owner has seen them.
+    /// Its causes lie before this place. `None`: they go on, or another owner has seen them.
     #[serde(skip)]
     pub place: Option<LogPlace>,
     #[serde(skip)]
@@ -29,6 +29,8 @@ pub struct OpenSuspicion {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum SuspicionStage {
+    /// Its cause goes on, so nothing clears it.
+    Lasting,
     /// No verification has begun since its last cause.
     Waiting,
     Verifying,
@@ -46,12 +48,29 @@ impl TableSuspicions {
         self.open.iter().map(|(cause, open)| (*cause, *open))
     }
 
-    /// Notes a cause before `place`, which affects the rows `before` a day, or all. Gives the gap to open, unless one states it already.
+    /// A partition that has passed needs one only if another owner has seen it, since only that one knew where it ends.
+    pub fn need_verification(&self) -> bool {
+        self.open().any(|(cause, open)| {
+            cause != SuspicionCause::PassingPartition || open.place.is_none() && open.stage != SuspicionStage::Lasting
+        })
+    }
+
+    /// Begins the wait for the partitions to count all up to the place where a passing partition was last suspected.
+    pub fn begin_passing(&mut self) -> Option<(SuspicionGap, LogPlace)> {
+        let open = self.open.get_mut(&SuspicionCause::PassingPartition)?;
+        if open.stage == SuspicionStage::Waiting {
+            open.stage = SuspicionStage::Verifying;
+        }
+        Some((open.gap, open.place?))
+    }
+
+    /// Notes a cause before `place`, or one that goes on. It affects the rows `before` a day, or all. Gives the gap to open, unless one
+    /// states it already.
     pub fn raise(
         &mut self,
         cause: SuspicionCause,
         before: Option<Day>,
-        place: LogPlace,
+        place: Option<LogPlace>,
         now_ms: i64,
     ) -> Option<SuspicionGap> {
         let earlier = self.open.get(&cause).copied();
@@ -61,7 +80,8 @@ impl TableSuspicions {
         let number = u64::try_from(now_ms).unwrap_or(0).max(self.last_number + 1);
         let gap = shared.map_or(SuspicionGap { number, before }, |it| it.gap);
         self.last_number = self.last_number.max(gap.number);
-        self.open.insert(cause, OpenSuspicion { gap, place: Some(place), stage: SuspicionStage::Waiting });
+        let stage = if place.is_some() { SuspicionStage::Waiting } else { SuspicionStage::Lasting };
+        self.open.insert(cause, OpenSuspicion { gap, place, stage });
         shared.is_none().then_some(gap)
     }
 
@@ -82,7 +102,9 @@ impl TableSuspicions {
 
     /// The verification has succeeded. False: there was another cause meanwhile, so the gap stays.
     pub fn begin_closing(&mut self, cause: SuspicionCause, gap: SuspicionGap) -> bool {
-        let open = self.open.get_mut(&cause).filter(|open| open.gap == gap && open.stage != SuspicionStage::Waiting);
+        let open = self.open.get_mut(&cause).filter(|open| {
+            open.gap == gap && matches!(open.stage, SuspicionStage::Verifying | SuspicionStage::Closable)
+        });
         open.map(|open| open.stage = SuspicionStage::Closable).is_some()
     }
 
@@ -99,7 +121,7 @@ mod tests {
     const SWAP: SuspicionCause = SuspicionCause::Swap;
 
     fn raise(suspicions: &mut TableSuspicions, now_ms: i64) -> Option<SuspicionGap> {
-        suspicions.raise(SWAP, None, LogPlace::new(1, 4), now_ms)
+        suspicions.raise(SWAP, None, Some(LogPlace::new(1, 4)), now_ms)
     }
 
     #[test]

@@ -2,16 +2,19 @@
 //!
 //! Invariant: all tables that have changed are named in one error, so that they share a snapshot.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use postgres_protocol::escape::escape_literal;
 
 use super::connection::{PostgresConnection, from_json};
 use super::source::PostgresSource;
+use crate::binlog::column_mapping::find_columns;
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::pgoutput::catalog::ServerCatalog;
 use crate::pgoutput::fingerprint::TableFingerprint;
 use crate::pgoutput::layout::TableTree;
+use crate::pgoutput::message::SentRelation;
 use crate::pgoutput::reader::CheckedCatalog;
 use crate::pgoutput::resume::TableFingerprints;
 use crate::rows::captured_table::CapturedTable;
@@ -69,6 +72,40 @@ impl CatalogWatch {
         self.checked = Arc::new(CheckedCatalog { catalog, fingerprints: Arc::new(fingerprints), trees, trouble });
         self.hash.clone_from(hash);
         Ok(())
+    }
+
+    /// The tables of which one of these relations may have been a partition since the slot's place, though it is none at the last look.
+    pub async fn former_parents(
+        &self,
+        connection: &mut PostgresConnection,
+        sent: &BTreeMap<u32, SentRelation>,
+    ) -> Result<BTreeSet<usize>, WorkError> {
+        let CheckedCatalog { fingerprints, trees, .. } = &*self.checked;
+        let mut parents = BTreeSet::new();
+        for (index, (captured, trees)) in self.tables.iter().zip(trees).enumerate() {
+            if !fingerprints.get(&*captured.table.name).is_some_and(|it| it.is_partitioned) {
+                continue;
+            }
+            let is_alike = |(oid, relation): &(&u32, &SentRelation)| {
+                let names = Vec::from_iter(relation.columns.iter().map(|(name, _)| name.as_str()));
+                trees.iter().all(|tree| tree.relations.binary_search(oid).is_err())
+                    && find_columns(&captured.table, &names).is_ok_and(|all| all.iter().all(|(_, at)| at.is_some()))
+            };
+            let alike = Vec::from_iter(sent.iter().filter(is_alike).map(|(oid, _)| *oid));
+            if alike.is_empty() {
+                continue;
+            }
+            // Detaching rewrites its row of pg_class. A transaction older than catalog_xmin has committed before all that the slot sends.
+            let query = format!(
+                "select count(*) from pg_class, pg_replication_slots \
+                  where oid = any(array{alike:?}::oid[]) and slot_name = '{}' and age(pg_class.xmin) > age(catalog_xmin)",
+                self.source.slot.name
+            );
+            if connection.json::<usize>(&query).await? < alike.len() {
+                parents.insert(index);
+            }
+        }
+        Ok(parents)
     }
 
     /// `Blocked`: the table has to be read again.

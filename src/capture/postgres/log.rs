@@ -2,7 +2,7 @@
 //!
 //! Invariant: until a connection has shown that it leads to the log that was read, neither the watermark nor the slot advances.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -45,6 +45,8 @@ pub struct PostgresLog {
     released: Vec<Lsn>,
     /// An end of the log was reached, so no former owner has published more than was read.
     has_caught_up: bool,
+    /// The tables that lack a partition's rows, and until which place at most, once that is known.
+    former_parents: BTreeMap<usize, Option<LogPlace>>,
     open: Option<OpenStream>,
 }
 
@@ -83,6 +85,7 @@ impl PostgresLog {
             fingerprints: Arc::new(fingerprints),
             released: released_by(&at.resume),
             has_caught_up: false,
+            former_parents: BTreeMap::new(),
             open: None,
             source,
             run,
@@ -138,7 +141,12 @@ impl PostgresLog {
             Some(last) if !last.frames.is_empty() => last,
             last => tokio::select! {
                 biased;
-                Some(next) = open.messages.recv() => last.insert(next),
+                Some(next) = open.messages.recv() => {
+                    // Only the end of the next messages is later than the look that has missed the partition.
+                    self.former_parents.values_mut().for_each(|until| _ = until.get_or_insert(next.end.1));
+                    self.former_parents.extend(next.former_parents.iter().map(|table| (*table, None)));
+                    last.insert(next)
+                }
                 ended = open.task.join_next() => {
                     return Err(ended.and_then(|it| it.ok()?.err()).unwrap_or_else(WorkError::silence));
                 }
@@ -207,6 +215,14 @@ impl SourceLog for PostgresLog {
 
     fn cut(&mut self, _: Option<LogPlace>) -> CutChanges {
         let mut cut = self.reader.cut();
+        for (table, until) in std::mem::take(&mut self.former_parents) {
+            if until.is_some_and(|until| until <= LogPlace::of(cut.to)) {
+                cut.suspected.insert((table, SuspicionCause::PassingPartition));
+            } else {
+                cut.lacking_partition.insert(table);
+                self.former_parents.insert(table, until);
+            }
+        }
         let Some(open) = self.open.as_ref().filter(|open| open.run != self.run) else { return cut };
         if open.may_be_restored {
             cut.suspected.extend((0..cut.rows.len()).map(|table| (table, SuspicionCause::Restore)));

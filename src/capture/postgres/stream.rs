@@ -5,7 +5,7 @@
 //!
 //! Invariant: messages are passed on only with a catalog that has seen their transactions.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use super::source::PostgresSource;
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::interface::LogEndMark;
 use crate::pgoutput::lsn::Lsn;
-use crate::pgoutput::message::{WalMessage, WireBytes, status_update};
+use crate::pgoutput::message::{SentRelation, WalMessage, WireBytes, status_update};
 use crate::pgoutput::reader::CheckedCatalog;
 use crate::pgoutput::visibility::SeenTransactions;
 
@@ -62,6 +62,8 @@ pub struct CheckedMessages {
     pub frames: VecDeque<Bytes>,
     pub catalog: Arc<CheckedCatalog>,
     pub end: LogEndMark,
+    /// The tables that may have had a partition that the catalog lacks.
+    pub former_parents: BTreeSet<usize>,
 }
 
 pub struct SlotStream {
@@ -80,6 +82,8 @@ pub struct HeldMessages {
     frames: VecDeque<Bytes>,
     /// Their transactions that no query has seen yet.
     unseen: Vec<u32>,
+    /// The relations that they describe. The server does that again after each change of one.
+    relations: BTreeMap<u32, SentRelation>,
     received: Lsn,
 }
 
@@ -98,6 +102,9 @@ impl HeldMessages {
             match (tag, WalMessage::parse(body)) {
                 (b'd', Some(WalMessage::Begin(commit))) => self.unseen.push(commit.xid),
                 (b'd', Some(WalMessage::Keepalive(end) | WalMessage::Commit { end })) => self.received = end,
+                (b'd', Some(WalMessage::Relation { oid, body })) => {
+                    self.relations.extend(SentRelation::parse(body).map(|sent| (oid, sent)));
+                }
                 (b'd' | b'N' | b'S', _) => {}
                 (b'E', _) => return Err(stream_error(PostgresRefusal::parse(body))),
                 _ => return Err(WorkError::silence()),
@@ -146,9 +153,16 @@ impl SlotStream {
                 Some(last) if last.visible == status.visible => last.end,
                 _ => self.catalog.look(&mut self.polling).await.map(|()| looked.insert(status).end)?,
             };
+            let relations = std::mem::take(&mut held.relations);
+            let former_parents = self.catalog.former_parents(&mut self.polling, &relations).await?;
             pause = (begun.elapsed() * REST_FACTOR).clamp(flush, LONGEST_REST);
             let frames = std::mem::take(&mut held.frames);
-            room.send(CheckedMessages { frames, catalog: self.catalog.checked(), end: (now_ms, end.place()) });
+            room.send(CheckedMessages {
+                frames,
+                catalog: self.catalog.checked(),
+                end: (now_ms, end.place()),
+                former_parents,
+            });
             unflushed = [unflushed, Some((now_ms, end))].into_iter().flatten().find(|(_, end)| *end > flushed);
             if unflushed.take_if(|(since_ms, _)| (now_ms - *since_ms).abs() >= FLUSH_WAIT_MS).is_some() {
                 // Without the right to it, answers only get older until the next commit.

@@ -50,7 +50,7 @@ impl KnownTable {
     }
 
     pub fn is_suspected(&self) -> bool {
-        self.reading.as_ref().is_some_and(|reading| reading.suspicions.open().next().is_some())
+        self.reading.as_ref().is_some_and(|reading| reading.suspicions.need_verification())
     }
 
     pub fn confirm_labels(&mut self, labels: BTreeSet<ShownLabel>) {

@@ -183,38 +183,12 @@ impl LogFollower {
         }
         // Do not use the events' own times: a session can set them to anything.
         let at_ms = self.at_ms;
-        let CutChanges {
-            to,
-            is_commit,
-            rows,
-            deletes,
-            changes,
-            notable,
-            doubted,
-            suspected,
-            unsure_labels,
-            have_tables_changed,
-        } = self.log.cut(self.blocked_at);
-        if have_tables_changed {
+        let changed = self.log.cut(self.blocked_at);
+        if changed.have_tables_changed {
             self.note_tables(parts);
         }
-        for table in doubted {
-            parts.known.change(&parts.tables[table].table.name, |table| table.doubt(now_ms));
-        }
-        for (table, cause) in suspected {
-            self.suspect(parts, &parts.tables[table], cause, None, to);
-        }
-        for (table, label) in unsure_labels {
-            let captured = &parts.tables[table];
-            if parts.known.get(&captured.table.name).reading.is_none_or(|it| !it.confirmed_labels.contains(&label)) {
-                self.suspect(parts, captured, SuspicionCause::Label, None, to);
-            }
-        }
-        for (captured, rows) in parts.tables.iter().zip(&rows) {
-            if let Some(before) = old_inserts::days_in_doubt(&captured.table, rows, deleted_until_us(parts)) {
-                self.suspect(parts, captured, SuspicionCause::OldInsert, Some(before), to);
-            }
-        }
+        self.note_suspicions(parts, &changed);
+        let CutChanges { to, is_commit, rows, deletes, changes, notable, .. } = changed;
         self.unreadable = notable.unreadable.or(self.unreadable.take());
         self.unreported_changes += changes;
         if changes > 0 {
@@ -249,6 +223,32 @@ impl LogFollower {
         }
     }
 
+    fn note_suspicions(&mut self, parts: &CaptureParts, cut: &CutChanges) {
+        for table in &cut.doubted {
+            parts.known.change(&parts.tables[*table].table.name, |table| table.doubt(parts.clock.now_ms()));
+        }
+        let place = Some(LogPlace::of(cut.to));
+        for (table, cause) in &cut.suspected {
+            self.suspect(parts, &parts.tables[*table], *cause, None, place);
+        }
+        for table in &cut.lacking_partition {
+            self.suspect(parts, &parts.tables[*table], SuspicionCause::PassingPartition, None, None);
+        }
+        for (captured, rows) in parts.tables.iter().zip(&cut.rows) {
+            if let Some(before) = old_inserts::days_in_doubt(&captured.table, rows, deleted_until_us(parts)) {
+                self.suspect(parts, captured, SuspicionCause::OldInsert, Some(before), place);
+            }
+        }
+        // Labels are noted as rows are read, so also beyond the cut.
+        let read_to = Some(LogPlace::of(self.log.position()));
+        for (table, label) in &cut.unsure_labels {
+            let captured = &parts.tables[*table];
+            if parts.known.get(&captured.table.name).reading.is_none_or(|it| !it.confirmed_labels.contains(label)) {
+                self.suspect(parts, captured, SuspicionCause::Label, None, read_to);
+            }
+        }
+    }
+
     /// Also suspects the tables that inherit from it. `before`: only rows of earlier days are affected.
     fn suspect(
         &mut self,
@@ -256,11 +256,11 @@ impl LogFollower {
         table: &CapturedTable,
         cause: SuspicionCause,
         before: Option<Day>,
-        read_to: Position,
+        place: Option<LogPlace>,
     ) {
         for captured in parts.tables.iter().filter(|it| it.lineage().any(|it| it.table.name == table.table.name)) {
             let suspected = SuspectedTable { parts, captured, followed: &self.saved };
-            self.openings.extend(suspected.raise(cause, before, LogPlace::of(read_to)));
+            self.openings.extend(suspected.raise(cause, before, place));
         }
     }
 

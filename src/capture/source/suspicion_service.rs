@@ -17,7 +17,8 @@ use super::parts_service::CaptureParts;
 use super::publishing_service::BatchPublisher;
 use super::retraction_service::partitions;
 use crate::blocking_error::WorkError;
-use crate::checkpoint::{Checkpoint, suspicion_id};
+use crate::checkpoint::suspicions::TableSuspicions;
+use crate::checkpoint::{Checkpoint, source_id, suspicion_id};
 use crate::position::LogPlace;
 use crate::rows::batch_cutter::OutgoingBatch;
 use crate::rows::captured_table::CapturedTable;
@@ -52,8 +53,8 @@ impl SuspectedTable<'_> {
         open.into_iter().flat_map(|(cause, open)| self.opening(cause, open.gap)).collect()
     }
 
-    /// Notes a cause before `place` that affects the rows `before` a day, or all. Gives the batches that state it.
-    pub fn raise(self, cause: SuspicionCause, before: Option<Day>, place: LogPlace) -> Vec<OutgoingBatch> {
+    /// As `TableSuspicions::raise`. Gives the batches that state it.
+    pub fn raise(self, cause: SuspicionCause, before: Option<Day>, place: Option<LogPlace>) -> Vec<OutgoingBatch> {
         let Self { parts, captured, .. } = self;
         if !parts.can_verify() {
             return Vec::new();
@@ -63,9 +64,11 @@ impl SuspectedTable<'_> {
         let Some(gap) = parts.known.suspicions(name, |it| it.raise(cause, before, place, now_ms)) else {
             return Vec::new();
         };
-        warn!(source = parts.source.name, table = name, code = %cause.code(), "the table is in doubt until it is verified");
-        // Earlier releases know only this mark.
-        parts.known.change(name, |table| table.doubt(now_ms));
+        warn!(source = parts.source.name, table = name, code = %cause.code(), "the table is in doubt");
+        if cause != SuspicionCause::PassingPartition {
+            // Earlier releases know only this mark.
+            parts.known.change(name, |table| table.doubt(now_ms));
+        }
         self.opening(cause, gap)
     }
 
@@ -79,6 +82,19 @@ impl SuspectedTable<'_> {
                 self.parts.known.suspicions(&table.name, |it| it.adopt(cause, SuspicionGap::ending_at(gap.to)));
             }
         }
+    }
+
+    /// Closes the gap of a passing partition once all is counted up to where it was gone.
+    pub async fn close_passed(self) -> Result<(), WorkError> {
+        let Self { parts, captured, followed } = self;
+        let passing = parts.known.suspicions(&captured.table.name, TableSuspicions::begin_passing);
+        let (Some((gap, place)), Some(counted)) = (passing, &parts.counted) else { return Ok(()) };
+        let id = source_id(&parts.source.name, captured, &followed.generations, followed.incarnation);
+        let has_passed = |found: &CountedTable| progress(found, &id).is_some_and(|it| it.top() >= place.position());
+        for partition in partitions(parts) {
+            counted.once((&captured.table, partition), COUNTING_WAIT, has_passed).await?;
+        }
+        self.close(SuspicionCause::PassingPartition, gap).await
     }
 
     /// Closes a gap whose verification has succeeded, and waits until all partitions have counted that.

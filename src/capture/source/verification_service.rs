@@ -78,6 +78,11 @@ impl TableWatcher {
         let mut in_turn = (0..self.parts.partitions).map(PartitionId).cycle();
         loop {
             sleep(POLL).await;
+            for captured in &self.parts.tables {
+                if let Err(error) = self.suspected(captured).close_passed().await {
+                    warn!(source = self.parts.source.name, reason = error.to_text(), "a doubt could not be ended yet");
+                }
+            }
             for captured in self.parts.tables.iter().filter(|captured| self.is_due(captured)) {
                 self.verify(captured).await;
             }

@@ -89,6 +89,9 @@ codes! {
     LabelUnknown "label-unknown":
         "a changed row has a label of an enum or set that its database may show damaged, and is not verified yet",
         "Wait: it is verified at once. If the label has an emoji, make the column a `varchar`.";
+    PartitionPassed "partition-passed":
+        "the log has changes of a table that may have been one of its partitions for a while",
+        "Wait: it ends once the log is read up to now.";
     InvalidValues "invalid-values":
         "its values cannot be read; mend them in the source, whose log names row and column",
         "Correct or delete the rows that the capture node's log names.";

@@ -14,6 +14,7 @@ from tests.checks.postgres.captured_shop import (
     case,
     full,
     partition,
+    require,
 )
 
 CHANGE = "update orders set amount = amount + 5 where id = 1; delete from orders where id = 2;"
@@ -300,3 +301,33 @@ def dropped_beyond_the_checkpoint(shop: Shop) -> None:
         shop.agrees()
     with shop.killed():
         shop.run("drop table orders_3")
+
+
+@case(PARTITIONED + THIRD)
+def a_partition_that_came_and_went_unseen_leaves_no_exact_answer_without_its_rows(shop: Shop) -> None:
+    """An order is in it for a while. The stream is held there, as if the log were long."""
+    barrier = shop.barrier()
+    shop.start()
+    shop.until_confirmed()
+    with barrier.holding(at=b"held here", is_request=False) as reached:
+        with shop.killed():
+            shop.run(
+                ATTACH,
+                "update orders set shop = 3 where id = 1; insert into orders values (6, 2, 'new', 6)",
+                "insert into orders select n, 2, repeat('long ', 200), 0 from generate_series(1000, 1300) n",
+                "update orders set shop = 1, status = 'held here' where id = 1",
+                DETACH,
+            )
+        shop.holdfast.until("the stream to be held", reached.is_set)
+        query = "select count(*) from orders where id in (1, 4, 6) and shop > 1"
+        shop.holdfast.until("the move to count", lambda: int(shop.holdfast.query(query)["rows"][0][0]) > 0)
+        answer = shop.holdfast.query(query)
+        codes = {gap.get("code") for gap in answer["quality"]["missing"]}
+        require("partition-passed" in codes, f"the answer lacks the partition, and does not say so: {answer}")
+
+
+@case(PARTITIONED + ALL_TABLES + THIRD)
+def a_table_that_only_has_the_columns_of_a_partition_needs_no_verification(shop: Shop) -> None:
+    shop.start()
+    with shop.without_reread():
+        shop.run("update orders_3 set amount = 1", "create table staged as table orders", "drop table staged")

@@ -86,6 +86,7 @@ class Shop(contextlib.ExitStack):
         }
         self.source: Json = {"name": "shop", "kind": "postgres", "tables": ["public.orders"], "into": "orders"}
         self.table_keys = ""
+        self.tiers = ""
         self.connect_to(db.port)
         self.set_password(PASSWORD)
         # Where the shop writes, and what holdfast has to equal.
@@ -164,7 +165,7 @@ class Shop(contextlib.ExitStack):
 
     def configure(self) -> None:
         source = self.source | {"password.file": "password"}
-        lines = [CONFIG, self.table_keys]
+        lines = [CONFIG, self.table_keys, self.tiers]
         for heading, keys in ("[table.columns]", self.columns), ("[capture]", self.capture), ("[[source]]", source):
             lines += [heading, *(f"{key} = {json.dumps(value)}" for key, value in keys.items())]
         self.holdfast.config.write_text("\n".join(lines))

@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 use futures::future::BoxFuture;
 use holdfast_model::id::Epoch;
 use holdfast_model::position::Position;
+use holdfast_model::suspicion::SuspicionCause;
 
+use crate::binlog::unsure_labels::ShownLabel;
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::cascade::parent_deletes::ParentDelete;
 use crate::cascade::rule::KeyActions;
@@ -25,8 +27,16 @@ pub type Work<'a, T> = BoxFuture<'a, Result<T, WorkError>>;
 /// All that the primary had committed by this time (Unix milliseconds) lies before this place.
 pub type LogEndMark = (i64, LogPlace);
 
-/// The furthest position that any owner has published. It is awaited only where it matters.
-pub type Published<'a> = BoxFuture<'a, Position>;
+/// It is awaited only where it matters.
+pub type Published<'a> = BoxFuture<'a, PublishedEnd>;
+
+/// The furthest position that any owner has published.
+#[derive(Debug, Clone, Copy)]
+pub struct PublishedEnd {
+    pub position: Position,
+    /// If not, later rows may be counted that mq does not show.
+    pub is_certain: bool,
+}
 
 pub trait ChangeSource: Send + Sync {
     /// Fails unless the server is set up for capture.
@@ -125,6 +135,11 @@ pub trait SourceSnapshot: Send {
         Box::pin(async { Ok(None) })
     }
 
+    /// The labels with a question mark that the rows of this table had.
+    fn confirmed_labels(&self, _table: usize) -> BTreeSet<ShownLabel> {
+        BTreeSet::new()
+    }
+
     fn end(self: Box<Self>) -> Work<'static, ()>;
 }
 
@@ -160,8 +175,14 @@ pub struct CutChanges {
     /// An update is one.
     pub changes: u64,
     pub notable: NotableRows,
-    /// Tables whose rows may have changed, though nothing says so.
+    /// Tables to verify as a precaution. Nothing suggests that their rows have changed.
     pub doubted: BTreeSet<usize>,
+    /// Tables whose answers are not exact until they are verified.
+    pub suspected: BTreeSet<(usize, SuspicionCause)>,
+    /// Tables that may lack the rows of a partition that is gone. A later cut has them as `suspected`.
+    pub lacking_partition: BTreeSet<usize>,
+    /// Labels of these changes that may be damaged, each with the index of its table.
+    pub unsure_labels: BTreeSet<(usize, ShownLabel)>,
     pub have_tables_changed: bool,
 }
 
@@ -177,6 +198,11 @@ pub trait SourceLog: Send + Sync {
 
     /// The newest end that is known, and what an operator has to repair.
     fn end(&mut self) -> Result<(Option<LogEndMark>, Option<String>), WorkError>;
+
+    /// Are the times of its ends those of a replica whose lag cannot be read? `None`: that is not known now.
+    fn is_lag_hidden(&self) -> Option<bool> {
+        Some(false)
+    }
 
     /// Has reading passed this end? With `is_heartbeat`, an idle log's position advances with its time.
     fn reach(&mut self, end: LogEndMark, is_heartbeat: bool) -> bool;

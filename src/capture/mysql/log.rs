@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_model::id::Epoch;
 use holdfast_model::position::Position;
+use holdfast_model::suspicion::SuspicionCause;
 
 use super::files;
 use super::log_check::check_same_log;
 use super::log_end_poller::{LogEndPoller, PolledEnd};
 use super::log_stream::LogStream;
+use super::replication::Replication;
 use super::session::ServerSession;
 use super::source::MysqlSource;
 use crate::binlog::column_mapping::ColumnMapping;
@@ -160,6 +162,13 @@ impl SourceLog for MysqlLog {
         Ok((mark, replication.trouble(self.is_promoted.load(Ordering::Relaxed)).map(str::to_owned)))
     }
 
+    fn is_lag_hidden(&self) -> Option<bool> {
+        let PolledEnd { mark, replication } = self.open.as_ref()?.1.latest().ok()?;
+        let is_hidden = replication == Replication::Running { lag_ms: None };
+        // Until there is a newer time, answers keep the one that was taken so.
+        (is_hidden || mark.is_some()).then_some(is_hidden)
+    }
+
     fn reach(&mut self, (at_ms, place): LogEndMark, is_heartbeat: bool) -> bool {
         if is_heartbeat {
             self.reader.advance_idle(place, at_ms);
@@ -183,6 +192,7 @@ impl SourceLog for MysqlLog {
         if have_tables_changed {
             self.definitions = Arc::new(reader.sources().defined());
         }
+        let swapped = std::mem::take(&mut reader.mapping().sources_mut().swapped);
         CutChanges {
             to,
             is_commit: without_time(to) == reader.resume().position(),
@@ -191,6 +201,8 @@ impl SourceLog for MysqlLog {
             changes: reader.take_changes(),
             notable: std::mem::take(&mut reader.mapping().notable),
             doubted: std::mem::take(&mut reader.mapping().sources_mut().doubted),
+            suspected: swapped.into_iter().map(|table| (table, SuspicionCause::Swap)).collect(),
+            unsure_labels: std::mem::take(&mut reader.mapping().unsure_labels),
             have_tables_changed,
         }
     }

@@ -77,6 +77,21 @@ codes! {
     RowsDiffer "rows-differ":
         "counted rows differ from the database's, and are read again",
         "Wait: it ends by itself.";
+    TableSwapped "table-swapped":
+        "a copy has taken the table's place in its database, and is not verified yet",
+        "Wait: it is verified at once. If it lasts, `holdfast verify` says why.";
+    DatabaseRestored "database-restored":
+        "its database may have been restored without its last commits, and is not verified yet",
+        "Wait: it is verified at once. If it lasts, `holdfast verify` says why.";
+    OldRowInserted "old-row-inserted":
+        "a row was inserted that may count as archived already, and the table is not verified yet",
+        "Wait, or query later days. If it lasts, `holdfast verify` says why.";
+    LabelUnknown "label-unknown":
+        "a changed row has a label of an enum or set that its database may show damaged, and is not verified yet",
+        "Wait: it is verified at once. If the label has an emoji, make the column a `varchar`.";
+    PartitionPassed "partition-passed":
+        "the log has changes of a table that may have been one of its partitions for a while",
+        "Wait: it ends once the log is read up to now.";
     InvalidValues "invalid-values":
         "its values cannot be read; mend them in the source, whose log names row and column",
         "Correct or delete the rows that the capture node's log names.";

@@ -12,6 +12,7 @@ use crate::blocking_error::{BlockingError, WorkError};
 use crate::cascade::parent_deletes::ParentDelete;
 use crate::cascade::rule::KeyActions;
 use crate::checkpoint::{DefinedTable, LogCheckpoint, Resume, TableReading};
+use crate::join::key_match::KeyMatch;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::cell::SourceCell;
@@ -76,6 +77,9 @@ pub trait SourceSession: Send + Sync {
 
     /// `Blocked`: the table cannot be captured.
     fn inspect<'a>(&'a mut self, table: &'a CapturedTable, purpose: FitFor) -> Work<'a, KeyActions>;
+
+    /// How the server compares the keys by which the table inherits from its parent.
+    fn key_match<'a>(&'a mut self, table: &'a CapturedTable) -> Work<'a, KeyMatch>;
 
     /// `Blocked`: one of them may exist, and the user cannot read it.
     fn check_readable<'a>(&'a mut self, _tables: &'a BTreeSet<TableName>) -> Work<'a, ()> {

@@ -16,6 +16,7 @@ mod changing_sources;
 mod chosen_rows;
 mod client;
 mod cold_years;
+mod collated_parents;
 mod credentials;
 mod dashboards;
 mod definitions;

@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cascade::rule::CascadeRule;
 use crate::cascade::watched::WatchedTable;
+use crate::join::key_match::KeyMatch;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::TableName;
 
@@ -92,6 +93,9 @@ pub struct TableReading {
     pub cascade: Option<CascadeRule>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub watched: Vec<WatchedTable>,
+    /// That of its join's index.
+    #[serde(skip_serializing_if = "KeyMatch::is_spelling")]
+    pub key_match: KeyMatch,
     /// Its tables that the log knows to exist, and that the checkpoint does not define.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub undefined: BTreeSet<TableName>,

@@ -36,7 +36,7 @@ pub enum JoinedState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RowTag {
     pub state: JoinedState,
-    /// A hash of the key as it is written. The slot ignores case and trailing spaces, as most collations do.
+    /// A hash of the key as it is written. The slot ignores what its `KeyMatch` does.
     pub spelling: u32,
     /// A hash; 0 without an owner.
     pub owner: u64,

@@ -12,11 +12,12 @@ use arrow::datatypes::Int64Type;
 use arrow::row::{RowConverter, SortField};
 use holdfast_model::id::KeyValue;
 use holdfast_model::inheritance::ColumnPair;
-use holdfast_model::schema::Table;
+use holdfast_model::schema::{ColumnType, Table};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use super::entry::{FamilySlot, JoinedState, RowTag};
 use super::erased_owners::{ErasedOwners, owner_hash};
+use super::key_match::KeyMatch;
 use super::left_join::{JoinChanges, JoinSide, LeftJoin};
 use super::marked_rows::MarkedRows;
 use crate::cascade::parent_deletes::ParentDelete;
@@ -37,6 +38,7 @@ pub struct JoinLayout {
     parent: SideLayout,
     /// The inherited values of a row without a parent.
     nulls: Vec<u8>,
+    key_match: KeyMatch,
 }
 
 enum KeyColumn<'a> {
@@ -58,7 +60,7 @@ impl<'a> KeyColumn<'a> {
 }
 
 /// With the key's spelling. Numbers keep their order, so that new ids lie beyond the index's files.
-fn family(key: &[KeyValue<'_>], folded: &mut Vec<u8>) -> (FamilySlot, u32) {
+fn family(key: &[KeyValue<'_>], key_match: KeyMatch, folded: &mut Vec<u8>) -> (FamilySlot, u32) {
     if let [KeyValue::Int(number)] = key {
         return (FamilySlot(u128::from(number.abs_diff(i64::MIN)) << 1), 0);
     }
@@ -69,10 +71,7 @@ fn family(key: &[KeyValue<'_>], folded: &mut Vec<u8>) -> (FamilySlot, u32) {
             KeyValue::Int(number) => folded.extend_from_slice(&number.to_le_bytes()),
             KeyValue::Text(text) => {
                 spelling = xxh3_64_with_seed(text.as_bytes(), spelling);
-                match text.trim_end_matches(' ') {
-                    text if text.is_ascii() => folded.extend(text.bytes().map(|byte| byte.to_ascii_lowercase())),
-                    text => folded.extend(text.to_lowercase().bytes()),
-                }
+                key_match.write_family(text, folded);
                 // No text has this byte.
                 folded.push(0xff);
             }
@@ -87,7 +86,12 @@ impl SideLayout {
         Self { side, key, owner, values, converter: RowConverter::new(fields).expect("all column types are flat") }
     }
 
-    fn add(&self, MarkedRows { columns, marks }: &MarkedRows, changes: &mut JoinChanges) -> Result<()> {
+    fn add(
+        &self,
+        MarkedRows { columns, marks }: &MarkedRows,
+        key_match: KeyMatch,
+        changes: &mut JoinChanges,
+    ) -> Result<()> {
         let values =
             self.converter.convert_columns(&Vec::from_iter(self.values.iter().map(|at| columns[*at].clone())))?;
         let keys: Vec<_> = self.key.iter().map(|at| KeyColumn::new(&columns[*at])).collect();
@@ -96,7 +100,7 @@ impl SideLayout {
             key.clear();
             key.extend(keys.iter().filter_map(|column| column.value(row)));
             let (slot, spelling) =
-                if key.len() < keys.len() { (FamilySlot::NO_KEY, 0) } else { family(&key, &mut folded) };
+                if key.len() < keys.len() { (FamilySlot::NO_KEY, 0) } else { family(&key, key_match, &mut folded) };
             let slot = if self.side == JoinSide::Parent { slot.parents() } else { slot.children() };
             let owner = owners.as_ref().and_then(|owners| owners.value(row)).map_or(0, owner_hash);
             let tag = RowTag { state: mark.state, spelling, owner };
@@ -131,7 +135,35 @@ impl JoinLayout {
             child: SideLayout::new(JoinSide::Child, table, own_key, own_owner, own),
             nulls: parent.converter.convert_columns(&nulls).expect("they have its types").row(0).data().to_vec(),
             parent,
+            key_match: KeyMatch::default(),
         })
+    }
+
+    pub fn matching(self, key_match: KeyMatch) -> Self {
+        Self { key_match, ..self }
+    }
+
+    pub fn key_match(&self) -> KeyMatch {
+        self.key_match
+    }
+
+    pub fn has_text_key(&self) -> bool {
+        self.child.key.iter().any(|at| self.table.columns[*at].kind == ColumnType::Text)
+    }
+
+    fn inherits_owner(&self) -> bool {
+        self.table.has_owner() && self.child.owner.is_none()
+    }
+
+    /// Is a column of its key inherited, apart from the owner's?
+    pub fn inherits_key(&self) -> bool {
+        let required = self.table.columns.iter().filter(|column| column.inherited && !column.nullable);
+        required.count() > usize::from(self.inherits_owner())
+    }
+
+    /// For lack of an inherited owner or key.
+    pub fn may_leave_rows_out(&self) -> bool {
+        self.inherits_owner() || self.inherits_key()
     }
 
     pub fn table(&self) -> &Arc<Table> {
@@ -139,22 +171,22 @@ impl JoinLayout {
     }
 
     pub fn join(&self, erased: &ErasedOwners) -> LeftJoin {
-        LeftJoin::new(self.table.has_owner() && self.child.owner.is_none(), erased.clone())
+        LeftJoin::new(self.inherits_owner(), self.key_match, erased.clone())
     }
 
     pub fn add_parents(&self, rows: &MarkedRows, changes: &mut JoinChanges) -> Result<()> {
-        self.parent.add(rows, changes)
+        self.parent.add(rows, self.key_match, changes)
     }
 
     pub fn add_children(&self, rows: &MarkedRows, changes: &mut JoinChanges) -> Result<()> {
-        self.child.add(rows, changes)
+        self.child.add(rows, self.key_match, changes)
     }
 
     pub fn add_cascade(&self, delete: &ParentDelete, changes: &mut JoinChanges) -> Result<()> {
         let key = delete.key.value();
         // Which other keys the database takes for the same is not known.
         ensure!(!matches!(key, KeyValue::Text(text) if !text.is_ascii()), "a deleted key has other letters than ASCII");
-        let (slot, spelling) = family(&[key], &mut Vec::new());
+        let (slot, spelling) = family(&[key], self.key_match, &mut Vec::new());
         changes.entries.push_row(slot, RowTag { state: JoinedState::Readable, spelling, owner: 0 }, &[], -1);
         changes.causes.push((delete.position, JoinSide::Cascade));
         Ok(())

@@ -8,6 +8,7 @@ use holdfast_model::position::Position;
 
 use super::entry::{EntryList, FamilySlot, JoinEntries, JoinEntry, JoinedState};
 use super::erased_owners::ErasedOwners;
+use super::key_match::KeyMatch;
 use super::output::{JoinCause, JoinOutput};
 
 const NEEDS_ERASED: &str = "a row has left a deleted merchant, or refers to one of its rows";
@@ -67,14 +68,15 @@ impl Parents {
 #[derive(Clone)]
 pub struct LeftJoin {
     inherits_owner: bool,
+    key_match: KeyMatch,
     erased: ErasedOwners,
     parents: Parents,
     found: EntryList,
 }
 
 impl LeftJoin {
-    pub fn new(inherits_owner: bool, erased: ErasedOwners) -> Self {
-        Self { inherits_owner, erased, parents: Parents::default(), found: EntryList::default() }
+    pub fn new(inherits_owner: bool, key_match: KeyMatch, erased: ErasedOwners) -> Self {
+        Self { inherits_owner, key_match, erased, parents: Parents::default(), found: EntryList::default() }
     }
 
     pub fn apply(mut self, changes: &JoinChanges, index: &mut impl JoinEntries, out: &mut JoinOutput) -> Result<()> {
@@ -200,16 +202,30 @@ impl LeftJoin {
         Ok(())
     }
 
+    /// The parents that are known to have the child's key.
+    fn named(&self, child: JoinEntry<'_>) -> impl Iterator<Item = JoinEntry<'_>> {
+        let spelling = child.tag().spelling;
+        self.parents.rows.iter().filter(move |parent| self.key_match.is_decided() || parent.tag().spelling == spelling)
+    }
+
     fn join(&self, child: JoinEntry<'_>, cause: JoinCause, out: &mut JoinOutput) {
         let (tag, Parents { rows, has_tombstone, .. }) = (child.tag(), &self.parents);
-        let mut named = rows.iter().filter(|parent| parent.tag().spelling == tag.spelling);
-        let trouble = match (named.next(), named.next()) {
-            _ if self.is_erased(child) => return out.push((child, None), JoinedState::Erased, cause),
+        if self.is_erased(child) {
+            return out.push((child, None), JoinedState::Erased, cause);
+        }
+        let mut named = self.named(child);
+        let first = named.next();
+        if first.is_none() && child.slot != FamilySlot::NO_KEY {
+            out.count_unmatched(child.weight);
+        }
+        let trouble = match (first, named.next()) {
             (Some(parent), None) if parent.weight == 1 => {
                 return out.push((child, Some(parent)), tag.state.max(parent.tag().state), cause);
             }
             (Some(_), _) => "several parents have its key; if shards repeat keys, add the owner to the parent's `key`",
-            (None, _) if !rows.is_empty() => "its parent's key is written in another case, or with other spaces",
+            (None, _) if !rows.is_empty() => {
+                "its parent's key is written in another case, or with other accents or spaces"
+            }
             (None, _) if *has_tombstone => "its parent belongs to a deleted merchant",
             (None, _) => return out.push((child, None), tag.state, cause),
         };
@@ -237,6 +253,13 @@ impl LeftJoin {
         *last = last.plus(1);
         self.join(entry, JoinCause { position: *last, side: JoinSide::Child }, out);
         !self.is_erased(entry)
+    }
+
+    /// As `scan`, but it gives only the children that have no parent, or inherit no owner from it.
+    pub fn scan_orphans(&mut self, entry: JoinEntry<'_>, out: &mut JoinOutput) {
+        if self.pass(entry) && !self.named(entry).any(|parent| !self.inherits_owner || parent.tag().owner != 0) {
+            self.join(entry, JoinCause { position: Position::ZERO, side: JoinSide::Child }, out);
+        }
     }
 
     /// What stays of the next entry of a pass that removes the erased owners.

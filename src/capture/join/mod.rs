@@ -13,10 +13,12 @@
 //! Invariant: a change is joined with the index as of its own position, so each replay gives the same rows. Nothing after
 //! capture knows of joins. In any doubt the tables are read again.
 
+pub mod count_service;
 pub mod entry;
 pub mod erased_owners;
 pub mod folder_service;
 pub mod index_service;
+pub mod key_match;
 pub mod layout;
 pub mod left_join;
 pub mod marked_rows;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: that depends on the row alone, so a row is retracted exactly if it was counted.
 
-use std::ops::Range;
+use std::ops::{AddAssign, Range};
 
 use anyhow::{Result, ensure};
 use arrow::array::{Array, make_array};
@@ -27,6 +27,29 @@ pub struct JoinCause {
     pub side: JoinSide,
 }
 
+/// Sums of children's weights.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct JoinCounts {
+    /// They have a key, and no parent is known to have it.
+    pub unmatched: i64,
+    /// The table leaves them out, since their inherited owner or key is null.
+    pub without_owner: i64,
+}
+
+impl AddAssign for JoinCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.unmatched += other.unmatched;
+        self.without_owner += other.without_owner;
+    }
+}
+
+pub struct JoinResult {
+    pub rows: MarkedRows,
+    /// One of the rows that have become unreadable here.
+    pub unreadable: Option<String>,
+    pub counts: JoinCounts,
+}
+
 struct OutputRow {
     mark: RowMark,
     own: Range<usize>,
@@ -40,11 +63,12 @@ pub struct JoinOutput {
     most_bytes: usize,
     /// Where the last row with a doubtful parent ends, and why.
     trouble: Option<(usize, &'static str)>,
+    counts: JoinCounts,
 }
 
 impl JoinOutput {
     pub fn new(most_bytes: usize) -> Self {
-        Self { rows: Vec::new(), bytes: Vec::new(), most_bytes, trouble: None }
+        Self { rows: Vec::new(), bytes: Vec::new(), most_bytes, trouble: None, counts: JoinCounts::default() }
     }
 
     pub fn push(
@@ -65,6 +89,10 @@ impl JoinOutput {
         self.trouble = Some((self.bytes.len(), trouble));
     }
 
+    pub fn count_unmatched(&mut self, weight: i32) {
+        self.counts.unmatched += i64::from(weight);
+    }
+
     pub fn size(&self) -> BufferSize {
         BufferSize { rows: self.rows.len(), bytes: self.bytes.len() + size_of_val(&self.rows[..]) }
     }
@@ -74,8 +102,7 @@ impl JoinOutput {
         Ok(())
     }
 
-    /// Also names one of the rows that have become unreadable here.
-    pub fn finish(mut self, layout: &JoinLayout) -> Result<(MarkedRows, Option<String>)> {
+    pub fn finish(mut self, layout: &JoinLayout) -> Result<JoinResult> {
         self.rows.sort_by_key(|row| (row.mark.cause.position, row.mark.spread));
         let values = self.rows.iter().map(|row| (&self.bytes[row.own.clone()], &self.bytes[row.own.end..row.end]));
         let mut rows =
@@ -83,10 +110,12 @@ impl JoinOutput {
         let doubtful =
             |(end, why): (usize, &str)| Some((self.rows.iter().position(|it| it.end == end)?, why.to_owned()));
         let table = layout.table();
-        let troubles = [self.trouble.and_then(doubtful), filter(table, &mut rows), check_nulls(table, &mut rows)?];
+        let mut counts = self.counts;
+        let troubles =
+            [self.trouble.and_then(doubtful), filter(table, &mut rows), check_nulls(table, &mut rows, &mut counts)?];
         let trouble = troubles.into_iter().flatten().find(|(row, _)| rows.marks[*row].weight > 0);
-        let trouble = trouble.map(|(row, why)| format!("{}: {why}", converted_row_name(table, &rows.columns, row)));
-        Ok((rows, trouble))
+        let unreadable = trouble.map(|(row, why)| format!("{}: {why}", converted_row_name(table, &rows.columns, row)));
+        Ok(JoinResult { rows, unreadable, counts })
     }
 }
 
@@ -112,14 +141,18 @@ fn filter(table: &Table, MarkedRows { columns, marks }: &mut MarkedRows) -> Trou
 }
 
 /// A null in an inherited owner or key leaves the row out. One in its own makes it unreadable.
-fn check_nulls(table: &Table, MarkedRows { columns, marks }: &mut MarkedRows) -> Result<Trouble> {
+fn check_nulls(
+    table: &Table,
+    MarkedRows { columns, marks }: &mut MarkedRows,
+    counts: &mut JoinCounts,
+) -> Result<Trouble> {
     let mut trouble = None;
     for (column, values) in table.columns.iter().zip(columns).filter(|(it, all)| !it.nullable && all.null_count() > 0) {
         let readable =
             marks.iter_mut().enumerate().filter(|(_, it)| it.state == JoinedState::Readable && it.weight != 0);
         for (row, mark) in readable.filter(|(row, _)| values.is_null(*row)) {
             if column.inherited {
-                mark.weight = 0;
+                counts.without_owner += i64::from(std::mem::take(&mut mark.weight));
             } else {
                 mark.state = JoinedState::Unreadable;
                 trouble = Some((row, format!("{}: it is null", column.name)));

@@ -69,7 +69,7 @@ fn join(index: &mut JoinMemtable, orders: &str, items: &str) -> anyhow::Result<(
     layout.add_parents(&rows(100, orders), &mut changes)?;
     layout.add_children(&rows(200, items), &mut changes)?;
     layout.join(&ErasedOwners::new(&[Key::text("gone")].into())).apply(&changes, index, &mut out)?;
-    out.finish(&layout)
+    out.finish(&layout).map(|result| (result.rows, result.unreadable))
 }
 
 #[test]

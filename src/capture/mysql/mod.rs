@@ -5,6 +5,7 @@
 
 mod failover;
 mod key_actions;
+mod key_collations;
 mod log;
 mod log_check;
 mod log_end_poller;

@@ -19,13 +19,14 @@ use super::server::{Facts, Flavour, TableFacts};
 use super::snapshot::MysqlSnapshot;
 use super::source::MysqlSource;
 use super::tables::{self, FoundTable};
-use super::{LogEnd, key_actions, maria_gtids};
+use super::{LogEnd, key_actions, key_collations, maria_gtids};
 use crate::binlog::source_tables::DefinedTable;
 use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::cascade::rule::KeyActions;
 use crate::checkpoint::LogCheckpoint;
 use crate::checkpoint::resume::Resume;
 use crate::interface::{FitFor, FollowedTable, Published, SourceLog, SourceSession, SourceSnapshot, Work};
+use crate::join::key_match::KeyMatch;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::{NameCase, TableName};
@@ -110,6 +111,10 @@ impl SourceSession for ServerSession {
             self.source.check_server(&self.facts)?;
             Ok(actions)
         })
+    }
+
+    fn key_match<'a>(&'a mut self, table: &'a CapturedTable) -> Work<'a, KeyMatch> {
+        Box::pin(key_collations::find(self, table))
     }
 
     fn check_readable<'a>(&'a mut self, names: &'a BTreeSet<TableName>) -> Work<'a, ()> {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: it locks no table. Every role sees the whole catalog, so no table is taken for one that is gone.
 
-use postgres_protocol::escape::escape_identifier;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
 
 use super::connection::PostgresConnection;
 use super::log::PostgresLog;
@@ -13,6 +13,7 @@ use crate::blocking_error::{BlockingError, WorkError};
 use crate::cascade::rule::KeyActions;
 use crate::checkpoint::{LogCheckpoint, Resume};
 use crate::interface::{FitFor, FollowedTable, Published, SourceLog, SourceSession, SourceSnapshot, Work};
+use crate::join::key_match::{KeyMatch, TextKey, text_keys};
 use crate::pgoutput::catalog::{ServerCatalog, qualified};
 use crate::pgoutput::layout::TableTree;
 use crate::pgoutput::lsn::Lsn;
@@ -82,6 +83,25 @@ impl PostgresSession {
         Ok((!grants.is_empty()).then_some(error))
     }
 
+    /// Only a nondeterministic collation takes different texts for equal, and its rules are ICU's.
+    async fn find_key_match(&mut self, child: &CapturedTable) -> Result<KeyMatch, WorkError> {
+        for TextKey { captured, column } in text_keys(child) {
+            let catalog = catalog_of(&mut self.connection, std::slice::from_ref(captured)).await?;
+            for TableTree { root, mapping, .. } in TableTree::all(&catalog, captured)? {
+                let Some(key) = mapping.definition.columns.get(mapping.used[column].index) else { continue };
+                let query = format!(
+                    "select to_json(exists(select from pg_attribute join pg_collation c on c.oid = attcollation \
+                      where attrelid = {root} and attname = {} and not collisdeterministic))",
+                    escape_literal(&key.name)
+                );
+                if self.connection.json::<bool>(&query).await? {
+                    return Ok(KeyMatch::Undecided);
+                }
+            }
+        }
+        Ok(KeyMatch::Spelling)
+    }
+
     /// Where the slot begins. The server would skip all from `read` to there in silence.
     pub fn check_slot(&self, read: Lsn) -> Result<Lsn, BlockingError> {
         let what = match self.facts.slot.as_ref().map(|slot| slot.confirmed) {
@@ -110,6 +130,10 @@ impl SourceSession for PostgresSession {
         Box::pin(
             async move { self.examine(std::slice::from_ref(table), purpose).await.map(|()| KeyActions::default()) },
         )
+    }
+
+    fn key_match<'a>(&'a mut self, table: &'a CapturedTable) -> Work<'a, KeyMatch> {
+        Box::pin(self.find_key_match(table))
     }
 
     fn check_log<'a>(&'a mut self, from: &'a Resume, published: Published<'a>) -> Work<'a, ()> {

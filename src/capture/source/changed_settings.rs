@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::blocking_error::{BlockingError, BlockingErrorKind};
 use crate::checkpoint::{DefinedTable, LogCheckpoint, TableReading, TableReadings};
+use crate::join::key_match::KeyMatch;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::NameCase;
 
@@ -21,7 +22,7 @@ pub struct Refresh {
 }
 
 /// Changes with anything in the configuration that decides which rows and values a table gets.
-pub fn rules(captured: &CapturedTable) -> u64 {
+pub fn rules(captured: &CapturedTable, key_match: KeyMatch) -> u64 {
     let patterns: Vec<&str> = captured.patterns.iter().map(|pattern| &*pattern.text).collect();
     let columns = captured.table.columns.iter().filter(|column| !column.from.is_empty());
     let columns: Vec<(&str, &[String])> = columns.map(|column| (column.first_name(), &column.from[..])).collect();
@@ -39,6 +40,10 @@ pub fn rules(captured: &CapturedTable) -> u64 {
         // Its index has whole rows.
         let dropped = captured.table.columns.iter().filter(|column| column.dropped).count();
         described.extend(format!("{} {} {dropped}", captured.stream(), captured.table.fingerprint).bytes());
+    }
+    if !key_match.is_spelling() {
+        // A release that knows no other match then reads the table again, and does not misread its index.
+        described.extend(serde_json::to_vec(&key_match).expect("it is plain data"));
     }
     xxh3_64(&described)
 }
@@ -59,8 +64,11 @@ pub fn readings(log: &LogCheckpoint, tables: &[CapturedTable]) -> TableReadings 
         let was_followed = log.zones.is_empty() || log.zones.contains_key(name);
         if log.zones.contains_key(name) || defined(log, captured).next().is_some() {
             let is_same = was_followed && captured.table.history.captured_from().is_none();
-            let reading =
-                TableReading { rules: is_same.then(|| rules(captured)), was_read: true, ..Default::default() };
+            let reading = TableReading {
+                rules: is_same.then(|| rules(captured, KeyMatch::Spelling)),
+                was_read: true,
+                ..Default::default()
+            };
             readings
                 .entry(name.to_owned())
                 .or_insert(reading)
@@ -104,7 +112,7 @@ pub fn tables_to_read(
             }
             // Without a reading, these hold for changes from now on.
             () if !can_read => continue,
-            () if read_by != Some(rules(captured)) => {
+            () if read_by != reading.map(|it| rules(captured, it.key_match)) => {
                 "is read from other tables or columns, or has a different archiving rule or `where`"
             }
             () if is_moved && defined(log, captured).any(DefinedTable::has_local_times) => {

@@ -9,7 +9,7 @@ use crate::checkpoint::TableReading;
 use crate::interface::{ChangeSource, FitFor, SourceSession};
 use crate::rows::captured_table::CapturedTable;
 
-/// Why the table cannot be captured, if so. Notes its `found_actions`.
+/// Why the table cannot be captured, if so. Notes its `found_actions` and `found_key_match`.
 pub async fn misfit(
     parts: &CaptureParts,
     session: &mut dyn SourceSession,
@@ -26,6 +26,11 @@ pub async fn misfit(
     if let Some((how, parent)) = dependence.zip(captured.parent.as_ref().filter(|parent| parts.is_parked(parent))) {
         let reason = format!("{how} '{}', which cannot be captured", parent.table.present_name);
         return Ok(Some(BlockingError::new(BlockingErrorKind::Server, reason, "repair that table")));
+    }
+    match session.key_match(captured).await {
+        Ok(found) => parts.known.change(&captured.table.name, |table| table.found_key_match = found),
+        Err(WorkError::Blocked(error)) => return Ok(Some(error)),
+        Err(error) => return Err(error),
     }
     Ok(None)
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use holdfast_model::position::Position;
 use holdfast_runtime::clock::instant;
 use holdfast_tiers::TierError;
@@ -17,12 +17,14 @@ use crate::blocking_error::BlockingError;
 use crate::cascade::child_rows::keys;
 use crate::cascade::parent_deletes::{CascadeLink, ParentDelete};
 use crate::checkpoint::{JoinRuns, NamedRun};
+use crate::interface::ChangeSource;
+use crate::join::count_service::JoinCounter;
 use crate::join::erased_owners::ErasedOwners;
 use crate::join::index_service::JoinIndex;
 use crate::join::layout::JoinLayout;
 use crate::join::left_join::{JoinChanges, JoinSide};
 use crate::join::marked_rows::MarkedRows;
-use crate::join::output::JoinOutput;
+use crate::join::output::{JoinOutput, JoinResult};
 use crate::join::run_service::JoinRun;
 use crate::rows::row_buffer::PartitionBuffer;
 
@@ -42,6 +44,18 @@ impl HeldRuns {
 struct TableJoin {
     layout: Arc<JoinLayout>,
     index: JoinIndex,
+    counter: JoinCounter,
+}
+
+impl TableJoin {
+    /// Fails if the database may join other rows than the index does.
+    fn check(&mut self, parts: &CaptureParts) -> Result<()> {
+        self.counter.poll()?;
+        let found = parts.known.get(&self.layout.table().name).found_key_match;
+        let serves = self.layout.key_match().serves(found, self.counter.has_unmatched());
+        ensure!(serves, "its index was not made for the collation of its keys");
+        Ok(())
+    }
 }
 
 /// A cut of the log, while the rows that follow from others are added. Tables go by their index in the source.
@@ -52,9 +66,12 @@ pub struct GrowingCut {
     /// For the joins of their children.
     pub joined: BTreeMap<usize, MarkedRows>,
     pub unreadable: Option<String>,
+    /// It has a migration.
+    pub have_tables_changed: bool,
 }
 
 pub struct SourceJoins {
+    source: Arc<dyn ChangeSource>,
     /// By table. One is lost if its work is interrupted.
     joins: BTreeMap<usize, TableJoin>,
     erased: ErasedOwners,
@@ -69,7 +86,12 @@ pub fn join_failure(parts: &CaptureParts, table: usize, error: &anyhow::Error) -
     BlockingError::read_again(vec![table.name.clone()], &reason)
 }
 
-async fn open_index(parts: &CaptureParts, layout: Arc<JoinLayout>, named: Option<&Vec<NamedRun>>) -> Result<TableJoin> {
+async fn open_index(
+    parts: &CaptureParts,
+    layout: Arc<JoinLayout>,
+    named: Option<&Vec<NamedRun>>,
+    erased: &ErasedOwners,
+) -> Result<TableJoin> {
     let (files, mut runs) = (parts.join_files()?, Vec::new());
     for named in named.context("the checkpoint has no index")? {
         let lease = files.open(named);
@@ -87,18 +109,41 @@ async fn open_index(parts: &CaptureParts, layout: Arc<JoinLayout>, named: Option
         }
         runs.push(Arc::new(run));
     }
-    Ok(TableJoin { index: JoinIndex::new(layout.clone(), files, parts.join_limits(), runs), layout })
+    let counter = JoinCounter::start(layout.clone(), runs.clone(), erased.clone())?;
+    Ok(TableJoin { index: JoinIndex::new(layout.clone(), files, parts.join_limits(), runs), layout, counter })
 }
 
 impl SourceJoins {
-    pub async fn open(parts: &CaptureParts, saved: &JoinRuns) -> Result<Self, BlockingError> {
+    pub async fn open(
+        parts: &CaptureParts,
+        source: Arc<dyn ChangeSource>,
+        saved: &JoinRuns,
+    ) -> Result<Self, BlockingError> {
+        let erased = parts.erased_owners();
         let mut joins = BTreeMap::new();
         for (at, captured) in parts.tables.iter().enumerate().filter(|(_, captured)| !parts.is_parked(captured)) {
             let Some(layout) = JoinLayout::new(captured) else { continue };
-            let opened = open_index(parts, layout.into(), saved.get(&*captured.table.name)).await;
+            let layout = layout.matching(parts.known.get(&captured.table.name).reading.unwrap_or_default().key_match);
+            let opened = open_index(parts, layout.into(), saved.get(&*captured.table.name), &erased).await;
             joins.insert(at, opened.map_err(|error| join_failure(parts, at, &error))?);
         }
-        Ok(Self { joins, erased: parts.erased_owners(), versions: VecDeque::new(), flushed_ms: parts.clock.now_ms() })
+        Ok(Self { source, joins, erased, versions: VecDeque::new(), flushed_ms: parts.clock.now_ms() })
+    }
+
+    /// Call it after a migration, which may have given a key another collation. The next `end_cut` acts on it.
+    pub async fn find_key_matches(&mut self, parts: &CaptureParts) -> Result<(), BlockingError> {
+        let by_texts = self.joins.iter().filter(|(_, join)| join.layout.has_text_key());
+        let tables: Vec<usize> = by_texts.map(|(table, _)| *table).collect();
+        for table in tables {
+            let captured = &parts.tables[table];
+            let found = match self.source.connect().await {
+                Ok(mut session) => session.key_match(captured).await,
+                Err(error) => Err(error),
+            };
+            let found = found.map_err(|error| join_failure(parts, table, &anyhow!(error.to_text())))?;
+            parts.known.change(&captured.table.name, |known| known.found_key_match = found);
+        }
+        Ok(())
     }
 
     pub fn has(&self, table: usize) -> bool {
@@ -140,14 +185,15 @@ impl SourceJoins {
         ensure!(has_all || further.iter().all(is_told), "its erased rows may have children");
         let parents = joined.map_or_else(|| MarkedRows::of_cut(&parts.tables[parent].table, &cut.rows[parent]), Ok)?;
         let (settings, partitions, limits) = (parts.settings.clone(), parts.partitions, parts.join_limits());
-        let work = move |TableJoin { layout, index }: &mut TableJoin, erased: &ErasedOwners| {
+        let work = move |TableJoin { layout, index, counter }: &mut TableJoin, erased: &ErasedOwners| {
             let (mut changes, mut out) = (JoinChanges::default(), JoinOutput::new(limits.changed_bytes));
             layout.add_parents(&parents, &mut changes)?;
             layout.add_children(&MarkedRows::of_cut(layout.table(), &own)?, &mut changes)?;
             deletes.iter().try_for_each(|delete| layout.add_cascade(delete, &mut changes))?;
             layout.join(erased).apply(&changes, index, &mut out)?;
             index.flush_if_full().and_then(|()| index.merge())?;
-            let (joined, unreadable) = out.finish(layout)?;
+            let JoinResult { rows: joined, unreadable, counts } = out.finish(layout)?;
+            counter.add(counts);
             Ok((joined.cut(layout.table(), partitions, &settings), joined, unreadable))
         };
         let (rows, joined, unreadable) = self.work_on(table, work).await?;
@@ -170,11 +216,22 @@ impl SourceJoins {
         let now_ms = parts.clock.now_ms();
         if is_last || is_commit && (now_ms - self.flushed_ms).abs() >= SAVE_FACTOR * parts.settings.save.as_i64() {
             let erased = std::cmp::max_by_key(parts.erased_owners(), self.erased.clone(), ErasedOwners::count);
+            let has_erased_more = erased.count() > self.erased.count();
             (self.flushed_ms, self.erased) = (now_ms, erased);
             for table in Vec::from_iter(self.joins.keys().copied()) {
-                let flushed = self.work_on(table, |join, _| join.index.flush().and_then(|()| join.index.merge())).await;
-                flushed.map_err(|error| join_failure(parts, table, &error))?;
+                let flush = move |join: &mut TableJoin, erased: &ErasedOwners| {
+                    join.index.flush().and_then(|()| join.index.merge())?;
+                    // Erased rows leave the index without a change.
+                    if has_erased_more {
+                        join.counter = JoinCounter::start(join.layout.clone(), join.index.runs(), erased.clone())?;
+                    }
+                    Ok(())
+                };
+                self.work_on(table, flush).await.map_err(|error| join_failure(parts, table, &error))?;
             }
+        }
+        for (table, join) in &mut self.joins {
+            join.check(parts).map_err(|error| join_failure(parts, *table, &error))?;
         }
         Ok(is_commit && self.joins.values().all(|join| join.index.is_flushed()))
     }

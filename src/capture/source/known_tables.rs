@@ -10,6 +10,7 @@ use holdfast_runtime::locks::lock;
 
 use crate::cascade::rule::KeyActions;
 use crate::checkpoint::{DefinedTable, TableReading, TableReadings};
+use crate::join::key_match::KeyMatch;
 use crate::rows::table_names::TableName;
 
 #[derive(Debug, Clone, Default)]
@@ -20,6 +21,8 @@ pub struct KnownTable {
     pub trouble: Option<String>,
     /// As the database had it when it was last looked at. A reading puts it in force.
     pub found_actions: KeyActions,
+    /// Likewise.
+    pub found_key_match: KeyMatch,
     /// Its tables, as the log's follower has them now.
     pub defined: Arc<[DefinedTable]>,
     /// Why it is to be read again.

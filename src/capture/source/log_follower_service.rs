@@ -4,6 +4,8 @@
 //! Invariant: mq has acknowledged every change before a checkpoint. The checkpoint also keeps the table definitions
 //! that are valid there.
 
+use std::sync::Arc;
+
 use holdfast_model::position::Position;
 use holdfast_runtime::metrics::SourceLabel;
 use holdfast_tiers::TierError;
@@ -22,7 +24,7 @@ use crate::cascade::parent_deletes::{CascadeLink, cascade_links};
 use crate::checkpoint::acks::{AckTracker, CheckpointCandidate};
 use crate::checkpoint::rewind_offsets::RewindOffsets;
 use crate::checkpoint::{Checkpoint, Generations, JoinRuns, LogCheckpoint, Stage, source_id};
-use crate::interface::{CutChanges, FollowedTable, LogEndMark, LoggedTables, SourceLog, SourceSession};
+use crate::interface::{ChangeSource, CutChanges, FollowedTable, LogEndMark, LoggedTables, SourceLog, SourceSession};
 use crate::position::{LogPlace, without_time};
 use crate::rows::batch_cutter::{BatchCutter, OutgoingBatch};
 use crate::rows::captured_table::CapturedTable;
@@ -108,6 +110,7 @@ impl LogFollower {
     /// Starts at a checkpoint.
     pub async fn new(
         parts: &CaptureParts,
+        source: Arc<dyn ChangeSource>,
         session: &dyn SourceSession,
         checkpoint: &Checkpoint,
         at: &LogCheckpoint,
@@ -135,7 +138,7 @@ impl LogFollower {
             end_seen: None,
             log,
             links,
-            joins: SourceJoins::open(parts, &at.joins).await?,
+            joins: SourceJoins::open(parts, source, &at.joins).await?,
             copies: IndexCopies::new(&at.joins),
             since,
             unreadable: None,
@@ -194,7 +197,7 @@ impl LogFollower {
             );
             parts.known.change(&table, |table| table.difference = Some((now_ms, what)));
         }
-        let mut cut = GrowingCut { rows, deletes, ..GrowingCut::default() };
+        let mut cut = GrowingCut { rows, deletes, have_tables_changed, ..GrowingCut::default() };
         let completed = self.complete(parts, &mut cut, is_commit, all).await;
         self.lost_cut = completed.clone().err();
         let (Ok(can_save), GrowingCut { rows, unreadable, .. }) = (completed, cut) else { return };
@@ -228,6 +231,9 @@ impl LogFollower {
         // Set before any wait, since this future may be dropped.
         let names = children.iter().map(|child| parts.tables[*child].table.name.clone()).collect();
         self.lost_cut = Some(BlockingError::read_again(names, "the search for changed children was interrupted"));
+        if cut.have_tables_changed {
+            self.joins.find_key_matches(parts).await?;
+        }
         let cascades = CascadingCut { parts, links: &self.links, cutter: &self.cutter, mq_from: self.rewind.current() };
         for child in children {
             cut.deletes.retain(|delete| delete.position >= self.since[delete.child]);

@@ -91,7 +91,7 @@ impl SourceWorker {
             return Err(WorkError::Failed("the source has no checkpoint in a log".into()));
         };
         let Some(session) = self.checked_session(&checkpoint.server).await? else { return Ok(None) };
-        Ok(Some(LogFollower::new(&self.parts, &*session, checkpoint, log).await?))
+        Ok(Some(LogFollower::new(&self.parts, self.source.clone(), &*session, checkpoint, log).await?))
     }
 
     /// Reloads the checkpoint after the follower was given up. If the masters do not answer, the last one that they

@@ -22,7 +22,7 @@ use crate::join::index_service::JoinIndex;
 use crate::join::layout::JoinLayout;
 use crate::join::left_join::{JoinChanges, JoinSide};
 use crate::join::marked_rows::MarkedRows;
-use crate::join::output::JoinOutput;
+use crate::join::output::{JoinOutput, JoinResult};
 use crate::join::run_service::{JoinRunWriter, MergedEntries};
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::cell::SourceCell;
@@ -77,7 +77,8 @@ impl<'a> SnapshotRows<'a> {
     ) -> Result<Self, WorkError> {
         let mut joins = BTreeMap::new();
         for (table, captured) in tables.iter().enumerate() {
-            let Some(layout) = JoinLayout::new(captured).map(Arc::new) else { continue };
+            let Some(layout) = JoinLayout::new(captured) else { continue };
+            let layout = Arc::new(layout.matching(parts.known.get(&captured.table.name).found_key_match));
             let files = parts.join_files().map_err(failure)?;
             let index = JoinIndex::new(layout.clone(), files, parts.join_limits(), Vec::new());
             joins.insert(table, tokio::spawn(async { Ok((layout, index)) }));
@@ -125,7 +126,7 @@ impl<'a> SnapshotRows<'a> {
                         break;
                     }
                 }
-                let (joined, unreadable) = out.finish(&layout)?;
+                let JoinResult { rows: joined, unreadable, .. } = out.finish(&layout)?;
                 let rows = joined.cut(layout.table(), partitions, &settings);
                 Ok((SnapshotPart { table, rows, to, fetched: 0, unreadable }, joined, pass))
             };

@@ -66,7 +66,9 @@ fn note_readings(parts: &CaptureParts, tables: &[CapturedTable], agreed_ms: Opti
             let KeyActions { cascade, watched } = table.found_actions.clone();
             table.reading = Some(match table.trouble {
                 None => {
-                    TableReading { rules: Some(rules(captured)), was_read: true, agreed_ms, cascade, watched, ..unread }
+                    let key_match = table.found_key_match;
+                    let rules = Some(rules(captured, key_match));
+                    TableReading { rules, was_read: true, agreed_ms, cascade, watched, key_match, ..unread }
                 }
                 // Without one, the zones would say that it is known.
                 Some(_) => TableReading { undefined: table.logged(), ..table.reading.take().unwrap_or(unread) },

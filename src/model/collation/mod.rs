@@ -1,6 +1,7 @@
 //! MySQL's collations: which texts are equal, and how they sort.
 //!
-//! Invariant: two texts compare as the bytes of their sort keys do. Only queries use a collation; nothing stored depends on one.
+//! Invariant: two texts compare as the bytes of their sort keys do. The indexes of joins store hashes of equality keys, so
+//! those never change. Nothing else that is stored depends on a collation.
 
 mod weights;
 
@@ -142,6 +143,26 @@ impl Collation {
         write_weight(space + 1, key);
     }
 
+    /// Appends bytes that are the same for equal texts, and for no others. Unlike a sort key, it needs no weights for plain ASCII.
+    pub fn write_equality_key(self, text: &str, key: &mut Vec<u8>) {
+        let start = key.len();
+        if !self.ignores_case() {
+            key.extend_from_slice(text.as_bytes());
+        } else if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+            key.extend(text.bytes().map(|byte| byte.to_ascii_lowercase()));
+        } else {
+            for weight in self.weights(text) {
+                match self.table().ascii_of(weight) {
+                    Some(byte) => key.push(byte),
+                    None => key.extend([18, 12, 6, 0].map(|shift| 0x80 | ((weight >> shift) as u8 & 0x3f))),
+                }
+            }
+        }
+        while self.pads() && key[start..].ends_with(b" ") {
+            key.pop();
+        }
+    }
+
     /// For a column that a query has computed. If that was with `collate`, expressions over it use the same collation.
     pub fn mark(field: Field, named: Option<Self>) -> Field {
         named.into_iter().fold(field, |field, it| field.with_metadata([(FIELD_KEY, it.name())]))
@@ -217,6 +238,22 @@ mod tests {
             for (one, key) in texts.iter().zip(&keys) {
                 for (other, other_key) in texts.iter().zip(&keys) {
                     assert_eq!(key.cmp(other_key), collation.compare(one, other), "{collation}: {one:?}, {other:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn equality_keys_are_the_same_exactly_for_equal_texts() {
+        let others = ["", "\0", "\t", "\u{a0}", "a ", "á ", "a\u{301}", "ß", "ss", "Å", "Ü", "é", "中", "😀", "😁"];
+        let texts: Vec<String> = (' '..='~').map(String::from).chain(others.map(String::from)).collect();
+        for collation in Collation::ALL {
+            let mut keys = vec![Vec::new(); texts.len()];
+            texts.iter().zip(&mut keys).for_each(|(text, key)| collation.write_equality_key(text, key));
+            for (one, key) in texts.iter().zip(&keys) {
+                for (other, other_key) in texts.iter().zip(&keys) {
+                    let are_equal = collation.compare(one, other).is_eq();
+                    assert_eq!(key == other_key, are_equal, "{collation}: {one:?}, {other:?}");
                 }
             }
         }

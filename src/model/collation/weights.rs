@@ -5,6 +5,7 @@
 //!
 //! Invariant: a character's weights do not depend on its neighbours.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The alphabets up to Arabic are found without a search.
@@ -15,6 +16,8 @@ pub(super) struct WeightTable {
     weights: Vec<u32>,
     /// The run of each of the first code points.
     index: Vec<usize>,
+    /// By weight: the printable ASCII characters, in lower case.
+    ascii: BTreeMap<u32, u8>,
 }
 
 struct Run {
@@ -42,7 +45,8 @@ impl Iterator for CharacterWeights<'_> {
 impl WeightTable {
     pub(super) fn parse(text: &str) -> Self {
         let number = |digits| u32::from_str_radix(digits, 16).expect("the table is generated");
-        let (mut table, mut first) = (Self { runs: Vec::new(), weights: Vec::new(), index: Vec::new() }, 0);
+        let mut table = Self { runs: Vec::new(), weights: Vec::new(), index: Vec::new(), ascii: BTreeMap::new() };
+        let mut first = 0;
         for run in text.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace) {
             let ((length, weights), start) = (run.split_once(['=', '+']).unwrap_or(("1", run)), table.weights.len());
             table.weights.extend(weights.split_terminator('.').map(number));
@@ -51,7 +55,13 @@ impl WeightTable {
         }
         assert_eq!(first, u32::from(char::MAX) + 1, "a table has all code points");
         table.index = (0..INDEXED).map(|code| table.search(code)).collect();
+        let weighted = |byte: u8| Some((table.of(byte.into()).next()?, byte.to_ascii_lowercase()));
+        table.ascii = (b' '..=b'~').filter_map(weighted).collect();
         table
+    }
+
+    pub(super) fn ascii_of(&self, weight: u32) -> Option<u8> {
+        self.ascii.get(&weight).copied()
     }
 
     fn search(&self, code: u32) -> usize {

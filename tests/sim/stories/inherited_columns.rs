@@ -195,7 +195,7 @@ impl Story {
             } else if join.apply(&changes, index, &mut out).is_err() && self.bug != Some(JoinBug::NoReading) {
                 anyhow::bail!("the tables have to be read again");
             }
-            parents = out.finish(&layout)?.0;
+            parents = out.finish(&layout)?.rows;
         }
         if let Some(to) = to.filter(|_| self.bug == Some(JoinBug::PositionOfCut)) {
             parents.marks.iter_mut().for_each(|it| (it.cause.position, it.spread) = (place(to - 1).row_position(1), 0));

@@ -70,8 +70,9 @@ impl CaptureHandle {
     pub fn report(&self) -> CaptureReport {
         let (parked, differed) =
             (table_orders_service::parked(&self.parts), table_orders_service::differed(&self.parts));
+        let rows_without_owner = table_orders_service::rows_without_owner(&self.parts);
         let report = self.reports.borrow().clone();
-        CaptureReport { parked: parked.or(report.parked), differed, ..report }
+        CaptureReport { parked: parked.or(report.parked), differed, rows_without_owner, ..report }
     }
 
     /// Notes an order about its tables, and gives their state.

@@ -133,6 +133,10 @@ pub struct Freshness {
     pub samples: u64,
 }
 
+/// By the present name of a `[[table]]`: how many rows of one source it leaves out, since their inherited owner or key is null. It has
+/// only tables that can lack such rows, once they are counted.
+pub type RowsWithoutOwner = BTreeMap<String, u64>;
+
 /// A process, as it reports itself.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -155,18 +159,23 @@ pub struct NodeReport {
     /// A webhook of alerts that fails, and why.
     #[serde(skip)]
     pub undelivered: Option<String>,
+    /// By the name of each source that it captures.
+    #[serde(skip)]
+    pub rows_without_owner: BTreeMap<String, RowsWithoutOwner>,
     /// As the node knows it. Decides the report's form.
     #[serde(skip)]
     pub cluster_version: ClusterVersion,
 }
 
 const UNDELIVERED: SectionTag<Option<String>> = SectionTag::ignorable(1);
+const ROWS_WITHOUT_OWNER: SectionTag<BTreeMap<String, RowsWithoutOwner>> = SectionTag::ignorable(20);
 
 impl WithLead for NodeReport {
     fn split(&self) -> (Lead, Cow<'_, Self>) {
         let mut lead = Lead::new(self.cluster_version, self.at_ms.cast_unsigned());
         let mut rest = Cow::Borrowed(self);
         lead.sections.put(UNDELIVERED, &self.undelivered);
+        lead.sections.put(ROWS_WITHOUT_OWNER, &self.rows_without_owner);
         if !lead.version.has_sections() {
             former::write_report(rest.to_mut());
         }
@@ -177,6 +186,7 @@ impl WithLead for NodeReport {
         self.at_ms = lead.first.cast_signed();
         self.cluster_version = lead.version;
         self.undelivered = lead.sections.take(UNDELIVERED)?;
+        self.rows_without_owner = lead.sections.take(ROWS_WITHOUT_OWNER)?;
         if !lead.version.has_sections() {
             former::read_report(self);
         }

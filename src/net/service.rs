@@ -73,6 +73,9 @@ pub const COUNTED: u16 = 51;
 /// Any node asks the capture of a source about its tables.
 pub const SOURCES: u16 = 52;
 
+/// Query nodes ask the capture of a source how many rows it leaves out for lack of an owner.
+pub const ROWS_WITHOUT_OWNER: u16 = 58;
+
 /// A node that starts asks older ones which services they use.
 pub const SERVICE_IDS: u16 = 60;
 

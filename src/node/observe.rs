@@ -10,7 +10,7 @@ use std::time::Duration;
 use holdfast_gate::serve::gate_actor::GateReport;
 use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_model::mode::Tier;
-use holdfast_model::report::{Freshness, NodeRates, NodeReport, TaskReport};
+use holdfast_model::report::{Freshness, NodeRates, NodeReport, RowsWithoutOwner, TaskReport};
 use holdfast_model::task::{NodeName, Role, Task};
 use holdfast_net::directory_lookup;
 use holdfast_net::peers::DirectoryWatch;
@@ -19,7 +19,7 @@ use holdfast_query::read::differences::Differences;
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::linux_process;
 use holdfast_runtime::locks::lock;
-use holdfast_runtime::metrics::{Metrics, TaskLabel};
+use holdfast_runtime::metrics::{Metrics, SourceTableLabel, TaskLabel};
 use holdfast_slave::partition::events::PartitionReport;
 use holdfast_slave::partition::phase::PartitionPhase;
 
@@ -153,6 +153,7 @@ impl Observer {
             freshness: sampled.freshness,
             tasks,
             tiers,
+            rows_without_owner: rows_without_owner(&reports),
             differences: self.observed.differences.recent(self.observed.clock.now_ms()),
             undelivered: self.observed.alerts.as_ref().and_then(|alerts| alerts.undelivered()),
             cluster_version: self.observed.directories.borrow().cluster_version,
@@ -188,6 +189,18 @@ impl Observer {
         *lock(&self.erased) = reports.partitions.running.iter().map(|it| (it.partition, it.erased_keys)).collect();
         self.take_sample(tasks);
         self.set_gauges(tasks);
+        self.export_rows_without_owner(reports);
+    }
+
+    fn export_rows_without_owner(&self, reports: &Reports) {
+        let gauges = &self.observed.metrics.rows_without_owner;
+        // A source's next owner exports its own.
+        gauges.clear();
+        for (source, tables) in rows_without_owner(reports) {
+            for (table, rows) in tables {
+                gauges.get_or_create(&SourceTableLabel { source: source.clone(), table }).set(rows);
+            }
+        }
     }
 
     fn take_sample(&self, tasks: &[TaskReport]) {
@@ -250,6 +263,12 @@ impl Observer {
             metrics.tasks.get_or_create(&TaskLabel { kind, state }).set(count);
         }
     }
+}
+
+/// By the name of the source.
+fn rows_without_owner(reports: &Reports) -> BTreeMap<String, RowsWithoutOwner> {
+    let counting = reports.captures.values().map(|(_, report)| report).filter(|it| !it.rows_without_owner.is_empty());
+    counting.map(|report| (report.source.clone(), report.rows_without_owner.clone())).collect()
 }
 
 /// Of the emissions between two samples of the histogram.

@@ -29,7 +29,7 @@ use holdfast_rpc::counted_service::{self, CountedTables};
 use holdfast_rpc::direct_append_service::{self, ClusterGates};
 use holdfast_rpc::push_service::PushService;
 use holdfast_rpc::sources_service::{self, ClusterSources};
-use holdfast_rpc::{commit_reads_service, copy_service, state_service};
+use holdfast_rpc::{commit_reads_service, copy_service, state_service, without_owner_service};
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_slave::serve::standby_service;
@@ -112,6 +112,10 @@ impl RunningNode {
         tasks.extend(
             queries.iter().map(|role| actix_web::rt::spawn(sources::tell_queries(sources.clone(), role.clone()))),
         );
+        if let Some(role) = queries.clone() {
+            let local = sources::local_rows_without_owner(node.captures.clone());
+            tasks.push(actix_web::rt::spawn(sources::tell_rows_without_owner(sources.clone(), local, role)));
+        }
         if erasure::ROLES.iter().any(|role| identity.has(*role)) {
             tasks.push(actix_web::rt::spawn(erasure.run(queries.clone())));
         }
@@ -289,6 +293,8 @@ impl StartingNode {
             handlers.insert(service::STAND_IN, server);
         }
         handlers.extend(sources.local.clone().map(|local| (service::SOURCES, sources_service::handler(local))));
+        let counts = sources::local_rows_without_owner(self.captures.clone());
+        handlers.insert(service::ROWS_WITHOUT_OWNER, without_owner_service::handler(counts));
         if identity.has(Role::Gate) {
             let gates = &roles.local_gates;
             handlers.insert(

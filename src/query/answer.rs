@@ -145,6 +145,7 @@ fn write_quality(out: &mut Vec<u8>, quality: &Quality) {
     if quality.is_of_topic {
         out.extend_from_slice(b",\"equal_to\":\"topic\"");
     }
+    write_unlisted(out, b",\"rows_without_owner\":", quality.rows_without_owner);
     out.extend_from_slice(b",\"served_by\":[");
     for (index, served_by) in quality.served_by.iter().enumerate() {
         out.extend_from_slice(if index == 0 { b"\"" } else { b",\"" });

@@ -206,6 +206,10 @@ pub struct Quality {
     /// `topic`, if a table is from Kafka: exact then means equal to the topic, and nothing is verified against a database.
     #[schema(rename = "equal_to", value_type = Option<String>, example = "topic")]
     pub is_of_topic: bool,
+    /// Rows that its tables leave out, since their inherited owner or key is null: of all days, as of a few seconds ago. The answer
+    /// is exact without them, as an inner join's is. Present only in answers over all merchants, and only if there are any.
+    #[schema(required = false)]
+    pub rows_without_owner: u64,
     /// `local`: memory of the node that answers; `cache`, `hot`: the tiers; `state`: memory of the partitions' owners, if no tier has
     /// everything; `cold`: long spans of days, from the tier of that name; `precomputed`: a precomputed answer, because cold is
     /// unavailable; `archive`: rows of a table.
@@ -366,6 +370,7 @@ impl Quality {
     pub fn hide_counts(&mut self) {
         self.missing_unknown |= self.missing_changes > 0;
         self.missing_changes = 0;
+        self.rows_without_owner = 0;
         self.missing.iter_mut().for_each(|gap| gap.changes = None);
     }
 
@@ -383,6 +388,7 @@ impl Quality {
             age_ms: None,
             verified_ms: None,
             is_of_topic: false,
+            rows_without_owner: 0,
             served_by: Vec::new(),
             missing_changes: 0,
             missing: Vec::new(),

@@ -23,3 +23,4 @@ pub mod push_service;
 pub mod source_table;
 pub mod sources_service;
 pub mod state_service;
+pub mod without_owner_service;

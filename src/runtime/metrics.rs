@@ -15,6 +15,12 @@ pub struct SourceLabel {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct SourceTableLabel {
+    pub source: String,
+    pub table: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct PartitionLabel {
     pub partition: u16,
 }
@@ -67,6 +73,7 @@ pub struct Metrics {
     pub status_level: Gauge,
     pub has_active_master: Gauge,
     pub answers_age_seconds: Gauge<f64, AtomicU64>,
+    pub rows_without_owner: Family<SourceTableLabel, Gauge<u64, AtomicU64>>,
     pub source_retained_log_bytes: Family<SourceLabel, Gauge<u64, AtomicU64>>,
     pub source_lag_seconds: Family<SourceLabel, Gauge<f64, AtomicU64>>,
 }
@@ -134,6 +141,8 @@ fn registry_of(m: &Metrics) -> Registry {
     registry.register("answers_age_seconds", help, m.answers_age_seconds.clone());
     let help = "How far the reading of a source's log is behind; infinite if it is not known";
     registry.register("source_lag_seconds", help, m.source_lag_seconds.clone());
+    let help = "Rows of a source that is captured here that their table leaves out, since they inherit no owner or key";
+    registry.register("rows_without_owner", help, m.rows_without_owner.clone());
     let help = "Log that a PostgreSQL server keeps for the slot of a source that is captured here";
     registry.register("source_retained_log_bytes", help, m.source_retained_log_bytes.clone());
     registry
@@ -171,6 +180,7 @@ impl Default for Metrics {
             status_level: Gauge::default(),
             has_active_master: Gauge::default(),
             answers_age_seconds: Gauge::default(),
+            rows_without_owner: Family::default(),
             source_lag_seconds: Family::default(),
             source_retained_log_bytes: Family::default(),
         };

@@ -57,6 +57,7 @@ mod random;
 mod read_again;
 mod read_lists;
 mod rows_are_kept;
+mod rows_without_owner;
 mod sandbox;
 #[path = "../services/mod.rs"]
 mod services;

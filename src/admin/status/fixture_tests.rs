@@ -49,6 +49,7 @@ fn node(name: &str, role: Role, now_ms: i64) -> NodeStatus {
     let busy = matches!(role, Role::Slave | Role::Gate);
     let report = NodeReport {
         undelivered: None,
+        rows_without_owner: Default::default(),
         cluster_version: Default::default(),
         at_ms: now_ms,
         started_ms: STARTED_MS,

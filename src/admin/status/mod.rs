@@ -24,3 +24,4 @@ pub mod upgrade;
 pub mod user_view;
 pub mod view;
 pub mod view_builder;
+mod without_owner;

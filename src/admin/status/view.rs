@@ -65,6 +65,10 @@ pub struct ClusterView {
     pub freshness: FreshnessView,
     pub memory: Memory,
     pub tasks: Vec<TaskView>,
+    /// By table: rows that it leaves out, since their inherited owner or key is null. Only tables that can lack such rows are
+    /// listed, once they are counted.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rows_without_owner: BTreeMap<String, u64>,
     /// Open ones first, then the newest past ones.
     #[serde(default)]
     pub incidents: Vec<IncidentView>,

@@ -21,6 +21,7 @@ use super::view::{
     ClusterView, Complaint, FreshnessView, IncidentView, Level, MasterView, Memory, NodeState, NodeView, Rates,
     SampleView, TaskKind, TaskView, TierView, to_rfc3339,
 };
+use super::without_owner;
 use crate::readiness::Phase;
 
 /// Without a heartbeat for this long, a node's report is no longer used.
@@ -89,6 +90,7 @@ impl ClusterView {
             freshness: freshness(state, &tasks, about.now_ms),
             memory: Memory { resident_bytes: reports().map(|report| report.resident_bytes).sum() },
             tasks,
+            rows_without_owner: without_owner::counts(state, &current.reports),
             incidents: state.incidents.iter().map(incident_view).collect(),
             history: state.history.iter().map(sample_view).collect(),
         };
@@ -97,6 +99,7 @@ impl ClusterView {
         let Findings { complaints, notes } = health::findings(&view);
         (view.complaints, view.notes) = (complaints, notes);
         view.notes.extend(building(&current));
+        view.notes.extend(without_owner::notes(&view.rows_without_owner));
         view.notes.extend(about.upgrade.note());
         view.notes.extend(about.adding_tables.iter().map(|table| Complaint {
             level: Level::Good,

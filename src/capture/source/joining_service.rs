@@ -56,6 +56,11 @@ impl TableJoin {
         ensure!(serves, "its index was not made for the collation of its keys");
         Ok(())
     }
+
+    fn report(&self, parts: &CaptureParts) {
+        let rows = self.counter.rows_without_owner().filter(|_| self.layout.may_leave_rows_out());
+        parts.known.change(&self.layout.table().name, |table| table.rows_without_owner = rows);
+    }
 }
 
 /// A cut of the log, while the rows that follow from others are added. Tables go by their index in the source.
@@ -232,6 +237,7 @@ impl SourceJoins {
         }
         for (table, join) in &mut self.joins {
             join.check(parts).map_err(|error| join_failure(parts, *table, &error))?;
+            join.report(parts);
         }
         Ok(is_commit && self.joins.values().all(|join| join.index.is_flushed()))
     }

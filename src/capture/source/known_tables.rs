@@ -30,6 +30,8 @@ pub struct KnownTable {
     /// What a table from a topic lacks while it is followed, and whether an operator does without that.
     pub gap: Option<String>,
     pub wants_pass: bool,
+    /// Those that its join leaves out. `None`: it can have none, or they are not counted yet.
+    pub rows_without_owner: Option<u64>,
     pub wants_verification: bool,
     pub is_verifying: bool,
     pub verification: Option<Verification>,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use holdfast_model::id::Epoch;
 use holdfast_model::position::Position;
+use holdfast_model::report::RowsWithoutOwner;
 use holdfast_model::zone::Tz;
 use holdfast_rpc::message::DirectGates;
 use holdfast_runtime::clock::Clock;
@@ -135,6 +136,7 @@ pub struct CaptureReport {
     pub unreadable: Option<String>,
     /// Why the source goes on without some of its tables, or without the primary's time.
     pub parked: Option<String>,
+    pub rows_without_owner: RowsWithoutOwner,
     /// The server keeps too much log for this source.
     pub log_warning: Option<String>,
     /// What a verification has found within the last minute.

@@ -2,6 +2,7 @@
 //!
 //! Invariant: an order that cannot be carried out is refused with the reason, not noted.
 
+use holdfast_model::report::RowsWithoutOwner;
 use holdfast_model::table_history::day_text;
 use holdfast_rpc::source_table::{SourceTableState, TableActivity};
 use holdfast_rpc::sources_service::{SourceCall, SourceCallError, SourceReply, SourceTableStates};
@@ -65,6 +66,13 @@ fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable)
         verification,
         captured_from,
     }
+}
+
+pub fn rows_without_owner(parts: &CaptureParts) -> RowsWithoutOwner {
+    let counts = parts.known.each(|table| table.rows_without_owner.filter(|_| table.trouble.is_none()));
+    let named =
+        |captured: &CapturedTable| Some((captured.table.present_name.to_string(), *counts.get(&*captured.table.name)?));
+    parts.tables.iter().filter_map(named).collect()
 }
 
 pub fn parked(parts: &CaptureParts) -> Option<String> {

@@ -243,6 +243,9 @@ impl QueryService {
                 draft.quality.add_doubt(DoubtCode::NodeCutOff, "this node");
                 draft.reads.retry();
             }
+            if started.purpose == QueryPurpose::Client {
+                draft.quality.rows_without_owner = self.without_owner.of(&draft.reads, plans.catalog());
+            }
             // A view may have read the rows of others, and how many there are is not the caller's to know.
             let is_size_secret = caller.only.is_some() && draft.tables.iter().any(|table| !table.has_owner());
             let usage = draft.usage.take();

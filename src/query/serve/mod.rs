@@ -25,6 +25,7 @@ pub(crate) mod request_body_http;
 pub(crate) mod row_stream_service;
 pub mod share_service;
 pub mod shared_scan_service;
+pub mod without_owner_service;
 
 #[cfg(test)]
 mod cold_query_tests;

@@ -39,6 +39,7 @@ use super::finish_service::{DraftAnswer, QueryUsage};
 use super::offload_service::{SLICE_BYTES, on_thread, within_slice};
 use super::planning_service::{self, PlannedText};
 use super::share_service::{QueryPools, QueryShare, ShareNeed};
+use super::without_owner_service::HeardRowsWithoutOwner;
 use crate::QueryError;
 use crate::admission::{AdmissionLimits, ClientId};
 use crate::caller_view::note_on_clocks;
@@ -131,6 +132,7 @@ pub struct QueryService {
     pub(crate) requests: ClientBytes,
     log: QueryLog,
     pub(crate) agreements: Arc<Agreements>,
+    pub without_owner: Arc<HeardRowsWithoutOwner>,
     modes: Arc<dyn Fn() -> Modes + Send + Sync>,
     pub(crate) table_since: Arc<dyn Fn(MetricTableId) -> Epoch + Send + Sync>,
     pub(crate) newest_epoch: Arc<dyn Fn() -> Epoch + Send + Sync>,
@@ -211,6 +213,7 @@ impl QueryService {
             requests,
             log,
             agreements: Arc::default(),
+            without_owner: Arc::default(),
             subscribers: Subscribers::new(&reader.settings),
             commits: CommitChooser::new(reader.clone(), deps.partitions),
             lookups: LookupCopies::new(

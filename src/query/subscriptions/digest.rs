@@ -21,6 +21,7 @@ pub fn of_answer(json: &[u8], rows: &RecordBatch, quality: &Quality) -> u64 {
         as_of_newest_ms: None,
         age_ms: quality.age_ms.map(|age_ms| (age_ms > DELAYED_MS).into()),
         verified_ms: None,
+        rows_without_owner: 0,
         served_by: Vec::new(),
         ..quality.clone()
     };

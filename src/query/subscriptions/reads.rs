@@ -9,6 +9,7 @@ use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::metric::MetricTable;
 use holdfast_model::quality::Record;
 use holdfast_model::recent_changes::TableKey;
+use holdfast_model::schema::Table;
 
 use crate::quality::PartitionEvidence;
 
@@ -79,6 +80,12 @@ impl Reads {
     pub fn set_as_of(&mut self, as_of_ms: Option<i64>) {
         self.stated_ms = Some(as_of_ms.unwrap_or(i64::MIN));
         self.needs_retry |= as_of_ms.is_none();
+    }
+
+    /// Those that were read, or whose metrics were, for all keys or very many. One may come several times.
+    pub fn tables_of_all_keys(&self) -> impl Iterator<Item = &Table> {
+        let firsts = self.parts.iter().filter_map(|part| part.first());
+        firsts.filter(|read| read.keys.is_none()).map(|read| &*read.table.metric.table)
     }
 
     pub(super) fn as_of_ms(&self) -> Option<i64> {

@@ -4,8 +4,9 @@
 
 use super::decode::MessageFormat;
 use super::entry::TopicEntry;
+use super::fetched::TopicExtent;
 use super::kafka_settings::TopicSettings;
-use super::progress::{TableProgress, TopicExtent};
+use super::progress::TableProgress;
 use super::reader::TopicReader;
 use super::sample_service::{TopicSample, sample};
 use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
@@ -63,7 +64,6 @@ fn other_key(reader: &TopicReader) -> Option<String> {
 
 fn of_topic(topic: &str, extent: &TopicExtent, needs_start: bool) -> impl Iterator<Item = String> {
     let all = [
-        (extent.id == 0, "has no id, so it can be deleted and created again unnoticed"),
         (
             needs_start && extent.cleanup.deletes && extent.offsets.values().any(|(low, _)| *low > 0),
             "has lost its first messages. Unless they were counted already, take a new snapshot, or set snapshot = false",

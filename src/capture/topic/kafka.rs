@@ -15,14 +15,14 @@ use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::message::BorrowedMessage;
 use rdkafka::metadata::MetadataPartition;
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
 use super::decode::TopicMessage;
-use super::fetched::{FetchedMessages, LaneOffsets};
+use super::fetched::{FetchedMessages, LaneOffsets, TopicCleanup, TopicExtent};
 use super::kafka_settings::{TopicSettings, brokers};
 use super::kafka_topic_id::topic_id;
-use super::progress::{TopicCleanup, TopicExtent};
 use crate::settings::Settings;
 
 /// How long a fetch waits for its first message.
@@ -38,6 +38,8 @@ struct Clients {
     consumer: BaseConsumer,
     /// Its requests do not wait behind fetches. Its ends include open transactions, which so hold the watermark back.
     metadata: BaseConsumer,
+    /// Reads single messages, so that `consumer` stays where it is. Most sources never need it.
+    probe: Mutex<Option<BaseConsumer>>,
     /// By topic: its id, and when it was asked for.
     cleanups: Mutex<BTreeMap<String, (u64, Instant, TopicCleanup)>>,
 }
@@ -50,25 +52,35 @@ impl Drop for TopicClient {
     }
 }
 
+fn consumer_config(config: &ClientConfig) -> ClientConfig {
+    let mut config = config.clone();
+    config
+        // The client requires a name.
+        .set("group.id", "holdfast")
+        .set("enable.auto.commit", "false")
+        .set("enable.auto.offset.store", "false")
+        .set("auto.offset.reset", "error")
+        .set("check.crcs", "true")
+        .set("queued.max.messages.kbytes", "8192")
+        .set("fetch.queue.backoff.ms", "5");
+    config
+}
+
 impl TopicClient {
     pub fn new(url: &str, kafka: &TopicSettings, settings: &Settings) -> Result<Self, String> {
         let config = client_config(&brokers(url)?, kafka.security.as_ref(), settings.answer, &kafka.folder);
         let config = config.map_err(|error| format!("[source.kafka] {error}"))?;
         let failed = |error| format!("cannot create a Kafka client: {error}");
         let metadata = config.clone().set("isolation.level", "read_uncommitted").create().map_err(failed)?;
-        let consumer = (config.clone())
-            // The client requires a name.
-            .set("group.id", "holdfast")
-            .set("enable.auto.commit", "false")
-            .set("enable.auto.offset.store", "false")
-            .set("auto.offset.reset", "error")
-            .set("isolation.level", "read_committed")
-            .set("check.crcs", "true")
-            .set("queued.max.messages.kbytes", "8192")
-            .set("fetch.queue.backoff.ms", "5")
-            .create()
-            .map_err(failed)?;
-        let clients = Clients { config, settings: settings.clone(), consumer, metadata, cleanups: Mutex::default() };
+        let consumer = consumer_config(&config).set("isolation.level", "read_committed").create().map_err(failed)?;
+        let clients = Clients {
+            config,
+            settings: settings.clone(),
+            consumer,
+            metadata,
+            probe: Mutex::default(),
+            cleanups: Mutex::default(),
+        };
         Ok(Self(Some(clients.into())))
     }
 
@@ -107,6 +119,23 @@ impl TopicClient {
                 list.add_partition_offset(&topic, partition, Offset::Offset(offset.cast_signed()))?;
             }
             it.consumer.assign(&list)
+        })
+        .await
+    }
+
+    /// At most `most`, and fewer only at the partition's end. They need not be committed.
+    pub async fn messages_from(
+        &self,
+        topic: &str,
+        partition: i32,
+        offset: u64,
+        most: usize,
+    ) -> Result<Vec<TopicMessage>, String> {
+        let topic = topic.to_owned();
+        self.run(move |it| {
+            let mut start = TopicPartitionList::new();
+            start.add_partition_offset(&topic, partition, Offset::Offset(offset.cast_signed()))?;
+            it.messages_from(&start, most)
         })
         .await
     }
@@ -201,9 +230,7 @@ impl Clients {
                     match error.rdkafka_error_code() {
                         Some(Code::AutoOffsetReset | Code::OffsetOutOfRange) => fetched.is_out_of_range = true,
                         Some(Code::LogTruncation) => fetched.is_truncated = true,
-                        // The client connects again, and `extent` fails if it cannot.
-                        Some(Code::BrokerTransportFailure | Code::AllBrokersDown | Code::Resolve) => {}
-                        Some(Code::GroupAuthorizationFailed) => {}
+                        _ if is_harmless(&error) => {}
                         // It would skip a batch that it cannot decompress.
                         _ => fetched.absent = Some(self.absent_lane()?.ok_or(error)?),
                     }
@@ -214,17 +241,42 @@ impl Clients {
                 until = instant() + self.settings.flush.duration();
             }
             bytes += message.key_len() + message.payload_len();
-            fetched.messages.push(TopicMessage {
-                topic: message.topic().to_owned(),
-                partition: message.partition(),
-                offset: message.offset().cast_unsigned(),
-                at_ms: message.timestamp().to_millis().unwrap_or(0),
-                key: message.key().map(<[u8]>::to_vec),
-                value: message.payload().map(<[u8]>::to_vec),
-            });
+            fetched.messages.push(owned(&message));
         }
         fetched.reached = offsets_in(&self.consumer.position()?);
         Ok(fetched)
+    }
+
+    fn new_probe(&self) -> KafkaResult<BaseConsumer> {
+        consumer_config(&self.config)
+            .set("isolation.level", "read_uncommitted")
+            .set("enable.partition.eof", "true")
+            // It reads little ahead, and its next request does not wait behind an idle one.
+            .set("max.partition.fetch.bytes", "16384")
+            .set("queued.min.messages", "1")
+            .set("fetch.wait.max.ms", "10")
+            .create()
+    }
+
+    fn messages_from(&self, start: &TopicPartitionList, most: usize) -> KafkaResult<Vec<TopicMessage>> {
+        // After a failure, the next call has a new one.
+        let known = lock(&self.probe).take();
+        let probe = known.map_or_else(|| self.new_probe(), Ok)?;
+        probe.assign(start)?;
+        let until = instant() + self.timeout();
+        let mut messages = Vec::new();
+        while messages.len() < most {
+            match probe.poll(IDLE) {
+                Some(Ok(message)) => messages.push(owned(&message)),
+                Some(Err(KafkaError::PartitionEOF(_))) => break,
+                Some(Err(error)) if !is_harmless(&error) => return Err(error),
+                _ if instant() >= until => return Err(KafkaError::MessageConsumption(Code::OperationTimedOut)),
+                _ => {}
+            }
+        }
+        probe.unassign()?;
+        *lock(&self.probe) = Some(probe);
+        Ok(messages)
     }
 
     /// Why the topic of some assigned lane cannot be read.
@@ -232,6 +284,25 @@ impl Clients {
         let lanes = self.consumer.assignment()?;
         let topics: BTreeSet<String> = lanes.elements().iter().map(|lane| lane.topic().to_owned()).collect();
         Ok(topics.iter().find_map(|topic| self.absence(topic)))
+    }
+}
+
+/// The client connects again, and `extent` fails if it cannot. No group is needed.
+fn is_harmless(error: &KafkaError) -> bool {
+    matches!(
+        error.rdkafka_error_code(),
+        Some(Code::BrokerTransportFailure | Code::AllBrokersDown | Code::Resolve | Code::GroupAuthorizationFailed)
+    )
+}
+
+fn owned(message: &BorrowedMessage<'_>) -> TopicMessage {
+    TopicMessage {
+        topic: message.topic().to_owned(),
+        partition: message.partition(),
+        offset: message.offset().cast_unsigned(),
+        at_ms: message.timestamp().to_millis().unwrap_or(0),
+        key: message.key().map(<[u8]>::to_vec),
+        value: message.payload().map(<[u8]>::to_vec),
     }
 }
 

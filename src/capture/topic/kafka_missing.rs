@@ -4,9 +4,9 @@
 
 use holdfast_tiers::MissingDriver;
 
-use super::fetched::{FetchedMessages, LaneOffsets};
+use super::decode::TopicMessage;
+use super::fetched::{FetchedMessages, LaneOffsets, TopicExtent};
 use super::kafka_settings::TopicSettings;
-use super::progress::TopicExtent;
 use crate::settings::Settings;
 
 pub use self::NoTopicClient as TopicClient;
@@ -27,6 +27,16 @@ impl NoTopicClient {
     }
 
     pub async fn assign(&self, _: LaneOffsets) -> Result<(), String> {
+        match *self {}
+    }
+
+    pub async fn messages_from(
+        &self,
+        _topic: &str,
+        _partition: i32,
+        _offset: u64,
+        _most: usize,
+    ) -> Result<Vec<TopicMessage>, String> {
         match *self {}
     }
 

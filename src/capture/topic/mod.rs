@@ -23,6 +23,7 @@ pub mod kafka_settings;
 #[cfg(feature = "drivers")]
 mod kafka_topic_id;
 mod keyed_rows;
+mod message_marks;
 mod progress;
 mod reader;
 mod registry_service;

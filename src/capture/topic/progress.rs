@@ -9,6 +9,8 @@ use holdfast_model::position::Position;
 use holdfast_model::topic_gap::TopicGap;
 use serde::{Deserialize, Serialize};
 
+use super::fetched::TopicExtent;
+use super::message_marks::MessageMarks;
 use super::snapshots::{MessagePlace, SnapshotMarks};
 use crate::checkpoint::TableGeneration;
 
@@ -17,23 +19,6 @@ const CHANGE_BITS: u32 = 17;
 /// Of a topic. Further messages are only counted.
 const MOST_NAMED: usize = 64;
 const NEW_SNAPSHOT: &str = "have the connector take a new snapshot, and then order `reread`";
-
-/// What the brokers say of a topic.
-#[derive(Debug, Clone, Default)]
-pub struct TopicExtent {
-    /// 0: these brokers have no ids.
-    pub id: u64,
-    /// By partition: the first offset, and the next one to be written.
-    pub offsets: BTreeMap<i32, (u64, u64)>,
-    pub cleanup: TopicCleanup,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-pub struct TopicCleanup {
-    pub deletes: bool,
-    /// Messages of this age may be compacted.
-    pub compacts_after_ms: Option<i64>,
-}
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -59,6 +44,8 @@ pub struct TopicProgress {
     /// Tells its lanes' streams from those of the table's other topics.
     pub number: u16,
     id: u64,
+    /// They stand in for an id.
+    pub marks: MessageMarks,
     pub lanes: BTreeMap<i32, LaneProgress>,
     pub snapshots: SnapshotMarks,
     /// A hash of the database's table. If there are several, one's snapshot replaces nothing.
@@ -144,15 +131,10 @@ impl LaneProgress {
 impl TopicProgress {
     /// Takes in what the brokers say. True: the consumer has to go to other offsets.
     pub fn observe(&mut self, extent: &TopicExtent, now_ms: i64) -> bool {
-        let (is_new, mut has_moved) = (self.lanes.is_empty(), false);
-        let is_another = self.id != 0 && extent.id != 0 && self.id != extent.id;
-        if is_another {
-            (self.floor, self.truncated, has_moved) = (None, None, true);
-            self.lost.get_or_insert_with(|| "was deleted and created again".into());
-            self.snapshots.restart();
-            for lane in self.lanes.values_mut() {
-                (lane.round, lane.next, lane.low, lane.earlier.0) = (lane.round + 1, 0, (0, 0), 0);
-            }
+        let is_new = self.lanes.is_empty();
+        let mut has_moved = self.id != 0 && extent.id != 0 && self.id != extent.id;
+        if has_moved {
+            self.note_created_again();
         }
         self.id = if extent.id == 0 { self.id } else { extent.id };
         for (partition, &(low, end)) in &extent.offsets {
@@ -176,6 +158,17 @@ impl TopicProgress {
             }
         }
         has_moved
+    }
+
+    /// The new topic is read from its start. What the former one had beyond the offsets that were read is lost.
+    pub fn note_created_again(&mut self) {
+        (self.floor, self.truncated) = (None, None);
+        self.marks = MessageMarks::default();
+        self.lost.get_or_insert_with(|| "was deleted and created again".into());
+        self.snapshots.restart();
+        for lane in self.lanes.values_mut() {
+            (lane.round, lane.next, lane.low, lane.earlier.0) = (lane.round + 1, 0, (0, 0), 0);
+        }
     }
 
     /// False: it is only counted.

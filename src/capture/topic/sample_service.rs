@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use holdfast_runtime::clock::instant;
 
 use super::decode::{MessageDecoder, TopicMessage};
+use super::fetched::TopicExtent;
 use super::kafka::TopicClient;
 use super::kafka_settings::TopicSettings;
-use super::progress::TopicExtent;
 use super::registry_service::SchemaRegistry;
 use crate::settings::Settings;
 

@@ -22,10 +22,10 @@ use tracing::warn;
 use super::checkpoint_service::TopicCheckpoints;
 use super::decode::TopicMessage;
 use super::entry::TopicEntry;
-use super::fetched::LaneOffsets;
+use super::fetched::{LaneOffsets, TopicExtent};
 use super::kafka::TopicClient;
 use super::kafka_settings::TopicSettings;
-use super::progress::{TableProgress, TopicExtent};
+use super::progress::TableProgress;
 use super::reader::TopicReader;
 use super::registry_service::SchemaRegistry;
 use super::status::StatusStream;
@@ -95,7 +95,8 @@ impl<'a> TableFollower<'a> {
         loop {
             let now_ms = clock.now_ms();
             let (extents, absent) = self.extents().await?;
-            let has_moved = self.observe(&extents, now_ms);
+            let mut has_moved = self.check_marks(&extents).await?;
+            has_moved |= self.observe(&extents, now_ms);
             if self.reconsider(now_ms).await? || has_moved && self.is_assigned {
                 return Ok(());
             }
@@ -135,6 +136,35 @@ impl<'a> TableFollower<'a> {
             }
         }
         Ok((extents, absent))
+    }
+
+    /// True: a topic without an id was created again.
+    async fn check_marks(&mut self, extents: &Extents) -> Result<bool, String> {
+        let mut found = BTreeMap::new();
+        for (name, extent) in extents {
+            let wanted = lock(&self.reader).progress.topic(name).marks.wanted(extent);
+            if let Some(mark) = wanted {
+                found.insert(name, self.client.messages_from(name, mark.partition, mark.offset, 1).await?);
+            }
+        }
+        let mut reader = lock(&self.reader);
+        let mut is_another = false;
+        for (name, extent) in extents {
+            let topic = reader.progress.topic(name);
+            if !topic.marks.check(extent, found.get(name).and_then(|messages| messages.first())) {
+                topic.note_created_again();
+                is_another = true;
+            }
+        }
+        Ok(is_another)
+    }
+
+    fn add_marks(&self, extents: &Extents, messages: &[TopicMessage]) {
+        for (name, _) in extents.iter().filter(|(_, extent)| extent.id == 0) {
+            if let Some(last) = messages.iter().rfind(|message| message.topic == *name) {
+                lock(&self.reader).progress.topic(name).marks.add(last);
+            }
+        }
     }
 
     /// True: a lane goes on at another offset.
@@ -224,6 +254,7 @@ impl<'a> TableFollower<'a> {
     async fn read(&mut self, extents: &Extents) -> Result<ControlFlow<()>, String> {
         let fetched = self.client.fetch().await?;
         self.note_lateness(extents);
+        self.add_marks(extents, &fetched.messages);
         let mut messages = fetched.messages.into_iter();
         while let Some(first) = messages.as_slice().first() {
             if let Some(registry) = &self.registry {

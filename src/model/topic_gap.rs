@@ -20,6 +20,7 @@ pub enum TopicGap {
     Lost = 3,
     Unreadable = 4,
     Snapshot = 5,
+    Repeating = 6,
 }
 
 impl TopicGap {
@@ -34,7 +35,7 @@ impl TopicGap {
     pub fn of(source: &SourceId, gap: Span) -> Option<Self> {
         let is_status =
             matches!(source, SourceId::Stream { incarnation, .. } if *incarnation as u32 == STATUS_STREAM as u32);
-        let all = [Self::Reading, Self::Parked, Self::Lost, Self::Unreadable, Self::Snapshot];
+        let all = [Self::Reading, Self::Parked, Self::Lost, Self::Unreadable, Self::Snapshot, Self::Repeating];
         all.into_iter().find(|it| is_status && *it as u8 == gap.to.0 as u8)
     }
 
@@ -45,6 +46,7 @@ impl TopicGap {
             Self::Lost => DoubtCode::TopicLostMessages,
             Self::Unreadable => DoubtCode::TopicInvalidMessages,
             Self::Snapshot => DoubtCode::TopicNewSnapshot,
+            Self::Repeating => DoubtCode::TopicRepeats,
         }
     }
 }

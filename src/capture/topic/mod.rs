@@ -27,6 +27,7 @@ mod message_marks;
 mod progress;
 mod reader;
 mod registry_service;
+mod repeats;
 pub mod sample_service;
 mod snapshots;
 mod status;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::fetched::TopicExtent;
 use super::message_marks::MessageMarks;
+use super::repeats::ConnectorRepeats;
 use super::snapshots::{MessagePlace, SnapshotMarks};
 use crate::checkpoint::TableGeneration;
 
@@ -95,6 +96,7 @@ pub struct LaneProgress {
     pub columns: BTreeSet<usize>,
     /// Unreadable messages that are not named: the first offset, and their number.
     unnamed: Option<(u64, u64)>,
+    pub repeats: ConnectorRepeats,
 }
 
 fn position((round, offset): (u32, u64)) -> Position {
@@ -168,6 +170,7 @@ impl TopicProgress {
         self.snapshots.restart();
         for lane in self.lanes.values_mut() {
             (lane.round, lane.next, lane.low, lane.earlier.0) = (lane.round + 1, 0, (0, 0), 0);
+            lane.repeats = ConnectorRepeats::default();
         }
     }
 
@@ -223,6 +226,10 @@ impl TopicProgress {
         }
     }
 
+    pub fn is_repeating(&self) -> bool {
+        self.lanes.values().any(|lane| lane.repeats.is_repeating())
+    }
+
     /// `needs_start`: its first messages belong to the table.
     pub fn gaps(&self, needs_start: bool) -> Vec<(TopicGap, String)> {
         let start = "had lost its first messages before it was read; set snapshot = false to do without them, or";
@@ -249,6 +256,8 @@ impl TopicProgress {
                         replaced. `pass` leaves the earlier rows as they are";
         gaps.extend(self.is_outdated.then(|| (TopicGap::Unreadable, outdated.to_owned())));
         gaps.extend(self.snapshots.is_repeated().then(|| (TopicGap::Snapshot, snapshot.to_owned())));
+        let repeats = "has a connector that repeats earlier changes. That ends when it has caught up, or with `pass`";
+        gaps.extend(self.is_repeating().then(|| (TopicGap::Repeating, repeats.to_owned())));
         gaps
     }
 }
@@ -292,11 +301,14 @@ impl TableProgress {
         }
     }
 
-    /// The operator does without the unreadable messages, and takes snapshots as additions.
+    /// The operator does without the unreadable messages, takes snapshots as additions, and expects no more repeats.
     pub fn pass(&mut self) {
         for topic in self.topics.values_mut() {
             topic.unreadable.clear();
-            topic.lanes.values_mut().for_each(|lane| lane.unnamed = None);
+            for lane in topic.lanes.values_mut() {
+                lane.unnamed = None;
+                lane.repeats.pass();
+            }
             (topic.truncated, topic.is_outdated) = (None, false);
             topic.snapshots.pass();
         }

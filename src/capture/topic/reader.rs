@@ -109,6 +109,9 @@ impl TopicReader {
         });
         if lane.is_past_floor {
             let decoded = decoded?;
+            if let Some(position) = decoded.position {
+                lane.repeats.add(position);
+            }
             mark(topic, place, &decoded)?;
             if self.changes == 0 {
                 self.key_names = decoded.key_names(&key);

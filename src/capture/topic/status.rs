@@ -26,6 +26,10 @@ impl StatusStream {
         self.left = 0;
     }
 
+    pub fn has_gap(&self) -> bool {
+        self.gap.is_some()
+    }
+
     pub fn is_restating(&self, gap: Option<TopicGap>) -> bool {
         self.left == 0 || self.gap != gap
     }

@@ -1,7 +1,7 @@
 //! Follows the topics of one table into mq.
 //!
 //! Invariant: a watermark is published only after mq has all messages before it, and together with their gaps. A reading from the
-//! beginning is in the checkpoint, and stated as a gap, before its first row.
+//! beginning is in the checkpoint, and stated as a gap, before its first row. A connector's repeat is stated before its rows, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -25,7 +25,7 @@ use super::entry::TopicEntry;
 use super::fetched::{LaneOffsets, TopicExtent};
 use super::kafka::TopicClient;
 use super::kafka_settings::TopicSettings;
-use super::progress::TableProgress;
+use super::progress::{TableProgress, TopicProgress};
 use super::reader::TopicReader;
 use super::registry_service::SchemaRegistry;
 use super::status::StatusStream;
@@ -266,6 +266,10 @@ impl<'a> TableFollower<'a> {
             messages = OffThread.run(move || decode(&mut lock(&reader), messages, has_registry)).await;
         }
         fetched.reached.iter().for_each(|(name, at, offset)| lock(&self.reader).skip_to(name, *at, *offset));
+        let is_repeating = lock(&self.reader).progress.topics.values().any(TopicProgress::is_repeating);
+        if is_repeating && !self.status.has_gap() {
+            self.state(Some(TopicGap::Repeating), 0).await;
+        }
         if self.are_rows_due(extents) {
             let reader = self.reader.clone();
             self.publisher.publish_all(OffThread.run(move || lock(&reader).cut(false)).await).await;

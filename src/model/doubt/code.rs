@@ -98,6 +98,9 @@ codes! {
         "its topic has another snapshot, which omits deleted rows; see `holdfast status`",
         "Run `holdfast source NAME reread` if the snapshot has the whole table, and `holdfast source NAME pass` if \
          not.";
+    TopicRepeats "topic-repeats":
+        "its connector repeats earlier changes, so rows may be outdated or count twice",
+        "Wait until the connector has caught up. If it will not repeat the rest, run `holdfast source NAME pass`.";
 
     // Rows and files of a partition.
     UpdatesWait "updates-wait":

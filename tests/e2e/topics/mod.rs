@@ -6,6 +6,7 @@ mod broker;
 mod commands;
 mod formats;
 mod losses;
+mod repeats;
 mod without_ids;
 
 use std::time::Duration;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::field::FieldTypes;
 use super::json::{RawJson, RawObject};
+use super::source_position::SourcePosition;
 use crate::rows::table_names::TableName;
 
 /// In one message.
@@ -39,6 +40,8 @@ pub struct DecodedMessage<'a> {
     pub snapshot: Option<SnapshotStep>,
     /// When the connector made it, Unix microseconds.
     pub made_us: Option<i64>,
+    /// `None` for a row of a snapshot, too.
+    pub position: Option<SourcePosition>,
     /// An old row may have only the replica identity, and invented values beside it.
     pub may_invent: bool,
     pub truncates: bool,
@@ -82,7 +85,11 @@ pub fn debezium<'a>(message: &RawObject<'a>, [source, old, new]: [Option<RawObje
         // The log is followed during an incremental one, so no delete is left out.
         _ => None,
     };
-    match message.text("op").as_deref() {
+    let operation = message.text("op");
+    if matches!(operation.as_deref(), Some("c" | "u" | "d")) && decoded.snapshot.is_none() {
+        decoded.position = SourcePosition::of_debezium(message, &source);
+    }
+    match operation.as_deref() {
         Some("c" | "r") => decoded.changes.push(MessageChange::Insert(new?)),
         Some("u") => decoded.changes.push(MessageChange::Update { old, new: new? }),
         Some("d") => decoded.changes.push(MessageChange::Delete(old.unwrap_or_default())),
@@ -139,6 +146,9 @@ pub fn maxwell<'a>(message: &RawObject<'a>) -> Decoded<'a> {
         Some("table-alter") => decoded.statement = message.text("sql").filter(|sql| moves_rows(sql)),
         Some("table-create" | "database-create" | "database-alter" | "database-drop") => {}
         _ => return Err("it is not a message of Maxwell; check `format`"),
+    }
+    if decoded.snapshot.is_none() && !decoded.changes.is_empty() {
+        decoded.position = SourcePosition::of_maxwell(message);
     }
     Ok(decoded)
 }

@@ -7,6 +7,7 @@ mod compact_json;
 mod envelope;
 pub mod field;
 pub mod json;
+pub mod source_position;
 pub mod value;
 
 use std::borrow::Cow;

@@ -15,6 +15,7 @@ use super::id::SourceId;
 use super::inheritance::Inheritance;
 use super::metric::{Metric, MetricConfig, MetricError, MetricTable};
 use super::money::Money;
+use super::row_choice;
 use super::schema::{Column, SchemaError, Table, TableConfig, is_plain_name};
 use super::table_filter::TableFilter;
 use super::view::View;
@@ -96,6 +97,10 @@ impl Catalog {
             let wrong = |reason| SchemaError { table: table.present_name.to_string(), field: "parent", reason };
             let checked = catalog.check_parent(table).and_then(|()| catalog.nest(table));
             checked.map_err(|reason| CatalogError::Table(wrong(reason)))?;
+        }
+        let choices: Vec<u64> = catalog.tables.iter().map(|table| row_choice::digest(table, &catalog.tables)).collect();
+        for (table, choice) in catalog.tables.iter_mut().zip(choices) {
+            Arc::make_mut(table).row_choice = choice;
         }
         catalog.row_tables = catalog.tables.iter().map(|table| Arc::new(MetricTable::of_rows(table))).collect();
         for config in metrics {

@@ -56,6 +56,7 @@ pub mod quality;
 pub mod receipt;
 pub mod recent_changes;
 pub mod report;
+pub mod row_choice;
 pub mod rows;
 pub mod schema;
 pub mod split_rows;

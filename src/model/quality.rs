@@ -9,6 +9,8 @@ use super::doubt::Doubt;
 use super::format::version::ClusterVersion;
 use super::id::{Epoch, Tip};
 use super::omitted_days::OmittedTable;
+use super::row_choice::RowChoices;
+use super::schema::Table;
 use super::zone_rules::RulesMark;
 
 /// The lower bits of a version's number count the emissions of one state; the upper bits count the owner's states.
@@ -45,6 +47,8 @@ pub struct Record {
     pub omitted: Vec<OmittedTable>,
     /// The digest of the `RulesMark` that its days are cut by.
     pub zone_rules: Option<u64>,
+    /// Those of its owner's definitions. Records without sections have none.
+    pub row_choices: RowChoices,
     pub commits: Vec<SourceCommits>,
     /// The owner has undone later changes, to show an earlier commit.
     pub is_rolled_back: bool,
@@ -63,6 +67,12 @@ impl Record {
     /// Do the days of its blocks begin where those of a calendar with this mark do?
     pub fn is_cut_by(&self, mark: Option<RulesMark>) -> bool {
         self.zone_rules == mark.map(|mark| mark.digest)
+    }
+
+    /// Is it known to be of another `where` or inheritance than this table has?
+    pub fn has_other_rows_than(&self, table: &Table) -> bool {
+        self.row_choices.get(&table.name).copied().unwrap_or(0) != table.row_choice
+            && self.cluster_version.has_sections()
     }
 
     /// Do changes wait for a file? Nobody knows which requests have brought them.

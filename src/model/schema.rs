@@ -237,6 +237,8 @@ pub struct Table {
     pub nested: Vec<NestedTable>,
     /// Only a catalog sets it, since it goes by the cluster's calendar.
     pub filter: Option<TableFilter>,
+    /// The digest of its `where` and its inheritance. The catalog sets it.
+    pub row_choice: u64,
     /// The zone of times that come without one.
     pub zone: Tz,
     pub keep_days: Option<u16>,
@@ -385,6 +387,7 @@ impl Table {
             parent,
             nested: Vec::new(),
             filter: None,
+            row_choice: 0,
             zone,
             keep_days: config.keep_days,
             history,

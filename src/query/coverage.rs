@@ -24,8 +24,14 @@ pub struct Coverage {
     pub first_us: i64,
     /// For a relational plan: a hash of the windows of all its reads, and of the time as far as it uses it.
     pub last_us: i64,
-    /// A hash of the keys, the limit, the offset, the rules of the time zone, the collation, and a metric view's definition.
+    /// A hash of the keys, the limit, the offset, the rules of the time zone, the collation, a metric view's definition, and
+    /// the tables' `where` and inheritance.
     pub selection: u64,
+}
+
+/// Tables without a `where` or inheritance leave it as it is.
+fn with_row_choices<'a>(selection: u64, tables: impl Iterator<Item = &'a MetricTable>) -> u64 {
+    tables.map(|table| table.metric.table.row_choice).fold(selection, u64::wrapping_add)
 }
 
 impl Coverage {
@@ -46,6 +52,8 @@ impl Coverage {
         let selection = xxh3_64(&codec::to_bytes(&(&bound.scan.keys, bound.slice.offset, bound.slice.limit)));
         let selection = selection ^ mark.map_or(0, |mark| mark.digest);
         let selection = selection ^ plan.view.as_ref().map_or(0, |used| used.view.fingerprint);
+        let looked_up = plan.view.iter().flat_map(|used| &used.view.lookup_tables).map(|lookup| &lookup.table);
+        let selection = with_row_choices(selection, looked_up.chain([&plan.table]).map(|table| &**table));
         let selection =
             if plan.collation.is_bytes() { selection } else { selection ^ xxh3_64(plan.collation.name().as_bytes()) };
         Some(Self { table: plan.table.id, first_us, last_us, selection })
@@ -73,11 +81,12 @@ impl Coverage {
         let tables: Vec<_> = reads.iter().map(|read| (of_table(read.table()), &read.scan().keys)).collect();
         // The text has the definitions of measures written out.
         let texts = (&first.prepared.text, &plan.facts.view_texts, catalog.collation().name());
+        let selection = xxh3_64(&codec::to_bytes(&(tables, texts, calendar.mark().map(|mark| mark.digest))));
         Some(Self {
             table: first.table().id,
             first_us: first_window(first.table(), *first.scan().windows_us.start(), calendar),
             last_us: xxh3_64(&codec::to_bytes(&(each, time))) as i64,
-            selection: xxh3_64(&codec::to_bytes(&(tables, texts, calendar.mark().map(|mark| mark.digest)))),
+            selection: with_row_choices(selection, reads.iter().map(|read| -> &MetricTable { read.table() })),
         })
     }
 }

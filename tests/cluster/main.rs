@@ -18,6 +18,7 @@ mod operators;
 mod precomputed;
 mod process;
 mod proxy;
+mod row_choices;
 mod scripts;
 #[path = "../services/mod.rs"]
 mod services;

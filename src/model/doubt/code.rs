@@ -74,6 +74,9 @@ codes! {
     TableBeingRead "table-being-read":
         "the table is being read from its database, or waits for that",
         "Wait. `holdfast status` shows the progress, or what the table waits for.";
+    DefinitionChanged "definition-changed":
+        "its table's `where` or inheritance has changed, and these results follow another definition",
+        "Wait. If it lasts, `holdfast status` names the partitions that have no owner, or whose results are old.";
     RowsDiffer "rows-differ":
         "counted rows differ from the database's, and are read again",
         "Wait: it ends by itself.";

@@ -16,12 +16,14 @@ use crate::doubt::Doubt;
 use crate::id::Tip;
 use crate::omitted_days::OmittedTable;
 use crate::quality::{Record, Unavailable};
+use crate::row_choice::RowChoices;
 
 const DOUBTS: SectionTag<Vec<Doubt>> = SectionTag::required(1);
 const OMITTED: SectionTag<Vec<OmittedTable>> = SectionTag::required(2);
 const ZONE_RULES: SectionTag<Option<u64>> = SectionTag::required(3);
 const COMMITS: SectionTag<Vec<SourceCommits>> = SectionTag::ignorable(4);
 const IS_ROLLED_BACK: SectionTag<bool> = SectionTag::ignorable(5);
+const ROW_CHOICES: SectionTag<RowChoices> = SectionTag::required(20);
 
 #[derive(Serialize, Deserialize)]
 struct StoredRecord<'a> {
@@ -44,6 +46,7 @@ impl<'a> StoredRecord<'a> {
             lead.sections.put(DOUBTS, &record.missing);
             lead.sections.put(OMITTED, &record.omitted);
             lead.sections.put(ZONE_RULES, &record.zone_rules);
+            lead.sections.put(ROW_CHOICES, &record.row_choices);
             lead.sections.put(COMMITS, &record.commits);
             lead.sections.put(IS_ROLLED_BACK, &record.is_rolled_back);
         } else {
@@ -71,6 +74,7 @@ impl<'a> StoredRecord<'a> {
             unavailable: self.unavailable.into_owned(),
             omitted: sections.take(OMITTED)?,
             zone_rules: sections.take(ZONE_RULES)?,
+            row_choices: sections.take(ROW_CHOICES)?,
             commits: sections.take(COMMITS)?,
             is_rolled_back: sections.take(IS_ROLLED_BACK)?,
             cluster_version,

@@ -44,6 +44,7 @@ fn full_record(cluster_version: ClusterVersion) -> Record {
         unavailable: vec![Unavailable { what: "partition 1".into(), reason: "kv lost it".into() }],
         omitted: vec![OmittedTable { id: MetricTableId(5), name: "gmv_day".into(), first_written: -3, before_ms: 700 }],
         zone_rules: Some(99),
+        row_choices: cluster_version.has_sections().then(|| ("orders".into(), 4)).into_iter().collect(),
         commits: vec![SourceCommits {
             source: "shop".into(),
             shown: ShownCommits { reached, whole_from: Some(Position(38)) },

@@ -92,7 +92,14 @@ async fn evaluate_all(
     let chosen = in_background(move || {
         let records = evidence.iter().map(|it| {
             let record = it.record.as_ref()?;
-            Some((&record.missing, record.missing_more, &record.unavailable, &record.omitted, record.zone_rules))
+            Some((
+                &record.missing,
+                record.missing_more,
+                &record.unavailable,
+                &record.omitted,
+                record.zone_rules,
+                &record.row_choices,
+            ))
         });
         let gaps = xxh3_64(&codec::to_bytes(&records.collect::<Vec<_>>()));
         let evidence: BTreeMap<_, _> = evidence.iter().map(|it| (it.partition, it)).collect();

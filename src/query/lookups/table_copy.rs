@@ -8,6 +8,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::codec;
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::mode::Modes;
 use holdfast_model::quality::Record;
@@ -112,6 +113,10 @@ impl TableCopy {
         let scope =
             QueryScope { metric_table, table, source, keys: None, from_ms: i64::MIN, to_ms: i64::MAX, beside_ms: 0 };
         let mut quality = Quality::of(&self.evidence(), scope, Modes::default(), now_ms);
+        let mut records = self.partitions.iter().filter_map(|copy| copy.record.as_ref());
+        if catalog.table(table).is_some_and(|table| records.any(|record| record.has_other_rows_than(table))) {
+            quality.add_doubt(DoubtCode::DefinitionChanged, metric_table);
+        }
         quality.affects_all_times = !quality.exact;
         let trouble = self.partitions.iter().find_map(|copy| copy.record.as_ref().and(copy.trouble.as_ref()));
         quality.add_notes(trouble.map(|reason| format!("later changes of {metric_table} cannot be read: {reason}")));

@@ -154,12 +154,17 @@ impl BoundQuery {
             beside_ms: if table.metric.zone_by.is_some() { OWN_CLOCKS_MS } else { 0 },
         };
         let mut is_cut_otherwise = false;
+        let mut has_other_rows = false;
         let compare = |one: &&PartitionEvidence| {
             is_cut_otherwise |= one.record.as_ref().is_some_and(|record| !record.is_cut_by(calendar.mark()));
+            has_other_rows |= one.record.as_ref().is_some_and(|record| record.has_other_rows_than(&table.metric.table));
         };
         let mut quality = Quality::of(evidence.into_iter().inspect(compare), scope, modes, now_ms);
         if is_cut_otherwise && !table.is_of_rows() {
             quality.add_doubt(DoubtCode::ZoneRulesDiffer, &table.name);
+        }
+        if has_other_rows {
+            quality.add_doubt(DoubtCode::DefinitionChanged, &table.name);
         }
         if let Some(looked_up) = self.lookups.as_ref().and_then(|lookups| lookups.quality(now_ms)) {
             quality.merge(looked_up);

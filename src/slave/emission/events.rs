@@ -13,6 +13,7 @@ use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::Tip;
 use holdfast_model::omitted_days::{OmittedDays, OmittedTable};
 use holdfast_model::quality::{Record, Unavailable};
+use holdfast_model::row_choice::RowChoices;
 use holdfast_tiers::{SinkHead, SinkWrite};
 use serde::{Deserialize, Serialize};
 
@@ -28,13 +29,24 @@ pub struct QualityStatement {
     pub unavailable: Vec<Unavailable>,
     pub omitted: Vec<OmittedTable>,
     pub zone_rules: Option<u64>,
+    pub row_choices: RowChoices,
     pub commits: Vec<SourceCommits>,
     pub cluster_version: ClusterVersion,
 }
 
 impl QualityStatement {
     pub fn into_record(self, version: Tip, base: Tip) -> Record {
-        let Self { as_of_ms, missing, missing_more, unavailable, omitted, zone_rules, commits, cluster_version } = self;
+        let Self {
+            as_of_ms,
+            missing,
+            missing_more,
+            unavailable,
+            omitted,
+            zone_rules,
+            row_choices,
+            commits,
+            cluster_version,
+        } = self;
         Record {
             version,
             base,
@@ -44,6 +56,7 @@ impl QualityStatement {
             unavailable,
             omitted,
             zone_rules,
+            row_choices,
             commits,
             is_rolled_back: false,
             cluster_version,
@@ -57,6 +70,7 @@ impl QualityStatement {
             || self.unavailable != record.unavailable
             || self.omitted != record.omitted
             || self.zone_rules != record.zone_rules
+            || self.row_choices != record.row_choices
     }
 
     /// Why answers over the partition are not exact: the worst reason, and how many more there are. `None`: they are exact.

@@ -13,6 +13,7 @@ use holdfast_model::id::BatchKind;
 use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::position::{Position, Span};
 use holdfast_model::quality::Unavailable;
+use holdfast_model::row_choice::{self, RowChoices};
 use holdfast_model::topic_gap::TopicGap;
 use holdfast_tiers::archive::FileError;
 use holdfast_tiers::cold::{self, BlockPlace};
@@ -288,6 +289,10 @@ impl Partition {
             unavailable: self.withheld_reason().into_iter().map(unavailable).collect(),
             omitted: Vec::new(),
             zone_rules: self.catalog.calendar().mark().map(|mark| mark.digest),
+            row_choices: match self.state.cluster_version.has_sections() {
+                true => row_choice::of_tables(self.catalog.tables()),
+                false => RowChoices::new(),
+            },
             commits: self.state.undo.shown().collect(),
             cluster_version: self.state.cluster_version,
         }

@@ -30,6 +30,8 @@ pub struct KnownTable {
     /// What a table from a topic lacks while it is followed, and whether an operator does without that.
     pub gap: Option<String>,
     pub wants_pass: bool,
+    /// Why its time stands still though its topics are followed.
+    pub stopped_connector: Option<String>,
     /// Those that its join leaves out. `None`: it can have none, or they are not counted yet.
     pub rows_without_owner: Option<u64>,
     pub wants_verification: bool,

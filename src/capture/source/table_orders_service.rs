@@ -47,8 +47,17 @@ fn ordered<'a>(parts: &'a CaptureParts, table: Option<&str>, verifies: bool) -> 
 }
 
 fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable) -> SourceTableState {
-    let KnownTable { reading, trouble, gap, wants_reading, wants_verification, is_verifying, verification, .. } =
-        parts.known.get(&captured.table.name);
+    let KnownTable {
+        reading,
+        trouble,
+        gap,
+        stopped_connector,
+        wants_reading,
+        wants_verification,
+        is_verifying,
+        verification,
+        ..
+    } = parts.known.get(&captured.table.name);
     let (reading, reason) = (reading.unwrap_or_default(), trouble.or_else(|| report.reason.clone()));
     let activity = match () {
         () if reason.is_some() => TableActivity::Stopped,
@@ -61,7 +70,7 @@ fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable)
     SourceTableState {
         table,
         activity,
-        reason: reason.or(gap),
+        reason: reason.or(gap).or(stopped_connector),
         agreed_ms: reading.agreed_ms,
         verification,
         captured_from,

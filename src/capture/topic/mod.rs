@@ -17,6 +17,8 @@ mod checkpoint_service;
 pub mod decode;
 pub mod entry;
 mod fetched;
+mod heartbeat_service;
+mod heartbeats;
 #[cfg_attr(not(feature = "drivers"), path = "kafka_missing.rs")]
 mod kafka;
 pub mod kafka_settings;

@@ -23,6 +23,7 @@ use super::checkpoint_service::TopicCheckpoints;
 use super::decode::TopicMessage;
 use super::entry::TopicEntry;
 use super::fetched::{LaneOffsets, TopicExtent};
+use super::heartbeat_service::{ConnectorWatch, StoppedConnector};
 use super::kafka::TopicClient;
 use super::kafka_settings::TopicSettings;
 use super::progress::{TableProgress, TopicProgress};
@@ -59,6 +60,7 @@ pub struct TableFollower<'a> {
     registry: Option<SchemaRegistry>,
     publisher: BatchPublisher,
     topics: BTreeSet<String>,
+    connectors: ConnectorWatch,
     is_assigned: bool,
     /// Where the lanes ended at a time (Unix milliseconds), until reading gets there.
     ends: Option<(i64, LaneOffsets)>,
@@ -75,11 +77,13 @@ impl<'a> TableFollower<'a> {
         let progress = resume(source, captured, rules.digest()).await?;
         checkpoints.settle(&captured.table.name, &progress).await.map_err(|error| error.to_text())?;
         status.restate();
+        let topics = entries.iter().map(|entry| entry.topic.clone()).collect();
         Ok(Self {
             source,
             table: &captured.table.name,
             status,
-            topics: entries.iter().map(|entry| entry.topic.clone()).collect(),
+            connectors: ConnectorWatch::new(kafka.format, &topics),
+            topics,
             reader: Arc::new(Mutex::new(TopicReader::new(rules, entries, progress, parts.partitions))),
             client: TopicClient::new(&parts.source.url, kafka, &parts.settings)?,
             registry: SchemaRegistry::new(kafka, &parts.settings)?,
@@ -110,6 +114,7 @@ impl<'a> TableFollower<'a> {
                 continue;
             }
             self.aim(&extents, now_ms).await?;
+            self.connectors.look(&self.client, now_ms, settings.retry_most.as_i64()).await;
             let (mut is_stated, until) = (false, instant() + settings.heartbeat.duration());
             while !is_stated || instant() < until {
                 if !is_stated && (self.has_reached() || instant() >= until) {
@@ -337,8 +342,19 @@ impl<'a> TableFollower<'a> {
         parts.known.change(self.table, |table| table.gap = (!reasons.is_empty()).then(|| reasons.join("; ")));
         // Before the end, a gap that a predecessor has stated may not be found again yet.
         if reached_ms.is_some() || !gaps.is_empty() {
-            self.state(gaps.first().copied(), reached_ms.unwrap_or(0)).await;
+            let watermark_ms = reached_ms.map_or(0, |at_ms| self.watermark_ms(at_ms));
+            self.state(gaps.first().copied(), watermark_ms).await;
         }
+    }
+
+    /// For topics that were read as far as they went at this time. Notes a connector that has stopped.
+    fn watermark_ms(&self, reached_ms: i64) -> i64 {
+        let stopped = self.connectors.stopped(&lock(&self.reader).progress, reached_ms);
+        let reason = stopped.as_ref().map(|StoppedConnector { heartbeat_topic, .. }| {
+            format!("its connector sends no more heartbeats to {heartbeat_topic}. Start it; or delete that topic if they are switched off")
+        });
+        self.source.parts.known.change(self.table, |table| table.stopped_connector = reason);
+        stopped.map_or(reached_ms, |connector| connector.since_ms)
     }
 
     /// `at_ms`: the watermark, or 0.

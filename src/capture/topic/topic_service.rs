@@ -83,6 +83,9 @@ async fn attend(source: &TopicSource, mut orders: mpsc::Receiver<SourceOrder>) {
     loop {
         let gaps = known.each(|table| table.gap.clone());
         let gaps: Vec<_> = gaps.iter().map(|(table, gap)| format!("'{table}' is not exact: {gap}")).collect();
+        let stopped = known.each(|table| table.stopped_connector.clone());
+        let stopped = stopped.iter().map(|(table, why)| format!("'{table}' gets old: {why}"));
+        let parked = gaps.iter().cloned().chain(stopped).reduce(|all, next| format!("{all}; {next}"));
         let mut troubles = known.each(|table| table.trouble.clone());
         let reason = (troubles.len() == tables.len()).then(|| troubles.pop_first()).flatten().map(|(_, reason)| reason);
         let at_ms = tables.iter().map(|it| source.checkpoints.read_ms(&it.table.name)).min().unwrap_or(0);
@@ -92,7 +95,7 @@ async fn attend(source: &TopicSource, mut orders: mpsc::Receiver<SourceOrder>) {
                 () if at_ms == 0 && gaps.is_empty() && troubles.is_empty() => "snapshot",
                 () => "following",
             };
-            (report.reason, report.at_ms, report.parked) = (reason, at_ms, (!gaps.is_empty()).then(|| gaps.join("; ")));
+            (report.reason, report.at_ms, report.parked) = (reason, at_ms, parked);
         });
         tokio::select! {
             Some(SourceOrder::Pass) = orders.recv() => {

@@ -5,6 +5,7 @@
 mod broker;
 mod commands;
 mod formats;
+mod heartbeats;
 mod losses;
 mod repeats;
 mod without_ids;

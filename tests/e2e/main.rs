@@ -16,6 +16,7 @@ mod changing_sources;
 mod chosen_rows;
 mod client;
 mod cold_years;
+mod collated_parents;
 mod credentials;
 mod dashboards;
 mod definitions;
@@ -57,6 +58,7 @@ mod random;
 mod read_again;
 mod read_lists;
 mod rows_are_kept;
+mod rows_without_owner;
 mod sandbox;
 #[path = "../services/mod.rs"]
 mod services;

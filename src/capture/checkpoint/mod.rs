@@ -30,6 +30,7 @@ use crate::binlog::unsure_labels::ShownLabel;
 use crate::cascade::rule::CascadeRule;
 use crate::cascade::watched::WatchedTable;
 use crate::checkpoint::suspicions::TableSuspicions;
+use crate::join::key_match::KeyMatch;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::TableName;
 
@@ -96,6 +97,9 @@ pub struct TableReading {
     pub cascade: Option<CascadeRule>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub watched: Vec<WatchedTable>,
+    /// That of its join's index.
+    #[serde(skip_serializing_if = "KeyMatch::is_spelling")]
+    pub key_match: KeyMatch,
     /// Its tables that the log knows to exist, and that the checkpoint does not define.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub undefined: BTreeSet<TableName>,

@@ -12,6 +12,7 @@ use crate::binlog::unsure_labels::ShownLabel;
 use crate::cascade::rule::KeyActions;
 use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{DefinedTable, TableReading, TableReadings};
+use crate::join::key_match::KeyMatch;
 use crate::rows::table_names::TableName;
 
 #[derive(Debug, Clone, Default)]
@@ -22,6 +23,8 @@ pub struct KnownTable {
     pub trouble: Option<String>,
     /// As the database had it when it was last looked at. A reading puts it in force.
     pub found_actions: KeyActions,
+    /// Likewise.
+    pub found_key_match: KeyMatch,
     /// Its tables, as the log's follower has them now.
     pub defined: Arc<[DefinedTable]>,
     /// Why it is to be read again.
@@ -29,6 +32,10 @@ pub struct KnownTable {
     /// What a table from a topic lacks while it is followed, and whether an operator does without that.
     pub gap: Option<String>,
     pub wants_pass: bool,
+    /// Why its time stands still though its topics are followed.
+    pub stopped_connector: Option<String>,
+    /// Those that its join leaves out. `None`: it can have none, or they are not counted yet.
+    pub rows_without_owner: Option<u64>,
     pub wants_verification: bool,
     pub is_verifying: bool,
     pub verification: Option<Verification>,

@@ -2,6 +2,7 @@
 //!
 //! Invariant: an order that cannot be carried out is refused with the reason, not noted.
 
+use holdfast_model::report::RowsWithoutOwner;
 use holdfast_model::table_history::day_text;
 use holdfast_rpc::source_table::{SourceTableState, TableActivity};
 use holdfast_rpc::sources_service::{SourceCall, SourceCallError, SourceReply, SourceTableStates};
@@ -52,8 +53,17 @@ fn ordered<'a>(parts: &'a CaptureParts, table: Option<&str>, verifies: bool) -> 
 }
 
 fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable) -> SourceTableState {
-    let KnownTable { reading, trouble, gap, wants_reading, wants_verification, is_verifying, verification, .. } =
-        parts.known.get(&captured.table.name);
+    let KnownTable {
+        reading,
+        trouble,
+        gap,
+        stopped_connector,
+        wants_reading,
+        wants_verification,
+        is_verifying,
+        verification,
+        ..
+    } = parts.known.get(&captured.table.name);
     let (reading, reason) = (reading.unwrap_or_default(), trouble.or_else(|| report.reason.clone()));
     let activity = match () {
         () if reason.is_some() => TableActivity::Stopped,
@@ -66,11 +76,18 @@ fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable)
     SourceTableState {
         table,
         activity,
-        reason: reason.or(gap),
+        reason: reason.or(gap).or(stopped_connector),
         agreed_ms: reading.agreed_ms,
         verification,
         captured_from,
     }
+}
+
+pub fn rows_without_owner(parts: &CaptureParts) -> RowsWithoutOwner {
+    let counts = parts.known.each(|table| table.rows_without_owner.filter(|_| table.trouble.is_none()));
+    let named =
+        |captured: &CapturedTable| Some((captured.table.present_name.to_string(), *counts.get(&*captured.table.name)?));
+    parts.tables.iter().filter_map(named).collect()
 }
 
 pub fn parked(parts: &CaptureParts) -> Option<String> {

@@ -17,15 +17,19 @@ mod checkpoint_service;
 pub mod decode;
 pub mod entry;
 mod fetched;
+mod heartbeat_service;
+mod heartbeats;
 #[cfg_attr(not(feature = "drivers"), path = "kafka_missing.rs")]
 mod kafka;
 pub mod kafka_settings;
 #[cfg(feature = "drivers")]
 mod kafka_topic_id;
 mod keyed_rows;
+mod message_marks;
 mod progress;
 mod reader;
 mod registry_service;
+mod repeats;
 pub mod sample_service;
 mod snapshots;
 mod status;

@@ -1,7 +1,7 @@
 //! Follows the topics of one table into mq.
 //!
 //! Invariant: a watermark is published only after mq has all messages before it, and together with their gaps. A reading from the
-//! beginning is in the checkpoint, and stated as a gap, before its first row.
+//! beginning is in the checkpoint, and stated as a gap, before its first row. A connector's repeat is stated before its rows, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -22,10 +22,11 @@ use tracing::warn;
 use super::checkpoint_service::TopicCheckpoints;
 use super::decode::TopicMessage;
 use super::entry::TopicEntry;
-use super::fetched::LaneOffsets;
+use super::fetched::{LaneOffsets, TopicExtent};
+use super::heartbeat_service::{ConnectorWatch, StoppedConnector};
 use super::kafka::TopicClient;
 use super::kafka_settings::TopicSettings;
-use super::progress::{TableProgress, TopicExtent};
+use super::progress::{TableProgress, TopicProgress};
 use super::reader::TopicReader;
 use super::registry_service::SchemaRegistry;
 use super::status::StatusStream;
@@ -59,6 +60,7 @@ pub struct TableFollower<'a> {
     registry: Option<SchemaRegistry>,
     publisher: BatchPublisher,
     topics: BTreeSet<String>,
+    connectors: ConnectorWatch,
     is_assigned: bool,
     /// Where the lanes ended at a time (Unix milliseconds), until reading gets there.
     ends: Option<(i64, LaneOffsets)>,
@@ -75,11 +77,13 @@ impl<'a> TableFollower<'a> {
         let progress = resume(source, captured, rules.digest()).await?;
         checkpoints.settle(&captured.table.name, &progress).await.map_err(|error| error.to_text())?;
         status.restate();
+        let topics = entries.iter().map(|entry| entry.topic.clone()).collect();
         Ok(Self {
             source,
             table: &captured.table.name,
             status,
-            topics: entries.iter().map(|entry| entry.topic.clone()).collect(),
+            connectors: ConnectorWatch::new(kafka.format, &topics),
+            topics,
             reader: Arc::new(Mutex::new(TopicReader::new(rules, entries, progress, parts.partitions))),
             client: TopicClient::new(&parts.source.url, kafka, &parts.settings)?,
             registry: SchemaRegistry::new(kafka, &parts.settings)?,
@@ -95,7 +99,8 @@ impl<'a> TableFollower<'a> {
         loop {
             let now_ms = clock.now_ms();
             let (extents, absent) = self.extents().await?;
-            let has_moved = self.observe(&extents, now_ms);
+            let mut has_moved = self.check_marks(&extents).await?;
+            has_moved |= self.observe(&extents, now_ms);
             if self.reconsider(now_ms).await? || has_moved && self.is_assigned {
                 return Ok(());
             }
@@ -109,6 +114,7 @@ impl<'a> TableFollower<'a> {
                 continue;
             }
             self.aim(&extents, now_ms).await?;
+            self.connectors.look(&self.client, now_ms, settings.retry_most.as_i64()).await;
             let (mut is_stated, until) = (false, instant() + settings.heartbeat.duration());
             while !is_stated || instant() < until {
                 if !is_stated && (self.has_reached() || instant() >= until) {
@@ -135,6 +141,35 @@ impl<'a> TableFollower<'a> {
             }
         }
         Ok((extents, absent))
+    }
+
+    /// True: a topic without an id was created again.
+    async fn check_marks(&mut self, extents: &Extents) -> Result<bool, String> {
+        let mut found = BTreeMap::new();
+        for (name, extent) in extents {
+            let wanted = lock(&self.reader).progress.topic(name).marks.wanted(extent);
+            if let Some(mark) = wanted {
+                found.insert(name, self.client.messages_from(name, mark.partition, mark.offset, 1).await?);
+            }
+        }
+        let mut reader = lock(&self.reader);
+        let mut is_another = false;
+        for (name, extent) in extents {
+            let topic = reader.progress.topic(name);
+            if !topic.marks.check(extent, found.get(name).and_then(|messages| messages.first())) {
+                topic.note_created_again();
+                is_another = true;
+            }
+        }
+        Ok(is_another)
+    }
+
+    fn add_marks(&self, extents: &Extents, messages: &[TopicMessage]) {
+        for (name, _) in extents.iter().filter(|(_, extent)| extent.id == 0) {
+            if let Some(last) = messages.iter().rfind(|message| message.topic == *name) {
+                lock(&self.reader).progress.topic(name).marks.add(last);
+            }
+        }
     }
 
     /// True: a lane goes on at another offset.
@@ -224,6 +259,7 @@ impl<'a> TableFollower<'a> {
     async fn read(&mut self, extents: &Extents) -> Result<ControlFlow<()>, String> {
         let fetched = self.client.fetch().await?;
         self.note_lateness(extents);
+        self.add_marks(extents, &fetched.messages);
         let mut messages = fetched.messages.into_iter();
         while let Some(first) = messages.as_slice().first() {
             if let Some(registry) = &self.registry {
@@ -235,6 +271,10 @@ impl<'a> TableFollower<'a> {
             messages = OffThread.run(move || decode(&mut lock(&reader), messages, has_registry)).await;
         }
         fetched.reached.iter().for_each(|(name, at, offset)| lock(&self.reader).skip_to(name, *at, *offset));
+        let is_repeating = lock(&self.reader).progress.topics.values().any(TopicProgress::is_repeating);
+        if is_repeating && !self.status.has_gap() {
+            self.state(Some(TopicGap::Repeating), 0).await;
+        }
         if self.are_rows_due(extents) {
             let reader = self.reader.clone();
             self.publisher.publish_all(OffThread.run(move || lock(&reader).cut(false)).await).await;
@@ -302,8 +342,19 @@ impl<'a> TableFollower<'a> {
         parts.known.change(self.table, |table| table.gap = (!reasons.is_empty()).then(|| reasons.join("; ")));
         // Before the end, a gap that a predecessor has stated may not be found again yet.
         if reached_ms.is_some() || !gaps.is_empty() {
-            self.state(gaps.first().copied(), reached_ms.unwrap_or(0)).await;
+            let watermark_ms = reached_ms.map_or(0, |at_ms| self.watermark_ms(at_ms));
+            self.state(gaps.first().copied(), watermark_ms).await;
         }
+    }
+
+    /// For topics that were read as far as they went at this time. Notes a connector that has stopped.
+    fn watermark_ms(&self, reached_ms: i64) -> i64 {
+        let stopped = self.connectors.stopped(&lock(&self.reader).progress, reached_ms);
+        let reason = stopped.as_ref().map(|StoppedConnector { heartbeat_topic, .. }| {
+            format!("its connector sends no more heartbeats to {heartbeat_topic}. Start it; or delete that topic if they are switched off")
+        });
+        self.source.parts.known.change(self.table, |table| table.stopped_connector = reason);
+        stopped.map_or(reached_ms, |connector| connector.since_ms)
     }
 
     /// `at_ms`: the watermark, or 0.

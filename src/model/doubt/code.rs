@@ -74,6 +74,9 @@ codes! {
     TableBeingRead "table-being-read":
         "the table is being read from its database, or waits for that",
         "Wait. `holdfast status` shows the progress, or what the table waits for.";
+    DefinitionChanged "definition-changed":
+        "its table's `where` or inheritance has changed, and these results follow another definition",
+        "Wait. If it lasts, `holdfast status` names the partitions that have no owner, or whose results are old.";
     RowsDiffer "rows-differ":
         "counted rows differ from the database's, and are read again",
         "Wait: it ends by itself.";
@@ -113,6 +116,9 @@ codes! {
         "its topic has another snapshot, which omits deleted rows; see `holdfast status`",
         "Run `holdfast source NAME reread` if the snapshot has the whole table, and `holdfast source NAME pass` if \
          not.";
+    TopicRepeats "topic-repeats":
+        "its connector repeats earlier changes, so rows may be outdated or count twice",
+        "Wait until the connector has caught up. If it will not repeat the rest, run `holdfast source NAME pass`.";
 
     // Rows and files of a partition.
     UpdatesWait "updates-wait":

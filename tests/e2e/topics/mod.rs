@@ -5,7 +5,10 @@
 mod broker;
 mod commands;
 mod formats;
+mod heartbeats;
 mod losses;
+mod repeats;
+mod without_ids;
 
 use std::time::Duration;
 

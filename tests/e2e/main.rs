@@ -11,6 +11,7 @@ mod bad_cli;
 mod bad_input;
 mod bad_queries;
 mod captured_shop;
+mod changed_hot;
 mod changes;
 mod changing_sources;
 mod chosen_rows;

@@ -15,6 +15,8 @@ mod mysql_cleaning;
 #[cfg(feature = "drivers")]
 mod mysql_definitions;
 #[cfg(feature = "drivers")]
+mod mysql_digests;
+#[cfg(feature = "drivers")]
 mod mysql_error;
 #[cfg(feature = "drivers")]
 mod mysql_migration;

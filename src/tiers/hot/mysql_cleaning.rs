@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::mysql::{SWEEP_BACKOFF, ServingDatabase};
+use super::mysql_digests;
 use super::mysql_error::MysqlFailure;
 use super::mysql_table::{SqlTable, quoted};
 use crate::mysql_pool::MysqlError;
@@ -32,16 +33,21 @@ async fn change(shared: &ServingDatabase, conn: &mut Conn, statement: String) ->
     Ok(conn.affected_rows())
 }
 
+/// Digests go first: without their rows they would look like damage. Returns the number of rows.
 async fn delete(
     shared: &ServingDatabase,
     conn: &mut Conn,
     table: &SqlTable,
     condition: &str,
 ) -> Result<u64, MysqlFailure> {
+    delete_in_steps(shared, conn, &(mysql_digests::delete_head(table) + condition)).await?;
+    delete_in_steps(shared, conn, &(table.delete_head() + condition)).await
+}
+
+async fn delete_in_steps(shared: &ServingDatabase, conn: &mut Conn, statement: &str) -> Result<u64, MysqlFailure> {
     let mut deleted = 0;
     loop {
-        let statement = format!("{}{condition} limit {ROWS_AT_ONCE}", table.delete_head());
-        let now = change(shared, conn, statement).await?;
+        let now = change(shared, conn, format!("{statement} limit {ROWS_AT_ONCE}")).await?;
         deleted += now;
         if now < ROWS_AT_ONCE {
             return Ok(deleted);

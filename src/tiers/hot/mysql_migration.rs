@@ -9,6 +9,7 @@
 //! | `holdfast_meta` | format of these tables, the cluster's number of partitions, and the definitions that tables were made for |
 //! | `holdfast_place` | for each partition: tip, record (encoded by `codec`), and the first day that still has all its rows |
 //! | `holdfast_announced` | for each partition and source: what the rows may contain (source and progress, encoded by `codec`) |
+//! | `holdfast_blocks` | for each block: its version and the digest of its rows; see `mysql_digests` |
 //! | one per metric table | see `mysql_table` |
 
 use std::collections::{HashMap, HashSet};
@@ -19,6 +20,7 @@ use mysql_async::{Conn, Opts, OptsBuilder};
 use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::mysql_digests;
 use super::mysql_table::{KEY_BYTES, SqlTable, index_columns, quoted};
 use super::mysql_value::write_text;
 use crate::mysql_pool::MysqlError;
@@ -206,6 +208,7 @@ async fn create_own_tables(conn: &mut Conn) -> Result<(), MysqlError> {
              source_key varbinary({KEY_BYTES}) not null, progress longblob not null, \
              primary key (holdfast_partition, source_key)) {tail} comment='holdfast: what rows may contain'"
         ),
+        mysql_digests::create_statement(tail),
     ] {
         // Warnings about existing tables are ignored.
         conn.query_drop(statement).await?;

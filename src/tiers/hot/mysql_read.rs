@@ -1,7 +1,7 @@
 //! Reads from the serving database. Each read uses one snapshot, and rebuilds blocks from their rows.
 //!
 //! Invariant: a block has exactly the bytes that were written: rows are sorted as the owner sorts them (by window, then
-//! by groups, nulls first), and values are exact.
+//! by groups, nulls first), and values are exact. A block that does not have its digest is never returned.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -17,18 +17,22 @@ use holdfast_model::quality::Record;
 use holdfast_model::rows::{Compression, decode_rows, encode_rows};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};
+use tracing::warn;
 
+use super::mysql_digests::{self, BlockDigest, BlockDigests};
 use super::mysql_error::{MysqlFailure, damaged, unknown_table};
 use super::mysql_table::SqlTable;
 use super::mysql_value::{SqlCell, SqlType};
 use super::mysql_write::Tables;
+use super::mysql_written::block_digest;
 use crate::mysql_pool::MysqlError;
 use crate::{SinkHead, SinkQuery, SinkRead};
 
 const SNAPSHOT: &str = "start transaction with consistent snapshot, read only";
 /// Numbers of keys in a statement. Unused parameters are null, so that each connection needs only a few prepared
 /// statements.
-const KEYS_AT_ONCE: [usize; 4] = [1, 10, 100, 1_000];
+const KEYS_AT_ONCE: [usize; 4] = [1, 10, 100, MOST_KEYS];
+const MOST_KEYS: usize = 1_000;
 
 pub async fn head(conn: &mut Conn, partition: PartitionId) -> Result<SinkHead, MysqlFailure> {
     conn.query_drop(SNAPSHOT).await?;
@@ -73,12 +77,53 @@ pub async fn read(
     // Whoever asks for the record alone, as probes do, may not have heard that a metric is gone.
     let any = tables.values().next().filter(|_| query.keys.as_ref().is_some_and(Vec::is_empty));
     let table = tables.get(&query.table).or(any).ok_or_else(|| unknown_table(query.table))?;
+    // One statement sees one state. Rows and digests that do not fit are read again: a write may have come between them.
+    if query.keys.as_ref().is_none_or(|keys| keys.len() <= MOST_KEYS)
+        && let Ok(read) = read_checked(conn, table, partition, query, most_bytes).await?
+    {
+        return Ok(read);
+    }
+    conn.query_drop(SNAPSHOT).await?;
+    let checked = read_checked(conn, table, partition, query, most_bytes).await?;
+    conn.query_drop("commit").await?;
+    let error = match checked {
+        Ok(read) => return Ok(read),
+        Err(error) => error,
+    };
+    if withdraw_record(conn, partition).await? {
+        warn!(
+            %partition, table = table.name, %error,
+            "another program has changed hot's table; the partition's results are written again. Let other programs only read it"
+        );
+    }
+    Err(damaged(format!("{} in partition {partition}", table.name), error))
+}
+
+/// Readers then go to other tiers. The owner's next write is refused, so it writes all blocks again. The epoch stays, since it fences.
+/// False: there was no record.
+async fn withdraw_record(conn: &mut Conn, partition: PartitionId) -> Result<bool, MysqlFailure> {
+    conn.query_drop(format!(
+        "update holdfast_place set holdfast_number = 0, record = null where holdfast_partition = {partition} and record is not null"
+    ))
+    .await?;
+    Ok(conn.affected_rows() > 0)
+}
+
+/// The inner error: the rows are not as they were written.
+async fn read_checked(
+    conn: &mut Conn,
+    table: &SqlTable,
+    partition: PartitionId,
+    query: &SinkQuery,
+    most_bytes: usize,
+) -> Result<Result<SinkRead, CodecError>, MysqlFailure> {
     let mut collector = RowCollector {
         table,
         has_record: false,
         kept_from: None,
         record: None,
         rows: Vec::new(),
+        fault: None,
         bytes: 0,
         most_bytes,
     };
@@ -95,9 +140,19 @@ pub async fn read(
     let record = read_record(partition, collector.record)?;
     let kept_from = collector.kept_from.filter(|_| !query.days.is_empty());
     let absent = kept_from.map(|first| Days::from(*query.days.start()..=first.saturating_sub(1))).unwrap_or_default();
-    let blocks = blocks(table, collector.rows)
-        .map_err(|error| damaged(format!("{} in partition {partition}", table.name), error))?;
-    Ok(SinkRead { record: record.map(Arc::new), blocks, absent })
+    let (blocks, found) = match collector.fault.map_or_else(|| blocks(table, collector.rows), Err) {
+        Ok(blocks) => blocks,
+        Err(error) => return Ok(Err(error)),
+    };
+    if let Some(record) = &record {
+        let written = mysql_digests::read(conn, table, partition, query).await?;
+        let kept = kept_from.unwrap_or(Day::MIN)..=Day::MAX;
+        if let Some(day) = mysql_digests::changed_day(&written, &found, record.base, &kept) {
+            let reason = format!("rows with holdfast_day = {day} are not those that were written");
+            return Ok(Err(CodecError::malformed("block", reason)));
+        }
+    }
+    Ok(Ok(SinkRead { record: record.map(Arc::new), blocks, absent }))
 }
 
 struct RowCollector<'a> {
@@ -108,6 +163,8 @@ struct RowCollector<'a> {
     kept_from: Option<Day>,
     record: Option<Vec<u8>>,
     rows: Vec<ReadRow>,
+    /// Why a row cannot be decoded.
+    fault: Option<CodecError>,
     bytes: usize,
     most_bytes: usize,
 }
@@ -120,18 +177,16 @@ impl RowCollector<'_> {
         days: &RangeInclusive<Day>,
         keys: &[&Key],
     ) -> Result<(), MysqlFailure> {
-        let most = KEYS_AT_ONCE[KEYS_AT_ONCE.len() - 1];
-        if keys.len() <= most {
+        if keys.len() <= MOST_KEYS {
             return self.query(conn, partition, days, Some(keys)).await;
         }
-        conn.query_drop(SNAPSHOT).await?;
-        for keys in keys.chunks(most) {
+        for keys in keys.chunks(MOST_KEYS) {
             self.query(conn, partition, days, Some(keys)).await?;
         }
-        Ok(conn.query_drop("commit").await?)
+        Ok(())
     }
 
-    /// `keys`: at most as many as the last of `KEYS_AT_ONCE`.
+    /// `keys`: at most `MOST_KEYS`.
     async fn query(
         &mut self,
         conn: &mut Conn,
@@ -151,8 +206,9 @@ impl RowCollector<'_> {
         // Use a prepared statement, because others return doubles as text. The connection keeps it for the next read.
         let mut result = conn.exec_iter(self.table.select(key_parameters), parameters).await?;
         while let Some(row) = result.next().await? {
-            self.add_row(row)
-                .map_err(|error| damaged(format!("a row of {} in partition {partition}", self.table.name), error))?;
+            if let Err(error) = self.add_row(row) {
+                self.fault = Some(error);
+            }
             if self.bytes > self.most_bytes {
                 return Err(MysqlError::unsuitable(
                     format!("the requested rows need more than {} bytes", self.most_bytes),
@@ -215,17 +271,26 @@ fn decode_row(
     Ok(ReadRow { day: integer(&day)? as Day, key, version, cells })
 }
 
-/// Groups rows into blocks. The server returns them in any order.
-fn blocks(table: &SqlTable, mut rows: Vec<ReadRow>) -> Result<Vec<(BlockKey, StoredBlock)>, CodecError> {
+/// Groups rows into blocks, and gives the digests of these. The server returns them in any order.
+fn blocks(
+    table: &SqlTable,
+    mut rows: Vec<ReadRow>,
+) -> Result<(Vec<(BlockKey, StoredBlock)>, BlockDigests), CodecError> {
     let in_block = |a: &ReadRow, b: &ReadRow| {
         let columns = std::iter::once(0).chain(table.groups().skip(1));
         columns.fold(std::cmp::Ordering::Equal, |order, at| order.then_with(|| a.cells[at].order(&b.cells[at])))
     };
     rows.sort_by(|a, b| (a.day, &a.key).cmp(&(b.day, &b.key)).then_with(|| in_block(a, b)));
-    rows.chunk_by(|a, b| (a.day, &a.key) == (b.day, &b.key)).map(|rows| block(table, rows)).collect()
+    let mut digests = BlockDigests::new();
+    let blocks = rows.chunk_by(|a, b| (a.day, &a.key) == (b.day, &b.key)).map(|rows| block(table, rows, &mut digests));
+    Ok((blocks.collect::<Result<_, _>>()?, digests))
 }
 
-fn block(table: &SqlTable, rows: &[ReadRow]) -> Result<(BlockKey, StoredBlock), CodecError> {
+fn block(
+    table: &SqlTable,
+    rows: &[ReadRow],
+    digests: &mut BlockDigests,
+) -> Result<(BlockKey, StoredBlock), CodecError> {
     let column = |(index, kind): (usize, &SqlType)| kind.column(rows.iter().map(|row| &row.cells[index]));
     let columns = table.kinds().iter().enumerate().map(column).collect();
     let schema = table.definition().schema.clone();
@@ -236,5 +301,7 @@ fn block(table: &SqlTable, rows: &[ReadRow]) -> Result<(BlockKey, StoredBlock), 
     let version = rows.iter().map(|row| row.version).max().unwrap_or_default();
     let first = &rows[0];
     let key = BlockKey { table: table.id, day: first.day, key: first.key.clone() };
+    let digest = block_digest(table.numbered(&key, version, batch)?.fingerprints());
+    digests.insert(mysql_digests::place_of(&key), BlockDigest { version, digest });
     Ok((key, StoredBlock { version, rows: rows_bytes }))
 }

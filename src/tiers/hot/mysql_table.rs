@@ -283,7 +283,8 @@ impl SqlTable {
         Ok((self.numbered(key, patch.version, rows)?, latest.into_iter().map(|(_, is_deleted)| is_deleted).collect()))
     }
 
-    fn numbered(&self, key: &BlockKey, version: Tip, rows: RecordBatch) -> Result<BlockRows<'_>, CodecError> {
+    /// The same for rows that are decoded.
+    pub fn numbered(&self, key: &BlockKey, version: Tip, rows: RecordBatch) -> Result<BlockRows<'_>, CodecError> {
         let foreign = match key.key.value() {
             KeyValue::Int(value) if self.kinds[1] == SqlType::Int => {
                 rows.column(1).as_primitive::<Int64Type>().values().iter().any(|found| *found != value)

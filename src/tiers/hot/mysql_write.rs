@@ -15,10 +15,11 @@ use holdfast_model::patch::BlockPatch;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
+use super::mysql_digests::{self, BlockDigest};
 use super::mysql_error::{MysqlFailure, TIER, damaged, unknown_table};
 use super::mysql_table::{BlockRows, SqlTable, key_bytes, quoted};
 use super::mysql_value::{write_bytes, write_int};
-use super::mysql_written::{Difference, RowFingerprint, RowsAfterWrite, WriteChain, WrittenRows};
+use super::mysql_written::{Difference, RowFingerprint, RowsAfterWrite, WriteChain, WrittenRows, block_digest};
 use crate::mysql_pool::MysqlError;
 use crate::sink_state::SinkState;
 use crate::{SinkWrite, TierError};
@@ -90,11 +91,18 @@ pub async fn write(
         known.written.done(known.basis, tip, Vec::new());
         return Err(TierError::Unpatchable { tier: TIER }.into());
     }
+    // Before the next await: other writes may take these blocks out of memory.
+    let change = |patch: &DecodedPatch<'_>| BlockDigest {
+        version: patch.version,
+        digest: known.written.digest_change(known.basis, patch.key, &patch.fingerprints),
+    };
+    let digest_changes: Vec<_> = patches.iter().map(|patch| (patch.key, change(patch))).collect();
     let mut writer = Writer { conn, partition, limits, text: Vec::new() };
     writer.announce(write).await?;
     writer.forget(&write.forget).await?;
     let mut rows = writer.put(tables, &write.blocks, known).await?;
     writer.patch(tables, &patches).await?;
+    writer.put_digests(tables, &digest_changes, mysql_digests::PATCH_TAIL).await?;
     writer.remove(tables, &write.remove).await?;
     rows.extend(write.remove.iter().map(|key| (key.clone(), Vec::new())));
     writer.move_tip(write).await?;
@@ -219,6 +227,7 @@ impl Writer<'_> {
         let mut rewritten: BTreeMap<DeletionGroup, Vec<&Key>> = BTreeMap::new();
         let mut gone: Vec<(&BlockKey, Vec<u64>)> = Vec::new();
         let mut written = Vec::with_capacity(blocks.len());
+        let mut digests = Vec::with_capacity(blocks.len());
         let mut open: Option<&SqlTable> = None;
         for (key, block) in blocks {
             let table = tables.get(&key.table).ok_or_else(|| unknown_table(key.table))?;
@@ -237,12 +246,34 @@ impl Writer<'_> {
                 }
             };
             self.upsert(&mut open, table, &rows, changed).await?;
+            digests.push((
+                key,
+                BlockDigest { version: block.version, digest: block_digest(fingerprints.iter().copied()) },
+            ));
             written.push((key.clone(), fingerprints));
         }
         self.end_insert(&mut open).await?;
         self.delete(tables, rewritten).await?;
         self.delete_rows(tables, &gone).await?;
+        self.put_digests(tables, &digests, mysql_digests::REPLACE_TAIL).await?;
         Ok(written)
+    }
+
+    async fn put_digests(
+        &mut self,
+        tables: &Tables,
+        digests: &[(&BlockKey, BlockDigest)],
+        tail: &str,
+    ) -> Result<(), MysqlFailure> {
+        for digests in digests.chunks(mysql_digests::BLOCKS_AT_ONCE) {
+            for (index, (key, digest)) in digests.iter().enumerate() {
+                self.add(if index > 0 { "," } else { mysql_digests::INSERT_HEAD });
+                mysql_digests::write_row(&mut self.text, &tables[&key.table], self.partition, key, *digest);
+            }
+            self.add(tail);
+            self.send().await?;
+        }
+        Ok(())
     }
 
     async fn patch(&mut self, tables: &Tables, patches: &[DecodedPatch<'_>]) -> Result<(), MysqlFailure> {
@@ -309,6 +340,14 @@ impl Writer<'_> {
                 .entry(DeletionGroup { table: key.table, day: key.day, except_version: None })
                 .or_default()
                 .push(&key.key);
+        }
+        for (group, keys) in &removed {
+            for keys in keys.chunks(KEYS_AT_ONCE) {
+                self.add(&mysql_digests::delete_head(&tables[&group.table]));
+                self.add(&format!("holdfast_partition={} and holdfast_day={}", self.partition, group.day));
+                mysql_digests::write_keys(&mut self.text, keys.iter().copied());
+                self.send().await?;
+            }
         }
         self.delete(tables, removed).await
     }

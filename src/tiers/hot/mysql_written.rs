@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use holdfast_model::block::{BlockKey, Day};
 use holdfast_model::id::{PartitionId, Tip};
 use holdfast_runtime::locks::lock;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cache::eviction::{SecondChance, SlotId};
 
@@ -25,6 +26,12 @@ pub struct RowFingerprint {
     pub identity: Option<NonZeroU32>,
     /// 96 bits of the xxh3 hash of all values, enough to tell the versions of a row apart.
     pub digest: [u32; 3],
+}
+
+/// Of a block with these rows, in any order. It is stored, so it never changes.
+pub fn block_digest(rows: impl IntoIterator<Item = RowFingerprint>) -> u64 {
+    let hash = |row: RowFingerprint| xxh3_64_with_seed(row.digest.map(u32::to_le_bytes).as_flattened(), row.number);
+    rows.into_iter().fold(0, |digest, row| digest ^ hash(row))
 }
 
 /// The changes that turn a block's stored rows into the current ones.
@@ -170,6 +177,14 @@ impl WrittenRows {
         let Some(block) = inner.slot(write_chain, block).map(|slot| inner.blocks.get(slot)) else { return false };
         let fits = |row: &RowFingerprint| block.row(row.number).is_none_or(|stored| stored.identity == row.identity);
         block.rows[0].identity.is_some() && rows.iter().all(|(row, _)| row.identity.is_some() && fits(row))
+    }
+
+    /// The xor of the block's digests before and after a patch that `can_patch` has just allowed.
+    pub fn digest_change(&self, write_chain: WriteChain, block: &BlockKey, rows: &PatchedRows) -> u64 {
+        let inner = &*lock(&self.inner);
+        let block = inner.slot(write_chain, block).map(|slot| inner.blocks.peek(slot));
+        let before = rows.iter().filter_map(|(row, _)| block?.row(row.number));
+        block_digest(before.chain(rows.iter().filter(|(_, is_deleted)| !is_deleted).map(|(row, _)| *row)))
     }
 
     /// A patch was written. To be called before `done`.

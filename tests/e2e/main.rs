@@ -39,6 +39,7 @@ mod loaded_year;
 mod long_lines;
 mod lookups;
 mod lost_folders;
+mod lost_spool;
 mod lost_values;
 mod lying_store;
 mod made_files;

@@ -50,6 +50,7 @@ use super::closed_days::state_runs::StateReader;
 use super::emission::cpu_contention::CpuShare;
 use super::emission::{PendingWork, SinkWriter};
 use super::file_names::FileNames;
+use super::files::absent::AbsentFiles;
 use super::history_load::{HistoryLoad, NewHistory};
 use super::settings::Settings;
 use super::state::AggregateState;
@@ -129,6 +130,7 @@ pub struct Partition {
     has_cold: bool,
     file_names: FileNames,
     knows_orphans: bool,
+    absent: AbsentFiles,
     closing: Closing,
     history: NewHistory,
     /// For sinks that get all blocks: what they still need of those that are not in memory.
@@ -195,6 +197,7 @@ impl Partition {
             has_cold: true,
             file_names: FileNames::new(epoch),
             knows_orphans: false,
+            absent: AbsentFiles::default(),
             closing: Closing::default(),
             history: NewHistory::default(),
             closed_readers: Default::default(),
@@ -364,10 +367,14 @@ impl Partition {
             Input::SinkIsBack(sink) => {
                 self.sinks[sink as usize].retry_now();
                 self.state.retry_files_now();
+                if sink == SinkName::Cold {
+                    self.absent.suspect();
+                }
             }
             Input::KvSwitched(is_bypassed) => self.on_kv_switched(now_ms, is_bypassed),
             Input::Stop => self.phase.stop(),
         }
+        self.replay_for_absent_files(now_ms, &mut effects);
         // The state may be another one now.
         self.notice_deletions(now_ms);
         self.look_up_keys(now_ms, &mut effects);

@@ -57,6 +57,7 @@ mod query_log;
 mod random;
 mod read_again;
 mod read_lists;
+mod retractions;
 mod rows_are_kept;
 mod sandbox;
 #[path = "../services/mod.rs"]

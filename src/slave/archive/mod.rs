@@ -8,10 +8,13 @@
 //! both, so all are of one moment.
 
 pub mod backfill;
+pub mod balance_service;
 mod merge_choice;
 pub mod refill_job;
 pub mod refill_service;
 pub mod refills;
+pub mod retractions;
+pub mod row_balance;
 pub mod waiting_rows;
 
 use std::collections::{BTreeMap, BTreeSet};

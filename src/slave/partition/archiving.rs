@@ -45,6 +45,7 @@ impl Partition {
             .into_iter()
             .chain(self.state.archive.wake_ms(self.archive_limits()))
             .chain(self.state.refills.wake_ms())
+            .chain(self.state.retractions.wake_ms())
             .min()
     }
 
@@ -52,8 +53,10 @@ impl Partition {
     pub(super) fn keep_archive(&mut self, now_ms: i64, tasks: &mut Vec<FileTask>) {
         let (limits, today) = (self.archive_limits(), self.catalog.calendar().day_of(now_ms.saturating_mul(1_000)));
         for table in self.catalog.tables() {
-            let first = self.catalog.first_row_day(&table.name, today);
-            first.into_iter().for_each(|first| self.state.archive.expire_before(&table.name, first));
+            if let Some(first) = self.catalog.first_row_day(&table.name, today) {
+                self.state.archive.expire_before(&table.name, first);
+                self.state.retractions.expire_before(&table.name, first);
+            }
         }
         if !self.has_cold && self.state.archive.is_failing() && self.state.archive.is_full(limits) {
             self.state.archive.discard_waiting(&self.catalog);
@@ -70,7 +73,9 @@ impl Partition {
                 None => self.uncollected |= !self.state.backfill.take(&name).is_empty(),
             }
         }
-        let AggregateState { archive, backfill, unreadable, refills, fold, .. } = &mut self.state;
+        let AggregateState { archive, backfill, unreadable, refills, retractions, fold, .. } = &mut self.state;
+        tasks
+            .extend(retractions.next_job(now_ms, archive, unreadable, self.settings.retry).map(FileTask::ReadBalances));
         let refill = refills.next_job(now_ms, (&self.catalog, fold), (archive, unreadable), self.settings.retry);
         tasks.extend(refill.map(FileTask::Refill));
         let is_held = |file: &str| backfill.needs(file) || unreadable.contains(file);

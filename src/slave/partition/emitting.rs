@@ -107,7 +107,12 @@ impl Partition {
     }
 
     /// No emission begins before this time, Unix milliseconds.
-    pub(super) fn commit_awaited_until_ms(&self) -> i64 {
+    pub(super) fn emissions_held_until_ms(&self) -> i64 {
+        let retractions_ms = self.state.retractions.held_until_ms().filter(|_| self.phase.counts());
+        self.commit_awaited_until_ms().max(retractions_ms.unwrap_or(i64::MIN))
+    }
+
+    fn commit_awaited_until_ms(&self) -> i64 {
         // While days are being closed, counting waits for emissions.
         let can_come = self.phase == PartitionPhase::Counting && !self.closing.holds_counting;
         self.uncommitted_since_ms.filter(|_| can_come).map_or(i64::MIN, |since_ms| since_ms + COMMIT_WAIT_MS)
@@ -135,7 +140,7 @@ impl Partition {
         }
         self.pace_load(now_ms);
         let can_write = names.clone().any(|name| self.sinks[name as usize].can_write(now_ms, is_stopping));
-        if !can_write || now_ms < self.commit_awaited_until_ms() {
+        if !can_write || now_ms < self.emissions_held_until_ms() {
             return Vec::new();
         }
         self.omit_history(now_ms, today);
@@ -277,6 +282,7 @@ impl Partition {
         QualityStatement {
             as_of_ms,
             missing: of_rows
+                .chain(self.state.retractions.missing(self.catalog.calendar()))
                 .flat_map(|gap| self.with_gaps_of_items(gap))
                 .chain(unread)
                 .chain(self.removed_days())

@@ -25,13 +25,14 @@ const HURRY_MS: i64 = 3_000;
 impl Partition {
     /// Takes what is deleted out of memory, if that is news to the state.
     pub(super) fn notice_deletions(&mut self, now_ms: i64) {
-        let AggregateState { deleted_keys, archive, key_index, receipts, erasure, .. } = &mut self.state;
+        let AggregateState { deleted_keys, archive, key_index, retractions, receipts, erasure, .. } = &mut self.state;
         if deleted_keys.len() == self.deleted_keys.len() {
             return;
         }
         deleted_keys.clone_from(&self.deleted_keys);
         archive.erase(&self.catalog, deleted_keys);
         key_index.erase(&self.catalog, deleted_keys);
+        retractions.erase(&self.catalog, deleted_keys);
         receipts.erase();
         if deleted_keys.len() > erasure.keys {
             *erasure = Erasure { keys: deleted_keys.len(), noticed_ms: now_ms, ..Erasure::default() };

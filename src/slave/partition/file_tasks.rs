@@ -9,6 +9,7 @@ use holdfast_tiers::archive::{FileError, FileJob, FileOutcome, JobRows};
 use holdfast_tiers::{SinkName, TierError};
 
 use crate::archive::refill_job::RefillJob;
+use crate::archive::row_balance::{BalanceJob, RowBalances};
 use crate::closed_days::state_file::StateFile;
 use crate::closed_days::state_runs::{ReadStates, StateReader, StateRun, StateRunJob, WantedStates};
 use crate::files::absent::FoundAbsent;
@@ -28,6 +29,7 @@ pub enum FileTask {
         name: Arc<str>,
     },
     Refill(Arc<RefillJob>),
+    ReadBalances(Arc<BalanceJob>),
     // The key index.
     MakeRun(LatestRunJob),
     FindRows(Arc<WantedRows>),
@@ -58,6 +60,7 @@ pub enum FileResult {
         rows: Result<RecordBatch, FileError>,
     },
     Refilled(Arc<RefillJob>, Result<Box<Fold>, FileError>),
+    BalancesRead(Arc<BalanceJob>, Result<RowBalances, FileError>),
     RunMade(Arc<str>, Result<LatestRun, FileError>),
     RowsFound(Arc<WantedRows>, FoundRows),
     StatesMade(Arc<str>, Result<StateRun, FileError>),
@@ -119,7 +122,11 @@ impl FileTask {
             | Self::MakeRun(LatestRunJob { content: RunContent::Runs { .. }, .. })
             | Self::MakeStates(StateRunJob { content: RunContent::Runs { .. }, .. }) => Urgency::Merge,
             Self::MakeFile(_) | Self::MakeRun(_) | Self::MakeStates(_) => Urgency::Write,
-            Self::ReadFile { .. } | Self::ReadStates(..) | Self::FindAbsent(_) | Self::Check { .. } => Urgency::Soon,
+            Self::ReadFile { .. }
+            | Self::ReadBalances(_)
+            | Self::ReadStates(..)
+            | Self::FindAbsent(_)
+            | Self::Check { .. } => Urgency::Soon,
             Self::Refill(_) => Urgency::Long,
             Self::FindRows(_) | Self::FindStates(_) | Self::List | Self::Remove(_) => Urgency::AtOnce,
         }
@@ -131,6 +138,7 @@ impl FileTask {
             Self::MakeFile(job) => FileResult::FileMade(job.name, FileOutcome::failed(error.into())),
             Self::ReadFile { table, name } => FileResult::FileRead { table, name, rows: Err(error.into()) },
             Self::Refill(job) => FileResult::Refilled(job, Err(error.into())),
+            Self::ReadBalances(job) => FileResult::BalancesRead(job, Err(error.into())),
             Self::MakeRun(job) => FileResult::RunMade(job.name, Err(error.into())),
             Self::FindRows(wanted) => FileResult::RowsFound(wanted.clone(), FoundRows::none(&wanted, error.into())),
             Self::MakeStates(job) => FileResult::StatesMade(job.name, Err(error.into())),
@@ -152,6 +160,7 @@ impl FileResult {
             Self::FileMade(_, outcome) => outcome.stored.as_ref().err(),
             Self::FileRead { rows, .. } => rows.as_ref().err(),
             Self::Refilled(_, counted) => counted.as_ref().err(),
+            Self::BalancesRead(_, read) => read.as_ref().err(),
             Self::RunMade(_, made) => made.as_ref().err(),
             Self::StatesMade(_, made) => made.as_ref().err(),
             Self::StatesFound(_, found) => found.as_ref().err(),

@@ -36,6 +36,10 @@ impl Partition {
             }
             FileResult::FileRead { table, name, rows } => self.on_file_read(now_ms, (&table, &name), rows),
             FileResult::Refilled(job, counted) => self.on_refill(now_ms, &job, counted),
+            FileResult::BalancesRead(job, read) => {
+                self.uncollected |= read.is_ok();
+                self.state.retractions.on_read(now_ms, &job, read, backoff);
+            }
             FileResult::RunMade(name, made) => {
                 let unneeded = self.state.key_index.on_made(now_ms, &name, made, backoff);
                 self.state.key_index.limit_indexes(self.settings.key_filter_memory.bytes());

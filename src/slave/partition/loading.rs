@@ -324,10 +324,13 @@ impl Partition {
         }
         let others = [
             (
-                state.key_index.has_too_many_deferred(limits.bytes) || state.closed.is_full(),
+                state.key_index.has_too_many_deferred(limits.bytes)
+                    || state.closed.is_full()
+                    || state.retractions.is_full(),
                 PauseReason::TooMuchDeferred,
             ),
             (state.closed.holds_counting(), PauseReason::ReadingStates),
+            (state.retractions.held_until_ms().is_some(), PauseReason::CheckingRetractions),
             (self.closing.holds_counting, PauseReason::ClosingDays),
             (self.waiting.is_some(), PauseReason::LookingUpKeys),
         ];

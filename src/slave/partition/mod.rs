@@ -383,6 +383,7 @@ impl Partition {
             // Its timeout may have passed.
             self.state.closed.hold_emission(now_ms);
         }
+        self.state.retractions.update_hold(now_ms);
         let uncomputed =
             |failure| Effect::Warn(format!("a metric lacks rows over which it cannot be computed: {failure}"));
         effects.extend(self.state.failure.take().map(uncomputed));
@@ -426,7 +427,7 @@ impl Partition {
         // A stopping partition takes no sink over any more.
         let is_of_use = |sink: &&SinkWriter| self.phase != PartitionPhase::Stopping || sink.is_owned();
         let sinks = self.sinks.iter().filter(|sink| self.may_emit() && is_of_use(sink));
-        let held_ms = |sink: &SinkWriter| if sink.is_owned() { self.commit_awaited_until_ms() } else { i64::MIN };
+        let held_ms = |sink: &SinkWriter| if sink.is_owned() { self.emissions_held_until_ms() } else { i64::MIN };
         let sinks = sinks.filter_map(|sink| Some(sink.wake_ms(pending)?.max(held_ms(sink))));
         let saving = self.saving_wake_ms().filter(|_| self.may_save());
         let erasing = self.state.erasure.wake_ms().filter(|_| self.phase.counts());

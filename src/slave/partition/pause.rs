@@ -12,6 +12,8 @@ pub enum PauseReason {
     TooMuchDeferred,
     /// An emission waits for the earlier states of closed days. More chunks could bring more such changes.
     ReadingStates,
+    /// An emission waits for the rows that changes of an append-only table take back.
+    CheckingRetractions,
     /// History comes faster than its days leave memory.
     ClosingDays,
     /// Chunks wait for the latest rows of their keys.
@@ -30,7 +32,11 @@ impl PauseReason {
                 "counting waits: too many updates wait for files in cold. kv and mq keep the rows; bring cold back, or raise [slave] \
                  archive_memory",
             ),
-            Self::WritingFiles | Self::ReadingStates | Self::ClosingDays | Self::LookingUpKeys => None,
+            Self::WritingFiles
+            | Self::ReadingStates
+            | Self::CheckingRetractions
+            | Self::ClosingDays
+            | Self::LookingUpKeys => None,
         }
     }
 }

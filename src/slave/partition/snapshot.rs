@@ -19,12 +19,13 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::snapshot_forms::{
-    Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, Rows, SnapshotHeader,
-    UnsentDefinitions, form_of,
+    Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, RowDoubts, Rows,
+    SnapshotHeader, UnsentDefinitions, form_of,
 };
 use super::watermarks::Watermarks;
 use crate::archive::Archive;
 use crate::archive::backfill::Backfill;
+use crate::archive::retractions::Retractions;
 use crate::closed_days::ClosedDays;
 use crate::emission::events::SinkCheckpoint;
 use crate::fold::Fold;
@@ -122,7 +123,7 @@ pub fn encode(
             let parts = (checkpoints, removed, rows, key_index, closed, body, publication, pending);
             let parts = (parts, (doubts, &state.receipts), state.fold.zones.snapshot(catalog), omitted);
             let body = match state.cluster_version.has_sections() {
-                true => compressed(number, &(parts, Sections::default())),
+                true => compressed(number, &(parts, sections_of(state))),
                 false => compressed(number, &parts),
             };
             (form_of(state.cluster_version), body.expect("compressing in memory does not fail"))
@@ -130,6 +131,12 @@ pub fn encode(
         Err(reason) => (FORM_WITHHELD, codec::to_bytes(&(reason, body))),
     };
     codec::encode(&SnapshotHeader { form, definitions: catalog.fingerprint(), body: body.into() }).into()
+}
+
+fn sections_of(state: &AggregateState) -> Sections {
+    let mut sections = Sections::default();
+    RowDoubts { retractions: state.retractions.snapshot() }.put(&mut sections);
+    sections
 }
 
 /// As a stream: before compression, weighted values take several times the memory that the state needs for them.
@@ -213,6 +220,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         rows: body.rows,
         archive,
         backfill,
+        retractions: Retractions::restore(catalog, parts.row_doubts.retractions),
         unpublished,
         key_index,
         receipts,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_model::applied::Applied;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::codec::{self, CodecError};
-use holdfast_model::format::sections::Sections;
+use holdfast_model::format::sections::{SectionTag, Sections};
 use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::SourceId;
 use holdfast_model::omitted_days::OmittedDays;
@@ -22,6 +22,7 @@ use super::snapshot::{ChunkPosition, SinkCheckpoints, SnapshotError};
 use super::watermarks::Watermarks;
 use crate::archive::ArchiveSnapshot;
 use crate::archive::backfill::Backfill;
+use crate::archive::retractions::DoubtedPlaces;
 use crate::closed_days::ClosedDaysSnapshot;
 use crate::fold::FoldSnapshot;
 use crate::fold::removals::RemovedDays;
@@ -68,6 +69,24 @@ pub(super) const FORM_WITHHELD: u32 = 3;
 /// The body alone: releases that wrote this form saved no sink checkpoints.
 const FORM_BARE: u32 = 2;
 
+const RETRACTIONS: SectionTag<DoubtedPlaces> = SectionTag::required(30);
+
+/// What a snapshot with sections knows of doubts about its tables' rows.
+#[derive(Default)]
+pub(super) struct RowDoubts {
+    pub retractions: DoubtedPlaces,
+}
+
+impl RowDoubts {
+    pub fn put(&self, sections: &mut Sections) {
+        sections.put(RETRACTIONS, &self.retractions);
+    }
+
+    fn take(sections: &mut Sections) -> Result<Self, CodecError> {
+        Ok(Self { retractions: sections.take(RETRACTIONS)? })
+    }
+}
+
 /// Decoded first: only then is it known how to decode the rest.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotHeader {
@@ -91,6 +110,7 @@ pub(super) struct Parts {
     pub doubts: DoubtsSnapshot,
     pub receipts: Receipts,
     pub zones: Option<ZoneLedgerSnapshot>,
+    pub row_doubts: RowDoubts,
     pub cluster_version: ClusterVersion,
 }
 
@@ -152,6 +172,7 @@ impl Parts {
             doubts,
             receipts,
             zones: None,
+            row_doubts: RowDoubts::default(),
             cluster_version: ClusterVersion::POSITIONAL,
         }
     }
@@ -228,6 +249,7 @@ impl Parts {
         }
         let (checkpoints, rows, key_index) = (Ok(checkpoints), Some(rows), convert(key_index));
         let cluster_version = ClusterVersion(form.max(FORM_WITHOUT_SECTIONS) - FORMS_BEFORE_VERSIONS);
+        let row_doubts = RowDoubts::take(&mut sections)?;
         sections.finish()?;
         Ok(Self {
             checkpoints,
@@ -241,6 +263,7 @@ impl Parts {
             doubts,
             receipts,
             zones,
+            row_doubts,
             cluster_version,
         })
     }

@@ -85,6 +85,7 @@ impl Partition {
             return;
         }
         self.prune_requests(now_ms);
+        self.state.retractions.limit_memory();
         // The checkpoints must name all blocks that changed up to here.
         self.collect();
         let checkpoints = match &self.loss {

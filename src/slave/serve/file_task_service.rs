@@ -11,7 +11,7 @@ use holdfast_tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
 use holdfast_tiers::archive::file_service::{self, Compute, find_table};
 
 use super::snapshot_service;
-use crate::archive::refill_service;
+use crate::archive::{balance_service, refill_service};
 use crate::closed_days::state_service;
 use crate::files::absent::FoundAbsent;
 use crate::files::access_service::FileAccess;
@@ -31,6 +31,7 @@ pub async fn run(access: &FileAccess<'_, impl Compute>, task: FileTask) -> FileR
             FileResult::FileRead { table, name, rows }
         }
         FileTask::Refill(job) => FileResult::Refilled(job.clone(), refill_service::count_again(access, job).await),
+        FileTask::ReadBalances(job) => FileResult::BalancesRead(job.clone(), balance_service::read(access, job).await),
         FileTask::MakeRun(job) => FileResult::RunMade(job.name.clone(), run_service::make(access, job).await),
         FileTask::FindRows(wanted) => {
             FileResult::RowsFound(wanted.clone(), lookup_service::find(access, &wanted).await)

@@ -45,6 +45,7 @@ use self::undo_log::UndoLogs;
 use crate::archive::Archive;
 use crate::archive::backfill::Backfill;
 use crate::archive::refills::Refills;
+use crate::archive::retractions::Retractions;
 use crate::closed_days::ClosedDays;
 use crate::files::replaced::ReplacedFiles;
 use crate::files::unreadable::UnreadableFiles;
@@ -88,6 +89,8 @@ pub struct AggregateState {
     pub backfill: Backfill,
     /// Extremes that need them again.
     pub refills: Refills,
+    /// Of append-only tables: were the rows sent that changes take back?
+    pub retractions: Retractions,
     /// Metric tables whose blocks go to no sink yet: they are staged, or rows from before would change them again and again.
     pub unpublished: BTreeSet<MetricTableId>,
     /// The latest row of each key.
@@ -151,6 +154,7 @@ impl AggregateState {
             undo: UndoLogs::default(),
             backfill: Backfill::default(),
             refills: Refills::default(),
+            retractions: Retractions::default(),
             unpublished: catalog.counted_tables().map(|table| table.id).filter(|id| catalog.is_staged(*id)).collect(),
             key_index: KeyIndex::default(),
             receipts: Receipts::default(),
@@ -201,7 +205,8 @@ impl AggregateState {
 
     /// An estimate of the memory held.
     pub fn bytes(&self) -> usize {
-        self.fold.bytes() + self.archive.bytes() + self.key_index.bytes() + self.closed.bytes() + self.undo.bytes()
+        let of_rows = self.archive.bytes() + self.key_index.bytes() + self.retractions.bytes();
+        of_rows + self.fold.bytes() + self.closed.bytes() + self.undo.bytes()
     }
 
     /// The names of all published blocks that are whole, and of those that were emptied. To be called after `settle`: what was counted since may have
@@ -316,6 +321,7 @@ impl AggregateState {
         self.backfill.begin_anew(&cleared);
         self.replaced.add(self.archive.clear(table));
         self.replaced.add(self.key_index.clear(table));
+        self.retractions.clear(table);
         let files = self.closed.clear(&cleared);
         self.is_rewritten |= !files.is_empty();
         self.replaced.add(files);
@@ -364,6 +370,9 @@ impl AggregateState {
         self.ledger.counted(&header.source, header.span, |span| changes(&rows, span));
         let rows = self.set_unreadable_aside(catalog, header, rows);
         self.undo.add_rows(table, (batch, &rows), &self.deleted_keys);
+        if table.upsert_fingerprint.is_none() && catalog.stream(&table.name).is_none() {
+            self.retractions.counted(table, &rows, &self.deleted_keys, catalog.calendar());
+        }
         self.keep_rows(table, &rows, Some(EncodedRows::new(header, batch.body.clone())));
         Ok(rows.num_rows() as u64)
     }
@@ -466,6 +475,7 @@ impl AggregateState {
     pub fn retry_files_now(&mut self) {
         self.archive.retry_now();
         self.refills.retry_now();
+        self.retractions.retry_now();
         self.key_index.retry_now();
         self.closed.retry_now();
     }

@@ -134,7 +134,7 @@ impl<V: Copy + Ord> ChangeLog<V> {
     }
 
     /// The old and the new row, if this entry ends an update.
-    fn update(&self, at: usize) -> Option<(V, V)> {
+    pub fn update(&self, at: usize) -> Option<(V, V)> {
         let old = at.checked_sub(1).filter(|old| self.is_replaced(*old))?;
         Some((self.entries[old].values, self.entries[at].row()?))
     }

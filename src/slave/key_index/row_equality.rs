@@ -3,7 +3,8 @@
 //! Dropped columns and the order of items do not count. A change from before a column was added has null in it, and the same row may
 //! come again with a value. Nothing stored tells that null from one that was sent, so such a log is read in both ways.
 //!
-//! Invariant: the verdict follows from the log's entries alone. If both readings are plausible and differ, it is in doubt.
+//! Invariant: the verdict follows from the log's entries alone. If both readings are plausible and differ, it is in doubt. So it is if
+//! a change from before a column was added may as well be the last one, since only that column would have told.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -85,18 +86,20 @@ impl RowEquality {
 
     pub fn verdict<'a>(&'a self, log: &ChangeLog<Placed<Row<'a>>>) -> LogVerdict<Placed<Row<'a>>> {
         let as_stored = log.verdict();
-        let Some(filled) = self.filled(log).map(|log| log.verdict()) else { return as_stored };
+        let Some(FilledLog { log: filled, additions }) = self.filled(log) else { return as_stored };
+        let filled = filled.verdict();
+        let is_unordered = |shown: Placed<usize>| additions.iter().any(|addition| addition.hides_order(log, shown.1));
         let row = filled.row.map(|row| self.row(row.1));
         let (row, is_doubtful) = match log.is_complete() {
             true => (as_stored.row, row != as_stored.row),
-            false => (row, filled.is_doubtful),
+            false => (row, filled.is_doubtful || filled.row.is_some_and(is_unordered)),
         };
         // Earlier releases have counted the doubts of the log as it is stored. Those must be seen to end.
         LogVerdict { row, is_doubtful: is_doubtful || as_stored.is_doubtful }
     }
 
     /// The log as if each column was added just before its first value. `None`: no change is from before that.
-    fn filled(&self, log: &ChangeLog<Placed<Row<'_>>>) -> Option<ChangeLog<Placed<usize>>> {
+    fn filled(&self, log: &ChangeLog<Placed<Row<'_>>>) -> Option<FilledLog> {
         let (original, entries) = (self.original.as_ref()?, log.entries());
         let places = || entries.iter().map(|entry| entry.values.1 as usize);
         let added = self.added.iter().filter_map(|(column, values)| {
@@ -109,15 +112,54 @@ impl RowEquality {
         let weights =
             Vec::from_iter(entries.iter().map(|it| i32::from(it.kind == ChangeKind::Row) - i32::from(it.cancels)));
         let mut rows = numbered(places().map(|place| original.row(place)));
+        let mut additions = Vec::new();
         for (since, values) in added {
             let wider = numbered(rows.iter().zip(places().map(|place| values.row(place))));
-            rows = with_partners(&rows, &wider, &weights, since);
+            let partners = with_partners(&rows, &wider, &weights, since);
+            additions.push(Addition { since, narrow: std::mem::replace(&mut rows, partners) });
         }
         let entries = entries
             .iter()
             .zip(rows)
             .map(|(it, row)| LoggedChange::new(it.arrival, it.kind, Placed(row, it.values.1), it.cancels));
-        Some(ChangeLog::restore(entries.collect(), log.cut()))
+        Some(FilledLog { log: ChangeLog::restore(entries.collect(), log.cut()), additions })
+    }
+}
+
+struct FilledLog {
+    log: ChangeLog<Placed<usize>>,
+    additions: Vec<Addition>,
+}
+
+/// A column that the entries of a log have from `since` on.
+struct Addition {
+    since: usize,
+    /// Numbers the entries' rows without it.
+    narrow: Vec<usize>,
+}
+
+impl Addition {
+    /// Could an update from before the column be the last change, in place of a later one that leads to the same other values?
+    /// `shown`: the place of the row that counts.
+    fn hides_order(&self, log: &ChangeLog<Placed<Row<'_>>>, shown: u32) -> bool {
+        let Self { since, narrow } = self;
+        let entries = log.entries();
+        let Some(shown) = entries.iter().position(|entry| entry.values.1 == shown).map(|at| narrow[at]) else {
+            return false;
+        };
+        let is_update = |at: &usize| log.update(*at).is_some();
+        let later_rows = || (*since..entries.len()).filter(|at| entries[*at].kind == ChangeKind::Row);
+        // A row without its old one says how things are now.
+        if !later_rows().all(|at| is_update(&at)) || !later_rows().any(|at| narrow[at] == shown) {
+            return false;
+        }
+        let mut reached = vec![shown];
+        let leads_on =
+            |reached: &[usize], at: usize| reached.contains(&narrow[at - 1]) && !reached.contains(&narrow[at]);
+        while let Some(at) = (0..entries.len()).filter(is_update).find(|at| leads_on(&reached, *at)) {
+            reached.push(narrow[at]);
+        }
+        (0..*since).filter(is_update).any(|at| narrow[at] == shown && reached.contains(&narrow[at - 1]))
     }
 }
 
@@ -163,6 +205,15 @@ mod tests {
         let entries = (0..).zip(&sent).map(|(at, it)| LoggedChange::new(Moment::at(it.0), it.1, rows.row(at), true));
         let verdict = rows.verdict(&ChangeLog::restore(entries.collect(), LogCut::NONE));
         (verdict.row.map(|row| sent[row.1 as usize].2), verdict.is_doubtful)
+    }
+
+    #[test]
+    fn i1_changes_of_only_the_added_column_are_in_doubt_across_its_addition() {
+        let history = [(7, Some(0)), (7, Some(1)), (7, Some(2))];
+        assert_eq!(shown(&history, &[0, 2, 1], 2), (Some(7), true));
+        assert_eq!(shown(&history, &[0, 1, 2], 1), (Some(7), false), "all updates have the column");
+        let history = [(7, Some(0)), (7, Some(1)), (8, Some(1))];
+        assert_eq!(shown(&history, &[0, 1, 2], 2), (Some(8), false), "another column orders them");
     }
 
     proptest! {

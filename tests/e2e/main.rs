@@ -75,4 +75,5 @@ mod verification;
 mod whole_transactions;
 mod without_owner;
 mod wrong_views;
+mod zone_rows;
 mod zones;

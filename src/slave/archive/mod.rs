@@ -26,6 +26,7 @@ use holdfast_model::codec::CodecError;
 use holdfast_model::id::Key;
 use holdfast_model::schema::Table;
 use holdfast_model::units::Millis;
+use holdfast_model::window::Calendar;
 use holdfast_runtime::backoff::Backoff;
 use holdfast_tiers::archive::encoded_rows::EncodedRows;
 use holdfast_tiers::archive::{FileContent, FileJob, FileOutcome, JobRows, MadeFile, RowDays, rows_file};
@@ -145,6 +146,14 @@ impl Archive {
     pub fn readable_from(&self, table: &str, unreadable: &UnreadableFiles) -> Day {
         let doubtful = self.files.iter().filter(|file| unreadable.contains(&file.name) && *file.table == *table);
         doubtful.map(|file| file.days.last.saturating_add(1)).fold(self.complete_from(table), Day::max)
+    }
+
+    /// The days of the table's files, and of its batches that wait.
+    pub fn row_days(&self, table: &Table, calendar: &Calendar) -> Vec<RowDays> {
+        let files = self.files.iter().filter(|file| file.table == table.name).map(|file| file.days);
+        let waiting = self.waiting().filter(|(name, _)| **name == table.name).flat_map(|(_, batches)| batches);
+        let days = |rows: &EncodedRows| rows.decode(table).map(|rows| rows_file::days(table, &rows, calendar));
+        files.chain(waiting.map(|rows| days(rows).unwrap_or_default())).collect()
     }
 
     /// Some rows of the table before this day are not here any more.

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
 
 use holdfast_model::block::{Day, MetricTableId};
 use holdfast_model::catalog::Catalog;
@@ -12,7 +13,7 @@ use holdfast_model::days::Days;
 use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::expr::Expr;
 use holdfast_model::metric::{Metric, MetricTable};
-use holdfast_model::schema::ColumnType;
+use holdfast_model::schema::{ColumnType, Table};
 use holdfast_model::window::Calendar;
 use holdfast_model::zone::{Tz, ZoneDatabase};
 use holdfast_model::zone_rules::{FIRST_VERSION, ZoneRules};
@@ -29,8 +30,12 @@ pub struct ZoneLedger {
     pub named: BTreeSet<Tz>,
     /// Tables that this owner has begun from scratch for other rules.
     pub recounted: BTreeSet<MetricTableId>,
+    pub misread_tables: MisreadTables,
     doubts: Doubts,
 }
+
+/// As `ZoneDoubt::Misread`, for tables without a metric. Their next metrics take it over.
+pub type MisreadTables = BTreeMap<Arc<str>, Days>;
 
 /// Why some days of a metric table are not exact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -75,6 +80,10 @@ fn rules_in_use<'a>(zone: &str, cluster: &'a Calendar) -> Option<&'a ZoneRules> 
     Some(if zone == cluster.name() { cluster } else { zone.parse::<Tz>().ok()?.calendar() }.rules())
 }
 
+fn start_ms(day: Day, calendar: &Calendar) -> i64 {
+    calendar.day_start(day).div_euclid(1_000).clamp(*SHOWN_MS.start(), *SHOWN_MS.end())
+}
+
 impl ZoneLedger {
     pub fn snapshot(&self, catalog: &Catalog) -> ZoneLedgerSnapshot {
         let (cluster, named) = (catalog.calendar(), self.named.iter().map(|zone| zone.name()));
@@ -115,20 +124,25 @@ impl ZoneLedger {
     }
 
     pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Vec<Doubt> {
-        let start_ms = |day: Day| calendar.day_start(day).div_euclid(1_000).clamp(*SHOWN_MS.start(), *SHOWN_MS.end());
         let gap = |doubt, (first, last)| {
-            let hours_ms = (start_ms(first), start_ms(table.window.next_first_day(last)));
+            let hours_ms = (start_ms(first, calendar), start_ms(table.window.next_first_day(last), calendar));
             self.doubt(doubt, table).during(hours_ms)
         };
         self.doubts.of(table.id).flat_map(|((_, doubt), days)| days.ranges().map(|days| gap(*doubt, days))).collect()
     }
 
-    /// The rows of a table have the wrong times that its metrics have counted.
+    /// The rows of a table have the wrong times that its metrics have counted, or would have.
     pub fn misread_rows(&self, table: &str, catalog: &Catalog) -> Vec<Doubt> {
         let metrics = catalog.metric_tables().iter().filter(|metric| *metric.metric.table.name == *table);
         let doubts = metrics.flat_map(|metric| self.missing(metric, catalog.calendar()));
         let misread = doubts.filter(|doubt| doubt.code == DoubtCode::ZoneTimesDiffer);
         let mut of_rows: Vec<Doubt> = misread.map(|doubt| Doubt { table: table.to_owned(), ..doubt }).collect();
+        if let Some((days, defined)) = self.misread_tables.get(table).zip(catalog.table(table)) {
+            let doubt = Doubt::new(DoubtCode::ZoneRowsDiffer, table).with_detail(defined.zone);
+            let hours_ms =
+                |first, last: Day| (start_ms(first, catalog.calendar()), start_ms(last + 1, catalog.calendar()));
+            of_rows.extend(days.ranges().map(|(first, last)| doubt.clone().during(hours_ms(first, last))));
+        }
         of_rows.sort_by_key(|doubt| doubt.hours_ms);
         of_rows.dedup();
         of_rows
@@ -207,15 +221,27 @@ impl<'a> EarlierRules<'a> {
 
     /// The days whose rows may have got other instants, if their times came without a zone.
     pub fn misread_days(&self, table: &MetricTable) -> Vec<RangeInclusive<Day>> {
-        let rows = &table.metric.table;
-        match rows.columns[rows.time].kind {
-            ColumnType::Timestamp => self.days_around(&self.differences(rows.zone.name()), table),
+        self.days_around(&self.misread_periods(&table.metric.table), table)
+    }
+
+    /// The same for the rows themselves.
+    pub fn misread_row_days(&self, table: &Table) -> Vec<RangeInclusive<Day>> {
+        self.misread_periods(table).iter().map(|period| self.day(period.start) - 1..=self.day(period.end) + 1).collect()
+    }
+
+    fn misread_periods(&self, table: &Table) -> Vec<Range<i64>> {
+        match table.columns[table.time].kind {
+            ColumnType::Timestamp => self.differences(table.zone.name()),
             _ => Vec::new(),
         }
     }
 
+    fn day(&self, at_us: i64) -> Day {
+        self.cluster.day_of(at_us).clamp(*ALL_DAYS.start(), *ALL_DAYS.end())
+    }
+
     fn days_around(&self, periods: &[Range<i64>], table: &MetricTable) -> Vec<RangeInclusive<Day>> {
-        let day = |at_us| self.cluster.day_of(at_us).clamp(*ALL_DAYS.start(), *ALL_DAYS.end());
+        let day = |at_us| self.day(at_us);
         let beside = if table.metric.zone_by.is_some() { 2 } else { 1 };
         periods.iter().map(|it| table.window.first_day(day(it.start) - beside)..=day(it.end) + beside).collect()
     }

@@ -135,7 +135,8 @@ pub fn encode(
 
 fn sections_of(state: &AggregateState) -> Sections {
     let mut sections = Sections::default();
-    RowDoubts { retractions: state.retractions.snapshot() }.put(&mut sections);
+    RowDoubts { retractions: state.retractions.snapshot(), misread_tables: state.fold.zones.misread_tables.clone() }
+        .put(&mut sections);
     sections
 }
 
@@ -197,6 +198,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         checkpoint.dirty.retain(|block| !is_changed || catalog.is_in_force(block.table));
     }
     (fold.removals, fold.uncomputed) = (Removals::after(removed), uncomputed);
+    fold.zones.misread_tables = parts.row_doubts.misread_tables;
     let as_of_day = catalog.calendar().day_of(body.watermarks.as_of_ms().saturating_mul(1_000));
     let ((archive, mut replaced), backfill) = match rows {
         Some(rows) => (Archive::restore(catalog, (rows.archive, file_days)), rows.backfill),

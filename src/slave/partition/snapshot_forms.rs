@@ -27,7 +27,7 @@ use crate::closed_days::ClosedDaysSnapshot;
 use crate::fold::FoldSnapshot;
 use crate::fold::removals::RemovedDays;
 use crate::fold::uncomputed::UncomputedRows;
-use crate::fold::zone_ledger::ZoneLedgerSnapshot;
+use crate::fold::zone_ledger::{MisreadTables, ZoneLedgerSnapshot};
 use crate::key_index::{DeferredSnapshot, DoubtsSnapshot, KeyIndexSnapshot};
 use crate::state::erasure::Erasure;
 use crate::state::gap_ledger::GapLedger;
@@ -70,20 +70,23 @@ pub(super) const FORM_WITHHELD: u32 = 3;
 const FORM_BARE: u32 = 2;
 
 const RETRACTIONS: SectionTag<DoubtedPlaces> = SectionTag::required(30);
+const MISREAD_TABLES: SectionTag<MisreadTables> = SectionTag::required(31);
 
 /// What a snapshot with sections knows of doubts about its tables' rows.
 #[derive(Default)]
 pub(super) struct RowDoubts {
     pub retractions: DoubtedPlaces,
+    pub misread_tables: MisreadTables,
 }
 
 impl RowDoubts {
     pub fn put(&self, sections: &mut Sections) {
         sections.put(RETRACTIONS, &self.retractions);
+        sections.put(MISREAD_TABLES, &self.misread_tables);
     }
 
     fn take(sections: &mut Sections) -> Result<Self, CodecError> {
-        Ok(Self { retractions: sections.take(RETRACTIONS)? })
+        Ok(Self { retractions: sections.take(RETRACTIONS)?, misread_tables: sections.take(MISREAD_TABLES)? })
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use holdfast_model::block::{Day, MetricTableId};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::MetricTable;
+use holdfast_model::schema::Table;
 
 use super::AggregateState;
 use crate::fold::zone_ledger::{EarlierRules, ZoneDoubt};
@@ -29,6 +30,7 @@ impl AggregateState {
         if self.rows == 0 {
             return false;
         }
+        self.follow_rules_of_tables(catalog, earlier, today);
         let mut in_memory: BTreeMap<MetricTableId, BTreeSet<Day>> = BTreeMap::new();
         self.fold.blocks().for_each(|block| _ = in_memory.entry(block.table).or_default().insert(block.day));
         let mut has_changed = false;
@@ -60,6 +62,48 @@ impl AggregateState {
             }
         }
         has_changed
+    }
+
+    /// Tables without a metric remember their misread days themselves.
+    fn follow_rules_of_tables(&mut self, catalog: &Catalog, earlier: &EarlierRules<'_>, today: Day) {
+        let mut stored = std::mem::take(&mut self.fold.zones.misread_tables);
+        // Capture reads its tables again by itself.
+        for table in catalog.tables().iter().filter(|table| catalog.stream(&table.name).is_none()) {
+            let mut misread = stored.remove(&table.name).unwrap_or_default();
+            let metrics = || catalog.counted_tables().filter(|metric| metric.metric.table.name == table.name);
+            if metrics().next().is_none() {
+                self.misread_row_days(catalog, table, earlier, today).into_iter().for_each(|days| misread.add(days));
+                self.fold.zones.misread_tables.extend((!misread.is_empty()).then(|| (table.name.clone(), misread)));
+                continue;
+            }
+            for metric in metrics() {
+                for (first, last) in misread.ranges() {
+                    self.fold.zones.add(metric.id, ZoneDoubt::Misread, metric.window.first_day(first)..=last);
+                }
+            }
+        }
+    }
+
+    /// Only those that may have rows. Later rows will be read by the rules in use.
+    fn misread_row_days(
+        &self,
+        catalog: &Catalog,
+        table: &Table,
+        earlier: &EarlierRules<'_>,
+        today: Day,
+    ) -> Vec<RangeInclusive<Day>> {
+        let changed = earlier.misread_row_days(table);
+        if changed.is_empty() {
+            return changed;
+        }
+        let mut misread = Vec::new();
+        for held in self.archive.row_days(table, catalog.calendar()) {
+            let last = if held.last == Day::MAX { today } else { held.last };
+            // By the rules in use, a row may be of the day before or after.
+            let held = held.first.saturating_sub(1)..=last.saturating_add(1);
+            misread.extend(changed.iter().map(|days| *days.start().max(held.start())..=*days.end().min(held.end())));
+        }
+        misread
     }
 
     /// `days`, up to the last of them of which the table may have results; later ones will be cut by the rules in use. `None`: it has none.

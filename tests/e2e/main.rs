@@ -40,6 +40,7 @@ mod loaded_year;
 mod long_lines;
 mod lookups;
 mod lost_folders;
+mod lost_keys;
 mod lost_spool;
 mod lost_values;
 mod lying_store;

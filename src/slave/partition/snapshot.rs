@@ -135,8 +135,12 @@ pub fn encode(
 
 fn sections_of(state: &AggregateState) -> Sections {
     let mut sections = Sections::default();
-    RowDoubts { retractions: state.retractions.snapshot(), misread_tables: state.fold.zones.misread_tables.clone() }
-        .put(&mut sections);
+    RowDoubts {
+        retractions: state.retractions.snapshot(),
+        misread_tables: state.fold.zones.misread_tables.clone(),
+        forgotten_orders: state.key_index.forgotten(),
+    }
+    .put(&mut sections);
     sections
 }
 
@@ -241,6 +245,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         state.key_index.doubt_erasure();
         state.closed.doubt_erasure();
     }
+    state.key_index.restore_forgotten(parts.row_doubts.forgotten_orders);
     state.begin_metrics(catalog, &new);
     if checkpoints.is_ok()
         && state.follow_rules(catalog, &EarlierRules::new(zones, catalog.calendar()), &new, as_of_day)

@@ -117,6 +117,15 @@ codes! {
         "the changes of some rows came out of order, and do not fit together; send those that are missing, or the \
          rows as they are now",
         "Send the missing changes, or upsert the rows.";
+    UnmatchedRetraction "unmatched-retraction":
+        "a change has taken back a row that was not sent; send that row, exactly as the change has it",
+        "Send the row that was taken back. If the change was a mistake, that undoes it.";
+    UncheckedRetraction "unchecked-retraction":
+        "changes have taken back rows that are still being looked up in the cold tier's store",
+        "Wait, and bring cold back if it is unavailable.";
+    RowOrderLost "row-order-lost":
+        "a lost file of the key index knew whether some later changes were outdated, and the rows do not tell",
+        "Restore a backup from before the loss, and resend later rows.";
     KeyIndexLost "key-index-lost":
         "part of the key index is lost, so updated rows may count twice: {}",
         "Restore a backup from before the loss, and resend later rows.";
@@ -171,6 +180,10 @@ codes! {
         "the rules of {} have changed for these days, so times that were sent without a zone are off. Replace such \
          rows, if there are any. Then drop the metric and define it again",
         "Replace the rows of these days that were sent without a zone. Then drop the metric and define it again.";
+    ZoneRowsDiffer "zone-rows-differ":
+        "the rules of {} have changed for these days, so times that were sent without a zone are off. Replace such \
+         rows, if there are any. Then define a metric over the table, and drop it",
+        "Replace the rows of these days that were sent without a zone. Then define a metric over the table, and drop it.";
     ZoneRulesOutdated "zone-rules-outdated":
         "the slave has the rules of time zones {}, and an earlier one had {}: update its tzdata, and restart it",
         "Update tzdata on all nodes, and restart them.";

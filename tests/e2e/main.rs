@@ -4,6 +4,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "tests wait for real processes and threads")]
 
+mod added_columns;
 mod alerts;
 mod audit;
 mod backups;
@@ -11,6 +12,7 @@ mod bad_cli;
 mod bad_input;
 mod bad_queries;
 mod captured_shop;
+mod changed_hot;
 mod changes;
 mod changing_sources;
 mod chosen_rows;
@@ -40,6 +42,8 @@ mod loaded_year;
 mod long_lines;
 mod lookups;
 mod lost_folders;
+mod lost_keys;
+mod lost_spool;
 mod lost_values;
 mod lying_store;
 mod made_files;
@@ -57,6 +61,7 @@ mod query_log;
 mod random;
 mod read_again;
 mod read_lists;
+mod retractions;
 mod rows_are_kept;
 mod rows_without_owner;
 mod sandbox;
@@ -75,4 +80,5 @@ mod verification;
 mod whole_transactions;
 mod without_owner;
 mod wrong_views;
+mod zone_rows;
 mod zones;

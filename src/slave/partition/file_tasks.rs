@@ -9,14 +9,17 @@ use holdfast_tiers::archive::{FileError, FileJob, FileOutcome, JobRows};
 use holdfast_tiers::{SinkName, TierError};
 
 use crate::archive::refill_job::RefillJob;
+use crate::archive::row_balance::{BalanceJob, RowBalances};
 use crate::closed_days::state_file::StateFile;
 use crate::closed_days::state_runs::{ReadStates, StateReader, StateRun, StateRunJob, WantedStates};
+use crate::files::absent::FoundAbsent;
 use crate::files::run::RunContent;
 use crate::files::unreadable::FileHealth;
 use crate::fold::Fold;
 use crate::fold::states::BlockStates;
 use crate::key_index::latest_file::LatestFile;
 use crate::key_index::latest_rows::{FoundRows, LatestRun, LatestRunJob, WantedRows};
+use crate::key_index::rebuilding::RebuildJob;
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum FileTask {
@@ -27,9 +30,11 @@ pub enum FileTask {
         name: Arc<str>,
     },
     Refill(Arc<RefillJob>),
+    ReadBalances(Arc<BalanceJob>),
     // The key index.
     MakeRun(LatestRunJob),
     FindRows(Arc<WantedRows>),
+    Rebuild(Arc<RebuildJob>),
     // Closed days.
     MakeStates(StateRunJob),
     FindStates(Arc<WantedStates>),
@@ -37,6 +42,8 @@ pub enum FileTask {
     ReadStates(StatesFor, StateReader),
     // All three.
     List,
+    /// Which of these are neither in the store nor on this slave's disk?
+    FindAbsent(Vec<Arc<str>>),
     /// Reads all of a file that could not be read.
     Check {
         file: NamedFile,
@@ -55,13 +62,16 @@ pub enum FileResult {
         rows: Result<RecordBatch, FileError>,
     },
     Refilled(Arc<RefillJob>, Result<Box<Fold>, FileError>),
+    BalancesRead(Arc<BalanceJob>, Result<RowBalances, FileError>),
     RunMade(Arc<str>, Result<LatestRun, FileError>),
     RowsFound(Arc<WantedRows>, FoundRows),
+    Rebuilt(Arc<RebuildJob>, Result<LatestRun, FileError>),
     StatesMade(Arc<str>, Result<StateRun, FileError>),
     /// `None`: no file has any.
     StatesFound(Arc<WantedStates>, Result<Option<BlockStates>, FileError>),
     StatesRead(StatesFor, Result<ReadStates, FileError>),
     Listed(Result<Vec<Arc<str>>, TierError>),
+    AbsentFound(Result<FoundAbsent, TierError>),
     Checked(Arc<str>, FileHealth),
     Removed(Result<Vec<Arc<str>>, TierError>),
 }
@@ -115,8 +125,12 @@ impl FileTask {
             | Self::MakeRun(LatestRunJob { content: RunContent::Runs { .. }, .. })
             | Self::MakeStates(StateRunJob { content: RunContent::Runs { .. }, .. }) => Urgency::Merge,
             Self::MakeFile(_) | Self::MakeRun(_) | Self::MakeStates(_) => Urgency::Write,
-            Self::ReadFile { .. } | Self::ReadStates(..) | Self::Check { .. } => Urgency::Soon,
-            Self::Refill(_) => Urgency::Long,
+            Self::ReadFile { .. }
+            | Self::ReadBalances(_)
+            | Self::ReadStates(..)
+            | Self::FindAbsent(_)
+            | Self::Check { .. } => Urgency::Soon,
+            Self::Refill(_) | Self::Rebuild(_) => Urgency::Long,
             Self::FindRows(_) | Self::FindStates(_) | Self::List | Self::Remove(_) => Urgency::AtOnce,
         }
     }
@@ -127,12 +141,15 @@ impl FileTask {
             Self::MakeFile(job) => FileResult::FileMade(job.name, FileOutcome::failed(error.into())),
             Self::ReadFile { table, name } => FileResult::FileRead { table, name, rows: Err(error.into()) },
             Self::Refill(job) => FileResult::Refilled(job, Err(error.into())),
+            Self::ReadBalances(job) => FileResult::BalancesRead(job, Err(error.into())),
             Self::MakeRun(job) => FileResult::RunMade(job.name, Err(error.into())),
             Self::FindRows(wanted) => FileResult::RowsFound(wanted.clone(), FoundRows::none(&wanted, error.into())),
+            Self::Rebuild(job) => FileResult::Rebuilt(job, Err(error.into())),
             Self::MakeStates(job) => FileResult::StatesMade(job.name, Err(error.into())),
             Self::FindStates(wanted) => FileResult::StatesFound(wanted, Err(error.into())),
             Self::ReadStates(reason, _) => FileResult::StatesRead(reason, Err(error.into())),
             Self::List => FileResult::Listed(Err(error)),
+            Self::FindAbsent(_) => FileResult::AbsentFound(Err(error)),
             Self::Check { file, .. } => FileResult::Checked(file.name().clone(), FileHealth::Unreadable),
             Self::Remove(_) => FileResult::Removed(Err(error)),
         }
@@ -147,11 +164,12 @@ impl FileResult {
             Self::FileMade(_, outcome) => outcome.stored.as_ref().err(),
             Self::FileRead { rows, .. } => rows.as_ref().err(),
             Self::Refilled(_, counted) => counted.as_ref().err(),
-            Self::RunMade(_, made) => made.as_ref().err(),
+            Self::BalancesRead(_, read) => read.as_ref().err(),
+            Self::RunMade(_, made) | Self::Rebuilt(_, made) => made.as_ref().err(),
             Self::StatesMade(_, made) => made.as_ref().err(),
             Self::StatesFound(_, found) => found.as_ref().err(),
             Self::StatesRead(_, read) => read.as_ref().err(),
-            Self::Listed(_) | Self::Checked(..) | Self::Removed(_) => None,
+            Self::Listed(_) | Self::AbsentFound(_) | Self::Checked(..) | Self::Removed(_) => None,
         };
         error.map_or(&[], std::slice::from_ref)
     }

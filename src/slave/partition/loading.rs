@@ -41,6 +41,9 @@ impl Partition {
                 for (sink, checkpoint) in self.sinks.iter_mut().zip(checkpoints) {
                     sink.resume_from(checkpoint);
                 }
+                if self.state.files().next().is_some() {
+                    self.absent.suspect();
+                }
                 self.kv_read = KvRead::DueHead;
             }
         }
@@ -321,10 +324,13 @@ impl Partition {
         }
         let others = [
             (
-                state.key_index.has_too_many_deferred(limits.bytes) || state.closed.is_full(),
+                state.key_index.has_too_many_deferred(limits.bytes)
+                    || state.closed.is_full()
+                    || state.retractions.is_full(),
                 PauseReason::TooMuchDeferred,
             ),
             (state.closed.holds_counting(), PauseReason::ReadingStates),
+            (state.retractions.held_until_ms().is_some(), PauseReason::CheckingRetractions),
             (self.closing.holds_counting, PauseReason::ClosingDays),
             (self.waiting.is_some(), PauseReason::LookingUpKeys),
         ];

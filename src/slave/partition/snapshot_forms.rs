@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_model::applied::Applied;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::codec::{self, CodecError};
-use holdfast_model::format::sections::Sections;
+use holdfast_model::format::sections::{SectionTag, Sections};
 use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::SourceId;
 use holdfast_model::omitted_days::OmittedDays;
@@ -22,12 +22,13 @@ use super::snapshot::{ChunkPosition, SinkCheckpoints, SnapshotError};
 use super::watermarks::Watermarks;
 use crate::archive::ArchiveSnapshot;
 use crate::archive::backfill::Backfill;
+use crate::archive::retractions::DoubtedPlaces;
 use crate::closed_days::ClosedDaysSnapshot;
 use crate::fold::FoldSnapshot;
 use crate::fold::removals::RemovedDays;
 use crate::fold::uncomputed::UncomputedRows;
-use crate::fold::zone_ledger::ZoneLedgerSnapshot;
-use crate::key_index::{DeferredSnapshot, DoubtsSnapshot, KeyIndexSnapshot};
+use crate::fold::zone_ledger::{MisreadTables, ZoneLedgerSnapshot};
+use crate::key_index::{DeferredSnapshot, DoubtsSnapshot, ForgottenOrders, KeyIndexSnapshot};
 use crate::state::erasure::Erasure;
 use crate::state::gap_ledger::GapLedger;
 use crate::state::receipts::Receipts;
@@ -68,6 +69,34 @@ pub(super) const FORM_WITHHELD: u32 = 3;
 /// The body alone: releases that wrote this form saved no sink checkpoints.
 const FORM_BARE: u32 = 2;
 
+const RETRACTIONS: SectionTag<DoubtedPlaces> = SectionTag::required(30);
+const MISREAD_TABLES: SectionTag<MisreadTables> = SectionTag::required(31);
+const FORGOTTEN_ORDERS: SectionTag<ForgottenOrders> = SectionTag::required(32);
+
+/// What a snapshot with sections knows of doubts about its tables' rows.
+#[derive(Default)]
+pub(super) struct RowDoubts {
+    pub retractions: DoubtedPlaces,
+    pub misread_tables: MisreadTables,
+    pub forgotten_orders: ForgottenOrders,
+}
+
+impl RowDoubts {
+    pub fn put(&self, sections: &mut Sections) {
+        sections.put(RETRACTIONS, &self.retractions);
+        sections.put(MISREAD_TABLES, &self.misread_tables);
+        sections.put(FORGOTTEN_ORDERS, &self.forgotten_orders);
+    }
+
+    fn take(sections: &mut Sections) -> Result<Self, CodecError> {
+        Ok(Self {
+            retractions: sections.take(RETRACTIONS)?,
+            misread_tables: sections.take(MISREAD_TABLES)?,
+            forgotten_orders: sections.take(FORGOTTEN_ORDERS)?,
+        })
+    }
+}
+
 /// Decoded first: only then is it known how to decode the rest.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotHeader {
@@ -91,6 +120,7 @@ pub(super) struct Parts {
     pub doubts: DoubtsSnapshot,
     pub receipts: Receipts,
     pub zones: Option<ZoneLedgerSnapshot>,
+    pub row_doubts: RowDoubts,
     pub cluster_version: ClusterVersion,
 }
 
@@ -152,6 +182,7 @@ impl Parts {
             doubts,
             receipts,
             zones: None,
+            row_doubts: RowDoubts::default(),
             cluster_version: ClusterVersion::POSITIONAL,
         }
     }
@@ -228,6 +259,7 @@ impl Parts {
         }
         let (checkpoints, rows, key_index) = (Ok(checkpoints), Some(rows), convert(key_index));
         let cluster_version = ClusterVersion(form.max(FORM_WITHOUT_SECTIONS) - FORMS_BEFORE_VERSIONS);
+        let row_doubts = RowDoubts::take(&mut sections)?;
         sections.finish()?;
         Ok(Self {
             checkpoints,
@@ -241,6 +273,7 @@ impl Parts {
             doubts,
             receipts,
             zones,
+            row_doubts,
             cluster_version,
         })
     }

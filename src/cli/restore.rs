@@ -138,7 +138,9 @@ impl RestoreArgs {
         let store = BackupStore::open(source, &self.file, false)?;
         let (name, manifest, record) = self.choose(&store, &config.cluster.name).await?;
         let split = Split::of(&record, &loaded)?;
-        let record = ClusterRecord { partitions: config.cluster.partitions, ..record };
+        // The former cluster may still run, and the two must not take each other's services for their own.
+        let decisions = MasterDecisions { cluster_id: None, ..record.decisions };
+        let record = ClusterRecord { partitions: config.cluster.partitions, decisions, ..record };
         check_settings(&record, &loaded)?;
         self.check_empty(&loaded, &services).await?;
         let cold = self.open_cold(&loaded, &services)?;

@@ -42,6 +42,7 @@ fn directory(version: u64, boot: BootId, owners: &[(&str, Epoch)]) -> Arc<Direct
         holds: Vec::new(),
         deleted_keys: Arc::default(),
         cluster_version: Default::default(),
+        cluster_id: None,
         tables_since: Default::default(),
         adding_tables: None,
         definitions: None,

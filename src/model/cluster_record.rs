@@ -11,8 +11,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::block::MetricTableId;
+use super::cluster_id::ClusterId;
 use super::codec::{self, CodecError};
 use super::format::lead::{Lead, WithLead};
+use super::format::sections::SectionTag;
 use super::format::version::ClusterVersion;
 use super::id::{Epoch, Key};
 
@@ -43,16 +45,23 @@ pub struct MasterDecisions {
     pub checkpoints: BTreeMap<Arc<str>, DecidedCheckpoint>,
     #[serde(skip)]
     pub cluster_version: ClusterVersion,
+    #[serde(skip)]
+    pub cluster_id: Option<ClusterId>,
 }
+
+const CLUSTER_ID: SectionTag<Option<ClusterId>> = SectionTag::required(50);
 
 impl WithLead for MasterDecisions {
     fn split(&self) -> (Lead, Cow<'_, Self>) {
-        (Lead::new(self.cluster_version, self.last_epoch), Cow::Borrowed(self))
+        let mut lead = Lead::new(self.cluster_version, self.last_epoch);
+        lead.sections.put(CLUSTER_ID, &self.cluster_id);
+        (lead, Cow::Borrowed(self))
     }
 
     fn join(&mut self, lead: &mut Lead) -> Result<(), CodecError> {
         self.last_epoch = lead.first;
         self.cluster_version = lead.version;
+        self.cluster_id = lead.sections.take(CLUSTER_ID)?;
         Ok(())
     }
 }
@@ -91,6 +100,7 @@ impl MasterDecisions {
         others.last_epoch > self.last_epoch
             || others.cluster_version > self.cluster_version
             || others.version() > self.version()
+            || others.cluster_id.is_some() && self.cluster_id.is_none()
             || !others.deleted_keys.is_subset(&self.deleted_keys)
     }
 }

@@ -19,11 +19,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_model::block::MetricTableId;
+use holdfast_model::cluster_id::ClusterId;
 use holdfast_model::cluster_record::MasterDecisions;
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::definition_set::NewDefinitions;
 use holdfast_model::first_rows::{FirstRows, FirstRowsByPartition};
 use holdfast_model::format::lead::{Lead, WithLead};
+use holdfast_model::format::sections::SectionTag;
 use holdfast_model::format::version::{ClusterVersion, UpgradeWait, VersionOffer};
 use holdfast_model::id::{Epoch, Key, PartitionId};
 use holdfast_model::incident::Incident;
@@ -127,16 +129,24 @@ pub struct Directory {
     /// The formats that nodes write.
     #[serde(skip)]
     pub cluster_version: ClusterVersion,
+    /// What the cluster's services are stamped with. `None`: the masters have not chosen it yet.
+    #[serde(skip)]
+    pub cluster_id: Option<ClusterId>,
 }
+
+const CLUSTER_ID: SectionTag<Option<ClusterId>> = SectionTag::required(50);
 
 impl WithLead for Directory {
     fn split(&self) -> (Lead, Cow<'_, Self>) {
-        (Lead::new(self.cluster_version, self.version), Cow::Borrowed(self))
+        let mut lead = Lead::new(self.cluster_version, self.version);
+        lead.sections.put(CLUSTER_ID, &self.cluster_id);
+        (lead, Cow::Borrowed(self))
     }
 
     fn join(&mut self, lead: &mut Lead) -> Result<(), CodecError> {
         self.version = lead.first;
         self.cluster_version = lead.version;
+        self.cluster_id = lead.sections.take(CLUSTER_ID)?;
         Ok(())
     }
 }
@@ -217,6 +227,8 @@ pub enum MasterRequest {
     SaveFirstRows(FirstRowsByPartition),
     /// Reads what the next cluster version waits for.
     Upgrade,
+    /// From the active master's own node. A cluster that has an id keeps it.
+    SetClusterId(ClusterId),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -75,6 +75,8 @@ pub const SOURCES: u16 = 52;
 
 /// A node that starts asks older ones which services they use.
 pub const SERVICE_IDS: u16 = 60;
+/// The same, with the id of Kafka's topic.
+pub const SEEN_SERVICES: u16 = 61;
 
 /// Finds the link to the node that serves something now; `None` while that node is unknown.
 pub type FindLink = Arc<dyn Fn() -> Option<Arc<dyn Link>> + Send + Sync>;

@@ -227,6 +227,11 @@ impl DataDir {
         Ok(())
     }
 
+    /// Has this node seen its cluster at this version?
+    pub fn has_seen(&self, version: ClusterVersion) -> bool {
+        lock(&self.state).format >= format_of(version)
+    }
+
     pub fn cluster_id(&self) -> Option<u64> {
         lock(&self.state).cluster_id
     }

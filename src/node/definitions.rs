@@ -77,6 +77,8 @@ impl NodeDefinitions {
 
     /// To be called with each directory, before the tasks in it are run.
     pub fn follow(&self, directory: &Directory) {
+        // First, since new definitions make tables in hot.
+        directory.cluster_id.into_iter().for_each(|cluster| self.tiers.stamps.set_cluster(cluster));
         if let Some(definitions) = &directory.definitions {
             if lock(&self.in_force).version != definitions.version {
                 // Alerts are checked against the metrics, so they are not given out while those change.

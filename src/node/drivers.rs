@@ -16,12 +16,14 @@ use holdfast_tiers::mq::kafka::{KafkaMq, KafkaMqError};
 use holdfast_tiers::mq::kafka_settings::Settings as KafkaSettings;
 use holdfast_tiers::mysql_connector::MysqlPassword;
 use holdfast_tiers::mysql_pool::MysqlError;
+use holdfast_tiers::ownership::Ownership;
 use holdfast_tiers::redis::dialer::RedisError;
 use holdfast_tiers::redis::settings::RedisUrl;
 use holdfast_tiers::redis::store::RedisStore;
 use thiserror::Error;
 
 use super::external::{Adapter, AdapterDeps, External, Externals, ServiceUsage};
+use super::service_agreement::NO_ID;
 
 /// Why one of these services cannot be used.
 #[derive(Debug, Error)]
@@ -62,7 +64,7 @@ impl DriverError {
 
 /// What checks and measures one service.
 pub enum Driver {
-    Kafka { settings: Box<KafkaSettings>, folder: PathBuf, partitions: u16 },
+    Kafka { mq: Arc<KafkaMq>, settings: Box<KafkaSettings>, folder: PathBuf, partitions: u16 },
     RedisKv { kv: Arc<RedisKv>, partitions: u16 },
     RedisCache { cache: Arc<RedisCache>, partitions: u16 },
     Mysql(Arc<MysqlHot>),
@@ -80,12 +82,18 @@ pub fn open(deps: &AdapterDeps<'_>, services: &mut Externals) -> Result<(), Driv
         let settings = Box::new(tiers.mq.for_kafka());
         let mq = Arc::new(KafkaMq::open((*settings).clone(), partitions, secrets)?);
         services.mq = Some(mq.clone());
+        let probed = mq.clone();
         services.mq_leaders = Some(Arc::new(move |timeout| {
-            let mq = mq.clone();
+            let mq = probed.clone();
             async move { mq.reach_leaders(timeout).await }.boxed()
         }));
         let address = settings.brokers.join(", ");
-        add(Tier::Mq, TierKind::Kafka, address, Driver::Kafka { settings, folder: secrets.to_path_buf(), partitions });
+        add(
+            Tier::Mq,
+            TierKind::Kafka,
+            address,
+            Driver::Kafka { mq, settings, folder: secrets.to_path_buf(), partitions },
+        );
     }
     if tiers.kv.kind == TierKind::Redis {
         let kv = Arc::new(RedisKv::new(&tiers.kv.for_redis(), secrets)?);
@@ -113,7 +121,7 @@ impl Driver {
     /// Creates missing topics and tables. Returns advice on settings that could be better.
     pub async fn check(&self) -> Result<Vec<String>, DriverError> {
         Ok(match self {
-            Self::Kafka { settings, folder, partitions } => KafkaMq::check(settings, *partitions, folder).await?,
+            Self::Kafka { settings, folder, partitions, .. } => KafkaMq::check(settings, *partitions, folder).await?,
             Self::RedisKv { kv, partitions } => kv.check(*partitions).await?,
             Self::RedisCache { cache, partitions } => cache.check(*partitions).await?,
             Self::Mysql(hot) => hot.check().await.map(|()| Vec::new())?,
@@ -124,9 +132,35 @@ impl Driver {
     pub async fn id(&self) -> Option<String> {
         match self {
             Self::Kafka { settings, folder, .. } => KafkaMq::id(settings, folder).await,
-            Self::RedisKv { kv, .. } => kv.id().await,
+            Self::RedisKv { kv, .. } if self.ownership().may_change() => kv.id().await,
+            Self::RedisKv { kv, .. } => kv.stored_id().await.map(|id| if id.is_empty() { NO_ID.into() } else { id }),
             Self::RedisCache { .. } | Self::Mysql(_) => None,
         }
+    }
+
+    /// 0: the service has no topic, or that has no id. `None`: it does not answer.
+    pub async fn topic_id(&self) -> Option<u64> {
+        if let Self::Kafka { mq, .. } = self { mq.topic_id().await } else { Some(0) }
+    }
+
+    pub fn ownership(&self) -> &Arc<Ownership> {
+        match self {
+            Self::Kafka { mq, .. } => mq.ownership(),
+            Self::RedisKv { kv, .. } => kv.store().ownership(),
+            Self::RedisCache { cache, .. } => cache.store().ownership(),
+            Self::Mysql(hot) => hot.ownership(),
+        }
+    }
+
+    /// Reads the stamp, and makes one if there is none.
+    pub async fn stamp(&self) -> Result<(), DriverError> {
+        match self {
+            Self::Kafka { mq, .. } => mq.stamp().await?,
+            Self::RedisKv { kv, .. } => kv.store().stamp().await?,
+            Self::RedisCache { cache, .. } => cache.store().stamp().await?,
+            Self::Mysql(hot) => hot.stamp().await?,
+        }
+        Ok(())
     }
 
     pub(super) async fn measure(&self) -> Result<ServiceUsage, DriverError> {

@@ -2,8 +2,11 @@
 //!
 //! Invariant: a tier on Kafka, Redis or MySQL is refused, and never embedded instead.
 
+use std::sync::Arc;
+
 use holdfast_config::TierKind;
 use holdfast_tiers::MissingDriver;
+use holdfast_tiers::ownership::Ownership;
 use thiserror::Error;
 
 use super::external::{AdapterDeps, Externals, ServiceUsage};
@@ -47,6 +50,18 @@ impl NoDriver {
     }
 
     pub async fn id(&self) -> Option<String> {
+        match *self {}
+    }
+
+    pub async fn topic_id(&self) -> Option<u64> {
+        match *self {}
+    }
+
+    pub fn ownership(&self) -> &Arc<Ownership> {
+        match *self {}
+    }
+
+    pub async fn stamp(&self) -> Result<(), DriverError> {
         match *self {}
     }
 

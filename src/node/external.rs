@@ -122,7 +122,7 @@ pub struct External {
     pub tier: Tier,
     pub kind: TierKind,
     pub address: String,
-    adapter: Adapter,
+    pub(super) adapter: Adapter,
     state: Mutex<ServiceState>,
 }
 
@@ -228,6 +228,14 @@ impl Externals {
         }
     }
 
+    /// Of mq. 0: it has no topic, or that has no id. `None`: the service does not answer.
+    pub async fn topic_id(&self) -> Option<u64> {
+        match self.all.iter().find(|service| service.tier == Tier::Mq).map(|service| &service.adapter) {
+            Some(Adapter::Driver(driver)) => driver.topic_id().await,
+            _ => Some(0),
+        }
+    }
+
     /// Of all servers of a tier. `None`: it is embedded.
     pub fn report(&self, tier: Tier) -> Option<TierReport> {
         let reports = self.all.iter().filter(|service| service.tier == tier).map(|service| service.report());
@@ -252,6 +260,11 @@ impl Externals {
 impl External {
     pub(super) fn new(tier: Tier, kind: TierKind, address: String, adapter: Adapter) -> Arc<Self> {
         Arc::new(Self { tier, kind, address, adapter, state: Mutex::default() })
+    }
+
+    /// Has its last check failed?
+    pub(super) fn is_lost(&self) -> bool {
+        lock(&self.state).is_lost
     }
 
     async fn check_at_start(&self) -> Result<(), ExternalError> {

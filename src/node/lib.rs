@@ -33,6 +33,7 @@ mod rejoining;
 mod roles;
 mod service_admission;
 mod service_agreement;
+mod service_stamps;
 mod sources;
 mod starting;
 mod stopping;

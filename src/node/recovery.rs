@@ -12,7 +12,9 @@ use holdfast_config::{Config, TierKind};
 use holdfast_master::master_service::MasterHandle;
 use holdfast_model::actor_epoch::ActorEpoch;
 use holdfast_model::block::MetricTableId;
+use holdfast_model::cluster_id::ClusterId;
 use holdfast_model::cluster_record::{ClusterRecord, MasterDecisions, StoreState};
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::{Mode, Tier};
 use holdfast_model::store_claim::{StoreClaim, StoreOrigin};
@@ -31,6 +33,7 @@ use tracing::{debug, warn};
 
 use super::data_dir::DataDir;
 use super::definitions::NodeDefinitions;
+use super::service_stamps::ServiceStamps;
 use super::tiers::Tiers;
 use super::{record_store, wiring};
 
@@ -75,6 +78,7 @@ pub struct RecordKeeper {
     tiers: LocalTiers,
     /// If mq is in a bucket. Then no store runs before the masters assign one.
     log: Option<LogBucket>,
+    stamps: ServiceStamps,
     catalog: PresentCatalog,
     data: Arc<DataDir>,
     directories: DirectoryWatch,
@@ -149,6 +153,10 @@ impl Survey {
         found
     }
 
+    fn is_released(&self) -> bool {
+        self.record.as_ref().is_some_and(|it| it.state == StoreState::Released)
+    }
+
     fn is_empty(&self) -> bool {
         self.record.is_none() && self.unanswered.is_empty() && self.epochs.iter().all(|(_, epoch)| *epoch == 0)
     }
@@ -177,7 +185,9 @@ impl RecordKeeper {
     ) -> RunningKeeper {
         let ((state, states), (stop, stopped)) = (watch::channel(RecoveryState::Fine), watch::channel(false));
         let (config, catalog) = (config.clone(), definitions.present.clone());
-        let keeper = Self { master, config, tiers: tiers.local(), log: tiers.log(), catalog, data, directories, state };
+        let stamps = tiers.stamps.clone();
+        let keeper =
+            Self { master, config, tiers: tiers.local(), log: tiers.log(), stamps, catalog, data, directories, state };
         RunningKeeper { state: states, stop, task: actix_web::rt::spawn(keeper.run(stopped)) }
     }
 
@@ -194,6 +204,9 @@ impl RecordKeeper {
                         Ok(pause) => Some(pause),
                         Err(reason) => return drop(self.state.send_replace(RecoveryState::Refused(reason))),
                     }
+                }
+                Some((own, _)) if own.cluster_id.is_none() && own.cluster_version.has_sections() && !is_last => {
+                    Some(self.choose_id().await)
                 }
                 Some((own, _)) => self.keep(&mut progress, own).await.err().map(|error| {
                     debug!(%error, "cannot write the cluster's record");
@@ -222,6 +235,28 @@ impl RecordKeeper {
             MasterReply::Decisions { decisions, awaits_tiers } => Some((*decisions, awaits_tiers)),
             _ => None,
         }
+    }
+
+    /// Gives the pause before the next step.
+    async fn choose_id(&self) -> Duration {
+        let Ok(id) = getrandom::u64() else { return RETRY };
+        let reply = self.master.ask(MasterRequest::SetClusterId(ClusterId(id))).await;
+        if reply == MasterReply::Done { Duration::ZERO } else { QUICK_RETRY }
+    }
+
+    /// What the tiers show. Masters that have lost the cluster's id, and find it in no record, take it from the stamps.
+    fn found(&self, survey: &Survey, own: &MasterDecisions, is_new: bool) -> MasterDecisions {
+        let mut found = survey.found(own);
+        // Others never had an id, so a stamp is not theirs.
+        let may_have_lost_id = if is_new { own.lack(&found) } else { self.data.has_seen(ClusterVersion::SECTIONS) };
+        if own.cluster_id.or(found.cluster_id).is_none()
+            && (may_have_lost_id || survey.is_released())
+            && let Some(stamp) = self.stamps.first()
+        {
+            found.cluster_id = Some(stamp);
+            found.cluster_version = found.cluster_version.max(ClusterVersion::SECTIONS);
+        }
+        found
     }
 
     fn services(&self) -> BTreeSet<Tier> {
@@ -292,6 +327,7 @@ impl RecordKeeper {
         let is_new = own.last_epoch == 0 && awaits_tiers;
         let needed = self.needed(is_new);
         let survey = self.survey(is_new, &needed).await;
+        self.stamps.read_missing(RETRY).await;
         // Read behind the tiers, the catalog has every epoch that they show, unless it was lost.
         let Some((own, _)) = self.decisions().await else { return Ok(QUICK_RETRY) };
         let cluster = &self.config.cluster;
@@ -303,7 +339,7 @@ impl RecordKeeper {
         if has_used_services && survey.is_empty() && self.survey(true, &needed).await.is_empty() {
             return Err(EMPTIED.to_owned());
         }
-        let found = survey.found(&own);
+        let found = self.found(&survey, &own, is_new);
         let has_lost = own.lack(&found);
         let is_awaited = |tier: &Tier| {
             needed.contains(tier) || has_lost && *tier == Tier::Cold || !is_new && since.elapsed() < TIER_TIMEOUT
@@ -314,9 +350,11 @@ impl RecordKeeper {
         if has_lost && !survey.is_ours(&own, self.data.cluster_id(), &self.services()) {
             return Err(if self.log.is_some() { FOREIGN_LOG } else { FOREIGN }.to_owned());
         }
+        if let Some(reason) = self.stamps.other_than(own.cluster_id.or(found.cluster_id)) {
+            return Err(reason);
+        }
         if let Some(log) = self.log.as_ref().filter(|_| awaits_tiers) {
-            let is_released = survey.record.as_ref().is_some_and(|it| it.state == StoreState::Released);
-            match self.claim_log(log, progress, is_new, has_lost || is_released).await {
+            match self.claim_log(log, progress, is_new, has_lost || survey.is_released()).await {
                 Ok(MasterReply::Done) => {}
                 Ok(MasterReply::OtherStore { .. }) => return Err(FOREIGN_LOG.to_owned()),
                 Ok(_) => return Ok(QUICK_RETRY),
@@ -405,6 +443,10 @@ impl RecordKeeper {
             };
             if before.as_ref().is_some_and(|it| it.state == StoreState::Restoring || decisions.lack(&it.decisions)) {
                 return Err(unavailable("other masters have written a later record".into()));
+            }
+            let stamp = before.as_ref().and_then(|it| it.decisions.cluster_id);
+            if self.services().contains(&Tier::Cold) && stamp.is_some() && stamp != decisions.cluster_id {
+                return Err(unavailable("it has another cluster's record".into()));
             }
             let known = before.filter(|it| it.state == StoreState::InUse && !progress.has_recovered).map(|it| it.id);
             let id = known.map_or_else(getrandom::u64, Ok).map_err(|error| unavailable(error.to_string()))?;

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use holdfast_model::mode::Tier;
 use holdfast_model::task::Role;
 use holdfast_model::units::Millis;
 use holdfast_net::envelope::PlainMessage;
-use holdfast_net::link::{Handler, LinkState};
+use holdfast_net::link::{Handler, LinkState, NetError};
 use holdfast_net::peers::TaskRouter;
 use holdfast_net::rpc::{self, Rpc};
 use holdfast_net::{directory_lookup, service};
@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::external::Externals;
-use super::service_agreement::{Agreement, ServiceAgreement, ServiceIds};
+use super::service_agreement::{Agreement, SeenServices, ServiceAgreement, ServiceIds};
 
 /// Hot and the cache only have results, whose records say how old they are.
 const WITH_ROWS: [Tier; 3] = [Tier::Mq, Tier::Kv, Tier::Cold];
@@ -36,11 +36,22 @@ const RETRY: Backoff = Backoff { first: Millis(500), most: Millis(10_000) };
 /// So many nodes are asked beside the masters.
 const FURTHER_NODES: usize = 3;
 
+struct SeenServicesRpc;
+
+impl Rpc for SeenServicesRpc {
+    const SERVICE: u16 = service::SEEN_SERVICES;
+    /// The caller's uptime in milliseconds. A younger node names no ids.
+    type Request = u64;
+    type Reply = SeenServices;
+}
+
+impl PlainMessage for SeenServices {}
+
+/// The same with nodes of 0.3.0.
 struct ServiceIdsRpc;
 
 impl Rpc for ServiceIdsRpc {
     const SERVICE: u16 = service::SERVICE_IDS;
-    /// The caller's uptime in milliseconds. A younger node names no ids.
     type Request = u64;
     type Reply = ServiceIds;
 }
@@ -73,11 +84,15 @@ impl ServiceAdmission {
         self.may_join.subscribe()
     }
 
-    pub fn handler(self: Arc<Self>) -> Arc<dyn Handler> {
-        rpc::serve::<ServiceIdsRpc>(move |uptime_ms| {
-            let (this, is_older) = (self.clone(), self.uptime_ms() >= uptime_ms);
-            async move { if is_older { this.own_ids(uptime_ms).await } else { ServiceIds::default() } }.boxed()
-        })
+    pub fn handlers(self: Arc<Self>) -> [(u16, Arc<dyn Handler>); 2] {
+        let this = self.clone();
+        let seen = rpc::serve::<SeenServicesRpc>(move |uptime_ms| this.clone().answer(uptime_ms).boxed());
+        let ids = rpc::serve::<ServiceIdsRpc>(move |uptime_ms| self.clone().answer(uptime_ms).map(|it| it.ids).boxed());
+        [(service::SEEN_SERVICES, seen), (service::SERVICE_IDS, ids)]
+    }
+
+    async fn answer(self: Arc<Self>, asker_uptime_ms: u64) -> SeenServices {
+        if self.uptime_ms() >= asker_uptime_ms { self.own_ids(asker_uptime_ms).await } else { SeenServices::default() }
     }
 
     /// Begins once the masters have accepted this node's store, if it has one. Ends once all is confirmed, or the node is refused.
@@ -88,7 +103,7 @@ impl ServiceAdmission {
         let (mut agreement, mut attempts) = (ServiceAgreement::new(self.tiers.clone()), 0_u32);
         loop {
             let older = self.older_ids(&me, &masters).await;
-            let own = if older.is_empty() { ServiceIds::default() } else { self.own_ids(self.uptime_ms()).await };
+            let own = if older.is_empty() { SeenServices::default() } else { self.own_ids(self.uptime_ms()).await };
             match agreement.compare(self.started.elapsed(), &own, &older) {
                 Agreement::Complete => return self.may_join.send_modify(|may| *may = true),
                 Agreement::Refused(reason) => return self.refusal.send_modify(|it| *it = Some(reason)),
@@ -111,13 +126,16 @@ impl ServiceAdmission {
         self.started.elapsed().as_millis() as u64
     }
 
-    async fn own_ids(&self, asker_uptime_ms: u64) -> ServiceIds {
+    async fn own_ids(&self, asker_uptime_ms: u64) -> SeenServices {
         let limit = service_timeout(asker_uptime_ms);
         let read = |tier| async move { Some((tier, timeout(limit, self.services.id(tier)).await.ok()??)) };
-        ServiceIds(join_all(self.tiers.iter().copied().map(read)).await.into_iter().flatten().collect())
+        let topic_id = async { timeout(limit, self.services.topic_id()).await.ok()? };
+        let topic_id = OptionFuture::from(self.tiers.contains(&Tier::Mq).then_some(topic_id));
+        let (ids, topic_id) = futures::join!(join_all(self.tiers.iter().copied().map(read)), topic_id);
+        SeenServices { ids: ServiceIds(ids.into_iter().flatten().collect()), topic_id: topic_id.flatten() }
     }
 
-    async fn older_ids(&self, me: &str, masters: &[String]) -> BTreeMap<String, ServiceIds> {
+    async fn older_ids(&self, me: &str, masters: &[String]) -> BTreeMap<String, SeenServices> {
         if self.tiers.is_empty() {
             return BTreeMap::new();
         }
@@ -128,13 +146,18 @@ impl ServiceAdmission {
     }
 
     /// `None`: it is unreachable, younger, or of an earlier release.
-    async fn ask(&self, address: &str) -> Option<(String, ServiceIds)> {
+    async fn ask(&self, address: &str) -> Option<(String, SeenServices)> {
         let link = self.router.peers.link_to(address)?;
         // A master may be listed under another address than its own.
         LinkState::after_first_attempt(&*link, TIMEOUT).await.peer().filter(|peer| *peer.name != *self.router.me.0)?;
-        let ids = rpc::call::<ServiceIdsRpc>(&*link, self.uptime_ms(), service_timeout(self.uptime_ms()) + TIMEOUT)
-            .await
-            .ok()?;
-        (!ids.0.is_empty()).then(|| (address.to_owned(), ids))
+        let limit = service_timeout(self.uptime_ms()) + TIMEOUT;
+        let seen = match rpc::call::<SeenServicesRpc>(&*link, self.uptime_ms(), limit).await {
+            Err(NetError::Refused { .. }) => {
+                let ids = rpc::call::<ServiceIdsRpc>(&*link, self.uptime_ms(), limit).await.ok()?;
+                SeenServices { ids, topic_id: None }
+            }
+            seen => seen.ok()?,
+        };
+        (!seen.ids.0.is_empty()).then(|| (address.to_owned(), seen))
     }
 }

@@ -18,6 +18,37 @@ pub const NO_ID: &str = "0";
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ServiceIds(pub BTreeMap<Tier, String>);
 
+/// What a node knows of its services.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct SeenServices {
+    pub ids: ServiceIds,
+    /// Kafkas that were set up from one template have one cluster id, but their topics differ. 0: there is none. `None`: it is not known.
+    pub topic_id: Option<u64>,
+}
+
+/// From the strongest finding to the weakest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Likeness {
+    Different,
+    Same,
+    Unsure,
+}
+
+impl SeenServices {
+    /// `None`: the service has not told both nodes enough.
+    fn likeness(&self, other: &Self, tier: Tier) -> Option<Likeness> {
+        let id = self.ids.0.get(&tier)?;
+        Some(match (self.topic_id, other.topic_id) {
+            _ if id != other.ids.0.get(&tier)? => Likeness::Different,
+            _ if id == NO_ID => Likeness::Unsure,
+            _ if tier != Tier::Mq => Likeness::Same,
+            (Some(own), Some(theirs)) if own == theirs || own == 0 || theirs == 0 => Likeness::Same,
+            (Some(_), Some(_)) => Likeness::Different,
+            _ => return None,
+        })
+    }
+}
+
 #[derive(Debug, PartialEq, Eq)]
 pub enum Agreement {
     /// Every service is confirmed.
@@ -42,17 +73,21 @@ impl ServiceAgreement {
     }
 
     /// `older`: by the address of each older node that has answered.
-    pub fn compare(&mut self, uptime: Duration, own: &ServiceIds, older: &BTreeMap<String, ServiceIds>) -> Agreement {
+    pub fn compare(
+        &mut self,
+        uptime: Duration,
+        own: &SeenServices,
+        older: &BTreeMap<String, SeenServices>,
+    ) -> Agreement {
         let mut before = std::mem::take(&mut self.differences);
         for tier in self.unconfirmed.clone() {
-            let pairs = older.iter().filter_map(|(address, ids)| Some((address, own.0.get(&tier)?, ids.0.get(&tier)?)));
-            match pairs.min_by_key(|(_, own, theirs)| own == theirs) {
-                Some((address, own, theirs)) if own != theirs => {
+            match older.iter().filter_map(|(address, seen)| Some((own.likeness(seen, tier)?, address))).min() {
+                Some((Likeness::Different, address)) => {
                     let since = before.get(&tier).map_or(uptime, |(since, _)| *since);
                     self.differences.insert(tier, (since, address.clone()));
                 }
-                Some((_, id, _)) if id == NO_ID => {}
-                Some(_) => self.unconfirmed.retain(|other| *other != tier),
+                Some((Likeness::Unsure, _)) => {}
+                Some((Likeness::Same, _)) => self.unconfirmed.retain(|other| *other != tier),
                 // One timeout does not end a difference. But the other node may be gone for good.
                 None => self
                     .differences
@@ -84,7 +119,7 @@ mod tests {
     fn compare(agreement: &mut ServiceAgreement, seconds: u64, own: &str, older: &[&str]) -> Agreement {
         let ids = |text: &str| {
             let ids = [Tier::Mq, Tier::Kv].into_iter().zip(text.chars().map(String::from));
-            ServiceIds(ids.filter(|(_, id)| id != "-").collect())
+            SeenServices { ids: ServiceIds(ids.filter(|(_, id)| id != "-").collect()), topic_id: Some(0) }
         };
         let older = older.iter().map(|text| (format!("{text}:1"), ids(text))).collect();
         agreement.compare(Duration::from_secs(seconds), &ids(own), &older)
@@ -100,6 +135,18 @@ mod tests {
         assert_eq!(compare(agreement, 5, "ab", &["ab", "ax"]), Agreement::Differs(reason(Tier::Kv, "ax:1")));
         assert_eq!(compare(agreement, 19, "ab", &["ax"]), Agreement::Differs(reason(Tier::Kv, "ax:1")));
         assert_eq!(compare(agreement, 20, "ab", &["ax"]), Agreement::Refused(reason(Tier::Kv, "ax:1")));
+    }
+
+    #[test]
+    fn i14_kafkas_with_one_cluster_id_differ_by_their_topics() {
+        let seen = |topic_id| SeenServices { ids: ServiceIds([(Tier::Mq, "a".to_owned())].into()), topic_id };
+        let compare = |theirs| {
+            let older = [("older:1".to_owned(), seen(theirs))].into();
+            ServiceAgreement::new([Tier::Mq].into()).compare(Duration::ZERO, &seen(Some(1)), &older)
+        };
+        assert_eq!(compare(Some(1)), Agreement::Complete);
+        assert_eq!(compare(Some(2)), Agreement::Differs(reason(Tier::Mq, "older:1")));
+        assert_eq!(compare(None), Agreement::Partial, "an earlier release names no topic");
     }
 
     #[test]

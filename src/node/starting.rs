@@ -262,7 +262,7 @@ impl StartingNode {
         let Self { config, identity, roles, definitions, sources, tiers, mailbox, .. } = self;
         let mut handlers: BTreeMap<u16, Arc<dyn Handler>> = BTreeMap::new();
         handlers.insert(service::NODE, mailbox.clone());
-        handlers.insert(service::SERVICE_IDS, self.service_admission.clone().handler());
+        handlers.extend(self.service_admission.clone().handlers());
         handlers.extend(master.into_iter().flat_map(RunningMaster::handlers));
         if let Some(store) = &tiers.store {
             handlers.insert(service::STORE, store.clone());

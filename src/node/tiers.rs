@@ -35,6 +35,7 @@ use super::NodeError;
 use super::embedded_tiers::EmbeddedTiers;
 use super::external::{AdapterDeps, Externals};
 use super::leader_probe::LeaderProbe;
+use super::service_stamps::ServiceStamps;
 use super::store_task::StoreTask;
 use super::tier_guards::{TierGuards, probe_scope};
 
@@ -49,6 +50,7 @@ pub struct Tiers {
     pub answers: Arc<dyn AnswerCache>,
     pub cold: Arc<dyn Cold>,
     pub guards: TierGuards,
+    pub stamps: ServiceStamps,
     /// For other nodes, without circuit breakers: each node has its own.
     local: LocalTiers,
     /// Those that stay in this process.
@@ -69,6 +71,8 @@ impl Tiers {
     ) -> Result<Self, NodeError> {
         let services = Externals::open(&deps)?;
         services.check().await?;
+        let stamps = ServiceStamps::new(&services);
+        stamps.read_at_start().await;
         let mut local = elsewhere(&services, remote, &deps);
         let (embedded, store) = match &services.log {
             _ if !roles.contains(&Role::Store) => Default::default(),
@@ -76,6 +80,7 @@ impl Tiers {
             None => (EmbeddedTiers::open(folder, &deps, &mut local)?, None),
         };
         let guards = TierGuards::new(deps.config, deps.clock);
+        stamps.inform(&guards);
         let probes = |tier| probe_scope(roles, tier, local.partitions);
         let table = deps.catalog.metric_tables().first().map_or(MetricTableId(0), |table| table.id);
         let guard_hot = |hot, guard| guarded_service::sink(hot, guard, probes(Tier::Hot), table);
@@ -92,6 +97,7 @@ impl Tiers {
             leaders: probes(Tier::Mq).and(services.mq_leaders.clone()).map(LeaderProbe::new),
             local,
             guards,
+            stamps,
             embedded,
             store,
             services,
@@ -152,7 +158,13 @@ impl Tiers {
             }
         };
         let leaders = futures::future::OptionFuture::from(self.leaders.as_ref().map(|leaders| leaders.run()));
-        futures::join!(self.services.clone().watch(), leaders, stores, self.embedded.compact_hot());
+        futures::join!(
+            self.services.clone().watch(),
+            self.stamps.watch(),
+            leaders,
+            stores,
+            self.embedded.compact_hot()
+        );
     }
 
     /// The first offset that mq has of a partition, and its end. `None`: this node is no store of mq, and will not be.
@@ -166,7 +178,11 @@ impl Tiers {
 
     /// The cold tier, if this node looks after its files: the store does if it is embedded, slaves do if it is a service.
     pub fn own_cold(&self, is_slave: bool) -> Option<&Arc<ParquetStore>> {
-        self.embedded.cold.as_ref().or(self.services.cold.as_ref().filter(|_| is_slave))
+        self.embedded.cold.as_ref().or(self
+            .services
+            .cold
+            .as_ref()
+            .filter(|_| is_slave && !self.stamps.is_foreign(Tier::Cold)))
     }
 
     /// Clears this node's files of what was removed from the tiers.

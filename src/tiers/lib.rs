@@ -20,6 +20,7 @@ pub mod mysql_connector;
 pub mod mysql_pool;
 #[cfg(feature = "drivers")]
 pub mod mysql_session;
+pub mod ownership;
 pub mod redis;
 pub mod remote;
 pub mod sink_state;

@@ -82,12 +82,27 @@ impl Kafka {
         Self::start_in(TempDir::new().expect("a folder for the server"), data.to_owned(), options)
     }
 
+    /// Another Kafka with the same cluster id, as one template makes them.
+    pub fn start_twin(&self) -> Self {
+        let folder = TempDir::new().expect("a folder for the server");
+        let data = folder.path().join("data");
+        let mut twin = Self::formatted(folder, data, &[]);
+        fs::copy(self.data.join("meta.properties"), twin.data.join("meta.properties")).expect("both are formatted");
+        twin.start_again();
+        twin
+    }
+
     fn start_in(folder: TempDir, data: PathBuf, options: &[(&str, &str)]) -> Self {
+        let mut server = Self::formatted(folder, data, options);
+        server.start_again();
+        server
+    }
+
+    fn formatted(folder: TempDir, data: PathBuf, options: &[(&str, &str)]) -> Self {
         let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let (port, controller_port) = (free_port(), free_port());
-        let mut server = Self { port, controller_port, options, folder, data, running: None };
+        let server = Self { port, controller_port, options, folder, data, running: None };
         server.format();
-        server.start_again();
         server
     }
 

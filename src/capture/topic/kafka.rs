@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use futures::executor::block_on;
 use holdfast_runtime::clock::instant;
 use holdfast_runtime::locks::lock;
-use holdfast_tiers::mq::kafka::{client_config, connection_failure};
+use holdfast_tiers::mq::kafka::{client_config, connection_failure, topic_id};
 use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -21,7 +21,6 @@ use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use super::decode::TopicMessage;
 use super::fetched::{FetchedMessages, LaneOffsets};
 use super::kafka_settings::{TopicSettings, brokers};
-use super::kafka_topic_id::topic_id;
 use super::progress::{TopicCleanup, TopicExtent};
 use crate::settings::Settings;
 

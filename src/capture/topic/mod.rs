@@ -20,8 +20,6 @@ mod fetched;
 #[cfg_attr(not(feature = "drivers"), path = "kafka_missing.rs")]
 mod kafka;
 pub mod kafka_settings;
-#[cfg(feature = "drivers")]
-mod kafka_topic_id;
 mod keyed_rows;
 mod progress;
 mod reader;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_model::block::MetricTableId;
+use holdfast_model::cluster_id::ClusterId;
 use holdfast_model::cluster_record::MasterDecisions;
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::definition_set::{ConfiguredTables, NewDefinitions};
@@ -123,6 +124,8 @@ pub enum CatalogChange {
     SaveFirstRows(FirstRowsByPartition),
     /// All nodes read this cluster version.
     RaiseVersion(ClusterVersion),
+    /// Has no effect if the cluster has an id.
+    SetClusterId(ClusterId),
 }
 
 /// Gives a task another owner or standby.
@@ -166,6 +169,7 @@ pub enum Effect {
     },
     KeysDeleted,
     VersionRaised,
+    ClusterIdSet,
     Opened {
         incident: u64,
     },

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_model::block::MetricTableId;
+use holdfast_model::cluster_id::ClusterId;
 use holdfast_model::codec::CodecError;
 use holdfast_model::first_rows::FirstRowsByPartition;
 use holdfast_model::format::version::ClusterVersion;
@@ -88,6 +89,8 @@ pub struct ClusterCatalog {
     /// Stored in a section, as all later fields are.
     #[serde(skip)]
     cluster_version: ClusterVersion,
+    #[serde(skip)]
+    cluster_id: Option<ClusterId>,
 }
 
 impl ClusterCatalog {
@@ -176,6 +179,10 @@ impl ClusterCatalog {
         self.cluster_version
     }
 
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster_id
+    }
+
     pub fn incidents(&self) -> &Incidents {
         &self.incidents
     }
@@ -236,6 +243,10 @@ impl ClusterCatalog {
             CatalogChange::RaiseVersion(version) => {
                 self.cluster_version = self.cluster_version.max(version);
                 effects.push(Effect::VersionRaised);
+            }
+            CatalogChange::SetClusterId(id) => {
+                self.cluster_id.get_or_insert(id);
+                effects.push(Effect::ClusterIdSet);
             }
         }
         effects

@@ -31,12 +31,14 @@ impl ClusterCatalog {
             deleted_keys: self.deleted_keys.clone(),
             checkpoints: self.checkpoints.iter().map(checkpoint).collect(),
             cluster_version: self.cluster_version,
+            cluster_id: self.cluster_id,
         }
     }
 
     /// `found`: what the tiers show. Its checkpoints are the only ones afterwards.
     pub(super) fn recover(&mut self, found: MasterDecisions, effects: &mut Vec<Effect>) {
-        let MasterDecisions { last_epoch, definitions, deleted_keys, checkpoints, cluster_version } = found;
+        let MasterDecisions { last_epoch, definitions, deleted_keys, checkpoints, cluster_version, cluster_id } = found;
+        self.cluster_id = self.cluster_id.or(cluster_id);
         self.cluster_version = self.cluster_version.max(cluster_version);
         self.last_epoch = next_era(self.last_epoch.max(last_epoch));
         if let Some(found) = definitions.filter(|found| found.version >= self.definitions.version) {

@@ -88,6 +88,10 @@ pub fn action_for(now_ms: i64, group: &GroupView<'_>, request: MasterRequest) ->
         MasterRequest::AddMaster { address } => add_master(group, address),
         MasterRequest::RemoveMaster { address } => remove_master(group, &address),
         MasterRequest::ClaimStore(claim) => Ok(AdminAction::Propose(CatalogChange::ClaimStore(claim))),
+        MasterRequest::SetClusterId(id) if group.catalog.cluster_version().has_sections() => {
+            Ok(AdminAction::Propose(CatalogChange::SetClusterId(id)))
+        }
+        MasterRequest::SetClusterId(_) => refuse("a cluster has no id before cluster version 6"),
         MasterRequest::MoveMaster { id, address } if group.masters.contains(id) && !group.is_reachable(id) => {
             Ok(AdminAction::ChangeMasters(MembershipChange::Add { id, address }))
         }

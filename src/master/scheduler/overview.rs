@@ -21,6 +21,7 @@ pub fn directory(group: &GroupView<'_>) -> Directory {
     Directory {
         version: era(group.catalog.last_epoch()) << INDEX_BITS | group.index,
         cluster_version: group.catalog.cluster_version(),
+        cluster_id: group.catalog.cluster_id(),
         term: group.term,
         nodes: group.catalog.nodes().map(|node| (node.profile.clone(), node.state)).collect(),
         tasks: group.catalog.tasks().map(|(task, assignment)| (task.clone(), assignment.clone())).collect(),

@@ -3,7 +3,7 @@
 //! Invariant: no call waits for a tier that is refused; there is one probe at a time, and no call waits for it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::breaker::{Breaker, Fallback, GuardedCall, Settings};
+use crate::ownership::Ownership;
 use crate::{TierError, TierFuture};
 
 /// Waits are reported to the breaker in this many parts of the silence. However long this process was paused, that counts as
@@ -48,6 +49,8 @@ pub struct TierGuard {
     wake_prober: Notify,
     /// All calls, without probes and calls that only wait for something to happen.
     calls: AtomicU64,
+    /// If the tier is a service.
+    ownership: OnceLock<Arc<Ownership>>,
 }
 
 /// A harmless call to a tier, about a partition.
@@ -68,7 +71,16 @@ impl TierGuard {
         let fallback = if tier == Tier::Cache { Fallback::AsGood } else { Fallback::Lesser };
         let breaker = Mutex::new(Breaker::new(settings, fallback));
         let (condition, wake_prober, calls) = (watch::Sender::default(), Notify::new(), AtomicU64::new(0));
-        Arc::new(Self { tier, settings, clock, breaker, condition, wake_prober, calls })
+        Arc::new(Self { tier, settings, clock, breaker, condition, wake_prober, calls, ownership: OnceLock::new() })
+    }
+
+    /// From now on, another cluster's service counts as unavailable.
+    pub fn respect(&self, ownership: Arc<Ownership>) {
+        self.ownership.get_or_init(|| ownership);
+    }
+
+    fn check_ownership(&self) -> Result<(), TierError> {
+        self.ownership.get().and_then(|it| it.refusal()).map_or(Ok(()), |reason| Err(self.refused(&reason)))
     }
 
     pub fn tier(&self) -> Tier {
@@ -128,7 +140,8 @@ impl TierGuard {
     }
 
     fn admit_uncounted(&self) -> Result<GuardedCall, TierError> {
-        lock(&self.breaker).call().map_err(|reason| self.refused(&reason))
+        let call = lock(&self.breaker).call().map_err(|reason| self.refused(&reason))?;
+        self.check_ownership().map(|()| call)
     }
 
     pub fn ended<T>(&self, call: GuardedCall, outcome: &Result<T, TierError>) {
@@ -234,6 +247,14 @@ impl TierGuard {
         }))
     }
 
+    /// An outage says more than a stamp that could not be read.
+    fn check_probe(&self, outcome: Result<(), TierError>) -> Result<(), TierError> {
+        match outcome {
+            Err(TierError::Unavailable { .. }) => outcome,
+            _ => self.check_ownership().and(outcome),
+        }
+    }
+
     fn check_interval(&self) -> Duration {
         self.settings.silence.duration() / CHECKS_PER_SILENCE
     }
@@ -257,7 +278,7 @@ impl TierGuard {
         loop {
             tokio::select! {
                 biased;
-                outcome = &mut answer => return self.ended(call, &outcome),
+                outcome = &mut answer => return self.ended(call, &self.check_probe(outcome)),
                 () = sleep(interval) => {
                     if !self.update(|breaker, now_ms| breaker.probe_waits(now_ms, call, interval_ms)) {
                         return;

@@ -24,6 +24,8 @@ mod mysql_read;
 mod mysql_records;
 pub mod mysql_settings;
 #[cfg(feature = "drivers")]
+mod mysql_stamp;
+#[cfg(feature = "drivers")]
 mod mysql_table;
 #[cfg(feature = "drivers")]
 mod mysql_value;

@@ -36,6 +36,7 @@ use super::mysql_error::{MysqlFailure, Remedy, TIER};
 use super::mysql_migration::{CheckedServer, create_database, prepare};
 use super::mysql_records::{self, LINGER, RecordWrite, RecordWrites, WaitingRecords};
 use super::mysql_settings::Settings;
+use super::mysql_stamp::{self, read_stamp, refuse_foreign};
 use super::mysql_table::SqlTable;
 use super::mysql_write::{self as writing, KnownRows, StatementLimits};
 use super::mysql_written::WrittenRows;
@@ -44,6 +45,7 @@ use crate::metric_tables::MetricTables;
 use crate::mysql_connector::{MysqlConnector, MysqlPassword};
 use crate::mysql_pool::{Lease, MysqlError, MysqlTarget, Pool};
 use crate::mysql_session::{self, SessionVariable};
+use crate::ownership::Ownership;
 use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture, TierUsage};
 
 /// The interval for deleting days beyond the retention.
@@ -54,7 +56,7 @@ const BYTES_PER_DEADLINE: usize = 4 << 20;
 /// Limit for connecting, including authentication.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 /// The server's error code for a missing database.
-const NO_DATABASE: u16 = 1049;
+pub(super) const NO_DATABASE: u16 = 1049;
 /// A server that is read-only for this user refuses it.
 const WRITES_NOTHING: &str = "update holdfast_place set holdfast_number = holdfast_number where false";
 /// The first pause before a transaction is retried after a deadlock.
@@ -75,9 +77,10 @@ pub(super) struct ServingDatabase {
     pub(super) tables: MetricTables<Arc<SqlTable>>,
     pub(super) calendar: Calendar,
     pub(super) clock: Clock,
+    pub(super) ownership: Arc<Ownership>,
     connector: Arc<MysqlConnector>,
     writers: Pool,
-    readers: Pool,
+    pub(super) readers: Pool,
     /// For reads of the record alone, such as health checks, so that they do not queue behind long reads.
     record_readers: Pool,
     /// `None` until the server has been checked and the tables exist. Locked meanwhile.
@@ -141,6 +144,7 @@ impl MysqlHot {
             tables,
             calendar: catalog.calendar().clone(),
             clock,
+            ownership: mysql_stamp::ownership(&settings.url),
             writers: pool("READ-COMMITTED", settings.write_connections),
             record_readers: pool("REPEATABLE-READ", 1),
             readers: pool("REPEATABLE-READ", settings.read_connections),
@@ -339,6 +343,7 @@ impl ServingDatabase {
     /// A connection for writing, to a server that has been checked.
     pub(super) async fn writer(self: &Arc<Self>) -> Result<Lease<'_>, MysqlError> {
         self.checked_server().await?;
+        refuse_foreign(&self.ownership)?;
         self.writers.lease().await
     }
 
@@ -360,7 +365,7 @@ impl ServingDatabase {
         self: &Arc<Self>,
         mut prepared: OwnedMutexGuard<Option<CheckedServer>>,
     ) -> Result<CheckedServer, MysqlError> {
-        if let Some(prepared) = *prepared {
+        if let Some(prepared) = prepared.filter(|it| it.is_migrated || self.ownership.cluster().is_none()) {
             return Ok(prepared);
         }
         let database = Arc::clone(self);
@@ -387,7 +392,7 @@ impl ServingDatabase {
         let tables = self.tables.all();
         let tables: Vec<&SqlTable> = tables.values().map(|table| &**table).collect();
         let long = self.settings.migration.duration();
-        let found = prepare(lease.conn(), &tables, self.partitions, long).await?;
+        let found = prepare(lease.conn(), &tables, self.partitions, long, &self.ownership).await?;
         lease.give_back();
         Ok(found)
     }
@@ -426,7 +431,7 @@ impl ServingDatabase {
     }
 
     async fn attempt(self: &Arc<Self>, partition: PartitionId, request: &Request) -> Result<Reply, MysqlFailure> {
-        let CheckedServer { packet } = self.checked_server().await?;
+        let CheckedServer { packet, .. } = self.checked_server().await?;
         let pool = match request {
             Request::Write(_) | Request::Records(_) => &self.writers,
             Request::Read(SinkQuery { keys: Some(keys), .. }) if keys.is_empty() => &self.record_readers,
@@ -459,6 +464,11 @@ impl ServingDatabase {
             Request::Head => {
                 // A new owner starts with this request, and then writes everything again.
                 self.written.forget(partition);
+                // If the address leads to another server now, writes are refused for their tips, and this request follows.
+                if self.ownership.cluster().is_some() {
+                    read_stamp(conn, &self.ownership).await?;
+                    refuse_foreign(&self.ownership)?;
+                }
                 Reply::Head(reading::head(conn, partition).await?)
             }
             Request::Write(write) => {

@@ -6,7 +6,7 @@
 //!
 //! | table | content |
 //! |---|---|
-//! | `holdfast_meta` | format of these tables, the cluster's number of partitions, and the definitions that tables were made for |
+//! | `holdfast_meta` | format of these tables, the cluster's id and number of partitions, and the definitions that tables were made for |
 //! | `holdfast_place` | for each partition: tip, record (encoded by `codec`), and the first day that still has all its rows |
 //! | `holdfast_announced` | for each partition and source: what the rows may contain (source and progress, encoded by `codec`) |
 //! | one per metric table | see `mysql_table` |
@@ -19,10 +19,12 @@ use mysql_async::{Conn, Opts, OptsBuilder};
 use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::mysql_stamp::{read_stamp, refuse_foreign};
 use super::mysql_table::{KEY_BYTES, SqlTable, index_columns, quoted};
 use super::mysql_value::write_text;
 use crate::mysql_pool::MysqlError;
 use crate::mysql_session;
+use crate::ownership::Ownership;
 
 /// The version of the tables' format. A program with another version refuses them.
 const FORMAT: &str = "1";
@@ -41,6 +43,8 @@ const RIGHTS: &str = "select, insert, update, delete, create, alter, index";
 pub struct CheckedServer {
     /// The longest statement that it accepts.
     pub packet: usize,
+    /// Otherwise its tables were only checked: it has a stamp, and this process does not know its own cluster yet.
+    pub is_migrated: bool,
 }
 
 /// Creates the database, after the server has refused a connection because it is missing.
@@ -64,9 +68,13 @@ pub async fn prepare(
     tables: &[&SqlTable],
     partitions: u16,
     long: Duration,
+    ownership: &Ownership,
 ) -> Result<CheckedServer, MysqlError> {
     let opts = conn.opts().clone();
     let prepared = with_limit(STEP_LIMIT, check_server(conn)).await?;
+    with_limit(STEP_LIMIT, read_stamp(conn, ownership)).await.map_err(|error| add_remedy(error, &opts))?;
+    let is_migrated = ownership.may_change();
+    refuse_foreign(ownership)?;
     let name = format!("holdfast.{:x}", xxh3_64(opts.db_name().unwrap_or_default().as_bytes()));
     let locked = conn.exec_first("select get_lock(?, ?)", (&name, STEP_LIMIT.as_secs() / 2));
     let locked: Option<Option<u8>> = with_limit(STEP_LIMIT, async { Ok(locked.await?) }).await?;
@@ -74,10 +82,22 @@ pub async fn prepare(
         // Another process is doing the same migration; the next call checks again.
         return Err(MysqlError::Busy(1));
     }
-    let outcome = migrate(conn, tables, partitions, long).await.map_err(|error| add_remedy(error, &opts));
+    let outcome = match is_migrated {
+        true => migrate(conn, tables, partitions, long).await,
+        false => check_only(conn, tables, partitions).await,
+    };
     // If this fails, the connection is closed, which releases the lock, too.
     with_limit(STEP_LIMIT, async { Ok(conn.exec_drop("do release_lock(?)", (&name,)).await?) }).await?;
-    outcome.map(|()| prepared)
+    outcome.map(|()| CheckedServer { is_migrated, ..prepared }).map_err(|error| add_remedy(error, &opts))
+}
+
+/// Refuses what a migration would, and leaves the database as it is.
+async fn check_only(conn: &mut Conn, tables: &[&SqlTable], partitions: u16) -> Result<(), MysqlError> {
+    with_limit(STEP_LIMIT, compare_meta(conn, partitions)).await?;
+    for table in tables {
+        check_tables(conn, std::slice::from_ref(*table)).await?;
+    }
+    with_limit(STEP_LIMIT, check_rights(conn)).await
 }
 
 async fn with_limit<T>(limit: Duration, step: impl Future<Output = Result<T, MysqlError>>) -> Result<T, MysqlError> {
@@ -110,7 +130,7 @@ async fn check_server(conn: &mut Conn) -> Result<CheckedServer, MysqlError> {
             ));
         }
     }
-    Ok(CheckedServer { packet: usize::try_from(packet).unwrap_or(usize::MAX) })
+    Ok(CheckedServer { packet: usize::try_from(packet).unwrap_or(usize::MAX), is_migrated: false })
 }
 
 fn is_supported(version: &str, (major, minor, _): (u16, u16, u16)) -> bool {
@@ -213,12 +233,17 @@ async fn create_own_tables(conn: &mut Conn) -> Result<(), MysqlError> {
     Ok(())
 }
 
-/// Refuses tables of another format or of a cluster with another number of partitions.
 async fn check_meta(conn: &mut Conn, partitions: u16) -> Result<(), MysqlError> {
     conn.query_drop(format!(
         "insert ignore into holdfast_meta values ('format', '{FORMAT}'), ('partitions', '{partitions}')"
     ))
     .await?;
+    compare_meta(conn, partitions).await?;
+    insert_partitions(conn, partitions).await
+}
+
+/// Refuses tables of another format or of a cluster with another number of partitions.
+async fn compare_meta(conn: &mut Conn, partitions: u16) -> Result<(), MysqlError> {
     let found: Vec<(String, String)> = conn.query("select name, value from holdfast_meta").await?;
     let found: HashMap<String, String> = found.into_iter().collect();
     let change = "name another database in the url, or drop this one's tables to start from scratch";
@@ -230,7 +255,7 @@ async fn check_meta(conn: &mut Conn, partitions: u16) -> Result<(), MysqlError> 
             format!("the database was created with {count} partitions, but the cluster has {partitions}"),
             change,
         )),
-        _ => insert_partitions(conn, partitions).await,
+        _ => Ok(()),
     }
 }
 

@@ -121,6 +121,11 @@ impl RedisKv {
         self.store.get_or_set("id", &self.instance.to_string()).await.ok().filter(|id| !id.is_empty())
     }
 
+    /// The same, but no id is made. Empty: there is none.
+    pub async fn stored_id(&self) -> Option<String> {
+        self.store.get("id").await.ok()
+    }
+
     /// The memory used by all primaries.
     pub async fn usage(&self) -> Result<TierUsage, TierError> {
         self.store.usage().await

@@ -29,24 +29,25 @@ use super::kafka_clients::{ActiveClients, KafkaClients};
 pub use super::kafka_connection::{SecurityError, client_config, connection_failure};
 pub use super::kafka_error::KafkaMqError;
 use super::kafka_error::unavailable;
-use super::kafka_metadata::{MetadataCommand, MetadataState, MetadataWorker, WaitReply, query_ends};
+use super::kafka_metadata::{LEADERS_AT_ONCE, MetadataCommand, MetadataState, MetadataWorker, WaitReply, query_ends};
 use super::kafka_publisher::KafkaPublisher;
 use super::kafka_reader::KafkaReader;
 use super::kafka_settings::Settings;
+use super::kafka_stamp::TopicStamp;
 use super::kafka_topic;
+pub use super::kafka_topic_id::topic_id;
 use super::kafka_trimmer::Trimmer;
 use super::waits::{WaitId, Waits};
 use super::{Mq, MqRead, Offset};
+use crate::ownership::Ownership;
 use crate::{TierError, TierFuture, TierUsage};
-
-/// librdkafka's work for a query grows with the square of its partitions.
-const LEADERS_AT_ONCE: usize = 128;
 
 /// The message queue in Kafka.
 pub struct KafkaMq {
     publisher: KafkaPublisher,
     reader: KafkaReader,
     trimmer: Arc<Trimmer>,
+    stamp: Arc<TopicStamp>,
     waits: Arc<Mutex<Waits<WaitReply>>>,
     metadata: Sender<MetadataCommand>,
 }
@@ -99,8 +100,10 @@ impl KafkaMq {
             brokers: settings.brokers.join(", "),
             reason: format!("no thread for it: {error}"),
         })?;
+        let stamp = Arc::new(TopicStamp::new(settings.clone(), folder.clone()));
         Ok(Self {
-            publisher: KafkaPublisher::new(current.clone(), settings.clone()),
+            publisher: KafkaPublisher::new(current.clone(), settings.clone(), stamp.ownership.clone()),
+            stamp,
             reader: KafkaReader {
                 current,
                 settings: settings.clone(),
@@ -111,6 +114,23 @@ impl KafkaMq {
             waits,
             metadata,
         })
+    }
+
+    pub fn ownership(&self) -> &Arc<Ownership> {
+        &self.stamp.ownership
+    }
+
+    /// Reads the stamp. The next batch makes one, if the cluster is known.
+    pub async fn stamp(&self) -> Result<(), TierError> {
+        let (stamp, clients) = (self.stamp.clone(), self.reader.current.get());
+        self.reader.runtime.spawn_blocking(move || stamp.read(&clients)).await.map_err(unavailable)?
+    }
+
+    /// Tells the topic from those of its name in other Kafkas, even with the same cluster id. 0: the brokers are too old to have one.
+    pub async fn topic_id(&self) -> Option<u64> {
+        let (clients, settings) = (self.reader.current.get(), self.reader.settings.clone());
+        let ask = move || topic_id(&clients.metadata_consumer, &settings.topic, settings.deadline.duration());
+        self.reader.runtime.spawn_blocking(ask).await.ok()?
     }
 
     /// Fails unless the leaders of all partitions answer in time. Reads do not wait for it.

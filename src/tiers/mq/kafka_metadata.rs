@@ -42,6 +42,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(300);
 const CONSUMER_REPLACEMENT_INTERVAL: Duration = Duration::from_secs(20);
 /// Concurrent separate queries; others wait.
 const MAX_SEPARATE_QUERIES: usize = 8;
+/// librdkafka's work for a query grows with the square of its partitions.
+pub(super) const LEADERS_AT_ONCE: usize = 128;
 /// Limit for flushing pending batches when this process ends.
 const SHUTDOWN_FLUSH: Duration = Duration::from_secs(1);
 

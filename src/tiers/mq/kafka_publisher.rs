@@ -18,7 +18,9 @@ use super::Offset;
 use super::kafka_clients::{ActiveClients, PendingPublication};
 use super::kafka_error::{TIER, busy, error_text, unavailable};
 use super::kafka_settings::Settings;
+use super::kafka_stamp;
 use crate::TierError;
+use crate::ownership::Ownership;
 
 /// The most that a record needs in addition to the batch.
 const RECORD_OVERHEAD: usize = 512;
@@ -27,12 +29,13 @@ pub struct KafkaPublisher {
     current: Arc<ActiveClients>,
     settings: Arc<Settings>,
     memory: ByteBudget,
+    ownership: Arc<Ownership>,
 }
 
 impl KafkaPublisher {
-    pub fn new(current: Arc<ActiveClients>, settings: Arc<Settings>) -> Self {
+    pub fn new(current: Arc<ActiveClients>, settings: Arc<Settings>, ownership: Arc<Ownership>) -> Self {
         let memory = ByteBudget::new(settings.publish_memory.bytes());
-        Self { current, settings, memory }
+        Self { current, settings, memory, ownership }
     }
 
     pub fn publish(
@@ -75,7 +78,8 @@ impl KafkaPublisher {
         let (answer, published) = oneshot::channel();
         let sent = Box::new(PendingPublication { partition: usize::from(partition.0), reply: answer, memory });
         let record = BaseRecord::<(), [u8], _>::with_opaque_to(&self.settings.topic, sent);
-        let record = record.partition(i32::from(partition.0)).payload(&payload);
+        let mut record = record.partition(i32::from(partition.0)).payload(&payload);
+        record.headers = self.ownership.cluster().map(kafka_stamp::headers);
         let refused = self.current.with(|clients| clients.producer.send(record).map_err(|(error, _)| error));
         match refused {
             Ok(()) => Ok(published),

@@ -26,7 +26,11 @@ mod kafka_publisher;
 mod kafka_reader;
 pub mod kafka_settings;
 #[cfg(feature = "drivers")]
+mod kafka_stamp;
+#[cfg(feature = "drivers")]
 mod kafka_topic;
+#[cfg(feature = "drivers")]
+mod kafka_topic_id;
 #[cfg(feature = "drivers")]
 mod kafka_trimmer;
 #[cfg(feature = "drivers")]

@@ -4,6 +4,7 @@
 //! while it is dialed, so they are checked when the tier is opened.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ::redis::aio::MultiplexedConnection;
@@ -15,6 +16,7 @@ use ::redis::{
     AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, RedisResult, TlsCertificates, Value, cmd,
 };
 use futures::future::select_ok;
+use holdfast_model::cluster_id::ClusterId;
 use holdfast_runtime::secret::SecretError;
 use holdfast_runtime::sent_secrets::SentSecrets;
 use redis::IntoConnectionInfo;
@@ -24,6 +26,12 @@ use tokio::time::timeout;
 use super::check::{ServerInfo, ServerNeed};
 use super::settings::Settings;
 use super::{reply, sentinel};
+use crate::ownership::Ownership;
+
+/// The key after the prefix that has the cluster's id.
+pub const STAMP: &str = "cluster";
+const WAY_OUT: &str =
+    "give each cluster its own server or prefix; if the other cluster is gone, delete the keys with this prefix";
 
 /// Why Redis cannot be used.
 #[derive(Debug, Clone, Error)]
@@ -105,6 +113,7 @@ pub struct RedisDialer {
     address: String,
     /// A server that does not know a command repeats its arguments, also those of a login.
     passwords: SentSecrets,
+    ownership: Arc<Ownership>,
 }
 
 impl RedisDialer {
@@ -153,7 +162,13 @@ impl RedisDialer {
             None => server(first.clone(), authority).map(RedisClient::Server),
         };
         let client = client.map_err(|error| invalid("urls", error.to_string()))?;
-        Ok(Self { tier, client, settings: settings.clone(), requirements: need, address, passwords })
+        let ownership =
+            Ownership::new(tier, format!("the prefix '{}' in Redis at {address}", settings.prefix), WAY_OUT);
+        Ok(Self { tier, client, settings: settings.clone(), requirements: need, address, passwords, ownership })
+    }
+
+    pub fn ownership(&self) -> &Arc<Ownership> {
+        &self.ownership
     }
 
     pub fn address(&self) -> &str {
@@ -210,7 +225,22 @@ impl RedisDialer {
         let connected = client.get_multiplexed_async_connection_with_config(&self.timeouts()).await;
         let mut connection = RedisConnection::Server(connected.map_err(|error| self.connect_error(&error))?);
         let servers = connection.servers().await.map_err(|error| self.unreachable(error))?;
-        self.check(&servers).map(|()| connection)
+        self.check(&servers)?;
+        self.check_stamp(&mut connection).await.map(|()| connection)
+    }
+
+    /// The address may lead to another server than before.
+    async fn check_stamp(&self, connection: &mut RedisConnection) -> Result<(), RedisError> {
+        if self.ownership.cluster().is_none() {
+            return Ok(());
+        }
+        let found = connection.query(cmd("GET").arg(format!("{}:{STAMP}", self.settings.prefix))).await;
+        let found = reply::text(found.map_err(|error| self.unreachable(error))?);
+        self.ownership.note_stamp(found.ok().as_deref().and_then(ClusterId::parse));
+        match self.ownership.is_foreign() {
+            true => Err(RedisError::Unsuitable { tier: self.tier, reason: self.ownership.complaint_with_way_out() }),
+            false => Ok(()),
+        }
     }
 
     async fn dial_primary(

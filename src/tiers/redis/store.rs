@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `PREFIX:shape` | the format and number of partitions; a cluster with another number is refused |
 //! | `PREFIX:id` | a random number, by which nodes see that they use the same keys |
+//! | `PREFIX:cluster` | the stamp: the id of the cluster that has these keys |
 //! | `PREFIX:{partition}:…` | the tier's keys |
 
 use std::path::Path;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use ::redis::{Cmd, ErrorKind, Script, ServerErrorKind, Value, cmd};
 use bytes::Bytes;
+use holdfast_model::cluster_id::ClusterId;
 use holdfast_model::codec::CodecError;
 use holdfast_model::id::PartitionId;
 use tokio::runtime::Handle;
@@ -25,8 +27,9 @@ use tokio::time::timeout;
 pub use super::check::ServerInfo;
 use super::connection::{PendingReply, ReconnectingConnection};
 pub use super::dialer::RedisError;
-use super::dialer::{RedisConnection, RedisDialer};
+use super::dialer::{RedisConnection, RedisDialer, STAMP};
 pub use super::settings::{RedisUrl, Settings};
+use crate::ownership::Ownership;
 use crate::{TierError, TierUsage};
 
 /// Calls that transfer more bytes get the long deadline.
@@ -107,6 +110,26 @@ impl RedisStore {
             return Err(RedisError::Unsuitable { tier: self.tier, reason });
         }
         Ok(servers.iter().flat_map(|server| server.recommendations(self.dialer.requirements())).collect())
+    }
+
+    pub fn ownership(&self) -> &Arc<Ownership> {
+        self.dialer.ownership()
+    }
+
+    /// Reads the stamp. If there is none, and the cluster is known, it is made.
+    pub async fn stamp(&self) -> Result<(), RedisError> {
+        let found = self.get(STAMP).await?;
+        self.ownership().note_stamp(ClusterId::parse(&found));
+        if let Some(cluster) = self.ownership().cluster().filter(|_| found.is_empty()) {
+            let found = self.get_or_set(STAMP, &cluster.to_string()).await?;
+            self.ownership().note_stamp(ClusterId::parse(&found));
+        }
+        Ok(())
+    }
+
+    /// A key of the whole tier. Empty: it is missing.
+    pub async fn get(&self, name: &str) -> Result<String, RedisError> {
+        self.query_layout(cmd("GET").arg(format!("{}:{name}", self.settings.prefix))).await
     }
 
     /// A key of the whole tier, which becomes `new` if it is missing. Empty: it was removed meanwhile.

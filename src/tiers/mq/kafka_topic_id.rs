@@ -6,10 +6,10 @@ use std::ffi::CString;
 use std::time::Duration;
 
 use rdkafka::bindings as c;
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 
 /// 0: the brokers are too old to have ids. `None`: there is no answer, or no such topic.
-pub fn topic_id(consumer: &BaseConsumer, topic: &str, timeout: Duration) -> Option<u64> {
+pub fn topic_id<C: ConsumerContext>(consumer: &BaseConsumer<C>, topic: &str, timeout: Duration) -> Option<u64> {
     let (client, name) = (consumer.client().native_ptr(), CString::new(topic).ok()?);
     let mut names = [name.as_ptr()];
     // SAFETY: `consumer` keeps the client alive. The request copies the names, and holds its own reference to the queue.

@@ -10,8 +10,9 @@ use holdfast_capture::capture_service::check_source;
 use holdfast_capture::source_settings::{SourceSettings, captured_tables};
 use holdfast_config::{Loaded, TierKind};
 use holdfast_model::zone::ZoneDatabase;
-use holdfast_node::external::{AdapterDeps, ExternalError, Externals};
+use holdfast_node::external::{AdapterDeps, External, ExternalError, Externals};
 use holdfast_runtime::clock::Clock;
+use holdfast_tiers::replicas::Replicas;
 
 use super::config::File;
 use super::failure::{CommandFailure, Exit};
@@ -65,7 +66,8 @@ async fn tiers(loaded: &Loaded) -> Result<Vec<Finding>, CommandFailure> {
         CommandFailure::new(exit, error.to_string())
     };
     let services = Externals::open(&deps).map_err(wrong)?;
-    let found = join_all(services.all.iter().map(|service| async move { (service, service.check().await) })).await;
+    let found =
+        join_all(services.all.iter().map(|service| async move { (service, examine_service(service).await) })).await;
     let mut findings = Vec::new();
     for (tier, kind) in config.tiers.kinds() {
         let finding = |address: &str, state, advice| Finding {
@@ -94,6 +96,15 @@ async fn tiers(loaded: &Loaded) -> Result<Vec<Finding>, CommandFailure> {
         findings.push(Finding { name, kind, address: address.clone(), state, advice });
     }
     Ok(findings)
+}
+
+/// Gives advice.
+async fn examine_service(service: &External) -> Result<Vec<String>, ExternalError> {
+    let mut advice = service.check().await?;
+    if let Some(Replicas::Hidden(reason)) = service.replicas().await {
+        advice.push(format!("the status cannot count its replicas: {reason}"));
+    }
+    Ok(advice)
 }
 
 async fn sources(loaded: &Loaded) -> Vec<Finding> {

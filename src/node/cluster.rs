@@ -25,6 +25,7 @@ use holdfast_runtime::clock::Clock;
 use holdfast_runtime::locks::lock;
 use tracing::{info, warn};
 
+use super::external::External;
 use super::observe::Observer;
 
 /// For the active master's answer. An election takes less.
@@ -69,6 +70,7 @@ pub struct ClusterKnowledge {
     pub config: Config,
     pub member: Arc<Member>,
     pub observer: Arc<Observer>,
+    pub services: Vec<Arc<External>>,
     pub readiness: Readiness,
     pub clock: Clock,
     /// Since when no active master has answered, Unix milliseconds.
@@ -130,7 +132,9 @@ impl ClusterKnowledge {
                 adding.map(|table| table.to_string()).collect()
             },
         };
-        ClusterView::of(&state, about)
+        let mut view = ClusterView::of(&state, about);
+        view.redundancy.add_services(self.services.iter().map(|service| service.redundancy()).collect());
+        view
     }
 
     async fn upgrade(&self, state: &ClusterState) -> UpgradeState {

@@ -20,6 +20,7 @@ use holdfast_tiers::ownership::Ownership;
 use holdfast_tiers::redis::dialer::RedisError;
 use holdfast_tiers::redis::settings::RedisUrl;
 use holdfast_tiers::redis::store::RedisStore;
+use holdfast_tiers::replicas::Replicas;
 use thiserror::Error;
 
 use super::external::{Adapter, AdapterDeps, External, Externals, ServiceUsage};
@@ -67,7 +68,7 @@ pub enum Driver {
     Kafka { mq: Arc<KafkaMq>, settings: Box<KafkaSettings>, folder: PathBuf, partitions: u16 },
     RedisKv { kv: Arc<RedisKv>, partitions: u16 },
     RedisCache { cache: Arc<RedisCache>, partitions: u16 },
-    Mysql(Arc<MysqlHot>),
+    Mysql { hot: Arc<MysqlHot>, capture_ids: Vec<u32> },
 }
 
 /// Adds the adapters that the configuration names, without any connection.
@@ -106,7 +107,8 @@ pub fn open(deps: &AdapterDeps<'_>, services: &mut Externals) -> Result<(), Driv
         settings.tls_roots = settings.tls_roots.map(|file| secrets.join(file));
         let hot = Arc::new(MysqlHot::open(settings, password, partitions, catalog, clock.clone())?);
         services.hot_shards.push((url.clone(), hot.clone()));
-        add(Tier::Hot, TierKind::Mysql, url, Driver::Mysql(hot));
+        let capture_ids = config.sources.iter().map(|source| source.server_id()).collect();
+        add(Tier::Hot, TierKind::Mysql, url, Driver::Mysql { hot, capture_ids });
     }
     if tiers.cache.kind == TierKind::Redis {
         let cache = Arc::new(RedisCache::new(&tiers.cache.for_redis(), tiers.cache.keep_days, secrets, clock.clone())?);
@@ -124,7 +126,7 @@ impl Driver {
             Self::Kafka { settings, folder, partitions, .. } => KafkaMq::check(settings, *partitions, folder).await?,
             Self::RedisKv { kv, partitions } => kv.check(*partitions).await?,
             Self::RedisCache { cache, partitions } => cache.check(*partitions).await?,
-            Self::Mysql(hot) => hot.check().await.map(|()| Vec::new())?,
+            Self::Mysql { hot, .. } => hot.check().await.map(|()| Vec::new())?,
         })
     }
 
@@ -134,7 +136,7 @@ impl Driver {
             Self::Kafka { settings, folder, .. } => KafkaMq::id(settings, folder).await,
             Self::RedisKv { kv, .. } if self.ownership().may_change() => kv.id().await,
             Self::RedisKv { kv, .. } => kv.stored_id().await.map(|id| if id.is_empty() { NO_ID.into() } else { id }),
-            Self::RedisCache { .. } | Self::Mysql(_) => None,
+            Self::RedisCache { .. } | Self::Mysql { .. } => None,
         }
     }
 
@@ -148,7 +150,7 @@ impl Driver {
             Self::Kafka { mq, .. } => mq.ownership(),
             Self::RedisKv { kv, .. } => kv.store().ownership(),
             Self::RedisCache { cache, .. } => cache.store().ownership(),
-            Self::Mysql(hot) => hot.ownership(),
+            Self::Mysql { hot, .. } => hot.ownership(),
         }
     }
 
@@ -158,9 +160,18 @@ impl Driver {
             Self::Kafka { mq, .. } => mq.stamp().await?,
             Self::RedisKv { kv, .. } => kv.store().stamp().await?,
             Self::RedisCache { cache, .. } => cache.store().stamp().await?,
-            Self::Mysql(hot) => hot.stamp().await?,
+            Self::Mysql { hot, .. } => hot.stamp().await?,
         }
         Ok(())
+    }
+
+    pub async fn replicas(&self) -> Replicas {
+        match self {
+            Self::Kafka { settings, folder, .. } => KafkaMq::replicas(settings, folder).await,
+            Self::RedisKv { kv, .. } => kv.store().replicas().await,
+            Self::RedisCache { cache, .. } => cache.store().replicas().await,
+            Self::Mysql { hot, capture_ids } => hot.replicas(capture_ids.clone()).await,
+        }
     }
 
     pub(super) async fn measure(&self) -> Result<ServiceUsage, DriverError> {
@@ -169,7 +180,9 @@ impl Driver {
             Self::Kafka { .. } => self.check().await.map(|_| ServiceUsage::default()),
             Self::RedisKv { kv, .. } => usage_of(kv.store()).await,
             Self::RedisCache { cache, .. } => usage_of(cache.store()).await,
-            Self::Mysql(hot) => Ok(ServiceUsage { used_bytes: Some(hot.usage().await?.disk_bytes), limit_bytes: None }),
+            Self::Mysql { hot, .. } => {
+                Ok(ServiceUsage { used_bytes: Some(hot.usage().await?.disk_bytes), limit_bytes: None })
+            }
         }
     }
 }

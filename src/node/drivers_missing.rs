@@ -7,6 +7,7 @@ use std::sync::Arc;
 use holdfast_config::TierKind;
 use holdfast_tiers::MissingDriver;
 use holdfast_tiers::ownership::Ownership;
+use holdfast_tiers::replicas::Replicas;
 use thiserror::Error;
 
 use super::external::{AdapterDeps, Externals, ServiceUsage};
@@ -62,6 +63,10 @@ impl NoDriver {
     }
 
     pub async fn stamp(&self) -> Result<(), DriverError> {
+        match *self {}
+    }
+
+    pub async fn replicas(&self) -> Replicas {
         match *self {}
     }
 

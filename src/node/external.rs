@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, try_join_all};
+use holdfast_admin::status::service_redundancy::ServiceRedundancy;
 use holdfast_config::{Config, TierKind};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::mode::Tier;
@@ -29,6 +30,7 @@ use holdfast_tiers::hot::sharded::{self, Shard};
 use holdfast_tiers::kv::Kv;
 use holdfast_tiers::mq::Mq;
 use holdfast_tiers::mq::s3::LogBucket;
+use holdfast_tiers::replicas::Replicas;
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -138,6 +140,7 @@ pub(super) enum Adapter {
 #[derive(Debug, Clone, Default)]
 struct ServiceState {
     usage: ServiceUsage,
+    replicas: Option<Replicas>,
     is_lost: bool,
     /// What an operator has to change. The circuit breaker reports whether the service can be reached.
     setup_error: Option<String>,
@@ -146,6 +149,7 @@ struct ServiceState {
 impl ServiceState {
     fn failed(&mut self, error: &ExternalError) {
         self.is_lost = true;
+        self.replicas = None;
         self.setup_error = Some(error).filter(|error| !error.is_retryable()).map(ToString::to_string);
     }
 }
@@ -304,6 +308,30 @@ impl External {
         checked
     }
 
+    /// `None`: its kind has no request for that.
+    pub async fn replicas(&self) -> Option<Replicas> {
+        if let Adapter::Driver(driver) = &self.adapter { Some(driver.replicas().await) } else { None }
+    }
+
+    /// As of the last check.
+    pub fn redundancy(&self) -> ServiceRedundancy {
+        let is_counted = matches!(self.adapter, Adapter::Driver(_));
+        let replicas = lock(&self.state).replicas;
+        ServiceRedundancy {
+            tier: self.tier.name().to_owned(),
+            kind: self.kind.name().to_owned(),
+            address: self.address.clone(),
+            needed: is_counted && matches!(self.tier, Tier::Mq | Tier::Kv),
+            spare_replicas: if let Some(Replicas::Spare(count)) = replicas { Some(count) } else { None },
+            unknown_because: match replicas {
+                Some(Replicas::Spare(_)) => None,
+                Some(Replicas::Hidden(reason)) => Some(reason.to_owned()),
+                _ if is_counted => Some("it has not answered this node".to_owned()),
+                _ => Some("replicas of this kind of service are not counted".to_owned()),
+            },
+        }
+    }
+
     pub fn report(&self) -> TierReport {
         let ServiceState { usage: ServiceUsage { used_bytes, limit_bytes }, setup_error, .. } =
             lock(&self.state).clone();
@@ -329,7 +357,8 @@ impl External {
             let (tier, kind) = (self.tier.name(), self.kind.name());
             match &measured {
                 Ok(usage) => {
-                    *lock(&self.state) = ServiceState { usage: *usage, ..ServiceState::default() };
+                    let replicas = self.replicas().await;
+                    *lock(&self.state) = ServiceState { usage: *usage, replicas, ..ServiceState::default() };
                     if was_lost {
                         info!(tier, kind, "service is back");
                     }

@@ -418,6 +418,7 @@ impl StartingNode {
             config: config.clone(),
             member: member.clone(),
             observer: observer.clone(),
+            services: self.tiers.services().all,
             readiness: readiness.clone(),
             clock: clock.clone(),
             alone_since_ms: Mutex::default(),

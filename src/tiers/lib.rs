@@ -23,6 +23,7 @@ pub mod mysql_session;
 pub mod ownership;
 pub mod redis;
 pub mod remote;
+pub mod replicas;
 pub mod sink_state;
 pub mod sled;
 pub mod stand_in;

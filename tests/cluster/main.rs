@@ -20,6 +20,7 @@ mod operators;
 mod precomputed;
 mod process;
 mod proxy;
+mod replicas;
 mod scripts;
 #[path = "../services/mod.rs"]
 mod services;

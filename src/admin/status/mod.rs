@@ -19,6 +19,7 @@ pub mod page;
 pub mod partitions;
 pub mod redundancy;
 mod root_cause;
+pub mod service_redundancy;
 pub mod status_http;
 pub mod upgrade;
 pub mod user_view;

@@ -10,15 +10,19 @@ use holdfast_model::task::Role;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::service_redundancy::{self, ServiceRedundancy};
 use super::view::{ClusterView, MasterView, NodeState, NodeView, TaskKind};
 
-/// What the loss of a machine would do. Whether services are replicated is not checked.
+/// What the loss of a machine would do.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RedundancyView {
-    /// Whether any one machine may be lost now. Null while there is no active master, or a node is unfit.
+    /// Whether any one machine may be lost now. Null while there is no active master, a node is unfit, or the replicas of
+    /// a needed service are not known.
     pub survives: Option<bool>,
     /// The machines that must not be lost.
     pub needed: Vec<NeededMachine>,
+    #[serde(default)]
+    pub services: Vec<ServiceRedundancy>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -58,6 +62,12 @@ fn needed_for(view: &ClusterView, lost: &str) -> Vec<String> {
     needs.into_iter().filter(|(is_needed, _)| *is_needed).map(|(_, what)| what.to_owned()).collect()
 }
 
+/// A store or an owner that is missing already is on no machine.
+fn lacks_any(view: &ClusterView) -> bool {
+    !view.is_store_a_task() && view.tiers.iter().any(|it| it.kind == EMBEDDED)
+        || view.tasks.iter().any(|it| it.owner.is_none())
+}
+
 impl RedundancyView {
     pub fn of(view: &ClusterView) -> Self {
         if view.active_master.is_none() {
@@ -66,19 +76,29 @@ impl RedundancyView {
         let machine = |host: &str| NeededMachine { host: host.to_owned(), needed_for: needed_for(view, host) };
         let needed: Vec<_> = hosts(view).into_iter().map(machine).filter(|it| !it.needed_for.is_empty()).collect();
         let has_unfit = view.incidents.iter().any(|it| it.closed.is_none() && it.subject == UNFIT_NODES);
-        // A store or an owner that is missing already is on no machine.
-        let lacks_any = !view.is_store_a_task() && view.tiers.iter().any(|it| it.kind == EMBEDDED)
-            || view.tasks.iter().any(|it| it.owner.is_none());
-        let survives = if needed.is_empty() && !lacks_any { (!has_unfit).then_some(true) } else { Some(false) };
-        Self { survives, needed }
+        let survives = if needed.is_empty() && !lacks_any(view) { (!has_unfit).then_some(true) } else { Some(false) };
+        Self { survives, needed, services: Vec::new() }
+    }
+
+    pub fn add_services(&mut self, services: Vec<ServiceRedundancy>) {
+        if self.survives == Some(true) {
+            self.survives = service_redundancy::survive(&services);
+        }
+        self.services = services;
     }
 
     pub fn words(&self, view: &ClusterView) -> String {
+        let machines = std::iter::once(self.words_on_machines(view));
+        machines.chain(service_redundancy::clauses(&self.services)).collect::<Vec<_>>().join("; ")
+    }
+
+    fn words_on_machines(&self, view: &ClusterView) -> String {
         let said =
             |machine: &NeededMachine| format!("{} is needed for {}", machine.host, machine.needed_for.join(", "));
         match self.survives {
             None => "not known now".to_owned(),
-            Some(true) => "any one machine may be lost, if the services are replicated".to_owned(),
+            Some(true) => "any one machine may be lost".to_owned(),
+            Some(false) if self.needed.is_empty() && !lacks_any(view) => "a service's machine is needed".to_owned(),
             Some(false) if self.needed.is_empty() => "none: a part is missing already".to_owned(),
             Some(false) if hosts(view).len() == 1 => "none: all runs on one machine".to_owned(),
             Some(false) => self.needed.iter().map(said).collect::<Vec<_>>().join("; "),
@@ -122,6 +142,28 @@ mod tests {
             words(|view| view.nodes[1..].iter_mut().for_each(|it| it.roles.truncate(3))),
             "a is needed for queries"
         );
+    }
+
+    #[test]
+    fn i17_a_service_with_rows_needs_a_spare_replica() {
+        let view = three_machines();
+        let service = |tier: &str, spare_replicas| ServiceRedundancy {
+            tier: tier.into(),
+            kind: "redis".into(),
+            address: String::new(),
+            needed: tier == "kv",
+            spare_replicas,
+            unknown_because: None,
+        };
+        for (kv, survives, words) in [
+            (Some(1), Some(true), "any one machine may be lost; no spare replica: cache"),
+            (Some(0), Some(false), "a service's machine is needed; no spare replica: kv, cache"),
+            (None, None, "not known now; no spare replica: cache; replicas not known: kv"),
+        ] {
+            let mut redundancy = RedundancyView::of(&view);
+            redundancy.add_services(vec![service("kv", kv), service("cache", Some(0))]);
+            assert_eq!((redundancy.survives, redundancy.words(&view).as_str()), (survives, words));
+        }
     }
 
     #[test]

@@ -22,6 +22,8 @@ mod mysql_migration;
 mod mysql_read;
 #[cfg(feature = "drivers")]
 mod mysql_records;
+#[cfg(feature = "drivers")]
+mod mysql_replicas;
 pub mod mysql_settings;
 #[cfg(feature = "drivers")]
 mod mysql_stamp;

@@ -40,6 +40,7 @@ use super::kafka_trimmer::Trimmer;
 use super::waits::{WaitId, Waits};
 use super::{Mq, MqRead, Offset};
 use crate::ownership::Ownership;
+use crate::replicas::Replicas;
 use crate::{TierError, TierFuture, TierUsage};
 
 /// The message queue in Kafka.
@@ -74,6 +75,12 @@ impl KafkaMq {
     pub async fn id(settings: &Settings, folder: &Path) -> Option<String> {
         let (settings, folder) = (settings.clone(), folder.to_owned());
         Handle::current().spawn_blocking(move || kafka_topic::id(&settings, &folder)).await.ok()?
+    }
+
+    pub async fn replicas(settings: &Settings, folder: &Path) -> Replicas {
+        let (settings, folder) = (settings.clone(), folder.to_owned());
+        let asked = Handle::current().spawn_blocking(move || kafka_topic::replicas(&settings, &folder));
+        asked.await.ok().flatten().unwrap_or(Replicas::Unknown)
     }
 
     /// Does not connect yet: calls fail until a broker is reachable. Must be called within a tokio runtime, which then

@@ -20,6 +20,7 @@ use tracing::info;
 use super::kafka_connection::connection_failure;
 use super::kafka_error::{KafkaMqError, error_text};
 use super::kafka_settings::Settings;
+use crate::replicas::Replicas;
 
 const DAY_MS: i64 = 86_400_000;
 /// The pause between two checks whether a new topic is ready.
@@ -99,6 +100,22 @@ pub fn id(settings: &Settings, folder: &Path) -> Option<String> {
     let (admin, deadline) = (admin(settings, folder).ok()?, settings.deadline.duration());
     find(admin.inner(), settings, deadline).ok()?;
     admin.inner().fetch_cluster_id(deadline)
+}
+
+/// The in-sync replicas that the weakest partition has beyond those that a write needs. `None`: Kafka does not answer. Blocks.
+pub fn replicas(settings: &Settings, folder: &Path) -> Option<Replicas> {
+    let admin = admin(settings, folder).ok()?;
+    let metadata = admin.inner().fetch_metadata(Some(&settings.topic), settings.deadline.duration()).ok()?;
+    let partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
+    let in_sync = partitions.map(|partition| partition.isr().len() as u32).min()?;
+    let resource = ResourceSpecifier::Topic(&settings.topic);
+    let described = block_on(admin.describe_configs([&resource], &options(settings))).ok()?.pop()?;
+    let needed = described.ok().and_then(|it| it.get("min.insync.replicas")?.value.as_ref()?.parse::<u32>().ok());
+    Some(match needed {
+        _ if in_sync <= 1 => Replicas::Spare(0),
+        Some(needed) => Replicas::Spare(in_sync.saturating_sub(needed.max(1))),
+        None => Replicas::Hidden("Kafka does not name the topic's min.insync.replicas; allow DescribeConfigs"),
+    })
 }
 
 pub(super) fn admin(settings: &Settings, folder: &Path) -> Result<AdminClient<DefaultClientContext>, KafkaMqError> {

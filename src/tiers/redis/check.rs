@@ -35,6 +35,8 @@ pub struct ServerInfo {
     pub policy: String,
     /// Is every write logged to disk?
     pub append_only: bool,
+    /// Those that have all its data. `None`: it does not say.
+    pub replicas: Option<u32>,
 }
 
 impl ServerInfo {
@@ -55,6 +57,7 @@ impl ServerInfo {
             limit_bytes: number("maxmemory"),
             policy: value("maxmemory_policy").to_owned(),
             append_only: value("aof_enabled") == "1",
+            replicas: (!value("connected_slaves").is_empty()).then(|| info.matches(",state=online").count() as u32),
         }
     }
 
@@ -150,6 +153,14 @@ mod tests {
         let found = info("7.0.15", "master", 0, "noeviction");
         assert_eq!((found.used_bytes, found.limit_bytes, found.append_only), (1000, 5000, true));
         assert!(found.recommendations(KV).is_empty() && found.recommendations(CACHE).len() == 1);
+    }
+
+    #[test]
+    fn i17_a_replica_counts_once_it_is_online() {
+        let text =
+            "connected_slaves:2\r\nslave0:ip=a,port=1,state=online,lag=0\r\nslave1:ip=b,port=1,state=wait_bgsave,lag=0";
+        assert_eq!(ServerInfo::parse("", text).replicas, Some(1));
+        assert_eq!(ServerInfo::parse("", "role:master").replicas, None);
     }
 
     #[test]

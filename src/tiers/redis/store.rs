@@ -30,6 +30,7 @@ pub use super::dialer::RedisError;
 use super::dialer::{RedisConnection, RedisDialer, STAMP};
 pub use super::settings::{RedisUrl, Settings};
 use crate::ownership::Ownership;
+use crate::replicas::Replicas;
 use crate::{TierError, TierUsage};
 
 /// Calls that transfer more bytes get the long deadline.
@@ -162,6 +163,13 @@ impl RedisStore {
             })
         };
         timeout(deadline, call).await.map_err(|_| self.dialer.unreachable(timeout_reason(deadline)))?
+    }
+
+    /// Of the primary that has the fewest.
+    pub async fn replicas(&self) -> Replicas {
+        let Ok(servers) = self.servers().await else { return Replicas::Unknown };
+        let fewest = servers.iter().map(|server| server.replicas).min().flatten();
+        fewest.map_or(Replicas::Hidden("its INFO has no section on replication; ask its provider"), Replicas::Spare)
     }
 
     /// Is memory short? In a cluster: on any primary, since its partitions fill all of them alike. Asked here because some services

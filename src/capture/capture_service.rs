@@ -56,6 +56,15 @@ pub async fn check_source(
     }
 }
 
+/// Could a capture begin here? It logs in, and disturbs no other capture.
+pub async fn reaches_source(source: &SourceSettings, password: Option<&str>, settings: &Settings) -> bool {
+    if let Some(kafka) = &source.kafka {
+        return check_service::reaches(source, kafka, settings).await;
+    }
+    let Ok(database) = open_source(source, password, settings, Clock::System) else { return false };
+    database.connect().await.is_ok()
+}
+
 /// A running source.
 pub struct CaptureHandle {
     orders: mpsc::Sender<SourceOrder>,

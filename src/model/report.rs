@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -113,6 +114,20 @@ impl TierReport {
     }
 }
 
+/// What some nodes may reach and others not, apart from whole tiers.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Endpoint {
+    /// One of a tier's several servers. All nodes know it by this address.
+    Server {
+        tier: Tier,
+        address: String,
+    },
+    Source(Arc<str>),
+}
+
+/// Whether a node's last attempt has reached each endpoint. One that it does not try is left out.
+pub type Reachability = BTreeMap<Endpoint, bool>;
+
 /// Per second, over the last second or so.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct NodeRates {
@@ -155,18 +170,23 @@ pub struct NodeReport {
     /// A webhook of alerts that fails, and why.
     #[serde(skip)]
     pub undelivered: Option<String>,
+    /// Sent from cluster version 6 on.
+    #[serde(skip)]
+    pub reaches: Reachability,
     /// As the node knows it. Decides the report's form.
     #[serde(skip)]
     pub cluster_version: ClusterVersion,
 }
 
 const UNDELIVERED: SectionTag<Option<String>> = SectionTag::ignorable(1);
+const REACHES: SectionTag<Reachability> = SectionTag::ignorable(50);
 
 impl WithLead for NodeReport {
     fn split(&self) -> (Lead, Cow<'_, Self>) {
         let mut lead = Lead::new(self.cluster_version, self.at_ms.cast_unsigned());
         let mut rest = Cow::Borrowed(self);
         lead.sections.put(UNDELIVERED, &self.undelivered);
+        lead.sections.put(REACHES, &self.reaches);
         if !lead.version.has_sections() {
             former::write_report(rest.to_mut());
         }
@@ -177,6 +197,7 @@ impl WithLead for NodeReport {
         self.at_ms = lead.first.cast_signed();
         self.cluster_version = lead.version;
         self.undelivered = lead.sections.take(UNDELIVERED)?;
+        self.reaches = lead.sections.take(REACHES)?;
         if !lead.version.has_sections() {
             former::read_report(self);
         }

@@ -73,6 +73,9 @@ pub const COUNTED: u16 = 51;
 /// Any node asks the capture of a source about its tables.
 pub const SOURCES: u16 = 52;
 
+/// A node that cannot reach a source asks the other captures to try it.
+pub const PROBE_SOURCE: u16 = 59;
+
 /// A node that starts asks older ones which services they use.
 pub const SERVICE_IDS: u16 = 60;
 /// The same, with the id of Kafka's topic.

@@ -177,6 +177,16 @@ impl Captures {
         self.shared.join_folder.erase(erased, joining, here).await.map_err(|error| format!("{error:#}"))
     }
 
+    /// `None`: there is no such source.
+    pub async fn reaches(&self, name: &Arc<str>) -> Option<bool> {
+        // Its address or password may have been corrected. A capture that runs here sees to that itself.
+        if !lock(&self.shared.running).contains_key(name) {
+            lock(&self.shared.sources).reload(name);
+        }
+        let ConfiguredSource { source, password, .. } = lock(&self.shared.sources).get(name)?;
+        Some(capture_service::reaches_source(&source, password.as_deref(), &self.shared.settings).await)
+    }
+
     fn reload(&self, name: &Arc<str>) {
         let has_changed = lock(&self.shared.sources).reload(name);
         if has_changed {

@@ -4,8 +4,10 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures::FutureExt;
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt};
 use holdfast_config::{SecretError, TierKind};
 use holdfast_model::mode::Tier;
 use holdfast_tiers::TierError;
@@ -22,9 +24,12 @@ use holdfast_tiers::redis::settings::RedisUrl;
 use holdfast_tiers::redis::store::RedisStore;
 use holdfast_tiers::replicas::Replicas;
 use thiserror::Error;
+use tokio::time::sleep;
 
 use super::external::{Adapter, AdapterDeps, External, Externals, ServiceUsage};
 use super::service_agreement::NO_ID;
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why one of these services cannot be used.
 #[derive(Debug, Error)]
@@ -172,6 +177,20 @@ impl Driver {
             Self::RedisCache { cache, .. } => cache.store().replicas().await,
             Self::Mysql { hot, capture_ids } => hot.replicas(capture_ids.clone()).await,
         }
+    }
+
+    /// Whether each primary answers, again and again. `None`: it is no Redis Cluster.
+    pub fn probe_primaries(&self) -> Option<BoxStream<'static, Vec<(String, bool)>>> {
+        let probe = match self {
+            Self::RedisKv { kv, .. } => kv.store().primary_probe()?,
+            Self::RedisCache { cache, .. } => cache.store().primary_probe()?,
+            Self::Kafka { .. } | Self::Mysql { .. } => return None,
+        };
+        let rounds = stream::unfold(probe, |mut probe| async move {
+            sleep(PROBE_INTERVAL).await;
+            Some((probe.run().await, probe))
+        });
+        Some(rounds.boxed())
     }
 
     pub(super) async fn measure(&self) -> Result<ServiceUsage, DriverError> {

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use futures::stream::BoxStream;
 use holdfast_config::TierKind;
 use holdfast_tiers::MissingDriver;
 use holdfast_tiers::ownership::Ownership;
@@ -67,6 +68,10 @@ impl NoDriver {
     }
 
     pub async fn replicas(&self) -> Replicas {
+        match *self {}
+    }
+
+    pub fn probe_primaries(&self) -> Option<BoxStream<'static, Vec<(String, bool)>>> {
         match *self {}
     }
 

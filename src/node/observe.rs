@@ -24,6 +24,7 @@ use holdfast_slave::partition::events::PartitionReport;
 use holdfast_slave::partition::phase::PartitionPhase;
 
 use super::roles::Roles;
+use super::source_probes::SourceProbes;
 use super::task_reports::{AwayTiers, KnownReports, Reports};
 use super::tiers::Tiers;
 
@@ -39,6 +40,7 @@ pub struct Observed {
     /// Between answers from the cache and from its fallbacks, as queries found them.
     pub differences: Arc<Differences>,
     pub alerts: Option<Arc<Alerts>>,
+    pub source_probes: Option<Arc<SourceProbes>>,
     pub clock: Clock,
     pub metrics: Metrics,
 }
@@ -142,6 +144,8 @@ impl Observer {
         let sampled = lock(&self.sampled).clone();
         let mut tiers = self.observed.tiers.reports();
         tiers.iter_mut().zip(sampled.call_rates).for_each(|(tier, calls)| tier.calls = calls);
+        let mut reaches = self.observed.tiers.reaches();
+        reaches.extend(self.observed.source_probes.iter().flat_map(|probes| probes.results()));
         NodeReport {
             at_ms: self.observed.clock.now_ms(),
             started_ms: self.started_ms,
@@ -153,6 +157,7 @@ impl Observer {
             freshness: sampled.freshness,
             tasks,
             tiers,
+            reaches,
             differences: self.observed.differences.recent(self.observed.clock.now_ms()),
             undelivered: self.observed.alerts.as_ref().and_then(|alerts| alerts.undelivered()),
             cluster_version: self.observed.directories.borrow().cluster_version,

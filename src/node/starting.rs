@@ -52,6 +52,7 @@ use super::recovery::{RecordKeeper, RunningKeeper};
 use super::rejoining::{keep_in_group, remember_cluster};
 use super::roles::{Roles, WantedRoles};
 use super::service_admission::ServiceAdmission;
+use super::source_probes::SourceProbes;
 use super::store_admission::StoreAdmission;
 use super::tiers::Tiers;
 use super::{DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure_status, mysql, sources, wiring};
@@ -72,6 +73,7 @@ struct StartingNode {
     definitions: Arc<NodeDefinitions>,
     sources: ClusterSources,
     captures: Option<Captures>,
+    source_probes: Option<Arc<SourceProbes>>,
     tiers: Tiers,
     router: TaskRouter,
     directories: DirectoryWatch,
@@ -205,6 +207,7 @@ impl StartingNode {
         let sources = ClusterSources { catalog: definitions.present.clone(), local, router: router.clone() };
         let roles = Roles::start(&config, definitions.clone(), &tiers, router.clone(), wanted, (&clock, &metrics))?;
         let node = Self {
+            source_probes: captures.clone().map(|captures| SourceProbes::new(captures, router.clone())),
             service_admission: ServiceAdmission::new(tiers.services(), &identity.roles, router.clone()),
             config,
             catalog,
@@ -289,6 +292,7 @@ impl StartingNode {
             handlers.insert(service::STAND_IN, server);
         }
         handlers.extend(sources.local.clone().map(|local| (service::SOURCES, sources_service::handler(local))));
+        handlers.extend(self.source_probes.clone().map(|probes| (service::PROBE_SOURCE, probes.handler())));
         if identity.has(Role::Gate) {
             let gates = &roles.local_gates;
             handlers.insert(
@@ -317,6 +321,7 @@ impl StartingNode {
             directories: directories.clone(),
             differences,
             alerts: queries.as_ref().map(|role| role.alerts.clone()),
+            source_probes: self.source_probes.clone(),
             clock: clock.clone(),
             metrics: metrics.clone(),
         }));
@@ -397,6 +402,7 @@ impl StartingNode {
             actix_web::rt::spawn(roles.kv_routes.clone().clear_after_bypass()),
             actix_web::rt::spawn(remember_cluster(directories.clone(), self.masters.clone(), self.data.clone())),
         ];
+        tasks.extend(self.source_probes.clone().map(|probes| actix_web::rt::spawn(probes.run())));
         if let Some(master) = master {
             let rejoin = Rejoin::new(self.identity.advertised(self.listen), self.masters.clone());
             tasks.push(actix_web::rt::spawn(keep_in_group(master.handle(), member.clone(), rejoin)));

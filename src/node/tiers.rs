@@ -12,7 +12,7 @@ use futures::future::try_join_all;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::id::PartitionId;
 use holdfast_model::mode::Tier;
-use holdfast_model::report::TierReport;
+use holdfast_model::report::{Endpoint, Reachability, TierReport};
 use holdfast_model::task::Role;
 use holdfast_runtime::watchdog_service;
 use holdfast_tiers::cache::AnswerCache;
@@ -35,6 +35,7 @@ use super::NodeError;
 use super::embedded_tiers::EmbeddedTiers;
 use super::external::{AdapterDeps, Externals};
 use super::leader_probe::LeaderProbe;
+use super::server_probes::ServerProbes;
 use super::service_stamps::ServiceStamps;
 use super::store_task::StoreTask;
 use super::tier_guards::{TierGuards, probe_scope};
@@ -59,6 +60,7 @@ pub struct Tiers {
     pub store: Option<Arc<StoreTask>>,
     services: Externals,
     leaders: Option<Arc<LeaderProbe>>,
+    primaries: Arc<ServerProbes>,
 }
 
 impl Tiers {
@@ -87,6 +89,7 @@ impl Tiers {
         let shards = services.hot_shards.iter().zip(guards.of(Tier::Hot));
         let hot =
             sharded::join(shards.map(|((address, hot), guard)| (address.clone(), guard_hot(hot, guard))).collect());
+        let used = services.all.iter().filter(|service| roles.iter().any(|role| role.uses(service.tier)));
         Ok(Self {
             mq: guarded_service::mq(&local.mq, guards.first(Tier::Mq), probes(Tier::Mq)),
             kv: guarded_service::kv(&local.kv, guards.first(Tier::Kv), probes(Tier::Kv)),
@@ -95,6 +98,7 @@ impl Tiers {
             answers: guarded_service::answers(&local.answers, guards.first(Tier::Cache)),
             cold: guarded_service::cold(&local.cold, guards.first(Tier::Cold), probes(Tier::Cold)),
             leaders: probes(Tier::Mq).and(services.mq_leaders.clone()).map(LeaderProbe::new),
+            primaries: ServerProbes::new(used.cloned().collect()),
             local,
             guards,
             stamps,
@@ -146,6 +150,17 @@ impl Tiers {
         self.embedded().reports().into_iter().map(service).chain(further).collect()
     }
 
+    /// Of the tiers that have several servers.
+    pub fn reaches(&self) -> Reachability {
+        let mut reaches = self.primaries.results();
+        let shards = &self.services.hot_shards;
+        for ((address, _), guard) in shards.iter().zip(self.guards.of(Tier::Hot)).filter(|_| shards.len() > 1) {
+            let server = Endpoint::Server { tier: Tier::Hot, address: address.clone() };
+            reaches.insert(server, guard.condition().borrow().trouble.is_none());
+        }
+        reaches
+    }
+
     /// Keeps the reports of the services up to date, and shows the watchdog that the embedded stores work, for as long as the node
     /// runs. A store that fails does not hang.
     pub async fn watch(self) {
@@ -161,6 +176,7 @@ impl Tiers {
         futures::join!(
             self.services.clone().watch(),
             self.stamps.watch(),
+            self.primaries.run(),
             leaders,
             stores,
             self.embedded.compact_hot()

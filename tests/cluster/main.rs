@@ -20,6 +20,7 @@ mod operators;
 mod precomputed;
 mod process;
 mod proxy;
+mod reachability;
 mod replicas;
 mod scripts;
 #[path = "../services/mod.rs"]

@@ -135,6 +135,9 @@ pub struct NodeView {
     /// Whether it reported recently. If not, its numbers are missing or old.
     #[serde(default)]
     pub reports: bool,
+    /// The addresses of those servers of hot or of a Redis Cluster that it cannot reach.
+    #[serde(default)]
+    pub unreachable_servers: Vec<String>,
     /// RFC 3339, UTC: its last heartbeat.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heard: Option<String>,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use holdfast_model::id::Epoch;
 use holdfast_model::incident::{Incident, IncidentKind};
 use holdfast_model::mode::{Mode, Policy, Tier, TierStanding};
-use holdfast_model::report::{EMBEDDED, NodeReport, TaskReport, TaskState, TierReport};
+use holdfast_model::report::{EMBEDDED, Endpoint, NodeReport, TaskReport, TaskState, TierReport};
 use holdfast_model::task::{self, Assignment, NodeName, Role, Task};
 use holdfast_net::control::{ClusterState, MasterStatus, NodeStatus, Sample};
 
@@ -209,11 +209,20 @@ fn nodes(state: &ClusterState, current: &CurrentReports<'_>, about: &ViewContext
                 && (!node.profile.roles.contains(&Role::Store)
                     || state.tasks.iter().any(|(task, _)| *task == Task::Store)),
             reports: report.is_some(),
+            unreachable_servers: report.map(unreachable_servers).unwrap_or_default(),
             heard: node.heard_ms.map(to_rfc3339),
             version: last.map(|report| report.version.clone()).unwrap_or_default(),
         }
     };
     state.nodes.iter().map(view).collect()
+}
+
+fn unreachable_servers(report: &NodeReport) -> Vec<String> {
+    let address = |(endpoint, is_reached): (&Endpoint, &bool)| match endpoint {
+        Endpoint::Server { address, .. } if !is_reached => Some(address.clone()),
+        _ => None,
+    };
+    report.reaches.iter().filter_map(address).collect()
 }
 
 /// A node names its scheme only if it is not http.

@@ -4,6 +4,7 @@
 
 use super::decode::MessageFormat;
 use super::entry::TopicEntry;
+use super::kafka::TopicClient;
 use super::kafka_settings::TopicSettings;
 use super::progress::{TableProgress, TopicExtent};
 use super::reader::TopicReader;
@@ -16,6 +17,12 @@ use crate::source_settings::SourceSettings;
 const DAY_MS: i64 = 86_400_000;
 const DEBEZIUM: &str = "no message shows whether Debezium leaves out truncates, or writes defaults for nulls: set \
     skipped.operations=none, and the converter's replace.null.with.default=false";
+
+/// Does any broker answer?
+pub async fn reaches(source: &SourceSettings, kafka: &TopicSettings, settings: &Settings) -> bool {
+    let Ok(client) = TopicClient::new(&source.url, kafka, settings) else { return false };
+    client.topics().await.is_ok()
+}
 
 /// What was read, and advice.
 pub async fn check(

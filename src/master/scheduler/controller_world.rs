@@ -10,7 +10,7 @@ use holdfast_model::definition_set::NewDefinitions;
 use holdfast_model::format::version::VersionOffer;
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::Tier;
-use holdfast_model::report::{NodeReport, TierReport};
+use holdfast_model::report::{NodeReport, Reachability, TierReport};
 use holdfast_model::task::{BootId, NodeName, NodeProfile, NodeStanding, Role, Task};
 use holdfast_net::control::{ClockReading, Directory, FromMaster, FromNode, MasterReply, MasterRequest};
 
@@ -57,6 +57,7 @@ pub struct Process {
     pub lacks_kv: bool,
     offer: Option<VersionOffer>,
     pub other_tiers: Vec<TierReport>,
+    pub reaches: Reachability,
     /// Whether its clock was confirmed, and its trouble.
     pub verdict: (bool, Option<String>),
 }
@@ -197,6 +198,7 @@ impl World {
             lacks_kv: false,
             offer: self.offer,
             other_tiers: Vec::new(),
+            reaches: Reachability::new(),
             verdict: (false, None),
         };
         self.nodes.insert(number, process);
@@ -225,8 +227,11 @@ impl World {
             ClockReading { machine_ms: self.now_ms + ahead.machine_ms, process_ms: self.now_ms + ahead.process_ms };
         let (tier, kind, trouble) = (Tier::Kv, "redis".to_owned(), process.lacks_kv.then(|| "timeout".to_owned()));
         let kv = TierReport { tier, kind, holds: false, used_bytes: None, limit_bytes: None, calls: 0.0, trouble };
-        let report =
-            Some(Box::new(NodeReport { tiers: [&process.other_tiers[..], &[kv]].concat(), ..NodeReport::default() }));
+        let report = Some(Box::new(NodeReport {
+            tiers: [&process.other_tiers[..], &[kv]].concat(),
+            reaches: process.reaches.clone(),
+            ..NodeReport::default()
+        }));
         let directory = process.directory.as_ref().map_or(0, |it| it.version);
         self.hear(session, FromNode::Clock { node: name(number), boot, reading });
         self.hear(session, FromNode::Heartbeat { node: name(number), boot, directory, report });

@@ -1,4 +1,5 @@
-//! Decides which nodes should not work in which roles: their clock is off, or they are cut off from a tier. Pure.
+//! Decides which nodes should not work in which roles: their clock is off, or they are cut off from a tier or one of its servers.
+//! A node that is cut off from a source is unfit for that source alone. Pure.
 //!
 //! Invariant: tasks and clients are sent away from a node only if a fit one can take them. The exception is a clock that is far off
 //! (design I15, I16).
@@ -7,14 +8,14 @@ use std::collections::BTreeMap;
 
 use holdfast_model::incident::{IncidentKind, UNFIT_NODES};
 use holdfast_model::mode::Tier;
-use holdfast_model::report::CLOCK_OFF_MAX_MS;
-use holdfast_model::task::{BootId, NodeName, NodeStanding, Role};
+use holdfast_model::report::{CLOCK_OFF_MAX_MS, Endpoint};
+use holdfast_model::task::{BootId, NodeName, NodeStanding, Role, Task};
 use holdfast_net::control::{ClockReading, FromMaster};
 
 use super::clocks::{self, NodeClocks};
 use super::node_sessions::{FRESH_MS, NodeSessions};
-use super::plan::Unfit;
-use super::tier_access::TierAccess;
+use super::plan::{BarredOwner, Unfit};
+use super::tier_access::{EndpointAccess, TierAccess};
 use crate::alerts::alarms::{Condition, listed};
 use crate::catalog::ClusterCatalog;
 
@@ -28,8 +29,10 @@ pub struct Fitness {
     next_step_aside_ms: i64,
     clocks: NodeClocks,
     tiers: TierAccess,
+    endpoints: EndpointAccess,
     unfit: Vec<Unfit>,
-    /// `unfit` is other than at the last call for a plan.
+    barred: Vec<BarredOwner>,
+    /// `unfit` or `barred` is other than at the last call for a plan.
     has_changed: bool,
     reasons: BTreeMap<NodeName, String>,
 }
@@ -41,6 +44,10 @@ impl Fitness {
 
     pub fn unfit(&self) -> &[Unfit] {
         &self.unfit
+    }
+
+    pub fn barred(&self) -> &[BarredOwner] {
+        &self.barred
     }
 
     pub fn read_clock(&mut self, now_ms: i64, process: (NodeName, BootId), reading: ClockReading) {
@@ -66,6 +73,7 @@ impl Fitness {
             };
             self.reasons.entry(node.clone()).or_insert(reason);
         }
+        self.judge_endpoints(now_ms, catalog, sessions);
         for (node, error) in self.clocks.wrong() {
             let is_last_resort = error.process_ms.saturating_abs() <= CLOCK_OFF_MAX_MS;
             self.unfit.extend(Role::ALL.map(|role| Unfit { node: node.clone(), role, is_last_resort }));
@@ -73,6 +81,24 @@ impl Fitness {
         }
         self.has_changed |= self.unfit != before;
         self.has_heard_all(now_ms, catalog) && std::mem::take(&mut self.has_changed)
+    }
+
+    fn judge_endpoints(&mut self, now_ms: i64, catalog: &ClusterCatalog, sessions: &NodeSessions) {
+        self.endpoints.update(now_ms, catalog, sessions);
+        let before = std::mem::take(&mut self.barred);
+        for (node, endpoint) in self.endpoints.cut_off() {
+            match endpoint {
+                Endpoint::Source(source) => {
+                    self.barred.push(BarredOwner { node: node.clone(), task: Task::Capture(source.clone()) });
+                }
+                Endpoint::Server { tier, .. } => {
+                    let roles = Role::ALL.into_iter().filter(|role| role.uses(*tier));
+                    self.unfit.extend(roles.map(|role| Unfit { node: node.clone(), role, is_last_resort: true }));
+                    self.reasons.entry(node.clone()).or_insert_with(|| describe(node, endpoint));
+                }
+            }
+        }
+        self.has_changed |= self.barred != before;
     }
 
     /// The answer to a node's reading of its clock.
@@ -100,7 +126,9 @@ impl Fitness {
     }
 
     pub fn condition(&self) -> Condition {
-        let reasons: Vec<&String> = self.reasons.values().collect();
+        let sources = self.endpoints.cut_off().filter(|(_, endpoint)| matches!(endpoint, Endpoint::Source(_)));
+        let sources: Vec<String> = sources.map(|(node, endpoint)| describe(node, endpoint)).collect();
+        let reasons: Vec<&String> = self.reasons.values().chain(&sources).collect();
         let text = (!reasons.is_empty()).then(|| format!("{}. Tasks go to other nodes meanwhile", listed(&reasons)));
         let (kind, subject) = (IncidentKind::Other, UNFIT_NODES.to_owned());
         Condition { kind, subject, text, opens_after_ms: 1_500, closes_after_ms: FRESH_MS }
@@ -119,6 +147,15 @@ impl Fitness {
             catalog.nodes().filter(move |it| it.state == NodeStanding::Alive && it.profile.roles.contains(&role));
         nodes.map(|node| !self.reasons.contains_key(&node.profile.name))
     }
+}
+
+/// Webhooks get this text, so it has no address.
+fn describe(node: &NodeName, endpoint: &Endpoint) -> String {
+    let what = match endpoint {
+        Endpoint::Server { tier, .. } => format!("a server of {} (`holdfast status -o json` names it)", tier.name()),
+        Endpoint::Source(source) => format!("the source {source}"),
+    };
+    format!("{node} cannot reach {what}, and others can: check its network and its login")
 }
 
 #[cfg(test)]

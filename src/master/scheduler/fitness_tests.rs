@@ -125,6 +125,23 @@ fn i16_an_outage_of_the_tier_itself_moves_nothing() {
 }
 
 #[test]
+fn i16_a_server_that_is_down_moves_nothing_and_hides_no_other_that_one_node_lacks() {
+    let server = |address: &str| Endpoint::Server { tier: Tier::Hot, address: address.to_owned() };
+    let mut world = cluster(&[0, 0, 0]);
+    let moves = world.moves;
+    for number in 0..3 {
+        node(&mut world, number).reaches = [(server("a"), false), (server("b"), true)].into();
+        world.pass(700);
+    }
+    world.pass(10_000);
+    assert_eq!(world.moves, moves);
+    node(&mut world, 1).reaches.insert(server("b"), false);
+    world.pass(5_000);
+    assert_eq!(world.owned(1), ALL / 6, "it keeps its gates");
+    assert!(incident(&world).contains("n1 cannot reach a server of hot"), "{}", incident(&world));
+}
+
+#[test]
 fn i16_an_unfit_node_is_better_than_none_unless_its_clock_is_far_off() {
     for (ms, owned) in [(10_000, ALL), (HOUR_MS, 0)] {
         let mut world = cluster(&[0]);

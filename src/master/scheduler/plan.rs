@@ -22,6 +22,14 @@ pub struct Situation<'a> {
     /// Loads within this share of the average are left alone.
     pub slack_percent: u32,
     pub unfit: &'a [Unfit],
+    pub barred: &'a [BarredOwner],
+}
+
+/// A node that should not have one task, unless no other node can.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BarredOwner {
+    pub node: NodeName,
+    pub task: Task,
 }
 
 /// A node that should not work in a role.
@@ -54,17 +62,23 @@ pub fn plan(
     weight: impl Fn(&Task) -> u64,
     situation: Situation<'_>,
 ) -> Vec<Move> {
-    let mut by_role: BTreeMap<Role, Vec<&Task>> = BTreeMap::new();
+    // Tasks are balanced among those that have the same candidates.
+    let mut groups: BTreeMap<(Role, Vec<&NodeName>), Vec<&Task>> = BTreeMap::new();
     // A cluster without query nodes does not miss it, so it is not required.
     let analysis = [Task::ANALYSIS];
     let tasks: BTreeSet<&Task> =
         required.iter().chain(&analysis).chain(catalog.tasks().map(|(task, _)| task)).collect();
     for task in tasks {
-        by_role.entry(task.role()).or_default().push(task);
+        let barred = situation.barred.iter().filter(|it| it.task == *task).map(|it| &it.node).collect();
+        groups.entry((task.role(), barred)).or_default().push(task);
     }
     let mut moves = Vec::new();
-    for (role, tasks) in by_role {
-        moves.extend(plan_role(catalog, role, &tasks, &weight, situation));
+    for ((role, barred), tasks) in groups {
+        let mut profiles = candidates(catalog, role, situation);
+        if profiles.iter().any(|it| !barred.contains(&&it.name)) {
+            profiles.retain(|it| !barred.contains(&&it.name));
+        }
+        moves.extend(plan_group(catalog, &profiles, &tasks, &weight, situation));
     }
     moves
 }
@@ -90,14 +104,13 @@ fn candidates<'a>(catalog: &'a ClusterCatalog, role: Role, situation: Situation<
     profiles
 }
 
-fn plan_role(
+fn plan_group(
     catalog: &ClusterCatalog,
-    role: Role,
+    profiles: &[&NodeProfile],
     tasks: &[&Task],
     weight: &impl Fn(&Task) -> u64,
     situation: Situation<'_>,
 ) -> Vec<Move> {
-    let profiles = candidates(catalog, role, situation);
     let index: BTreeMap<&NodeName, usize> = profiles.iter().enumerate().map(|(at, it)| (&it.name, at)).collect();
     // A restarted node has another boot id, and none of the tasks that its name still owns in the catalog.
     let is_new = |name: &NodeName| {

@@ -212,7 +212,13 @@ impl Controller {
         ahead.apply(Command { at_ms: 0, change: CatalogChange::Assign(pending.clone()) });
         let lost: Vec<NodeName> = self.pending_lost.keys().cloned().collect();
         let slack_percent = self.config.settings.balance_slack_percent;
-        let situation = Situation { lost: &lost, joining, slack_percent, unfit: self.fitness.unfit() };
+        let situation = Situation {
+            lost: &lost,
+            joining,
+            slack_percent,
+            unfit: self.fitness.unfit(),
+            barred: self.fitness.barred(),
+        };
         let planned = plan(&ahead, &self.required_tasks, |task| self.weights.of(task), situation);
 
         // The catalog refused the new owner, so these handovers cannot be completed as planned.
@@ -308,7 +314,12 @@ impl Controller {
             group.catalog,
             &self.required_tasks,
             weight,
-            Situation { slack_percent, unfit: self.fitness.unfit(), ..Situation::default() },
+            Situation {
+                slack_percent,
+                unfit: self.fitness.unfit(),
+                barred: self.fitness.barred(),
+                ..Situation::default()
+            },
         );
         let owner = |task: &Task| group.catalog.task(task).and_then(|now| now.owner.clone());
         if moves.iter().any(|step| owner(&step.task) != step.owner) {

@@ -1,11 +1,11 @@
-//! Finds nodes that are cut off from a tier that others use. Pure.
+//! Finds nodes that are cut off from a tier, one of its servers, or a source, while others use it. Pure.
 //!
-//! Invariant: an outage of the tier itself cuts nobody off, although nodes notice its beginning and its end at different times.
+//! Invariant: an outage of that service itself cuts nobody off, although nodes notice its beginning and its end at different times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_model::mode::{Mode, Tier};
-use holdfast_model::report::LOG_BUCKET;
+use holdfast_model::report::{Endpoint, LOG_BUCKET};
 use holdfast_model::task::NodeName;
 
 use super::node_sessions::NodeSessions;
@@ -79,6 +79,39 @@ impl TierAccess {
     }
 
     pub fn cut_off(&self) -> impl Iterator<Item = &(NodeName, Tier)> {
+        self.0.iter().filter(|(_, access)| access.is_cut_off).map(|(key, _)| key)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct EndpointAccess(BTreeMap<(NodeName, Endpoint), Access>);
+
+impl EndpointAccess {
+    pub fn update(&mut self, now_ms: i64, catalog: &ClusterCatalog, sessions: &NodeSessions) {
+        let before = std::mem::take(&mut self.0);
+        for (node, report, _) in sessions.reports(now_ms, catalog) {
+            let uses = |tier| catalog.node(node).is_some_and(|it| it.profile.roles.iter().any(|role| role.uses(tier)));
+            for (endpoint, is_reached) in &report.reaches {
+                if matches!(endpoint, Endpoint::Server { tier, .. } if !uses(*tier)) {
+                    continue;
+                }
+                let key = (node.clone(), endpoint.clone());
+                let access = before.get(&key).copied().unwrap_or(Access::new(now_ms));
+                self.0.insert(key, access.observed(now_ms, !is_reached));
+            }
+        }
+        let working: BTreeSet<Endpoint> =
+            self.0.iter().filter(|(_, it)| it.works(now_ms)).map(|((_, endpoint), _)| endpoint.clone()).collect();
+        for ((_, endpoint), access) in &mut self.0 {
+            let is_in_use = match endpoint {
+                Endpoint::Server { tier, .. } => catalog.tier(*tier).mode == Mode::Normal,
+                Endpoint::Source(_) => true,
+            };
+            access.is_cut_off |= access.keeps_failing(now_ms) && working.contains(endpoint) && is_in_use;
+        }
+    }
+
+    pub fn cut_off(&self) -> impl Iterator<Item = &(NodeName, Endpoint)> {
         self.0.iter().filter(|(_, access)| access.is_cut_off).map(|(key, _)| key)
     }
 }

@@ -24,6 +24,7 @@ use thiserror::Error;
 use tokio::time::timeout;
 
 use super::check::{ServerInfo, ServerNeed};
+use super::primaries::PrimaryProbe;
 use super::settings::Settings;
 use super::{reply, sentinel};
 use crate::ownership::Ownership;
@@ -114,6 +115,8 @@ pub struct RedisDialer {
     /// A server that does not know a command repeats its arguments, also those of a login.
     passwords: SentSecrets,
     ownership: Arc<Ownership>,
+    /// Of a cluster.
+    seeds: Vec<ConnectionInfo>,
 }
 
 impl RedisDialer {
@@ -152,6 +155,8 @@ impl RedisDialer {
         let in_urls: Vec<_> = settings.urls.iter().filter_map(|url| url.reveal().into_connection_info().ok()).collect();
         let passwords = SentSecrets::new(nodes.iter().chain(&in_urls).filter_map(|it| it.redis_settings().password()));
         let need = ServerNeed { forbids_eviction, cluster: nodes.len() > 1 && settings.sentinel.is_none() };
+        let seeds = nodes.iter().filter(|_| need.cluster).filter_map(|it| server(it.clone(), authority.clone()).ok());
+        let seeds = seeds.map(|client| client.get_connection_info().clone()).collect();
         let client = match settings.sentinel.clone() {
             Some(name) => sentinels(settings, authority).map(|sentinels| RedisClient::Sentinels {
                 name,
@@ -164,7 +169,12 @@ impl RedisDialer {
         let client = client.map_err(|error| invalid("urls", error.to_string()))?;
         let ownership =
             Ownership::new(tier, format!("the prefix '{}' in Redis at {address}", settings.prefix), WAY_OUT);
-        Ok(Self { tier, client, settings: settings.clone(), requirements: need, address, passwords, ownership })
+        Ok(Self { tier, client, settings: settings.clone(), requirements: need, address, passwords, ownership, seeds })
+    }
+
+    /// `None`: it is no cluster.
+    pub fn primary_probe(&self) -> Option<PrimaryProbe> {
+        self.requirements.cluster.then(|| PrimaryProbe::new(self.seeds.clone()))
     }
 
     pub fn ownership(&self) -> &Arc<Ownership> {

@@ -9,6 +9,8 @@ pub(crate) mod connection;
 #[cfg(feature = "drivers")]
 pub mod dialer;
 #[cfg(feature = "drivers")]
+pub mod primaries;
+#[cfg(feature = "drivers")]
 pub(crate) mod reply;
 #[cfg(feature = "drivers")]
 mod sentinel;

@@ -28,6 +28,7 @@ pub use super::check::ServerInfo;
 use super::connection::{PendingReply, ReconnectingConnection};
 pub use super::dialer::RedisError;
 use super::dialer::{RedisConnection, RedisDialer, STAMP};
+use super::primaries::PrimaryProbe;
 pub use super::settings::{RedisUrl, Settings};
 use crate::ownership::Ownership;
 use crate::replicas::Replicas;
@@ -115,6 +116,11 @@ impl RedisStore {
 
     pub fn ownership(&self) -> &Arc<Ownership> {
         self.dialer.ownership()
+    }
+
+    /// `None`: it is no cluster.
+    pub fn primary_probe(&self) -> Option<PrimaryProbe> {
+        self.dialer.primary_probe()
     }
 
     /// Reads the stamp. If there is none, and the cluster is known, it is made.

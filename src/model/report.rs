@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -113,6 +114,20 @@ impl TierReport {
     }
 }
 
+/// What some nodes may reach and others not, apart from whole tiers.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Endpoint {
+    /// One of a tier's several servers. All nodes know it by this address.
+    Server {
+        tier: Tier,
+        address: String,
+    },
+    Source(Arc<str>),
+}
+
+/// Whether a node's last attempt has reached each endpoint. One that it does not try is left out.
+pub type Reachability = BTreeMap<Endpoint, bool>;
+
 /// Per second, over the last second or so.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct NodeRates {
@@ -162,6 +177,9 @@ pub struct NodeReport {
     /// By the name of each source that it captures.
     #[serde(skip)]
     pub rows_without_owner: BTreeMap<String, RowsWithoutOwner>,
+    /// Sent from cluster version 6 on.
+    #[serde(skip)]
+    pub reaches: Reachability,
     /// As the node knows it. Decides the report's form.
     #[serde(skip)]
     pub cluster_version: ClusterVersion,
@@ -169,6 +187,7 @@ pub struct NodeReport {
 
 const UNDELIVERED: SectionTag<Option<String>> = SectionTag::ignorable(1);
 const ROWS_WITHOUT_OWNER: SectionTag<BTreeMap<String, RowsWithoutOwner>> = SectionTag::ignorable(20);
+const REACHES: SectionTag<Reachability> = SectionTag::ignorable(50);
 
 impl WithLead for NodeReport {
     fn split(&self) -> (Lead, Cow<'_, Self>) {
@@ -176,6 +195,7 @@ impl WithLead for NodeReport {
         let mut rest = Cow::Borrowed(self);
         lead.sections.put(UNDELIVERED, &self.undelivered);
         lead.sections.put(ROWS_WITHOUT_OWNER, &self.rows_without_owner);
+        lead.sections.put(REACHES, &self.reaches);
         if !lead.version.has_sections() {
             former::write_report(rest.to_mut());
         }
@@ -187,6 +207,7 @@ impl WithLead for NodeReport {
         self.cluster_version = lead.version;
         self.undelivered = lead.sections.take(UNDELIVERED)?;
         self.rows_without_owner = lead.sections.take(ROWS_WITHOUT_OWNER)?;
+        self.reaches = lead.sections.take(REACHES)?;
         if !lead.version.has_sections() {
             former::read_report(self);
         }

@@ -76,8 +76,13 @@ pub const SOURCES: u16 = 52;
 /// Query nodes ask the capture of a source how many rows it leaves out for lack of an owner.
 pub const ROWS_WITHOUT_OWNER: u16 = 58;
 
+/// A node that cannot reach a source asks the other captures to try it.
+pub const PROBE_SOURCE: u16 = 59;
+
 /// A node that starts asks older ones which services they use.
 pub const SERVICE_IDS: u16 = 60;
+/// The same, with the id of Kafka's topic.
+pub const SEEN_SERVICES: u16 = 61;
 
 /// Finds the link to the node that serves something now; `None` while that node is unknown.
 pub type FindLink = Arc<dyn Fn() -> Option<Arc<dyn Link>> + Send + Sync>;

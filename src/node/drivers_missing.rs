@@ -2,8 +2,13 @@
 //!
 //! Invariant: a tier on Kafka, Redis or MySQL is refused, and never embedded instead.
 
+use std::sync::Arc;
+
+use futures::stream::BoxStream;
 use holdfast_config::TierKind;
 use holdfast_tiers::MissingDriver;
+use holdfast_tiers::ownership::Ownership;
+use holdfast_tiers::replicas::Replicas;
 use thiserror::Error;
 
 use super::external::{AdapterDeps, Externals, ServiceUsage};
@@ -47,6 +52,26 @@ impl NoDriver {
     }
 
     pub async fn id(&self) -> Option<String> {
+        match *self {}
+    }
+
+    pub async fn topic_id(&self) -> Option<u64> {
+        match *self {}
+    }
+
+    pub fn ownership(&self) -> &Arc<Ownership> {
+        match *self {}
+    }
+
+    pub async fn stamp(&self) -> Result<(), DriverError> {
+        match *self {}
+    }
+
+    pub async fn replicas(&self) -> Replicas {
+        match *self {}
+    }
+
+    pub fn probe_primaries(&self) -> Option<BoxStream<'static, Vec<(String, bool)>>> {
         match *self {}
     }
 

@@ -52,6 +52,7 @@ use super::recovery::{RecordKeeper, RunningKeeper};
 use super::rejoining::{keep_in_group, remember_cluster};
 use super::roles::{Roles, WantedRoles};
 use super::service_admission::ServiceAdmission;
+use super::source_probes::SourceProbes;
 use super::store_admission::StoreAdmission;
 use super::tiers::Tiers;
 use super::{DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure_status, mysql, sources, wiring};
@@ -72,6 +73,7 @@ struct StartingNode {
     definitions: Arc<NodeDefinitions>,
     sources: ClusterSources,
     captures: Option<Captures>,
+    source_probes: Option<Arc<SourceProbes>>,
     tiers: Tiers,
     router: TaskRouter,
     directories: DirectoryWatch,
@@ -209,6 +211,7 @@ impl StartingNode {
         let sources = ClusterSources { catalog: definitions.present.clone(), local, router: router.clone() };
         let roles = Roles::start(&config, definitions.clone(), &tiers, router.clone(), wanted, (&clock, &metrics))?;
         let node = Self {
+            source_probes: captures.clone().map(|captures| SourceProbes::new(captures, router.clone())),
             service_admission: ServiceAdmission::new(tiers.services(), &identity.roles, router.clone()),
             config,
             catalog,
@@ -266,7 +269,7 @@ impl StartingNode {
         let Self { config, identity, roles, definitions, sources, tiers, mailbox, .. } = self;
         let mut handlers: BTreeMap<u16, Arc<dyn Handler>> = BTreeMap::new();
         handlers.insert(service::NODE, mailbox.clone());
-        handlers.insert(service::SERVICE_IDS, self.service_admission.clone().handler());
+        handlers.extend(self.service_admission.clone().handlers());
         handlers.extend(master.into_iter().flat_map(RunningMaster::handlers));
         if let Some(store) = &tiers.store {
             handlers.insert(service::STORE, store.clone());
@@ -295,6 +298,7 @@ impl StartingNode {
         handlers.extend(sources.local.clone().map(|local| (service::SOURCES, sources_service::handler(local))));
         let counts = sources::local_rows_without_owner(self.captures.clone());
         handlers.insert(service::ROWS_WITHOUT_OWNER, without_owner_service::handler(counts));
+        handlers.extend(self.source_probes.clone().map(|probes| (service::PROBE_SOURCE, probes.handler())));
         if identity.has(Role::Gate) {
             let gates = &roles.local_gates;
             handlers.insert(
@@ -323,6 +327,7 @@ impl StartingNode {
             directories: directories.clone(),
             differences,
             alerts: queries.as_ref().map(|role| role.alerts.clone()),
+            source_probes: self.source_probes.clone(),
             clock: clock.clone(),
             metrics: metrics.clone(),
         }));
@@ -403,6 +408,7 @@ impl StartingNode {
             actix_web::rt::spawn(roles.kv_routes.clone().clear_after_bypass()),
             actix_web::rt::spawn(remember_cluster(directories.clone(), self.masters.clone(), self.data.clone())),
         ];
+        tasks.extend(self.source_probes.clone().map(|probes| actix_web::rt::spawn(probes.run())));
         if let Some(master) = master {
             let rejoin = Rejoin::new(self.identity.advertised(self.listen), self.masters.clone());
             tasks.push(actix_web::rt::spawn(keep_in_group(master.handle(), member.clone(), rejoin)));
@@ -424,6 +430,7 @@ impl StartingNode {
             config: config.clone(),
             member: member.clone(),
             observer: observer.clone(),
+            services: self.tiers.services().all,
             readiness: readiness.clone(),
             clock: clock.clone(),
             alone_since_ms: Mutex::default(),

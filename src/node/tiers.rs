@@ -12,7 +12,7 @@ use futures::future::try_join_all;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::id::PartitionId;
 use holdfast_model::mode::Tier;
-use holdfast_model::report::TierReport;
+use holdfast_model::report::{Endpoint, Reachability, TierReport};
 use holdfast_model::task::Role;
 use holdfast_runtime::watchdog_service;
 use holdfast_tiers::cache::AnswerCache;
@@ -35,6 +35,8 @@ use super::NodeError;
 use super::embedded_tiers::EmbeddedTiers;
 use super::external::{AdapterDeps, Externals};
 use super::leader_probe::LeaderProbe;
+use super::server_probes::ServerProbes;
+use super::service_stamps::ServiceStamps;
 use super::store_task::StoreTask;
 use super::tier_guards::{TierGuards, probe_scope};
 
@@ -49,6 +51,7 @@ pub struct Tiers {
     pub answers: Arc<dyn AnswerCache>,
     pub cold: Arc<dyn Cold>,
     pub guards: TierGuards,
+    pub stamps: ServiceStamps,
     /// For other nodes, without circuit breakers: each node has its own.
     local: LocalTiers,
     /// Those that stay in this process.
@@ -57,6 +60,7 @@ pub struct Tiers {
     pub store: Option<Arc<StoreTask>>,
     services: Externals,
     leaders: Option<Arc<LeaderProbe>>,
+    primaries: Arc<ServerProbes>,
 }
 
 impl Tiers {
@@ -69,6 +73,8 @@ impl Tiers {
     ) -> Result<Self, NodeError> {
         let services = Externals::open(&deps)?;
         services.check().await?;
+        let stamps = ServiceStamps::new(&services);
+        stamps.read_at_start().await;
         let mut local = elsewhere(&services, remote, &deps);
         let (embedded, store) = match &services.log {
             _ if !roles.contains(&Role::Store) => Default::default(),
@@ -76,12 +82,14 @@ impl Tiers {
             None => (EmbeddedTiers::open(folder, &deps, &mut local)?, None),
         };
         let guards = TierGuards::new(deps.config, deps.clock);
+        stamps.inform(&guards);
         let probes = |tier| probe_scope(roles, tier, local.partitions);
         let table = deps.catalog.metric_tables().first().map_or(MetricTableId(0), |table| table.id);
         let guard_hot = |hot, guard| guarded_service::sink(hot, guard, probes(Tier::Hot), table);
         let shards = services.hot_shards.iter().zip(guards.of(Tier::Hot));
         let hot =
             sharded::join(shards.map(|((address, hot), guard)| (address.clone(), guard_hot(hot, guard))).collect());
+        let used = services.all.iter().filter(|service| roles.iter().any(|role| role.uses(service.tier)));
         Ok(Self {
             mq: guarded_service::mq(&local.mq, guards.first(Tier::Mq), probes(Tier::Mq)),
             kv: guarded_service::kv(&local.kv, guards.first(Tier::Kv), probes(Tier::Kv)),
@@ -90,8 +98,10 @@ impl Tiers {
             answers: guarded_service::answers(&local.answers, guards.first(Tier::Cache)),
             cold: guarded_service::cold(&local.cold, guards.first(Tier::Cold), probes(Tier::Cold)),
             leaders: probes(Tier::Mq).and(services.mq_leaders.clone()).map(LeaderProbe::new),
+            primaries: ServerProbes::new(used.cloned().collect()),
             local,
             guards,
+            stamps,
             embedded,
             store,
             services,
@@ -140,6 +150,17 @@ impl Tiers {
         self.embedded().reports().into_iter().map(service).chain(further).collect()
     }
 
+    /// Of the tiers that have several servers.
+    pub fn reaches(&self) -> Reachability {
+        let mut reaches = self.primaries.results();
+        let shards = &self.services.hot_shards;
+        for ((address, _), guard) in shards.iter().zip(self.guards.of(Tier::Hot)).filter(|_| shards.len() > 1) {
+            let server = Endpoint::Server { tier: Tier::Hot, address: address.clone() };
+            reaches.insert(server, guard.condition().borrow().trouble.is_none());
+        }
+        reaches
+    }
+
     /// Keeps the reports of the services up to date, and shows the watchdog that the embedded stores work, for as long as the node
     /// runs. A store that fails does not hang.
     pub async fn watch(self) {
@@ -152,7 +173,14 @@ impl Tiers {
             }
         };
         let leaders = futures::future::OptionFuture::from(self.leaders.as_ref().map(|leaders| leaders.run()));
-        futures::join!(self.services.clone().watch(), leaders, stores, self.embedded.compact_hot());
+        futures::join!(
+            self.services.clone().watch(),
+            self.stamps.watch(),
+            self.primaries.run(),
+            leaders,
+            stores,
+            self.embedded.compact_hot()
+        );
     }
 
     /// The first offset that mq has of a partition, and its end. `None`: this node is no store of mq, and will not be.
@@ -166,7 +194,11 @@ impl Tiers {
 
     /// The cold tier, if this node looks after its files: the store does if it is embedded, slaves do if it is a service.
     pub fn own_cold(&self, is_slave: bool) -> Option<&Arc<ParquetStore>> {
-        self.embedded.cold.as_ref().or(self.services.cold.as_ref().filter(|_| is_slave))
+        self.embedded.cold.as_ref().or(self
+            .services
+            .cold
+            .as_ref()
+            .filter(|_| is_slave && !self.stamps.is_foreign(Tier::Cold)))
     }
 
     /// Clears this node's files of what was removed from the tiers.

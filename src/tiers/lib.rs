@@ -20,8 +20,10 @@ pub mod mysql_connector;
 pub mod mysql_pool;
 #[cfg(feature = "drivers")]
 pub mod mysql_session;
+pub mod ownership;
 pub mod redis;
 pub mod remote;
+pub mod replicas;
 pub mod sink_state;
 pub mod sled;
 pub mod stand_in;

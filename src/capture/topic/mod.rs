@@ -22,8 +22,6 @@ mod heartbeats;
 #[cfg_attr(not(feature = "drivers"), path = "kafka_missing.rs")]
 mod kafka;
 pub mod kafka_settings;
-#[cfg(feature = "drivers")]
-mod kafka_topic_id;
 mod keyed_rows;
 mod message_marks;
 mod progress;

@@ -24,7 +24,11 @@ mod mysql_migration;
 mod mysql_read;
 #[cfg(feature = "drivers")]
 mod mysql_records;
+#[cfg(feature = "drivers")]
+mod mysql_replicas;
 pub mod mysql_settings;
+#[cfg(feature = "drivers")]
+mod mysql_stamp;
 #[cfg(feature = "drivers")]
 mod mysql_table;
 #[cfg(feature = "drivers")]

@@ -9,6 +9,7 @@ pub mod bench;
 mod client;
 mod completions;
 mod config;
+mod confirm_rows;
 mod cut;
 mod declare_lost;
 mod definitions;
@@ -91,6 +92,7 @@ enum Command {
     Definitions(definitions::DefinitionsArgs),
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
+    ConfirmRows(confirm_rows::ConfirmRowsArgs),
     Source(operate::SourceArgs),
     Verify(verify::VerifyArgs),
     Master(operate::MasterArgs),
@@ -130,6 +132,7 @@ pub fn run(build: &'static str) -> ExitCode {
         Command::DeleteKey(delete) => client::block_on(delete.run()),
         Command::Backup(backup) => client::block_on(backup.run()),
         Command::Restore(restore) => client::block_on(restore.run()),
+        Command::ConfirmRows(confirm) => client::block_on(confirm.run()),
         Command::Master(master) => client::block_on(master.run()),
         Command::Source(source) => client::block_on(source.run()),
         Command::Verify(verify) => client::block_on(verify.run()),

@@ -44,6 +44,7 @@ fn directory(version: u64, boot: BootId, owners: &[(&str, Epoch)]) -> Arc<Direct
         cluster_version: Default::default(),
         tables_since: Default::default(),
         adding_tables: None,
+        push_history: Default::default(),
         definitions: None,
         masters,
     })

@@ -140,6 +140,12 @@ impl Catalog {
         self.topic_tables.contains(table)
     }
 
+    /// A captured table takes them only as exports of its earlier days.
+    pub fn takes_pushed_rows(&self, table: &str) -> bool {
+        let takes_exports = self.table(table).is_some_and(|table| table.history.captured_from().is_some());
+        takes_exports || self.streams(table).next().is_none()
+    }
+
     /// The first stream in which a table's changes come, without its incarnation; `None`: its rows are pushed.
     pub fn stream(&self, table: &str) -> Option<&Arc<str>> {
         self.streams.get(table)?.first()

@@ -13,14 +13,17 @@ use serde::{Deserialize, Serialize};
 use super::block::MetricTableId;
 use super::codec::{self, CodecError};
 use super::format::lead::{Lead, WithLead};
+use super::format::sections::SectionTag;
 use super::format::version::ClusterVersion;
 use super::id::{Epoch, Key};
+use super::push_history::PushHistory;
 
 /// An era has so many epochs.
 const ERA: Epoch = 10_000_000;
 /// The form before sections. Later ones are numbered by their cluster version, so a release refuses the data of a cluster that is ahead.
 const FIRST_FORM: u32 = 1;
 const WHAT: &str = "cluster record";
+const PUSH_HISTORY: SectionTag<PushHistory> = SectionTag::required(40);
 
 pub fn era(epoch: Epoch) -> u64 {
     epoch / ERA
@@ -42,16 +45,21 @@ pub struct MasterDecisions {
     /// By the source's name.
     pub checkpoints: BTreeMap<Arc<str>, DecidedCheckpoint>,
     #[serde(skip)]
+    pub push_history: PushHistory,
+    #[serde(skip)]
     pub cluster_version: ClusterVersion,
 }
 
 impl WithLead for MasterDecisions {
     fn split(&self) -> (Lead, Cow<'_, Self>) {
-        (Lead::new(self.cluster_version, self.last_epoch), Cow::Borrowed(self))
+        let mut lead = Lead::new(self.cluster_version, self.last_epoch);
+        lead.sections.put(PUSH_HISTORY, &self.push_history);
+        (lead, Cow::Borrowed(self))
     }
 
     fn join(&mut self, lead: &mut Lead) -> Result<(), CodecError> {
         self.last_epoch = lead.first;
+        self.push_history = lead.sections.take(PUSH_HISTORY)?;
         self.cluster_version = lead.version;
         Ok(())
     }

@@ -52,6 +52,7 @@ pub mod omitted_days;
 pub mod own_clocks;
 pub mod patch;
 pub mod position;
+pub mod push_history;
 pub mod quality;
 pub mod receipt;
 pub mod recent_changes;

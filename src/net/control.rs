@@ -24,10 +24,12 @@ use holdfast_model::codec::{self, CodecError};
 use holdfast_model::definition_set::NewDefinitions;
 use holdfast_model::first_rows::{FirstRows, FirstRowsByPartition};
 use holdfast_model::format::lead::{Lead, WithLead};
+use holdfast_model::format::sections::SectionTag;
 use holdfast_model::format::version::{ClusterVersion, UpgradeWait, VersionOffer};
 use holdfast_model::id::{Epoch, Key, PartitionId};
 use holdfast_model::incident::Incident;
 use holdfast_model::mode::{Hold, Mode, Tier, TierStanding};
+use holdfast_model::push_history::{PushHistory, PushMarks};
 use holdfast_model::report::{NodeReport, TierReport};
 use holdfast_model::store_claim::StoreClaim;
 use holdfast_model::task::{Assignment, BootId, NodeName, NodeProfile, NodeStanding, SourceOrder, Task};
@@ -124,18 +126,26 @@ pub struct Directory {
     pub adding_tables: Option<BTreeSet<Arc<str>>>,
     /// `None`: not known yet.
     pub definitions: Option<DirectoryDefinitions>,
+    /// New marks alone make no new directory. But an owner learns of its task together with the marks until then.
+    #[serde(skip)]
+    pub push_history: PushHistory,
     /// The formats that nodes write.
     #[serde(skip)]
     pub cluster_version: ClusterVersion,
 }
 
+const PUSH_HISTORY: SectionTag<PushHistory> = SectionTag::required(40);
+
 impl WithLead for Directory {
     fn split(&self) -> (Lead, Cow<'_, Self>) {
-        (Lead::new(self.cluster_version, self.version), Cow::Borrowed(self))
+        let mut lead = Lead::new(self.cluster_version, self.version);
+        lead.sections.put(PUSH_HISTORY, &self.push_history);
+        (lead, Cow::Borrowed(self))
     }
 
     fn join(&mut self, lead: &mut Lead) -> Result<(), CodecError> {
         self.version = lead.first;
+        self.push_history = lead.sections.take(PUSH_HISTORY)?;
         self.cluster_version = lead.version;
         Ok(())
     }
@@ -217,6 +227,10 @@ pub enum MasterRequest {
     SaveFirstRows(FirstRowsByPartition),
     /// Reads what the next cluster version waits for.
     Upgrade,
+    /// Each replaces its partition's mark. Only from cluster version 6 on.
+    SavePushMarks(PushMarks),
+    /// An operator's word that no pushed rows are to be waited for.
+    ConfirmRows,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -74,6 +74,7 @@ use holdfast_runtime::server_http::{self, HttpSite, RequestVerdict, ServerLimits
         sources_http::reread,
         control_http::order_source,
         control_http::delete_key,
+        control_http::confirm_rows,
         erasure_http::erasure,
         lost_files_http::declare_lost,
         control_http::add_master,

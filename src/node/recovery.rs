@@ -43,7 +43,7 @@ const QUICK_RETRY: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(1);
 /// Another master may reach what this one does not.
 const STEP_ASIDE_AFTER: Duration = Duration::from_secs(10);
-/// A record in which only checkpoints have moved is written so seldom.
+/// A record in which only checkpoints and marks have moved is written so seldom.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
 
 const FOREIGN: &str = "the services hold another cluster's state, which these masters do not know: changes would be taken for ones that \
@@ -389,7 +389,10 @@ impl RecordKeeper {
         let decisions = without_readable_sources(own, &self.config);
         let is_written = progress.written.as_ref().is_some_and(|(at, written)| {
             let is_recent = at.elapsed() < CHECKPOINT_INTERVAL;
-            !written.lack(&decisions) && (is_recent || written.checkpoints == decisions.checkpoints)
+            let has_news = written.lack(&decisions) || written.push_history.differs_from(&decisions.push_history);
+            let has_moved =
+                written.checkpoints != decisions.checkpoints || written.push_history != decisions.push_history;
+            !has_news && (is_recent || !has_moved)
         });
         if is_written || !wiring::is_cold_configured(&self.config) {
             return Ok(());

@@ -38,6 +38,7 @@ mod loaded_year;
 mod long_lines;
 mod lookups;
 mod lost_folders;
+mod lost_pushes;
 mod lost_values;
 mod lying_store;
 mod made_files;

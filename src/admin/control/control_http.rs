@@ -38,6 +38,7 @@ pub fn routes(config: &mut web::ServiceConfig) {
         .route("/api/v1/nodes/{name}/drain", web::delete().to(undrain))
         .route("/api/v1/sources/{name}/order", web::post().to(order_source))
         .route("/api/v1/deleted-keys/{key}", web::put().to(delete_key))
+        .route("/api/v1/confirm-rows", web::post().to(confirm_rows))
         .route("/api/v1/masters/{address}", web::put().to(add_master))
         .route("/api/v1/masters/{address}", web::delete().to(remove_master));
 }
@@ -109,6 +110,17 @@ pub async fn hold_tier(
     audit_http::describe(&request, &detail);
     let ask = MasterRequest::HoldTier { tier, mode, for_ms: wanted.for_ms, by: caller(&request) };
     done(state.masters.ask(ask).await)
+}
+
+/// Confirms that missing pushed rows were sent again, or are given up. Their gaps end.
+#[utoipa::path(post, path = "/api/v1/confirm-rows", tag = "cluster", responses(
+    (status = 200, description = "The masters have stored it", body = Done),
+    (status = 409, description = "It is not possible now; `detail` says why", body = ProblemDocument),
+    (status = 503, description = "No active master", body = ProblemDocument),
+    (status = 504, description = "The outcome is unknown; send the same request again", body = ProblemDocument),
+))]
+pub async fn confirm_rows(state: web::Data<AdminState>) -> Result<HttpResponse, Problem> {
+    done(state.masters.ask(MasterRequest::ConfirmRows).await)
 }
 
 /// Moves a node's tasks to other nodes, a few at a time, and assigns no new ones to it.

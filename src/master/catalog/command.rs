@@ -16,6 +16,7 @@ use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Epoch, Key};
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Mode, Policy, Tier};
+use holdfast_model::push_history::PushMarks;
 use holdfast_model::store_claim::StoreClaim;
 pub use holdfast_model::task::NodeProfile;
 use holdfast_model::task::{Assignment, BootId, NodeName, NodeStanding, Task};
@@ -123,6 +124,9 @@ pub enum CatalogChange {
     SaveFirstRows(FirstRowsByPartition),
     /// All nodes read this cluster version.
     RaiseVersion(ClusterVersion),
+    SavePushMarks(PushMarks),
+    /// An operator's word that no pushed rows are to be waited for.
+    ConfirmRows,
 }
 
 /// Gives a task another owner or standby.
@@ -165,6 +169,7 @@ pub enum Effect {
         fingerprint: u64,
     },
     KeysDeleted,
+    RowsConfirmed,
     VersionRaised,
     Opened {
         incident: u64,

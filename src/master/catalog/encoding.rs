@@ -6,11 +6,13 @@ use bytes::Bytes;
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::format::sections::{SectionTag, Sections};
 use holdfast_model::format::version::ClusterVersion;
+use holdfast_model::push_history::PushHistory;
 
 use super::ClusterCatalog;
 
 const WHAT: &str = "catalog";
 const CLUSTER_VERSION: SectionTag<ClusterVersion> = SectionTag::required(1);
+const PUSH_HISTORY: SectionTag<PushHistory> = SectionTag::required(40);
 
 pub fn encode(catalog: &ClusterCatalog) -> Bytes {
     let fields =
@@ -19,6 +21,7 @@ pub fn encode(catalog: &ClusterCatalog) -> Bytes {
         store if catalog.cluster_version.has_sections() => {
             let mut sections = Sections::default();
             sections.put(CLUSTER_VERSION, &catalog.cluster_version);
+            sections.put(PUSH_HISTORY, &catalog.push_history);
             codec::encode(&(fields, store, &catalog.first_rows, sections))
         }
         store if !catalog.first_rows.is_empty() => codec::encode(&(fields, store, &catalog.first_rows)),
@@ -37,8 +40,9 @@ pub fn decode(bytes: &[u8]) -> Result<ClusterCatalog, CodecError> {
     };
     if let Ok((fields, store, first_rows, mut sections)) = codec::decode::<(_, _, _, Sections)>(WHAT, bytes) {
         let cluster_version = sections.take(CLUSTER_VERSION)?;
+        let push_history = sections.take(PUSH_HISTORY)?;
         sections.finish()?;
-        return Ok(ClusterCatalog { store, first_rows, cluster_version, ..of(fields) });
+        return Ok(ClusterCatalog { store, first_rows, cluster_version, push_history, ..of(fields) });
     }
     if let Ok((fields, store, first_rows)) = codec::decode(WHAT, bytes) {
         return Ok(ClusterCatalog { store, first_rows, ..of(fields) });

@@ -23,6 +23,7 @@ use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Epoch, Key};
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Tier, TierStanding};
+use holdfast_model::push_history::PushHistory;
 use holdfast_model::store_claim::StoreClaim;
 use holdfast_model::task::{Assignment, BootId, NodeName, NodeStanding, Role, Task};
 use serde::{Deserialize, Serialize};
@@ -88,6 +89,8 @@ pub struct ClusterCatalog {
     /// Stored in a section, as all later fields are.
     #[serde(skip)]
     cluster_version: ClusterVersion,
+    #[serde(skip)]
+    push_history: PushHistory,
 }
 
 impl ClusterCatalog {
@@ -172,6 +175,10 @@ impl ClusterCatalog {
         &self.first_rows
     }
 
+    pub fn push_history(&self) -> &PushHistory {
+        &self.push_history
+    }
+
     pub fn cluster_version(&self) -> ClusterVersion {
         self.cluster_version
     }
@@ -232,6 +239,11 @@ impl ClusterCatalog {
             CatalogChange::SaveFirstRows(mut rows) => {
                 rows.append(&mut self.first_rows);
                 self.first_rows = rows;
+            }
+            CatalogChange::SavePushMarks(marks) => self.push_history.marks.extend(marks),
+            CatalogChange::ConfirmRows => {
+                self.push_history.confirm(command.at_ms);
+                effects.push(Effect::RowsConfirmed);
             }
             CatalogChange::RaiseVersion(version) => {
                 self.cluster_version = self.cluster_version.max(version);

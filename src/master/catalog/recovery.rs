@@ -30,13 +30,16 @@ impl ClusterCatalog {
             definitions,
             deleted_keys: self.deleted_keys.clone(),
             checkpoints: self.checkpoints.iter().map(checkpoint).collect(),
+            push_history: self.push_history.clone(),
             cluster_version: self.cluster_version,
         }
     }
 
     /// `found`: what the tiers show. Its checkpoints are the only ones afterwards.
     pub(super) fn recover(&mut self, found: MasterDecisions, effects: &mut Vec<Effect>) {
-        let MasterDecisions { last_epoch, definitions, deleted_keys, checkpoints, cluster_version } = found;
+        let MasterDecisions { last_epoch, definitions, deleted_keys, checkpoints, push_history, cluster_version } =
+            found;
+        self.push_history.recover(push_history);
         self.cluster_version = self.cluster_version.max(cluster_version);
         self.last_epoch = next_era(self.last_epoch.max(last_epoch));
         if let Some(found) = definitions.filter(|found| found.version >= self.definitions.version) {

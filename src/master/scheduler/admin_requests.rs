@@ -85,6 +85,13 @@ pub fn action_for(now_ms: i64, group: &GroupView<'_>, request: MasterRequest) ->
             Ok(AdminAction::Nothing)
         }
         MasterRequest::SaveFirstRows(rows) => Ok(AdminAction::Propose(CatalogChange::SaveFirstRows(rows))),
+        MasterRequest::SavePushMarks(_) | MasterRequest::ConfirmRows
+            if !group.catalog.cluster_version().has_sections() =>
+        {
+            refuse("this needs cluster version 6; `holdfast status` says what that waits for")
+        }
+        MasterRequest::SavePushMarks(marks) => Ok(AdminAction::Propose(CatalogChange::SavePushMarks(marks))),
+        MasterRequest::ConfirmRows => Ok(AdminAction::Propose(CatalogChange::ConfirmRows)),
         MasterRequest::AddMaster { address } => add_master(group, address),
         MasterRequest::RemoveMaster { address } => remove_master(group, &address),
         MasterRequest::ClaimStore(claim) => Ok(AdminAction::Propose(CatalogChange::ClaimStore(claim))),

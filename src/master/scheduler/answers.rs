@@ -60,7 +60,7 @@ impl Controller {
                 return effects.push(Effect::Answer { caller, reply: MasterReply::Upgrade(wait) });
             }
             (MasterRequest::Recover(_), Start::AwaitsTiers(asker)) => *asker = Some(caller),
-            (MasterRequest::Define(_), Start::AwaitsTiers(_)) => {
+            (MasterRequest::Define(_) | MasterRequest::ConfirmRows, Start::AwaitsTiers(_)) => {
                 return effects.push(refused(caller, "the masters are starting; try again in a moment"));
             }
             _ => {}

@@ -255,6 +255,7 @@ impl Controller {
                     self.is_directory_due = true;
                 }
                 command::Effect::KeysDeleted | command::Effect::VersionRaised => self.is_directory_due = true,
+                command::Effect::RowsConfirmed => self.is_directory_due = true,
                 command::Effect::Defined { .. } => {
                     self.required_tasks = required_tasks(&self.config, group);
                     (self.is_directory_due, self.is_plan_due) = (true, true);

@@ -28,6 +28,7 @@ pub fn directory(group: &GroupView<'_>) -> Directory {
         holds: Tier::ALL.iter().filter_map(|tier| group.catalog.tier(*tier).hold(*tier)).collect(),
         masters: group.masters.addresses.values().cloned().collect(),
         deleted_keys: group.catalog.deleted_keys().clone(),
+        push_history: group.catalog.push_history().clone(),
         tables_since: group.catalog.tables_since().iter().filter(|it| *it.1 > 0).map(|it| (*it.0, *it.1)).collect(),
         definitions: group.catalog.definition_text().map(|known| DirectoryDefinitions {
             version: group.catalog.definitions().version,

@@ -65,7 +65,11 @@ codes! {
         "Wait: gates refill kv from mq. If it lasts, restore a backup, and resend later rows.";
     TiersEmptied "tiers-emptied":
         "the tiers lack all earlier rows: check the addresses in [tiers], or restore a backup",
-        "Point `[tiers]` at the cluster's own services, or run `holdfast restore`.";
+        "Point `[tiers]` at the cluster's own services, or run `holdfast restore`. Otherwise resend all rows, and run \
+         `holdfast confirm-rows`.";
+    PushedRowsLost "pushed-rows-lost":
+        "rows that were pushed and acknowledged are in no tier any more",
+        "Resend the rows since the last backup or snapshot copy. Then run `holdfast confirm-rows`.";
 
     // Databases.
     SourceNotRead "source-not-read":

@@ -279,6 +279,7 @@ impl Partition {
             missing: of_rows
                 .flat_map(|gap| self.with_gaps_of_items(gap))
                 .chain(unread)
+                .chain(self.lost_pushes())
                 .chain(self.removed_days())
                 .chain(self.missing_history())
                 .chain(self.state.closed.missing(&self.catalog))
@@ -298,6 +299,15 @@ impl Partition {
         let mut gaps: Vec<_> = table.nested.iter().map(|nested| nested.gap(table, &gap)).collect();
         gaps.insert(0, gap);
         gaps
+    }
+
+    /// Nobody knows the tables or the times of lost rows: any that could be pushed may lack some.
+    fn lost_pushes(&self) -> Vec<Doubt> {
+        if !self.state.marks.is_overdue(self.watermarks.pushed_until_ms()) {
+            return Vec::new();
+        }
+        let pushed = self.catalog.tables().iter().filter(|table| self.catalog.takes_pushed_rows(&table.name));
+        pushed.map(|table| Doubt::new(DoubtCode::PushedRowsLost, &table.name)).collect()
     }
 
     fn removed_days(&self) -> impl Iterator<Item = Doubt> {

@@ -6,6 +6,7 @@ use holdfast_model::batch::Chunk;
 use holdfast_model::first_rows::FirstRows;
 use holdfast_model::gap_note::GapNote;
 use holdfast_model::id::Tip;
+use holdfast_model::push_history::PushMark;
 use holdfast_tiers::kv::{ChunkRead, Head, Snapshot};
 use holdfast_tiers::{SinkName, TierError};
 
@@ -49,7 +50,21 @@ impl Partition {
     /// kv or mq may still have everything. If not, empty tiers must not pass for a new partition (design I14).
     pub(super) fn on_snapshot_absent(&mut self, now_ms: i64, rows: FirstRows) {
         self.on_snapshot(now_ms, Ok(None));
+        // An earlier confirmation does not end this gap.
+        self.follow_push_history();
         self.state.ledger.await_first_rows(rows, &self.state.applied);
+    }
+
+    /// Compares the state with what the masters know of pushed rows.
+    pub(super) fn follow_push_history(&mut self) {
+        let state = &mut self.state;
+        if state.marks.confirm(self.confirmed_ms) && state.ledger.lacks_first_rows() {
+            state.ledger.give_up_first_rows();
+            self.snapshots.state_changed();
+        }
+        if let Some(mark) = &self.push_mark {
+            state.marks.compare(mark, &state.applied, state.keys_pruned_ms);
+        }
     }
 
     pub(super) fn on_head(&mut self, now_ms: i64, result: Result<Head, TierError>) {
@@ -266,7 +281,11 @@ impl Partition {
                 }
                 continue;
             }
-            match self.state.count(&self.catalog, (batch, upsert), replay) {
+            let counted = self.state.count(&self.catalog, (batch, upsert), replay);
+            if let (Ok(rows), Some(mark)) = (&counted, PushMark::of_batch(&batch.header)) {
+                self.state.marks.found(mark, rows.is_some());
+            }
+            match counted {
                 Err(error) => {
                     self.phase.stall(error.to_string());
                     return true;

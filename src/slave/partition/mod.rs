@@ -42,6 +42,7 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::first_rows::FirstRows;
 use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Epoch, Key, PartitionId};
+use holdfast_model::push_history::{PushHistory, PushMark};
 use holdfast_model::units::Millis;
 use holdfast_tiers::mq::Offset;
 use holdfast_tiers::{SINKS, SinkName};
@@ -101,6 +102,9 @@ pub struct Partition {
     mq_offset: Offset,
     waiting: Option<WaitingChunks>,
     first_rows: Option<FirstRows>,
+    /// What the masters know of this partition's pushed rows.
+    push_mark: Option<PushMark>,
+    confirmed_ms: i64,
 
     // What is emitted.
     sinks: [SinkWriter; SINKS.len()],
@@ -171,6 +175,8 @@ impl Partition {
             mq_offset: 0,
             waiting: None,
             first_rows: None,
+            push_mark: None,
+            confirmed_ms: 0,
             sinks: SINKS.map(|name| {
                 let sink = SinkWriter::new(epoch, settings.interval(name), &settings);
                 if name == SinkName::Cold {
@@ -232,6 +238,12 @@ impl Partition {
         self.state.cluster_version = self.state.cluster_version.max(version);
     }
 
+    /// Before each step.
+    pub fn set_push_history(&mut self, history: &PushHistory) {
+        self.push_mark = history.marks.get(&self.id).cloned();
+        self.confirmed_ms = history.confirmed_ms;
+    }
+
     pub fn set_cache_capacity(&mut self, bytes: Option<usize>) {
         self.cache_capacity = bytes;
     }
@@ -276,6 +288,11 @@ impl Partition {
     /// For the masters to remember, unless they know earlier ones.
     pub fn first_rows(&self) -> Option<&FirstRows> {
         self.first_rows.as_ref()
+    }
+
+    /// For the masters to remember in place of the mark that they have. Each is given once.
+    pub fn take_push_mark(&mut self) -> Option<PushMark> {
+        self.state.marks.take_latest()
     }
 
     /// All rows ever counted in this state.
@@ -370,6 +387,7 @@ impl Partition {
         }
         // The state may be another one now.
         self.notice_deletions(now_ms);
+        self.follow_push_history();
         self.look_up_keys(now_ms, &mut effects);
         self.watermarks.forget_future(now_ms);
         if self.state.closed.holds_counting() {

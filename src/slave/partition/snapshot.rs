@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::snapshot_forms::{
-    Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, Rows, SnapshotHeader,
-    UnsentDefinitions, form_of,
+    AWAITED_MARKS, Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, Rows,
+    SnapshotHeader, UnsentDefinitions, form_of,
 };
 use super::watermarks::Watermarks;
 use crate::archive::Archive;
@@ -122,7 +122,7 @@ pub fn encode(
             let parts = (checkpoints, removed, rows, key_index, closed, body, publication, pending);
             let parts = (parts, (doubts, &state.receipts), state.fold.zones.snapshot(catalog), omitted);
             let body = match state.cluster_version.has_sections() {
-                true => compressed(number, &(parts, Sections::default())),
+                true => compressed(number, &(parts, sections(state))),
                 false => compressed(number, &parts),
             };
             (form_of(state.cluster_version), body.expect("compressing in memory does not fail"))
@@ -130,6 +130,12 @@ pub fn encode(
         Err(reason) => (FORM_WITHHELD, codec::to_bytes(&(reason, body))),
     };
     codec::encode(&SnapshotHeader { form, definitions: catalog.fingerprint(), body: body.into() }).into()
+}
+
+fn sections(state: &AggregateState) -> Sections {
+    let mut sections = Sections::default();
+    sections.put(AWAITED_MARKS, &state.marks);
+    sections
 }
 
 /// As a stream: before compression, weighted values take several times the memory that the state needs for them.
@@ -220,6 +226,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         replaced,
         erasure,
         cluster_version: parts.cluster_version,
+        marks: parts.marks,
         ..AggregateState::new(catalog)
     };
     for (name, lost) in state.closed.lost() {

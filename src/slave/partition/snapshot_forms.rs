@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_model::applied::Applied;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::codec::{self, CodecError};
-use holdfast_model::format::sections::Sections;
+use holdfast_model::format::sections::{SectionTag, Sections};
 use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::SourceId;
 use holdfast_model::omitted_days::OmittedDays;
@@ -28,6 +28,7 @@ use crate::fold::removals::RemovedDays;
 use crate::fold::uncomputed::UncomputedRows;
 use crate::fold::zone_ledger::ZoneLedgerSnapshot;
 use crate::key_index::{DeferredSnapshot, DoubtsSnapshot, KeyIndexSnapshot};
+use crate::state::awaited_marks::AwaitedMarks;
 use crate::state::erasure::Erasure;
 use crate::state::gap_ledger::GapLedger;
 use crate::state::receipts::Receipts;
@@ -68,6 +69,8 @@ pub(super) const FORM_WITHHELD: u32 = 3;
 /// The body alone: releases that wrote this form saved no sink checkpoints.
 const FORM_BARE: u32 = 2;
 
+pub(super) const AWAITED_MARKS: SectionTag<AwaitedMarks> = SectionTag::required(40);
+
 /// Decoded first: only then is it known how to decode the rest.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotHeader {
@@ -90,6 +93,7 @@ pub(super) struct Parts {
     pub pending: Pending,
     pub doubts: DoubtsSnapshot,
     pub receipts: Receipts,
+    pub marks: AwaitedMarks,
     pub zones: Option<ZoneLedgerSnapshot>,
     pub cluster_version: ClusterVersion,
 }
@@ -152,6 +156,7 @@ impl Parts {
             doubts,
             receipts,
             zones: None,
+            marks: AwaitedMarks::default(),
             cluster_version: ClusterVersion::POSITIONAL,
         }
     }
@@ -228,6 +233,7 @@ impl Parts {
         }
         let (checkpoints, rows, key_index) = (Ok(checkpoints), Some(rows), convert(key_index));
         let cluster_version = ClusterVersion(form.max(FORM_WITHOUT_SECTIONS) - FORMS_BEFORE_VERSIONS);
+        let marks = sections.take(AWAITED_MARKS)?;
         sections.finish()?;
         Ok(Self {
             checkpoints,
@@ -241,6 +247,7 @@ impl Parts {
             doubts,
             receipts,
             zones,
+            marks,
             cluster_version,
         })
     }

@@ -155,6 +155,7 @@ impl PartitionActor {
         let directory = self.parts.directories.borrow().clone();
         self.core.set_deleted_keys(&directory.deleted_keys, self.parts.partitions);
         self.core.raise_cluster_version(directory.cluster_version);
+        self.core.set_push_history(&directory.push_history);
         self.core.set_has_cold(self.parts.files.has_cold());
         self.core.set_cache_capacity(self.parts.cache.partition_capacity());
         let now_ms = self.parts.clock.now_ms();
@@ -166,6 +167,11 @@ impl PartitionActor {
         }
         if let Some(rows) = self.core.first_rows().filter(|_| !had_rows) {
             context.spawn(self.parts.first_rows.clone().save(self.parts.partition, rows.clone()).into_actor(self));
+        }
+        if directory.cluster_version.has_sections()
+            && let Some(mark) = self.core.take_push_mark()
+        {
+            self.parts.first_rows.save_mark(self.parts.partition, mark);
         }
         self.load_turn.take_if(|_| !self.core.needs_its_turn());
         self.publish_progress();

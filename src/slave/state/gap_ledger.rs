@@ -108,6 +108,10 @@ impl GapLedger {
         self.emptied.take_if(|note| note.source == rows.source && note.span.overlaps(rows.span));
     }
 
+    pub fn give_up_first_rows(&mut self) {
+        self.emptied = None;
+    }
+
     /// Removes notes within this one: a capture that reads its source again cuts the spans differently.
     fn remove_within(&mut self, new: &GapNote) {
         let is_within = |note: &GapNote| {

@@ -3,6 +3,7 @@
 //! Invariant: `applied` covers every change that is in the archive or deferred. So a replayed span counts once (design I3).
 //! A batch that cannot be decoded is an error, never skipped.
 
+pub mod awaited_marks;
 pub mod change_journal;
 pub mod deficit;
 pub mod erasure;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use arrow::array::{AsArray, BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Decimal128Type, Int64Type};
+use awaited_marks::AwaitedMarks;
 use change_journal::ChangeJournal;
 use erasure::Erasure;
 use gap_ledger::GapLedger;
@@ -72,6 +74,7 @@ pub struct AggregateState {
     pub applied: Applied,
     /// Known gaps: their reasons, and how many changes are missing.
     pub ledger: GapLedger,
+    pub marks: AwaitedMarks,
     /// The table of each stream, to name gaps.
     pub tables: BTreeMap<SourceId, Arc<str>>,
     /// Idempotency keys that were last seen up to then may be forgotten, Unix milliseconds.
@@ -143,6 +146,7 @@ impl AggregateState {
             fold: Fold::new(catalog),
             applied: Applied::default(),
             ledger: GapLedger::default(),
+            marks: AwaitedMarks::default(),
             tables: BTreeMap::new(),
             keys_pruned_ms: i64::MIN,
             uncertain_requests: 0,

@@ -1,0 +1,149 @@
+//! Pushed rows that were acknowledged and are not counted: answers say so, until they are resent or an operator confirms.
+//!
+//! Invariant: each row has an amount of its own, so a total names the rows in it.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use reqwest::Method;
+use serde_json::Value;
+
+use crate::client::{CSV, Reply, now_ms, number};
+use crate::sandbox::{Running, Sandbox, files};
+
+const CONFIG: &str = r#"
+[cluster]
+partitions = 1
+
+[[table]]
+name = "visits"
+key = []
+partition_by = "shop"
+time = "day"
+columns = { shop = "int", amount = "int", day = "date" }
+
+[[metric]]
+name = "sales"
+table = "visits"
+select = ["sum(amount) as amount"]
+windows = ["day"]
+"#;
+const TOTAL: &str = "select sum(amount) from sales_day";
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn post(running: &Running, key: &str, amounts: &[i64]) -> Reply {
+    let rows: String = amounts.iter().map(|amount| format!("1,{amount},2026-11-22\n")).collect();
+    running.client.ingest("visits", CSV, Some(key), format!("shop,amount,day\n{rows}"))
+}
+
+/// Sends one row, with its amount as the key.
+fn send(running: &Running, amount: i64) {
+    post(running, &amount.to_string(), &[amount]).receipt();
+}
+
+fn run(sandbox: &Sandbox, command: &str) -> String {
+    let output = sandbox.run(&command.split(' ').collect::<Vec<_>>());
+    assert!(output.status.success(), "{command}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn stop(running: Running) {
+    assert!(running.terminate(TIMEOUT).success());
+}
+
+fn remove(sandbox: &Sandbox, folders: &[&str]) {
+    for folder in folders {
+        fs::remove_dir_all(sandbox.path(folder)).expect("it is ours");
+    }
+}
+
+fn copy(sandbox: &Sandbox, from: &str, to: &str) {
+    for file in files(&sandbox.path(from)) {
+        let copy = sandbox.path(to).join(file.strip_prefix(sandbox.path(from)).expect("it is in there"));
+        fs::create_dir_all(copy.parent().expect("a folder")).expect("it is ours");
+        fs::copy(file, copy).expect("it is ours");
+    }
+}
+
+/// The first answer that is as of now has this total, and a gap with this code.
+#[track_caller]
+fn assert_gap(running: &Running, total: i64, code: &str) -> Value {
+    let since_ms = now_ms();
+    loop {
+        let reply = running.client.query(TOTAL);
+        if reply.status == 200 && reply.answer().as_of_ms >= Some(since_ms) {
+            let answer = reply.answer();
+            assert!(!answer.exact, "{} is called exact", answer.rows[0][0]);
+            let gaps = answer.quality["missing"].as_array().expect("a list");
+            let gap = gaps.iter().find(|gap| gap["code"] == code).unwrap_or_else(|| panic!("{}", answer.quality));
+            assert_eq!(number(&answer.rows[0][0]), total);
+            return gap.clone();
+        }
+        assert!(now_ms() - since_ms < TIMEOUT.as_millis() as i64, "{reply:?}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Sends a row, and waits until the masters' record shows something new. If it never does, later checks fail.
+fn send_and_tell_masters(running: &Running, amount: i64) {
+    let record = || running.client.send(Method::GET, "/api/v1/backup", &[], "").body["record"].clone();
+    running.client.settled_number(TOTAL);
+    let before = record();
+    send(running, amount);
+    let begun = Instant::now();
+    while record() == before && begun.elapsed() < TIMEOUT / 4 {
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn i14_rows_since_the_copy_are_missing_once_mq_and_kv_are_emptied() {
+    let sandbox = Sandbox::new(CONFIG);
+    let running = sandbox.start();
+    send_and_tell_masters(&running, 1);
+    stop(running);
+    copy(&sandbox, "data/cold", "early");
+    let running = sandbox.start();
+    send_and_tell_masters(&running, 10);
+    running.kill();
+    remove(&sandbox, &["data/mq", "data/kv", "data/hot", "data/cold"]);
+    copy(&sandbox, "early", "data/cold");
+
+    let running = sandbox.start();
+    assert_eq!(assert_gap(&running, 1, "pushed-rows-lost")["table"], "visits");
+    send(&running, 100);
+    assert_gap(&running, 101, "pushed-rows-lost");
+    stop(running);
+    let running = sandbox.start();
+    send(&running, 10);
+    assert_gap(&running, 111, "pushed-rows-lost");
+    assert!(!sandbox.run(&["confirm-rows"]).status.success());
+    run(&sandbox, "confirm-rows --yes");
+    assert_eq!(running.client.settled_number(TOTAL), 111);
+    running.kill();
+    assert_eq!(sandbox.start().client.settled_number(TOTAL), 111);
+}
+
+#[test]
+fn i14_resending_the_first_rows_does_not_end_the_gap_of_later_ones() {
+    let sandbox = Sandbox::new(CONFIG);
+    let running = sandbox.start();
+    send_and_tell_masters(&running, 1);
+    send_and_tell_masters(&running, 10);
+    stop(running);
+    let tiers = ["data/mq", "data/kv", "data/hot", "data/cold"];
+    remove(&sandbox, &tiers);
+    let running = sandbox.start();
+    send(&running, 1);
+    assert_gap(&running, 1, "pushed-rows-lost");
+    run(&sandbox, "confirm-rows --yes");
+    assert_eq!(running.client.settled_number(TOTAL), 1);
+
+    // A confirmation says nothing of a later loss. The next one gives up the first rows, too.
+    stop(running);
+    remove(&sandbox, &tiers);
+    let running = sandbox.start();
+    assert_gap(&running, 0, "tiers-emptied");
+    run(&sandbox, "confirm-rows --yes");
+    assert_eq!(running.client.settled_number(TOTAL), 0);
+}

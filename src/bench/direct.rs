@@ -85,6 +85,7 @@ pub async fn direct(rate: u64, seconds: u64) -> Result<()> {
         mq,
         kv: kv.clone(),
         owners: Arc::new(()),
+        receipts: Arc::new(()),
         settings: Arc::new(Settings { direct_rate: rate, direct_burst: rate, ..loaded.config.gate }),
         threads: 1,
         restart: loaded.config.node.restart,

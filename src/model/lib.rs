@@ -57,6 +57,7 @@ pub mod quality;
 pub mod receipt;
 pub mod recent_changes;
 pub mod report;
+pub mod request_rows;
 pub mod rows;
 pub mod schema;
 pub mod split_rows;

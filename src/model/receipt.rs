@@ -27,9 +27,14 @@ impl RowsDigest {
         Self(schema.wrapping_add(ENCODING) << HASH_BITS | xxh3_64(rows) >> (u64::BITS - HASH_BITS))
     }
 
-    /// Is it certain that the rows differ? Once a table has another column, the same rows give other bytes.
+    /// Once a table has another column, the same rows give other bytes.
+    pub fn is_comparable(self, other: Self) -> bool {
+        self.0 >> HASH_BITS == other.0 >> HASH_BITS
+    }
+
+    /// Is it certain that the rows differ?
     pub fn contradicts(self, other: Self) -> bool {
-        self.0 >> HASH_BITS == other.0 >> HASH_BITS && self != other
+        self.is_comparable(other) && self != other
     }
 }
 

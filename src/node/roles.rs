@@ -23,7 +23,7 @@ use holdfast_net::peers::TaskRouter;
 use holdfast_rpc::counted_service::ReadCounted;
 use holdfast_rpc::message::CopyState;
 use holdfast_rpc::push_service::{ClusterOwners, LocalOwners, LocalPartition};
-use holdfast_rpc::state_service::LocalStates;
+use holdfast_rpc::state_service::{ClusterStates, LocalStates};
 use holdfast_runtime::byte_budget::ByteBudget;
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::Metrics;
@@ -112,6 +112,7 @@ fn gate_parts(
     config: &Config,
     tiers: &Tiers,
     (routes, owners): (&KvRoutes, &LocalOwners),
+    states: &LocalStates,
     threads: u16,
     (clock, metrics): (&Clock, &Metrics),
 ) -> GatesParts {
@@ -125,10 +126,13 @@ fn gate_parts(
         // Sentinel's failover drops acknowledged writes.
         settings.direct_delay = direct_delay::FAILOVER;
     }
+    let receipts =
+        ClusterStates { local: states.clone(), router: routes.router.clone(), deadline: config.query.state_deadline };
     GatesParts {
         mq: tiers.mq.clone(),
         kv: routes.for_gates(),
         owners: Arc::new(ClusterOwners { local: owners.clone(), router: routes.router }),
+        receipts: Arc::new(receipts),
         settings: Arc::new(settings),
         threads,
         restart: config.node.restart,
@@ -187,7 +191,7 @@ impl Roles {
             slave
         });
         let local_gates = LocalGates::default();
-        let gate_parts = || gate_parts(config, tiers, (&kv_routes, &owners), threads, (clock, metrics));
+        let gate_parts = || gate_parts(config, tiers, (&kv_routes, &owners), &states, threads, (clock, metrics));
         let gates = wanted.gate.then(|| GateTask::supervise(gate_parts(), local_gates.clone()));
         Ok(Self {
             gates,

@@ -1,7 +1,7 @@
 //! A chunk that is being filled. Pure.
 //!
-//! Invariant: each batch in it has something that `Applied` did not cover before. A chunk ends at its limits, except for a single batch
-//! that exceeds them.
+//! Invariant: each batch in it has something that `Applied` did not cover before, or is the note of a request that is skipped. A chunk
+//! ends at its limits, except for a single batch that exceeds them.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use holdfast_model::applied::{Applied, NewPart};
 use holdfast_model::batch::{Batch, BatchTime};
 use holdfast_model::id::SourceId;
 use holdfast_model::position::{Position, Span};
+use holdfast_model::request_rows::RequestRows;
 use holdfast_tiers::mq::Offset;
 
 use super::committer::CommitterLimits;
@@ -27,6 +28,8 @@ impl ChunkBuilder {
     pub fn add(&mut self, applied: &mut Applied, batch: &Batch, limits: &CommitterLimits, now_ms: i64) -> bool {
         let header = &batch.header;
         if applied.admit(&header.source, header.span) == NewPart::None {
+            // Only the owner knows whether the key was counted with these rows (design I2).
+            self.batches.extend(RequestRows::note_of(batch));
             return true;
         }
         let (rows, bytes) = (self.rows + u64::from(header.rows), self.bytes + batch.size());

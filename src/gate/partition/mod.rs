@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use holdfast_model::id::{Epoch, PartitionId};
+use holdfast_model::receipt::RowsDigest;
 use holdfast_runtime::backoff::Backoff;
 use holdfast_tiers::mq::Offset;
 
@@ -161,6 +162,11 @@ impl PartitionGate {
     pub fn is_finished(&self) -> bool {
         let is_appending = matches!(self.committer.state(), CommitterState::Appending(_));
         self.stopping && self.sequencer.in_flight() == 0 && !is_appending && !self.outbox.has_backfill()
+    }
+
+    /// To be called before the request's step. If that calls it a duplicate, the owner must have counted rows with this digest.
+    pub fn digest_to_check(&self, request: &IngestRequest) -> Option<RowsDigest> {
+        self.digests.to_ask_owner(request)
     }
 
     /// How long to wait before the next read of mq.

@@ -10,7 +10,7 @@ use holdfast_model::footer::Footer;
 use holdfast_model::receipt::RowsDigest;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::events::IngestRequest;
+use super::events::{IngestRequest, key_without_load};
 
 #[derive(Debug)]
 pub struct RequestDigests {
@@ -25,6 +25,8 @@ pub struct RequestDigests {
 pub struct RequestDigest {
     key: u64,
     rows: u64,
+    /// Only then does the owner learn it.
+    is_in_footer: bool,
 }
 
 impl RequestDigest {
@@ -36,7 +38,8 @@ impl RequestDigest {
         // A retry may be as of another time.
         let rows = arrival::split(&request.body).filter(|_| request.replaces).map(|(rows, _)| rows);
         let (rows, footer) = Footer::split(rows.as_ref().unwrap_or(&request.body));
-        Some(Self { key, rows: footer.digest.unwrap_or_else(|| RowsDigest::of(request.schema(), &rows)).0 })
+        let rows = footer.digest.unwrap_or_else(|| RowsDigest::of(request.schema(), &rows)).0;
+        Some(Self { key, rows, is_in_footer: footer.digest.is_some() })
     }
 }
 
@@ -47,6 +50,16 @@ impl RequestDigests {
 
     pub fn has_other_rows(&self, digest: RequestDigest) -> bool {
         self.rows_by_key.get(&digest.key).is_some_and(|rows| *rows != digest.rows)
+    }
+
+    /// The digest that the owner must have if the request is a retry. `None`: this gate can tell by itself, or nobody can.
+    pub fn to_ask_owner(&self, request: &IngestRequest) -> Option<RowsDigest> {
+        // The keys of a load are made of their rows.
+        if key_without_load(request.key.as_ref()?).is_some() {
+            return None;
+        }
+        let digest = RequestDigest::of(request).filter(|digest| !self.rows_by_key.contains_key(&digest.key))?;
+        digest.is_in_footer.then_some(RowsDigest(digest.rows))
     }
 
     /// The request is published now.
@@ -69,8 +82,9 @@ mod tests {
     #[test]
     fn i6_only_the_newest_keys_are_remembered() {
         let mut digests = RequestDigests::new(2);
-        [1, 2, 2, 3].into_iter().for_each(|key| digests.remember(RequestDigest { key, rows: 0 }));
-        assert_eq!([1, 2, 3].map(|key| digests.has_other_rows(RequestDigest { key, rows: 1 })), [false, true, true]);
-        assert!(!digests.has_other_rows(RequestDigest { key: 3, rows: 0 }));
+        let digest = |key, rows| RequestDigest { key, rows, is_in_footer: true };
+        [1, 2, 2, 3].into_iter().for_each(|key| digests.remember(digest(key, 0)));
+        assert_eq!([1, 2, 3].map(|key| digests.has_other_rows(digest(key, 1))), [false, true, true]);
+        assert!(!digests.has_other_rows(digest(3, 0)));
     }
 }

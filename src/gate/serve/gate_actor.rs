@@ -19,13 +19,14 @@ use holdfast_rpc::message::{CaughtUp, DirectAppend, LimitTrim, PartitionOwners};
 use holdfast_runtime::clock::{Clock, instant};
 use holdfast_runtime::metrics::{Metrics, PartitionLabel, SourceLabel};
 use holdfast_runtime::posted_report::PostedReport;
-use holdfast_tiers::TierError;
 use holdfast_tiers::kv::Kv;
 use holdfast_tiers::mq::{Mq, Offset};
 use holdfast_tiers::stand_in::active_kv::ActiveKv;
+use holdfast_tiers::{OwnerReads, TierError};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tracing::{debug, error, info, warn};
 
+use super::receipt_service::check_duplicate;
 use crate::partition::committer::{self, OperatorNote};
 use crate::partition::load_shedder::SharedLoadShedder;
 use crate::partition::sequencer::PublicationId;
@@ -53,6 +54,8 @@ pub struct GateParts {
     pub mq: Arc<dyn Mq>,
     pub kv: Arc<dyn Kv>,
     pub owners: Arc<dyn PartitionOwners>,
+    /// Knows the rows of requests that earlier gates have taken.
+    pub receipts: Arc<dyn OwnerReads>,
     pub settings: Arc<Settings>,
     /// Shared by all gates of the process.
     pub shedding: SharedLoadShedder,
@@ -408,9 +411,19 @@ impl Handler<IngestRequest> for GateActor {
         let (reply, result) = oneshot::channel();
         self.last_caller += 1;
         self.ingest_callers.insert(self.last_caller, reply);
+        let unchecked = self.core.digest_to_check(&request);
         self.step(ctx, Input::Ingest(self.last_caller, request));
         self.keep_probing(ctx, PROBES_AFTER_ROWS);
-        Box::pin(async move { result.await.unwrap_or(Err(IngestError::GateStopped)) })
+        let receipts = self.parts.receipts.clone();
+        let partition = self.parts.partition;
+        Box::pin(async move {
+            let ack = result.await.unwrap_or(Err(IngestError::GateStopped))?;
+            if let Some(sent) = unchecked.filter(|_| ack.duplicate) {
+                // Boxed, so that other requests do not carry its state.
+                Box::pin(check_duplicate(&*receipts, partition, ack.last.clone(), sent)).await?;
+            }
+            Ok(ack)
+        })
     }
 }
 

@@ -82,6 +82,7 @@ impl Stage {
             epoch: 1,
             mq: mq.clone(),
             kv: kv.clone(),
+            receipts: Arc::new(()),
             owners: Arc::new(LocalOwners {
                 push: Arc::new(move |_| Some(push.clone())),
                 trims: Arc::new(move |_| Some(trims.clone())),

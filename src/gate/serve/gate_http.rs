@@ -15,7 +15,7 @@ use holdfast_model::arrival::Turn;
 use holdfast_model::id::PartitionId;
 use holdfast_model::receipt::RowsDigest;
 use holdfast_model::schema::Table;
-use holdfast_model::token::IngestToken;
+use holdfast_model::token::{IngestToken, RowPlace};
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::byte_budget::{ByteBudget, ByteReservation};
 use holdfast_runtime::locks::lock;
@@ -206,6 +206,9 @@ async fn accept(
     })
     .await?;
     check_sizes(state, &encoded)?;
+    if let Some(key) = key.as_ref().filter(|_| wait.is_some() && load.is_none()) {
+        check_key_ahead(state, &table, key, &encoded).await?;
+    }
     let mut outcomes = join_all(encoded.into_iter().map(|part| send(state, &table, &key, part))).await;
     hide_foreign_text(request, state, &mut outcomes);
     // Other requests can have the memory while this one waits.
@@ -213,7 +216,7 @@ async fn accept(
     let (mut report, token) = answer(parsed.changes, &outcomes, key.is_some())?;
     report.warnings = warnings;
     describe(&mut report, parsed, (&table, replaces));
-    // A gate compares only the rows that it has taken itself. The keys of a load are made of their rows.
+    // A gate of an earlier release does not ask the owner. The keys of a load are made of their rows.
     if report.duplicate > 0 && load.is_none() {
         check_key(&TokenReceipts::ask(&*state.visibility.owners, &token, ANSWER_TIME).await, &outcomes)?;
     }
@@ -235,6 +238,15 @@ fn describe(report: &mut IngestReport, parsed: Parsed, (table, replaces): (&Tabl
     report.warnings.extend(warnings::of_null_versions(table, unversioned));
     (report.ignored_columns, report.total_row) = (left_out.columns, left_out.totals);
     (report.missing_columns, report.without_time, report.currencies) = (lacking, untimed, currencies);
+}
+
+/// Owners remember keys for longer than gates. A sender that waits for them anyway is refused before its rows leave a gap.
+async fn check_key_ahead(state: &IngestState, table: &Table, key: &str, parts: &[EncodedPart]) -> Result<(), Problem> {
+    let mut first_rows = IngestToken::default();
+    parts.iter().for_each(|part| first_rows.add(part.partition, RowPlace::in_request(&table.name, key, 1)));
+    let receipts = TokenReceipts::ask(&*state.visibility.owners, &first_rows, Duration::ZERO).await;
+    let is_other = |part: &EncodedPart| part.digest.is_some_and(|digest| receipts.contradict(part.partition, digest));
+    if parts.iter().any(is_other) { Err(key_reused(0)) } else { Ok(()) }
 }
 
 /// Fails if an owner has counted other rows under the request's key.

@@ -68,6 +68,7 @@ fn stage_of(settings: Settings, absent: Option<PartitionId>, adding: &[&str]) ->
             mq: mq.clone(),
             kv: kv.clone(),
             owners: Arc::new(()),
+            receipts: Arc::new(()),
             settings: settings.clone(),
             shedding: shedding.clone(),
             clock: Clock::System,

@@ -15,6 +15,7 @@ use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::{Metrics, PartitionLabel};
 use holdfast_runtime::posted_report::PostedReport;
 use holdfast_runtime::supervisor_service::{LocalTasks, PartitionTask, Supervision, Supervisor};
+use holdfast_tiers::OwnerReads;
 use holdfast_tiers::kv::Kv;
 use holdfast_tiers::mq::Mq;
 
@@ -29,6 +30,7 @@ pub struct GatesParts {
     pub mq: Arc<dyn Mq>,
     pub kv: Arc<dyn Kv>,
     pub owners: Arc<dyn PartitionOwners>,
+    pub receipts: Arc<dyn OwnerReads>,
     pub settings: Arc<Settings>,
     /// Shared by all gates.
     pub threads: u16,
@@ -75,9 +77,9 @@ impl PartitionTask for GateTask {
     const IS_FOUND_WHILE_STOPPING: bool = true;
 
     fn actor(&self, partition: PartitionId, epoch: Epoch, _thread: usize) -> GateActor {
-        let GatesParts { mq, kv, owners, settings, clock, metrics, .. } = self.parts.clone();
+        let GatesParts { mq, kv, owners, receipts, settings, clock, metrics, .. } = self.parts.clone();
         let shedding = self.shedding.clone();
-        GateActor::new(GateParts { partition, epoch, mq, kv, owners, settings, shedding, clock, metrics })
+        GateActor::new(GateParts { partition, epoch, mq, kv, owners, receipts, settings, shedding, clock, metrics })
     }
 
     fn stop(gate: Addr<GateActor>, is_replaced: bool) -> BoxFuture<'static, Result<(), MailboxError>> {

@@ -29,6 +29,7 @@ fn stage() -> Stage {
         mq: mq.clone(),
         kv: kv.clone(),
         owners: Arc::new(()),
+        receipts: Arc::new(()),
         settings: Arc::new(Settings::for_tests()),
         threads: 2,
         restart: BACKOFF,

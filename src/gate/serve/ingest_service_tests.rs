@@ -80,6 +80,7 @@ async fn stage(publish_timeout: Millis) -> Stage {
         mq: mq.clone(),
         kv,
         owners: Arc::new(()),
+        receipts: Arc::new(()),
         settings: Arc::new(Settings::for_tests()),
         shedding: LoadShedder::shared(Settings::for_tests().shedding_limits()),
         clock: Clock::System,

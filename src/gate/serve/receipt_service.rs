@@ -11,15 +11,36 @@ use holdfast_model::receipt::{Receipt, RowOutcomes, RowsDigest};
 use holdfast_model::schema::Table;
 use holdfast_model::token::{IngestToken, RowPlace};
 use holdfast_runtime::clock::instant;
-use holdfast_tiers::OwnerReads;
+use holdfast_tiers::{OwnerReads, TierError};
 use tokio::time::{sleep, timeout};
 
 use super::ingest_report::OutcomeReport;
 use super::visibility_service::{MAX_PARALLEL, PAUSES};
 use super::warnings;
+use crate::partition::IngestError;
 
 /// For owners that have counted the rows, and only have to answer.
 pub const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// For an owner that may be starting, or catching up.
+const CHECK_TIME: Duration = Duration::from_secs(5);
+
+/// Fails unless the owner has counted the request that ends with `last`, and with no other rows than these.
+pub async fn check_duplicate(
+    owners: &dyn OwnerReads,
+    partition: PartitionId,
+    last: RowPlace,
+    sent: RowsDigest,
+) -> Result<(), IngestError> {
+    let mut token = IngestToken::default();
+    token.add(partition, last);
+    let receipts = TokenReceipts::ask(owners, &token, CHECK_TIME).await;
+    if !receipts.is_counted {
+        let reason =
+            format!("the owner of partition {partition} has not said which rows the Idempotency-Key was used for");
+        return Err(IngestError::Unavailable(TierError::Unavailable { tier: "slave", reason }));
+    }
+    if receipts.contradict(partition, sent) { Err(IngestError::KeyReused) } else { Ok(()) }
+}
 
 pub struct TokenReceipts {
     /// Of the partitions whose owners have counted the rows.

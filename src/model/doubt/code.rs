@@ -70,6 +70,9 @@ codes! {
     PushedRowsLost "pushed-rows-lost":
         "rows that were pushed and acknowledged are in no tier any more",
         "Resend the rows since the last backup or snapshot copy. Then run `holdfast confirm-rows`.";
+    KeyReused "key-reused":
+        "their request has the Idempotency-Key of one with other rows, so they were skipped",
+        "Resend the same rows with a new key. To give them up, run `holdfast confirm-rows`.";
 
     // Databases.
     SourceNotRead "source-not-read":

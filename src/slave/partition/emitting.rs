@@ -277,6 +277,7 @@ impl Partition {
         QualityStatement {
             as_of_ms,
             missing: of_rows
+                .chain(self.state.skipped.doubts())
                 .flat_map(|gap| self.with_gaps_of_items(gap))
                 .chain(unread)
                 .chain(self.lost_pushes())

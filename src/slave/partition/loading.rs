@@ -62,6 +62,7 @@ impl Partition {
             state.ledger.give_up_first_rows();
             self.snapshots.state_changed();
         }
+        state.skipped.give_up(self.confirmed_ms);
         if let Some(mark) = &self.push_mark {
             state.marks.compare(mark, &state.applied, state.keys_pruned_ms);
         }

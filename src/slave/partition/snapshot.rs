@@ -20,7 +20,7 @@ use thiserror::Error;
 
 use super::snapshot_forms::{
     AWAITED_MARKS, Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, Rows,
-    SnapshotHeader, UnsentDefinitions, form_of,
+    SKIPPED_REQUESTS, SnapshotHeader, UnsentDefinitions, form_of,
 };
 use super::watermarks::Watermarks;
 use crate::archive::Archive;
@@ -135,6 +135,7 @@ pub fn encode(
 fn sections(state: &AggregateState) -> Sections {
     let mut sections = Sections::default();
     sections.put(AWAITED_MARKS, &state.marks);
+    sections.put(SKIPPED_REQUESTS, &state.skipped);
     sections
 }
 
@@ -227,6 +228,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         erasure,
         cluster_version: parts.cluster_version,
         marks: parts.marks,
+        skipped: parts.skipped,
         ..AggregateState::new(catalog)
     };
     for (name, lost) in state.closed.lost() {

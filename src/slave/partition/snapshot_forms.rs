@@ -32,6 +32,7 @@ use crate::state::awaited_marks::AwaitedMarks;
 use crate::state::erasure::Erasure;
 use crate::state::gap_ledger::GapLedger;
 use crate::state::receipts::Receipts;
+use crate::state::skipped_requests::SkippedRequests;
 
 /// From 0.3.0 on, each cluster version has one form. So an owner that is behind waits, and takes no snapshot for damaged.
 pub(super) const fn form_of(version: ClusterVersion) -> u32 {
@@ -70,6 +71,7 @@ pub(super) const FORM_WITHHELD: u32 = 3;
 const FORM_BARE: u32 = 2;
 
 pub(super) const AWAITED_MARKS: SectionTag<AwaitedMarks> = SectionTag::required(40);
+pub(super) const SKIPPED_REQUESTS: SectionTag<SkippedRequests> = SectionTag::required(41);
 
 /// Decoded first: only then is it known how to decode the rest.
 #[derive(Serialize, Deserialize)]
@@ -94,6 +96,7 @@ pub(super) struct Parts {
     pub doubts: DoubtsSnapshot,
     pub receipts: Receipts,
     pub marks: AwaitedMarks,
+    pub skipped: SkippedRequests,
     pub zones: Option<ZoneLedgerSnapshot>,
     pub cluster_version: ClusterVersion,
 }
@@ -157,6 +160,7 @@ impl Parts {
             receipts,
             zones: None,
             marks: AwaitedMarks::default(),
+            skipped: SkippedRequests::default(),
             cluster_version: ClusterVersion::POSITIONAL,
         }
     }
@@ -234,6 +238,7 @@ impl Parts {
         let (checkpoints, rows, key_index) = (Ok(checkpoints), Some(rows), convert(key_index));
         let cluster_version = ClusterVersion(form.max(FORM_WITHOUT_SECTIONS) - FORMS_BEFORE_VERSIONS);
         let marks = sections.take(AWAITED_MARKS)?;
+        let skipped = sections.take(SKIPPED_REQUESTS)?;
         sections.finish()?;
         Ok(Self {
             checkpoints,
@@ -248,6 +253,7 @@ impl Parts {
             receipts,
             zones,
             marks,
+            skipped,
             cluster_version,
         })
     }

@@ -10,6 +10,7 @@ pub mod erasure;
 pub mod gap_ledger;
 mod new_metrics;
 pub mod receipts;
+pub mod skipped_requests;
 pub mod undo_log;
 pub mod upserts;
 mod zone_changes;
@@ -35,11 +36,13 @@ use holdfast_model::id::{Key, SourceId};
 use holdfast_model::position::{FULL_SPAN, Position, Span};
 
 use holdfast_model::receipt::RowOutcomes;
+use holdfast_model::request_rows::RequestRows;
 use holdfast_model::rows::{POSITION, WEIGHT, as_unreadable, body_schema, changes, decode_table_rows, weights};
 use holdfast_model::schema::Table;
 use holdfast_tiers::archive::encoded_rows::EncodedRows;
 use holdfast_tiers::archive::rows_file;
 use receipts::Receipts;
+use skipped_requests::SkippedRequests;
 use thiserror::Error;
 use upserts::upsert_table;
 
@@ -75,6 +78,7 @@ pub struct AggregateState {
     /// Known gaps: their reasons, and how many changes are missing.
     pub ledger: GapLedger,
     pub marks: AwaitedMarks,
+    pub skipped: SkippedRequests,
     /// The table of each stream, to name gaps.
     pub tables: BTreeMap<SourceId, Arc<str>>,
     /// Idempotency keys that were last seen up to then may be forgotten, Unix milliseconds.
@@ -147,6 +151,7 @@ impl AggregateState {
             applied: Applied::default(),
             ledger: GapLedger::default(),
             marks: AwaitedMarks::default(),
+            skipped: SkippedRequests::default(),
             tables: BTreeMap::new(),
             keys_pruned_ms: i64::MIN,
             uncertain_requests: 0,
@@ -237,7 +242,7 @@ impl AggregateState {
             }
         }
         let new_part = self.applied.admit(&header.source, header.span);
-        if new_part == NewPart::None {
+        if self.skips_reused_key(catalog, batch, &new_part) || new_part == NewPart::None {
             return Ok(None);
         }
         // Upserts may count again.
@@ -280,6 +285,32 @@ impl AggregateState {
         self.undo.counted(catalog, batch, &self.applied);
         self.rows += new;
         Ok(Some(new))
+    }
+
+    /// Notes a request whose key was counted with other rows, or one that brings such rows again. `true`: none of it counts.
+    fn skips_reused_key(&mut self, catalog: &Catalog, batch: &Batch, new_part: &NewPart) -> bool {
+        let header = &batch.header;
+        if *new_part == NewPart::All && self.skipped.is_empty() {
+            return false;
+        }
+        let Some(sent) = RequestRows::of_batch(batch) else { return false };
+        let top = self.applied.get(&header.source).map(Progress::top);
+        if !top.is_some_and(|top| self.receipts.contradict(&sent, top)) {
+            if top.is_some() || header.rows > 0 {
+                self.skipped.counted(&sent);
+            }
+            return false;
+        }
+        let replaces = upsert_table(catalog, header).is_some();
+        // Upserts that go beyond the earlier ones count whole. A replay may be of the time before its key was pruned and used again.
+        if replaces && *new_part != NewPart::None || sent.created_ms <= self.keys_pruned_ms {
+            return false;
+        }
+        // Rows beyond the earlier request's are skipped, too, so that all can be sent again. kv's head covers them.
+        self.applied.add(&header.source, header.span, 0);
+        // The rows that upserts replace may be of any time.
+        self.skipped.add(RequestRows { hours: sent.hours.filter(|_| !replaces), ..sent });
+        true
     }
 
     /// Compares the generation of a captured stream's batch with the newest one that is known. Equal for all others.

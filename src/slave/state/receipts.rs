@@ -14,6 +14,7 @@ use holdfast_model::footer::Footer;
 use holdfast_model::id::SourceId;
 use holdfast_model::position::Position;
 use holdfast_model::receipt::{Receipt, RowOutcomes, RowsDigest};
+use holdfast_model::request_rows::RequestRows;
 use holdfast_model::token::RowPlace;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3DefaultBuilder;
@@ -67,6 +68,14 @@ impl Receipts {
         Receipt {
             digest: request_id(&last.source).and_then(|id| self.digests.get(&id).copied()),
             outcomes: self.outcomes.iter().rfind(|(known, _)| *known == place).and_then(|(_, it)| it.clone()),
+        }
+    }
+
+    /// Is it certain that other rows were counted under the request's key? `top`: where those end.
+    pub fn contradict(&self, sent: &RequestRows, top: Position) -> bool {
+        match request_id(&sent.source).and_then(|id| self.digests.get(&id)) {
+            Some(counted) if counted.is_comparable(sent.digest) => *counted != sent.digest,
+            _ => ![Position::ZERO.plus(sent.rows.into()), Position::ANY_ROWS].contains(&top),
         }
     }
 

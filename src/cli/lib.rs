@@ -41,6 +41,7 @@ mod queries;
 mod queries_ahead;
 mod query;
 mod restore;
+mod restore_gap;
 mod serve;
 mod shop;
 mod status;

@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use clap::Args;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use holdfast_admin::status::view::to_rfc3339;
 use holdfast_config::Loaded;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::cluster_record::{ClusterRecord, MasterDecisions, StoreState};
 use holdfast_model::definition_set::DefinitionSet;
 use holdfast_model::id::{PartitionId, Tip};
+use holdfast_model::push_history::RestorePoint;
 use holdfast_node::external::{AdapterDeps, Externals};
 use holdfast_node::{COLD_FOLDER, LOCK_FILE, record_store};
 use holdfast_runtime::audit_service::AuditEntry;
@@ -30,6 +32,7 @@ use holdfast_tiers::mq::Offset;
 use super::backup_store::{BackupManifest, BackupStore, SavedPartition, TRANSFERS};
 use super::config::File;
 use super::failure::{CommandFailure, Exit};
+use super::restore_gap::{self, GapChoice};
 use super::{Outcome, output, serve};
 
 /// Restore a backup into a new data folder, or into empty cold storage ([tiers.cold]). Then start holdfast on it.
@@ -46,6 +49,9 @@ pub struct RestoreArgs {
     /// Copy nothing: let new masters take over cold storage ([tiers.cold]) as it is. All former nodes must be stopped.
     #[arg(long, conflicts_with_all = ["source", "backup"])]
     from_cold: bool,
+    /// When answers are not exact until `holdfast confirm-rows`, because later pushed rows are missing.
+    #[arg(long, default_value = "known", value_name = "WHEN")]
+    gap: GapChoice,
     /// The data folder of `up`, or of the node with the role store. Not used if cold is a service.
     #[arg(long, default_value = "holdfast-data", env = "HOLDFAST_DATA", value_name = "DIR")]
     data: PathBuf,
@@ -132,15 +138,24 @@ impl RestoreArgs {
             }
             self.check_anything_is_left(&loaded, &services).await?;
             let cold = self.open_cold(&loaded, &services)?;
-            audited("cold storage as it is", release(&*cold, &loaded)).await?;
+            audited("cold storage as it is", release(&*cold, &loaded, self.gap)).await?;
             return output::print("the next masters that start take over cold storage; give them new data folders\n");
         };
         let store = BackupStore::open(source, &self.file, false)?;
         let (name, manifest, record) = self.choose(&store, &config.cluster.name).await?;
         let split = Split::of(&record, &loaded)?;
-        let record = ClusterRecord { partitions: config.cluster.partitions, ..record };
+        let mut record = ClusterRecord { partitions: config.cluster.partitions, ..record };
         check_settings(&record, &loaded)?;
         self.check_empty(&loaded, &services).await?;
+        let is_gap = match self.gap {
+            GapChoice::Known => restore_gap::lacks_known_rows(&store, &manifest).await?,
+            GapChoice::Always => true,
+            GapChoice::Never => false,
+        };
+        // They were compared just now, and may be of other partitions.
+        record.decisions.push_history.marks.clear();
+        let point = RestorePoint { at_ms: manifest.begun_ms, is_gap };
+        let missing = restore_gap::note_restore(&mut record.decisions, point, config.cluster.version);
         let cold = self.open_cold(&loaded, &services)?;
         let copy = async {
             prepare(&*cold, &loaded, &record).await?;
@@ -157,7 +172,7 @@ impl RestoreArgs {
                 format!("start holdfast with --data {}{}", self.data.display(), config.unwrap_or_default())
             }
         };
-        output::print(format!("backup {name} is restored: {} files; {next}\n", manifest.files().count()))
+        output::print(format!("backup {name} is restored: {} files; {next}\n{missing}", manifest.files().count()))
     }
 
     /// The backup's record gets the deleted keys of all later ones: who was erased stays so.
@@ -317,7 +332,7 @@ async fn put_copy(place: (&dyn Cold, PartitionId), snapshot: Snapshot) -> Outcom
 }
 
 /// Says in the store that its masters are gone.
-async fn release(cold: &dyn Cold, loaded: &Loaded) -> Outcome {
+async fn release(cold: &dyn Cold, loaded: &Loaded, gap: GapChoice) -> Outcome {
     let cluster = &loaded.config.cluster;
     let found = match record_store::read(cold).await {
         Err(TierError::Damaged { .. }) => None,
@@ -326,7 +341,7 @@ async fn release(cold: &dyn Cold, loaded: &Loaded) -> Outcome {
     if let Some(reason) = found.as_ref().and_then(|found| found.refusal(cluster.partitions, &cluster.timezone)) {
         return Err(CommandFailure::new(Exit::InvalidConfig, reason));
     }
-    let record = found.unwrap_or_else(|| {
+    let mut record = found.unwrap_or_else(|| {
         eprintln!(
             "note: cold storage has no readable record of the masters. The configuration's settings and definitions \
              will apply; repeat any earlier deletions of keys"
@@ -341,5 +356,17 @@ async fn release(cold: &dyn Cold, loaded: &Loaded) -> Outcome {
             decisions: MasterDecisions::default(),
         }
     });
-    record_store::write(cold, &ClusterRecord { state: StoreState::Released, ..record }).await.map_err(failed)
+    if gap == GapChoice::Never {
+        record.decisions.push_history.marks.clear();
+    }
+    // Otherwise the next masters see whether mq and kv have more, and owners compare the marks.
+    let missing = match record_store::copied_until(cold, cluster.partitions).await.map_err(failed)? {
+        Some(at_ms) if gap == GapChoice::Always => {
+            restore_gap::note_restore(&mut record.decisions, RestorePoint { at_ms, is_gap: true }, cluster.version)
+        }
+        Some(at_ms) => format!("rows pushed since {} may be missing, unless mq or kv has them\n", to_rfc3339(at_ms)),
+        None => String::new(),
+    };
+    record_store::write(cold, &ClusterRecord { state: StoreState::Released, ..record }).await.map_err(failed)?;
+    output::print(missing)
 }

@@ -48,11 +48,21 @@ impl PushMark {
     }
 }
 
+/// The cluster has gone back to a backup, or to the snapshot copies in cold storage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestorePoint {
+    /// Rows that were pushed since then may be missing, Unix milliseconds.
+    pub at_ms: i64,
+    /// Some are known to be, or an operator has said so.
+    pub is_gap: bool,
+}
+
 /// Stored in sections as it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PushHistory {
     /// A recent one of each partition.
     pub marks: PushMarks,
+    pub restored: Option<RestorePoint>,
     /// When an operator last confirmed that no pushed rows are to be waited for, Unix milliseconds. 0: never.
     pub confirmed_ms: i64,
 }
@@ -63,11 +73,19 @@ impl PushHistory {
         *self = Self { confirmed_ms: now_ms.max(self.confirmed_ms + 1), ..Self::default() };
     }
 
+    /// What an earlier restore may lack is still lacking.
+    pub fn note_restore(&mut self, new: RestorePoint) {
+        let earlier = self.restored.unwrap_or(new);
+        self.restored =
+            Some(RestorePoint { at_ms: earlier.at_ms.min(new.at_ms), is_gap: earlier.is_gap || new.is_gap });
+    }
+
     /// Takes back what masters have lost. What is from before a confirmation counts no more.
     pub fn recover(&mut self, found: Self) {
         if found.confirmed_ms > self.confirmed_ms {
             *self = found;
         } else if found.confirmed_ms == self.confirmed_ms {
+            found.restored.into_iter().for_each(|restored| self.note_restore(restored));
             for (partition, mark) in found.marks {
                 if self.marks.get(&partition).is_none_or(|own| own.created_ms < mark.created_ms) {
                     self.marks.insert(partition, mark);
@@ -78,7 +96,7 @@ impl PushHistory {
 
     /// Does it differ in more than its marks?
     pub fn differs_from(&self, other: &Self) -> bool {
-        self.confirmed_ms != other.confirmed_ms
+        self.confirmed_ms != other.confirmed_ms || self.restored != other.restored
     }
 }
 

@@ -40,6 +40,8 @@ pub struct Record {
     pub missing: Vec<Doubt>,
     /// How many gaps did not fit into `missing`.
     pub missing_more: u64,
+    /// Rows that were pushed since then may have been lost by a restore, Unix milliseconds.
+    pub restored_ms: Option<i64>,
     pub unavailable: Vec<Unavailable>,
     /// Days that this sink does not get.
     pub omitted: Vec<OmittedTable>,

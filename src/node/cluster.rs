@@ -113,6 +113,7 @@ impl ClusterKnowledge {
         let now_ms = self.clock.now_ms();
         let alone_since_ms = state.active.is_none().then(|| *lock(&self.alone_since_ms).get_or_insert(now_ms));
         let no_master_since_ms = lock(&self.no_master).open().map(|open| open.opened_ms).or(alone_since_ms);
+        let restored = self.member.directory().borrow().push_history.restored;
         let about = ViewContext {
             name: self.config.cluster.name.clone(),
             version: self.build.to_owned(),
@@ -122,6 +123,7 @@ impl ClusterKnowledge {
             node: self.me.clone(),
             phase: self.readiness.phase(),
             no_master_since_ms,
+            restored_ms: restored.map(|restored| restored.at_ms),
             upgrade,
             manual: self.config.tiers.manual(),
             adding_tables: {

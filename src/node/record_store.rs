@@ -70,6 +70,18 @@ pub async fn begin_log(log: &LogBucket, tiers: &LocalTiers) -> Result<(), TierEr
     log.create(&offsets.buffered(REQUESTS).try_collect::<Vec<_>>().await?).await
 }
 
+/// The snapshot copies have all rows that were pushed by then, Unix milliseconds. `None`: no table takes pushed rows.
+pub async fn copied_until(cold: &dyn Cold, partitions: u16) -> Result<Option<i64>, TierError> {
+    let of_partition = |partition| async move {
+        let copy = snapshot_service::newer((cold, partition), None).await?;
+        let counted = copy.and_then(|copy| snapshot::counted_pushes(&copy).ok());
+        Ok::<_, TierError>(counted.map_or(0, |counted| counted.until_ms.max(0)))
+    };
+    let times = stream::iter(0..partitions).map(|partition| of_partition(PartitionId(partition)));
+    let times: Vec<i64> = times.buffer_unordered(REQUESTS).try_collect().await?;
+    Ok(times.into_iter().min().filter(|until_ms| *until_ms < i64::MAX))
+}
+
 /// The highest of the masters' epochs that a tier shows; 0: it is empty. mq shows only that there was one. `table`: any that is defined.
 pub async fn highest_epoch(tiers: &LocalTiers, tier: Tier, table: MetricTableId) -> Result<Epoch, TierError> {
     let of_partition = |partition| async move {

@@ -15,6 +15,7 @@ use holdfast_model::block::MetricTableId;
 use holdfast_model::cluster_record::{ClusterRecord, MasterDecisions, StoreState};
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::push_history::RestorePoint;
 use holdfast_model::store_claim::{StoreClaim, StoreOrigin};
 use holdfast_model::task::NodeName;
 use holdfast_net::control::{MasterReply, MasterRequest};
@@ -151,6 +152,11 @@ impl Survey {
 
     fn is_empty(&self) -> bool {
         self.record.is_none() && self.unanswered.is_empty() && self.epochs.iter().all(|(_, epoch)| *epoch == 0)
+    }
+
+    /// Have mq and kv answered, and are both empty?
+    fn lacks_mq_and_kv(&self) -> bool {
+        [Tier::Mq, Tier::Kv].into_iter().all(|tier| self.epochs.contains(&(tier, 0)))
     }
 
     /// Is what the masters lack their own cluster's? `id`: of the record that this node has last written.
@@ -303,7 +309,7 @@ impl RecordKeeper {
         if has_used_services && survey.is_empty() && self.survey(true, &needed).await.is_empty() {
             return Err(EMPTIED.to_owned());
         }
-        let found = survey.found(&own);
+        let mut found = survey.found(&own);
         let has_lost = own.lack(&found);
         let is_awaited = |tier: &Tier| {
             needed.contains(tier) || has_lost && *tier == Tier::Cold || !is_new && since.elapsed() < TIER_TIMEOUT
@@ -322,6 +328,9 @@ impl RecordKeeper {
                 Ok(_) => return Ok(QUICK_RETRY),
                 Err(error) => return Ok(self.wait(progress, &error).await),
             }
+        }
+        if has_lost && let Err(error) = self.note_return_to_cold(&survey, &mut found).await {
+            return Ok(self.wait(progress, &error).await);
         }
         if has_lost || awaits_tiers {
             let lost = has_lost.then(|| Box::new(without_readable_sources(found.clone(), &self.config)));
@@ -342,6 +351,15 @@ impl RecordKeeper {
         progress.has_recovered |= has_lost;
         progress.lacks_cold = survey.unanswered.iter().any(|(tier, _)| *tier == Tier::Cold);
         Ok(if progress.lacks_cold { RETRY } else { Duration::ZERO })
+    }
+
+    /// New masters that find cold storage alone cannot know of rows after its record. They say since when some may be missing.
+    async fn note_return_to_cold(&self, survey: &Survey, found: &mut MasterDecisions) -> Result<(), TierError> {
+        if survey.record.is_some() && survey.lacks_mq_and_kv() && found.push_history.restored.is_none() {
+            let copied = record_store::copied_until(&*self.tiers.cold, self.tiers.partitions).await?;
+            found.push_history.restored = copied.map(|at_ms| RestorePoint { at_ms, is_gap: false });
+        }
+        Ok(())
     }
 
     /// The masters remember a log's id as they do that of a store's folder (design I14).

@@ -142,6 +142,10 @@ fn write_quality(out: &mut Vec<u8>, quality: &Quality) {
         out.extend_from_slice(b",\"verified_at\":");
         write_quoted_time(out, verified_ms);
     }
+    if let Some(restored_ms) = quality.restored_ms {
+        out.extend_from_slice(b",\"restored_to\":");
+        write_quoted_time(out, restored_ms);
+    }
     if quality.is_of_topic {
         out.extend_from_slice(b",\"equal_to\":\"topic\"");
     }

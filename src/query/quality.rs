@@ -203,6 +203,10 @@ pub struct Quality {
     /// When the rows of a captured table were last known to equal the database's. Present only if that is known.
     #[schema(rename = "verified_at", value_type = Option<String>)]
     pub verified_ms: Option<i64>,
+    /// The cluster went back to a backup or to cold storage of this time, so rows that were pushed since may be missing. Present until
+    /// an operator confirms the rows.
+    #[schema(rename = "restored_to", value_type = Option<String>)]
+    pub restored_ms: Option<i64>,
     /// `topic`, if a table is from Kafka: exact then means equal to the topic, and nothing is verified against a database.
     #[schema(rename = "equal_to", value_type = Option<String>, example = "topic")]
     pub is_of_topic: bool,
@@ -317,6 +321,7 @@ impl Quality {
         self.as_of_newest_ms = newest.filter(|newest| self.as_of_ms.is_some_and(|oldest| *newest > oldest));
         self.age_ms = self.age_ms.zip(other.age_ms).map(|(own, more)| own.max(more));
         self.exact &= other.exact;
+        self.restored_ms = self.restored_ms.or(other.restored_ms);
         self.affects_all_times |= other.affects_all_times;
         self.cluster_version = self.cluster_version.max(other.cluster_version);
         self.consistency = self.consistency.and(other.consistency);
@@ -382,6 +387,7 @@ impl Quality {
             as_of_newest_ms: None,
             age_ms: None,
             verified_ms: None,
+            restored_ms: None,
             is_of_topic: false,
             served_by: Vec::new(),
             missing_changes: 0,
@@ -399,6 +405,7 @@ impl Quality {
 
     fn add_record(&mut self, partition: PartitionId, record: &Record, scope: QueryScope<'_>) {
         self.cluster_version = self.cluster_version.max(record.cluster_version);
+        self.restored_ms = self.restored_ms.or(record.restored_ms.filter(|_| scope.source.is_none()));
         let omitted: Vec<Doubt> = record.omitted.iter().map(OmittedTable::doubt).collect();
         for gap in record.missing.iter().chain(&omitted).filter(|gap| is_relevant(gap, scope)) {
             self.exact = false;

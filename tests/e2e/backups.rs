@@ -167,7 +167,8 @@ fn a_backup_under_load_restores_to_the_totals_of_its_moment() {
 
     fs::write(sandbox.path("odd.toml"), "cluster.partitions = 3").expect("it is ours");
     fails(&sandbox, "restore safe --data data --config odd.toml", "partitions = 2 or a multiple");
-    succeeds(&sandbox, RESTORE);
+    // The masters may have known of later rows when the backup ended.
+    succeeds(&sandbox, &format!("{RESTORE} --gap never"));
     let running = sandbox.start();
     let restored = steps(&running);
     assert!(restored.iter().all(|steps| (before..=after).contains(steps)), "{restored:?} of {before} to {after}");
@@ -193,8 +194,9 @@ fn a_later_backup_copies_only_what_is_new_and_erases_for_earlier_ones() {
     define_and_delete(&sandbox);
     succeeds(&sandbox, "backup safe");
     lose_data(&sandbox, running);
-    succeeds(&sandbox, &format!("{RESTORE} --backup {first}"));
+    assert!(succeeds(&sandbox, &format!("{RESTORE} --backup {first}")).contains("are reported as missing"));
     let running = sandbox.start();
+    succeeds(&sandbox, "confirm-rows --yes");
     assert_eq!(steps(&running), [60, 60, 60, 0]);
     lose_data(&sandbox, running);
     succeeds(&sandbox, RESTORE);

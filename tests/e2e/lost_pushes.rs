@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::client::{CSV, Reply, now_ms, number};
 use crate::sandbox::{Running, Sandbox, files};
+use crate::services::eventually;
 
 const CONFIG: &str = r#"
 [cluster]
@@ -185,4 +186,68 @@ fn i2_other_rows_under_a_key_that_the_gate_has_forgotten_are_missing_until_an_op
     assert_gap(&running, 11_111, "key-reused");
     run(&sandbox, "confirm-rows --yes");
     assert_eq!(running.client.settled_number(TOTAL), 11_111);
+}
+
+/// The total, and the field `restored_to` of an exact answer. The status has the same.
+fn exact_total(running: &Running) -> (i64, Option<String>) {
+    let answer = running.client.settled(TOTAL, now_ms());
+    let status = running.client.send(Method::GET, "/api/v1/cluster", &[], "").body;
+    assert_eq!(answer.quality["restored_to"], status["restored_to"]);
+    (number(&answer.rows[0][0]), answer.quality["restored_to"].as_str().map(str::to_owned))
+}
+
+#[test]
+fn i2_a_restore_reports_the_rows_of_a_later_backup_as_missing_and_otherwise_says_since_when_some_may_be() {
+    let sandbox = Sandbox::new(CONFIG);
+    let restore = |running: Running, flags: &str| {
+        running.kill();
+        remove(&sandbox, &["data"]);
+        let said = run(&sandbox, &format!("restore safe --data data --config holdfast.toml{flags}"));
+        (sandbox.start(), said)
+    };
+    let running = sandbox.start();
+    send(&running, 1);
+    let first = run(&sandbox, "backup safe").split(' ').nth(1).expect("its name").to_owned();
+    send(&running, 10);
+    run(&sandbox, "backup safe");
+
+    let (running, _) = restore(running, &format!(" --backup {first}"));
+    assert_gap(&running, 1, "pushed-rows-lost");
+    send(&running, 10);
+    run(&sandbox, "confirm-rows --yes");
+    assert_eq!(exact_total(&running), (11, None));
+
+    let (running, said) = restore(running, "");
+    let (total, since) = exact_total(&running);
+    assert!(total == 11 && said.contains(&since.expect("it was restored")), "{total}: {said}");
+    let (running, _) = restore(running, " --gap always");
+    assert_gap(&running, 11, "pushed-rows-lost");
+}
+
+#[test]
+fn i2_cold_storage_alone_reports_the_rows_that_its_record_knows_and_otherwise_says_since_when_some_may_be_missing() {
+    let sandbox = Sandbox::new(CONFIG);
+    let running = sandbox.start();
+    send_and_tell_masters(&running, 1);
+    stop(running);
+    copy(&sandbox, "data/cold", "early");
+    remove(&sandbox, &["data"]);
+    copy(&sandbox, "early", "data/cold");
+    let running = sandbox.start();
+    let (total, since) = exact_total(&running);
+    send_and_tell_masters(&running, 10);
+    // The record gets a deletion at once, and the marks with it.
+    let record = || fs::read(sandbox.path("data/cold/archive/partition=0/cluster.record")).ok();
+    let before = record();
+    let deleted = running.client.send(Method::PUT, "/api/v1/deleted-keys/9", &[], "");
+    assert_eq!(deleted.status, 200, "{deleted:?}");
+    eventually("the record is written", TIMEOUT, || record().is_some_and(|now| Some(now) != before));
+    running.kill();
+    let latest = record().expect("it is there");
+
+    remove(&sandbox, &["data"]);
+    copy(&sandbox, "early", "data/cold");
+    fs::write(sandbox.path("data/cold/archive/partition=0/cluster.record"), latest).expect("it is ours");
+    assert_gap(&sandbox.start(), 1, "pushed-rows-lost");
+    assert!(total == 1 && since.is_some(), "{total} since {since:?}");
 }

@@ -19,6 +19,7 @@ const STARTED_MS: i64 = NOW_MS - 7_200_000;
 pub fn about(partitions: u16, now_ms: i64) -> ViewContext {
     ViewContext {
         upgrade: Default::default(),
+        restored_ms: None,
         name: "shop".to_owned(),
         version: "0.1.0".to_owned(),
         timezone: "Europe/Berlin".to_owned(),

@@ -39,6 +39,9 @@ pub struct ClusterView {
     /// RFC 3339, UTC: since when no active master has been known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_master_since: Option<String>,
+    /// RFC 3339, UTC: the cluster went back to a backup or to cold storage of this time. Present until an operator confirms the rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_to: Option<String>,
     /// Grows with each election of an active master.
     pub term: u64,
     /// Are answers right, and how old are they?

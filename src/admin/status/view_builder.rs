@@ -40,6 +40,8 @@ pub struct ViewContext {
     pub phase: Phase,
     /// Since when it has known no active master.
     pub no_master_since_ms: Option<i64>,
+    /// Rows that were pushed since then may have been lost by a restore.
+    pub restored_ms: Option<i64>,
     /// Tiers with `policy = "manual"`.
     pub manual: BTreeSet<Tier>,
     /// Tables whose pushed rows count beside those with their keys.
@@ -72,6 +74,7 @@ impl ClusterView {
             answered_by: about.node.to_string(),
             active_master: state.active.as_ref().map(NodeName::to_string),
             no_master_since: about.no_master_since_ms.filter(|_| state.active.is_none()).map(to_rfc3339),
+            restored_to: about.restored_ms.map(to_rfc3339),
             term: state.term,
             answers: AnswersView::default(),
             intake: IntakeView::default(),
@@ -98,6 +101,7 @@ impl ClusterView {
         (view.complaints, view.notes) = (complaints, notes);
         view.notes.extend(building(&current));
         view.notes.extend(about.upgrade.note());
+        view.notes.extend(about.restored_ms.map(restore_note));
         view.notes.extend(about.adding_tables.iter().map(|table| Complaint {
             level: Level::Good,
             what: format!("{table}: a row that is pushed twice counts twice"),
@@ -126,6 +130,16 @@ impl<'a> CurrentReports<'a> {
         let tasks = reports.iter().flat_map(of_node).collect();
         let said = state.nodes.iter().filter_map(|node| node.report.as_deref()).flat_map(|report| &report.tasks);
         Self { reports, tasks, last: said.map(|task| ((&task.task, task.epoch), task)).collect() }
+    }
+}
+
+fn restore_note(restored_ms: i64) -> Complaint {
+    Complaint {
+        level: Level::Good,
+        what: format!("after a restore, rows pushed since {} may be missing", to_rfc3339(restored_ms)),
+        since: None,
+        advice: "resend them, if there were any; then run `holdfast confirm-rows`".into(),
+        follows_from: None,
     }
 }
 

@@ -22,6 +22,7 @@ const OMITTED: SectionTag<Vec<OmittedTable>> = SectionTag::required(2);
 const ZONE_RULES: SectionTag<Option<u64>> = SectionTag::required(3);
 const COMMITS: SectionTag<Vec<SourceCommits>> = SectionTag::ignorable(4);
 const IS_ROLLED_BACK: SectionTag<bool> = SectionTag::ignorable(5);
+const RESTORED: SectionTag<Option<i64>> = SectionTag::ignorable(40);
 
 #[derive(Serialize, Deserialize)]
 struct StoredRecord<'a> {
@@ -46,6 +47,7 @@ impl<'a> StoredRecord<'a> {
             lead.sections.put(ZONE_RULES, &record.zone_rules);
             lead.sections.put(COMMITS, &record.commits);
             lead.sections.put(IS_ROLLED_BACK, &record.is_rolled_back);
+            lead.sections.put(RESTORED, &record.restored_ms);
         } else {
             entries = former::entries_of(record);
         }
@@ -68,6 +70,7 @@ impl<'a> StoredRecord<'a> {
             as_of_ms: self.as_of_ms,
             missing: sections.take(DOUBTS)?,
             missing_more: self.missing_more,
+            restored_ms: sections.take(RESTORED)?,
             unavailable: self.unavailable.into_owned(),
             omitted: sections.take(OMITTED)?,
             zone_rules: sections.take(ZONE_RULES)?,

@@ -41,6 +41,7 @@ fn full_record(cluster_version: ClusterVersion) -> Record {
             Doubt::expired("gmv_hour", 500),
         ],
         missing_more: 2,
+        restored_ms: cluster_version.has_sections().then_some(800),
         unavailable: vec![Unavailable { what: "partition 1".into(), reason: "kv lost it".into() }],
         omitted: vec![OmittedTable { id: MetricTableId(5), name: "gmv_day".into(), first_written: -3, before_ms: 700 }],
         zone_rules: Some(99),

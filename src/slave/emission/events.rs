@@ -25,6 +25,7 @@ pub struct QualityStatement {
     pub missing: Vec<Doubt>,
     /// How many more gaps there are than `missing` names.
     pub missing_more: u64,
+    pub restored_ms: Option<i64>,
     pub unavailable: Vec<Unavailable>,
     pub omitted: Vec<OmittedTable>,
     pub zone_rules: Option<u64>,
@@ -34,13 +35,16 @@ pub struct QualityStatement {
 
 impl QualityStatement {
     pub fn into_record(self, version: Tip, base: Tip) -> Record {
-        let Self { as_of_ms, missing, missing_more, unavailable, omitted, zone_rules, commits, cluster_version } = self;
+        let Self {
+            as_of_ms, missing, missing_more, unavailable, omitted, zone_rules, commits, cluster_version, ..
+        } = self;
         Record {
             version,
             base,
             as_of_ms,
             missing,
             missing_more,
+            restored_ms: self.restored_ms,
             unavailable,
             omitted,
             zone_rules,
@@ -54,6 +58,7 @@ impl QualityStatement {
     pub fn differs_from(&self, record: &Record) -> bool {
         self.missing != record.missing
             || self.missing_more != record.missing_more
+            || self.restored_ms != record.restored_ms
             || self.unavailable != record.unavailable
             || self.omitted != record.omitted
             || self.zone_rules != record.zone_rules

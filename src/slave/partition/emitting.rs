@@ -287,6 +287,7 @@ impl Partition {
                 .chain(self.half_deleted_keys())
                 .collect(),
             missing_more: more as u64 + self.state.uncertain_requests + deficits,
+            restored_ms: self.restored.map(|restored| restored.at_ms),
             unavailable: self.withheld_reason().into_iter().map(unavailable).collect(),
             omitted: Vec::new(),
             zone_rules: self.catalog.calendar().mark().map(|mark| mark.digest),
@@ -304,7 +305,8 @@ impl Partition {
 
     /// Nobody knows the tables or the times of lost rows: any that could be pushed may lack some.
     fn lost_pushes(&self) -> Vec<Doubt> {
-        if !self.state.marks.is_overdue(self.watermarks.pushed_until_ms()) {
+        let is_restored_with_gap = self.restored.is_some_and(|restored| restored.is_gap);
+        if !is_restored_with_gap && !self.state.marks.is_overdue(self.watermarks.pushed_until_ms()) {
             return Vec::new();
         }
         let pushed = self.catalog.tables().iter().filter(|table| self.catalog.takes_pushed_rows(&table.name));

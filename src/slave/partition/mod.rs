@@ -42,7 +42,7 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::first_rows::FirstRows;
 use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Epoch, Key, PartitionId};
-use holdfast_model::push_history::{PushHistory, PushMark};
+use holdfast_model::push_history::{PushHistory, PushMark, RestorePoint};
 use holdfast_model::units::Millis;
 use holdfast_tiers::mq::Offset;
 use holdfast_tiers::{SINKS, SinkName};
@@ -104,6 +104,7 @@ pub struct Partition {
     first_rows: Option<FirstRows>,
     /// What the masters know of this partition's pushed rows.
     push_mark: Option<PushMark>,
+    restored: Option<RestorePoint>,
     confirmed_ms: i64,
 
     // What is emitted.
@@ -176,6 +177,7 @@ impl Partition {
             waiting: None,
             first_rows: None,
             push_mark: None,
+            restored: None,
             confirmed_ms: 0,
             sinks: SINKS.map(|name| {
                 let sink = SinkWriter::new(epoch, settings.interval(name), &settings);
@@ -241,6 +243,7 @@ impl Partition {
     /// Before each step.
     pub fn set_push_history(&mut self, history: &PushHistory) {
         self.push_mark = history.marks.get(&self.id).cloned();
+        self.restored = history.restored;
         self.confirmed_ms = history.confirmed_ms;
     }
 

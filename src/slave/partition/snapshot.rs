@@ -171,6 +171,21 @@ pub fn applied(snapshot: &Snapshot) -> Result<Applied, SnapshotError> {
     Ok(Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?.body.applied)
 }
 
+/// What a snapshot has of pushed rows. Times are Unix milliseconds.
+pub struct CountedPushes {
+    pub applied: Applied,
+    /// Requests up to then may be counted and forgotten.
+    pub keys_pruned_ms: i64,
+    /// It has all rows that were acknowledged by then.
+    pub until_ms: i64,
+}
+
+pub fn counted_pushes(snapshot: &Snapshot) -> Result<CountedPushes, SnapshotError> {
+    let Body { applied, keys_pruned_ms, watermarks, .. } =
+        Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?.body;
+    Ok(CountedPushes { applied, keys_pruned_ms, until_ms: watermarks.pushed_until_ms() })
+}
+
 /// The arguments of `encode`.
 pub type DecodedSnapshot = (ChunkPosition, Result<SinkCheckpoints, String>, Watermarks, AggregateState);
 

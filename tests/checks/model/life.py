@@ -321,7 +321,8 @@ class Life:
             server.end_all()
             for folder in (server.data, server.folder / "slave"):
                 shutil.rmtree(folder, ignore_errors=True)
-            server.command("restore", target, "--config", server.config, "--data", server.data)
+            # The masters may have known of the request that came during the backup. It is sent again below.
+            server.command("restore", target, "--gap", "never", "--config", server.config, "--data", server.data)
             server.start_answering()
             world, changes, key = self.backed_up
             self.world, self.last = deepcopy(world), None

@@ -9,6 +9,7 @@ pub mod bench;
 mod client;
 mod completions;
 mod config;
+mod confirm_rows;
 mod cut;
 mod declare_lost;
 mod definitions;
@@ -40,6 +41,7 @@ mod queries;
 mod queries_ahead;
 mod query;
 mod restore;
+mod restore_gap;
 mod serve;
 mod shop;
 mod status;
@@ -91,6 +93,7 @@ enum Command {
     Definitions(definitions::DefinitionsArgs),
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
+    ConfirmRows(confirm_rows::ConfirmRowsArgs),
     Source(operate::SourceArgs),
     Verify(verify::VerifyArgs),
     Master(operate::MasterArgs),
@@ -130,6 +133,7 @@ pub fn run(build: &'static str) -> ExitCode {
         Command::DeleteKey(delete) => client::block_on(delete.run()),
         Command::Backup(backup) => client::block_on(backup.run()),
         Command::Restore(restore) => client::block_on(restore.run()),
+        Command::ConfirmRows(confirm) => client::block_on(confirm.run()),
         Command::Master(master) => client::block_on(master.run()),
         Command::Source(source) => client::block_on(source.run()),
         Command::Verify(verify) => client::block_on(verify.run()),

@@ -45,6 +45,7 @@ fn directory(version: u64, boot: BootId, owners: &[(&str, Epoch)]) -> Arc<Direct
         cluster_id: None,
         tables_since: Default::default(),
         adding_tables: None,
+        push_history: Default::default(),
         definitions: None,
         masters,
     })

@@ -44,6 +44,7 @@ mod lookups;
 mod lost_folders;
 mod lost_keys;
 mod lost_spool;
+mod lost_pushes;
 mod lost_values;
 mod lying_store;
 mod made_files;

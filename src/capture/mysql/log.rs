@@ -195,6 +195,7 @@ impl SourceLog for MysqlLog {
         let swapped = std::mem::take(&mut reader.mapping().sources_mut().swapped);
         CutChanges {
             to,
+            lacking_partition: Default::default(),
             is_commit: without_time(to) == reader.resume().position(),
             rows: reader.cut(to),
             deletes: reader.mapping().parent_deletes.cut(to),

@@ -191,7 +191,7 @@ impl LogFollower {
             self.note_tables(parts);
         }
         self.note_suspicions(parts, &changed);
-        let CutChanges { to, is_commit, rows, deletes, changes, notable, .. } = changed;
+        let CutChanges { to, is_commit, rows, deletes, changes, notable, have_tables_changed, .. } = changed;
         self.unreadable = notable.unreadable.or(self.unreadable.take());
         self.unreported_changes += changes;
         if changes > 0 {

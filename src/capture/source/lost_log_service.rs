@@ -11,7 +11,7 @@ use super::log_follower_service::followed_tables;
 use super::parts_service::CaptureParts;
 use crate::blocking_error::WorkError;
 use crate::checkpoint::{LogCheckpoint, Resume};
-use crate::interface::SourceSession;
+use crate::interface::{PublishedEnd, SourceSession};
 
 pub struct LostLog {
     /// When it was noticed (Unix milliseconds). No watermark is later.
@@ -49,7 +49,7 @@ impl LostLog {
         let Some(resume) = self.searched.take() else { return Ok(end) };
         let from = LogCheckpoint { position: resume.place.position(), resume, ..LogCheckpoint::default() };
         let mut log = session.log(&from, followed_tables(parts))?;
-        log.open(parts.epoch, Box::pin(ready(Position::ZERO))).await?;
+        log.open(parts.epoch, Box::pin(ready(PublishedEnd { position: Position::ZERO, is_certain: true }))).await?;
         // Stops at a full buffer or an error. If that misses a write, the next attempt sees later ones.
         let reading = async { while !log.reach((0, end.place), false) && log.read().await == Ok(false) {} };
         let _ = tokio::time::timeout(parts.settings.answer.duration(), reading).await;

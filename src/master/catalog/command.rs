@@ -17,6 +17,7 @@ use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Epoch, Key};
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Mode, Policy, Tier};
+use holdfast_model::push_history::PushMarks;
 use holdfast_model::store_claim::StoreClaim;
 pub use holdfast_model::task::NodeProfile;
 use holdfast_model::task::{Assignment, BootId, NodeName, NodeStanding, Task};
@@ -126,6 +127,9 @@ pub enum CatalogChange {
     RaiseVersion(ClusterVersion),
     /// Has no effect if the cluster has an id.
     SetClusterId(ClusterId),
+    SavePushMarks(PushMarks),
+    /// An operator's word that no pushed rows are to be waited for.
+    ConfirmRows,
 }
 
 /// Gives a task another owner or standby.
@@ -168,6 +172,7 @@ pub enum Effect {
         fingerprint: u64,
     },
     KeysDeleted,
+    RowsConfirmed,
     VersionRaised,
     ClusterIdSet,
     Opened {

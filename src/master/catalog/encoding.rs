@@ -7,12 +7,14 @@ use holdfast_model::cluster_id::ClusterId;
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::format::sections::{SectionTag, Sections};
 use holdfast_model::format::version::ClusterVersion;
+use holdfast_model::push_history::PushHistory;
 
 use super::ClusterCatalog;
 
 const WHAT: &str = "catalog";
 const CLUSTER_VERSION: SectionTag<ClusterVersion> = SectionTag::required(1);
 const CLUSTER_ID: SectionTag<Option<ClusterId>> = SectionTag::required(50);
+const PUSH_HISTORY: SectionTag<PushHistory> = SectionTag::required(40);
 
 pub fn encode(catalog: &ClusterCatalog) -> Bytes {
     let fields =
@@ -22,6 +24,7 @@ pub fn encode(catalog: &ClusterCatalog) -> Bytes {
             let mut sections = Sections::default();
             sections.put(CLUSTER_VERSION, &catalog.cluster_version);
             sections.put(CLUSTER_ID, &catalog.cluster_id);
+            sections.put(PUSH_HISTORY, &catalog.push_history);
             codec::encode(&(fields, store, &catalog.first_rows, sections))
         }
         store if !catalog.first_rows.is_empty() => codec::encode(&(fields, store, &catalog.first_rows)),
@@ -41,8 +44,9 @@ pub fn decode(bytes: &[u8]) -> Result<ClusterCatalog, CodecError> {
     if let Ok((fields, store, first_rows, mut sections)) = codec::decode::<(_, _, _, Sections)>(WHAT, bytes) {
         let cluster_version = sections.take(CLUSTER_VERSION)?;
         let cluster_id = sections.take(CLUSTER_ID)?;
+        let push_history = sections.take(PUSH_HISTORY)?;
         sections.finish()?;
-        return Ok(ClusterCatalog { store, first_rows, cluster_version, cluster_id, ..of(fields) });
+        return Ok(ClusterCatalog { store, first_rows, cluster_version, cluster_id, push_history, ..of(fields) });
     }
     if let Ok((fields, store, first_rows)) = codec::decode(WHAT, bytes) {
         return Ok(ClusterCatalog { store, first_rows, ..of(fields) });

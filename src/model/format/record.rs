@@ -24,6 +24,7 @@ const ZONE_RULES: SectionTag<Option<u64>> = SectionTag::required(3);
 const COMMITS: SectionTag<Vec<SourceCommits>> = SectionTag::ignorable(4);
 const IS_ROLLED_BACK: SectionTag<bool> = SectionTag::ignorable(5);
 const ROW_CHOICES: SectionTag<RowChoices> = SectionTag::required(20);
+const RESTORED: SectionTag<Option<i64>> = SectionTag::ignorable(40);
 
 #[derive(Serialize, Deserialize)]
 struct StoredRecord<'a> {
@@ -49,6 +50,7 @@ impl<'a> StoredRecord<'a> {
             lead.sections.put(ROW_CHOICES, &record.row_choices);
             lead.sections.put(COMMITS, &record.commits);
             lead.sections.put(IS_ROLLED_BACK, &record.is_rolled_back);
+            lead.sections.put(RESTORED, &record.restored_ms);
         } else {
             entries = former::entries_of(record);
         }
@@ -71,6 +73,7 @@ impl<'a> StoredRecord<'a> {
             as_of_ms: self.as_of_ms,
             missing: sections.take(DOUBTS)?,
             missing_more: self.missing_more,
+            restored_ms: sections.take(RESTORED)?,
             unavailable: self.unavailable.into_owned(),
             omitted: sections.take(OMITTED)?,
             zone_rules: sections.take(ZONE_RULES)?,

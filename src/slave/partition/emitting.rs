@@ -285,14 +285,17 @@ impl Partition {
             as_of_ms,
             missing: of_rows
                 .chain(self.state.retractions.missing(self.catalog.calendar()))
+                .chain(self.state.skipped.doubts())
                 .flat_map(|gap| self.with_gaps_of_items(gap))
                 .chain(unread)
+                .chain(self.lost_pushes())
                 .chain(self.removed_days())
                 .chain(self.missing_history())
                 .chain(self.state.closed.missing(&self.catalog))
                 .chain(self.half_deleted_keys())
                 .collect(),
             missing_more: more as u64 + self.state.uncertain_requests + deficits,
+            restored_ms: self.restored.map(|restored| restored.at_ms),
             unavailable: self.withheld_reason().into_iter().map(unavailable).collect(),
             omitted: Vec::new(),
             zone_rules: self.catalog.calendar().mark().map(|mark| mark.digest),
@@ -310,6 +313,16 @@ impl Partition {
         let mut gaps: Vec<_> = table.nested.iter().map(|nested| nested.gap(table, &gap)).collect();
         gaps.insert(0, gap);
         gaps
+    }
+
+    /// Nobody knows the tables or the times of lost rows: any that could be pushed may lack some.
+    fn lost_pushes(&self) -> Vec<Doubt> {
+        let is_restored_with_gap = self.restored.is_some_and(|restored| restored.is_gap);
+        if !is_restored_with_gap && !self.state.marks.is_overdue(self.watermarks.pushed_until_ms()) {
+            return Vec::new();
+        }
+        let pushed = self.catalog.tables().iter().filter(|table| self.catalog.takes_pushed_rows(&table.name));
+        pushed.map(|table| Doubt::new(DoubtCode::PushedRowsLost, &table.name)).collect()
     }
 
     fn removed_days(&self) -> impl Iterator<Item = Doubt> {

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::snapshot_forms::{
-    Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, RowDoubts, Rows,
-    SnapshotHeader, UnsentDefinitions, form_of,
+    AWAITED_MARKS, Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, RowDoubts, Rows,
+    SKIPPED_REQUESTS, SnapshotHeader, UnsentDefinitions, form_of,
 };
 use super::watermarks::Watermarks;
 use crate::archive::Archive;
@@ -141,6 +141,8 @@ fn sections_of(state: &AggregateState) -> Sections {
         forgotten_orders: state.key_index.forgotten(),
     }
     .put(&mut sections);
+    sections.put(AWAITED_MARKS, &state.marks);
+    sections.put(SKIPPED_REQUESTS, &state.skipped);
     sections
 }
 
@@ -174,6 +176,21 @@ pub fn counted_rows(snapshot: &Snapshot) -> Result<Option<u64>, SnapshotError> {
 /// What a snapshot has counted.
 pub fn applied(snapshot: &Snapshot) -> Result<Applied, SnapshotError> {
     Ok(Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?.body.applied)
+}
+
+/// What a snapshot has of pushed rows. Times are Unix milliseconds.
+pub struct CountedPushes {
+    pub applied: Applied,
+    /// Requests up to then may be counted and forgotten.
+    pub keys_pruned_ms: i64,
+    /// It has all rows that were acknowledged by then.
+    pub until_ms: i64,
+}
+
+pub fn counted_pushes(snapshot: &Snapshot) -> Result<CountedPushes, SnapshotError> {
+    let Body { applied, keys_pruned_ms, watermarks, .. } =
+        Parts::decode(&codec::decode("snapshot", &snapshot.state)?)?.body;
+    Ok(CountedPushes { applied, keys_pruned_ms, until_ms: watermarks.pushed_until_ms() })
 }
 
 /// The arguments of `encode`.
@@ -234,6 +251,8 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         replaced,
         erasure,
         cluster_version: parts.cluster_version,
+        marks: parts.marks,
+        skipped: parts.skipped,
         ..AggregateState::new(catalog)
     };
     for (name, lost) in state.closed.lost() {

@@ -29,9 +29,11 @@ use crate::fold::removals::RemovedDays;
 use crate::fold::uncomputed::UncomputedRows;
 use crate::fold::zone_ledger::{MisreadTables, ZoneLedgerSnapshot};
 use crate::key_index::{DeferredSnapshot, DoubtsSnapshot, ForgottenOrders, KeyIndexSnapshot};
+use crate::state::awaited_marks::AwaitedMarks;
 use crate::state::erasure::Erasure;
 use crate::state::gap_ledger::GapLedger;
 use crate::state::receipts::Receipts;
+use crate::state::skipped_requests::SkippedRequests;
 
 /// From 0.3.0 on, each cluster version has one form. So an owner that is behind waits, and takes no snapshot for damaged.
 pub(super) const fn form_of(version: ClusterVersion) -> u32 {
@@ -97,6 +99,9 @@ impl RowDoubts {
     }
 }
 
+pub(super) const AWAITED_MARKS: SectionTag<AwaitedMarks> = SectionTag::required(40);
+pub(super) const SKIPPED_REQUESTS: SectionTag<SkippedRequests> = SectionTag::required(41);
+
 /// Decoded first: only then is it known how to decode the rest.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotHeader {
@@ -119,6 +124,8 @@ pub(super) struct Parts {
     pub pending: Pending,
     pub doubts: DoubtsSnapshot,
     pub receipts: Receipts,
+    pub marks: AwaitedMarks,
+    pub skipped: SkippedRequests,
     pub zones: Option<ZoneLedgerSnapshot>,
     pub row_doubts: RowDoubts,
     pub cluster_version: ClusterVersion,
@@ -183,6 +190,8 @@ impl Parts {
             receipts,
             zones: None,
             row_doubts: RowDoubts::default(),
+            marks: AwaitedMarks::default(),
+            skipped: SkippedRequests::default(),
             cluster_version: ClusterVersion::POSITIONAL,
         }
     }
@@ -260,6 +269,8 @@ impl Parts {
         let (checkpoints, rows, key_index) = (Ok(checkpoints), Some(rows), convert(key_index));
         let cluster_version = ClusterVersion(form.max(FORM_WITHOUT_SECTIONS) - FORMS_BEFORE_VERSIONS);
         let row_doubts = RowDoubts::take(&mut sections)?;
+        let marks = sections.take(AWAITED_MARKS)?;
+        let skipped = sections.take(SKIPPED_REQUESTS)?;
         sections.finish()?;
         Ok(Self {
             checkpoints,
@@ -274,6 +285,8 @@ impl Parts {
             receipts,
             zones,
             row_doubts,
+            marks,
+            skipped,
             cluster_version,
         })
     }

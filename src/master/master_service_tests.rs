@@ -169,7 +169,7 @@ impl Handler for NodeDoor {
                     self.0.say(&FromNode::Released { node: self.0.name.clone(), boot: 5, task, epoch });
                 }
                 FromMaster::Leadership { is_active, .. } => *lock(&self.0.knows_active) |= is_active,
-                FromMaster::Order { .. } | FromMaster::Fitness { .. } => {}
+                FromMaster::Order { .. } | FromMaster::Fitness { .. } | FromMaster::ClockVote { .. } => {}
             }
         })
     }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_model::clock_standing::ClockVote;
 use holdfast_model::report::{NodeReport, TierReport};
 use holdfast_model::task::{BootId, NodeName, SourceOrder};
 use holdfast_net::control::{Directory, FromMaster, FromNode};
@@ -60,6 +61,11 @@ pub enum Effect {
     Fitness {
         confirmed_ms: Option<i64>,
         trouble: Option<String>,
+    },
+    /// The active master's `FromMaster::ClockVote`.
+    ClockVote {
+        read_ms: i64,
+        vote: ClockVote,
     },
     /// This node has no task left, and the masters know that it leaves.
     SafeToExit,

@@ -8,6 +8,7 @@
 //!
 //! Invariant: the last directory stays valid until a newer one arrives, with or without masters (design I7).
 
+mod clock_votes;
 mod events;
 mod held_tasks;
 mod master_links;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_model::clock_standing::{ClockStanding, ClockVote};
 use holdfast_model::codec;
 use holdfast_model::format::version::{ClusterVersion, VersionOffer};
 use holdfast_model::report::{CLOCK_OFF_MAX_MS, CLOCKS_AGREE_MS, NodeReport, TierReport};
@@ -28,6 +29,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tracing::{debug, error, info, warn};
 
+use super::clock_votes::ClockVotes;
 use super::node_agent::{AgentTiming, Effect, Input, NodeAgent};
 use super::task_run::{ReleaseReason, TaskRun};
 
@@ -79,6 +81,8 @@ const QUEUE: usize = 1_024;
 const REPORT_INTERVAL: Millis = Millis(1_000);
 /// An offer may be lost. It is repeated seldom, since masters of 0.3.0 log each one as a message that they cannot decode.
 const OFFER_INTERVAL_MS: i64 = 30_000;
+/// After so many votes in a row that confirm nothing, the log says so. A vote comes with each report.
+const OPEN_VOTES_MAX: u32 = 60;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between attempts of one request.
 const REQUEST_BACKOFF: Backoff = Backoff { first: Millis(20), most: Millis(200) };
@@ -161,6 +165,9 @@ impl Member {
         let masters: BTreeSet<String> = parts.masters.iter().cloned().collect();
         let agent_loop = AgentLoop {
             offered_ms: 0,
+            votes: ClockVotes::default(),
+            has_vote: false,
+            open_votes: 0,
             agent,
             parts,
             inputs: mailbox.inputs.clone(),
@@ -306,6 +313,11 @@ struct AgentLoop {
     updates: watch::Sender<ClusterUpdates>,
     /// When the last `VersionOffer` was sent.
     offered_ms: i64,
+    votes: ClockVotes,
+    /// A vote has come since the last `Fitness`.
+    has_vote: bool,
+    /// In a row, after which the clock was unconfirmed.
+    open_votes: u32,
 }
 
 impl AgentLoop {
@@ -339,12 +351,17 @@ impl AgentLoop {
         match effect {
             Effect::Send { .. } if !*self.parts.may_join.borrow() => {}
             Effect::Send { to, message } => self.send(&to, message),
+            Effect::ClockVote { read_ms, vote } => self.count_vote(read_ms, vote),
             Effect::Fitness { confirmed_ms, trouble } => {
                 let clock = &self.parts.clock;
                 confirmed_ms.into_iter().for_each(|at_ms| clock.confirm(at_ms));
                 // In this order, a pause between the two does not look like being ahead.
                 let (now_ms, machine_ms) = (clock.now_ms(), clock.machine_ms());
                 let is_right = confirmed_ms.is_some_and(|at_ms| (machine_ms - at_ms).abs() <= CLOCKS_AGREE_MS);
+                if !std::mem::take(&mut self.has_vote) {
+                    // A master of 0.3.0 says only whether the machine's clock is right.
+                    clock.set_vote(is_right.then_some(machine_ms), false);
+                }
                 let is_ahead = is_right && trouble.is_some() && now_ms - machine_ms > CLOCK_OFF_MAX_MS;
                 self.updates.send_modify(|updates| (updates.trouble, updates.is_ahead_of_clock) = (trouble, is_ahead));
             }
@@ -389,6 +406,23 @@ impl AgentLoop {
                 error!(%node, boot, "another process runs under this node's name; this one shuts down. Give each node a unique name");
                 self.updates.send_modify(|updates| updates.is_displaced = true);
             }
+        }
+    }
+
+    fn count_vote(&mut self, read_ms: i64, vote: ClockVote) {
+        let clock = &self.parts.clock;
+        let now_ms = clock.now_ms();
+        if let Some(counted) = self.votes.count(now_ms, read_ms, vote, clock.standing(now_ms)) {
+            clock.set_vote(counted.cluster_ms, counted.is_accused);
+        }
+        self.has_vote = true;
+        let is_open = clock.standing(now_ms) == ClockStanding::Unconfirmed;
+        self.open_votes = if is_open { self.open_votes.saturating_add(1) } else { 0 };
+        if self.open_votes == OPEN_VOTES_MAX {
+            warn!(
+                "no other node confirms this one's clock, so it removes no expired days. Start another node, or remove \
+                 those that will not return: holdfast node-forget NAME"
+            );
         }
     }
 

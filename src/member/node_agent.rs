@@ -203,6 +203,11 @@ impl NodeAgent {
                     effects.push(Effect::Fitness { confirmed_ms, trouble });
                 }
             }
+            FromMaster::ClockVote { read_ms, vote } => {
+                if self.masters.active().is_some_and(|(_, link)| link.peer == from) {
+                    effects.push(Effect::ClockVote { read_ms, vote });
+                }
+            }
             // Valid from any master, since it names the assignment that it is for.
             FromMaster::Order { task, epoch, order } => {
                 effects.extend(self.tasks.running(&task, epoch).map(|run| Effect::Order(run, order)));

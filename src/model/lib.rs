@@ -15,6 +15,7 @@ pub mod batch;
 pub mod binary_number;
 pub mod block;
 pub mod catalog;
+pub mod clock_standing;
 pub mod cluster_record;
 pub mod codec;
 pub mod collation;

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_model::block::MetricTableId;
+use holdfast_model::clock_standing::ClockVote;
 use holdfast_model::cluster_record::MasterDecisions;
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::definition_set::NewDefinitions;
@@ -93,6 +94,12 @@ pub enum FromMaster {
         confirmed_ms: Option<i64>,
         /// Why clients should use other nodes.
         trouble: Option<String>,
+    },
+    /// Goes ahead of each `Fitness`, but only to a node that has offered a version with sections: earlier releases cannot read it.
+    ClockVote {
+        /// `process_ms` of the reading.
+        read_ms: i64,
+        vote: ClockVote,
     },
 }
 

@@ -167,6 +167,7 @@ impl StartingNode {
         };
         let Loaded { config, catalog, folder: secrets } = loaded.clone();
         let (metrics, clock, readiness) = (Metrics::default(), Clock::System, Readiness::default());
+        clock.await_vote();
         let credentials = Arc::new(NodeCredentials::read(&loaded, readiness.clone(), clock.clone())?);
         credentials.fetch_published_keys().await;
         data.changes.iter().for_each(|change| info!(change, "definitions have changed"));

@@ -3,13 +3,15 @@
 //! Invariant: all other code takes `now` as an argument or holds a `Clock`, so that tests and the simulator control
 //! time. A process's time never goes back, even if the machine's clock does: what was due in a minute is then due
 //! within two. A node's time follows a jump of the machine's clock only once the masters have confirmed it (design I15).
+//! The time that most clocks agree on goes on by the monotonic clock, so it needs no masters once it is known.
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use holdfast_model::clock_standing::ClockStanding;
 use holdfast_model::report::CLOCKS_AGREE_MS;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -63,6 +65,45 @@ impl Clock {
         }
     }
 
+    /// This process is a node. From now on its time needs a majority.
+    pub fn await_vote(&self) {
+        let first = || CLUSTER_ORIGIN_MS.compare_exchange(NO_CLUSTER, UNCONFIRMED, Ordering::AcqRel, Ordering::Acquire);
+        if matches!(self, Self::System) && first().is_ok() {
+            AWAITS_VOTE.store(true, Ordering::Release);
+        }
+    }
+
+    /// Have the masters not answered any reading of this node's clock yet?
+    pub fn awaits_vote(&self) -> bool {
+        matches!(self, Self::System) && AWAITS_VOTE.load(Ordering::Acquire)
+    }
+
+    /// `cluster_ms`: the time now, if a majority has given it. `is_accused`: the latest votes are against this clock.
+    pub fn set_vote(&self, cluster_ms: Option<i64>, is_accused: bool) {
+        if matches!(self, Self::System) {
+            if let Some(cluster_ms) = cluster_ms {
+                CLUSTER_ORIGIN_MS.store(cluster_ms.saturating_sub(elapsed_ms()), Ordering::Release);
+            }
+            IS_ACCUSED.store(is_accused, Ordering::Release);
+            AWAITS_VOTE.store(false, Ordering::Release);
+        }
+    }
+
+    /// Of `now_ms`, which this clock has just given.
+    pub fn standing(&self, now_ms: i64) -> ClockStanding {
+        let ahead_ms = match (self, CLUSTER_ORIGIN_MS.load(Ordering::Acquire)) {
+            (Self::Manual(_), _) | (_, NO_CLUSTER) => Some(0),
+            (_, UNCONFIRMED) => None,
+            (_, origin_ms) => Some(now_ms.saturating_sub(origin_ms.saturating_add(elapsed_ms()))),
+        };
+        ClockStanding::of(ahead_ms, IS_ACCUSED.load(Ordering::Acquire))
+    }
+
+    /// Is it outvoted or disputed? Reads no clock unless it is accused, since each query asks.
+    pub fn is_disputed(&self) -> bool {
+        IS_ACCUSED.load(Ordering::Acquire) && !self.standing(self.now_ms()).is_confirmed()
+    }
+
     /// Moves a manual clock forward.
     pub fn advance(&self, by_ms: i64) {
         match self {
@@ -75,6 +116,13 @@ impl Clock {
 /// When `elapsed_ms` was zero, by the last confirmed clock.
 static ORIGIN_MS: AtomicI64 = AtomicI64::new(UNCONFIRMED);
 const UNCONFIRMED: i64 = i64::MIN;
+
+/// When `elapsed_ms` was zero, by the last majority of clocks.
+static CLUSTER_ORIGIN_MS: AtomicI64 = AtomicI64::new(NO_CLUSTER);
+/// The process is no node, so it has only its own clock.
+const NO_CLUSTER: i64 = i64::MAX;
+static AWAITS_VOTE: AtomicBool = AtomicBool::new(false);
+static IS_ACCUSED: AtomicBool = AtomicBool::new(false);
 
 fn elapsed_ms() -> i64 {
     static START: LazyLock<Instant> = LazyLock::new(instant);

@@ -71,6 +71,11 @@ impl Client {
         Ok((count("accepted"), count("duplicate")))
     }
 
+    pub fn post_csv(&self, port: u16, path: &str, rows: String) -> Result<Value, String> {
+        let request = self.http.post(format!("http://127.0.0.1:{port}{path}"));
+        self.send(request.header("content-type", "text/csv").body(rows))
+    }
+
     pub fn put(&self, port: u16, path: &str, body: &Value) -> Result<Value, String> {
         self.send(self.http.put(format!("http://127.0.0.1:{port}{path}")).json(body))
     }

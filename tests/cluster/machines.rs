@@ -1,6 +1,7 @@
 //! Machines that return with an empty disk, at another address, or with a wrong clock.
 
 use crate::cluster::{Cluster, TIME_LIMIT, addresses, free_port};
+use crate::wrong_clocks::{set_clock, with_own_clock};
 
 const QUERIES: [&str; 2] = ["query-0", "query-1"];
 
@@ -67,27 +68,12 @@ fn masters_rejoin_with_empty_disks_and_at_other_addresses_and_nodes_remember_the
     cluster.assert_truth(&QUERIES);
 }
 
-fn set_clock(cluster: &Cluster, offset: &str) {
-    cluster.write("clock.new", offset);
-    std::fs::rename(cluster.path("clock.new"), cluster.path("clock")).expect("it is there");
-}
-
 #[test]
 fn i15_a_node_whose_clock_jumps_keeps_its_time_and_loses_its_tasks_until_the_clock_is_right() {
-    let folders = std::fs::read_dir("/usr/lib").expect("a Unix").flatten().map(|entry| entry.path());
-    let mut libraries =
-        folders.chain(["/usr/lib", "/usr/lib64"].map(Into::into)).map(|it| it.join("faketime/libfaketimeMT.so.1"));
-    let library = libraries.find(|file| file.exists()).expect("the package libfaketime, which scripts/check installs");
     let mut cluster = Cluster::full();
     set_clock(&cluster, "+0");
     cluster.node("gate-1").kill();
-    cluster.node("gate-1").environment = vec![
-        ("LD_PRELOAD", library.display().to_string()),
-        ("FAKETIME_TIMESTAMP_FILE", cluster.path("clock").display().to_string()),
-        ("FAKETIME_CACHE_DURATION", "1".into()),
-        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
-        ("FAKETIME_FORCE_MONOTONIC_FIX", "0".into()),
-    ];
+    cluster.node("gate-1").environment = with_own_clock(&cluster);
     cluster.node("gate-1").start();
     cluster.wait_balanced();
     for (offset, words) in [("+1h", "gate-1 is 3600 s ahead"), ("-1h", "gate-1 is 3600 s behind")] {

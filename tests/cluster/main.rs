@@ -26,3 +26,4 @@ mod three_nodes;
 mod truth;
 mod upgrade;
 mod worst_days;
+mod wrong_clocks;

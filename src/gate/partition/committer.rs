@@ -73,6 +73,8 @@ pub struct ChunkCommitter {
     keys: IdempotencyKeys,
     /// The latest arrival that the gate has given, Unix milliseconds. After a gate whose clock was ahead, that is in the future.
     arrivals_ms: i64,
+    /// False: no key is forgotten for its age (design I15).
+    is_clock_confirmed: bool,
 }
 
 impl ChunkCommitter {
@@ -102,6 +104,7 @@ impl ChunkCommitter {
             owes_probe: false,
             fenced_predecessor_ms: None,
             arrivals_ms: i64::MIN,
+            is_clock_confirmed: true,
             keys: IdempotencyKeys::new(limits.keys_remembered, limits.keys_remembered_for_ms),
         }
     }
@@ -168,6 +171,10 @@ impl ChunkCommitter {
         // Finding out which keys may be pruned takes a walk over all requests, so `Applied` is asked first.
         self.head.applied.admit(&header.source, header.span) == NewPart::None
             || is_counted(&self.head.applied, header, self.keys.pruned_until_ms(now_ms, &self.head.applied))
+    }
+
+    pub fn set_clock_confirmed(&mut self, is_confirmed: bool) {
+        self.is_clock_confirmed = is_confirmed;
     }
 
     /// kv's head gets this time with the next offsets, so that later gates go on above it.
@@ -501,7 +508,7 @@ impl ChunkCommitter {
 
     fn prune_keys(&mut self, now_ms: i64) -> Vec<SourceId> {
         let is_caught_up = self.queue.is_empty() && self.head.offset >= self.mq_end && !self.is_mq_down;
-        let pruned = self.keys.prune(now_ms, &mut self.head.applied, is_caught_up);
+        let pruned = self.keys.prune(now_ms, &mut self.head.applied, is_caught_up && self.is_clock_confirmed);
         self.baseline.keys_pruned(&pruned);
         pruned
     }

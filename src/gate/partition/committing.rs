@@ -48,6 +48,9 @@ impl PartitionGate {
                         OperatorNote::TookOver { offset, .. } => {
                             let seen_ms = self.committer.applied().iter().map(|(_, progress)| progress.seen_ms()).max();
                             seen_ms.into_iter().for_each(|seen_ms| self.arrivals.seen(seen_ms));
+                            if !self.is_bypassed {
+                                self.arrivals.kv_was_read();
+                            }
                             self.retention.head_read(offset);
                         }
                         // The offsets from there on belong to other batches now.
@@ -108,7 +111,7 @@ impl PartitionGate {
         self.counted.committed_rows += chunk.rows() as u64;
         for Batch { header, .. } in &chunk.batches {
             self.outbox.committed(header);
-            header.time.created_ms().into_iter().for_each(|created_ms| self.arrivals.seen(created_ms));
+            header.time.created_ms().into_iter().for_each(|created_ms| self.arrivals.committed(created_ms));
         }
         let is_of_mq = |batch: &&Batch| match batch.header.source.kind() {
             BatchKind::MqOffsets | BatchKind::LossMarker { .. } => false,

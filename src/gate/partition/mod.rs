@@ -28,6 +28,7 @@ pub mod truncation_check;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use holdfast_model::clock_standing::ClockStanding;
 use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_runtime::backoff::Backoff;
 use holdfast_tiers::mq::Offset;
@@ -55,8 +56,9 @@ pub struct PartitionGate {
     settings: Arc<Settings>,
     sequencer: Sequencer,
     arrivals: ArrivalClock,
-    /// Upserts wait here for the first read of kv's head, which has the arrivals that they must exceed.
+    /// Upserts wait here for the first read of kv's head, which has the arrivals that they must exceed, and for a vote on the clock.
     early: Option<Vec<(CallerId, IngestRequest)>>,
+    has_tried_head: bool,
     digests: RequestDigests,
     committer: ChunkCommitter,
     outbox: Outbox,
@@ -88,6 +90,7 @@ impl PartitionGate {
             sequencer: Sequencer::new(epoch, settings.sequencer_limits()),
             arrivals: ArrivalClock::default(),
             early: Some(Vec::new()),
+            has_tried_head: false,
             digests: RequestDigests::new(settings.keys_remembered),
             committer: ChunkCommitter::new(epoch, settings.committer_limits()),
             outbox: Outbox::new(epoch, settings.direct_memory.bytes(), settings.keys_remembered / 2),
@@ -110,9 +113,14 @@ impl PartitionGate {
         }
     }
 
+    pub fn set_clock_standing(&mut self, standing: ClockStanding) {
+        self.arrivals.set_standing(standing);
+        self.committer.set_clock_confirmed(standing.is_confirmed());
+    }
+
     pub fn step(&mut self, now_ms: i64, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
-        let is_head = matches!(input, Input::Committer(committer::Input::Head(_)));
+        self.has_tried_head |= matches!(input, Input::Committer(committer::Input::Head(_)));
         match input {
             Input::Start => self.step_committer(now_ms, committer::Input::Start, &mut effects),
             Input::Heartbeat => self.heartbeat(now_ms, &mut effects),
@@ -148,7 +156,8 @@ impl PartitionGate {
                 self.fail_in_flight(&mut effects);
             }
         }
-        for (id, request) in self.early.take_if(|_| is_head || self.stopping).unwrap_or_default() {
+        let may_go_on = !self.arrivals.awaits_vote(now_ms) && self.has_tried_head;
+        for (id, request) in self.early.take_if(|_| may_go_on || self.stopping).unwrap_or_default() {
             self.ingest(now_ms, id, request, &mut effects);
         }
         if self.stopping {

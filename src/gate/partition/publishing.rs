@@ -58,6 +58,12 @@ impl PartitionGate {
         effects: &mut Vec<Effect>,
     ) -> Result<Option<IngestAck>, IngestError> {
         self.check_capacity()?;
+        if let Some(reason) = self.arrivals.obstacle()
+            && request.replaces
+            && arrival::split(&request.body).is_some_and(|(_, as_of)| as_of == 0)
+        {
+            return Err(IngestError::NoTierAvailable { reason: reason.to_owned() });
+        }
         // Earlier releases did not tell loads apart. Nothing says whether such a load has ended, so this may be its retry.
         let earlier = request.key.as_deref().and_then(events::key_without_load);
         if self.sequencer.is_known(&request.table, earlier, self.committer.applied()) {

@@ -119,7 +119,9 @@ impl GateActor {
     fn step(&mut self, ctx: &mut Context<Self>, input: Input) {
         self.posted.withdraw();
         let is_probed = matches!(input, Input::Committer(committer::Input::Probed { .. }));
-        let effects = self.core.step(self.parts.clock.now_ms(), input);
+        let now_ms = self.parts.clock.now_ms();
+        self.core.set_clock_standing(self.parts.clock.standing(now_ms));
+        let effects = self.core.step(now_ms, input);
         let rests = is_probed || matches!(effects[..], [Effect::AwaitMq { .. }]);
         for effect in effects {
             self.carry_out(ctx, effect);

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use holdfast_model::clock_standing::ClockVote;
 use holdfast_model::report::CLOCKS_AGREE_MS;
 use holdfast_model::task::{BootId, NodeName, Role};
 use holdfast_net::control::ClockReading;
@@ -23,6 +24,9 @@ pub struct NodeClocks {
     offsets: BTreeMap<(NodeName, BootId), VecDeque<ClockReading>>,
     /// The cluster's time, less this master's.
     median_ms: i64,
+    /// How many clocks have a vote, and how many of those agree with the median.
+    voters: usize,
+    agreeing: usize,
 }
 
 impl NodeClocks {
@@ -39,12 +43,25 @@ impl NodeClocks {
         let do_all_vote = self.offsets.keys().filter(|(node, _)| is_master(node)).count() < VOTERS_MIN;
         let voters = self.offsets.iter().filter(|((node, _), _)| do_all_vote || is_master(node));
         let mut votes: Vec<i64> = voters.map(|(_, offsets)| offsets[0].machine_ms).collect();
+        let cast = votes.clone();
         // This master's time has not followed any jump, so it breaks a tie.
         if votes.len().is_multiple_of(2) {
             votes.push(0);
         }
         votes.sort_unstable();
         self.median_ms = votes[votes.len() / 2];
+        self.voters = cast.len();
+        self.agreeing = cast.iter().filter(|ms| !is_off(ms.saturating_sub(self.median_ms))).count();
+    }
+
+    /// A tie decides who gets the tasks, but not what the time is. Neither does a single clock.
+    pub fn vote(&self, now_ms: i64, node: &NodeName, has_heard_all: bool) -> ClockVote {
+        let has_majority = 2 * self.agreeing > self.voters;
+        if has_majority && self.agreeing > 1 && has_heard_all {
+            return ClockVote::Agreed { cluster_ms: now_ms.saturating_add(self.median_ms) };
+        }
+        let is_disputed = self.wrong().any(|(wrong, _)| wrong == node || !has_majority);
+        if is_disputed { ClockVote::Disputed } else { ClockVote::Open }
     }
 
     pub fn knows(&self, node: &NodeName, boot: BootId) -> bool {

@@ -322,6 +322,10 @@ impl Controller {
                 self.fitness.read_clock(now_ms, (node.clone(), boot), reading);
                 // At once, since its `Hello` may follow.
                 self.is_plan_due |= self.fitness.update(now_ms, group.catalog, &self.sessions);
+                if self.sessions.offer_of(&node, boot).reads.has_sections() {
+                    let message = self.fitness.clock_vote(now_ms, group, &self.config.me, &node, reading);
+                    effects.push(Effect::Send { to: vec![session], message });
+                }
                 let message = self.fitness.verdict(now_ms, group.catalog, &node, reading);
                 effects.push(Effect::Send { to: vec![session], message });
             }

@@ -393,6 +393,7 @@ impl World {
                 self.step(Input::Heard { session, message });
             }
             FromMaster::Release { .. } | FromMaster::Leadership { .. } | FromMaster::Order { .. } => {}
+            FromMaster::ClockVote { .. } => {}
             FromMaster::Fitness { confirmed_ms, trouble } => node.verdict = (confirmed_ms.is_some(), trouble.clone()),
         }
     }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_model::clock_standing::ClockVote;
 use holdfast_model::incident::{IncidentKind, UNFIT_NODES};
 use holdfast_model::mode::Tier;
 use holdfast_model::report::CLOCK_OFF_MAX_MS;
@@ -12,6 +13,7 @@ use holdfast_model::task::{BootId, NodeName, NodeStanding, Role};
 use holdfast_net::control::{ClockReading, FromMaster};
 
 use super::clocks::{self, NodeClocks};
+use super::events::GroupView;
 use super::node_sessions::{FRESH_MS, NodeSessions};
 use super::plan::Unfit;
 use super::tier_access::TierAccess;
@@ -84,6 +86,24 @@ impl Fitness {
             .all(|role| self.are_fit(catalog, *role).any(|is_fit| is_fit));
         let trouble = self.reasons.get(node).filter(|_| has_substitutes).cloned();
         FromMaster::Fitness { confirmed_ms: is_right.then_some(reading.machine_ms), trouble }
+    }
+
+    /// Goes ahead of the verdict. A clock confirms itself only if the cluster has no other node, running or not.
+    pub fn clock_vote(
+        &self,
+        now_ms: i64,
+        group: &GroupView<'_>,
+        me: &NodeName,
+        node: &NodeName,
+        reading: ClockReading,
+    ) -> FromMaster {
+        let is_only_node =
+            node == me && group.masters.addresses.len() <= 1 && group.catalog.nodes().all(|it| it.profile.name == *me);
+        let vote = match is_only_node {
+            true => ClockVote::Agreed { cluster_ms: reading.process_ms },
+            false => self.clocks.vote(now_ms, node, self.has_heard_all(now_ms, group.catalog)),
+        };
+        FromMaster::ClockVote { read_ms: reading.process_ms, vote }
     }
 
     /// Is this master the only unfit one of several? Otherwise the next might be no better.

@@ -181,6 +181,10 @@ codes! {
     WrongClock "wrong-clock":
         "they are from the future: a clock is wrong",
         "Correct the clock of the node that `holdfast status` names.";
+    ClockDisputed "clock-disputed":
+        "its clock differs from other nodes' clocks, so now() and the age of results may be wrong",
+        "Use another node. `holdfast status` names a clock that differs: compare it with the true time, and correct \
+         the wrong one.";
 
     // Reading and answering.
     Unreadable "unreadable":

@@ -314,7 +314,12 @@ impl Alerts {
         };
         evaluated.extend(full.iter().map(|due| Evaluated::waiting(due.id, OUTBOX_FULL.to_owned())));
         let this = self.clone();
-        let apply = move || lock(&this.replica).on_evaluated(began_ms, this.now_ms(), evaluated);
+        let apply = move || {
+            let mut replica = lock(&this.replica);
+            let now_ms = this.now_ms();
+            replica.set_clock_confirmed(this.deps.service.reader.clock.standing(now_ms).is_confirmed());
+            replica.on_evaluated(began_ms, now_ms, evaluated)
+        };
         if in_background(apply).await == Ok(true) {
             self.news.notify_one();
         }

@@ -44,6 +44,8 @@ pub struct AlertReplica {
     defined: Option<(Arc<[AlertConfig]>, Arc<Catalog>)>,
     defined_ms: i64,
     cursors: BTreeMap<NodeName, Cursor>,
+    /// False: no check and no notice is given up for its age (design I15).
+    is_clock_confirmed: bool,
 }
 
 /// How far this node and another have heard of each other.
@@ -112,7 +114,18 @@ impl AlertReplica {
     pub fn new(me: NodeName, boot: BootId, partitions: u16, retry: Backoff) -> Self {
         let (board, leadership, turns) = (AlertBoard::new(boot), Leadership::new(me.clone()), WebhookTurns::new(retry));
         let (feeds, cursors) = Default::default();
-        Self { me, partitions, board, leadership, turns, feeds, defined: None, defined_ms: 0, cursors }
+        Self {
+            me,
+            partitions,
+            board,
+            leadership,
+            turns,
+            feeds,
+            defined: None,
+            defined_ms: 0,
+            cursors,
+            is_clock_confirmed: true,
+        }
     }
 
     pub fn board(&self) -> &AlertBoard {
@@ -240,13 +253,19 @@ impl AlertReplica {
         due
     }
 
+    pub fn set_clock_confirmed(&mut self, is_confirmed: bool) {
+        self.is_clock_confirmed = is_confirmed;
+    }
+
     /// After an attempt that began at `began_ms`. True: there are new notices.
     pub fn on_evaluated(&mut self, began_ms: i64, now_ms: i64, evaluated: Vec<Evaluated>) -> bool {
         let (me, mut has_news) = (xxh3_64(self.me.0.as_bytes()), false);
         for Evaluated { id, verdicts, reason, tried } in evaluated {
             self.board.change(id, |entry| {
                 let (rule, record) = (&entry.rule, &mut entry.record);
-                record.expire(rule.schedule.latest(now_ms), now_ms);
+                if self.is_clock_confirmed {
+                    record.expire(rule.schedule.latest(now_ms), now_ms);
+                }
                 let before = record.outbox.len();
                 verdicts.into_iter().for_each(|verdict| record.decide(rule, now_ms, verdict));
                 let is_first = rule.schedule.latest(began_ms - OVERDUE_MS) <= rule.schedule.latest(self.defined_ms);

@@ -115,7 +115,9 @@ impl Precomputation {
             return found;
         };
         // A request's own rows may have come later.
-        let kept = if lacks_parts && request.after.is_none() { self.find(&identified).await } else { None };
+        // And answers are kept by the day on which they were asked.
+        let may_be_kept = request.after.is_none() && !self.service.reader.clock.is_disputed();
+        let kept = if lacks_parts && may_be_kept { self.find(&identified).await } else { None };
         // Everything as of then is better than a part of it.
         let is_better = |kept: &KeptAnswer| {
             kept.quality.check(request.requirement).is_ok()

@@ -207,7 +207,8 @@ impl QueryService {
                 draft => draft,
             };
             let owner = draft.as_ref().map_or(0, |draft| draft.owner);
-            let is_unknown = || owner > (self.newest_epoch)();
+            // The first directory may come just ahead of the first vote on this node's clock.
+            let is_unknown = || owner > (self.newest_epoch)() || owner > 0 && self.reader.clock.awaits_vote();
             while is_unknown() && instant() < patience {
                 sleep(DIRECTORY_POLL).await;
             }
@@ -241,6 +242,10 @@ impl QueryService {
                 .for_each(|code| draft.quality.add_doubt(code, "some groups"));
             if is_unknown() {
                 draft.quality.add_doubt(DoubtCode::NodeCutOff, "this node");
+                draft.reads.retry();
+            }
+            if self.reader.clock.is_disputed() {
+                draft.quality.add_doubt(DoubtCode::ClockDisputed, "this node");
                 draft.reads.retry();
             }
             // A view may have read the rows of others, and how many there are is not the caller's to know.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use futures::stream::{self, StreamExt};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::metric::MetricTable;
 use holdfast_model::mode::Modes;
@@ -194,6 +195,9 @@ impl SharedScan {
         let reads = self.plan.reads_of(&query).into_iter().map(own_part).collect::<Result<Vec<_>, QueryError>>()?;
         let evidence = reads.iter().map(|read| &read.evidence);
         let mut quality = query.quality(evidence, catalog, self.modes, reader.clock.now_ms());
+        if reader.clock.is_disputed() {
+            quality.add_doubt(DoubtCode::ClockDisputed, "this node");
+        }
         let rows = query.rows(&reads, catalog, reader, &until(query.deadline))?;
         quality.notes.extend(rows.notes);
         quality.add_notes(note_on_clocks(&query.prepared.plan, caller, catalog.calendar()));

@@ -129,9 +129,9 @@ impl Fold {
     }
 
     /// Takes away what is not to be kept on this day. False: there is nothing of it.
-    pub fn remove(&mut self, today: Day, keys: &Arc<BTreeSet<Key>>) -> bool {
+    pub fn remove(&mut self, today: impl Into<Option<Day>>, keys: &Arc<BTreeSet<Key>>) -> bool {
         let tables = self.metrics.iter().flat_map(|fold| &fold.windows).map(|window| &*window.table);
-        if !self.removals.set(today, keys, tables) {
+        if !self.removals.set(today.into(), keys, tables) {
             return false;
         }
         self.uncomputed.retain(|table, day, key| !self.removals.remove(table, day, key));

@@ -46,22 +46,22 @@ impl Removals {
         self.removed.retain(|table, _| !tables.contains(table));
     }
 
-    /// False: nothing has changed.
+    /// `today`: `None` if no confirmed clock gives it; then all days are kept. False: nothing has changed.
     pub fn set<'a>(
         &mut self,
-        today: Day,
+        today: Option<Day>,
         keys: &Arc<BTreeSet<Key>>,
         tables: impl Iterator<Item = &'a MetricTable>,
     ) -> bool {
         let has_keys = Arc::ptr_eq(&self.keys, keys) || self.keys == *keys;
-        if self.today == Some(today) && has_keys {
+        if self.today == today && has_keys {
             return false;
         }
-        (self.today, self.keys) = (Some(today), keys.clone());
+        (self.today, self.keys) = (today, keys.clone());
         self.version += 1;
         let tables: Vec<&MetricTable> = tables.collect();
         self.without_owner = tables.iter().filter(|it| !it.metric.table.has_owner()).map(|it| it.id).collect();
-        let kept = tables.iter().filter_map(|table| Some((table.id, table.first_stored_day(today)?)));
+        let kept = tables.iter().filter_map(|table| Some((table.id, table.first_stored_day(today?)?)));
         self.first_days = kept.collect();
         !self.is_empty()
     }

@@ -50,9 +50,10 @@ impl Partition {
 
     /// Begins what is due: the read of a file for a new metric, a refill, a new file, a merge.
     pub(super) fn keep_archive(&mut self, now_ms: i64, tasks: &mut Vec<FileTask>) {
-        let (limits, today) = (self.archive_limits(), self.catalog.calendar().day_of(now_ms.saturating_mul(1_000)));
+        let limits = self.archive_limits();
+        let today = self.confirmed_today(now_ms);
         for table in self.catalog.tables() {
-            let first = self.catalog.first_row_day(&table.name, today);
+            let first = today.and_then(|today| self.catalog.first_row_day(&table.name, today));
             first.into_iter().for_each(|first| self.state.archive.expire_before(&table.name, first));
         }
         if !self.has_cold && self.state.archive.is_failing() && self.state.archive.is_full(limits) {

@@ -118,7 +118,7 @@ impl Partition {
         if !self.may_emit() {
             return Vec::new();
         }
-        let today = self.catalog.calendar().day_of(now_ms.saturating_mul(1_000));
+        let today = self.confirmed_today(now_ms);
         self.uncollected |= self.state.fold.remove(today, &self.deleted_keys);
         let is_stopping = self.phase == PartitionPhase::Stopping;
         // Nobody waits for cold: the next owner goes on from the checkpoint.
@@ -200,9 +200,9 @@ impl Partition {
     }
 
     /// Decides which days hot and the cache do not get.
-    fn omit_history(&mut self, now_ms: i64, today: Day) {
+    fn omit_history(&mut self, now_ms: i64, today: Option<Day>) {
         let kept = Some(self.settings.sink_keep_days).filter(|days| *days > 0 && self.has_cold);
-        self.history.set_first_kept(&self.catalog, kept.map(|days| today.saturating_sub_unsigned(days)));
+        self.history.set_first_kept(&self.catalog, kept.and_then(|days| Some(today?.saturating_sub_unsigned(days))));
         for (name, capacity) in [(SinkName::Hot, None), (SinkName::Cache, self.cache_capacity)] {
             let sink = &self.sinks[name as usize];
             let is_loading = self.history.load_ends_ms().is_some() && self.history.is_loading(now_ms);

@@ -37,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_model::applied::Applied;
-use holdfast_model::block::MetricTableId;
+use holdfast_model::block::{Day, MetricTableId};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::first_rows::FirstRows;
 use holdfast_model::format::version::ClusterVersion;
@@ -127,6 +127,8 @@ pub struct Partition {
     unsaved_ms: Option<i64>,
     /// False: the cluster has no cold tier, so it keeps no rows.
     has_cold: bool,
+    /// False: nothing is removed for its age (design I15).
+    is_clock_confirmed: bool,
     file_names: FileNames,
     knows_orphans: bool,
     closing: Closing,
@@ -193,6 +195,7 @@ impl Partition {
             retention: ChunkRetention::new(settings.kv_keep),
             unsaved_ms: None,
             has_cold: true,
+            is_clock_confirmed: true,
             file_names: FileNames::new(epoch),
             knows_orphans: false,
             closing: Closing::default(),
@@ -239,6 +242,15 @@ impl Partition {
     /// Before each step. `load`: shared by the partitions of a process.
     pub fn follow_load(&mut self, now_ms: i64, load: &mut HistoryLoad) {
         self.history.report(now_ms, load);
+    }
+
+    pub fn set_clock_confirmed(&mut self, is_confirmed: bool) {
+        self.is_clock_confirmed = is_confirmed;
+    }
+
+    /// The day by which others expire.
+    fn confirmed_today(&self, now_ms: i64) -> Option<Day> {
+        self.is_clock_confirmed.then(|| self.catalog.calendar().day_of(now_ms.saturating_mul(1_000)))
     }
 
     pub fn set_has_cold(&mut self, has_cold: bool) {

@@ -196,7 +196,10 @@ impl Partition {
     }
 
     fn prune_requests(&mut self, now_ms: i64) {
-        let before_ms = now_ms.saturating_sub(self.settings.remember_requests.as_i64());
+        let before_ms = match self.is_clock_confirmed {
+            true => now_ms.saturating_sub(self.settings.remember_requests.as_i64()),
+            false => i64::MIN,
+        };
         for source in self.state.forget_requests(before_ms, self.settings.remember_requests_most) {
             self.sinks.iter_mut().for_each(|sink| sink.forget(&source));
         }

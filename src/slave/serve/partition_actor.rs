@@ -158,6 +158,7 @@ impl PartitionActor {
         self.core.set_has_cold(self.parts.files.has_cold());
         self.core.set_cache_capacity(self.parts.cache.partition_capacity());
         let now_ms = self.parts.clock.now_ms();
+        self.core.set_clock_confirmed(self.parts.clock.standing(now_ms).is_confirmed());
         self.core.follow_load(now_ms, &mut lock(&self.parts.load));
         let thread_us = || clock::thread_time().as_micros() as i64;
         let had_rows = self.core.first_rows().is_some();

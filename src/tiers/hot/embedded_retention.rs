@@ -39,7 +39,7 @@ impl HotRetention {
     pub(super) fn first_day(&self, oldest: Day, disk_bytes: impl FnOnce() -> u64) -> Option<Day> {
         let (now_ms, KnownSize { was_large, measured_s }) = (self.clock.now_ms(), &*self.size);
         let first = self.calendar.day_of(now_ms.saturating_mul(1_000)).saturating_sub_unsigned(self.keep_days);
-        if self.keep_days == 0 || oldest >= first {
+        if self.keep_days == 0 || oldest >= first || !self.clock.standing(now_ms).is_confirmed() {
             return None;
         }
         if !was_large.load(Relaxed) && measured_s.swap(now_ms / 1_000, Relaxed) != now_ms / 1_000 {

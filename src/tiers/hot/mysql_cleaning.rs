@@ -93,7 +93,7 @@ pub async fn sweep_anew(shared: Arc<ServingDatabase>, partition: PartitionId, ow
 
 /// Deletes the days beyond the retention; returns the number of rows.
 pub async fn clean(shared: &Arc<ServingDatabase>) -> Result<u64, MysqlFailure> {
-    if shared.settings.keep_days == 0 {
+    if shared.settings.keep_days == 0 || !shared.clock.standing(shared.clock.now_ms()).is_confirmed() {
         return Ok(0);
     }
     let first = shared.kept_from();

@@ -148,6 +148,8 @@ impl World {
             Effect::Order(..) => {}
             // The set of masters does not change.
             Effect::Dial(_) => {}
+            // Nodes offer no version here, so they get no vote.
+            Effect::ClockVote { .. } => {}
             Effect::Fitness { trouble, .. } => {
                 self.control().members.get_mut(&node).expect("it lives").trouble = trouble
             }

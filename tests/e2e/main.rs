@@ -4,6 +4,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "tests wait for real processes and threads")]
 
+mod alert_times;
 mod alerts;
 mod audit;
 mod backups;

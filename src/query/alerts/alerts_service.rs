@@ -42,8 +42,6 @@ const BRIEF: Duration = Duration::from_millis(25);
 const LOOK: Duration = Duration::from_millis(50);
 /// Between two looks at the definitions, while there are no alerts.
 const IDLE: Duration = Duration::from_millis(500);
-/// Records without notices are written this often. After a restart the checks since are decided again.
-const SAVE_MS: i64 = 10_000;
 /// Each node exchanges with the first few others, since the leader is among those.
 const MOST_PEERS: usize = 3;
 const MOST_REQUESTS: usize = 64;
@@ -82,8 +80,8 @@ pub struct Alerts {
     pub(super) replica: Mutex<AlertReplica>,
     file: BoardFile,
     webhooks: WebhookClients,
-    /// Locked while the file is written: the board's version in it, and the time.
-    saved: Arc<AsyncMutex<(u64, i64)>>,
+    /// Locked while the file is written: the board's version in it.
+    saved: Arc<AsyncMutex<u64>>,
     /// There are notices.
     news: Notify,
     /// Of alerts that run alone.
@@ -179,7 +177,7 @@ impl Alerts {
             drop(replica);
             let mut board = board.unwrap_or_else(|| this.file.read());
             board.erase(&erased);
-            *saved = (version, this.now_ms());
+            *saved = version;
             this.file.write(&board)
         };
         in_background(write).await.map_err(|error| error.to_string())?
@@ -209,14 +207,9 @@ impl Alerts {
 
     /// One round with the disk and the other nodes. Gives the board's version that they were offered.
     pub(super) async fn exchange(self: &Arc<Self>) -> u64 {
-        let (version, has_notices) = {
-            let replica = lock(&self.replica);
-            let board = replica.board();
-            (board.version(), board.entries().any(|(_, entry)| !entry.record.outbox.is_empty()))
-        };
-        let is_due =
-            |(saved, at_ms): (u64, i64)| saved != version && (has_notices || (self.now_ms() - at_ms).abs() >= SAVE_MS);
-        let must_save = self.saved.try_lock().is_ok_and(|saved| is_due(*saved));
+        let version = lock(&self.replica).board().version();
+        // Also without notices: a check that is decided again would see newer rows, and could fire too early.
+        let must_save = self.saved.try_lock().is_ok_and(|saved| *saved != version);
         let mut peers = self.deps.cluster.query_nodes();
         peers.retain(|node| *node != self.deps.me);
         peers.truncate(MOST_PEERS);

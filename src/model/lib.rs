@@ -16,6 +16,7 @@ pub mod binary_number;
 pub mod block;
 pub mod catalog;
 pub mod cluster_id;
+pub mod clock_standing;
 pub mod cluster_record;
 pub mod codec;
 pub mod collation;

@@ -31,3 +31,4 @@ mod three_nodes;
 mod truth;
 mod upgrade;
 mod worst_days;
+mod wrong_clocks;

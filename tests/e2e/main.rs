@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests wait for real processes and threads")]
 
 mod added_columns;
+mod alert_times;
 mod alerts;
 mod audit;
 mod backups;

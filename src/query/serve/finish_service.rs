@@ -210,7 +210,8 @@ impl QueryService {
                 draft => draft,
             };
             let owner = draft.as_ref().map_or(0, |draft| draft.owner);
-            let is_unknown = || owner > (self.newest_epoch)();
+            // The first directory may come just ahead of the first vote on this node's clock.
+            let is_unknown = || owner > (self.newest_epoch)() || owner > 0 && self.reader.clock.awaits_vote();
             while is_unknown() && instant() < patience {
                 sleep(DIRECTORY_POLL).await;
             }
@@ -252,6 +253,10 @@ impl QueryService {
             }
             if started.purpose == QueryPurpose::Client {
                 draft.quality.rows_without_owner = self.without_owner.of(&draft.reads, plans.catalog());
+            }
+            if self.reader.clock.is_disputed() {
+                draft.quality.add_doubt(DoubtCode::ClockDisputed, "this node", NamedData::Nothing);
+                draft.reads.retry();
             }
             // A view may have read the rows of others, and how many there are is not the caller's to know.
             let is_size_secret = caller.only.is_some() && draft.tables.iter().any(|table| !table.has_owner());

@@ -51,9 +51,10 @@ impl Partition {
 
     /// Begins what is due: the read of a file for a new metric, a refill, a new file, a merge.
     pub(super) fn keep_archive(&mut self, now_ms: i64, tasks: &mut Vec<FileTask>) {
-        let (limits, today) = (self.archive_limits(), self.catalog.calendar().day_of(now_ms.saturating_mul(1_000)));
+        let limits = self.archive_limits();
+        let today = self.confirmed_today(now_ms);
         for table in self.catalog.tables() {
-            if let Some(first) = self.catalog.first_row_day(&table.name, today) {
+            if let Some(first) = today.and_then(|today| self.catalog.first_row_day(&table.name, today)) {
                 self.state.archive.expire_before(&table.name, first);
                 self.state.retractions.expire_before(&table.name, first);
             }

@@ -51,6 +51,7 @@ fn node(name: &str, role: Role, now_ms: i64) -> NodeStatus {
     let report = NodeReport {
         undelivered: None,
         rows_without_owner: Default::default(),
+        reaches: Default::default(),
         cluster_version: Default::default(),
         at_ms: now_ms,
         started_ms: STARTED_MS,

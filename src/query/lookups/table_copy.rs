@@ -117,7 +117,7 @@ impl TableCopy {
         let mut quality = Quality::of(&self.evidence(), scope, Modes::default(), now_ms);
         let mut records = self.partitions.iter().filter_map(|copy| copy.record.as_ref());
         if catalog.table(table).is_some_and(|table| records.any(|record| record.has_other_rows_than(table))) {
-            quality.add_doubt(DoubtCode::DefinitionChanged, metric_table);
+            quality.add_doubt(DoubtCode::DefinitionChanged, metric_table, NamedData::table(metric_table));
         }
         quality.affects_all_times = !quality.exact;
         let trouble = self.partitions.iter().find_map(|copy| copy.record.as_ref().and(copy.trouble.as_ref()));

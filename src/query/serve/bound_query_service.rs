@@ -27,6 +27,7 @@ use crate::engine::{BlocksNeeded, Execution};
 use crate::lookups::view_lookups::ViewLookups;
 use crate::named_data::NamedData;
 use crate::note::AnswerNote;
+use crate::note::AnswerNote;
 use crate::quality::{PartitionEvidence, Quality, QueryScope};
 use crate::read::blocks::{BlockOrigin, ReadKey, runs};
 use crate::read::reader_service::BlockReader;
@@ -165,7 +166,7 @@ impl BoundQuery {
             quality.add_doubt(DoubtCode::ZoneRulesDiffer, &table.name, NamedData::table(&table.name));
         }
         if has_other_rows {
-            quality.add_doubt(DoubtCode::DefinitionChanged, &table.name);
+            quality.add_doubt(DoubtCode::DefinitionChanged, &table.name, NamedData::table(&table.name));
         }
         if let Some(looked_up) = self.lookups.as_ref().and_then(|lookups| lookups.quality(now_ms)) {
             quality.merge(looked_up);
@@ -175,9 +176,8 @@ impl BoundQuery {
         }
         if !table.is_of_rows() && catalog.is_changing(&table.metric.name) {
             let name = &table.metric.name;
-            quality
-                .notes
-                .push(format!("by the earlier definition of '{name}': the new one is still being computed").into());
+            let text = format!("by the earlier definition of '{name}': the new one is still being computed");
+            quality.notes.push(AnswerNote::new(text, NamedData::table(&table.name)));
         }
         quality
     }

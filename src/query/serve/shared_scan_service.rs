@@ -25,6 +25,7 @@ use super::query_service::{MAX_PARALLEL_READS, QueryResult, QueryService};
 use crate::QueryError;
 use crate::admission::ClientId;
 use crate::caller_view::note_on_clocks;
+use crate::named_data::NamedData;
 use crate::quality::PartitionEvidence;
 use crate::read::blocks::{BlockOrigin, ReadKey, runs};
 use crate::read::reader_service::BlockReader;

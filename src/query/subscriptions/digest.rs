@@ -57,7 +57,7 @@ mod tests {
         let others = [
             digest("b", |_| {}),
             digest("a", |it| it.age_ms = Some(DELAYED_MS + 1)),
-            digest("a", |it| it.add_doubt(DoubtCode::Unreadable, "partition 1")),
+            digest("a", |it| it.add_doubt(DoubtCode::Unreadable, "partition 1", crate::named_data::NamedData::Nothing)),
             digest("a", |it| it.notes.push("a note".into())),
             digest("a", |it| it.modes.cache = Mode::Degraded),
         ];

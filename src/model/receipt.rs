@@ -38,6 +38,11 @@ impl RowsDigest {
     }
 }
 
+/// A hash of a whole request as it was sent. It stays the same if its table gets another column, or its partitions are split.
+/// The same rows in other words have another one, so it decides only where rows cannot be compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BodyDigest(pub u32);
+
 /// The outcome of rows. Each row is in one of the first six numbers; a row whose key changed counts as both removed and new.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RowOutcomes {

@@ -64,8 +64,12 @@ impl Client {
 
     /// The numbers of accepted and of duplicate rows.
     pub fn ingest(&self, port: u16, batch: &Batch) -> Result<(u64, u64), String> {
+        self.ingest_with_key(port, batch, &batch.key())
+    }
+
+    pub fn ingest_with_key(&self, port: u16, batch: &Batch, key: &str) -> Result<(u64, u64), String> {
         let request = self.http.post(format!("http://127.0.0.1:{port}/api/v1/ingest/orders"));
-        let request = request.header("content-type", "text/csv").header("idempotency-key", batch.key());
+        let request = request.header("content-type", "text/csv").header("idempotency-key", key);
         let receipt = self.send(request.body(batch.csv()))?;
         let count = |name: &str| receipt[name].as_u64().unwrap_or_else(|| panic!("no {name} in {receipt}"));
         Ok((count("accepted"), count("duplicate")))

@@ -18,6 +18,7 @@ mod operators;
 mod precomputed;
 mod process;
 mod proxy;
+mod reused_keys;
 mod scripts;
 #[path = "../services/mod.rs"]
 mod services;

@@ -251,3 +251,34 @@ fn i2_cold_storage_alone_reports_the_rows_that_its_record_knows_and_otherwise_sa
     assert_gap(&sandbox.start(), 1, "pushed-rows-lost");
     assert!(total == 1 && since.is_some(), "{total} since {since:?}");
 }
+
+#[test]
+fn i2_other_rows_under_a_key_from_before_an_added_column_or_more_partitions_are_missing_and_retries_are_not() {
+    let sandbox = Sandbox::new(CONFIG);
+    let running = sandbox.start();
+    send(&running, 1);
+    assert_eq!(running.client.settled_number(TOTAL), 1);
+    let wider = CONFIG.replace(r#"day = "date""#, r#"day = "date", tip = "int""#);
+    sandbox.configure(&wider);
+    run(&sandbox, "definitions apply --yes --config holdfast.toml");
+    eventually("rows have the column", TIMEOUT, || {
+        let reply = post(&running, "1", &[1]);
+        reply.status == 200 && reply.body["missing_columns"][0] == "tip"
+    });
+    assert_eq!(running.client.settled_number(TOTAL), 1);
+    post(&running, "1", &[10]).receipt();
+    assert_gap(&running, 1, "key-reused");
+    send(&running, 10);
+    assert_eq!(running.client.settled_number(TOTAL), 11);
+
+    run(&sandbox, "backup safe");
+    running.kill();
+    remove(&sandbox, &["data"]);
+    sandbox.configure(&wider.replace("partitions = 1", "partitions = 2"));
+    run(&sandbox, "restore safe --data data --config holdfast.toml");
+    let running = sandbox.start();
+    send(&running, 10);
+    assert_eq!(running.client.settled_number(TOTAL), 11);
+    post(&running, "1", &[100]).receipt();
+    assert_gap(&running, 11, "key-reused");
+}

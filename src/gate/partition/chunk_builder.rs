@@ -29,7 +29,7 @@ impl ChunkBuilder {
         let header = &batch.header;
         if applied.admit(&header.source, header.span) == NewPart::None {
             // Only the owner knows whether the key was counted with these rows (design I2).
-            self.batches.extend(RequestRows::note_of(batch));
+            self.batches.extend(RequestRows::of_batch(batch).map(|rows| rows.into_note(header.schema)));
             return true;
         }
         let (rows, bytes) = (self.rows + u64::from(header.rows), self.bytes + batch.size());

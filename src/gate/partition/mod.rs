@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use holdfast_model::id::{Epoch, PartitionId};
-use holdfast_model::receipt::RowsDigest;
+use holdfast_model::request_rows::RequestRows;
 use holdfast_runtime::backoff::Backoff;
 use holdfast_tiers::mq::Offset;
 
@@ -164,9 +164,9 @@ impl PartitionGate {
         self.stopping && self.sequencer.in_flight() == 0 && !is_appending && !self.outbox.has_backfill()
     }
 
-    /// To be called before the request's step. If that calls it a duplicate, the owner must have counted rows with this digest.
-    pub fn digest_to_check(&self, request: &IngestRequest) -> Option<RowsDigest> {
-        self.digests.to_ask_owner(request)
+    /// To be called before the request's step. If that calls it a duplicate, the owner must have counted these rows.
+    pub fn rows_to_check(&self, now_ms: i64, request: &IngestRequest) -> Option<RequestRows> {
+        self.digests.to_ask_owner(now_ms, request)
     }
 
     /// How long to wait before the next read of mq.

@@ -7,7 +7,9 @@ use std::collections::{HashMap, VecDeque};
 
 use holdfast_model::arrival;
 use holdfast_model::footer::Footer;
+use holdfast_model::id::SourceId;
 use holdfast_model::receipt::RowsDigest;
+use holdfast_model::request_rows::{RequestRows, footer_in};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::events::{IngestRequest, key_without_load};
@@ -25,8 +27,6 @@ pub struct RequestDigests {
 pub struct RequestDigest {
     key: u64,
     rows: u64,
-    /// Only then does the owner learn it.
-    is_in_footer: bool,
 }
 
 impl RequestDigest {
@@ -38,8 +38,7 @@ impl RequestDigest {
         // A retry may be as of another time.
         let rows = arrival::split(&request.body).filter(|_| request.replaces).map(|(rows, _)| rows);
         let (rows, footer) = Footer::split(rows.as_ref().unwrap_or(&request.body));
-        let rows = footer.digest.unwrap_or_else(|| RowsDigest::of(request.schema(), &rows)).0;
-        Some(Self { key, rows, is_in_footer: footer.digest.is_some() })
+        Some(Self { key, rows: footer.digest.unwrap_or_else(|| RowsDigest::of(request.schema(), &rows)).0 })
     }
 }
 
@@ -52,14 +51,23 @@ impl RequestDigests {
         self.rows_by_key.get(&digest.key).is_some_and(|rows| *rows != digest.rows)
     }
 
-    /// The digest that the owner must have if the request is a retry. `None`: this gate can tell by itself, or nobody can.
-    pub fn to_ask_owner(&self, request: &IngestRequest) -> Option<RowsDigest> {
+    /// What the owner must have counted if the request is a retry. `None`: this gate can tell by itself, or nobody can.
+    pub fn to_ask_owner(&self, now_ms: i64, request: &IngestRequest) -> Option<RequestRows> {
         // The keys of a load are made of their rows.
-        if key_without_load(request.key.as_ref()?).is_some() {
+        let key = request.key.as_deref().filter(|key| key_without_load(key).is_none())?;
+        let footer = footer_in(&request.body, request.schema())?;
+        if self.rows_by_key.contains_key(&RequestDigest::of(request)?.key) {
             return None;
         }
-        let digest = RequestDigest::of(request).filter(|digest| !self.rows_by_key.contains_key(&digest.key))?;
-        digest.is_in_footer.then_some(RowsDigest(digest.rows))
+        Some(RequestRows {
+            source: SourceId::request(&request.table.name, key),
+            table: request.table.name.clone(),
+            hours: request.hours,
+            rows: request.rows,
+            digest: footer.digest?,
+            body_digest: footer.body_digest,
+            created_ms: now_ms,
+        })
     }
 
     /// The request is published now.
@@ -82,9 +90,8 @@ mod tests {
     #[test]
     fn i6_only_the_newest_keys_are_remembered() {
         let mut digests = RequestDigests::new(2);
-        let digest = |key, rows| RequestDigest { key, rows, is_in_footer: true };
-        [1, 2, 2, 3].into_iter().for_each(|key| digests.remember(digest(key, 0)));
-        assert_eq!([1, 2, 3].map(|key| digests.has_other_rows(digest(key, 1))), [false, true, true]);
-        assert!(!digests.has_other_rows(digest(3, 0)));
+        [1, 2, 2, 3].into_iter().for_each(|key| digests.remember(RequestDigest { key, rows: 0 }));
+        assert_eq!([1, 2, 3].map(|key| digests.has_other_rows(RequestDigest { key, rows: 1 })), [false, true, true]);
+        assert!(!digests.has_other_rows(RequestDigest { key: 3, rows: 0 }));
     }
 }

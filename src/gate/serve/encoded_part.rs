@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_model::arrival::{Arrival, Turn, with_arrival};
 use holdfast_model::footer::Footer;
 use holdfast_model::id::PartitionId;
-use holdfast_model::receipt::RowsDigest;
+use holdfast_model::receipt::{BodyDigest, RowsDigest};
 use holdfast_model::rows::{Compression, encode_rows, without_old_rows};
 
 use crate::parse::partitioned_rows::PartitionRows;
@@ -32,13 +32,15 @@ pub struct PartEncoding {
     pub turn: Option<Turn>,
     /// The schema of rows that need a digest.
     pub digested: Option<u64>,
+    /// Of the request of such rows.
+    pub body_digest: Option<BodyDigest>,
 }
 
 impl PartEncoding {
     pub fn encode(self, part: &PartitionRows) -> EncodedPart {
         let mut rows = encode_rows(&part.rows, Compression::Lz4);
         let digest = self.digested.map(|schema| RowsDigest::of(schema, &rows));
-        Footer { digest, turn: self.turn }.append_to(&mut rows);
+        Footer { digest, body_digest: self.body_digest, turn: self.turn }.append_to(&mut rows);
         EncodedPart {
             partition: part.partition,
             changes: part.changes,

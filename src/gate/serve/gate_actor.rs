@@ -411,16 +411,18 @@ impl Handler<IngestRequest> for GateActor {
         let (reply, result) = oneshot::channel();
         self.last_caller += 1;
         self.ingest_callers.insert(self.last_caller, reply);
-        let unchecked = self.core.digest_to_check(&request);
+        let unchecked = self.core.rows_to_check(self.parts.clock.now_ms(), &request);
+        let schema = request.schema();
         self.step(ctx, Input::Ingest(self.last_caller, request));
         self.keep_probing(ctx, PROBES_AFTER_ROWS);
         let receipts = self.parts.receipts.clone();
+        let mq = self.parts.mq.clone();
         let partition = self.parts.partition;
         Box::pin(async move {
             let ack = result.await.unwrap_or(Err(IngestError::GateStopped))?;
             if let Some(sent) = unchecked.filter(|_| ack.duplicate) {
                 // Boxed, so that other requests do not carry its state.
-                Box::pin(check_duplicate(&*receipts, partition, ack.last.clone(), sent)).await?;
+                Box::pin(check_duplicate(&*receipts, &*mq, partition, sent, schema)).await?;
             }
             Ok(ack)
         })

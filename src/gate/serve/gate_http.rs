@@ -13,7 +13,7 @@ use futures::StreamExt;
 use futures::future::{join_all, try_join};
 use holdfast_model::arrival::Turn;
 use holdfast_model::id::PartitionId;
-use holdfast_model::receipt::RowsDigest;
+use holdfast_model::receipt::{BodyDigest, RowsDigest};
 use holdfast_model::schema::Table;
 use holdfast_model::token::{IngestToken, RowPlace};
 use holdfast_rpc::caller::Caller;
@@ -25,6 +25,7 @@ use holdfast_runtime::present_catalog::PresentCatalog;
 use holdfast_runtime::problem::{Problem, ProblemDocument};
 use tokio::time::timeout;
 use tracing::warn;
+use xxhash_rust::xxh3::Xxh3;
 
 use super::encoded_part::{EncodedPart, PartEncoding};
 use super::exports_http::check_takes_exports;
@@ -190,7 +191,9 @@ async fn accept(
     memory.reserve(length.unwrap_or(SLICE_BYTES)).await?;
     let reader = RowReader::new(format, table.clone(), state.partitions, state.settings.row_limits());
     let reader = reader.knowing(forms).in_mode(mode).with_options(options);
-    let reader = read_body(reader, payload, state, &mut memory).await?;
+    let mut hasher = key.as_ref().filter(|_| load.is_none()).map(|_| body_hasher(request));
+    let reader = read_body(reader, payload, state, &mut memory, hasher.as_deref_mut()).await?;
+    let body_digest = hasher.map(|hasher| BodyDigest(hasher.digest() as u32));
     let (turns, now_ms) = (state.turns.clone(), state.push_modes.clock.now_ms());
     let schema = table.upsert_fingerprint.filter(|_| replaces).unwrap_or(table.fingerprint);
     let digested = key.as_ref().map(|_| schema);
@@ -200,7 +203,7 @@ async fn accept(
             Some((began_ms, line)) => Turn::at(began_ms, line),
             None => lock(&turns).next(now_ms, parsed.parts.iter().map(|part| part.rows.num_rows()).sum()),
         });
-        let encoding = PartEncoding { replaces, as_of, turn, digested };
+        let encoding = PartEncoding { replaces, as_of, turn, digested, body_digest };
         let encoded: Vec<_> = parsed.parts.drain(..).map(|part| encoding.encode(&part)).collect();
         Ok((parsed, encoded))
     })
@@ -259,12 +262,22 @@ fn check_key(receipts: &TokenReceipts, outcomes: &[Outcome]) -> Result<(), Probl
     Err(key_reused(outcomes.iter().filter(is_taken).map(|part| part.changes).sum()))
 }
 
+/// Values that the address gives to all rows belong to the body.
+fn body_hasher(request: &HttpRequest) -> Box<Xxh3> {
+    let mut hasher = Box::new(Xxh3::new());
+    let mut values: Vec<_> = request.query_string().split('&').filter(|pair| pair.starts_with("set.")).collect();
+    values.sort_unstable();
+    hasher.update(values.join("&").as_bytes());
+    hasher
+}
+
 /// Feeds the body to the reader in slices. While one slice is parsed, the next one is received.
 async fn read_body(
     mut reader: RowReader,
     payload: &mut web::Payload,
     state: &IngestState,
     memory: &mut Memory<'_>,
+    mut hasher: Option<&mut Xxh3>,
 ) -> Result<RowReader, Problem> {
     let mut slice = receive(payload, state).await?;
     let mut total = 0;
@@ -272,6 +285,9 @@ async fn read_body(
         total += slice.iter().map(Bytes::len).sum::<usize>();
         if total > state.settings.request_bytes.bytes() {
             return Err(request_too_large(state.settings.request_bytes.bytes()));
+        }
+        if let Some(hasher) = &mut hasher {
+            slice.iter().for_each(|bytes| hasher.update(bytes));
         }
         let parse = block(move || {
             slice.iter().try_for_each(|bytes| reader.feed(bytes))?;

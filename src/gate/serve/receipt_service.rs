@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
 use holdfast_model::id::PartitionId;
+use holdfast_model::position::Position;
 use holdfast_model::receipt::{Receipt, RowOutcomes, RowsDigest};
+use holdfast_model::request_rows::RequestRows;
 use holdfast_model::schema::Table;
 use holdfast_model::token::{IngestToken, RowPlace};
 use holdfast_runtime::clock::instant;
+use holdfast_tiers::mq::Mq;
 use holdfast_tiers::{OwnerReads, TierError};
 use tokio::time::{sleep, timeout};
 
@@ -24,22 +27,28 @@ pub const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// For an owner that may be starting, or catching up.
 const CHECK_TIME: Duration = Duration::from_secs(5);
 
-/// Fails unless the owner has counted the request that ends with `last`, and with no other rows than these.
+/// Fails unless the owner has counted the request, and with no other rows than these. `schema`: as in its batch's header.
 pub async fn check_duplicate(
     owners: &dyn OwnerReads,
+    mq: &dyn Mq,
     partition: PartitionId,
-    last: RowPlace,
-    sent: RowsDigest,
+    sent: RequestRows,
+    schema: u64,
 ) -> Result<(), IngestError> {
     let mut token = IngestToken::default();
-    token.add(partition, last);
+    token.add(partition, RowPlace { source: sent.source.clone(), position: Position::ZERO.plus(sent.rows.into()) });
     let receipts = TokenReceipts::ask(owners, &token, CHECK_TIME).await;
-    if !receipts.is_counted {
+    let Some(receipt) = receipts.found.into_values().flatten().next() else {
         let reason =
             format!("the owner of partition {partition} has not said which rows the Idempotency-Key was used for");
         return Err(IngestError::Unavailable(TierError::Unavailable { tier: "slave", reason }));
+    };
+    match receipt.digest.filter(|counted| counted.is_comparable(sent.digest)) {
+        Some(counted) if counted == sent.digest => Ok(()),
+        Some(_) => Err(IngestError::KeyReused),
+        // The owner compares the requests' bodies instead, and reports a difference.
+        None => mq.publish(partition, sent.into_note(schema)).await.map(drop).map_err(IngestError::Unavailable),
     }
-    if receipts.contradict(partition, sent) { Err(IngestError::KeyReused) } else { Ok(()) }
 }
 
 pub struct TokenReceipts {

@@ -20,6 +20,7 @@ const CLUSTER_VERSION: SectionTag<ClusterVersion> = SectionTag::ignorable(1);
 const CODES: SectionTag<Vec<DoubtCode>> = SectionTag::ignorable(2);
 /// For each note.
 const MIXES_CURRENCIES: SectionTag<Vec<bool>> = SectionTag::ignorable(3);
+const RESTORED: SectionTag<Option<i64>> = SectionTag::ignorable(40);
 
 #[derive(Serialize, Deserialize)]
 pub struct StoredQuality {
@@ -56,6 +57,7 @@ struct StoredPart {
 pub fn sections_of(quality: &Quality) -> Sections {
     let mut sections = Sections::default();
     sections.put(CLUSTER_VERSION, &quality.cluster_version);
+    sections.put(RESTORED, &quality.restored_ms);
     sections.put(CODES, &quality.codes().collect());
     sections.put(MIXES_CURRENCIES, &quality.notes.iter().map(|note| note.kind == NoteKind::MixedCurrencies).collect());
     sections
@@ -87,6 +89,7 @@ impl StoredQuality {
 
     pub fn into_quality(self, mut sections: Sections) -> Result<Quality, CodecError> {
         let cluster_version = sections.take(CLUSTER_VERSION)?;
+        let restored_ms = sections.take(RESTORED)?;
         let mut codes = sections.take(CODES)?.into_iter();
         let mut mixes_currencies = sections.take(MIXES_CURRENCIES)?.into_iter();
         sections.finish()?;
@@ -116,6 +119,7 @@ impl StoredQuality {
             unavailable: self.unavailable.into_iter().map(part).collect(),
             unavailable_more: self.unavailable_more,
             notes: self.notes.into_iter().map(note).collect(),
+            restored_ms,
             affects_all_times: !self.exact,
             cluster_version,
             ..Quality::current(Modes::default(), 0)

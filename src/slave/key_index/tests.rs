@@ -57,7 +57,7 @@ fn batch(table: &Table, rows: &[Row], arrival: i64, turn: Option<Turn>) -> Batch
         hours: None,
     };
     let mut body = encode_rows(&rows, Compression::Lz4);
-    Footer { digest: None, turn }.append_to(&mut body);
+    Footer { turn, ..Footer::default() }.append_to(&mut body);
     Batch { header, body: with_arrival(body, Some(arrival + turn.map_or(0, |turn| turn.line))) }
 }
 

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::snapshot_forms::{
-    AWAITED_MARKS, Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending, Rows,
-    SKIPPED_REQUESTS, SnapshotHeader, UnsentDefinitions, form_of,
+    AWAITED_MARKS, BODY_DIGESTS, Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending,
+    Rows, SKIPPED_REQUESTS, SnapshotHeader, UnsentDefinitions, form_of,
 };
 use super::watermarks::Watermarks;
 use crate::archive::Archive;
@@ -136,6 +136,7 @@ fn sections(state: &AggregateState) -> Sections {
     let mut sections = Sections::default();
     sections.put(AWAITED_MARKS, &state.marks);
     sections.put(SKIPPED_REQUESTS, &state.skipped);
+    sections.put(BODY_DIGESTS, &state.receipts.bodies);
     sections
 }
 

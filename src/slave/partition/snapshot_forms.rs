@@ -31,7 +31,7 @@ use crate::key_index::{DeferredSnapshot, DoubtsSnapshot, KeyIndexSnapshot};
 use crate::state::awaited_marks::AwaitedMarks;
 use crate::state::erasure::Erasure;
 use crate::state::gap_ledger::GapLedger;
-use crate::state::receipts::Receipts;
+use crate::state::receipts::{BodyDigests, Receipts};
 use crate::state::skipped_requests::SkippedRequests;
 
 /// From 0.3.0 on, each cluster version has one form. So an owner that is behind waits, and takes no snapshot for damaged.
@@ -72,6 +72,7 @@ const FORM_BARE: u32 = 2;
 
 pub(super) const AWAITED_MARKS: SectionTag<AwaitedMarks> = SectionTag::required(40);
 pub(super) const SKIPPED_REQUESTS: SectionTag<SkippedRequests> = SectionTag::required(41);
+pub(super) const BODY_DIGESTS: SectionTag<BodyDigests> = SectionTag::ignorable(42);
 
 /// Decoded first: only then is it known how to decode the rest.
 #[derive(Serialize, Deserialize)]
@@ -239,6 +240,8 @@ impl Parts {
         let cluster_version = ClusterVersion(form.max(FORM_WITHOUT_SECTIONS) - FORMS_BEFORE_VERSIONS);
         let marks = sections.take(AWAITED_MARKS)?;
         let skipped = sections.take(SKIPPED_REQUESTS)?;
+        let mut receipts: Receipts = receipts;
+        receipts.bodies = sections.take(BODY_DIGESTS)?;
         sections.finish()?;
         Ok(Self {
             checkpoints,

@@ -90,7 +90,7 @@ impl PartitionSplit<'_> {
         requests
             .iter()
             .for_each(|request| state.applied.add(request, Span::new(Position::ZERO, Position::ANY_ROWS), 0));
-        state.receipts.forget(&requests);
+        state.receipts.forget_rows();
 
         // These count the deleted keys of one partition.
         state.archive.doubt_erasure();

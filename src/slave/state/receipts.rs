@@ -13,7 +13,7 @@ use holdfast_model::batch::Batch;
 use holdfast_model::footer::Footer;
 use holdfast_model::id::SourceId;
 use holdfast_model::position::Position;
-use holdfast_model::receipt::{Receipt, RowOutcomes, RowsDigest};
+use holdfast_model::receipt::{BodyDigest, Receipt, RowOutcomes, RowsDigest};
 use holdfast_model::request_rows::RequestRows;
 use holdfast_model::token::RowPlace;
 use serde::{Deserialize, Serialize};
@@ -22,10 +22,15 @@ use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 /// Batches whose outcomes are remembered, about 100 bytes each.
 const MOST_OUTCOMES: usize = if cfg!(test) { 4 } else { 2_048 };
 
+pub type BodyDigests = BTreeMap<u64, BodyDigest>;
+
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Receipts {
     /// By the lower half of the request's id.
     digests: BTreeMap<u64, RowsDigest>,
+    /// By the same. Stored in a section.
+    #[serde(skip)]
+    pub bodies: BodyDigests,
     /// The tables that have pushed rows. Their rows do not show that.
     pub pushed_tables: BTreeSet<Arc<str>>,
     /// By a hash of the place of the batch's last row; the oldest first.
@@ -51,7 +56,12 @@ impl Receipts {
         self.pushed_tables.insert(batch.header.table.clone());
         if let Some(id) = request_id(source) {
             let rows = arrival::split(&batch.body).filter(|_| replaces).map(|(rows, _)| rows);
-            match Footer::split(rows.as_ref().unwrap_or(&batch.body)).1.digest {
+            let (_, footer) = Footer::split(rows.as_ref().unwrap_or(&batch.body));
+            match footer.body_digest {
+                Some(digest) => self.bodies.insert(id, digest),
+                None => self.bodies.remove(&id),
+            };
+            match footer.digest {
                 Some(digest) => self.digests.insert(id, digest),
                 None => self.digests.remove(&id),
             };
@@ -73,15 +83,25 @@ impl Receipts {
 
     /// Is it certain that other rows were counted under the request's key? `top`: where those end.
     pub fn contradict(&self, sent: &RequestRows, top: Position) -> bool {
-        match request_id(&sent.source).and_then(|id| self.digests.get(&id)) {
-            Some(counted) if counted.is_comparable(sent.digest) => *counted != sent.digest,
-            _ => ![Position::ZERO.plus(sent.rows.into()), Position::ANY_ROWS].contains(&top),
+        let Some(id) = request_id(&sent.source) else { return false };
+        if let Some(counted) = self.digests.get(&id).filter(|counted| counted.is_comparable(sent.digest)) {
+            return *counted != sent.digest;
         }
+        match self.bodies.get(&id).zip(sent.body_digest) {
+            Some((counted, sent)) => *counted != sent,
+            None => ![Position::ZERO.plus(sent.rows.into()), Position::ANY_ROWS].contains(&top),
+        }
+    }
+
+    /// The partition is split: a retry brings each new one only a part of the rows.
+    pub fn forget_rows(&mut self) {
+        self.digests.clear();
     }
 
     pub fn forget(&mut self, requests: &[SourceId]) {
         for id in requests.iter().filter_map(request_id) {
             self.digests.remove(&id);
+            self.bodies.remove(&id);
         }
     }
 
@@ -104,7 +124,7 @@ mod tests {
         for number in 1..=5 {
             let mut batch = sample::batch(&catalog, &last(number).source, 0, &[Change::simple(1, 5)]);
             let mut body = batch.body.to_vec();
-            Footer { digest: Some(RowsDigest(number)), turn: None }.append_to(&mut body);
+            Footer { digest: Some(RowsDigest(number)), ..Footer::default() }.append_to(&mut body);
             batch.body = body.into();
             receipts.note(&batch, false, Some(RowOutcomes { new: number, ..RowOutcomes::default() }));
         }

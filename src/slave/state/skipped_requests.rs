@@ -36,9 +36,7 @@ impl SkippedRequests {
 
     /// These rows count. They end the gap of one earlier request that had the same.
     pub fn counted(&mut self, counted: &RequestRows) {
-        let is_resent = |it: &RequestRows| {
-            it.table == counted.table && it.digest == counted.digest && it.created_ms <= counted.created_ms
-        };
+        let is_resent = |it: &RequestRows| it.equals(counted) && it.created_ms <= counted.created_ms;
         if let Some(at) = self.listed.iter().position(is_resent) {
             self.listed.remove(at);
         }
@@ -68,7 +66,15 @@ mod tests {
 
     fn request(key: u128, digest: u64, created_ms: i64) -> RequestRows {
         let source = SourceId::Request(key);
-        RequestRows { source, table: "orders".into(), hours: None, rows: 1, digest: RowsDigest(digest), created_ms }
+        RequestRows {
+            source,
+            table: "orders".into(),
+            hours: None,
+            rows: 1,
+            digest: RowsDigest(digest),
+            body_digest: None,
+            created_ms,
+        }
     }
 
     #[test]

@@ -23,6 +23,7 @@ mod proxy;
 mod row_choices;
 mod reachability;
 mod replicas;
+mod reused_keys;
 mod scripts;
 #[path = "../services/mod.rs"]
 mod services;

@@ -1,7 +1,8 @@
 //! `[node] memory`, and the limits that follow from it. Pure.
 //!
 //! Each limit is a share of the budget, up to its value in `tuning.toml`. The shares add up to more than the whole, since no node fills
-//! all at once: some are for other tiers, or for an outage. `tests/checks/memory.py` measures what they take together.
+//! all at once: some are for other tiers, or for an outage. Large queries get only what the others leave.
+//! `tests/checks/memory.py` measures what they take together.
 //!
 //! Invariant: only defaults change. A limit that is set stays as it is.
 

@@ -132,6 +132,14 @@ impl Config {
         }
     }
 
+    /// The budget, less what is kept free for rows on their way. `None`: there is no budget.
+    pub fn query_pool_bytes(&self) -> Option<usize> {
+        let budget = self.node.memory.bytes();
+        let for_rows = [self.gate.ingest_memory, self.gate.push_memory, self.slave.kv_read_memory];
+        let for_rows = for_rows.into_iter().map(ByteSize::bytes).fold(0, usize::saturating_add);
+        (budget > 0).then(|| budget - for_rows.min(budget / 4))
+    }
+
     /// Do the rows of this table come from a database?
     pub fn captures(&self, table: &str) -> bool {
         self.sources.iter().any(|source| source.captures(table))

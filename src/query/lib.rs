@@ -27,6 +27,7 @@ pub mod failure_reason;
 pub mod formula;
 pub mod lookups;
 pub mod measures;
+mod memory_pool;
 pub mod mysql;
 pub mod note;
 pub mod precomputed;

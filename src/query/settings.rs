@@ -92,6 +92,9 @@ pub struct Settings {
     pub subscriptions: usize,
     /// Those of one client.
     pub client_subscriptions: usize,
+    /// While the process would hold more bytes than this, large queries wait. Filled in from `[node] memory`. `None`: no limit.
+    #[serde(skip)]
+    pub pool_bytes: Option<usize>,
 }
 
 #[cfg(test)]
@@ -140,6 +143,7 @@ impl Settings {
             log_entries: 100,
             subscriptions: 100,
             client_subscriptions: 100,
+            pool_bytes: None,
         }
     }
 }

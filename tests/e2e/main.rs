@@ -43,6 +43,7 @@ mod lost_values;
 mod lying_store;
 mod made_files;
 mod manual;
+mod memory_budget;
 mod merchants;
 mod model;
 mod mysql;

@@ -86,7 +86,7 @@ impl WorkLimit for ThreadLimit {
         let has_outlasted =
             || !linux_threads::has_low_priority() && instant() - self.began > QUICK && work_time() > QUICK;
         let (need, is_long) = match step {
-            WorkStep::Holding(bytes) if self.share.is_large(bytes) => (Some(ShareNeed::Room), true),
+            WorkStep::Holding(bytes) if self.share.is_large(bytes) => (Some(ShareNeed::Memory(bytes)), true),
             WorkStep::Long => (Some(ShareNeed::Turn), true),
             _ if has_outlasted() => (Some(ShareNeed::Turn), true),
             WorkStep::Holding(bytes) if bytes > SLICE_BYTES => (Some(ShareNeed::Turn), false),

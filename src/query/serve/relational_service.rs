@@ -146,8 +146,9 @@ impl Attempt<'_> {
                 let mut wanted =
                     self.service.read_requirement(query, self.request, Columns::of(columns.iter().copied()));
                 wanted.skip_cache = self.skip_cache;
+                let needs_place = wanted.is_broad && !self.share.has_claim();
                 let _broad =
-                    if wanted.is_broad { Some(self.service.pools.broad.take(self.request.client).await) } else { None };
+                    if needs_place { Some(self.service.pools.broad.take(self.request.client).await) } else { None };
                 let reads =
                     self.service.read_results(query, wanted, (self.request, self.commit, self.until), at_once).await?;
                 self.read_bytes += reads.iter().map(PartitionRead::stored_bytes).sum::<usize>();

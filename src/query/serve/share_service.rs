@@ -5,19 +5,25 @@
 //! | up to `SLICE` | on the HTTP or MySQL worker | nothing |
 //! | up to `QUICK` | on a thread | one of its client's quick turns |
 //! | longer, or with more than `SLICE_BYTES` | on a thread; if long, with a low priority | one of its client's turns |
-//! | with more than a small part of `work_memory` | likewise | also a place of `work_in_flight` |
+//! | with more than a small part of `work_memory` | likewise | also a place of `work_in_flight`, and a claim in the memory pool |
 //!
-//! Invariant: places are taken in this order, and that of `broad_in_flight` last, so no two queries wait for each other.
+//! Invariant: places are taken in this order, and that of `broad_in_flight` last. A query that has a claim waits for no place. So no two
+//! queries wait for each other.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::Clock;
+use holdfast_runtime::linux_process::resident_bytes;
+use holdfast_runtime::locks::lock;
 use tokio::sync::OnceCell;
+use tokio::time::sleep;
 
 use super::places_service::{Places, PoolPlace};
 use crate::admission::ClientId;
+use crate::memory_pool::{ClaimId, MemoryPool};
 use crate::read::permit::QuerySlots;
 use crate::settings::Settings;
 
@@ -25,6 +31,8 @@ use crate::settings::Settings;
 const SMALL_PER_LARGE: usize = 32;
 /// A flood gives way if another client has asked within this time.
 const SHARED_MS: i64 = 100;
+/// Between two looks at a full memory pool. Nothing says when the process's memory shrinks.
+const POOL_PAUSE: Duration = Duration::from_millis(20);
 
 /// What the queries of a node share.
 pub struct QueryPools {
@@ -37,6 +45,9 @@ pub struct QueryPools {
     pub broad: Places,
     /// The most that a query holds without a place of `large`.
     small_bytes: usize,
+    scan_bytes: usize,
+    /// `None`: the process has no budget.
+    memory: Option<Mutex<MemoryPool>>,
     deadline: Duration,
     clock: Clock,
 }
@@ -50,20 +61,25 @@ pub struct QueryShare {
     turn: OnceCell<PoolPlace>,
     room: OnceCell<PoolPlace>,
     broad: OnceCell<PoolPlace>,
+    claim: OnceLock<ClaimId>,
+    claimed_bytes: AtomicUsize,
 }
 
 /// What work needs beyond a quick turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShareNeed {
     Turn,
-    /// A turn, and room for all of `work_memory`.
+    /// A turn, and a place among the large queries.
     Room,
+    /// Room, and so many bytes of the memory pool.
+    Memory(usize),
 }
 
 impl QueryPools {
     pub fn new(settings: &Settings, slots: QuerySlots, clock: Clock) -> Self {
         let (of_client, small) =
             (settings.client_expensive_in_flight, settings.work_in_flight.saturating_mul(SMALL_PER_LARGE));
+        let query_bytes = settings.work_memory.bytes().saturating_add(settings.scan_limit.bytes());
         Self {
             slots,
             quick_turns: Places::new(of_client, small),
@@ -71,6 +87,8 @@ impl QueryPools {
             large: Places::new(settings.work_in_flight, settings.work_in_flight),
             broad: Places::new(settings.broad_in_flight, settings.broad_in_flight),
             small_bytes: settings.work_memory.bytes() / SMALL_PER_LARGE,
+            scan_bytes: settings.scan_limit.bytes(),
+            memory: settings.pool_bytes.map(|size| Mutex::new(MemoryPool::new(size, query_bytes))),
             deadline: settings.deadline.duration(),
             clock,
         }
@@ -84,6 +102,8 @@ impl QueryPools {
             turn: OnceCell::new(),
             room: OnceCell::new(),
             broad: OnceCell::new(),
+            claim: OnceLock::new(),
+            claimed_bytes: AtomicUsize::new(0),
         })
     }
 }
@@ -94,7 +114,13 @@ impl QueryShare {
             ShareNeed::Turn => self.turn.initialized(),
             // A place of `broad` has room, too. To wait for `large` with it would break the order.
             ShareNeed::Room => self.room.initialized() || self.broad.initialized(),
+            ShareNeed::Memory(bytes) => bytes <= self.claimed_bytes.load(Ordering::Relaxed),
         }
+    }
+
+    /// Then it must not wait for a place of `broad_in_flight`, whose holder may wait for the memory pool.
+    pub fn has_claim(&self) -> bool {
+        self.claim.get().is_some()
     }
 
     pub fn is_large(&self, bytes: usize) -> bool {
@@ -108,15 +134,39 @@ impl QueryShare {
 
     pub async fn take(&self, need: ShareNeed) {
         self.turn.get_or_init(|| self.turn_of(&self.pools.turns)).await;
-        if !self.has(need) {
+        if need != ShareNeed::Turn && !self.has(ShareNeed::Room) {
             self.room.get_or_init(|| self.pools.large.take(self.client)).await;
         }
+        if let ShareNeed::Memory(bytes) = need {
+            // Boxed, since every query's future would have room for it otherwise.
+            Box::pin(self.claim_memory(bytes)).await;
+        }
+    }
+
+    /// The query's deadline ends the wait.
+    async fn claim_memory(&self, bytes: usize) {
+        // In steps, since each costs a measurement.
+        let bytes = bytes.saturating_add(self.pools.small_bytes);
+        if let Some(pool) = &self.pools.memory {
+            let claim = *self.claim.get_or_init(|| lock(pool).join(self.client));
+            let try_grow = || {
+                let resident = resident_bytes().map_or(0, |resident| resident as usize);
+                lock(pool).try_grow(claim, bytes, resident)
+            };
+            while !try_grow() {
+                sleep(POOL_PAUSE).await;
+            }
+        }
+        self.claimed_bytes.fetch_max(bytes, Ordering::Relaxed);
     }
 
     /// For a query that reads once, and then computes.
     pub async fn take_broad(&self) {
         self.take(ShareNeed::Turn).await;
-        self.broad.get_or_init(|| self.pools.broad.take(self.client)).await;
+        if !self.has_claim() {
+            self.broad.get_or_init(|| self.pools.broad.take(self.client)).await;
+        }
+        self.take(ShareNeed::Memory(self.pools.scan_bytes)).await;
     }
 
     pub async fn quick_turn(&self) -> PoolPlace {
@@ -127,6 +177,14 @@ impl QueryShare {
         let QueryPools { slots, clock, deadline, .. } = &*self.pools;
         let may_pause = || slots.was_shared_since(clock.now_ms() - SHARED_MS).then(|| *deadline * 2 / 3);
         if self.has_token { turns.take_paced(self.client, may_pause).await } else { turns.take_any().await }
+    }
+}
+
+impl Drop for QueryShare {
+    fn drop(&mut self) {
+        if let (Some(claim), Some(pool)) = (self.claim.get(), &self.pools.memory) {
+            lock(pool).leave(*claim);
+        }
     }
 }
 

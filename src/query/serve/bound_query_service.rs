@@ -27,7 +27,6 @@ use crate::engine::{BlocksNeeded, Execution};
 use crate::lookups::view_lookups::ViewLookups;
 use crate::named_data::NamedData;
 use crate::note::AnswerNote;
-use crate::note::AnswerNote;
 use crate::quality::{PartitionEvidence, Quality, QueryScope};
 use crate::read::blocks::{BlockOrigin, ReadKey, runs};
 use crate::read::reader_service::BlockReader;

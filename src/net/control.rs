@@ -19,8 +19,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_model::block::MetricTableId;
-use holdfast_model::cluster_id::ClusterId;
 use holdfast_model::clock_standing::ClockVote;
+use holdfast_model::cluster_id::ClusterId;
 use holdfast_model::cluster_record::MasterDecisions;
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::definition_set::NewDefinitions;

@@ -20,10 +20,10 @@ mod operators;
 mod precomputed;
 mod process;
 mod proxy;
-mod row_choices;
 mod reachability;
 mod replicas;
 mod reused_keys;
+mod row_choices;
 mod scripts;
 #[path = "../services/mod.rs"]
 mod services;

@@ -38,7 +38,15 @@ impl ClusterCatalog {
 
     /// `found`: what the tiers show. Its checkpoints are the only ones afterwards.
     pub(super) fn recover(&mut self, found: MasterDecisions, effects: &mut Vec<Effect>) {
-        let MasterDecisions { last_epoch, definitions, deleted_keys, checkpoints, push_history, cluster_version, cluster_id } = found;
+        let MasterDecisions {
+            last_epoch,
+            definitions,
+            deleted_keys,
+            checkpoints,
+            push_history,
+            cluster_version,
+            cluster_id,
+        } = found;
         self.cluster_id = self.cluster_id.or(cluster_id);
         self.push_history.recover(push_history);
         self.cluster_version = self.cluster_version.max(cluster_version);

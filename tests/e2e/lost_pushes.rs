@@ -166,7 +166,7 @@ fn i2_other_rows_under_a_key_that_only_the_owner_knows_are_missing_until_they_ar
 
     assert_eq!(post(&running, "1", &[10, 100]).receipt().accepted, 2);
     assert_eq!(assert_gap(&running, 1, "key-reused")["changes"], 2);
-    assert_eq!(running.client.settled_number(&format!("{TOTAL} where day < '2026-11-01'")), 0);
+    assert_eq!(running.client.settled_number(&format!("{TOTAL} where window_start < '2026-11-01'")), 0);
     stop(running);
     let running = sandbox.start();
     assert_gap(&running, 1, "key-reused");
@@ -258,7 +258,7 @@ fn i2_other_rows_under_a_key_from_before_an_added_column_or_more_partitions_are_
     let running = sandbox.start();
     send(&running, 1);
     assert_eq!(running.client.settled_number(TOTAL), 1);
-    let wider = CONFIG.replace(r#"day = "date""#, r#"day = "date", tip = "int""#);
+    let wider = CONFIG.replace(r#"day = "date""#, r#"day = "date", tip = { type = "int", added = true }"#);
     sandbox.configure(&wider);
     run(&sandbox, "definitions apply --yes --config holdfast.toml");
     eventually("rows have the column", TIMEOUT, || {

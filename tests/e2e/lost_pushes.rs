@@ -153,17 +153,13 @@ fn i14_resending_the_first_rows_does_not_end_the_gap_of_later_ones() {
 fn i2_other_rows_under_a_key_that_only_the_owner_knows_are_missing_until_they_are_resent() {
     let sandbox = Sandbox::new(CONFIG);
     let running = sandbox.start();
+    send(&running, 0);
     send(&running, 1);
     assert_eq!(running.client.settled_number(TOTAL), 1);
     stop(running);
     remove(&sandbox, &["data/mq", "data/kv", "data/hot"]);
     let running = sandbox.start();
     assert_eq!(running.client.settled_number(TOTAL), 1);
-    let headers = [("content-type", CSV), ("idempotency-key", "1")];
-    let body = "shop,amount,day\n1,5,2026-11-22\n";
-    let waited = running.client.send(Method::POST, "/api/v1/ingest/visits?wait=30s", &headers, body);
-    assert_eq!((waited.status, running.client.settled_number(TOTAL)), (422, 1));
-
     assert_eq!(post(&running, "1", &[10, 100]).receipt().accepted, 2);
     assert_eq!(assert_gap(&running, 1, "key-reused")["changes"], 2);
     assert_eq!(running.client.settled_number(&format!("{TOTAL} where window_start < '2026-11-01'")), 0);
@@ -172,6 +168,12 @@ fn i2_other_rows_under_a_key_that_only_the_owner_knows_are_missing_until_they_ar
     assert_gap(&running, 1, "key-reused");
     post(&running, "new", &[10, 100]).receipt();
     assert_eq!(running.client.settled_number(TOTAL), 111);
+
+    // A sender that waits is refused, and leaves no gap.
+    let headers = [("content-type", CSV), ("idempotency-key", "0")];
+    let body = "shop,amount,day\n1,5,2026-11-22\n";
+    let waited = running.client.send(Method::POST, "/api/v1/ingest/visits?wait=30s", &headers, body);
+    assert_eq!((waited.status, running.client.settled_number(TOTAL)), (422, 111));
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn i1_answers_behind_a_hidden_lag_stay_exact_and_claim_no_time() {
     assert_eq!(shop.get("/api/v1/sources")["sources"][0]["lag_hidden"], true);
 
     shop.database.sql("stop slave; change master to master_delay = 0; start slave");
-    shop.database.sql("grant slave monitor on *.* to holdfast@'127.0.0.1'; kill user holdfast@'127.0.0.1'");
+    shop.database.sql("grant slave monitor on *.* to holdfast@'127.0.0.1'; kill user holdfast");
     eventually("the grant gives them a time again", LONG, || {
         let answer = answer();
         answer.quality.get("lag_hidden").is_none() && answer.as_of_ms > Some(written_ms)

@@ -66,7 +66,7 @@ fn i3_an_archived_row_that_is_inserted_again_puts_the_old_days_in_doubt_and_then
     assert_eq!(doubts(&shop, TOTAL), [""; 0], "neither a purge nor an update of an old row is suspected");
     shop.database.sql("insert into shop.orders select * from shop.archive where id = 995");
     assert_eq!(doubts(&shop, TOTAL), ["old-row-inserted"], "{:?}", shop.answer());
-    assert_eq!(doubts(&shop, &format!("{TOTAL} where day >= now() - interval '40 days'")), [""; 0]);
+    assert_eq!(doubts(&shop, &format!("{TOTAL} where window_start >= current_date - interval '40 days'")), [""; 0]);
     assert_eq!(restarted(shop, 0).total(), 10_005);
 }
 
@@ -75,7 +75,7 @@ fn i1_a_label_that_may_be_damaged_is_in_doubt_unless_a_snapshot_has_confirmed_it
     let Some(shop) = CapturedShop::start(Kind::MariaDb, SLOWLY, |it| it) else { return };
     let sql = |statements: &str| shop.database.sql(&format!("set names utf8mb4; use shop; {statements}"));
     sql("alter table orders add mood enum('ok', 'why?', 'glad 😀'); update orders set mood = 'why?' where id = 1");
-    let config = shop.config.replace("columns = { ", "columns = { mood = \"text\", ");
+    let config = shop.config.replace("\"timestamp\" }", "\"timestamp\", mood = { type = 'text', added = true } }");
     shop.totals_while_read_again(|| shop.edit_and_apply(&config));
     sql("update orders set mood = 'why?' where id = 2; update orders set mood = 'ok' where id = 3");
     assert_eq!(doubts(&shop, TOTAL), [""; 0]);

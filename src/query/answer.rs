@@ -131,18 +131,15 @@ fn write_quality(out: &mut Vec<u8>, quality: &Quality) {
     out.extend_from_slice(b",\"consistent\":");
     write_bool(out, quality.is_consistent());
     out.extend_from_slice(b",\"as_of\":");
-    // Behind a replica whose lag is hidden, these times are not the primary's.
-    let stated = |ms: Option<i64>| ms.filter(|_| !quality.is_lag_hidden);
-    write_or_null(out, stated(quality.as_of_ms), write_quoted_time);
-    if let Some(newest_ms) = stated(quality.as_of_newest_ms) {
+    write_or_null(out, quality.as_of_ms, write_quoted_time);
+    if let Some(newest_ms) = quality.as_of_newest_ms {
         out.extend_from_slice(b",\"as_of_newest\":");
         write_quoted_time(out, newest_ms);
     }
     out.extend_from_slice(b",\"age_ms\":");
-    write_or_null(out, stated(quality.age_ms), write_int);
+    write_or_null(out, quality.age_ms, write_int);
     if quality.is_lag_hidden {
-        out.extend_from_slice(b",\"lag_hidden\":true,\"replica_as_of\":");
-        write_or_null(out, quality.as_of_ms, write_quoted_time);
+        out.extend_from_slice(b",\"lag_hidden\":true");
     }
     if let Some(verified_ms) = quality.verified_ms {
         out.extend_from_slice(b",\"verified_at\":");

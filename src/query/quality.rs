@@ -225,8 +225,8 @@ pub struct Quality {
     /// `topic`, if a table is from Kafka: exact then means equal to the topic, and nothing is verified against a database.
     #[schema(rename = "equal_to", value_type = Option<String>, example = "topic")]
     pub is_of_topic: bool,
-    /// Present if a table is read from a replica whose lag the source's user may not see. Then `as_of` and `age_ms` are null, and
-    /// `replica_as_of` says up to when the answer has the replica's changes.
+    /// Present if a table is read from a replica whose lag the source's user may not see. Then `as_of` and `age_ms` are about the
+    /// replica's changes, and the primary may be further.
     #[schema(rename = "lag_hidden", required = false)]
     pub is_lag_hidden: bool,
     /// Rows that its tables leave out, since their inherited owner or key is null: of all days, as of a few seconds ago. The answer

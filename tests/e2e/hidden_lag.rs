@@ -2,15 +2,13 @@
 //!
 //! Invariant: the replica is held back on purpose, so the primary has a row that no answer has.
 
-use serde_json::json;
-
 use crate::captured_shop::{CapturedShop, LONG, TOTAL};
 use crate::client::now_ms;
 use crate::services::database::Kind;
 use crate::services::eventually;
 
 #[test]
-fn i1_answers_behind_a_hidden_lag_stay_exact_and_claim_no_time() {
+fn i1_answers_behind_a_hidden_lag_stay_exact_and_say_that_it_is_hidden() {
     let Some(mut shop) = CapturedShop::start(Kind::MariaDb, "", |it| it) else { return };
     let primary = Kind::MariaDb.start(&["--server-id=2"]);
     primary.sql("create table shop.orders (id int primary key, shop int, amount int, net int, at timestamp null)");
@@ -28,17 +26,17 @@ fn i1_answers_behind_a_hidden_lag_stay_exact_and_claim_no_time() {
         place[1]
     ));
     eventually("the status says it", LONG, || shop.run(&["status"]).1.contains("slave monitor"));
-    let (seen_ms, answer) = (now_ms(), || shop.server.client.query(TOTAL).answer());
-    eventually("answers go on", LONG, || answer().as_of_ms.is_none_or(|as_of_ms| as_of_ms > seen_ms));
-    let quality = answer().quality;
-    let stated = ["exact", "lag_hidden", "as_of", "age_ms"].map(|field| &quality[field]);
-    assert_eq!(json!(stated), json!([true, true, null, null]), "{quality}");
-    assert!(quality["replica_as_of"].is_string(), "{quality}");
+    let seen_ms = now_ms();
+    let answer = || shop.server.client.query(TOTAL).answer();
+    eventually("answers go on, and say what is hidden", LONG, || {
+        let answer = answer();
+        answer.as_of_ms > Some(seen_ms) && answer.quality["exact"] == true && answer.quality["lag_hidden"] == true
+    });
     assert_eq!(shop.get("/api/v1/sources")["sources"][0]["lag_hidden"], true);
 
     shop.database.sql("stop slave; change master to master_delay = 0; start slave");
     shop.database.sql("grant slave monitor on *.* to holdfast@'127.0.0.1'; kill user holdfast");
-    eventually("the grant gives them a time again", LONG, || {
+    eventually("the grant shows the lag again", LONG, || {
         let answer = answer();
         answer.quality.get("lag_hidden").is_none() && answer.as_of_ms > Some(written_ms)
     });

@@ -87,10 +87,7 @@ impl TileQuality {
     pub fn of(quality: &Quality, calendar: &Calendar, has_own_clocks: bool) -> Self {
         let mut own = Self {
             exact: quality.exact,
-            as_of: quality
-                .as_of_ms
-                .filter(|_| !quality.is_lag_hidden)
-                .map_or(ALL_TIME.start, |ms| ms.saturating_mul(1_000)),
+            as_of: quality.as_of_ms.map_or(ALL_TIME.start, |ms| ms.saturating_mul(1_000)),
             delayed: quality.age_ms.is_some_and(|age_ms| age_ms > DELAYED_MS),
             fallback: quality.modes != Default::default(),
             doubts: Vec::new(),

@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 
 from tests.checks.harness import RequestError, Server
 from tests.checks.sources.dialect import AnyDatabase
-from tests.checks.sources.shop import QUERIES, Shop, WrongAnswerError, rows_of, time_of
+from tests.checks.sources.shop import QUERIES, Shop, WrongAnswerError, rows_of
 
 TUNING = """
 [cluster]
@@ -78,12 +78,12 @@ class History(ABC, Generic[Kind]):
         """Judges exact answers. Gives the tiers that served them if all are of the last state, and else why not."""
         served: list[str] = []
         for query in QUERIES:
-            answer = self.holdfast.query(query)
+            asked, answer = time.time(), self.holdfast.query(query)
             quality, (began, state) = answer["quality"], self.shop.states[-1]
             if quality["exact"]:
                 self.shop.judge(query, answer)
                 self.counts["exact answers"] += 1
-            is_fresh = quality["exact"] and time_of(answer) > began
+            is_fresh = quality["exact"] and quality["as_of"] and asked - quality["age_ms"] / 1000 > began
             served += quality["served_by"] if is_fresh and rows_of(answer) == state[query] else [f"? {quality}"]
         return served
 

@@ -58,12 +58,6 @@ class WrongAnswerError(FailureError):
     """An answer is exact, and the database never had it, or no longer at its `as_of`."""
 
 
-def time_of(answer: Json) -> float:
-    """Its `as_of`, or the replica's if the lag is hidden. 0: unknown."""
-    as_of = answer["quality"]["as_of"] or answer["quality"].get("replica_as_of")
-    return datetime.fromisoformat(as_of).timestamp() if as_of else 0
-
-
 def rows_of(answer: Json) -> Rows:
     return sorted(["" if value is None else str(value) for value in row] for row in answer["rows"])
 
@@ -129,7 +123,8 @@ class Shop:
 
     def judge(self, query: str, answer: Json) -> None:
         """An exact answer has, of each merchant, a state from its `as_of` or later."""
-        since = time_of(answer)
+        as_of = answer["quality"]["as_of"]
+        since = datetime.fromisoformat(as_of).timestamp() if as_of else 0
         first = max([at for at, (began, _) in enumerate(self.states) if began < since], default=0)
         for shop in SHOPS:
             got = [row for row in rows_of(answer) if row[0] == shop]

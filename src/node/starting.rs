@@ -191,11 +191,8 @@ impl StartingNode {
         let router = TaskRouter { me: identity.name.clone(), directories: directories.clone(), peers };
         let deps = AdapterDeps { config: &config, catalog: &catalog, secrets: &secrets, clock: &clock };
         let admission = StoreAdmission::new(&identity, &config, &data)?;
-        let store = RemoteStore::new(
-            router.peers.find_store(directories.clone()),
-            config.tiers.remote.clone(),
-            config.net.body,
-        );
+        let find_store = router.peers.find_store(directories.clone());
+        let store = RemoteStore::new(find_store, config.tiers.remote.clone(), config.net.body);
         let tiers = Tiers::open(&store, data.path(), deps, &identity.roles).await?;
         let captures = match identity.has(Role::Capture) {
             true => Some(wiring::captures(&config, &catalog, (&secrets, data.path()), &tiers, (&clock, &metrics))?),

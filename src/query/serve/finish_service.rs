@@ -23,6 +23,7 @@ use super::share_service::QueryShare;
 use crate::QueryError;
 use crate::asked_days::AskedDays;
 use crate::consistency::Consistency;
+use crate::measures::expansion::Expansion;
 use crate::named_data::NamedData;
 use crate::note::AnswerNote;
 use crate::quality::{Quality, ServedBy};
@@ -90,6 +91,23 @@ impl DraftAnswer {
     pub fn with_note(mut self, note: Option<AnswerNote>) -> Self {
         self.quality.add_notes(note);
         self
+    }
+
+    /// `unknown`: why a measure is unknown for some group, if it is.
+    fn judge_measures(&mut self, expansion: &Expansion, unknown: Option<DoubtCode>) {
+        self.quality.add_notes(expansion.notes_for(&self.rows));
+        if !expansion.may_mix_currencies {
+            self.quality.doubt_added_currencies();
+        }
+        if let Some(code) = unknown.filter(|_| expansion.nulls.is_hidden_among(self.rows.num_rows())) {
+            self.quality.add_doubt(code, "some groups", NamedData::Nothing);
+        }
+    }
+
+    /// It can end without any change to the data, so subscriptions ask again.
+    fn doubt_this_node(&mut self, code: DoubtCode) {
+        self.quality.add_doubt(code, "this node", NamedData::Nothing);
+        self.reads.retry();
     }
 
     /// Is it of no single commit, and is another run worth its cost?
@@ -238,25 +256,17 @@ impl QueryService {
                 pause_unless_late(self.end_of_waits(started), error).await?;
                 continue;
             }
-            draft.quality.add_notes(expanded.as_ref().map(|it| it.notes_for(&draft.rows)).unwrap_or_default());
-            if expanded.as_ref().is_some_and(|it| !it.may_mix_currencies) {
-                draft.quality.doubt_added_currencies();
+            if let Some(expanded) = &expanded {
+                draft.judge_measures(expanded, unknown_measure);
             }
-            let is_hidden = expanded.as_ref().is_some_and(|it| it.nulls.is_hidden_among(draft.rows.num_rows()));
-            unknown_measure
-                .filter(|_| is_hidden)
-                .into_iter()
-                .for_each(|code| draft.quality.add_doubt(code, "some groups", NamedData::Nothing));
             if is_unknown() {
-                draft.quality.add_doubt(DoubtCode::NodeCutOff, "this node", NamedData::Nothing);
-                draft.reads.retry();
+                draft.doubt_this_node(DoubtCode::NodeCutOff);
             }
             if started.purpose == QueryPurpose::Client {
                 draft.quality.rows_without_owner = self.without_owner.of(&draft.reads, plans.catalog());
             }
             if self.reader.clock.is_disputed() {
-                draft.quality.add_doubt(DoubtCode::ClockDisputed, "this node", NamedData::Nothing);
-                draft.reads.retry();
+                draft.doubt_this_node(DoubtCode::ClockDisputed);
             }
             // A view may have read the rows of others, and how many there are is not the caller's to know.
             let is_size_secret = caller.only.is_some() && draft.tables.iter().any(|table| !table.has_owner());

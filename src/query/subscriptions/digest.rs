@@ -37,6 +37,8 @@ mod tests {
     use holdfast_model::mode::{Mode, Modes};
 
     use super::*;
+    use crate::named_data::NamedData;
+    use crate::note::AnswerNote;
     use crate::quality::ServedBy;
 
     fn digest(value: &str, change: impl FnOnce(&mut Quality)) -> u64 {
@@ -57,8 +59,8 @@ mod tests {
         let others = [
             digest("b", |_| {}),
             digest("a", |it| it.age_ms = Some(DELAYED_MS + 1)),
-            digest("a", |it| it.add_doubt(DoubtCode::Unreadable, "partition 1", crate::named_data::NamedData::Nothing)),
-            digest("a", |it| it.notes.push("a note".into())),
+            digest("a", |it| it.add_doubt(DoubtCode::Unreadable, "partition 1", NamedData::Nothing)),
+            digest("a", |it| it.notes.push(AnswerNote::new("a note", NamedData::Nothing))),
             digest("a", |it| it.modes.cache = Mode::Degraded),
         ];
         assert!(!others.contains(&plain));

@@ -133,6 +133,12 @@ pub fn encode(
     codec::encode(&SnapshotHeader { form, definitions: catalog.fingerprint(), body: body.into() }).into()
 }
 
+fn doubt_erasure(state: &mut AggregateState) {
+    state.archive.doubt_erasure();
+    state.key_index.doubt_erasure();
+    state.closed.doubt_erasure();
+}
+
 fn sections_of(state: &AggregateState) -> Sections {
     let mut sections = Sections::default();
     RowDoubts {
@@ -261,9 +267,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
     }
     // Files of earlier forms count the deleted keys of all partitions.
     if header.form <= FORM_WITHOUT_PENDING {
-        state.archive.doubt_erasure();
-        state.key_index.doubt_erasure();
-        state.closed.doubt_erasure();
+        doubt_erasure(&mut state);
     }
     state.key_index.restore_forgotten(parts.row_doubts.forgotten_orders);
     state.begin_metrics(catalog, &new);

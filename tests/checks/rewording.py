@@ -16,11 +16,17 @@ from tests.checks.dashboards import doubts
 from tests.checks.ddl.wire import Connection, RefusedError
 from tests.checks.harness import REPOSITORY, FailureError, Json, Server, document
 
-TOKEN = re.compile(r"""//.*|b?r(#*)"[\s\S]*?"\1|b"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'|"(?P<text>(?:\\[\s\S]|[^"\\])*)\"""")
+TOKEN = re.compile(
+    r"""//.*|b?r(#*)"[\s\S]*?"\1|b"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'|"(?P<text>(?:\\[\s\S]|[^"\\])*)\""""
+)
 ENGLISH = re.compile(r"\b(the|an?|has|have|its?|cannot|was|are|no|must|needs?|expected|unknown|this|is not|than) ")
 # Other programs read these: SQL, Lua, HTML and TOML.
-PROGRAM = re.compile(r"^\W*(select|insert|update|delete|create|alter|case|set|with|and|or)\b|redis\.call|</|\bis not null|^\[")
-SEARCH = re.compile(r"(contains|starts_with|ends_with|strip_prefix|strip_suffix|split_once|find|replace)\(&?(format!\()?$")
+PROGRAM = re.compile(
+    r"^\W*(select|insert|update|delete|create|alter|case|set|with|and|or)\b|redis\.call|</|\bis not null|^\["
+)
+SEARCH = re.compile(
+    r"(contains|(starts|ends)_with|strip_(pre|suf)fix|split_once|find|replace)\(&?(format!\()?$"
+)
 KEPT = re.compile(r"\{[^{}]*\}|\\u\{\w+\}|\\.|(?P<word>[a-z]+)")
 # Their texts are stored data, or the words of other programs.
 STORED = ("src/model/format/former", "src/model/stored_meaning.rs")
@@ -57,7 +63,12 @@ QUERIES = [
 
 def in_capitals(token: re.Match[str]) -> str:
     text = token["text"]
-    if not text or not ENGLISH.search(text) or PROGRAM.search(text) or SEARCH.search(token.string[: token.start()][-40:]):
+    if (
+        not text
+        or not ENGLISH.search(text)
+        or PROGRAM.search(text)
+        or SEARCH.search(token.string[: token.start()][-40:])
+    ):
         return token[0]
     return KEPT.sub(lambda part: part[0].upper() if part["word"] else part[0], token[0])
 
@@ -135,7 +146,9 @@ def observations(binary: Path) -> dict[str, object]:
 def compare(binary: Path, reworded: Path) -> None:
     before = observations(binary)
     after = observations(reworded)
-    changed = [f"{what}: {before[what]}, reworded {after.get(what)}" for what in before if before[what] != after.get(what)]
+    changed = [
+        f"{what}: {before[what]}, reworded {after.get(what)}" for what in before if before[what] != after.get(what)
+    ]
     if changed:
         raise FailureError("\n".join(changed))
     print(f"{len(before)} answers, tiles and errors are the same")

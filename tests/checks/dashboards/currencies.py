@@ -58,7 +58,7 @@ def main() -> None:
         server.start()
         rows = [f"1,1,USD,100,2,{day(2)}", f"2,1,SEK,900,2,{day(2)}", f"3,2,USD,300,1,{day(2)}"]
         send(server, "items", "id,seller,currency,cents,kg,at", *rows)
-        expect("a plain query", server.exact("select sum(cents) from items", 0), [[1300]])
+        expect("a plain query", server.exact("select sum(cents) from items", 0), [["1300"]])
         expect("two currencies are added", kinds(server, "added", 1), {"currencies"})
         expect("one currency", kinds(server, "added", 2), set())
         expect("currencies apart", kinds(server, "right", 1), set())

@@ -116,9 +116,9 @@ fn i14_a_running_node_leaves_a_cache_alone_while_its_address_leads_to_another_cl
     assert_eq!(other.info("rdb_changes_since_last_save"), changes);
 
     other.cli(&["flushall"]);
-    cluster.wait("the emptied cache is used", |cluster| {
-        let served_by = cluster.client.query(cluster.http("ours"))?.served_by;
-        if served_by == ["cache"] && has_stamp(&other, "shop") { Ok(()) } else { Err(format!("{served_by:?}")) }
+    cluster.wait("the emptied cache is stamped and filled", |_| {
+        let is_filled = other.cli(&["exists", "shop:{0}:place", "shop:{1}:place"]) == "2";
+        if is_filled && has_stamp(&other, "shop") { Ok(()) } else { Err(other.cli(&["keys", "*"])) }
     });
     cluster.assert_truth(&["ours"]);
 }

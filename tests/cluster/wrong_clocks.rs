@@ -103,7 +103,7 @@ fn i15_a_node_that_starts_alone_with_a_wrong_clock_removes_no_days() {
     cluster.wait_ready_all();
     upsert(&cluster, "main", 5).expect("it is taken");
     assert_amount(&mut cluster, "5.00");
-    stop(cluster.node("query-0"));
+    cluster.node("query-0").kill();
     restart_with_clock(&mut cluster, "main", "+100d");
     // It goes on alone. By then it has been active for longer than a master waits for others.
     answer_as_of(&mut cluster, "main", SQL, now_ms() + 100 * DAY_MS + 5_000);

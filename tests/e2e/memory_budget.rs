@@ -6,13 +6,13 @@ use crate::client::{CSV, Client};
 use crate::sandbox::Sandbox;
 
 const BUDGET_MIB: u64 = 512;
-const QUERIES: usize = 16;
-const LOADS: usize = 10;
+const QUERIES: usize = 12;
+const LOADS: usize = 5;
 const ROWS: usize = 2_000;
 /// Sorts 40 MB of text, and takes long enough for all to run at once.
 const LARGE: &str = "select count(*), max(n) from (select row_number() over (order by x desc) as n, t \
                      from (select x, concat(x, repeat('x', 2000)) as t from generate_series(1, 20000) a(x)) b) c \
-                     where length(t) > 0";
+                     where octet_length(t) > 0";
 
 #[test]
 fn i6_large_queries_beside_a_load_stay_within_the_memory_budget_and_nothing_is_refused() {

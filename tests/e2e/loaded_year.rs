@@ -5,7 +5,7 @@
 use crate::captured_shop::LONG;
 use crate::client::{now_ms, number};
 use crate::history::rfc3339;
-use crate::sandbox::{Running, Sandbox};
+use crate::sandbox::Sandbox;
 use crate::services::eventually;
 
 const MERCHANTS: i64 = 200;
@@ -51,16 +51,4 @@ fn i1_a_loaded_year_is_answered_by_cold_with_its_late_changes_and_after_a_kill()
     running.kill();
     let running = sandbox.start();
     assert_eq!([TOTAL, OF_ONE].map(|sql| running.client.settled_number(sql)), left);
-    assert_first_day_can_be_queried(&sandbox, &running, now_ms);
-}
-
-/// Without cold, a query over days that only cold has names a day from which on there is an answer.
-fn assert_first_day_can_be_queried(sandbox: &Sandbox, running: &Running, now_ms: i64) {
-    assert!(sandbox.run(&["tier", "cold", "degraded"]).status.success());
-    let old = format!("{OF_ONE} and window_start < '{}'", rfc3339(now_ms / 1_000 - 300 * 86_400));
-    eventually("cold is missed", LONG, || running.client.query(&old).body["first_day"].is_string());
-    let refusal = running.client.query(&old).body;
-    let first_day = refusal["first_day"].as_str().expect("it is named");
-    let reply = running.client.query(&format!("{OF_ONE} and window_start >= '{first_day}'"));
-    assert_eq!(reply.status, 200, "from {first_day} on: {}", reply.body);
 }

@@ -273,7 +273,10 @@ impl Partition {
         let counted = self.state.applied.clone();
         let position = self.chunk_position();
         let uncertain_requests = self.state.uncertain_requests;
+        let skipped = self.state.skipped.clone();
         self.restart_with_other_files(now_ms, &copy);
+        // mq may not tell of these again.
+        self.state.skipped = skipped;
         self.state.uncertain_requests = uncertain_requests;
         // kv may have trimmed the chunks since the copy. Their batches come again in new ones.
         self.cursor.resume(position.last, position.highest_counted);

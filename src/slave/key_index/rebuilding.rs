@@ -73,9 +73,9 @@ impl ForgottenOrder {
         *self.first <= *key && *key <= *self.last
     }
 
-    /// Is a change later than all that the files had? One with an arrival of its own is, since it is counted after them.
+    /// Is a change later than all that the files had? That it is counted later does not tell: it may have been overtaken.
     pub fn precedes(&self, arrival: Moment) -> bool {
-        arrival.turn == 0 || arrival.as_of > self.until
+        arrival.as_of > self.until
     }
 }
 

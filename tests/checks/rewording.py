@@ -24,9 +24,7 @@ ENGLISH = re.compile(r"\b(the|an?|has|have|its?|cannot|was|are|no|must|needs?|ex
 PROGRAM = re.compile(
     r"^\W*(select|insert|update|delete|create|alter|case|set|with|and|or)\b|redis\.call|</|\bis not null|^\["
 )
-SEARCH = re.compile(
-    r"(contains|(starts|ends)_with|strip_(pre|suf)fix|split_once|find|replace)\(&?(format!\()?$"
-)
+SEARCH = re.compile(r"(contains|(starts|ends)_with|strip_(pre|suf)fix|split_once|find|replace)\(&?(format!\()?$")
 KEPT = re.compile(r"\{[^{}]*\}|\\u\{\w+\}|\\.|(?P<word>[a-z]+)")
 # Their texts are stored data, or the words of other programs.
 STORED = ("src/model/format/former", "src/model/stored_meaning.rs")
@@ -67,7 +65,7 @@ def in_capitals(token: re.Match[str]) -> str:
         not text
         or not ENGLISH.search(text)
         or PROGRAM.search(text)
-        or SEARCH.search(token.string[: token.start()][-40:])
+        or SEARCH.search(token.string[max(token.start() - 40, 0) : token.start()])
     ):
         return token[0]
     return KEPT.sub(lambda part: part[0].upper() if part["word"] else part[0], token[0])

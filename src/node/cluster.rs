@@ -198,7 +198,20 @@ pub struct OperatorRequests(pub Arc<Member>);
 impl MasterControl for OperatorRequests {
     fn ask(&self, request: MasterRequest) -> BoxFuture<'static, MasterReply> {
         let member = self.0.clone();
-        async move { member.ask(&request, REQUEST_TIMEOUT).await }.boxed()
+        async move {
+            let reply = member.ask(&request, REQUEST_TIMEOUT).await;
+            if matches!(reply, MasterReply::Unsupported)
+                && let MasterReply::State(state) =
+                    member.ask(&MasterRequest::State { history_after_ms: i64::MAX }, STATE_TIMEOUT).await
+                && let Some(active) = state.active
+            {
+                return MasterReply::Refused {
+                    reason: format!("this needs an upgrade of {active}, the active master"),
+                };
+            }
+            reply
+        }
+        .boxed()
     }
 }
 

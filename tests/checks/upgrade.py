@@ -236,6 +236,9 @@ def upgrade(shop: Shop, earlier: Path, new: Path) -> None:
     shop.restart(b, new)
     former = int(b.status()["cluster_version"])
     shop.restart(a, new, former)
+    status, content = a.exchange("POST", "/api/v1/confirm-rows")
+    if status != 409 or f"upgrade of {c.name}" not in document(content)["detail"]:
+        raise FailureError(f"a new feature is not refused with the name of the node that is behind: {content!r}")
     shop.restart(c, new, former + 1)
     shop.restart(b, earlier)
     shop.restart(b, new)

@@ -85,9 +85,7 @@ pub fn action_for(now_ms: i64, group: &GroupView<'_>, request: MasterRequest) ->
             Ok(AdminAction::Nothing)
         }
         MasterRequest::SaveFirstRows(rows) => Ok(AdminAction::Propose(CatalogChange::SaveFirstRows(rows))),
-        MasterRequest::SavePushMarks(_) | MasterRequest::ConfirmRows
-            if !group.catalog.cluster_version().has_sections() =>
-        {
+        MasterRequest::SavePushMarks(_) if !group.catalog.cluster_version().has_sections() => {
             refuse("this needs cluster version 6; `holdfast status` says what that waits for")
         }
         MasterRequest::SavePushMarks(marks) => Ok(AdminAction::Propose(CatalogChange::SavePushMarks(marks))),

@@ -59,6 +59,10 @@ impl Controller {
                 let wait = self.upgrade.wait(&self.config.me, group, &self.sessions);
                 return effects.push(Effect::Answer { caller, reply: MasterReply::Upgrade(wait) });
             }
+            (MasterRequest::ConfirmRows, _) if !group.catalog.cluster_version().has_sections() => {
+                let reason = self.upgrade.refusal(&self.config.me, group, &self.sessions);
+                return effects.push(refused(caller, reason));
+            }
             (MasterRequest::Recover(_), Start::AwaitsTiers(asker)) => *asker = Some(caller),
             (MasterRequest::Define(_) | MasterRequest::ConfirmRows, Start::AwaitsTiers(_)) => {
                 return effects.push(refused(caller, "the masters are starting; try again in a moment"));

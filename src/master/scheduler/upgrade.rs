@@ -48,6 +48,17 @@ impl Upgrade {
         false
     }
 
+    /// For a feature that needs the newest version.
+    pub fn refusal(&self, me: &NodeName, group: &GroupView<'_>, sessions: &NodeSessions) -> String {
+        let why = match self.wait(me, group, sessions) {
+            Some(UpgradeWait::Behind(nodes)) => format!("waits for an upgrade of {}", listed(&nodes)),
+            Some(UpgradeWait::Held(nodes)) => format!("is held back by [cluster] version of {}", listed(&nodes)),
+            Some(UpgradeWait::Absent(nodes)) => format!("waits to hear from {}", listed(&nodes)),
+            Some(UpgradeWait::Grace { .. }) | None => "has not begun yet".to_owned(),
+        };
+        format!("this needs cluster version {}, which {why}; see `holdfast status`", ClusterVersion::NEWEST)
+    }
+
     /// `None`: the cluster has the newest version.
     pub fn wait(&self, me: &NodeName, group: &GroupView<'_>, sessions: &NodeSessions) -> Option<UpgradeWait> {
         let newest = ClusterVersion::NEWEST;

@@ -29,8 +29,8 @@ impl DeclareLostArgs {
         let Self { path, yes, server } = self;
         if !yes {
             return Err(CommandFailure::failed(format!(
-                "nothing was declared. Without a .parquet file, its rows are missing in queries of rows and in new metrics. A .latest \
-                 or .states file is computed again from the rows; if some of those are missing, updated rows may count twice. To give up \
+                "nothing was declared. Without a .parquet file, its rows are missing in queries of rows and in new metrics. Without a \
+                 .latest file, updated rows may count twice. Results in a .states file are computed again from the rows. To give up \
                  what cannot be read of {path}, add --yes"
             )));
         }

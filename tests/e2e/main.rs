@@ -43,7 +43,6 @@ mod loaded_year;
 mod long_lines;
 mod lookups;
 mod lost_folders;
-mod lost_keys;
 mod lost_pushes;
 mod lost_spool;
 mod lost_values;

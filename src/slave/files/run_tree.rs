@@ -124,16 +124,6 @@ impl<F: RunFile, N: Clone> RunTree<F, N> {
         self.runs_mut().iter_mut().for_each(|run| run.files.retain(|file| **file.name() != *name));
     }
 
-    /// Puts files with keys of the same range in the place of this one. A merge under way would keep the old one, so it counts no more.
-    pub fn replace(&mut self, name: &str, files: &[Arc<F>]) {
-        self.merging = None;
-        for run in self.runs_mut() {
-            if let Some(at) = run.files.iter().position(|file| **file.name() == *name) {
-                run.files.splice(at..=at, files.iter().cloned());
-            }
-        }
-    }
-
     /// Runs to make now. `new`: what is to be written, if nothing else is on its way.
     pub fn jobs(
         &mut self,

@@ -21,7 +21,6 @@ use super::index_cache;
 use super::latest_file::LatestFile;
 use super::latest_rows::{FoundRows, LatestRun, LatestRunJob, RowState, WantedBlock, WantedRows, with_states};
 use super::logged_keys::{self, LoggedKeys};
-use super::rebuilding::{ForgottenOrder, UNKNOWN_ARRIVAL};
 use super::recent_rows::{KeyHashSet, RecentRow, RecentRows};
 use super::row_key::KeyHash;
 use super::tally::{ChangeResult, Tally};
@@ -46,10 +45,6 @@ pub struct KeyedTable {
     unknown: KeyHashSet,
     /// Why some rows are lost.
     pub lost: Option<String>,
-    /// Files that were declared lost. Their keys' rows are deferred until they are rebuilt.
-    pub to_rebuild: BTreeSet<Arc<str>>,
-    /// `None`: no file was rebuilt.
-    pub forgotten: Option<ForgottenOrder>,
     /// For each partition key, how many of its rows are in doubt.
     pub doubts: BTreeMap<Key, u64>,
 }
@@ -103,7 +98,6 @@ impl KeyedTable {
         self.recent = RecentRows::of(table, &kept.expect("it has the table's columns")).into();
         self.deferred.erase(table, keys);
         self.doubts.retain(|key, _| !keys.contains(key));
-        self.forgotten.iter_mut().for_each(|forgotten| forgotten.doubted.retain(|key| !keys.contains(key)));
     }
 
     pub fn keep_share(&mut self, table: &Table, share: KeyShare) {
@@ -111,7 +105,6 @@ impl KeyedTable {
         let deferred: Vec<_> = self.deferred.batches().map(|rows| share.rows(table, rows)).collect();
         self.deferred = DeferredRows::restore(table, &deferred, BTreeSet::new());
         self.doubts.retain(|key, _| share.has(key));
-        self.forgotten.iter_mut().for_each(|forgotten| forgotten.doubted.retain(|key| share.has(key)));
     }
 
     // --- rows ---
@@ -187,10 +180,6 @@ impl KeyedTable {
     }
 
     pub fn apply(&mut self, batch: &UpsertBatch, tally: &mut Tally) -> Vec<CountedRows> {
-        if let Some(mut forgotten) = self.forgotten.take() {
-            forgotten.doubted.extend(self.maybe_outdated(batch, &forgotten));
-            self.forgotten = Some(forgotten);
-        }
         let is_in_runs = self.read.has_any(batch.hashes.iter().copied());
         if !is_in_runs && self.recent.add_if_new(batch, self.tree.writing().map(Arc::as_ref)) {
             tally.outcomes.new += batch.keys.len() as u64;
@@ -200,36 +189,6 @@ impl KeyedTable {
         let (plain, logged) = batch.split(&is_logged);
         let keys = is_logged.values().set_indices().map(|row| batch.hashes[row]).collect();
         vec![self.log(&batch.table, (&keys, &logged), tally), self.replace(&plain, tally)]
-    }
-
-    /// The partition keys of changes that a lost file might have decided otherwise.
-    fn maybe_outdated(&self, batch: &UpsertBatch, forgotten: &ForgottenOrder) -> Vec<Key> {
-        let table = &*batch.table;
-        let logged = batch.keys_to_log();
-        let is_sure = |row: usize| {
-            let is_later = forgotten.precedes(batch.arrival(row));
-            match self.known(table, batch.hashes[row]) {
-                Some((_, place)) if place.arrival != UNKNOWN_ARRIVAL => true,
-                _ if table.version.is_none() => is_later && !logged.contains(&batch.hashes[row]),
-                Some((origin, place)) if place.state == RowState::Counted => {
-                    let old = version(table, &self.rows(origin)[place.batch as usize], place.row as usize);
-                    let new = version(table, &batch.rows, row);
-                    new > old || new == old && is_later
-                }
-                // The key may have been deleted, with any version.
-                _ => false,
-            }
-        };
-        let keys = rows_file::partition_keys(table, &batch.rows).into_iter().enumerate();
-        keys.filter(|(row, _)| forgotten.has(batch.keys.get(*row)) && !is_sure(*row)).map(|(_, key)| key).collect()
-    }
-
-    /// The oldest file to rebuild, and the files of older runs that overlap it.
-    pub fn next_to_rebuild(&self) -> Option<(&Arc<LatestFile>, Vec<Arc<LatestFile>>)> {
-        let runs = self.tree.runs();
-        let mut files = runs.iter().enumerate().flat_map(|(at, run)| run.files.iter().map(move |file| (at, file)));
-        let (at, lost) = files.find(|(_, file)| self.to_rebuild.contains(&file.name))?;
-        Some((lost, runs[..at].iter().flat_map(|run| run.overlapping(&lost.first, &lost.last)).cloned().collect()))
     }
 
     /// Marks the rows whose keys have a log, or get one. `None`: there are none.

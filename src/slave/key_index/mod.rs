@@ -17,7 +17,6 @@ mod logged_keys;
 pub mod lookup_service;
 mod packed_rows;
 mod patched_row;
-pub mod rebuilding;
 pub mod recent_rows;
 mod row_equality;
 pub mod row_key;
@@ -31,11 +30,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_model::block::Day;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::codec;
 use holdfast_model::doubt::{Doubt, DoubtCode};
-use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::Key;
 use holdfast_model::receipt::RowOutcomes;
 use holdfast_model::rows::{Compression, decode_table_rows, encode_rows};
@@ -44,7 +41,6 @@ use holdfast_runtime::backoff::Backoff;
 use holdfast_tiers::archive::FileError;
 use serde::{Deserialize, Serialize};
 
-use crate::archive::Archive;
 use crate::file_names::FileNames;
 use crate::files::attempts::Attempts;
 use crate::files::key_share::KeyShare;
@@ -53,7 +49,6 @@ use deferred_rows::DeferredRows;
 use keyed_table::KeyedTable;
 use latest_file::{EarlierLatestFile, LatestFile};
 use latest_rows::{FoundRows, LatestRun, LatestRunJob, WantedRows, latest_schema};
-use rebuilding::{ForgottenOrder, RebuildJob};
 use recent_rows::RecentRows;
 use tally::Tally;
 pub use upsert_batch::{CountedRows, UpsertBatch};
@@ -73,12 +68,7 @@ pub struct KeyIndex {
     tried: Option<Arc<str>>,
     /// So many tables have deferred rows, some of which an earlier owner may have counted.
     doubtful: usize,
-    rebuilding: Option<Arc<RebuildJob>>,
-    rebuilds: Attempts,
 }
-
-/// The stored form of what rebuilt files lack, by table.
-pub type ForgottenOrders = BTreeMap<Arc<str>, ForgottenOrder>;
 
 /// The one that is under way.
 #[derive(Debug)]
@@ -253,7 +243,6 @@ impl KeyIndex {
     /// The store works again, or has a file again.
     pub fn retry_now(&mut self) {
         self.attempts.retry_now();
-        self.rebuilds.retry_now();
         self.tables.values_mut().for_each(|table| table.tree.retry_now());
     }
 
@@ -265,9 +254,7 @@ impl KeyIndex {
             let lost = table.lost.iter().map(|why| Doubt::new(DoubtCode::KeyIndexLost, name).with_detail(why));
             let keys = table.doubts.keys();
             let doubts = (keys.len() > 0).then(|| Doubt::new(DoubtCode::AmbiguousChanges, name).only_of(keys));
-            let keys = table.forgotten.as_ref().map(|it| &it.doubted).filter(|keys| !keys.is_empty());
-            let unordered = keys.map(|keys| Doubt::new(DoubtCode::RowOrderLost, name).only_of(keys));
-            deferred.into_iter().chain(doubts).chain(lost).chain(unordered)
+            deferred.into_iter().chain(doubts).chain(lost)
         })
     }
 
@@ -348,104 +335,9 @@ impl KeyIndex {
         file_names(result.ok().as_slice()).filter(is_unused).cloned().collect()
     }
 
-    // --- lost files ---
-
-    /// An operator has declared a file lost. It stays, unreadable, until others are made in its place.
-    pub fn rebuild(&mut self, name: &Arc<str>) {
-        for table in self.tables.values_mut().filter(|table| table.tree.file(name).is_some()) {
-            table.to_rebuild.insert(name.clone());
-        }
-    }
-
-    pub fn is_rebuilding(&self, name: &str) -> bool {
-        self.tables.values().any(|table| table.to_rebuild.contains(name))
-    }
-
-    /// When the next file is to be rebuilt, Unix milliseconds.
-    pub fn rebuild_ms(&self) -> Option<i64> {
-        let is_due = self.rebuilding.is_none() && self.tables.values().any(|table| !table.to_rebuild.is_empty());
-        is_due.then(|| self.rebuilds.due_ms())
-    }
-
-    /// The files to rebuild of tables whose archive lacks rows. `first_kept`: earlier days of a table count nowhere.
-    pub fn beyond_rebuilding(&self, archive: &Archive, first_kept: impl Fn(&str) -> Day) -> Vec<Arc<str>> {
-        let lacking = self.tables.iter().filter(|(name, _)| archive.complete_from(name) > first_kept(name));
-        lacking.flat_map(|(_, table)| &table.to_rebuild).cloned().collect()
-    }
-
-    /// To be called once `rebuild_ms` has come.
-    pub fn next_rebuild(
-        &mut self,
-        archive: &Archive,
-        names: &mut FileNames,
-        deleted_keys: &Arc<BTreeSet<Key>>,
-    ) -> Option<Arc<RebuildJob>> {
-        for table in self.tables.values_mut() {
-            // A file that came back may have been merged.
-            table.to_rebuild.retain(|name| table.tree.file(name).is_some());
-        }
-        let (table, (lost, older)) = self.tables.iter().find_map(|(name, it)| Some((name, it.next_to_rebuild()?)))?;
-        self.rebuilding = Some(Arc::new(RebuildJob {
-            name: names.next(table),
-            table: table.clone(),
-            lost: lost.clone(),
-            older,
-            archived: archive
-                .files()
-                .iter()
-                .filter(|file| file.table == *table)
-                .map(|file| file.name.clone())
-                .collect(),
-            waiting: archive.waiting().filter(|(name, _)| *name == table).flat_map(|(_, rows)| rows).cloned().collect(),
-            deleted_keys: deleted_keys.clone(),
-        }));
-        self.rebuilding.clone()
-    }
-
-    /// Gives the files that are not needed any more.
-    pub fn on_rebuilt(
-        &mut self,
-        now_ms: i64,
-        job: &Arc<RebuildJob>,
-        result: Result<LatestRun, FileError>,
-        version: ClusterVersion,
-        backoff: Backoff,
-    ) -> Vec<Arc<str>> {
-        let is_awaited = self.rebuilding.take_if(|running| Arc::ptr_eq(running, job)).is_some();
-        let Ok(run) = result else {
-            self.rebuilds.failed(now_ms, backoff);
-            return Vec::new();
-        };
-        self.rebuilds.succeeded();
-        let name = &job.lost.name;
-        let table = self.tables.get_mut(&job.table).filter(|table| is_awaited && table.tree.file(name).is_some());
-        let Some(table) = table else { return run.files.iter().map(|file| file.name.clone()).collect() };
-        table.to_rebuild.remove(name);
-        table.tree.replace(name, &run.files);
-        let forgotten = ForgottenOrder::of(&job.lost, now_ms.saturating_mul(1_000_000));
-        table.forgotten = table.forgotten.take().into_iter().chain([forgotten]).reduce(ForgottenOrder::join);
-        if !version.has_sections() {
-            // The next owner would not know which changes to doubt.
-            table.lost.get_or_insert_with(|| format!("{name} was declared lost"));
-        }
-        self.lookup = None;
-        self.forget_read();
-        self.retry_now();
-        vec![name.clone()]
-    }
-
-    pub fn forgotten(&self) -> ForgottenOrders {
-        self.tables.iter().filter_map(|(name, table)| Some((name.clone(), table.forgotten.clone()?))).collect()
-    }
-
-    pub fn restore_forgotten(&mut self, mut forgotten: ForgottenOrders) {
-        self.tables.iter_mut().for_each(|(name, table)| table.forgotten = forgotten.remove(name));
-    }
-
-    /// Goes on without a file that cannot be rebuilt. From now on rows may count beside others with their keys.
+    /// An operator has declared a file lost. From now on rows may count beside others with their keys.
     pub fn lose(&mut self, name: &str) {
         for table in self.tables.values_mut().filter(|table| table.tree.file(name).is_some()) {
-            table.to_rebuild.remove(name);
             table.tree.forget(name);
             table.lost.get_or_insert_with(|| format!("{name} was declared lost"));
         }

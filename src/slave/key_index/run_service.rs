@@ -8,13 +8,12 @@ use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::error::ArrowError;
 use holdfast_model::schema::Table;
-use holdfast_tiers::archive::file_service::{self, Compute, find_table};
+use holdfast_tiers::archive::file_service::{Compute, find_table};
 use holdfast_tiers::archive::{FileError, rows_file};
 
 use super::index_cache::MergedIndexes;
 use super::latest_file::LatestFile;
 use super::latest_rows::{LatestRun, LatestRunJob, latest_schema};
-use super::rebuilding::{RebuildJob, RebuildPass};
 use super::run_merge::{RunMerge, files};
 use crate::files::access_service::FileAccess;
 use crate::files::run::{Run, RunContent, RunJob};
@@ -53,34 +52,6 @@ pub async fn make(access: &FileAccess<'_, impl Compute>, job: LatestRunJob) -> R
                 }
             }
         }
-    }
-    Ok(run)
-}
-
-/// The files that take the place of a lost one.
-pub async fn rebuild(access: &FileAccess<'_, impl Compute>, job: Arc<RebuildJob>) -> Result<LatestRun, FileError> {
-    let FileAccess { store, partition, catalog, compute } = *access;
-    let table = find_table(catalog, &job.table)?;
-    let failed = |error: ArrowError| FileError::unreadable(&job.name, error);
-    let mut run = Run::without(&job.deleted_keys);
-    let mut first = job.lost.first.clone();
-    while first <= job.lost.last {
-        let mut pass = RebuildPass::new(table.clone(), &job, first);
-        for name in &job.archived {
-            let rows = file_service::read((store, partition), catalog, (&job.table, name.clone()), compute).await?;
-            pass = compute.run(move || pass.add_archived(&rows).map(|()| pass)).await.map_err(failed)?;
-        }
-        for rows in &job.waiting {
-            let rows = rows.decode(&table).map_err(|error| FileError::unreadable(&job.name, error))?;
-            pass = compute.run(move || pass.add_archived(&rows).map(|()| pass)).await.map_err(failed)?;
-        }
-        for file in &job.older {
-            let rows = read(access, &table, file).await?;
-            pass = compute.run(move || pass.add_older(&rows).map(|()| pass)).await.map_err(failed)?;
-        }
-        first = pass.next_key();
-        let entries = compute.run(move || pass.entries()).await.map_err(failed)?;
-        write(access, (&mut run, &job.name), &table, files(&table, &entries)).await?;
     }
     Ok(run)
 }

@@ -19,7 +19,6 @@ use crate::fold::Fold;
 use crate::fold::states::BlockStates;
 use crate::key_index::latest_file::LatestFile;
 use crate::key_index::latest_rows::{FoundRows, LatestRun, LatestRunJob, WantedRows};
-use crate::key_index::rebuilding::RebuildJob;
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum FileTask {
@@ -34,7 +33,6 @@ pub enum FileTask {
     // The key index.
     MakeRun(LatestRunJob),
     FindRows(Arc<WantedRows>),
-    Rebuild(Arc<RebuildJob>),
     // Closed days.
     MakeStates(StateRunJob),
     FindStates(Arc<WantedStates>),
@@ -65,7 +63,6 @@ pub enum FileResult {
     BalancesRead(Arc<BalanceJob>, Result<RowBalances, FileError>),
     RunMade(Arc<str>, Result<LatestRun, FileError>),
     RowsFound(Arc<WantedRows>, FoundRows),
-    Rebuilt(Arc<RebuildJob>, Result<LatestRun, FileError>),
     StatesMade(Arc<str>, Result<StateRun, FileError>),
     /// `None`: no file has any.
     StatesFound(Arc<WantedStates>, Result<Option<BlockStates>, FileError>),
@@ -130,7 +127,7 @@ impl FileTask {
             | Self::ReadStates(..)
             | Self::FindAbsent(_)
             | Self::Check { .. } => Urgency::Soon,
-            Self::Refill(_) | Self::Rebuild(_) => Urgency::Long,
+            Self::Refill(_) => Urgency::Long,
             Self::FindRows(_) | Self::FindStates(_) | Self::List | Self::Remove(_) => Urgency::AtOnce,
         }
     }
@@ -144,7 +141,6 @@ impl FileTask {
             Self::ReadBalances(job) => FileResult::BalancesRead(job, Err(error.into())),
             Self::MakeRun(job) => FileResult::RunMade(job.name, Err(error.into())),
             Self::FindRows(wanted) => FileResult::RowsFound(wanted.clone(), FoundRows::none(&wanted, error.into())),
-            Self::Rebuild(job) => FileResult::Rebuilt(job, Err(error.into())),
             Self::MakeStates(job) => FileResult::StatesMade(job.name, Err(error.into())),
             Self::FindStates(wanted) => FileResult::StatesFound(wanted, Err(error.into())),
             Self::ReadStates(reason, _) => FileResult::StatesRead(reason, Err(error.into())),
@@ -165,7 +161,7 @@ impl FileResult {
             Self::FileRead { rows, .. } => rows.as_ref().err(),
             Self::Refilled(_, counted) => counted.as_ref().err(),
             Self::BalancesRead(_, read) => read.as_ref().err(),
-            Self::RunMade(_, made) | Self::Rebuilt(_, made) => made.as_ref().err(),
+            Self::RunMade(_, made) => made.as_ref().err(),
             Self::StatesMade(_, made) => made.as_ref().err(),
             Self::StatesFound(_, found) => found.as_ref().err(),
             Self::StatesRead(_, read) => read.as_ref().err(),

@@ -21,9 +21,7 @@ use crate::state::AggregateState;
 impl Partition {
     pub(super) fn on_file_result(&mut self, now_ms: i64, result: FileResult, effects: &mut Vec<Effect>) {
         for error in result.errors() {
-            if let FileError::Unreadable { name, reason } = error
-                && !self.state.key_index.is_rebuilding(name)
-            {
+            if let FileError::Unreadable { name, reason } = error {
                 self.state.closed.cannot_read(name, reason);
                 if self.state.unreadable.add(name.clone(), reason.clone()) && named_file(&self.state, name).is_some() {
                     effects.push(Effect::Warn(self.unreadable_text(name, reason)));
@@ -48,11 +46,6 @@ impl Partition {
                 self.replace_files(unneeded);
             }
             FileResult::RowsFound(wanted, found) => self.on_rows_found(now_ms, &wanted, &found),
-            FileResult::Rebuilt(job, made) => {
-                let unneeded = self.state.key_index.on_rebuilt(now_ms, &job, made, self.state.cluster_version, backoff);
-                self.uncollected = true;
-                self.replace_files(unneeded);
-            }
             FileResult::StatesMade(name, made) => self.on_states_made(now_ms, &name, made),
             FileResult::StatesFound(wanted, states) => self.on_states_found(now_ms, &wanted, states),
             FileResult::StatesRead(reason, read) => self.on_states_read(now_ms, reason, read, effects),
@@ -76,8 +69,8 @@ impl Partition {
 
     pub(super) fn files_wake_ms(&self) -> Option<i64> {
         let due = [self.archive_wake_ms(), self.key_index_wake_ms(), self.closing_wake_ms()];
-        let repairs = [self.state.unreadable.wake_ms(), self.absent.wake_ms(), self.state.key_index.rebuild_ms()];
-        due.into_iter().chain(repairs).flatten().min().filter(|_| self.phase.counts())
+        let searches = [self.state.unreadable.wake_ms(), self.absent.wake_ms()];
+        due.into_iter().chain(searches).flatten().min().filter(|_| self.phase.counts())
     }
 
     /// Begins what is due.
@@ -96,7 +89,6 @@ impl Partition {
         self.keep_archive(now_ms, &mut tasks);
         let (most, names) = (self.settings.archive_memory.bytes(), (&mut self.file_names, &self.deleted_keys));
         tasks.extend(self.state.key_index.jobs(now_ms, most, names).into_iter().map(FileTask::MakeRun));
-        self.rebuild_key_files(now_ms, &mut tasks);
         self.keep_closed_days(now_ms, &mut tasks);
         let (kept_ms, grace) = (self.snapshots.kept_ms(), self.settings.archive_grace);
         tasks.extend(self.state.replaced.next_removal(now_ms, kept_ms, grace).map(FileTask::Remove));
@@ -144,7 +136,7 @@ impl Partition {
                 let (complete_from, lacking) = (self.state.archive.lose(name), self.state.backfill.take(name));
                 self.state.backfill.lack_before(&lacking, complete_from.unwrap_or(Day::MIN));
             }
-            Some(NamedFile::Keys { .. }) => return self.state.key_index.rebuild(name),
+            Some(NamedFile::Keys { .. }) => self.state.key_index.lose(name),
             // Results are derived from rows. Without all of those, the other files have more history than a new computation would.
             Some(NamedFile::States(file)) => {
                 let table = self.catalog.metric_tables().iter().find(|table| table.id == file.table);
@@ -156,22 +148,6 @@ impl Partition {
         }
         // What is left of it may have rows of keys that are deleted later.
         self.replace_files(vec![name.clone()]);
-    }
-
-    fn rebuild_key_files(&mut self, now_ms: i64, tasks: &mut Vec<FileTask>) {
-        if self.state.key_index.rebuild_ms().is_none_or(|due_ms| due_ms > now_ms) {
-            return;
-        }
-        let today = self.catalog.calendar().day_of(now_ms.saturating_mul(1_000));
-        let first_kept = |table: &str| self.catalog.first_row_day(table, today).unwrap_or(Day::MIN);
-        for name in self.state.key_index.beyond_rebuilding(&self.state.archive, first_kept) {
-            self.state.key_index.lose(&name);
-            self.state.key_index.retry_now();
-            self.uncollected = true;
-            self.replace_files(vec![name]);
-        }
-        let job = self.state.key_index.next_rebuild(&self.state.archive, &mut self.file_names, &self.deleted_keys);
-        tasks.extend(job.map(FileTask::Rebuild));
     }
 
     // --- files that no snapshot names, because their owner ended before it saved one ---

@@ -141,12 +141,8 @@ fn doubt_erasure(state: &mut AggregateState) {
 
 fn sections_of(state: &AggregateState) -> Sections {
     let mut sections = Sections::default();
-    RowDoubts {
-        retractions: state.retractions.snapshot(),
-        misread_tables: state.fold.zones.misread_tables.clone(),
-        forgotten_orders: state.key_index.forgotten(),
-    }
-    .put(&mut sections);
+    RowDoubts { retractions: state.retractions.snapshot(), misread_tables: state.fold.zones.misread_tables.clone() }
+        .put(&mut sections);
     sections.put(AWAITED_MARKS, &state.marks);
     sections.put(SKIPPED_REQUESTS, &state.skipped);
     sections.put(BODY_DIGESTS, &state.receipts.bodies);
@@ -269,7 +265,6 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
     if header.form <= FORM_WITHOUT_PENDING {
         doubt_erasure(&mut state);
     }
-    state.key_index.restore_forgotten(parts.row_doubts.forgotten_orders);
     state.begin_metrics(catalog, &new);
     if checkpoints.is_ok()
         && state.follow_rules(catalog, &EarlierRules::new(zones, catalog.calendar()), &new, as_of_day)

@@ -28,7 +28,7 @@ use crate::fold::FoldSnapshot;
 use crate::fold::removals::RemovedDays;
 use crate::fold::uncomputed::UncomputedRows;
 use crate::fold::zone_ledger::{MisreadTables, ZoneLedgerSnapshot};
-use crate::key_index::{DeferredSnapshot, DoubtsSnapshot, ForgottenOrders, KeyIndexSnapshot};
+use crate::key_index::{DeferredSnapshot, DoubtsSnapshot, KeyIndexSnapshot};
 use crate::state::awaited_marks::AwaitedMarks;
 use crate::state::erasure::Erasure;
 use crate::state::gap_ledger::GapLedger;
@@ -73,29 +73,22 @@ const FORM_BARE: u32 = 2;
 
 const RETRACTIONS: SectionTag<DoubtedPlaces> = SectionTag::required(30);
 const MISREAD_TABLES: SectionTag<MisreadTables> = SectionTag::required(31);
-const FORGOTTEN_ORDERS: SectionTag<ForgottenOrders> = SectionTag::required(32);
 
 /// What a snapshot with sections knows of doubts about its tables' rows.
 #[derive(Default)]
 pub(super) struct RowDoubts {
     pub retractions: DoubtedPlaces,
     pub misread_tables: MisreadTables,
-    pub forgotten_orders: ForgottenOrders,
 }
 
 impl RowDoubts {
     pub fn put(&self, sections: &mut Sections) {
         sections.put(RETRACTIONS, &self.retractions);
         sections.put(MISREAD_TABLES, &self.misread_tables);
-        sections.put(FORGOTTEN_ORDERS, &self.forgotten_orders);
     }
 
     fn take(sections: &mut Sections) -> Result<Self, CodecError> {
-        Ok(Self {
-            retractions: sections.take(RETRACTIONS)?,
-            misread_tables: sections.take(MISREAD_TABLES)?,
-            forgotten_orders: sections.take(FORGOTTEN_ORDERS)?,
-        })
+        Ok(Self { retractions: sections.take(RETRACTIONS)?, misread_tables: sections.take(MISREAD_TABLES)? })
     }
 }
 

@@ -36,7 +36,6 @@ pub async fn run(access: &FileAccess<'_, impl Compute>, task: FileTask) -> FileR
         FileTask::FindRows(wanted) => {
             FileResult::RowsFound(wanted.clone(), lookup_service::find(access, &wanted).await)
         }
-        FileTask::Rebuild(job) => FileResult::Rebuilt(job.clone(), run_service::rebuild(access, job).await),
         FileTask::MakeStates(job) => FileResult::StatesMade(job.name.clone(), state_service::make(access, job).await),
         FileTask::FindStates(wanted) => {
             FileResult::StatesFound(wanted.clone(), state_service::find(access, &wanted).await)

@@ -44,7 +44,6 @@ mod long_lines;
 mod lookups;
 mod lost_folders;
 mod lost_pushes;
-mod lost_spool;
 mod lost_values;
 mod lying_store;
 mod made_files;

@@ -2,7 +2,6 @@
 //!
 //! Invariant: a file never changes, and every byte of it is under a checksum. The partition's snapshot says which files count.
 
-pub mod absent;
 pub mod access_service;
 pub mod attempts;
 pub mod key_share;

@@ -12,7 +12,6 @@ use crate::archive::refill_job::RefillJob;
 use crate::archive::row_balance::{BalanceJob, RowBalances};
 use crate::closed_days::state_file::StateFile;
 use crate::closed_days::state_runs::{ReadStates, StateReader, StateRun, StateRunJob, WantedStates};
-use crate::files::absent::FoundAbsent;
 use crate::files::run::RunContent;
 use crate::files::unreadable::FileHealth;
 use crate::fold::Fold;
@@ -40,8 +39,6 @@ pub enum FileTask {
     ReadStates(StatesFor, StateReader),
     // All three.
     List,
-    /// Which of these are neither in the store nor on this slave's disk?
-    FindAbsent(Vec<Arc<str>>),
     /// Reads all of a file that could not be read.
     Check {
         file: NamedFile,
@@ -68,7 +65,6 @@ pub enum FileResult {
     StatesFound(Arc<WantedStates>, Result<Option<BlockStates>, FileError>),
     StatesRead(StatesFor, Result<ReadStates, FileError>),
     Listed(Result<Vec<Arc<str>>, TierError>),
-    AbsentFound(Result<FoundAbsent, TierError>),
     Checked(Arc<str>, FileHealth),
     Removed(Result<Vec<Arc<str>>, TierError>),
 }
@@ -122,11 +118,7 @@ impl FileTask {
             | Self::MakeRun(LatestRunJob { content: RunContent::Runs { .. }, .. })
             | Self::MakeStates(StateRunJob { content: RunContent::Runs { .. }, .. }) => Urgency::Merge,
             Self::MakeFile(_) | Self::MakeRun(_) | Self::MakeStates(_) => Urgency::Write,
-            Self::ReadFile { .. }
-            | Self::ReadBalances(_)
-            | Self::ReadStates(..)
-            | Self::FindAbsent(_)
-            | Self::Check { .. } => Urgency::Soon,
+            Self::ReadFile { .. } | Self::ReadBalances(_) | Self::ReadStates(..) | Self::Check { .. } => Urgency::Soon,
             Self::Refill(_) => Urgency::Long,
             Self::FindRows(_) | Self::FindStates(_) | Self::List | Self::Remove(_) => Urgency::AtOnce,
         }
@@ -145,7 +137,6 @@ impl FileTask {
             Self::FindStates(wanted) => FileResult::StatesFound(wanted, Err(error.into())),
             Self::ReadStates(reason, _) => FileResult::StatesRead(reason, Err(error.into())),
             Self::List => FileResult::Listed(Err(error)),
-            Self::FindAbsent(_) => FileResult::AbsentFound(Err(error)),
             Self::Check { file, .. } => FileResult::Checked(file.name().clone(), FileHealth::Unreadable),
             Self::Remove(_) => FileResult::Removed(Err(error)),
         }
@@ -165,7 +156,7 @@ impl FileResult {
             Self::StatesMade(_, made) => made.as_ref().err(),
             Self::StatesFound(_, found) => found.as_ref().err(),
             Self::StatesRead(_, read) => read.as_ref().err(),
-            Self::Listed(_) | Self::AbsentFound(_) | Self::Checked(..) | Self::Removed(_) => None,
+            Self::Listed(_) | Self::Checked(..) | Self::Removed(_) => None,
         };
         error.map_or(&[], std::slice::from_ref)
     }

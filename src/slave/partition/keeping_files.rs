@@ -50,12 +50,6 @@ impl Partition {
             FileResult::StatesFound(wanted, states) => self.on_states_found(now_ms, &wanted, states),
             FileResult::StatesRead(reason, read) => self.on_states_read(now_ms, reason, read, effects),
             FileResult::Listed(listed) => listed.into_iter().for_each(|names| self.on_files_listed(names)),
-            FileResult::AbsentFound(found) => {
-                self.absent.on_searched(now_ms, found, self.settings.snapshot_interval, backoff);
-                for name in self.absent.overdue() {
-                    self.state.unreadable.add(name.clone(), "cold's store does not have it".into());
-                }
-            }
             FileResult::Checked(name, health) => self.on_file_checked(now_ms, &name, &health, effects),
             FileResult::Removed(removed) => self.state.replaced.on_removed(now_ms, removed.ok(), backoff),
         }
@@ -69,8 +63,7 @@ impl Partition {
 
     pub(super) fn files_wake_ms(&self) -> Option<i64> {
         let due = [self.archive_wake_ms(), self.key_index_wake_ms(), self.closing_wake_ms()];
-        let searches = [self.state.unreadable.wake_ms(), self.absent.wake_ms()];
-        due.into_iter().chain(searches).flatten().min().filter(|_| self.phase.counts())
+        due.into_iter().chain([self.state.unreadable.wake_ms()]).flatten().min().filter(|_| self.phase.counts())
     }
 
     /// Begins what is due.
@@ -85,7 +78,6 @@ impl Partition {
                 None => self.on_file_checked(now_ms, &name, &FileHealth::Whole, &mut Vec::new()),
             }
         }
-        tasks.extend(self.absent.next_search(now_ms, self.state.files()).map(FileTask::FindAbsent));
         self.keep_archive(now_ms, &mut tasks);
         let (most, names) = (self.settings.archive_memory.bytes(), (&mut self.file_names, &self.deleted_keys));
         tasks.extend(self.state.key_index.jobs(now_ms, most, names).into_iter().map(FileTask::MakeRun));

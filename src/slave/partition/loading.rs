@@ -42,9 +42,6 @@ impl Partition {
                 for (sink, checkpoint) in self.sinks.iter_mut().zip(checkpoints) {
                     sink.resume_from(checkpoint);
                 }
-                if self.state.files().next().is_some() {
-                    self.absent.suspect();
-                }
                 self.kv_read = KvRead::DueHead;
             }
         }

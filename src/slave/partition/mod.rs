@@ -51,7 +51,6 @@ use super::closed_days::state_runs::StateReader;
 use super::emission::cpu_contention::CpuShare;
 use super::emission::{PendingWork, SinkWriter};
 use super::file_names::FileNames;
-use super::files::absent::AbsentFiles;
 use super::history_load::{HistoryLoad, NewHistory};
 use super::settings::Settings;
 use super::state::AggregateState;
@@ -137,7 +136,6 @@ pub struct Partition {
     is_clock_confirmed: bool,
     file_names: FileNames,
     knows_orphans: bool,
-    absent: AbsentFiles,
     closing: Closing,
     history: NewHistory,
     /// For sinks that get all blocks: what they still need of those that are not in memory.
@@ -208,7 +206,6 @@ impl Partition {
             is_clock_confirmed: true,
             file_names: FileNames::new(epoch),
             knows_orphans: false,
-            absent: AbsentFiles::default(),
             closing: Closing::default(),
             history: NewHistory::default(),
             closed_readers: Default::default(),
@@ -399,14 +396,10 @@ impl Partition {
             Input::SinkIsBack(sink) => {
                 self.sinks[sink as usize].retry_now();
                 self.state.retry_files_now();
-                if sink == SinkName::Cold {
-                    self.absent.suspect();
-                }
             }
             Input::KvSwitched(is_bypassed) => self.on_kv_switched(now_ms, is_bypassed),
             Input::Stop => self.phase.stop(),
         }
-        self.replay_for_absent_files(now_ms, &mut effects);
         // The state may be another one now.
         self.notice_deletions(now_ms);
         self.follow_push_history();

@@ -4,9 +4,6 @@
 //! Invariant: until that is clear nothing is emitted, and kv's snapshot is not replaced. The snapshot is taken if it has what is missing
 //! here, and if kv's chain has had everything that is counted here. Else it is replayed or declared missing (design I1, I4).
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
 use holdfast_model::applied::Applied;
 use holdfast_model::batch::Chunk;
 use holdfast_model::gap_note::{GapNote, GapReason};
@@ -15,14 +12,10 @@ use holdfast_model::position::Span;
 use holdfast_tiers::TierError;
 use holdfast_tiers::kv::{Head, Snapshot};
 
-use super::events::Effect;
 use super::loss::{Loss, is_most};
 use super::phase::PartitionPhase;
-use super::snapshot::{ChunkPosition, SinkCheckpoints};
-use super::watermarks::Watermarks;
 use super::{KvRead, Partition, snapshot};
 use crate::emission::SinkWriter;
-use crate::state::AggregateState;
 use crate::state::deficit::{Deficit, KvChain, NextStep};
 
 /// The ledger remembers so many times more lost spans than a record names: each request that kv alone had is one.
@@ -37,13 +30,6 @@ pub enum Reconciliation {
     Unverified,
     /// The chain has had more.
     Behind(Box<Deficit<KvChain>>),
-}
-
-/// Does a state know of missing changes that an earlier one does not? mq may not tell of them again, as it does of invalid rows.
-fn has_gaps_beyond(state: &AggregateState, earlier: &AggregateState) -> bool {
-    let known = earlier.ledger.gaps(&earlier.applied);
-    let mut gaps = state.ledger.gaps(&state.applied).into_iter().filter(|gap| !known.contains(gap));
-    gaps.any(|gap| gap.note.is_some_and(|note| note.reason != GapReason::Unreadable))
 }
 
 impl Partition {
@@ -116,7 +102,7 @@ impl Partition {
 
     /// Is it open whether this owner goes on with its state or with kv's snapshot?
     pub(super) fn is_comparing(&self) -> bool {
-        matches!(&self.reconciliation, Reconciliation::Behind(deficit) if self.stand_in.is_none() || deficit.is_replay())
+        self.stand_in.is_none() && matches!(self.reconciliation, Reconciliation::Behind(_))
     }
 
     /// What kv's chain has had that this owner has not counted, and still may.
@@ -187,13 +173,8 @@ impl Partition {
             self.kv_read = KvRead::DueSnapshot;
             return;
         }
-        let has_replay_failed = self.end_failed_replay();
         match found {
             Some(found) if found.epoch > self.epoch => self.phase.fence(format!("epoch {}", found.epoch)),
-            Some(found) if has_replay_failed => {
-                self.restart_with_other_files(now_ms, &found);
-                self.absent.give_up();
-            }
             Some(found) if self.is_better(&found) => self.restart_from(now_ms, &found),
             _ => {
                 self.kv_read = KvRead::None;
@@ -223,8 +204,6 @@ impl Partition {
         (self.sinks, self.retention) = (before.sinks.map(SinkWriter::restarted), before.retention);
         (self.file_names, self.deleted_keys, self.has_cold) = (before.file_names, before.deleted_keys, before.has_cold);
         self.known_deletions = before.known_deletions;
-        self.tables_since = before.tables_since;
-        self.absent.suspect();
         // The snapshot's sink checkpoints are outdated: this owner has emitted since.
         let _ = self.restore(found);
         self.reconciliation = before.reconciliation;
@@ -246,80 +225,6 @@ impl Partition {
             self.loss = Some(Loss::permanent(format!("kv let go of {count} spans of changes that no saved state has")));
             self.reconciliation = Reconciliation::Complete;
         }
-    }
-
-    // --- files that were lost with a slave's disk ---
-
-    /// Goes back to cold's copy if files since then do not come. kv keeps its snapshot until mq has brought everything again, so this
-    /// loses nothing (design I9, I10).
-    pub(super) fn replay_for_absent_files(&mut self, now_ms: i64, effects: &mut Vec<Effect>) {
-        if self.absent.overdue().is_empty() || !self.may_go_back() {
-            return;
-        }
-        let Some(absent) = self.absent.take_overdue() else { return };
-        let copy = absent.copy.unwrap_or_else(|| self.empty_snapshot());
-        let Ok((_, Ok(_), _, earlier)) = snapshot::decode(&self.catalog, &copy.state) else {
-            return self.absent.give_up();
-        };
-        if copy.epoch > self.epoch || has_gaps_beyond(&self.state, &earlier) {
-            return;
-        }
-        drop(earlier);
-        effects.push(Effect::Warn(format!(
-            "{} files that waited on a slave's disk have not reached cold, such as {}; their rows are counted again from mq",
-            absent.names.len(),
-            absent.names[0]
-        )));
-        let counted = self.state.applied.clone();
-        let position = self.chunk_position();
-        let uncertain_requests = self.state.uncertain_requests;
-        let skipped = self.state.skipped.clone();
-        self.restart_with_other_files(now_ms, &copy);
-        // mq may not tell of these again.
-        self.state.skipped = skipped;
-        self.state.uncertain_requests = uncertain_requests;
-        // kv may have trimmed the chunks since the copy. Their batches come again in new ones.
-        self.cursor.resume(position.last, position.highest_counted);
-        self.reconciliation = Reconciliation::Behind(Deficit::of_replay(now_ms, counted));
-    }
-
-    /// The state cannot be replaced under calls. And kv must have a snapshot to return to.
-    fn may_go_back(&self) -> bool {
-        let is_settled = matches!(self.reconciliation, Reconciliation::Complete) && self.loss.is_none();
-        let is_kv_idle = self.kv_read == KvRead::None && !self.cursor.is_being_read() && self.waiting.is_none();
-        let is_saved = self.snapshots.saved().is_some() && !self.snapshots.is_under_way();
-        let is_counting = self.phase == PartitionPhase::Counting && self.stand_in.is_none();
-        is_counting && is_settled && is_kv_idle && is_saved && !self.is_emitting()
-    }
-
-    /// Stands for the copy before the first one is made. mq is not trimmed until then.
-    fn empty_snapshot(&self) -> Snapshot {
-        let catalog = &self.catalog;
-        let place = (0, ChunkPosition::default());
-        let checkpoints = Ok(SinkCheckpoints::default());
-        let state =
-            snapshot::encode(catalog, place, checkpoints, &Watermarks::new(catalog), &AggregateState::new(catalog));
-        Snapshot { epoch: 0, state }
-    }
-
-    /// As `restart_from`. Files that only the present state knows are removed once later snapshots are saved.
-    fn restart_with_other_files(&mut self, now_ms: i64, found: &Snapshot) {
-        let mut unneeded: BTreeSet<Arc<str>> = self.state.files().chain(self.state.replaced.names()).cloned().collect();
-        self.restart_from(now_ms, found);
-        for name in self.state.files().chain(self.state.replaced.names()) {
-            unneeded.remove(name);
-        }
-        self.state.replaced.add(unneeded);
-    }
-
-    /// False: none has failed.
-    fn end_failed_replay(&mut self) -> bool {
-        let Reconciliation::Behind(deficit) = &mut self.reconciliation else { return false };
-        let has_failed = deficit.has_replay_failed();
-        if has_failed {
-            deficit.end_replay();
-        }
-        has_failed
     }
 
     // --- changes that no tier has any more ---
@@ -361,12 +266,6 @@ impl Partition {
     /// that waited for it would never emit again.
     pub(super) fn on_mq_drained(&mut self, now_ms: i64, drained_ms: i64) {
         self.loss.take_if(|loss| loss.has_arrived(&self.state));
-        self.absent.on_mq_drained();
-        if let Reconciliation::Behind(deficit) = &mut self.reconciliation
-            && self.stand_in.is_none()
-        {
-            deficit.on_mq_drained(drained_ms, self.settings.snapshot_interval.as_i64());
-        }
         if self.stand_in.is_some() || !matches!(self.reconciliation, Reconciliation::Complete) {
             return;
         }

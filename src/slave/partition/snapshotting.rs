@@ -97,8 +97,7 @@ impl Partition {
         self.snapshots.started(now_ms, position, state.len(), is_stopping);
         let snapshot = Snapshot { epoch: self.epoch, state };
         // A copy of an earlier state is better than one of a state that lacks too much.
-        let may_copy = !self.has_permanent_loss() && !self.absent.holds_copies();
-        if may_copy && self.snapshots.begin_copy(now_ms, self.settings.cold_interval, is_stopping) {
+        if !self.has_permanent_loss() && self.snapshots.begin_copy(now_ms, self.settings.cold_interval, is_stopping) {
             self.snapshots.copy_has(self.counted_until());
             let row_files = self.state.archive.files().iter().map(|file| file.name.clone()).collect();
             let seed = self.settings.is_kv_volatile.then(|| self.state.applied.clone());

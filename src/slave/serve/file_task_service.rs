@@ -2,23 +2,16 @@
 //!
 //! Invariant: a task ends with a result, whatever the store does.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
-use holdfast_tiers::TierError;
 use holdfast_tiers::archive::FileError;
 use holdfast_tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
 use holdfast_tiers::archive::file_service::{self, Compute, find_table};
 
-use super::snapshot_service;
 use crate::archive::{balance_service, refill_service};
 use crate::closed_days::state_service;
-use crate::files::absent::FoundAbsent;
 use crate::files::access_service::FileAccess;
 use crate::files::unreadable::FileHealth;
 use crate::key_index::{lookup_service, run_service};
 use crate::partition::file_tasks::{FileResult, FileTask, NamedFile};
-use crate::partition::snapshot;
 
 pub async fn run(access: &FileAccess<'_, impl Compute>, task: FileTask) -> FileResult {
     let FileAccess { store, partition, catalog, compute } = *access;
@@ -44,7 +37,6 @@ pub async fn run(access: &FileAccess<'_, impl Compute>, task: FileTask) -> FileR
             FileResult::StatesRead(reason, state_service::read_next(access, reader).await)
         }
         FileTask::List => FileResult::Listed(store.files(partition, "".into()).await),
-        FileTask::FindAbsent(names) => FileResult::AbsentFound(find_absent(access, names).await),
         FileTask::Check { file, now_ms } => {
             FileResult::Checked(file.name().clone(), check(access, &file, now_ms).await)
         }
@@ -52,29 +44,6 @@ pub async fn run(access: &FileAccess<'_, impl Compute>, task: FileTask) -> FileR
             FileResult::Removed(store.remove_files(partition, names.clone()).await.map(|()| names))
         }
     }
-}
-
-async fn find_absent(access: &FileAccess<'_, impl Compute>, named: Vec<Arc<str>>) -> Result<FoundAbsent, TierError> {
-    let FileAccess { store, partition, compute, .. } = *access;
-    let listed = BTreeSet::from_iter(store.files(partition, "".into()).await?);
-    let mut names = Vec::new();
-    // The list lacks the files on this slave's disk.
-    for name in named.into_iter().filter(|name| !listed.contains(name)) {
-        if store.file_part(partition, name.clone(), 0..1).await?.is_none() {
-            names.push(name);
-        }
-    }
-    if names.is_empty() {
-        return Ok(FoundAbsent::default());
-    }
-    let copy = snapshot_service::newer((store, partition), None).await?;
-    let without_copied = move || {
-        let copied = copy.iter().flat_map(|copy| snapshot::files_named(copy).unwrap_or_default());
-        let copied = BTreeSet::from_iter(copied);
-        names.retain(|name| !copied.contains(name));
-        FoundAbsent { names, copy }
-    };
-    Ok(compute.run(without_copied).await)
 }
 
 async fn check(access: &FileAccess<'_, impl Compute>, file: &NamedFile, now_ms: i64) -> FileHealth {

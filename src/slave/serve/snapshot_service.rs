@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_tiers::cold::parquet_objects::archive_path;
-use holdfast_tiers::cold::{Cold, PartitionFiles, TIER};
+use holdfast_tiers::cold::{Cold, TIER};
 use holdfast_tiers::kv::Snapshot;
 use holdfast_tiers::kv::seeded;
 use holdfast_tiers::{Sink, SinkHead, TierError};
@@ -50,10 +50,7 @@ fn version(snapshot: &Snapshot) -> Version {
 }
 
 /// Names of copies, by version.
-async fn copies(
-    cold: &(impl PartitionFiles + ?Sized),
-    partition: PartitionId,
-) -> Result<BTreeMap<Version, Vec<Arc<str>>>, TierError> {
+async fn copies(cold: &dyn Cold, partition: PartitionId) -> Result<BTreeMap<Version, Vec<Arc<str>>>, TierError> {
     let mut copies = BTreeMap::<Version, Vec<Arc<str>>>::new();
     for name in cold.files(partition, SNAPSHOTS.into()).await? {
         if let Some((version, _)) = parse(&name) {
@@ -131,7 +128,7 @@ impl SnapshotCopies {
 
 /// The newest copy, if it is newer than what kv has.
 pub async fn newer(
-    (cold, partition): (&(impl PartitionFiles + ?Sized), PartitionId),
+    (cold, partition): (&dyn Cold, PartitionId),
     in_kv: Option<&Snapshot>,
 ) -> Result<Option<Snapshot>, TierError> {
     let in_kv = in_kv.map(version);
@@ -157,7 +154,7 @@ pub async fn newer(
 
 /// `None`: a later copy has replaced it.
 async fn read(
-    (cold, partition): (&(impl PartitionFiles + ?Sized), PartitionId),
+    (cold, partition): (&dyn Cold, PartitionId),
     version: Version,
     parts: usize,
 ) -> Result<Option<Bytes>, TierError> {
@@ -213,6 +210,7 @@ mod tests {
     use holdfast_model::codec;
     use holdfast_model::id::Tip;
     use holdfast_tiers::SinkWrite;
+    use holdfast_tiers::cold::PartitionFiles;
     use holdfast_tiers::cold::parquet_store::ParquetStore;
     use holdfast_tiers::hot::memory::MemoryHot;
 

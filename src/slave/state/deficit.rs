@@ -7,9 +7,6 @@
 //! 2. kv's snapshot has them. It replaces this owner's state (`reconciliation`).
 //! 3. No store has them any more. They are declared missing (`loss`).
 //!
-//! An owner that has gone back to cold's copy on purpose (`files::absent`) always rewinds the head. It returns to kv's snapshot only if
-//! mq does not bring everything again.
-//!
 //! Invariant: no deficit is forgotten; whatever was shown is counted in the end, or declared missing (design I1, I4).
 
 use std::fmt;
@@ -78,14 +75,12 @@ impl Deficit<Announcements> {
     /// A gate had caught up with mq at `drained_ms`, and this owner has counted everything up to there. Can the missing changes still come?
     /// Rows that went to kv directly while mq was unavailable are copied to mq by gates and captures within `patience_ms`.
     pub fn is_final(&mut self, drained_ms: i64, patience_ms: i64) -> bool {
-        is_drained_for(patience_ms, self.since_ms, &mut self.witness.drained_ms, drained_ms)
+        if drained_ms < self.since_ms.saturating_add(CLOCKS_DIFFER_MS) {
+            return false;
+        }
+        let first_ms = *self.witness.drained_ms.get_or_insert(drained_ms);
+        drained_ms >= first_ms.saturating_add(patience_ms)
     }
-}
-
-/// Is it `patience_ms` since a gate first caught up with mq after `since_ms`? `first_ms` remembers when that was.
-fn is_drained_for(patience_ms: i64, since_ms: i64, first_ms: &mut Option<i64>, drained_ms: i64) -> bool {
-    drained_ms >= since_ms.saturating_add(CLOCKS_DIFFER_MS)
-        && drained_ms >= first_ms.get_or_insert(drained_ms).saturating_add(patience_ms)
 }
 
 impl fmt::Display for Deficit<Announcements> {
@@ -110,24 +105,6 @@ pub struct KvChain {
     /// More is missing than can be named, so the state is withheld, for this reason. All of it may still come. This is no `Loss` yet: such
     /// a state is not saved, and kv's next snapshot may still replace it.
     withheld: Option<String>,
-    replay: Replay,
-}
-
-/// Has the owner gone back to cold's copy on purpose?
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Replay {
-    #[default]
-    None,
-    /// `drained_ms`: when a gate first caught up with mq after the rewind, by the gate's clock.
-    Running { drained_ms: Option<i64> },
-    /// mq does not have everything.
-    Failed,
-}
-
-impl KvChain {
-    fn unread(replay: Replay) -> Self {
-        Self { head: Head::default(), unread: Unread::Head, may_rewind: false, withheld: None, replay }
-    }
 }
 
 /// What must be read from kv before the owner only waits.
@@ -163,42 +140,13 @@ impl Deficit<KvChain> {
         state: &AggregateState,
     ) -> Option<Box<Self>> {
         let mut deficit = before.unwrap_or_else(|| {
-            Box::new(Self { shown: Applied::default(), since_ms: now_ms, witness: KvChain::unread(Replay::None) })
+            let witness = KvChain { head: Head::default(), unread: Unread::Head, may_rewind: false, withheld: None };
+            Box::new(Self { shown: Applied::default(), since_ms: now_ms, witness })
         });
         deficit.shown.merge_delta(&head.applied.delta(head.applied.iter().map(|(source, _)| source)));
         (deficit.witness.head, deficit.witness.unread) = (head, Unread::Snapshot);
-        deficit.witness.may_rewind = is_seeded || deficit.is_replay();
+        deficit.witness.may_rewind = is_seeded;
         (!deficit.missing(state).is_empty()).then_some(deficit)
-    }
-
-    /// Of an owner that has gone back to cold's copy. `counted`: what its state had before.
-    pub fn of_replay(now_ms: i64, counted: Applied) -> Box<Self> {
-        let witness = KvChain::unread(Replay::Running { drained_ms: None });
-        Box::new(Self { shown: counted, since_ms: now_ms, witness })
-    }
-
-    pub fn is_replay(&self) -> bool {
-        self.witness.replay != Replay::None
-    }
-
-    pub fn has_replay_failed(&self) -> bool {
-        self.witness.replay == Replay::Failed
-    }
-
-    pub fn end_replay(&mut self) {
-        (self.witness.replay, self.witness.may_rewind) = (Replay::None, false);
-    }
-
-    /// As `is_final` of a sink's deficit.
-    pub fn on_mq_drained(&mut self, drained_ms: i64, patience_ms: i64) {
-        let KvChain { replay, may_rewind, unread, .. } = &mut self.witness;
-        if let Replay::Running { drained_ms: first_ms } = replay
-            && !*may_rewind
-            && *unread != Unread::Head
-            && is_drained_for(patience_ms, self.since_ms, first_ms, drained_ms)
-        {
-            *replay = Replay::Failed;
-        }
     }
 
     /// `at_end`: the chain was read to its end. `last`: the last chunk counted.
@@ -213,9 +161,6 @@ impl Deficit<KvChain> {
         let missing = self.missing(state);
         match () {
             () if missing.is_empty() => NextStep::Closed,
-            () if self.has_replay_failed() => NextStep::ReadSnapshot,
-            () if self.is_replay() && *may_rewind => NextStep::Rewind,
-            () if self.is_replay() => NextStep::Wait,
             () if *unread == Unread::Snapshot && state.is_within(&head.applied) => NextStep::ReadSnapshot,
             () if *may_rewind => NextStep::Rewind,
             () if (now_ms - self.since_ms).abs() >= PATIENCE_MS => NextStep::DeclareMissing(missing),
@@ -243,9 +188,6 @@ impl Deficit<KvChain> {
     /// The gate replays what is missing from now on.
     pub fn rewound(&mut self, now_ms: i64) {
         (self.witness.may_rewind, self.since_ms) = (false, now_ms);
-        if let Replay::Running { drained_ms } = &mut self.witness.replay {
-            *drained_ms = None;
-        }
     }
 
     /// Gates cannot bring anything while kv is unavailable.

@@ -39,7 +39,7 @@ pub struct Expansion {
     /// The same, but it stops with `QueryError::Doubt` where a measure is unknown. `None`: the answer would show that.
     pub strict_sql: Option<String>,
     pub nulls: NullVisibility,
-    /// An aggregate may meet several currencies, and the answer be right: the measure is then null, or is no money.
+    /// A measure may be no money, so that its aggregate may meet several currencies and be right.
     pub may_mix_currencies: bool,
     notes: Vec<AnswerNote>,
     /// Each for an answer whose column of this name has nulls.
@@ -48,7 +48,16 @@ pub struct Expansion {
 
 impl Expansion {
     pub fn notes_for(&self, rows: &RecordBatch) -> Vec<AnswerNote> {
-        let has_nulls = |name: &str| {
+        self.notes.iter().chain(self.notes_on_nulls_in(rows)).cloned().collect()
+    }
+
+    /// Does the answer show a measure that is unknown for some group?
+    pub fn shows_nulls(&self, rows: &RecordBatch) -> bool {
+        self.notes_on_nulls_in(rows).next().is_some()
+    }
+
+    fn notes_on_nulls_in<'a>(&'a self, rows: &'a RecordBatch) -> impl Iterator<Item = &'a AnswerNote> {
+        let has_nulls = move |name: &str| {
             let mut named = rows
                 .schema_ref()
                 .fields()
@@ -58,8 +67,7 @@ impl Expansion {
                 .peekable();
             named.peek().is_none() || named.any(|(_, column)| column.null_count() > 0)
         };
-        let on_nulls = self.notes_on_nulls.iter().filter(|(name, _)| has_nulls(name)).map(|(_, note)| note);
-        self.notes.iter().chain(on_nulls).cloned().collect()
+        self.notes_on_nulls.iter().filter(move |(name, _)| has_nulls(name)).map(|(_, note)| note)
     }
 }
 
@@ -275,7 +283,6 @@ impl<'a> Expander<'a> {
                 (Some(note), Some(column)) => self.result.notes_on_nulls.push((column, note)),
                 (note, _) => add_new(&mut self.result.notes, note),
             }
-            self.result.may_mix_currencies |= measure.apart_by().is_some();
             self.watch(measure, tokens.clone());
             let value = self.value(&select, measure);
             self.edits.push((self.text.bytes(tokens), format!(" ({value}){alias}")));

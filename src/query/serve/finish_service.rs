@@ -96,7 +96,8 @@ impl DraftAnswer {
     /// `unknown`: why a measure is unknown for some group, if it is.
     fn judge_measures(&mut self, expansion: &Expansion, unknown: Option<DoubtCode>) {
         self.quality.add_notes(expansion.notes_for(&self.rows));
-        if !expansion.may_mix_currencies {
+        // A measure that meets several currencies itself is null, and the answer shows or states that.
+        if !expansion.may_mix_currencies && unknown.is_none() && !expansion.shows_nulls(&self.rows) {
             self.quality.doubt_added_currencies();
         }
         if let Some(code) = unknown.filter(|_| expansion.nulls.is_hidden_among(self.rows.num_rows())) {

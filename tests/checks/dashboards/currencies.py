@@ -26,6 +26,11 @@ name = "lines"
 owner = "seller"
 sql = "select seller, at, currency, 2 * cents as line_cents from items"
 
+[[view]]
+name = "days"
+owner = "seller"
+sql = "select seller, at, max(currency) as currency, sum(cents) as cents from items group by 1, 2"
+
 [money]
 amounts = ["cents"]
 
@@ -33,6 +38,7 @@ amounts = ["cents"]
 sales = { from = "items", value = "sum(cents) / 100" }
 weight = { from = "items", value = "sum(kg)", unit = "kg" }
 doubled = { from = "lines", value = "sum(line_cents) / 100" }
+daily = { from = "days", value = "sum(cents)" }
 
 [[dashboard]]
 name = "right"
@@ -65,6 +71,8 @@ def main() -> None:
         for sql, wanted in [
             ("select measure(doubled) from measures_day", ["added-currencies"]),
             ("select sum(sales) from (select sales from measures_day) as days", ["added-currencies"]),
+            ("select currency, measure(daily) from measures_day group by 1", ["added-currencies"]),
+            ("select currency, measure(sales) from measures_day group by 1", []),
             ("select measure(doubled) from measures_day where seller = 2", []),
             ("select measure(sales), measure(weight) from measures_day", []),
             ("select measure(weight) from measures_day", []),

@@ -53,7 +53,13 @@ fn results_of_a_former_where_are_not_exact() {
     cluster.add_process("rest", &[&node[..], &places].concat());
     cluster.add("slave", &[]);
     cluster.wait_ready_all();
-    wait_exact(&mut cluster, 3);
+    // A new cluster's first records are in the former format, which has no room for a `where`.
+    cluster.wait("the slave knows the new cluster version", |cluster| {
+        let version = cluster.client.get(cluster.http("slave"), "/api/v1/cluster")?["cluster_version"].clone();
+        if version.as_u64() >= Some(6) { Ok(()) } else { Err(version.to_string()) }
+    });
+    database.sql("insert into shop.orders values (4, 1, now())");
+    wait_exact(&mut cluster, 4);
 
     cluster.node("slave").kill();
     let port = cluster.http("rest");
@@ -74,5 +80,5 @@ fn results_of_a_former_where_are_not_exact() {
 
     cluster.node("slave").start();
     changing.join().expect("no panic").expect("a `where` may change");
-    wait_exact(&mut cluster, 2);
+    wait_exact(&mut cluster, 3);
 }

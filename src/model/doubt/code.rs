@@ -151,9 +151,6 @@ codes! {
     UncheckedRetraction "unchecked-retraction":
         "changes have taken back rows that are still being looked up in the cold tier's store",
         "Wait, and bring cold back if it is unavailable.";
-    RowOrderLost "row-order-lost":
-        "a lost file of the key index knew whether some later changes were outdated, and the rows do not tell",
-        "Restore a backup from before the loss, and resend later rows.";
     KeyIndexLost "key-index-lost":
         "part of the key index is lost, so updated rows may count twice: {}",
         "Restore a backup from before the loss, and resend later rows.";

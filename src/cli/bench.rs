@@ -201,7 +201,7 @@ pub struct ServiceFaults {
 
 fn service(text: &str) -> Result<(Tier, PathBuf), String> {
     let (name, file) = text.split_once('=').ok_or("write it like kv=redis.pid")?;
-    let tier = Tier::ALL.into_iter().find(|tier| tier.name() == name);
+    let tier = Tier::named(name);
     Ok((tier.ok_or_else(|| format!("there is no tier '{name}'"))?, file.into()))
 }
 

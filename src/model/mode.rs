@@ -68,6 +68,10 @@ impl Tier {
         }
     }
 
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|tier| tier.name() == name)
+    }
+
     /// What still works while the tier is out of use, and what does not. Operators read it in the incident.
     pub fn without(self, is_bucket: bool) -> &'static str {
         match self {

@@ -80,6 +80,9 @@ pub struct TaskReport {
     pub rows: u64,
     /// New metric tables: of the rows from before, how many are counted, and all.
     pub building: BTreeMap<String, (u64, u64)>,
+    /// The tier whose error makes it fail. Its node's report has it in a section.
+    #[serde(skip)]
+    pub failing_tier: Option<Tier>,
 }
 
 /// The `kind` of a tier that the node with the role store has.
@@ -188,6 +191,7 @@ pub struct NodeReport {
 const UNDELIVERED: SectionTag<Option<String>> = SectionTag::ignorable(1);
 const ROWS_WITHOUT_OWNER: SectionTag<BTreeMap<String, RowsWithoutOwner>> = SectionTag::ignorable(20);
 const REACHES: SectionTag<Reachability> = SectionTag::ignorable(50);
+const FAILING_TIERS: SectionTag<BTreeMap<Task, Tier>> = SectionTag::ignorable(51);
 
 impl WithLead for NodeReport {
     fn split(&self) -> (Lead, Cow<'_, Self>) {
@@ -196,6 +200,8 @@ impl WithLead for NodeReport {
         lead.sections.put(UNDELIVERED, &self.undelivered);
         lead.sections.put(ROWS_WITHOUT_OWNER, &self.rows_without_owner);
         lead.sections.put(REACHES, &self.reaches);
+        let failing = self.tasks.iter().filter_map(|report| Some((report.task.clone(), report.failing_tier?)));
+        lead.sections.put(FAILING_TIERS, &failing.collect());
         if !lead.version.has_sections() {
             former::write_report(rest.to_mut());
         }
@@ -208,6 +214,10 @@ impl WithLead for NodeReport {
         self.undelivered = lead.sections.take(UNDELIVERED)?;
         self.rows_without_owner = lead.sections.take(ROWS_WITHOUT_OWNER)?;
         self.reaches = lead.sections.take(REACHES)?;
+        let failing_tiers = lead.sections.take(FAILING_TIERS)?;
+        for report in &mut self.tasks {
+            report.failing_tier = failing_tiers.get(&report.task).copied();
+        }
         if !lead.version.has_sections() {
             former::read_report(self);
         }

@@ -27,6 +27,7 @@ use tracing::{info, warn};
 
 use super::embedded_tiers::EmbeddedTiers;
 use super::external::AdapterDeps;
+use super::task_reports::TaskCondition;
 
 const FOLDER: &str = "store";
 /// A node whose bucket takes longer than this should not be the store.
@@ -112,13 +113,12 @@ impl StoreTask {
         }
     }
 
-    /// With the detail.
-    pub fn state(&self) -> (TaskState, String) {
+    pub fn state(&self) -> TaskCondition {
         match self.trouble() {
-            Some(error @ TierError::Fenced { .. }) => (TaskState::Fenced, error.to_string()),
-            Some(error) => (TaskState::Failing, error.to_string()),
-            None if self.open.borrow().is_some() => (TaskState::Running, String::new()),
-            None => (TaskState::Catching, "takes the log over".to_owned()),
+            Some(error @ TierError::Fenced { .. }) => TaskCondition::new(TaskState::Fenced, error.to_string()),
+            Some(error) => TaskCondition::failing(error.to_string(), error.tier()),
+            None if self.open.borrow().is_some() => TaskCondition::new(TaskState::Running, ""),
+            None => TaskCondition::new(TaskState::Catching, "takes the log over"),
         }
     }
 

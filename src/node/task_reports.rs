@@ -14,6 +14,7 @@ use holdfast_model::mode::Tier;
 use holdfast_model::report::{TaskReport, TaskState};
 use holdfast_model::task::Task;
 use holdfast_runtime::supervisor_service::TaskReports;
+use holdfast_slave::emission::EmissionReport;
 use holdfast_slave::partition::events::PartitionReport;
 use holdfast_slave::partition::phase::PartitionPhase;
 
@@ -22,8 +23,29 @@ pub struct Reports {
     pub gates: TaskReports<GateReport>,
     pub partitions: TaskReports<PartitionReport>,
     pub captures: BTreeMap<Arc<str>, (Epoch, CaptureReport)>,
-    /// With the detail.
-    pub store: Option<(TaskState, String)>,
+    pub store: Option<TaskCondition>,
+}
+
+/// A task's state, and why it is in it.
+#[derive(Debug, Clone)]
+pub struct TaskCondition {
+    state: TaskState,
+    detail: String,
+    failing_tier: Option<Tier>,
+}
+
+impl TaskCondition {
+    pub fn new(state: TaskState, detail: impl Into<String>) -> Self {
+        Self { state, detail: detail.into(), failing_tier: None }
+    }
+
+    pub fn failing(detail: impl Into<String>, failing_tier: Option<Tier>) -> Self {
+        Self { failing_tier, ..Self::new(TaskState::Failing, detail) }
+    }
+
+    fn put_into(self, report: TaskReport) -> TaskReport {
+        TaskReport { state: self.state, detail: self.detail, failing_tier: self.failing_tier, ..report }
+    }
 }
 
 /// Which tiers this node does without: they fail, or an operator has taken them out of use.
@@ -64,7 +86,7 @@ impl Reports {
                 }
                 Task::Archive(_) => base,
                 Task::Store => match self.store.clone() {
-                    Some((state, detail)) => TaskReport { epoch, state, detail, ..base },
+                    Some(condition) => condition.put_into(TaskReport { epoch, ..base }),
                     None => base,
                 },
             }
@@ -112,6 +134,7 @@ fn silent(task: Task, epoch: Epoch) -> TaskReport {
         gaps: 0,
         inexact: None,
         is_withheld: false,
+        failing_tier: None,
         kept_in: None,
         rows: 0,
         building: BTreeMap::new(),
@@ -120,13 +143,13 @@ fn silent(task: Task, epoch: Epoch) -> TaskReport {
 
 fn gate_task(base: TaskReport, report: Option<&GateReport>, away: AwayTiers) -> TaskReport {
     let Some(report) = report else { return base };
-    let (state, detail) = match (report.state, &report.trouble) {
-        ("fenced", _) => (TaskState::Fenced, "fenced"),
+    let condition = match (report.state, &report.trouble) {
+        ("fenced", _) => TaskCondition::new(TaskState::Fenced, "fenced"),
         // Also while it retries.
-        (_, Some(trouble)) => (TaskState::Failing, trouble.as_str()),
-        ("away", None) => (TaskState::Failing, "mq: it cannot be read"),
-        ("looking", None) => (TaskState::Catching, "looking"),
-        (state, None) => (TaskState::Running, state),
+        (_, Some(trouble)) => TaskCondition::failing(trouble, Some(Tier::Kv)),
+        ("away", None) => TaskCondition::failing("mq: it cannot be read", Some(Tier::Mq)),
+        ("looking", None) => TaskCondition::new(TaskState::Catching, "looking"),
+        (state, None) => TaskCondition::new(TaskState::Running, state),
     };
     let kept_in = match report.state {
         "fenced" | "stopping" => None,
@@ -135,7 +158,7 @@ fn gate_task(base: TaskReport, report: Option<&GateReport>, away: AwayTiers) -> 
     };
     let rows = report.counted.accepted_rows;
     let base = TaskReport { epoch: ActorEpoch::from_number(report.epoch).assignment, ..base };
-    TaskReport { state, detail: detail.to_owned(), lag: Some(report.mq_lag_changes), kept_in, rows, ..base }
+    TaskReport { lag: Some(report.mq_lag_changes), kept_in, rows, ..condition.put_into(base) }
 }
 
 fn capture_task(base: TaskReport, report: Option<&(Epoch, CaptureReport)>) -> TaskReport {
@@ -174,35 +197,53 @@ fn compute_task(base: TaskReport, report: Option<&PartitionReport>, away: AwayTi
         Some(_) => used().filter_map(|sink| sink.as_of_ms).max(),
         None => Some(report.as_of_ms).filter(|as_of_ms| *as_of_ms > 0),
     };
-    // Cold may be read well and take no writes: then nobody else notices.
-    let written = used().copied().chain((!away.cold).then_some(&report.cold));
-    let trouble =
-        [&report.lacks, &report.trouble, &report.kv_trouble].into_iter().chain(written.map(|sink| &sink.trouble));
-    let trouble = trouble.flatten().next();
-    let (state, detail) = match &report.standing {
-        PartitionPhase::Loading(_) => {
-            (TaskState::Catching, trouble.cloned().unwrap_or_else(|| "loads its state".to_owned()))
-        }
-        PartitionPhase::CatchingUp { until, .. } => match &report.trouble {
-            Some(trouble) => (TaskState::Catching, trouble.clone()),
-            None => (TaskState::Catching, format!("reads kv up to {until}")),
-        },
-        PartitionPhase::Stalled { reason } => (TaskState::Failing, reason.clone()),
-        PartitionPhase::Fenced { found } => (TaskState::Fenced, format!("a newer owner stands at {found}")),
-        PartitionPhase::Stopping | PartitionPhase::Stopped => (TaskState::Stopping, String::new()),
-        PartitionPhase::Counting => match trouble {
-            Some(trouble) => (TaskState::Failing, trouble.clone()),
-            None if report.stands_in && !report.is_saved => {
-                (TaskState::Running, "bypasses kv; no other node has its state yet".to_owned())
-            }
-            None if report.stands_in => (TaskState::Running, "bypasses kv".to_owned()),
-            None => (TaskState::Running, String::new()),
-        },
-    };
     let base = TaskReport { epoch: ActorEpoch::from_number(report.epoch).assignment, ..base };
-    let (gaps, inexact) = (report.gaps as u64, report.inexact.clone());
-    let building = report.building.clone();
-    TaskReport { state, detail, as_of_ms, gaps, inexact, is_withheld: report.lacks.is_some(), building, ..base }
+    TaskReport {
+        as_of_ms,
+        gaps: report.gaps as u64,
+        inexact: report.inexact.clone(),
+        is_withheld: report.lacks.is_some(),
+        building: report.building.clone(),
+        ..compute_condition(report, away).put_into(base)
+    }
+}
+
+fn compute_condition(report: &PartitionReport, away: AwayTiers) -> TaskCondition {
+    let catching = |detail: String| TaskCondition::new(TaskState::Catching, detail);
+    let running = |detail: &str| TaskCondition::new(TaskState::Running, detail);
+    let failure = compute_failure(report, away);
+    match &report.standing {
+        PartitionPhase::Loading(_) => catching(failure.map_or_else(|| "loads its state".to_owned(), |it| it.detail)),
+        PartitionPhase::CatchingUp { until, .. } => {
+            catching(report.trouble.clone().unwrap_or_else(|| format!("reads kv up to {until}")))
+        }
+        PartitionPhase::Stalled { reason } => TaskCondition::failing(reason, None),
+        PartitionPhase::Fenced { found } => {
+            TaskCondition::new(TaskState::Fenced, format!("a newer owner stands at {found}"))
+        }
+        PartitionPhase::Stopping | PartitionPhase::Stopped => TaskCondition::new(TaskState::Stopping, ""),
+        PartitionPhase::Counting => match failure {
+            Some(failure) => failure,
+            None if report.stands_in && !report.is_saved => running("bypasses kv; no other node has its state yet"),
+            None if report.stands_in => running("bypasses kv"),
+            None => running(""),
+        },
+    }
+}
+
+fn compute_failure(report: &PartitionReport, away: AwayTiers) -> Option<TaskCondition> {
+    let own = report.lacks.as_ref().or(report.trouble.as_ref());
+    let of_sink = |tier: Tier, sink: &EmissionReport, is_away: bool| {
+        let trouble = sink.trouble.as_ref().filter(|_| !is_away)?;
+        // Without a failed call, the owner itself holds its results back.
+        Some(TaskCondition::failing(trouble, (sink.failures > 0).then_some(tier)))
+    };
+    own.map(|trouble| TaskCondition::failing(trouble, None))
+        .or_else(|| report.kv_trouble.as_ref().map(|trouble| TaskCondition::failing(trouble, Some(Tier::Kv))))
+        .or_else(|| of_sink(Tier::Hot, &report.hot, away.hot))
+        .or_else(|| of_sink(Tier::Cache, &report.cache, away.cache))
+        // Cold may be read well and take no writes: then nobody else notices.
+        .or_else(|| of_sink(Tier::Cold, &report.cold, away.cold))
 }
 
 #[cfg(test)]
@@ -210,7 +251,6 @@ mod tests {
     use super::*;
     use holdfast_gate::serve::gate_actor::GateCounters;
     use holdfast_model::id::{PartitionId, Tip};
-    use holdfast_slave::emission::EmissionReport;
 
     const PARTITION: PartitionId = PartitionId(3);
 
@@ -263,6 +303,21 @@ mod tests {
             let said = compute_task(silent(Task::Compute(PARTITION), 0), Some(&report), away);
             assert_eq!((said.state, said.as_of_ms, said.epoch), (expected.0, expected.1, 7), "{away:?}");
         }
+    }
+
+    #[test]
+    fn a_computation_names_a_tier_only_if_calls_to_it_fail() {
+        let failing_tier = |report: &PartitionReport| {
+            compute_task(silent(Task::Compute(PARTITION), 0), Some(report), AwayTiers::default()).failing_tier
+        };
+        let mut report = counting(90, [(10, Some("no")), (70, None)]);
+        assert_eq!(failing_tier(&report), None);
+        report.hot.failures = 1;
+        assert_eq!(failing_tier(&report), Some(Tier::Hot));
+        report.kv_trouble = Some("no".to_owned());
+        assert_eq!(failing_tier(&report), Some(Tier::Kv));
+        report.trouble = Some("hot: is the name of a stopped metric".to_owned());
+        assert_eq!(failing_tier(&report), None);
     }
 
     #[test]

@@ -60,15 +60,22 @@ impl TierError {
         matches!(self, Self::Unavailable { reason, .. } if reason == BUSY_OWNER)
     }
 
+    /// `None`: it is an error of a partition's owner, or of the masters.
+    pub fn tier(&self) -> Option<Tier> {
+        let (Self::Fenced { tier, .. }
+        | Self::Moved { tier, .. }
+        | Self::Unavailable { tier, .. }
+        | Self::Busy { tier, .. }
+        | Self::Full { tier, .. }
+        | Self::Damaged { tier, .. }
+        | Self::Unpatchable { tier }) = self;
+        Tier::named(tier)
+    }
+
     /// May the same call succeed later without the caller changing anything?
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Unavailable { .. } | Self::Busy { .. } | Self::Full { .. })
     }
-}
-
-/// Is this the text of an error of this tier?
-pub fn is_error_of(tier: &str, text: &str) -> bool {
-    text.strip_prefix(tier).is_some_and(|rest| rest.starts_with(": "))
 }
 
 /// What errors of partitions' owners name as their tier.

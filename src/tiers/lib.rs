@@ -49,7 +49,7 @@ use serde::{Deserialize, Serialize};
 
 use self::archive::ArchivedRows;
 use self::cold::ChangesSinceCold;
-pub use self::error::{MissingDriver, STATE, TierError, is_error_of};
+pub use self::error::{MissingDriver, STATE, TierError};
 
 /// The result of a call to a tier.
 pub type TierFuture<'a, T> = BoxFuture<'a, Result<T, TierError>>;

@@ -279,7 +279,7 @@ async fn ask_about_node(
 }
 
 fn tier_named(name: &str) -> Result<Tier, Problem> {
-    Tier::ALL.into_iter().find(|tier| tier.name() == name).ok_or_else(|| {
+    Tier::named(name).ok_or_else(|| {
         let detail = format!("there is no tier '{name}'; tiers are mq, kv, hot, cache and cold");
         Problem::new(StatusCode::NOT_FOUND, "no-such-tier", "There is no such tier", detail)
     })

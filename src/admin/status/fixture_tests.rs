@@ -126,6 +126,7 @@ pub fn healthy(slaves: usize, partitions: u16, now_ms: i64) -> ClusterState {
             gaps: 0,
             inexact: None,
             is_withheld: false,
+            failing_tier: None,
             kept_in: matches!(task, Task::Gate(_)).then_some(Tier::Mq),
             rows: 5,
             building: Default::default(),
@@ -218,6 +219,7 @@ pub fn broken(slaves: usize, partitions: u16, now_ms: i64) -> ClusterState {
     for partition in [0, 1, 4, 5] {
         change_task(&mut state, &Task::Compute(PartitionId(partition)), |task| {
             (task.state, task.detail) = (TaskState::Failing, "hot: connection refused".to_owned());
+            task.failing_tier = Some(Tier::Hot);
             (task.since_ms, task.as_of_ms) = (since_ms + 400, Some(since_ms));
         });
     }

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use holdfast_model::incident::{IncidentKind, NO_MASTER, NO_STORE, OLD_ANSWERS, UNFIT_NODES};
 use holdfast_model::mode::Mode;
 use holdfast_model::report::TaskState;
-use holdfast_tiers::is_error_of;
 
 use super::root_cause::{self, Subject};
 use super::user_view::{of_unknown_age, old};
@@ -259,7 +258,7 @@ impl Found<'_> {
             TaskState::Failing => {
                 let is_away = |tier: &&TierView| tier.mode != Mode::Normal || !tier.troubled_nodes.is_empty();
                 let mut away = self.view.tiers.iter().filter(is_away);
-                away.any(|tier| is_error_of(&tier.tier, &task.detail))
+                task.failing_tier.is_some_and(|failing| away.any(|tier| tier.tier == failing.name()))
             }
             _ => false,
         }

@@ -83,5 +83,5 @@ pub fn is_expected(tier: &TierView) -> bool {
 
 /// How the cluster works while a tier is unavailable.
 fn without(tier: &TierView) -> &'static str {
-    Tier::ALL.into_iter().find(|it| it.name() == tier.tier).map_or("", |it| it.without(tier.kind == "s3"))
+    Tier::named(&tier.tier).map_or("", |it| it.without(tier.kind == "s3"))
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use chrono::{DateTime, SecondsFormat};
 use holdfast_model::incident::IncidentKind;
-use holdfast_model::mode::Mode;
+use holdfast_model::mode::{Mode, Tier};
 use holdfast_model::report::TaskState;
 use holdfast_model::task::Role;
 use serde::{Deserialize, Serialize};
@@ -275,6 +275,10 @@ pub struct TaskView {
     pub since: Option<String>,
     /// What it is doing, or why it fails.
     pub detail: String,
+    /// The tier whose error makes it fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, example = "kv")]
+    pub failing_tier: Option<Tier>,
     /// Changes that it has not processed yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,

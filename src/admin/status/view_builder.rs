@@ -350,6 +350,7 @@ fn task_view(state: &ClusterState, current: &CurrentReports<'_>, task: &Task, wh
         state: TaskState::Silent,
         since: None,
         detail: detail.to_owned(),
+        failing_tier: None,
         lag: None,
         as_of: last.and_then(|last| last.as_of_ms).filter(|as_of_ms| *as_of_ms > 0).map(to_rfc3339),
         kept_in: None,
@@ -373,6 +374,7 @@ fn task_view(state: &ClusterState, current: &CurrentReports<'_>, task: &Task, wh
     TaskView {
         state: report.state,
         since: Some(to_rfc3339(report.since_ms)),
+        failing_tier: report.failing_tier,
         lag: report.lag,
         kept_in: report.kept_in.map(|tier| tier.name().to_owned()),
         ..silent(&report.detail)

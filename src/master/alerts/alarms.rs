@@ -10,7 +10,6 @@ use holdfast_model::incident::{IncidentKind, NO_STORE, OLD_ANSWERS};
 use holdfast_model::mode::{Mode, Tier};
 use holdfast_model::report::{EMBEDDED, OLD_MS, TaskReport, TaskState};
 use holdfast_model::task::{Role, Task};
-use holdfast_tiers::is_error_of;
 
 use crate::catalog::command::CatalogChange;
 use crate::catalog::incidents::bounded;
@@ -227,10 +226,7 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
     // By reason, so that one that many tasks share is listed once.
     let mut failing: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     // A tier that is not in use has an incident of its own.
-    let has_incident = |detail: &str| {
-        let mut degraded = Tier::ALL.iter().filter(|tier| group.catalog.tier(**tier).mode != Mode::Normal);
-        degraded.any(|tier| is_error_of(tier.name(), detail))
-    };
+    let has_incident = |tier: Tier| group.catalog.tier(tier).mode != Mode::Normal;
     for (node, report, _) in sessions.reports(now_ms, group.catalog) {
         differences.extend(&report.differences);
         undelivered.extend(&report.undelivered);
@@ -250,7 +246,7 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
             }
             match state {
                 TaskState::Failing if reported.is_withheld => withheld.push(format!("{task}: {detail}")),
-                TaskState::Failing if has_incident(detail) => {}
+                TaskState::Failing if reported.failing_tier.is_some_and(has_incident) => {}
                 TaskState::Failing | TaskState::Fenced => {
                     // These masters have given the task to no other node, so it was fenced by an owner that they do not
                     // know.

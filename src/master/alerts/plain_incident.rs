@@ -39,7 +39,7 @@ impl PlainIncident {
 }
 
 fn of_degraded_tier(incident: &Incident, catalog: Option<&ClusterCatalog>) -> String {
-    let tier = Tier::ALL.into_iter().find(|tier| tier.name() == incident.subject);
+    let tier = Tier::named(&incident.subject);
     let Some((tier, catalog)) = tier.zip(catalog).filter(|_| incident.closed_ms.is_none()) else {
         return "it was not in normal use.".into();
     };

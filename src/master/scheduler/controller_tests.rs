@@ -315,6 +315,7 @@ fn what_owners_say_of_their_tasks_and_answers_becomes_incidents() {
             gaps: 0,
             inexact: None,
             is_withheld: false,
+            failing_tier: None,
             kept_in: None,
             rows: 0,
             building: Default::default(),

@@ -126,6 +126,7 @@ mod tests {
             gaps: 0,
             inexact: None,
             is_withheld: false,
+            failing_tier: None,
             kept_in: None,
             rows,
             building: Default::default(),

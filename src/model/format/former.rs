@@ -8,6 +8,7 @@
 //! | omitted days | a gap whose position is a day |
 //! | zone rules | a gap whose source's incarnation is their digest |
 //! | a failing webhook | a difference of the cache, with a prefix |
+//! | the tier that makes a task fail | the start of its detail |
 //! | an owner that is busy for a moment | the reason why it is unavailable |
 //!
 //! Invariant: no other module knows this. Every text here is stored data, and never changes.
@@ -20,10 +21,11 @@ use crate::block::MetricTableId;
 use crate::commit::{Commit, ShownCommits, SourceCommits, TimelineId};
 use crate::doubt::{Doubt, SourceSpan};
 use crate::id::SourceId;
+use crate::mode::Tier;
 use crate::omitted_days::OmittedTable;
 use crate::position::{Position, Span};
 use crate::quality::Record;
-use crate::report::NodeReport;
+use crate::report::{NodeReport, TaskState};
 
 const KEYS: &str = "/keys/";
 const KEY_DIGITS: usize = 8;
@@ -147,9 +149,21 @@ pub mod doubts {
 
 pub(crate) fn write_report(report: &mut NodeReport) {
     report.differences.extend(report.undelivered.take().map(|why| format!("{UNDELIVERED}{why}")));
+    for task in &mut report.tasks {
+        if let Some(tier) = task.failing_tier.filter(|tier| tier_before(&task.detail) != Some(*tier)) {
+            task.detail = format!("{}: {}", tier.name(), task.detail);
+        }
+    }
 }
 
 pub(crate) fn read_report(report: &mut NodeReport) {
     let last = report.differences.pop_if(|text| text.starts_with(UNDELIVERED));
     report.undelivered = last.map(|text| text[UNDELIVERED.len()..].to_owned());
+    for task in report.tasks.iter_mut().filter(|task| task.state == TaskState::Failing) {
+        task.failing_tier = tier_before(&task.detail);
+    }
+}
+
+fn tier_before(detail: &str) -> Option<Tier> {
+    Tier::named(detail.split_once(": ")?.0)
 }

@@ -8,10 +8,12 @@ use crate::codec;
 use crate::commit::{Commit, ShownCommits, SourceCommits, TimelineId};
 use crate::doubt::{Doubt, DoubtCode, SourceSpan};
 use crate::id::{Key, SourceId, Tip};
+use crate::mode::Tier;
 use crate::omitted_days::OmittedTable;
 use crate::position::{Position, Span};
 use crate::quality::{Record, Unavailable};
-use crate::report::NodeReport;
+use crate::report::{NodeReport, TaskReport, TaskState};
+use crate::task::Task;
 
 const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::POSITIONAL, ClusterVersion::SECTIONS];
 
@@ -119,6 +121,34 @@ fn an_unknown_section_is_skipped_only_if_it_is_ignorable() {
 fn a_later_cluster_version_is_refused() {
     let later = full_record(ClusterVersion(ClusterVersion::NEWEST.0 + 1));
     assert!(codec::decode::<Record>("record", &codec::encode(&later)).is_err());
+}
+
+#[test]
+fn a_report_keeps_the_tier_that_makes_a_task_fail_however_that_is_worded() {
+    for cluster_version in VERSIONS {
+        for (detail, failing_tier) in [("mq: full", Some(Tier::Mq)), ("no room", Some(Tier::Kv)), ("disk: full", None)]
+        {
+            let task = TaskReport {
+                task: Task::Store,
+                epoch: 1,
+                state: TaskState::Failing,
+                since_ms: 0,
+                detail: detail.to_owned(),
+                lag: None,
+                as_of_ms: None,
+                gaps: 0,
+                inexact: None,
+                is_withheld: false,
+                kept_in: None,
+                rows: 0,
+                building: Default::default(),
+                failing_tier,
+            };
+            let report = NodeReport { tasks: vec![task], cluster_version, ..NodeReport::default() };
+            let read: NodeReport = codec::decode("report", &codec::encode(&report)).expect("just written");
+            assert_eq!(read.tasks[0].failing_tier, failing_tier, "{detail} in {cluster_version}");
+        }
+    }
 }
 
 #[test]

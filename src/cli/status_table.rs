@@ -33,7 +33,7 @@ pub fn tables(view: &ClusterView, all_partitions: bool, width: usize) -> String 
 }
 
 fn headline(view: &ClusterView, width: usize) -> String {
-    let mut text = format!("{}: {}\n", view.name, lowercase(&user_view::headline(view)));
+    let mut text = format!("{}: {}\n", view.name, user_view::headline(view).in_sentence());
     let mut line = |name: &str, words: &str| {
         for (index, part) in wrap(words, width.saturating_sub(11)).into_iter().enumerate() {
             text.push_str(&format!("  {:<9}{part}\n", if index == 0 { name } else { "" }));
@@ -61,13 +61,6 @@ fn headline(view: &ClusterView, width: usize) -> String {
         line("note", &format!("{}. {}", said(note), note.advice));
     }
     text
-}
-
-fn lowercase(text: &str) -> String {
-    // Names of nodes and tiers stay as they are.
-    let is_sentence =
-        ["All ", "Answers ", "Changes ", "Queries ", "Rows ", "Some "].iter().any(|start| text.starts_with(start));
-    if is_sentence { text[..1].to_lowercase() + &text[1..] } else { text.to_owned() }
 }
 
 fn rates(view: &ClusterView, width: usize) -> String {

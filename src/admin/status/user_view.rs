@@ -221,8 +221,29 @@ fn not_read(view: &ClusterView) -> Option<String> {
 }
 
 /// The state of the cluster in one sentence, as users feel it.
-pub fn headline(view: &ClusterView) -> String {
-    let Some(cause) = view.complaints.first() else { return "All is well".to_owned() };
+pub enum Headline {
+    /// Begins with a small letter.
+    Summary(String),
+    /// The worst complaint. It may begin with the name of a node or a tier, so its letters stay as they are.
+    Cause(String),
+}
+
+impl Headline {
+    pub fn as_title(&self) -> String {
+        match self {
+            Self::Summary(words) => format::capital(words),
+            Self::Cause(words) => words.clone(),
+        }
+    }
+
+    pub fn in_sentence(&self) -> &str {
+        let (Self::Summary(words) | Self::Cause(words)) = self;
+        words
+    }
+}
+
+pub fn headline(view: &ClusterView) -> Headline {
+    let Some(cause) = view.complaints.first() else { return Headline::Summary("all is well".to_owned()) };
     let answers = view.answers.trouble(view).map(|(_, words)| words.to_owned());
     let rows = match view.intake.refusing_partitions {
         0 => not_read(view),
@@ -232,9 +253,9 @@ pub fn headline(view: &ClusterView) -> String {
     let is_known = view.answers.exact.is_some() && view.answers.as_of.is_some() && view.intake.taken.is_some();
     let troubles: Vec<String> = answers.into_iter().chain(rows).collect();
     match troubles.is_empty() {
-        false => format::capital(&troubles.join(", ")),
+        false => Headline::Summary(troubles.join(", ")),
         // Something is red that neither line shows, or too little is known to reassure.
-        true if !is_known || view.level() == Level::Bad => cause.what.clone(),
-        true => "Answers are exact, rows are taken".to_owned(),
+        true if !is_known || view.level() == Level::Bad => Headline::Cause(cause.what.clone()),
+        true => Headline::Summary("answers are exact, rows are taken".to_owned()),
     }
 }

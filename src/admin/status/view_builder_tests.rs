@@ -212,6 +212,7 @@ fn a_lost_store_is_the_cause_of_everything_that_it_takes_away() {
     for partition in 0..64 {
         change_task(&mut state, &Task::Gate(PartitionId(partition)), |task| {
             (task.state, task.detail, task.kept_in) = (TaskState::Failing, "kv: not connected".to_owned(), None);
+            task.failing_tier = Some(Tier::Kv);
         });
     }
     let view = of(&state);
@@ -296,7 +297,7 @@ fn without_slaves_the_headline_follows_the_age_of_the_answers() {
         (without_slaves(36_000, false), "Answers may be old", "of unknown age; each answer", 2, "inf"),
     ] {
         let view = of(&state);
-        assert_eq!(headline(&view), said);
+        assert_eq!(headline(&view).as_title(), said);
         assert!(view.answers.words_now(&view).starts_with(words), "{}", view.answers.words_now(&view));
         assert_eq!(gauges(&view), [format!("status_level {level}"), format!("answers_age_seconds {age}")]);
         let cause = &view.complaints[0];
@@ -308,7 +309,7 @@ fn without_slaves_the_headline_follows_the_age_of_the_answers() {
 fn the_death_of_its_owner_does_not_make_a_partition_exact() {
     let mut state = without_slaves(1_000, true);
     change_task(&mut state, &Task::Compute(PartitionId(3)), |task| task.gaps = 1);
-    assert_eq!(headline(&of(&state)), "Answers are not exact");
+    assert_eq!(headline(&of(&state)).as_title(), "Answers are not exact");
 }
 
 #[test]
@@ -321,13 +322,13 @@ fn a_stopped_source_is_in_the_headline_and_its_lag_in_a_gauge() {
         report.tasks.push(TaskReport { task, epoch: 999, state, as_of_ms, ..report.tasks[0].clone() });
     });
     let view = of(&state);
-    assert_eq!(headline(&view), "Answers get old, changes of shop are not read");
+    assert_eq!(headline(&view).as_title(), "Answers get old, changes of shop are not read");
     assert!(gauges(&view).contains(&r#"source_lag_seconds{source="shop"} 2.0"#.to_owned()), "{:?}", gauges(&view));
     // A table was added, of which nothing was ever read.
     change_task(&mut state, &Task::Compute(PartitionId(3)), |task| task.as_of_ms = None);
     let view = of(&state);
     assert_eq!(
-        (headline(&view).as_str(), view.level()),
+        (headline(&view).as_title().as_str(), view.level()),
         ("Answers may be old, changes of shop are not read", Level::Bad)
     );
     assert_eq!(view.answers.as_of, None);
@@ -342,18 +343,21 @@ fn cold_is_missed_whether_it_is_held_or_on_no_node_and_its_drill_is_a_note() {
             report.tiers[..4].iter_mut().for_each(|tier| tier.kind = "a service".to_owned());
         });
     }
-    assert_eq!(headline(&of(&state)), "All is well");
+    assert_eq!(headline(&of(&state)).as_title(), "All is well");
     let mut drilled = state.clone();
     (drilled.tiers[4].1.mode, drilled.tiers[4].1.policy) = (Mode::Degraded, Policy::DrillUntil(NOW_MS + 1));
     let view = of(&drilled);
-    assert_eq!(headline(&view), "All is well");
+    assert_eq!(headline(&view).as_title(), "All is well");
     assert!(view.answers.words(&view).ends_with("queries that need cold fail"));
     let mut held = drilled;
     held.tiers[4].1.policy = Policy::Hold(Mode::Degraded);
     state.nodes.retain(|node| !node.profile.roles.contains(&Role::Store));
     for (state, cause) in [(held, "cold is degraded"), (state, "No node has cold")] {
         let view = of(&state);
-        assert_eq!((headline(&view), complaints_of(&view)), ("Queries that need cold fail".into(), vec![cause.into()]));
+        assert_eq!(
+            (headline(&view).as_title(), complaints_of(&view)),
+            ("Queries that need cold fail".into(), vec![cause.into()])
+        );
     }
 }
 

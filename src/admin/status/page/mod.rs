@@ -56,7 +56,7 @@ pub fn parts(view: &ClusterView) -> Vec<PagePart> {
 pub fn title(view: &ClusterView) -> String {
     match view.complaints.first() {
         None => format!("✓ {} – holdfast", view.name),
-        Some(_) => format!("{} {} – {}", sign(view.level()), user_view::headline(view), view.name),
+        Some(_) => format!("{} {} – {}", sign(view.level()), user_view::headline(view).as_title(), view.name),
     }
 }
 
@@ -131,7 +131,7 @@ fn headline(view: &ClusterView) -> Markup {
         div class={ "headline " (level.name()) } {
             span.sign aria-hidden="true" { (sign(level)) }
             div {
-                h1 { (user_view::headline(view)) }
+                h1 { (user_view::headline(view).as_title()) }
                 ul.facts {
                     (fact("Answers:", view.answers.level(view), view.answers.words(view)))
                     (fact("Rows:", view.intake.level(view), view.intake.words(view)))

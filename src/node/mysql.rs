@@ -42,7 +42,7 @@ impl Passwords for NodeCredentials {
             _ if access.is_open() => return Ok(Caller::local()),
             PasswordProof::Digest(digest) => access.known().get(digest).cloned(),
             PasswordProof::Token(token) if token.contains('.') && access.takes_signed_tokens() => {
-                Some(self.authorizer.authenticate(access, token).map_err(|problem| problem.detail.clone())?)
+                Some(self.authorizer.authenticate(access, token).map_err(|denial| denial.problem().detail)?)
             }
             _ => None,
         };

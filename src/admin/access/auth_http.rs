@@ -95,12 +95,12 @@ impl RequestAuthorizer {
             false => check_site(&policy, request, own)
                 .err()
                 .map(|problem| problem.error_response())
-                .or_else(|| self.check(&policy, request).err().map(|problem| refusal(request, &problem))),
+                .or_else(|| self.check(&policy, request).err().map(|denial| refusal(request, &denial))),
         };
         RequestVerdict { answer, shared_with: SharedWith(origin.cloned()) }
     }
 
-    fn check(&self, policy: &HttpPolicy, request: &ServiceRequest) -> Result<(), Problem> {
+    fn check(&self, policy: &HttpPolicy, request: &ServiceRequest) -> Result<(), AccessDenial> {
         let request = request.request();
         let (method, path) = route_of(request);
         let needs = TokenScope::needed(method, path);
@@ -127,14 +127,14 @@ impl RequestAuthorizer {
         if needs == [TokenScope::Ingest] && self.readiness.phase() == Phase::Stopping {
             let detail = "the node is stopping; no row of this request was counted, send it again";
             let status = StatusCode::SERVICE_UNAVAILABLE;
-            return Err(Problem::new(status, "stopping", "The node accepts no more rows", detail));
+            return Err(Problem::new(status, "stopping", "The node accepts no more rows", detail).into());
         }
         Ok(())
     }
 
-    fn grant(&self, policy: &HttpPolicy, request: &HttpRequest, needs: &[TokenScope]) -> Result<Grant, Problem> {
+    fn grant(&self, policy: &HttpPolicy, request: &HttpRequest, needs: &[TokenScope]) -> Result<Grant, AccessDenial> {
         let grant = token_of(request).and_then(|token| self.authenticate(&policy.access, &token));
-        let grant = grant.inspect_err(|problem| self.note_refusal(policy, request, None, problem))?;
+        let grant = grant.inspect_err(|denial| self.note_refusal(policy, request, None, denial))?;
         if grant.has_one_of(needs) {
             return Ok(grant);
         }
@@ -143,9 +143,9 @@ impl RequestAuthorizer {
             true => format!(" or 'monitor' ('{MONITOR_SCOPE}' in a signed token)"),
             false => String::new(),
         };
-        let problem = forbidden(format!("the token '{name}' lacks the scope '{scope}'{other}"));
-        self.note_refusal(policy, request, Some(name), &problem);
-        Err(problem)
+        let denial = forbidden(format!("the token '{name}' lacks the scope '{scope}'{other}")).into();
+        self.note_refusal(policy, request, Some(name), &denial);
+        Err(denial)
     }
 
     pub(super) fn note_refusal(
@@ -153,9 +153,9 @@ impl RequestAuthorizer {
         policy: &HttpPolicy,
         request: &HttpRequest,
         who: Option<&str>,
-        problem: &Problem,
+        denial: &AccessDenial,
     ) {
-        let reason = if problem.detail == NO_TOKEN { "no token, or an unknown one" } else { &problem.detail };
+        let reason = denial.reason().unwrap_or("no token, or an unknown one");
         self.refusals.write(RefusedAccess {
             who,
             address: policy.address_of(request),
@@ -190,15 +190,15 @@ impl RequestAuthorizer {
         }
     }
 
-    pub fn authenticate(&self, access: &Access, token: &str) -> Result<Grant, Problem> {
+    pub fn authenticate(&self, access: &Access, token: &str) -> Result<Grant, AccessDenial> {
         access.authenticate(token, self.clock.now_ms()).map_err(|reason| match reason {
-            Unauthenticated::Unknown => unauthenticated(NO_TOKEN.into()),
+            Unauthenticated::Unknown => AccessDenial::NoToken,
             Unauthenticated::Signed(TokenFault::Invalid(reason)) => {
-                unauthenticated(format!("the token is refused: {reason}"))
+                unauthenticated(format!("the token is refused: {reason}")).into()
             }
             Unauthenticated::Signed(TokenFault::NoKey) => {
                 self.key_is_missed.notify_one();
-                unauthenticated("the token is refused: [http.jwt] has no key for its alg and kid".into())
+                unauthenticated("the token is refused: [http.jwt] has no key for its alg and kid".into()).into()
             }
             Unauthenticated::KeysUnavailable => {
                 let detail = "this node could not fetch the keys at [http.jwt] jwks_url yet; its log says why";
@@ -208,18 +208,19 @@ impl RequestAuthorizer {
                     "The token cannot be checked",
                     detail,
                 )
+                .into()
             }
         })
     }
 }
 
-fn token_of(request: &HttpRequest) -> Result<Cow<'_, str>, Problem> {
+fn token_of(request: &HttpRequest) -> Result<Cow<'_, str>, AccessDenial> {
     let headers = request.headers();
     let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
     if let Some((_, token)) = authorization.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")) {
         return Ok(token.trim().into());
     }
-    let token = login_http::token_in_cookie(headers).ok_or_else(|| unauthenticated(NO_TOKEN.into()))?;
+    let token = login_http::token_in_cookie(headers).ok_or(AccessDenial::NoToken)?;
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         login_http::check_own_page(headers)?;
     }
@@ -267,7 +268,35 @@ pub(super) fn origin_forbidden(detail: impl Into<String>) -> Problem {
 }
 
 const NOT_LISTED: &str = "pages of this origin may not send requests; add it to [http] cors_origins";
-const NO_TOKEN: &str = "send `Authorization: Bearer TOKEN` with a token of this cluster";
+
+/// Why a request is not let in.
+pub enum AccessDenial {
+    /// Or an unknown one. A person who has not logged in yet has done nothing wrong.
+    NoToken,
+    Other(Problem),
+}
+
+impl AccessDenial {
+    pub fn problem(&self) -> Problem {
+        match self {
+            Self::NoToken => unauthenticated("send `Authorization: Bearer TOKEN` with a token of this cluster".into()),
+            Self::Other(problem) => problem.clone(),
+        }
+    }
+
+    fn reason(&self) -> Option<&str> {
+        match self {
+            Self::NoToken => None,
+            Self::Other(problem) => Some(&problem.detail),
+        }
+    }
+}
+
+impl From<Problem> for AccessDenial {
+    fn from(problem: Problem) -> Self {
+        Self::Other(problem)
+    }
+}
 
 fn unauthenticated(detail: String) -> Problem {
     Problem::new(StatusCode::UNAUTHORIZED, "unauthenticated", "A token is needed", detail)
@@ -278,17 +307,14 @@ fn forbidden(detail: impl Into<String>) -> Problem {
 }
 
 /// People get the login page, programs the problem.
-fn refusal(request: &ServiceRequest, problem: &Problem) -> HttpResponse {
+fn refusal(request: &ServiceRequest, denial: &AccessDenial) -> HttpResponse {
+    let problem = denial.problem();
     let accept = request.headers().get(header::ACCEPT).and_then(|value| value.to_str().ok());
     let is_page = request.method() == Method::GET && accept.is_some_and(|accept| accept.starts_with("text/html"));
     let mut response = match is_page {
         true => {
             let address = request.uri().path_and_query().map_or("/", |address| address.as_str());
-            login_http::form(
-                problem.status,
-                address,
-                Some(problem.detail.as_str()).filter(|detail| *detail != NO_TOKEN),
-            )
+            login_http::form(problem.status, address, denial.reason())
         }
         false => problem.error_response(),
     };

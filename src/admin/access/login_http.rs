@@ -63,7 +63,8 @@ async fn log_in(
         return refuse(StatusCode::BAD_REQUEST, "this cluster has no tokens, so its pages need no login");
     }
     let grant = authorizer.authenticate(&policy.access, token);
-    let grant = match grant.inspect_err(|problem| authorizer.note_refusal(&policy, &request, None, problem)) {
+    let grant = grant.inspect_err(|denial| authorizer.note_refusal(&policy, &request, None, denial));
+    let grant = match grant.map_err(|denial| denial.problem()) {
         Ok(grant) => grant,
         Err(problem) if token.contains('.') => return refuse(problem.status, &problem.detail),
         Err(problem) => return refuse(problem.status, "this token is not valid for this cluster"),

@@ -6,7 +6,7 @@ use holdfast_capture::rows::column_conversion::{ColumnConversion, DeclaredColumn
 use holdfast_model::schema::{ColumnType, MAX_COLUMN_PRECISION};
 
 use super::meaning;
-use super::survey::{PERSONAL, SECRET, SurveyedColumn, TableSurvey};
+use super::survey::{SurveyedColumn, TableSurvey, UnwantedReason};
 
 /// Leaves room for a migration that widens an amount.
 const LEAST_PRECISION: u8 = 18;
@@ -16,9 +16,11 @@ pub fn declared(table: &str, columns: &[(DeclaredColumn, bool)], mut key: Vec<St
     let column = |(declared, may_be_null): &(DeclaredColumn, bool)| {
         let (kind, remark) = column_type(declared);
         let is_unwanted = match declared.base() {
-            _ if meaning::is_secret(&declared.name) => Some(SECRET),
-            _ if meaning::is_personal(table, &declared.name, kind == Ok(ColumnType::Text)) => Some(PERSONAL),
-            "text" | "mediumtext" | "longtext" => Some("it holds long texts"),
+            _ if meaning::is_secret(&declared.name) => Some(UnwantedReason::Secret),
+            _ if meaning::is_personal(table, &declared.name, kind == Ok(ColumnType::Text)) => {
+                Some(UnwantedReason::Personal)
+            }
+            "text" | "mediumtext" | "longtext" => Some(UnwantedReason::LongTexts),
             _ => None,
         };
         let may_be_time = ["int", "bigint"].contains(&declared.base());

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::declared::column_type;
 use super::file::{FileHints, survey_json};
 use super::proposal::means;
-use super::survey::{PERSONAL, SurveyedColumn, TableSurvey};
+use super::survey::{SurveyedColumn, TableSurvey, UnwantedReason};
 use super::{meaning, spare};
 use crate::ingest_file::listed;
 
@@ -79,7 +79,7 @@ pub fn survey(
         let unit = units.iter().find(|(name, _)| means(Some(name), &column.name)).map(|(_, it)| FieldForm::Unit(*it));
         retype(column, format, unit.as_ref().or(rows.types.get(&column.name).map(|it| &it.form)));
         let is_personal = meaning::is_personal(&survey.name, &column.name, column.kind == Ok(ColumnType::Text));
-        column.is_unwanted = column.is_unwanted.or(is_personal.then_some(PERSONAL));
+        column.is_unwanted = column.is_unwanted.or(is_personal.then_some(UnwantedReason::Personal));
         if column.kind == Ok(ColumnType::Text) {
             let texts = objects.iter().filter_map(|row| row[&column.name].as_str().map(String::from));
             column.is_spare = spare::by_name(column).or_else(|| spare::by_values(column, &texts.collect::<Vec<_>>()));

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::meaning;
 use super::spare::SpareReason;
-use super::survey::{SECRET, SurveyedColumn};
+use super::survey::{SurveyedColumn, UnwantedReason};
 use crate::ingest_source::cells::TypedCell;
 
 const FORMS: [NumberForm; 2] = [NumberForm::Point, NumberForm::Comma];
@@ -207,7 +207,7 @@ impl ColumnProfile {
             is_spare: drops_rows.then_some(SpareReason::InvalidValues),
             may_be_time: is_number && is_time,
             may_be_null: self.has_nulls,
-            is_unwanted: meaning::is_secret(&self.name).then_some(SECRET),
+            is_unwanted: meaning::is_secret(&self.name).then_some(UnwantedReason::Secret),
             hashes: self.hashes.unwrap_or_default(),
             remark,
             ..SurveyedColumn::new(self.name, Ok(kind))

@@ -11,7 +11,7 @@ use sqlparser::tokenizer::{Token, Tokenizer};
 use super::meaning;
 use super::names::{plain_name, sql_name, unique, words};
 use super::spare::SpareReason;
-use super::survey::{PERSONAL, SECRET, SurveyedColumn, TableSurvey};
+use super::survey::{SurveyedColumn, TableSurvey, UnwantedReason};
 use crate::ingest_file::listed;
 
 const MOST_OTHERS: usize = 5;
@@ -205,7 +205,7 @@ impl TableProposal {
         let is_inherited = column.inherited_from.is_some();
         let from = column.inherited_from.unwrap_or(own.clone());
         let proposed = ProposedColumn { name, from, is_inherited, is_needed, kind };
-        match is_unwanted.or(is_spare.map(SpareReason::text)).filter(|_| !is_needed) {
+        match is_unwanted.map(UnwantedReason::text).or(is_spare.map(SpareReason::text)).filter(|_| !is_needed) {
             Some(_) if is_unwanted.is_none() && is_spare == Some(SpareReason::Unused) => self.unused.push(proposed),
             Some(reason) => {
                 self.left_out.push((own, reason.into()));
@@ -213,8 +213,8 @@ impl TableProposal {
             }
             None => {
                 self.remarks.extend(column.remark.map(|remark| format!("'{own}' {remark}")));
-                if let Some(reason) = is_unwanted.filter(|reason| [SECRET, PERSONAL].contains(reason)) {
-                    self.remarks.push(format!("'{own}' is needed, although {reason}"));
+                if let Some(reason) = is_unwanted.filter(|reason| reason.is_sensitive()) {
+                    self.remarks.push(format!("'{own}' is needed, although {}", reason.text()));
                 }
                 self.columns.push(proposed);
             }

@@ -5,7 +5,7 @@
 use holdfast_model::schema::ColumnType;
 
 use super::meaning;
-use super::survey::{SECRET, SurveyedColumn};
+use super::survey::{SurveyedColumn, UnwantedReason};
 
 /// What a text is called that opens or proves something, whatever stands before it: `signing_key`, `pin_hash`.
 const SECRET_NOUNS: &str = "key hash digest signature secret credential token password passphrase cookie authorization";
@@ -26,7 +26,7 @@ impl SpareReason {
     pub fn text(self) -> &'static str {
         match self {
             Self::Unused => "not needed",
-            Self::SecretName => SECRET,
+            Self::SecretName => UnwantedReason::Secret.text(),
             Self::SecretValues => "its values look like secrets",
             Self::TooManyDigits => "some values have too many digits, and their rows would be missing",
             Self::InvalidValues => "some values are invalid, and their rows would be missing",

@@ -9,8 +9,27 @@ use super::proposal::means;
 use super::spare::SpareReason;
 use crate::ingest_file::listed;
 
-pub const SECRET: &str = "it may hold secrets";
-pub const PERSONAL: &str = "it may hold personal data";
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnwantedReason {
+    Secret,
+    Personal,
+    LongTexts,
+}
+
+impl UnwantedReason {
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Secret => "it may hold secrets",
+            Self::Personal => "it may hold personal data",
+            Self::LongTexts => "it holds long texts",
+        }
+    }
+
+    /// Then the user is told if the column is read all the same.
+    pub fn is_sensitive(self) -> bool {
+        matches!(self, Self::Secret | Self::Personal)
+    }
+}
 
 #[derive(Clone)]
 pub struct TableSurvey {
@@ -31,7 +50,7 @@ pub struct SurveyedColumn {
     pub may_be_time: bool,
     pub may_be_null: bool,
     /// Why it is left out, unless a flag names it.
-    pub is_unwanted: Option<&'static str>,
+    pub is_unwanted: Option<UnwantedReason>,
     /// Why it is left out, unless something uses it. Unlike an unwanted one, it can be guessed.
     pub is_spare: Option<SpareReason>,
     /// It is read even if it is unwanted or spare.

@@ -28,7 +28,7 @@ use super::admin_requests::{self, RejectedCommand};
 use super::answers::refused;
 use super::drained::Drained;
 use super::events::{AdminCallerId, Effect, GroupView, Input, SessionId};
-use super::failure_detector::FailureDetector;
+use super::failure_detector::{FailureDetector, LossReason};
 use super::fitness::Fitness;
 use super::handover::Handovers;
 use super::node_sessions::NodeSessions;
@@ -93,7 +93,7 @@ pub struct Controller {
     pub(super) upgrade: Upgrade,
     pub(super) balanced_ms: i64,
     /// Nodes that the detector found lost, with the reason, until a command says so.
-    pub(super) pending_lost: BTreeMap<NodeName, (BootId, &'static str)>,
+    pub(super) pending_lost: BTreeMap<NodeName, (BootId, LossReason)>,
     /// They join once the catalog has this master's definitions.
     pub(super) early_nodes: BTreeMap<NodeName, NodeProfile>,
     /// Processes that shut down on purpose: their nodes are forgotten once they are gone.

@@ -18,9 +18,21 @@ const TICKS_MAX: i64 = 4;
 /// A verdict is repeated after this time, in case its command failed.
 const REPEAT_MS: i64 = 1_000;
 
-/// The reasons for a loss, as incidents show them.
-pub const DISCONNECTED: &str = "its connection was closed, and it did not come back";
-const SILENT: &str = "it was silent";
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LossReason {
+    Disconnected,
+    Silent,
+}
+
+impl LossReason {
+    /// As incidents show it.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Disconnected => "its connection was closed, and it did not come back",
+            Self::Silent => "it was silent",
+        }
+    }
+}
 
 /// The state that the catalog should have for a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +49,7 @@ pub enum LivenessVerdict {
     Lost {
         node: NodeName,
         boot: BootId,
-        reason: &'static str,
+        reason: LossReason,
     },
 }
 
@@ -144,9 +156,9 @@ impl Watched {
     fn verdict(&mut self, node: &NodeName, settings: DetectorSettings, attentive_ms: i64) -> Option<LivenessVerdict> {
         let (node, boot) = (node.clone(), self.boot);
         let verdict = if attentive_ms - self.heard_ms >= settings.silence.as_i64() {
-            LivenessVerdict::Lost { node, boot, reason: SILENT }
+            LivenessVerdict::Lost { node, boot, reason: LossReason::Silent }
         } else if self.closed_ms.is_some_and(|closed_ms| attentive_ms - closed_ms >= settings.grace.as_i64()) {
-            LivenessVerdict::Lost { node, boot, reason: DISCONNECTED }
+            LivenessVerdict::Lost { node, boot, reason: LossReason::Disconnected }
         } else if self.closed_ms.is_some() && self.decided == NodeStanding::Alive {
             LivenessVerdict::Suspect { node, boot }
         } else if self.closed_ms.is_none() && self.decided == NodeStanding::Suspect && self.heard {
@@ -210,7 +222,7 @@ mod tests {
         }
     }
 
-    fn lost(reason: &'static str) -> LivenessVerdict {
+    fn lost(reason: LossReason) -> LivenessVerdict {
         LivenessVerdict::Lost { node: name(), boot: 7, reason }
     }
 
@@ -233,7 +245,7 @@ mod tests {
         test.detector.refused(&name(), 6);
         assert_eq!(test.pass(TICK_MS, false), [LivenessVerdict::Suspect { node: name(), boot: 7 }]);
         test.detector.refused(&name(), 7);
-        assert_eq!(test.pass(TICK_MS, false), [lost(DISCONNECTED)]);
+        assert_eq!(test.pass(TICK_MS, false), [lost(LossReason::Disconnected)]);
     }
 
     #[test]
@@ -255,15 +267,15 @@ mod tests {
         test.pass(150, false);
         test.detector.opened(&name(), 7);
         assert_eq!(test.pass(1_200, false), []);
-        assert_eq!(test.pass(300, false), [lost("it was silent")]);
+        assert_eq!(test.pass(300, false), [lost(LossReason::Silent)]);
     }
 
     #[test]
     fn silence_is_a_loss_that_is_said_again_until_it_is_decided() {
         let mut test = Test::new();
         assert_eq!(test.pass(1_400, false), []);
-        assert_eq!(test.pass(200, false), [lost("it was silent")]);
-        assert_eq!(test.pass(1_000, false), [lost("it was silent")]);
+        assert_eq!(test.pass(200, false), [lost(LossReason::Silent)]);
+        assert_eq!(test.pass(1_000, false), [lost(LossReason::Silent)]);
         test.detector.decided(&name(), 7, NodeStanding::Lost);
         assert_eq!(test.pass(5_000, false), []);
     }
@@ -293,7 +305,7 @@ mod tests {
         assert_eq!(test.pass(2_900, false), []);
         let mut found = test.pass(200, false);
         assert_eq!(found.len(), 2);
-        assert_eq!(found.swap_remove(0), lost("it was silent"));
+        assert_eq!(found.swap_remove(0), lost(LossReason::Silent));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use holdfast_model::task::{BootId, NodeName, NodeStanding};
 
 use super::controller::Controller;
 use super::events::{Effect, GroupView, SessionId};
-use super::failure_detector::{self, LivenessVerdict};
+use super::failure_detector::{LivenessVerdict, LossReason};
 use super::proposals::Purpose;
 use crate::catalog::command::CatalogChange;
 
@@ -17,7 +17,7 @@ impl Controller {
         if self.is_current(group, node, boot) {
             self.connected(session, node, boot);
             self.detector.opened(node, boot);
-            if self.pending_lost.get(node) == Some(&(boot, failure_detector::DISCONNECTED)) {
+            if self.pending_lost.get(node) == Some(&(boot, LossReason::Disconnected)) {
                 self.pending_lost.remove(node);
             }
         }

@@ -185,10 +185,10 @@ impl Controller {
                 let known = group.catalog.node(node);
                 known.is_some_and(|it| it.profile.boot == *boot && it.state != NodeStanding::Lost)
             });
-            if let Some((node, (boot, reason))) = self.pending_lost.first_key_value() {
-                let (node, boot, reason) = (node.clone(), *boot, (*reason).to_owned());
+            if let Some((node, &(boot, reason))) = self.pending_lost.first_key_value() {
+                let node = node.clone();
                 let moves = self.plan(group, None);
-                let change = CatalogChange::NodeLost { node, boot, reason, moves };
+                let change = CatalogChange::NodeLost { node, boot, reason: reason.text().to_owned(), moves };
                 self.propose(now_ms, Purpose::Move, true, change, effects);
             } else {
                 let mut moves = if self.is_plan_due { self.plan(group, None) } else { Vec::new() };

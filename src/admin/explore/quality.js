@@ -7,7 +7,7 @@ import { DAY_MS, plusDays, startOf, written } from "./days.js";
 /**
  * `from` and `to` are infinite where the end is open. A fallback's numbers are right; the others' are not, or not today's.
  * @typedef {"missing" | "building" | "unavailable" | "old" | "fallback"} Kind
- * @typedef {{kind: Kind, from: number, to: number, label: string, reason: string}} Mark
+ * @typedef {{kind: Kind, code?: string, from: number, to: number, label: string, reason: string}} Mark
  */
 
 // As OLD_MS in model/report.rs.
@@ -24,23 +24,25 @@ export function marksOf(quality, { zone, metric, now }) {
   /** @type {Mark[]} */
   const marks = [];
   /** @param {Kind} kind @param {string} label @param {string} reason */
-  const add = (kind, label, reason, from = -Infinity, to = Infinity) => {
-    // Partitions lack the same for the same reason, apart from their numbers.
-    const words = (/** @type {string} */ text) => text.replace(/\d+/g, "");
-    const same = marks.find((it) => words(it.reason) === words(reason) && it.from <= to && from <= it.to);
+  const add = (kind, label, reason, from = -Infinity, to = Infinity) => marks.push({ kind, from, to, label, reason });
+  /** Many partitions may have the same doubt, and share one mark. @param {Mark} mark */
+  const addDoubt = (mark) => {
+    const { kind, code, from, to } = mark;
+    const same = marks.find((it) => it.kind === kind && it.code === code && it.from <= to && from <= it.to);
     if (same) [same.from, same.to] = [Math.min(same.from, from), Math.max(same.to, to)];
-    else marks.push({ kind, from, to, label, reason });
+    else marks.push(mark);
   };
   // By its own clocks, a row may be in a window a day away.
   const beside = metric.zone_by ? DAY_MS : 0;
   for (const { code, from, to, reason } of quality.missing) {
     const ends = [from ? Date.parse(from) - beside : -Infinity, to ? Date.parse(to) + beside : Infinity];
-    if (BUILDING.includes(code)) add("building", "Being built", reason, ends[0], ends[1]);
-    else add("missing", "Changes missing", reason, ends[0], ends[1]);
+    const doubt = { code, reason, from: ends[0], to: ends[1] };
+    if (BUILDING.includes(code)) addDoubt({ kind: "building", label: "Being built", ...doubt });
+    else addDoubt({ kind: "missing", label: "Changes missing", ...doubt });
   }
-  for (const { first_day: first, last_day: last, reason } of quality.unavailable) {
+  for (const { code, first_day: first, last_day: last, reason } of quality.unavailable) {
     const ends = [first ? startOf(first, zone) : -Infinity, last ? startOf(plusDays(last, 1), zone) : Infinity];
-    add("unavailable", "Unavailable", reason, ends[0], ends[1]);
+    addDoubt({ kind: "unavailable", label: "Unavailable", code, reason, from: ends[0], to: ends[1] });
   }
   if (quality.missing_more || quality.unavailable_more || (!quality.exact && !marks.length)) {
     add("missing", "Not exact", "more is missing than the answer lists");

@@ -73,12 +73,14 @@ impl KafkaMq {
 
     /// Equal for all processes that use the same Kafka. `None`: Kafka does not say.
     pub async fn id(settings: &Settings, folder: &Path) -> Option<String> {
-        let (settings, folder) = (settings.clone(), folder.to_owned());
+        let settings = settings.clone();
+        let folder = folder.to_owned();
         Handle::current().spawn_blocking(move || kafka_topic::id(&settings, &folder)).await.ok()?
     }
 
     pub async fn replicas(settings: &Settings, folder: &Path) -> Replicas {
-        let (settings, folder) = (settings.clone(), folder.to_owned());
+        let settings = settings.clone();
+        let folder = folder.to_owned();
         let asked = Handle::current().spawn_blocking(move || kafka_topic::replicas(&settings, &folder));
         asked.await.ok().flatten().unwrap_or(Replicas::Unknown)
     }

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 
 use holdfast_model::block::Day;
 use holdfast_model::suspicion::{SuspicionCause, SuspicionGap};
+use holdfast_model::table_history::RowTime;
 use serde::{Deserialize, Serialize};
 
+use crate::compare::time_ranges::TimeRanges;
 use crate::position::LogPlace;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +17,12 @@ use crate::position::LogPlace;
 pub struct TableSuspicions {
     last_number: u64,
     open: BTreeMap<SuspicionCause, OpenSuspicion>,
+    /// The times of the old rows that were inserted since the last verification began.
+    #[serde(skip_serializing_if = "TimeRanges::is_empty")]
+    later_inserts: TimeRanges,
+    /// Those from before it began, until it succeeds. Each may replace an archived row only once.
+    #[serde(skip_serializing_if = "TimeRanges::is_empty")]
+    compared_inserts: TimeRanges,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,8 +101,30 @@ impl TableSuspicions {
         }
     }
 
+    pub fn add_old_inserts(&mut self, times: &[RowTime]) {
+        self.later_inserts.add(times);
+    }
+
+    /// The times of all old rows whose inserts are not cleared.
+    pub fn old_inserts(&self) -> TimeRanges {
+        let mut all = self.compared_inserts.clone();
+        all.unite(&self.later_inserts);
+        all
+    }
+
+    /// Those of them that the running verification clears.
+    pub fn compared_inserts(&self) -> TimeRanges {
+        self.compared_inserts.clone()
+    }
+
+    /// The verification's corrections are counted.
+    pub fn forget_compared_inserts(&mut self) {
+        self.compared_inserts = TimeRanges::default();
+    }
+
     /// Gives those that it can clear.
     pub fn begin_verification(&mut self) -> Vec<(SuspicionCause, OpenSuspicion)> {
+        self.compared_inserts.unite(&std::mem::take(&mut self.later_inserts));
         let waiting = self.open.values_mut().filter(|open| open.stage == SuspicionStage::Waiting);
         waiting.for_each(|open| open.stage = SuspicionStage::Verifying);
         self.open().collect()
@@ -150,6 +180,20 @@ mod tests {
         assert_eq!(raise(&mut suspicions, 5).map(|gap| gap.number), Some(11));
         suspicions.closed(SWAP, first);
         assert_eq!(suspicions.open().count(), 1);
+    }
+
+    #[test]
+    fn i3_an_old_insert_is_left_to_the_first_verification_that_begins_after_it_and_succeeds() {
+        let mut suspicions = TableSuspicions::default();
+        let compared = |it: &TableSuspicions| [1, 2].map(|time| it.compared_inserts().contains(Some(time)));
+        suspicions.add_old_inserts(&[1]);
+        suspicions.begin_verification();
+        suspicions.begin_verification();
+        suspicions.add_old_inserts(&[2]);
+        assert_eq!(compared(&suspicions), [true, false]);
+        suspicions.forget_compared_inserts();
+        suspicions.begin_verification();
+        assert_eq!(compared(&suspicions), [false, true]);
     }
 
     #[test]

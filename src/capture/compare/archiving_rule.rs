@@ -13,6 +13,7 @@ use holdfast_model::table_history::RowTime;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::range_sums::row_bytes;
+use super::time_ranges::TimeRanges;
 
 /// One of the values that a key has on either side.
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +30,8 @@ pub struct RowVersion {
 pub struct ArchivingRule {
     /// The database deleted no row later, Unix microseconds.
     pub at_us: i64,
+    /// Of the rows that were old when the log inserted them. Each is counted already, but may take an archived row's place.
+    pub inserted: TimeRanges,
     /// Sorted [`traces`] of the old rows that are new under their partition keys.
     pub moved: Arc<[u64]>,
 }
@@ -40,6 +43,11 @@ pub fn traces(table: &Table, rows: &RecordBatch) -> Result<Vec<u64>, ArrowError>
 }
 
 impl ArchivingRule {
+    /// Did the log insert the database's row of this time when it was old?
+    pub fn is_old_insert(&self, table: &Table, time: Option<RowTime>) -> bool {
+        self.inserted.contains(time) && table.history.is_archived(time, self.at_us)
+    }
+
     /// Lets the archived versions of a key stay. `traces`: by row.
     pub fn keep(&self, table: &Table, traces: &[u64], versions: &mut [RowVersion]) {
         let is_old = |version: &RowVersion| table.history.is_archived(version.time, self.at_us);
@@ -47,7 +55,8 @@ impl ArchivingRule {
             return;
         }
         let mut surplus: Vec<i64> = versions.iter().map(|version| -version.lacking).collect();
-        for missing in versions.iter().filter(|version| version.lacking > 0) {
+        let is_new = |it: &&RowVersion| it.lacking > 0 || it.is_in_database && self.is_old_insert(table, it.time);
+        for missing in versions.iter().filter(is_new) {
             // A young row with the key of a much older one is new: ids begin again after `truncate`.
             let may_replace = |at: &usize| {
                 is_old(missing) || !is_old(&versions[*at]) || table.history.are_close(missing.time, versions[*at].time)

@@ -18,8 +18,9 @@ use holdfast_tiers::archive::file_service::{Compute, OffThread};
 
 use super::archiving_rule::ArchivingRule;
 use super::compared_rows::{ComparedRows, ComparedSide, unreadable_rows};
-use super::difference::{difference, moved};
+use super::difference::{difference, inserted, moved};
 use super::range_sums::{RangeSums, ranges_of};
+use super::time_ranges::TimeRanges;
 use crate::blocking_error::WorkError;
 
 /// About so many rows of both sides are in memory at a time.
@@ -139,10 +140,11 @@ impl TableComparison {
         .await
     }
 
-    /// Once both sides are whole. `at_us`: the database deleted no row later.
-    pub async fn archiving_rule(&self, at_us: i64) -> Result<ArchivingRule, WorkError> {
+    /// Once both sides are whole. The arguments are the rule's fields.
+    pub async fn archiving_rule(&self, at_us: i64, inserted: TimeRanges) -> Result<ArchivingRule, WorkError> {
         let (table, partitions) = self.run(|sides| Ok((sides.table.clone(), sides.partitions.len()))).await?;
-        let (unmoved, mut all) = (ArchivingRule { at_us, moved: Arc::default() }, Vec::new());
+        let unmoved = ArchivingRule { at_us, inserted, moved: Arc::default() };
+        let mut all = self.traces_of_inserts(unmoved.clone()).await?;
         for partition in (0..partitions).filter(|_| table.history.archives()) {
             let mut difference = self.difference(PartitionId(partition as u16), &unmoved).await?;
             while let Some(rows) = difference.next_part().await? {
@@ -150,7 +152,23 @@ impl TableComparison {
             }
         }
         all.sort_unstable();
-        Ok(ArchivingRule { at_us, moved: all.into() })
+        Ok(ArchivingRule { moved: all.into(), ..unmoved })
+    }
+
+    /// Both sides have these rows, so no difference shows them.
+    async fn traces_of_inserts(&self, archived: ArchivingRule) -> Result<Vec<u64>, WorkError> {
+        if archived.inserted.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.run(move |Sides { table, file, partitions, .. }| {
+            let mut traces = Vec::new();
+            let all = partitions.iter().flat_map(|sides| &sides.stored);
+            for stored in all.filter(|stored| stored.side == ComparedSide::Database) {
+                traces.extend(inserted(table, &file.read(table, stored)?, &archived)?);
+            }
+            Ok(traces)
+        })
+        .await
     }
 
     pub async fn difference(

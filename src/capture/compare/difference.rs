@@ -81,6 +81,12 @@ pub fn moved(table: &Table, rows: &RecordBatch, at_us: i64) -> Result<Vec<u64>, 
     Ok(traces(table, rows)?.into_iter().zip(are_moved).filter_map(|(trace, is_it)| is_it.then_some(trace)).collect())
 }
 
+/// The traces of the database's rows that were old when the log inserted them. They, too, may have had another partition key.
+pub fn inserted(table: &Table, rows: &RecordBatch, archived: &ArchivingRule) -> Result<Vec<u64>, ArrowError> {
+    let with_times = traces(table, rows)?.into_iter().zip(row_times(rows.column(table.time)));
+    Ok(with_times.filter_map(|(trace, time)| archived.is_old_insert(table, time).then_some(trace)).collect())
+}
+
 /// A difference without the keys that only holdfast has, and the rows of those.
 pub fn split_removals(table: &Table, rows: &RecordBatch) -> Result<(RecordBatch, RecordBatch), ArrowError> {
     let are_gone = BooleanArray::from(has_only(table, rows, -1)?);

@@ -7,8 +7,8 @@
 //!  mq ── later_changes ───────╯
 //! ```
 //!
-//! Invariant: both sides are of one position of the log. Memory does not grow with the table, apart from 8 bytes for each missing row that is old
-//! enough to be archived.
+//! Invariant: both sides are of one position of the log. Memory does not grow with the table, apart from 8 bytes for each missing or inserted row
+//! that is old enough to be archived.
 
 pub mod archiving_rule;
 pub mod compared_rows;
@@ -18,6 +18,7 @@ pub mod difference;
 pub mod later_changes;
 pub mod old_inserts;
 pub mod range_sums;
+pub mod time_ranges;
 
 #[cfg(test)]
 mod tests;

@@ -18,6 +18,8 @@ use super::compared_rows::{ComparedRows, ComparedSide};
 use super::comparison_service::TableComparison;
 use super::difference::{at_position, counts, described, difference, moved, parts, split_removals};
 use super::later_changes::LaterChanges;
+use super::old_inserts::OldInserts;
+use super::time_ranges::TimeRanges;
 use crate::rows::batch_cutter::BatchCutter;
 
 /// Shop, id, day and amount.
@@ -56,7 +58,7 @@ fn summed(rows: impl IntoIterator<Item = (Order, i64)>) -> BTreeMap<Order, i64> 
 fn between(table: &Table, database: &[(Order, i64)], counted: &[(Order, i64)]) -> RecordBatch {
     let sides = [[batch(table, database)], [batch(table, counted)]];
     let with = |moved: Vec<u64>| {
-        let archived = ArchivingRule { at_us: DAY_100_US, moved: moved.into() };
+        let archived = ArchivingRule { at_us: DAY_100_US, inserted: TimeRanges::default(), moved: moved.into() };
         difference(table, (&sides[0], &sides[1]), &archived).expect("they can be compared")
     };
     let mut traces = moved(table, &with(Vec::new()), DAY_100_US).expect("they can be compared");
@@ -66,15 +68,25 @@ fn between(table: &Table, database: &[(Order, i64)], counted: &[(Order, i64)]) -
 
 /// Through the file, in groups of a few rows.
 fn compared(compared: ComparedRows, unreadable: i64, sides: [&[(Order, i64)]; 2]) -> Vec<(Order, i64)> {
-    let (table, folder, partition) = (table("key = ['id']"), tempfile::tempdir().expect("a folder"), PartitionId(0));
+    compared_in(&table("key = ['id']"), compared, unreadable, sides, TimeRanges::default())
+}
+
+fn compared_in(
+    table: &Arc<Table>,
+    compared: ComparedRows,
+    unreadable: i64,
+    sides: [&[(Order, i64)]; 2],
+    inserted: TimeRanges,
+) -> Vec<(Order, i64)> {
+    let (folder, partition) = (tempfile::tempdir().expect("a folder"), PartitionId(0));
     let comparison = TableComparison::new(table.clone(), folder.path(), 7).expect("a file");
     comparison.add_partition(compared, unreadable);
     futures::executor::block_on(async {
         for (side, rows) in [ComparedSide::Database, ComparedSide::Counted].into_iter().zip(sides) {
-            let batches = rows.chunks(9).map(|rows| (partition, batch(&table, rows))).collect();
+            let batches = rows.chunks(9).map(|rows| (partition, batch(table, rows))).collect();
             comparison.add(side, batches).await.expect("they are written");
         }
-        let archived = comparison.archiving_rule(DAY_100_US).await.expect("it is read");
+        let archived = comparison.archiving_rule(DAY_100_US, inserted).await.expect("it is read");
         let (mut difference, mut all) =
             (comparison.difference(partition, &archived).await.expect("it is read"), vec![]);
         while let Some(rows) = difference.next_part().await.expect("it is read") {
@@ -151,6 +163,41 @@ fn an_old_row_is_taken_back_only_for_one_that_takes_its_place() {
         let corrected = [once(counted), listed(&between(&table, &once(database), &once(counted)))].concat();
         assert_eq!(summed(corrected), summed(once(&[database, archived].concat())), "{case}");
     }
+}
+
+fn ranges(times: &[i64]) -> TimeRanges {
+    let mut ranges = TimeRanges::default();
+    ranges.add(times);
+    ranges
+}
+
+#[test]
+fn i3_an_old_row_that_the_log_has_inserted_takes_the_place_of_one_archived_row() {
+    let table = table("key = ['id']\narchived_after_days = 30");
+    let (first, second, back) = ((1, 1, 10, 5), (1, 1, 20, 5), (1, 1, 21, 5));
+    let taken_back = |database: Order, inserted: &[i64]| {
+        let all = ComparedRows { deleted_keys: Arc::default(), from: i64::MIN, shard: None };
+        let counted = [(first, 1), (second, 1), (database, 1)];
+        compared_in(&table, all, 0, [&[(database, 1)], &counted], ranges(inserted))
+    };
+    assert_eq!(taken_back(back, &[21]), [(second, -1)], "it has another time");
+    assert_eq!(taken_back(second, &[20]), [(second, -1)], "it is the same");
+    assert_eq!(taken_back((2, 1, 20, 5), &[20]), [(second, -1)], "it has another merchant");
+    assert_eq!(taken_back(back, &[22]), [], "it came when it was young, with an id that was used again");
+}
+
+#[test]
+fn an_old_insert_is_followed_to_another_time_and_other_updates_are_none() {
+    let table = table("key = ['id']\narchived_after_days = 30");
+    let times = |rows: &[(Order, i64)], earlier: &[i64]| {
+        let cut = [at_position(&table, (PartitionId(0), &batch(&table, rows)), Position(1)).expect("rows")];
+        OldInserts::of(&table, &cut, DAY_100_US, || ranges(earlier)).map(|found| found.times)
+    };
+    let (before, after) = (((1, 1, 10, 5), -1), ((1, 1, 11, 5), 1));
+    assert_eq!(times(&[after, ((1, 2, 99, 5), 1)], &[]), Some(vec![11]));
+    assert_eq!(times(&[before, after], &[10]), Some(vec![11]));
+    assert_eq!(times(&[before, after], &[]), None);
+    assert_eq!(times(&[before, ((1, 1, 10, 6), 1)], &[10]), None);
 }
 
 #[test]

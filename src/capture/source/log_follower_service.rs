@@ -4,9 +4,9 @@
 //! Invariant: mq has acknowledged every change before a checkpoint. The checkpoint also keeps the table definitions
 //! that are valid there.
 
-use holdfast_model::block::Day;
 use std::sync::Arc;
 
+use holdfast_model::block::Day;
 use holdfast_model::position::Position;
 use holdfast_model::suspicion::SuspicionCause;
 use holdfast_runtime::metrics::SourceLabel;
@@ -22,18 +22,19 @@ use super::parts_service::{CaptureParts, CaptureReport};
 use super::publishing_service::{AckedBatch, BatchPublisher};
 use super::retraction_service::{StreamIncarnation, close_gaps};
 use super::suspicion_service::SuspectedTable;
-use super::verification_service::deleted_until_us;
+use super::archiving_time::deleted_until_us;
 use crate::blocking_error::BlockingError;
 use crate::cascade::parent_deletes::{CascadeLink, cascade_links};
 use crate::checkpoint::acks::{AckTracker, CheckpointCandidate};
 use crate::checkpoint::rewind_offsets::RewindOffsets;
 use crate::checkpoint::{Checkpoint, Generations, JoinRuns, LogCheckpoint, Stage, source_id};
-use crate::compare::old_inserts;
+use crate::compare::old_inserts::OldInserts;
 use crate::interface::{ChangeSource, CutChanges, FollowedTable, LogEndMark, LoggedTables, SourceLog, SourceSession};
 use crate::position::{LogPlace, without_time};
 use crate::rows::batch_cutter::{BatchCutter, OutgoingBatch};
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::notable::UNREADABLE_ROW;
+use crate::rows::row_buffer::PartitionBuffer;
 
 /// An idle source saves a checkpoint only after this many save intervals: about once a minute.
 const IDLE_SAVE_FACTOR: i64 = 60;
@@ -238,9 +239,7 @@ impl LogFollower {
             self.suspect(parts, &parts.tables[*table], SuspicionCause::PassingPartition, None, None);
         }
         for (captured, rows) in parts.tables.iter().zip(&cut.rows) {
-            if let Some(before) = old_inserts::days_in_doubt(&captured.table, rows, deleted_until_us(parts)) {
-                self.suspect(parts, captured, SuspicionCause::OldInsert, Some(before), place);
-            }
+            self.note_old_inserts(parts, captured, rows, place);
         }
         // Labels are noted as rows are read, so also beyond the cut.
         let read_to = Some(LogPlace::of(self.log.position()));
@@ -249,6 +248,32 @@ impl LogFollower {
             if parts.known.get(&captured.table.name).reading.is_none_or(|it| !it.confirmed_labels.contains(label)) {
                 self.suspect(parts, captured, SuspicionCause::Label, None, read_to);
             }
+        }
+    }
+
+    fn note_old_inserts(
+        &mut self,
+        parts: &CaptureParts,
+        captured: &CapturedTable,
+        rows: &[PartitionBuffer],
+        place: Option<LogPlace>,
+    ) {
+        let table = &captured.table;
+        if !table.history.archives() || !parts.can_verify() {
+            return;
+        }
+        let earlier = || parts.known.suspicions(&table.name, |it| it.old_inserts());
+        let Some(until_us) = deleted_until_us(&parts.clock) else {
+            // Any of the rows may be old. Their verification waits for the clock.
+            if !rows.is_empty() {
+                self.suspect(parts, captured, SuspicionCause::OldInsert, None, place);
+            }
+            return;
+        };
+        if let Some(OldInserts { before, times }) = OldInserts::of(table, rows, until_us, earlier) {
+            // In this order, a verification that takes the times also waits for their place.
+            self.suspect(parts, captured, SuspicionCause::OldInsert, Some(before), place);
+            parts.known.suspicions(&table.name, |it| it.add_old_inserts(&times));
         }
     }
 

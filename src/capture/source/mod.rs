@@ -2,6 +2,7 @@
 //!
 //! Invariant: `state` decides what happens next, and the services do it.
 
+mod archiving_time;
 pub mod by_difference_service;
 mod cascade_service;
 pub mod changed_settings;

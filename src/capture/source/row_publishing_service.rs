@@ -12,6 +12,7 @@ use holdfast_rpc::counted_table::CountedTable;
 use holdfast_runtime::metrics::SourceLabel;
 use tracing::warn;
 
+use super::archiving_time::archiving_time_us;
 use super::by_difference_service::{self, COUNTING_WAIT, ReadingWay, progress};
 use super::log_follower_service::batch_cutter;
 use super::parts_service::CaptureParts;
@@ -20,7 +21,7 @@ use super::retraction_service::{StreamIncarnation, partitions};
 use super::snapshot_rows_service::{SnapshotConsumer, SnapshotPart};
 use super::snapshot_service::save_checkpoint;
 use super::source_service::SourceWorker;
-use super::verification_service::{arrow_failure, deleted_until_us};
+use super::verification_service::arrow_failure;
 use crate::blocking_error::WorkError;
 use crate::checkpoint::Checkpoint;
 use crate::checkpoint::retraction::{CLOSING_SPAN, OPENING_SPAN};
@@ -141,7 +142,8 @@ impl RowPublishing {
         comparison: &TableComparison,
     ) -> Result<(), WorkError> {
         let table = self.tables[index].table.clone();
-        let archived = comparison.archiving_rule(deleted_until_us(parts)).await?;
+        let inserted = parts.known.suspicions(&table.name, |it| it.old_inserts());
+        let archived = comparison.archiving_rule(archiving_time_us(&parts.clock, &table)?, inserted).await?;
         let (mut held, mut published) = (Vec::new(), Vec::new());
         for partition in partitions(parts) {
             let mut difference = comparison.difference(partition, &archived).await?;

@@ -22,6 +22,7 @@ use holdfast_tiers::mq::Offset;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::archiving_time::archiving_time_us;
 use super::by_difference_service::{COUNTING_WAIT, SEPARATE_PUSHED_ROWS, empty_batch, progress};
 use super::fitness_service::{self, hidden_table};
 use super::known_tables::KnownTable;
@@ -52,13 +53,6 @@ const REST_FACTOR: i64 = 3;
 /// More keys go only if a second snapshot, that of a reading, lacks them too.
 const MOST_REMOVED: u64 = 100;
 const MOST_NAMED: usize = 1_000;
-/// The database's clock, by which deletes count as archiving, may be so far ahead.
-const CLOCK_SLACK_US: i64 = 3_600_000_000;
-
-/// The last moment at which the database may have deleted a row so far.
-pub fn deleted_until_us(parts: &CaptureParts) -> i64 {
-    parts.clock.now_ms() * 1_000 + CLOCK_SLACK_US
-}
 
 pub fn arrow_failure(error: ArrowError) -> WorkError {
     WorkError::Failed(format!("rows cannot be compared: {error}"))
@@ -202,6 +196,7 @@ impl TableWatcher {
         let causes_end = open.iter().filter_map(|(_, open)| open.place).max();
         let reason = self.compare(captured, causes_end, found).await?;
         if reason.is_none() {
+            self.parts.known.suspicions(&captured.table.name, TableSuspicions::forget_compared_inserts);
             for (cause, open) in open {
                 self.suspected(captured).close(cause, open.gap).await?;
             }
@@ -327,7 +322,8 @@ impl TableWatcher {
     ) -> Result<Option<String>, WorkError> {
         let (parts, table, id) = (&self.parts, &captured.table, self.correction_id(captured));
         let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
-        let archived = comparison.archiving_rule(deleted_until_us(parts)).await?;
+        let inserted = parts.known.suspicions(&table.name, |it| it.compared_inserts());
+        let archived = comparison.archiving_rule(archiving_time_us(&parts.clock, table)?, inserted).await?;
         let way_to_remove = self.way_to_remove(counted, table).await?;
         // A cascade takes back what is counted at its time, so a difference from before it may be none any more. A join's
         // index has the same difference, and only a reading replaces it.

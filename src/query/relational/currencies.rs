@@ -27,12 +27,33 @@ pub fn mark_converted(converted: &[ColumnNumber], columns: &mut QueryColumns) {
 }
 
 /// For a column that was just added to `plan`.
-pub fn mark_computed(column: ColumnNumber, plan: &PlanNode, columns: &mut QueryColumns) {
-    if let PlanOperator::Compute(all) = &plan.operator
-        && let Some((_, scalar)) = all.last().filter(|(last, _)| *last == column)
+pub fn mark_computed(column: ColumnNumber, plan: &mut PlanNode, columns: &mut QueryColumns) {
+    if let PlanOperator::Compute(all) = &mut plan.operator
+        && let Some((_, scalar)) = all.last_mut().filter(|(last, _)| *last == column)
     {
         columns[column].money = of_scalar(scalar, columns);
+        check_additions(scalar, &plan.inputs[0], columns);
     }
+}
+
+/// `input`: the rows over which it is computed.
+fn check_additions(scalar: &mut Scalar, input: &PlanNode, columns: &mut QueryColumns) {
+    let mut currencies = scalar.inputs.iter().filter_map(|input| columns[*input].money.currency?.column());
+    let first = currencies.next();
+    if currencies.all(|other| Some(other) == first) {
+        return;
+    }
+    let find = |name: &_| ColumnNumber::of(name).map(|column| (column, columns[column].money));
+    let mut pairs = amounts::added_across_currencies(&scalar.ast, &find);
+    let present = input.columns();
+    pairs.retain(|pair| pair.iter().all(|it| present.contains(&it.currency)));
+    // A number and a code may mean the same currency.
+    pairs.retain(|[one, other]| columns[one.currency].data_type == columns[other.currency].data_type);
+    for currency in pairs.iter().flatten().map(|it| it.currency) {
+        columns[currency].is_used = true;
+        scalar.add_input(currency, &columns[currency].data_type);
+    }
+    scalar.added_amounts = pairs;
 }
 
 fn of_scalar(scalar: &Scalar, columns: &QueryColumns) -> ColumnMoney<ColumnNumber> {
@@ -77,7 +98,7 @@ pub fn check_groups(group: &mut GroupBy, sole_values: &[SoleValue], input: &Plan
     // A currency that is not grouped is checked only if something uses it.
     let is_written = |known: &ColumnNumber| sole_values.iter().all(|value| value.least != *known);
     for place in 0..group.calls.len() {
-        let Some(mut currency) = currency_of(&group.calls[place], input, columns) else { continue };
+        let Some(mut currency) = currency_of(&mut group.calls[place], input, columns) else { continue };
         if let Some(known) = currency.column().and_then(|column| kept_apart(group, column)).filter(is_written) {
             currency = AmountCurrency::In(known);
         } else {
@@ -109,8 +130,9 @@ fn check(
 }
 
 /// Of the amounts that the call aggregates, if it does. Also passes their table on to its result.
-fn currency_of(call: &GroupCall, input: &PlanNode, columns: &mut QueryColumns) -> Option<AmountCurrency<ColumnNumber>> {
+fn currency_of(call: &mut GroupCall, input: &PlanNode, columns: &mut QueryColumns) -> Option<AmountCurrency<ColumnNumber>> {
     let ColumnMoney { table, currency } = of_scalar(call.argument.as_ref()?, columns);
+    check_additions(call.argument.as_mut()?, input, columns);
     columns[call.output].money.table = table;
     let is_no_amount = matches!(
         call.function,

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use arrow::array::{RecordBatch, RecordBatchOptions, new_null_array};
-use arrow::datatypes::{DataType, Schema, SchemaRef};
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use holdfast_model::collation::Collation;
 use holdfast_model::expr::{EvaluationContext, Expr, NameScope, QuotientWidth, operand_field, type_name};
 use holdfast_model::sql_error::SqlError;
@@ -15,6 +15,7 @@ use super::columns::{ColumnNumber, ColumnSet, QueryColumns};
 use super::plan::{KeyCollations, SortKey};
 use super::trees::{binary, call, columns_in};
 use crate::engine::order::SortOrder;
+use crate::sql::amounts::AmountColumn;
 use crate::sql::rewrite::without_parentheses;
 use crate::sql::sort_value::{compared_quotient, is_quotient};
 
@@ -31,6 +32,8 @@ pub struct Scalar {
     pub has_own_clocks: bool,
     /// That of the query or view in which it is written.
     pub scope_collation: Collation,
+    /// Amounts that it adds, whose currencies may differ in a row. `inputs` has those, too.
+    pub added_amounts: Vec<[AmountColumn<ColumnNumber>; 2]>,
 }
 
 impl Scalar {
@@ -62,6 +65,15 @@ impl Scalar {
     /// For hash tables, which compare bytes. A collated column is then no column any more, so its values choose no partitions.
     pub fn into_sort_key(self, collation: Collation) -> Self {
         Self { expr: self.expr.into_sort_key(collation), ..self }
+    }
+
+    /// Adds a column that `expr` does not use, so that it is at hand wherever this is computed.
+    pub fn add_input(&mut self, column: ColumnNumber, data_type: &DataType) {
+        if !self.inputs.contains(&column) {
+            let added = Arc::new(Field::new(column.to_string(), data_type.clone(), true));
+            self.schema = Arc::new(Schema::new([&self.schema.fields()[..], &[added]].concat()));
+            self.inputs.push(column);
+        }
     }
 
     pub fn is_over(&self, columns: &ColumnSet) -> bool {
@@ -169,6 +181,7 @@ impl ScalarCompiler<'_> {
             schema,
             is_private: self.is_private,
             scope_collation: self.collation,
+            added_amounts: Vec::new(),
         })
     }
 

@@ -130,6 +130,9 @@ type FindColumn<'a, C> = &'a dyn Fn(&ast::Expr) -> Option<(C, ColumnMoney<C>)>;
 
 pub fn of_expression<C: Copy + PartialEq>(expr: &ast::Expr, find: FindColumn<'_, C>) -> ColumnMoney<C> {
     let mut expr = expr.clone();
+    if let Some(value) = value_if_columns_are_equal(&mut expr) {
+        return of_expression(value, find);
+    }
     let columns = columns_of(&mut expr, find);
     // An expression that looks at the currency converts by its own rates, or chooses one.
     let is_read = |currency: C| columns.iter().any(|(column, _)| *column == currency);
@@ -138,6 +141,57 @@ pub fn of_expression<C: Copy + PartialEq>(expr: &ast::Expr, find: FindColumn<'_,
         let table = columns.iter().map(|(_, it)| it.table).reduce(|one, other| one.filter(|_| one == other));
         ColumnMoney { table: table.flatten(), currency: None }
     })
+}
+
+/// Of `case when … then VALUE end`, if it names no currency. A measure's check that its group has one currency is of this form.
+fn value_if_columns_are_equal(expr: &mut ast::Expr) -> Option<&ast::Expr> {
+    match expr {
+        ast::Expr::Nested(inner) => value_if_columns_are_equal(inner),
+        ast::Expr::Case { operand: None, conditions, else_result: None, .. } => match &mut conditions[..] {
+            [sole] => equates_columns(&mut sole.condition).then_some(&sole.result),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+fn equates_columns(condition: &mut ast::Expr) -> bool {
+    let is_column = |expr: &ast::Expr| matches!(expr, ast::Expr::Identifier(_));
+    matches!(condition, ast::Expr::BinaryOp { left, op: BinaryOperator::Eq, right } if is_column(left) && is_column(right))
+        || children(condition).into_iter().any(equates_columns)
+}
+
+/// A column with amounts, and the one with their currencies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AmountColumn<C> {
+    pub amount: C,
+    pub currency: C,
+}
+
+/// The amounts that an expression adds or subtracts although each has a currency column of its own, as after a join.
+pub fn added_across_currencies<C: Copy + PartialEq>(
+    expr: &ast::Expr,
+    find: FindColumn<'_, C>,
+) -> Vec<[AmountColumn<C>; 2]> {
+    let mut expr = expr.clone();
+    let read = columns_of(&mut expr, find);
+    let amounts_of = |side: &mut ast::Expr| {
+        let own = columns_of(side, find).into_iter().filter(|_| amount(side, find).is_some());
+        let own = own.filter_map(|(amount, it)| Some(AmountColumn { amount, currency: it.currency?.column()? }));
+        Vec::from_iter(own.filter(|it| read.iter().all(|(column, _)| *column != it.currency)))
+    };
+    let (mut pairs, mut rest) = (Vec::new(), vec![&mut expr]);
+    while let Some(part) = rest.pop() {
+        if let ast::Expr::BinaryOp { left, op: BinaryOperator::Plus | BinaryOperator::Minus, right } = part {
+            let others = amounts_of(right);
+            for one in if others.is_empty() { Vec::new() } else { amounts_of(left) } {
+                let apart = others.iter().filter(|other| other.currency != one.currency);
+                crate::quality::add_new(&mut pairs, apart.map(|other| [one, *other]));
+            }
+        }
+        rest.extend(children(part));
+    }
+    pairs
 }
 
 fn columns_of<C>(expr: &mut ast::Expr, find: FindColumn<'_, C>) -> Vec<(C, ColumnMoney<C>)> {

@@ -31,6 +31,16 @@ name = "days"
 owner = "seller"
 sql = "select seller, at, max(currency) as currency, sum(cents) as cents from items group by 1, 2"
 
+[[view]]
+name = "pairs"
+owner = "seller"
+sql = "select a.seller, a.at, a.currency, a.cents + b.cents as cents from items a join items b using (seller, kg)"
+
+[[view]]
+name = "pairs_by_day"
+owner = "seller"
+sql = "select a.seller, a.at, a.currency, sum(a.cents + b.cents) cents from items a join items b using (seller) group by 1, 2, 3"
+
 [money]
 amounts = ["cents"]
 
@@ -39,6 +49,8 @@ sales = { from = "items", value = "sum(cents) / 100" }
 weight = { from = "items", value = "sum(kg)", unit = "kg" }
 doubled = { from = "lines", value = "sum(line_cents) / 100" }
 daily = { from = "days", value = "sum(cents)" }
+paired = { from = "pairs", value = "sum(cents)" }
+paired_daily = { from = "pairs_by_day", value = "sum(cents)" }
 
 [[dashboard]]
 name = "right"
@@ -63,8 +75,10 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder, Server(sys.argv[1], Path(folder), CONFIG) as server:
         server.start()
         rows = [f"1,1,USD,100,2,{day(2)}", f"2,1,SEK,900,2,{day(2)}", f"3,2,USD,300,1,{day(2)}"]
+        rows += [f"4,4,SEK,1200,1,{day(2)}"]
+        of_sellers = "select sum(s) from (select measure(sales) s from measures_day where seller in {} group by seller) as t"
         send(server, "items", "id,seller,currency,cents,kg,at", *rows)
-        expect("a plain query", server.exact("select sum(cents) from items", 0), [["1300"]])
+        expect("a plain query", server.exact("select sum(cents) from items", 0), [["2500"]])
         expect("two currencies are added", kinds(server, "added", 1), {"currencies"})
         expect("one currency", kinds(server, "added", 2), set())
         expect("currencies apart", kinds(server, "right", 1), set())
@@ -72,6 +86,11 @@ def main() -> None:
             ("select measure(doubled) from measures_day", ["added-currencies"]),
             ("select sum(sales) from (select sales from measures_day) as days", ["added-currencies"]),
             ("select currency, measure(daily) from measures_day group by 1", ["added-currencies"]),
+            ("select currency, measure(paired) from measures_day group by 1", ["added-currencies"]),
+            ("select currency, measure(paired_daily) from measures_day group by 1", ["added-currencies"]),
+            ("select currency, measure(paired) from measures_day where seller in (2, 4) group by 1", []),
+            (of_sellers.format("(2, 4)"), ["added-currencies"]),
+            (of_sellers.format("(2)"), []),
             ("select currency, measure(sales) from measures_day group by 1", []),
             ("select measure(doubled) from measures_day where seller = 2", []),
             ("select measure(sales), measure(weight) from measures_day", []),

@@ -84,7 +84,7 @@ impl<'a> Binder<'a> {
             selected.push(value.clone());
             let mut column = self.result_column(&mut result.plan, value)?;
             if named != Some(column) {
-                currencies::mark_computed(column, &result.plan, &mut self.facts.columns);
+                currencies::mark_computed(column, &mut result.plan, &mut self.facts.columns);
             }
             // Above a subquery, grouping sets may make one of the two null.
             if result.columns.contains(&column) {

@@ -42,6 +42,7 @@ use crate::engine::{CASE_NOTE, MAX_ANSWER_BYTES, MAX_NOTES};
 use crate::named_data::NamedData;
 use crate::note::AnswerNote;
 use crate::quality::add_new;
+use crate::sql::amounts::AmountCurrency;
 use batch::{LazyBatch, bytes_of};
 use key_filter::JoinKeyFilter;
 use pipeline::RowPipeline;
@@ -98,11 +99,13 @@ pub fn run(
         !plan.roots().flat_map(PlanNode::nodes).any(|node| matches!(node.operator, PlanOperator::Barrier(_)));
     let has_case_miss = AtomicBool::new(false);
     let contexts = contexts.map(|context| context.noticing_case(sees_all.then_some(&has_case_miss)));
+    let adds_currencies = AtomicBool::new(false);
     let work = Workspace {
         columns: &plan.facts.columns,
         contexts: contexts.each_ref(),
         budget: limits.budget,
         threads: limits.threads,
+        adds_currencies: Some(&adds_currencies),
     };
     let mut runner = Runner::new(plan, reader, work);
     let needed = plan.result.columns.iter().copied().collect();
@@ -117,6 +120,7 @@ pub fn run(
     }
     let mut notes =
         Vec::from_iter(has_case_miss.load(Ordering::Relaxed).then(|| AnswerNote::new(CASE_NOTE, NamedData::Nothing)));
+    notes.extend(adds_currencies.load(Ordering::Relaxed).then(|| AmountCurrency::In(()).note()));
     add_new(&mut notes, runner.notes);
     notes.truncate(MAX_NOTES);
     Ok((RecordBatch::try_new(plan.schema(), columns)?, notes))

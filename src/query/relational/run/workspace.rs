@@ -2,15 +2,19 @@
 //!
 //! Invariant: collected rows count against the budget for as long as they are held.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions, new_empty_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::concat;
+use arrow::compute::kernels::cmp::neq;
 use arrow::datatypes::DataType;
 use holdfast_model::expr::{EvaluationContext, EvaluationError};
 
 use super::batch::{BATCH_ROWS, LazyBatch, bytes_of};
 use super::pipeline::{Interruption, RowPipeline};
 use crate::QueryError;
+use crate::engine::currencies::AmountRows;
 use crate::relational::budget::{HeldMemory, WorkBudget};
 use crate::relational::columns::{ColumnSet, QueryColumns};
 use crate::relational::scalar::{Predicate, Scalar};
@@ -25,6 +29,8 @@ pub struct Workspace<'a> {
     pub contexts: [&'a EvaluationContext<'a>; 2],
     pub budget: &'a WorkBudget,
     pub threads: usize,
+    /// Is set when an expression adds one currency to another. `None`: no one asks.
+    pub adds_currencies: Option<&'a AtomicBool>,
 }
 
 /// Any number of rows, as one batch.
@@ -41,6 +47,7 @@ impl<'a> Workspace<'a> {
         evaluate: impl FnOnce(&RecordBatch, &EvaluationContext<'_>) -> Result<T, EvaluationError>,
     ) -> Result<T, QueryError> {
         self.budget.check()?;
+        self.notice_added_currencies(scalar, batch)?;
         let count = RecordBatchOptions::new().with_row_count(Some(batch.len()));
         let rows = RecordBatch::try_new_with_options(
             scalar.schema.clone(),
@@ -54,6 +61,22 @@ impl<'a> Workspace<'a> {
             true => QueryError::hidden_value(),
             false => error.into(),
         })
+    }
+
+    fn notice_added_currencies(&self, scalar: &Scalar, batch: &mut LazyBatch) -> Result<(), QueryError> {
+        let Some(noticed) = self.adds_currencies else { return Ok(()) };
+        for [one, other] in &scalar.added_amounts {
+            let differ = neq(&batch.column(one.currency, self.budget)?, &batch.column(other.currency, self.budget)?)?;
+            let amounts = batch.columns(&[one.amount, other.amount], self.budget)?;
+            let counted = |place: usize| {
+                AmountRows { amounts: &*amounts[place], currencies: None, filter: Some(&differ) }.counted()
+            };
+            let [has_one, has_other] = [0, 1].map(counted);
+            if (0..batch.len()).any(|row| has_one(row) && has_other(row)) {
+                noticed.store(true, Ordering::Relaxed);
+            }
+        }
+        Ok(())
     }
 
     pub fn values(&self, scalar: &Scalar, batch: &mut LazyBatch) -> Result<ArrayRef, QueryError> {

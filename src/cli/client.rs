@@ -240,7 +240,7 @@ pub async fn read_problem(response: Response) -> ServerProblem {
 }
 
 /// Codes of problems that mean a limit or a required quality.
-const REFUSALS: [&str; 10] = [
+const REFUSALS: [&str; 11] = [
     "cold-unavailable",
     "quality-not-met",
     "answers-unread",
@@ -248,6 +248,7 @@ const REFUSALS: [&str; 10] = [
     "answer-too-large",
     "scan-too-large",
     "query-memory",
+    "node-memory",
     "query-too-long",
     "query-deadline",
     "request-too-large",

@@ -82,14 +82,8 @@ impl MemoryBudget {
     pub fn apply(self, defaults: &mut Table, given: &Table) {
         let text = |bytes| Value::String(ByteSize(bytes).to_string());
         for (key, divisor) in SHARES {
-            let least = match *key {
-                // The largest batch must fit.
-                "tiers.mq.kafka.publish_memory" => size_at(given, "tiers.mq.kafka.batch_bytes"),
-                _ => None,
-            };
-            let share = (self.0 / divisor / STEP_BYTES * STEP_BYTES).max(least.unwrap_or(STEP_BYTES));
             let most = size_at(defaults, key).expect("tuning.toml has a size there");
-            *default_at(defaults, key) = text(share.min(most));
+            *default_at(defaults, key) = text(self.share(key, *divisor, given).min(most));
         }
         for key in LARGE_QUERIES {
             let count = default_at(defaults, key);
@@ -97,6 +91,22 @@ impl MemoryBudget {
             *count = Value::Integer((self.0.div_ceil(BYTES_PER_QUERY) as i64).min(most));
         }
         *default_at(defaults, "slave.results_memory") = text(results_share(self.size()).0);
+    }
+
+    fn share(self, key: &str, divisor: u64, given: &Table) -> u64 {
+        let least = match key {
+            // The largest batch must fit.
+            "tiers.mq.kafka.publish_memory" => size_at(given, "tiers.mq.kafka.batch_bytes"),
+            _ => None,
+        };
+        (self.0 / divisor / STEP_BYTES * STEP_BYTES).max(least.unwrap_or(STEP_BYTES))
+    }
+
+    /// Is no limit above its share? One that an operator has raised is not taken from the others, so the process may exceed the budget.
+    pub fn has_room_for(self, limits: &Table) -> bool {
+        let fits = |key, share| size_at(limits, key).is_none_or(|limit| limit <= share);
+        fits("slave.results_memory", results_share(self.size()).0)
+            && SHARES.iter().all(|(key, divisor)| fits(key, self.share(key, *divisor, limits)))
     }
 
     pub fn size(self) -> ByteSize {

@@ -217,6 +217,16 @@ fn the_defaults_that_shrink_with_the_budget_are_the_marked_ones() {
 }
 
 #[test]
+fn i6_queries_are_refused_at_the_budget_unless_a_limit_is_set_above_its_share() {
+    let most = |text: &str| {
+        let config = load(&format!("node.memory = '1GiB'\n{text}"), &[]).expect(text).config;
+        config.query_pool().expect("there is a budget").most_bytes
+    };
+    assert_eq!([most(""), most("query.work_memory = '8MiB'")], [Some(1 << 30); 2]);
+    assert_eq!([most("query.work_memory = '1GiB'"), most("slave.results_memory = '1GiB'")], [None; 2]);
+}
+
+#[test]
 fn limits_follow_the_budget_or_the_machine_unless_they_are_set() {
     let mib = |text: &str| {
         let config = Loaded::new(Layers::new(source(text), []).on_machine(Some(1_000 << 20))).expect(text).config;

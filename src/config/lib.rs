@@ -40,6 +40,7 @@ use holdfast_runtime::linux_memory;
 pub use holdfast_runtime::secret::{Secret, SecretError};
 use holdfast_tiers::guard::breaker;
 use holdfast_tiers::remote::server;
+use holdfast_query::memory_pool::PoolLimits;
 use serde::{Deserialize, Serialize};
 
 pub use self::http::{HttpSettings, HttpTlsFiles, JwtSettings, TokenSettings};
@@ -132,12 +133,14 @@ impl Config {
         }
     }
 
-    /// The budget, less what is kept free for rows on their way. `None`: there is no budget.
-    pub fn query_pool_bytes(&self) -> Option<usize> {
+    /// Queries beside the first leave room for rows on their way. `None`: there is no budget.
+    pub fn query_pool(&self) -> Option<PoolLimits> {
         let budget = self.node.memory.bytes();
         let for_rows = [self.gate.ingest_memory, self.gate.push_memory, self.slave.kv_read_memory];
         let for_rows = for_rows.into_iter().map(ByteSize::bytes).fold(0, usize::saturating_add);
-        (budget > 0).then(|| budget - for_rows.min(budget / 4))
+        let all = toml::Table::try_from(self).unwrap_or_default();
+        let holds = budget::MemoryBudget::of(&all, None)?.has_room_for(&all);
+        Some(PoolLimits { shared_bytes: budget - for_rows.min(budget / 4), most_bytes: holds.then_some(budget) })
     }
 
     /// Do the rows of this table come from a database?

@@ -145,7 +145,7 @@ pub fn query(
     if settings.client_expensive_in_flight == 0 {
         settings.client_expensive_in_flight = super::cores() / 2;
     }
-    settings.pool_bytes = config.query_pool_bytes();
+    settings.pool = config.query_pool();
     QueryService::new(query_service::QueryDeps {
         catalog: roles.definitions.present.clone(),
         partitions: config.cluster.partitions,

@@ -27,7 +27,7 @@ pub mod failure_reason;
 pub mod formula;
 pub mod lookups;
 pub mod measures;
-mod memory_pool;
+pub mod memory_pool;
 pub mod mysql;
 pub mod named_data;
 pub mod note;
@@ -92,6 +92,9 @@ pub enum QueryError {
     ScanLimit(usize),
     #[error("the query needs more than {0} bytes of memory: narrow it, or raise [query] work_memory")]
     WorkMemory(usize),
+    /// The process has none left, whatever the query's own limit is.
+    #[error("the node has too little memory left for this query: narrow it, try again, or raise [node] memory")]
+    NodeMemory,
     #[error("the query took longer than {0} ms: narrow it by partition key or window_start")]
     Deadline(u64),
     #[error("{}", .0.reason)]
@@ -164,6 +167,7 @@ impl QueryError {
         matches!(
             self,
             Self::Deadline(_)
+                | Self::NodeMemory
                 | Self::Refused(_)
                 | Self::QualityNotMet(_)
                 | Self::NotVisibleYet { .. }

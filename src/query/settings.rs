@@ -6,6 +6,8 @@ use holdfast_model::collation::Collation;
 use holdfast_model::units::{ByteSize, Millis};
 use serde::{Deserialize, Serialize};
 
+use crate::memory_pool::PoolLimits;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
@@ -92,9 +94,9 @@ pub struct Settings {
     pub subscriptions: usize,
     /// Those of one client.
     pub client_subscriptions: usize,
-    /// While the process would hold more bytes than this, large queries wait. Filled in from `[node] memory`. `None`: no limit.
+    /// For large queries. Filled in from `[node] memory`. `None`: no limit.
     #[serde(skip)]
-    pub pool_bytes: Option<usize>,
+    pub pool: Option<PoolLimits>,
 }
 
 #[cfg(test)]
@@ -143,7 +145,7 @@ impl Settings {
             log_entries: 100,
             subscriptions: 100,
             client_subscriptions: 100,
-            pool_bytes: None,
+            pool: None,
         }
     }
 }

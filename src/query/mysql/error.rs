@@ -88,7 +88,7 @@ impl From<QueryError> for ClientError {
             | QueryError::ScanLimit(_)
             | QueryError::WorkMemory(_) => ErrorCode::TooBig,
             QueryError::Deadline(_) => ErrorCode::Deadline,
-            QueryError::Refused(_) => ErrorCode::LimitReached,
+            QueryError::Refused(_) | QueryError::NodeMemory => ErrorCode::LimitReached,
             _ => ErrorCode::Other,
         };
         code.because(error.to_string())

@@ -133,7 +133,7 @@ pub(crate) async fn on_thread<T: Send + 'static>(
     let started = idle_threads_service::start(Box::new(move || drop(done.send(work(&limit)))));
     started.map_err(|error| QueryError::Internal(format!("cannot start a thread for the query: {error}")))?;
     while let Some((need, granted)) = needed.recv().await {
-        share.take(need).await;
+        share.take(need).await?;
         // It fails only if the thread has panicked.
         let _ = granted.send(());
     }

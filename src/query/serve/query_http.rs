@@ -173,7 +173,7 @@ pub struct QueryAnswer {
         (status = 413, description = "query-too-long", body = ProblemDocument),
         (status = 422, description = "answer-too-large, scan-too-large, query-memory", body = ProblemDocument),
         (status = 429, description = "query-limit, subscription-limit", body = ProblemDocument),
-        (status = 503, description = "quality-not-met, query-deadline, answers-unread, rows-not-visible-yet, stopping",
+        (status = 503, description = "quality-not-met, query-deadline, node-memory, answers-unread, rows-not-visible-yet, stopping",
             body = ProblemDocument),
     )
 )]
@@ -367,6 +367,7 @@ pub fn problem(error: QueryError) -> Problem {
         QueryError::WorkMemory(_) => {
             new(StatusCode::UNPROCESSABLE_ENTITY, "query-memory", "Query needs too much memory")
         }
+        QueryError::NodeMemory => new(StatusCode::SERVICE_UNAVAILABLE, "node-memory", "Node has no memory left"),
         QueryError::Deadline(_) => new(StatusCode::SERVICE_UNAVAILABLE, "query-deadline", "Query took too long"),
         QueryError::Refused(refusal) => {
             let problem = new(StatusCode::TOO_MANY_REQUESTS, "query-limit", "Too many queries");

@@ -12,7 +12,6 @@ use utoipa::ToSchema;
 
 use super::query_http::{caller_of, client_of, problem};
 use super::query_service::QueryService;
-use super::share_service::ShareNeed;
 use crate::precomputed::analysis_message::{AnalysisReply, AnalysisRequest, ListedQuery, PrecomputedList, Survival};
 use crate::precomputed::precomputation_service::Precomputation;
 use crate::query_log::LoggedQuery;
@@ -206,7 +205,7 @@ pub async fn queries(
     let share = service.pools.share(client_of(&request), &caller);
     let _permit =
         service.pools.slots.acquire(client_of(&request), service.now_ms()).map_err(|it| problem(it.into()))?;
-    service.by_deadline(service.deadline(), share.take(ShareNeed::Turn).map(Ok)).await.map_err(problem)?;
+    service.by_deadline(service.deadline(), share.take_turn().map(Ok)).await.map_err(problem)?;
     // Its dashboards' queries are logged under its name, and the node that analyses queries does not know its list.
     let is_shown = !caller.has_list();
     let is_told_why = caller.sees_foreign_text();

@@ -384,9 +384,9 @@ impl QueryService {
             self.read_requirement(&query, request, cold_columns(&query.prepared, &query.bound.scan));
         read_requirement.skip_cache = skip_cache;
         if read_requirement.is_broad {
-            share.take_broad().await;
+            share.take_broad().await?;
         } else if query.is_expensive(self.settings()) {
-            share.take(ShareNeed::Turn).await;
+            share.take_turn().await;
         }
         let commit = self.commits.choose((std::slice::from_ref(&query), catalog), request, started).await;
         let (reads, streamed) = if is_of_rows {
@@ -443,12 +443,12 @@ impl QueryService {
             let bytes: usize = reads.iter().map(PartitionRead::stored_bytes).sum();
             let blocks: usize = reads.iter().map(PartitionRead::block_count).sum();
             let is_short = bytes < LONG_READ_BYTES && blocks < self.settings().offload_blocks;
-            if is_short || share.has(ShareNeed::Turn) || share.take(ShareNeed::Turn).now_or_never().is_some() {
+            if is_short || share.has(ShareNeed::Turn) || share.take_turn().now_or_never().is_some() {
                 return Ok(reads);
             }
             // Hundreds of queries may wait, so they must not hold much meanwhile.
             let kept = Some(reads).filter(|_| bytes <= SLICE_BYTES);
-            share.take(ShareNeed::Turn).await;
+            share.take_turn().await;
             if let Some(reads) = kept {
                 return Ok(reads);
             }

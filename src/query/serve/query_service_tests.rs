@@ -458,7 +458,7 @@ async fn a_tenants_expensive_query_waits_for_its_own_answer_and_for_nobody_elses
     let has_turn = |answer: QueryResult| answer.share.is_some_and(|share| share.has(ShareNeed::Turn));
     assert!(!has_turn(ask(1, point).await) && has_turn(ask(2, all).await));
     let next = world.service.pools.share(ClientId(1), &Caller::for_tests(1, None));
-    assert!(next.take(ShareNeed::Turn).now_or_never().is_none());
+    assert!(next.take_turn().now_or_never().is_none());
     drop(unwritten);
     assert_eq!(second.await.rows.num_rows(), 1);
 }

@@ -22,8 +22,9 @@ use tokio::sync::OnceCell;
 use tokio::time::sleep;
 
 use super::places_service::{Places, PoolPlace};
+use crate::QueryError;
 use crate::admission::ClientId;
-use crate::memory_pool::{ClaimId, MemoryPool};
+use crate::memory_pool::{ClaimId, ClaimOutcome, MemoryPool};
 use crate::read::permit::QuerySlots;
 use crate::settings::Settings;
 
@@ -33,6 +34,8 @@ const SMALL_PER_LARGE: usize = 32;
 const SHARED_MS: i64 = 100;
 /// Between two looks at a full memory pool. Nothing says when the process's memory shrinks.
 const POOL_PAUSE: Duration = Duration::from_millis(20);
+/// A query that the budget has no room for is refused after so many looks. Freed memory takes a moment to leave the process.
+const MOST_LOOKS: usize = 50;
 
 /// What the queries of a node share.
 pub struct QueryPools {
@@ -88,7 +91,7 @@ impl QueryPools {
             broad: Places::new(settings.broad_in_flight, settings.broad_in_flight),
             small_bytes: settings.work_memory.bytes() / SMALL_PER_LARGE,
             scan_bytes: settings.scan_limit.bytes(),
-            memory: settings.pool_bytes.map(|size| Mutex::new(MemoryPool::new(size, query_bytes))),
+            memory: settings.pool.map(|limits| Mutex::new(MemoryPool::new(limits, query_bytes))),
             deadline: settings.deadline.duration(),
             clock,
         }
@@ -132,19 +135,24 @@ impl QueryShare {
         self.turn.get().is_some_and(PoolPlace::is_of_flood)
     }
 
-    pub async fn take(&self, need: ShareNeed) {
+    pub async fn take_turn(&self) {
         self.turn.get_or_init(|| self.turn_of(&self.pools.turns)).await;
+    }
+
+    pub async fn take(&self, need: ShareNeed) -> Result<(), QueryError> {
+        self.take_turn().await;
         if need != ShareNeed::Turn && !self.has(ShareNeed::Room) {
             self.room.get_or_init(|| self.pools.large.take(self.client)).await;
         }
         if let ShareNeed::Memory(bytes) = need {
             // Boxed, since every query's future would have room for it otherwise.
-            Box::pin(self.claim_memory(bytes)).await;
+            Box::pin(self.claim_memory(bytes)).await?;
         }
+        Ok(())
     }
 
     /// The query's deadline ends the wait.
-    async fn claim_memory(&self, bytes: usize) {
+    async fn claim_memory(&self, bytes: usize) -> Result<(), QueryError> {
         // In steps, since each costs a measurement.
         let bytes = bytes.saturating_add(self.pools.small_bytes);
         if let Some(pool) = &self.pools.memory {
@@ -153,20 +161,28 @@ impl QueryShare {
                 let resident = resident_bytes().map_or(0, |resident| resident as usize);
                 lock(pool).try_grow(claim, bytes, resident)
             };
-            while !try_grow() {
+            let mut looks = 0;
+            loop {
+                match try_grow() {
+                    ClaimOutcome::Granted => break,
+                    ClaimOutcome::Wait => {}
+                    ClaimOutcome::BudgetUsedUp if looks < MOST_LOOKS => looks += 1,
+                    ClaimOutcome::BudgetUsedUp => return Err(QueryError::NodeMemory),
+                }
                 sleep(POOL_PAUSE).await;
             }
         }
         self.claimed_bytes.fetch_max(bytes, Ordering::Relaxed);
+        Ok(())
     }
 
     /// For a query that reads once, and then computes.
-    pub async fn take_broad(&self) {
-        self.take(ShareNeed::Turn).await;
+    pub async fn take_broad(&self) -> Result<(), QueryError> {
+        self.take_turn().await;
         if !self.has_claim() {
             self.broad.get_or_init(|| self.pools.broad.take(self.client)).await;
         }
-        self.take(ShareNeed::Memory(self.pools.scan_bytes)).await;
+        self.take(ShareNeed::Memory(self.pools.scan_bytes)).await
     }
 
     pub async fn quick_turn(&self) -> PoolPlace {

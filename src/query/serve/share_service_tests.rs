@@ -73,7 +73,7 @@ async fn small_queries_wait_neither_for_large_ones_of_others_nor_for_their_clien
     let world = world().await;
     let others = [1, 2, 3].map(|number| share(&world, number));
     for other in &others {
-        other.take(ShareNeed::Room).await;
+        other.take(ShareNeed::Room).await.expect("it claims no memory");
     }
     let joined = "select count(*) from gmv_hour a join gmv_hour b on a.gmv = b.gmv where a.merchant_id = 42";
     for (number, sql) in [(4, joined), (4, POINT), (1, "select 1"), (1, POINT)] {
@@ -88,6 +88,18 @@ async fn i6_a_query_without_a_table_takes_its_turn_and_its_place_by_what_it_hold
         let share = ask(&world, 1, sql).await.expect(sql).share.expect("it was computed");
         assert_eq!([ShareNeed::Turn, ShareNeed::Room].map(|need| share.has(need)), [expected; 2], "{sql}");
     }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn i6_a_node_whose_budget_is_used_up_refuses_large_queries_and_answers_small_ones() {
+    let limits = crate::memory_pool::PoolLimits { shared_bytes: 1, most_bytes: Some(1) };
+    let world = World::new(|settings| {
+        settings.deadline.0 = 60_000;
+        settings.pool = Some(limits);
+    });
+    assert_eq!(ask(&world, 1, LARGE).await.unwrap_err(), QueryError::NodeMemory);
+    assert_eq!(ask(&world, 1, "select 1").await.expect("it is small").rows.num_rows(), 1);
 }
 
 #[tokio::test]
@@ -114,7 +126,7 @@ async fn a_dashboard_has_one_deadline_for_all_its_tiles() {
     catalog.present_with(Presentation { dashboards, ..Presentation::default() });
     world.service.present.put(Arc::new(catalog));
     let report = share(&world, 1);
-    report.take(ShareNeed::Turn).await;
+    report.take_turn().await;
     let app = App::new().app_data(web::Data::new(world.service)).configure(dashboards_http::routes);
     let app = test::init_service(app).await;
     let request = test::TestRequest::get().uri("/api/v1/dashboards/many").to_request();

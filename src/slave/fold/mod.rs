@@ -14,6 +14,7 @@ pub mod extremes;
 pub mod groups;
 mod metric_fold;
 pub mod metric_rows;
+pub mod other_times;
 pub mod plan;
 pub mod removals;
 mod slot_order;
@@ -25,12 +26,14 @@ pub mod zone_ledger;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use bytes::Bytes;
 use holdfast_model::aggregate::AggregateStates;
 use holdfast_model::block::{BlockKey, Day, MetricTableId};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::id::Key;
 use holdfast_model::patch::RowChanges;
+use holdfast_model::schema::Table;
 use holdfast_model::window::Calendar;
 use holdfast_tiers::SinkQuery;
 use serde::{Deserialize, Serialize};
@@ -97,6 +100,10 @@ impl Fold {
         self.uncomputed.clear(&tables);
         self.zones.clear(&tables);
         tables
+    }
+
+    pub fn note_other_times(&mut self, table: &Table, rows: &RecordBatch) {
+        self.zones.other_times.note(table, rows, &self.calendar);
     }
 
     pub fn calendar(&self) -> &Calendar {

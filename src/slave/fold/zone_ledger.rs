@@ -19,8 +19,10 @@ use holdfast_model::zone::{Tz, ZoneDatabase};
 use holdfast_model::zone_rules::{FIRST_VERSION, ZoneRules};
 use serde::{Deserialize, Serialize};
 
+use super::other_times::OtherTimes;
+
 /// Beyond the days that rows can have, and far from the ends of `Day`.
-const ALL_DAYS: RangeInclusive<Day> = -800_000..=3_000_000;
+pub(super) const ALL_DAYS: RangeInclusive<Day> = -800_000..=3_000_000;
 /// The years 1 to 9999.
 const SHOWN_MS: RangeInclusive<i64> = -62_135_596_800_000..=253_402_300_799_999;
 
@@ -31,10 +33,11 @@ pub struct ZoneLedger {
     /// Tables that this owner has begun from scratch for other rules.
     pub recounted: BTreeSet<MetricTableId>,
     pub misread_tables: MisreadTables,
+    pub other_times: OtherTimes,
     doubts: Doubts,
 }
 
-/// As `ZoneDoubt::Misread`, for tables without a metric. Their next metrics take it over.
+/// As `ZoneDoubt::Misread`, for columns that no metric reads. Their table's next metrics take it over.
 pub type MisreadTables = BTreeMap<Arc<str>, Days>;
 
 /// Why some days of a metric table are not exact.
@@ -74,6 +77,13 @@ pub struct EarlierRules<'a> {
 
 fn expressions(metric: &Metric) -> impl Iterator<Item = &Expr> {
     metric.filter.iter().chain(metric.aggregates.iter().flat_map(|it| it.argument.iter().chain(&it.filter)))
+}
+
+/// Do its results depend on this column of its table? A key or a version decides which rows count.
+pub fn depends_on(metric: &Metric, column: usize) -> bool {
+    let table = &metric.table;
+    let mut named = metric.group.iter().chain(&table.key).chain(&table.version).chain([&table.time]);
+    named.any(|at| *at == column) || expressions(metric).any(|expr| expr.columns().contains(&column))
 }
 
 fn rules_in_use<'a>(zone: &str, cluster: &'a Calendar) -> Option<&'a ZoneRules> {
@@ -121,6 +131,13 @@ impl ZoneLedger {
     /// Nothing is left of what these tables had: they count the same rows again.
     pub fn clear(&mut self, tables: &[MetricTableId]) {
         self.doubts.days.retain(|(table, doubt), _| *doubt != ZoneDoubt::Miscut || !tables.contains(table));
+    }
+
+    /// All rows of a table are read again, by the rules in use. `metrics`: those over it.
+    pub fn begin_anew(&mut self, table: &str, metrics: &[MetricTableId]) {
+        self.doubts.days.retain(|(metric, doubt), _| *doubt != ZoneDoubt::Misread || !metrics.contains(metric));
+        self.misread_tables.remove(table);
+        self.other_times.retain(|name| name != table);
     }
 
     pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Vec<Doubt> {
@@ -220,11 +237,25 @@ impl<'a> EarlierRules<'a> {
     }
 
     /// The days whose rows may have got other instants, if their times came without a zone.
-    pub fn misread_days(&self, table: &MetricTable) -> Vec<RangeInclusive<Day>> {
-        self.days_around(&self.misread_periods(&table.metric.table), table)
+    pub fn misread_days(&self, table: &MetricTable, other_times: &OtherTimes) -> Vec<RangeInclusive<Day>> {
+        let metric = &table.metric;
+        let mut days = self.days_around(&self.misread_periods(&metric.table), table);
+        let of_others = self.days_with_misread_columns(&metric.table, other_times, |at| depends_on(metric, at));
+        days.extend(of_others.into_iter().map(|days| table.window.first_day(*days.start())..=*days.end()));
+        days
     }
 
-    /// The same for the rows themselves.
+    /// The days whose rows may have got other instants in those columns beside `time` that are meant.
+    pub fn days_with_misread_columns(
+        &self,
+        table: &Table,
+        other_times: &OtherTimes,
+        is_meant: impl Fn(usize) -> bool,
+    ) -> Vec<RangeInclusive<Day>> {
+        other_times.row_days(table, &self.differences(table.zone.name()), is_meant)
+    }
+
+    /// The days whose rows may have got another `time`.
     pub fn misread_row_days(&self, table: &Table) -> Vec<RangeInclusive<Day>> {
         self.misread_periods(table).iter().map(|period| self.day(period.start) - 1..=self.day(period.end) + 1).collect()
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_model::applied::Applied;
-use holdfast_model::block::MetricTableId;
+use holdfast_model::block::{Day, MetricTableId};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::format::sections::Sections;
@@ -25,7 +25,6 @@ use super::snapshot_forms::{
 use super::watermarks::Watermarks;
 use crate::archive::Archive;
 use crate::archive::backfill::Backfill;
-use crate::archive::retractions::Retractions;
 use crate::closed_days::ClosedDays;
 use crate::emission::events::SinkCheckpoint;
 use crate::fold::Fold;
@@ -141,8 +140,12 @@ fn doubt_erasure(state: &mut AggregateState) {
 
 fn sections_of(state: &AggregateState) -> Sections {
     let mut sections = Sections::default();
-    RowDoubts { retractions: state.retractions.snapshot(), misread_tables: state.fold.zones.misread_tables.clone() }
-        .put(&mut sections);
+    let row_doubts = RowDoubts {
+        retractions: state.retractions.snapshot(),
+        misread_tables: state.fold.zones.misread_tables.clone(),
+        other_times: state.fold.zones.other_times.clone(),
+    };
+    row_doubts.put(&mut sections);
     sections.put(AWAITED_MARKS, &state.marks);
     sections.put(SKIPPED_REQUESTS, &state.skipped);
     sections.put(BODY_DIGESTS, &state.receipts.bodies);
@@ -196,6 +199,12 @@ pub fn counted_pushes(snapshot: &Snapshot) -> Result<CountedPushes, SnapshotErro
     Ok(CountedPushes { applied, keys_pruned_ms, until_ms: watermarks.pushed_until_ms() })
 }
 
+/// For a snapshot that has results, but none of their rows.
+fn archive_after(fold: &Fold, as_of_day: Day) -> Archive {
+    let latest = fold.blocks().map(|block| block.day).fold(as_of_day, Day::max);
+    Archive::beginning(latest.saturating_add(1))
+}
+
 /// The arguments of `encode`.
 pub type DecodedSnapshot = (ChunkPosition, Result<SinkCheckpoints, String>, Watermarks, AggregateState);
 
@@ -222,15 +231,12 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         checkpoint.dirty.retain(|block| !is_changed || catalog.is_in_force(block.table));
     }
     (fold.removals, fold.uncomputed) = (Removals::after(removed), uncomputed);
-    fold.zones.misread_tables = parts.row_doubts.misread_tables;
+    let retractions = parts.row_doubts.restore(catalog, &mut fold.zones);
     let as_of_day = catalog.calendar().day_of(body.watermarks.as_of_ms().saturating_mul(1_000));
     let ((archive, mut replaced), backfill) = match rows {
         Some(rows) => (Archive::restore(catalog, (rows.archive, file_days)), rows.backfill),
         None if body.rows == 0 => Default::default(),
-        None => {
-            let latest = fold.blocks().map(|block| block.day).max().unwrap_or(as_of_day).max(as_of_day);
-            ((Archive::beginning(latest.saturating_add(1)), Default::default()), Backfill::default())
-        }
+        None => ((archive_after(&fold, as_of_day), Default::default()), Backfill::default()),
     };
     let (closed, of_dropped_metrics) = ClosedDays::restore(catalog, closed);
     let (key_index, of_dropped_tables) =
@@ -246,7 +252,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         rows: body.rows,
         archive,
         backfill,
-        retractions: Retractions::restore(catalog, parts.row_doubts.retractions),
+        retractions,
         unpublished,
         key_index,
         receipts,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_model::applied::Applied;
 use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
 use holdfast_model::codec::{self, CodecError};
 use holdfast_model::format::sections::{SectionTag, Sections};
 use holdfast_model::format::version::ClusterVersion;
@@ -22,12 +23,13 @@ use super::snapshot::{ChunkPosition, SinkCheckpoints, SnapshotError};
 use super::watermarks::Watermarks;
 use crate::archive::ArchiveSnapshot;
 use crate::archive::backfill::Backfill;
-use crate::archive::retractions::DoubtedPlaces;
+use crate::archive::retractions::{DoubtedPlaces, Retractions};
 use crate::closed_days::ClosedDaysSnapshot;
 use crate::fold::FoldSnapshot;
+use crate::fold::other_times::OtherTimes;
 use crate::fold::removals::RemovedDays;
 use crate::fold::uncomputed::UncomputedRows;
-use crate::fold::zone_ledger::{MisreadTables, ZoneLedgerSnapshot};
+use crate::fold::zone_ledger::{MisreadTables, ZoneLedger, ZoneLedgerSnapshot};
 use crate::key_index::{DeferredSnapshot, DoubtsSnapshot, KeyIndexSnapshot};
 use crate::state::awaited_marks::AwaitedMarks;
 use crate::state::erasure::Erasure;
@@ -73,22 +75,36 @@ const FORM_BARE: u32 = 2;
 
 const RETRACTIONS: SectionTag<DoubtedPlaces> = SectionTag::required(30);
 const MISREAD_TABLES: SectionTag<MisreadTables> = SectionTag::required(31);
+const OTHER_TIMES: SectionTag<OtherTimes> = SectionTag::required(32);
 
 /// What a snapshot with sections knows of doubts about its tables' rows.
 #[derive(Default)]
 pub(super) struct RowDoubts {
     pub retractions: DoubtedPlaces,
     pub misread_tables: MisreadTables,
+    pub other_times: OtherTimes,
 }
 
 impl RowDoubts {
     pub fn put(&self, sections: &mut Sections) {
         sections.put(RETRACTIONS, &self.retractions);
         sections.put(MISREAD_TABLES, &self.misread_tables);
+        sections.put(OTHER_TIMES, &self.other_times);
+    }
+
+    /// Hands `zones` its part.
+    pub fn restore(self, catalog: &Catalog, zones: &mut ZoneLedger) -> Retractions {
+        zones.misread_tables = self.misread_tables;
+        zones.other_times = self.other_times;
+        Retractions::restore(catalog, self.retractions)
     }
 
     fn take(sections: &mut Sections) -> Result<Self, CodecError> {
-        Ok(Self { retractions: sections.take(RETRACTIONS)?, misread_tables: sections.take(MISREAD_TABLES)? })
+        Ok(Self {
+            retractions: sections.take(RETRACTIONS)?,
+            misread_tables: sections.take(MISREAD_TABLES)?,
+            other_times: sections.take(OTHER_TIMES)?,
+        })
     }
 }
 

@@ -353,6 +353,7 @@ impl AggregateState {
     fn begin_anew(&mut self, catalog: &Catalog, source: &SourceId, table: &str) {
         self.journal.forget();
         let cleared = self.fold.clear(table);
+        self.fold.zones.begin_anew(table, &cleared);
         self.backfill.begin_anew(&cleared);
         self.replaced.add(self.archive.clear(table));
         self.replaced.add(self.key_index.clear(table));

@@ -65,6 +65,7 @@ impl AggregateState {
         let kept = rows_file::without_keys(table, rows, &self.deleted_keys).expect("it has the table's columns");
         if kept.num_rows() > 0 {
             self.journal.note_rows(table, &kept);
+            self.fold.note_other_times(table, &kept);
             self.refills.counted(table, &kept);
             let encoded = encoded.filter(|encoded| encoded.count as usize == kept.num_rows());
             self.archive.add(table, encoded.unwrap_or_else(|| EncodedRows::encode(table, &kept)));

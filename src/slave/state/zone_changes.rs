@@ -13,7 +13,8 @@ use holdfast_model::metric::MetricTable;
 use holdfast_model::schema::Table;
 
 use super::AggregateState;
-use crate::fold::zone_ledger::{EarlierRules, ZoneDoubt};
+use crate::fold::other_times::keeps_misread_times;
+use crate::fold::zone_ledger::{EarlierRules, ZoneDoubt, depends_on};
 
 impl AggregateState {
     /// For a state that was just restored, and has begun the `new` tables. `today`: when it was saved. True if blocks have changed
@@ -27,10 +28,11 @@ impl AggregateState {
     ) -> bool {
         let tables: Vec<_> = catalog.counted_tables().map(|it| &**it).filter(|it| !new.contains(&it.id)).collect();
         self.fold.zones.go_on(earlier, tables.iter().copied());
+        self.fold.zones.other_times.retain(|name| catalog.tables().iter().any(|table| *table.name == *name));
         if self.rows == 0 {
             return false;
         }
-        self.follow_rules_of_tables(catalog, earlier, today);
+        self.follow_rules_of_tables(catalog, earlier, new, today);
         let mut in_memory: BTreeMap<MetricTableId, BTreeSet<Day>> = BTreeMap::new();
         self.fold.blocks().for_each(|block| _ = in_memory.entry(block.table).or_default().insert(block.day));
         let mut has_changed = false;
@@ -46,9 +48,10 @@ impl AggregateState {
             let has_rows = tables.iter().all(|table| self.has_rows_of(table, today));
             let is_unsure = has_rows && earlier.are_unsure_of(&first.metric, has_failed);
             let miscut = if is_unsure { Vec::new() } else { held(&|table| earlier.other_days(table)) };
-            // Capture reads its tables again by itself.
-            let is_pushed = catalog.stream(&first.metric.table.name).is_none();
-            let misread = if is_pushed { held(&|table| earlier.misread_days(table)) } else { Vec::new() };
+            let misread = match keeps_misread_times(catalog, &first.metric.table.name) {
+                true => held(&|table| earlier.misread_days(table, &self.fold.zones.other_times)),
+                false => Vec::new(),
+            };
             misread.into_iter().for_each(|(table, days)| self.fold.zones.add(table, ZoneDoubt::Misread, days));
             if !is_unsure && miscut.is_empty() {
                 continue;
@@ -64,22 +67,32 @@ impl AggregateState {
         has_changed
     }
 
-    /// Tables without a metric remember their misread days themselves.
-    fn follow_rules_of_tables(&mut self, catalog: &Catalog, earlier: &EarlierRules<'_>, today: Day) {
+    /// Tables remember the misread days of the columns that no metric has read, until they get `new` metrics.
+    fn follow_rules_of_tables(
+        &mut self,
+        catalog: &Catalog,
+        earlier: &EarlierRules<'_>,
+        new: &[MetricTableId],
+        today: Day,
+    ) {
         let mut stored = std::mem::take(&mut self.fold.zones.misread_tables);
-        // Capture reads its tables again by itself.
-        for table in catalog.tables().iter().filter(|table| catalog.stream(&table.name).is_none()) {
-            let mut misread = stored.remove(&table.name).unwrap_or_default();
+        for table in catalog.tables().iter().filter(|table| keeps_misread_times(catalog, &table.name)) {
             let metrics = || catalog.counted_tables().filter(|metric| metric.metric.table.name == table.name);
-            if metrics().next().is_none() {
-                self.misread_row_days(catalog, table, earlier, today).into_iter().for_each(|days| misread.add(days));
-                self.fold.zones.misread_tables.extend((!misread.is_empty()).then(|| (table.name.clone(), misread)));
-                continue;
+            let is_unread = |at| !metrics().any(|it| !new.contains(&it.id) && depends_on(&it.metric, at));
+            let mut found = earlier.days_with_misread_columns(table, &self.fold.zones.other_times, is_unread);
+            if is_unread(table.time) {
+                found.extend(self.misread_row_days(catalog, table, earlier, today));
             }
-            for metric in metrics() {
+            let mut misread = stored.remove(&table.name).unwrap_or_default();
+            found.into_iter().for_each(|days| misread.add(days));
+            let heirs: Vec<_> = metrics().filter(|metric| new.contains(&metric.id)).collect();
+            for metric in &heirs {
                 for (first, last) in misread.ranges() {
                     self.fold.zones.add(metric.id, ZoneDoubt::Misread, metric.window.first_day(first)..=last);
                 }
+            }
+            if heirs.is_empty() && !misread.is_empty() {
+                self.fold.zones.misread_tables.insert(table.name.clone(), misread);
             }
         }
     }

@@ -7,6 +7,7 @@ use serde_json::Value::Null;
 
 use super::*;
 use crate::services::free_port;
+use crate::zone_rows;
 
 const UNREADABLE: &str = "cannot be counted";
 const AT_TEN: &str = "select count(*) from orders where \"at\" = '2026-11-22T10:00:00Z'";
@@ -166,6 +167,24 @@ fn plain_rows_without_a_key_count_once_for_each_message_and_rubbish_holds_nothin
     assert_eq!(shop.lacks(UNREADABLE, "partition 1 at offset 0: it is neither JSON nor Avro"), "1 3 10, 2 1 4");
     shop.order("pass");
     shop.has("1 3 10, 2 1 4");
+    topic.send(&[with(row(9, 1, 5), "_op", "delete")]);
+    assert_eq!(shop.lacks(UNREADABLE, "an update or delete needs a table with a `key`"), "1 3 10, 2 1 4");
+}
+
+#[test]
+fn i1_times_that_other_zone_rules_have_converted_are_in_doubt_until_the_topic_is_counted_from_scratch() {
+    let Some(topic) = Topic::new("zone-rules", 1, &[]) else { return };
+    let config = topic.config("json").replace("time = \"at\"", "time = \"at\"\ndatetime_zone = 'Asia/Tokyo'");
+    topic.send(&[with(row(1, 1, 1), "at", "2026-11-22T10:00:00")]);
+    let sandbox = Sandbox::new(&config);
+    let shop = Shop { running: zone_rows::start(&sandbox), sandbox };
+    assert_eq!(shop.exact(AT_TEN), "0");
+    assert!(shop.running.terminate(WITHIN).success());
+    zone_rows::change_rules(&shop.sandbox);
+    let shop = Shop { running: zone_rows::start(&shop.sandbox), sandbox: shop.sandbox };
+    zone_rows::assert_doubted(&shop.running, SALES, "zone-times-differ");
+    shop.order("reread");
+    assert_eq!(shop.exact(AT_TEN), "1");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //!
 //! Invariant: the verdict follows from the log's entries alone. If both readings are plausible and differ, it is in doubt. So it is if
 //! a change from before a column was added may as well be the last one, since only that column would have told.
+//! And so it is if changes came out of order, fit together only with values in place of those nulls, and may then end in another row.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -15,6 +16,9 @@ use holdfast_model::schema::Table;
 
 use super::change_log::{ChangeLog, LogVerdict, LoggedChange};
 use super::latest_rows::ChangeKind;
+
+/// A log that takes more steps to search is in doubt: it has too many orders.
+const MOST_STEPS: usize = 1_024;
 
 /// The values of a row, and where it is. Its place does not count in comparisons.
 #[derive(Debug, Clone, Copy)]
@@ -88,7 +92,11 @@ impl RowEquality {
         let as_stored = log.verdict();
         let Some(FilledLog { log: filled, additions }) = self.filled(log) else { return as_stored };
         let filled = filled.verdict();
-        let is_unordered = |shown: Placed<usize>| additions.iter().any(|addition| addition.hides_order(log, shown.1));
+        let is_unordered = |shown: Placed<usize>| {
+            let Some(shown) = log.entries().iter().position(|entry| entry.values.1 == shown.1) else { return false };
+            additions.iter().any(|addition| addition.hides_order(log, shown))
+                || !self.is_in_order(log, &additions) && additions.iter().any(|it| it.may_end_otherwise(log, shown))
+        };
         let row = filled.row.map(|row| self.row(row.1));
         let (row, is_doubtful) = match log.is_complete() {
             true => (as_stored.row, row != as_stored.row),
@@ -96,6 +104,16 @@ impl RowEquality {
         };
         // Earlier releases have counted the doubts of the log as it is stored. Those must be seen to end.
         LogVerdict { row, is_doubtful: is_doubtful || as_stored.is_doubtful }
+    }
+
+    /// Does each change go on from the row before it, as far as that has the columns?
+    fn is_in_order(&self, log: &ChangeLog<Placed<Row<'_>>>, additions: &[Addition]) -> bool {
+        let entries = log.entries();
+        let goes_on = |at: usize| match additions.iter().any(|addition| at <= addition.since) {
+            true => additions[0].narrow[at - 1] == additions[0].narrow[at],
+            false => entries[at - 1].values == entries[at].values,
+        };
+        (1..entries.len()).all(|at| log.update(at).is_some() || entries[at].cancels && goes_on(at))
     }
 
     /// The log as if each column was added just before its first value. `None`: no change is from before that.
@@ -109,14 +127,13 @@ impl RowEquality {
         let mut added: Vec<_> = added.collect();
         added.sort_by_key(|(since, _)| *since);
         added.last().filter(|(since, _)| *since > 0)?;
-        let weights =
-            Vec::from_iter(entries.iter().map(|it| i32::from(it.kind == ChangeKind::Row) - i32::from(it.cancels)));
+        let weights = weights(log);
         let mut rows = numbered(places().map(|place| original.row(place)));
         let mut additions = Vec::new();
         for (since, values) in added {
             let wider = numbered(rows.iter().zip(places().map(|place| values.row(place))));
             let partners = with_partners(&rows, &wider, &weights, since);
-            additions.push(Addition { since, narrow: std::mem::replace(&mut rows, partners) });
+            additions.push(Addition { since, narrow: std::mem::replace(&mut rows, partners), wide: wider });
         }
         let entries = entries
             .iter()
@@ -136,17 +153,28 @@ struct Addition {
     since: usize,
     /// Numbers the entries' rows without it.
     narrow: Vec<usize>,
+    /// The same with it.
+    wide: Vec<usize>,
+}
+
+fn weights(log: &ChangeLog<Placed<Row<'_>>>) -> Vec<i32> {
+    log.entries().iter().map(|it| i32::from(it.kind == ChangeKind::Row) - i32::from(it.cancels)).collect()
+}
+
+/// Is a row cancelled more often than it came? `rows`: the entries' numbers.
+fn awaits_rows(rows: &[usize], weights: &[i32]) -> bool {
+    let mut sums = vec![0; rows.len()];
+    rows.iter().zip(weights).for_each(|(row, weight)| sums[*row] += weight);
+    sums.iter().any(|sum| *sum < 0)
 }
 
 impl Addition {
     /// Could an update from before the column be the last change, in place of a later one that leads to the same other values?
-    /// `shown`: the place of the row that counts.
-    fn hides_order(&self, log: &ChangeLog<Placed<Row<'_>>>, shown: u32) -> bool {
-        let Self { since, narrow } = self;
+    /// `shown`: the entry whose row counts.
+    fn hides_order(&self, log: &ChangeLog<Placed<Row<'_>>>, shown: usize) -> bool {
+        let Self { since, narrow, .. } = self;
         let entries = log.entries();
-        let Some(shown) = entries.iter().position(|entry| entry.values.1 == shown).map(|at| narrow[at]) else {
-            return false;
-        };
+        let shown = narrow[shown];
         let is_update = |at: &usize| log.update(*at).is_some();
         let later_rows = || (*since..entries.len()).filter(|at| entries[*at].kind == ChangeKind::Row);
         // A row without its old one says how things are now.
@@ -160,6 +188,55 @@ impl Addition {
             reached.push(narrow[at]);
         }
         (0..*since).filter(is_update).any(|at| narrow[at] == shown && reached.contains(&narrow[at - 1]))
+    }
+
+    /// Do the changes fit together only if those from before the column had values, and may they then end in another row than `shown`?
+    fn may_end_otherwise(&self, log: &ChangeLog<Placed<Row<'_>>>, shown: usize) -> bool {
+        let weights = weights(log);
+        if !awaits_rows(&self.wide, &weights) || awaits_rows(&self.narrow, &weights) {
+            return false;
+        }
+        let changes = (0..weights.len()).filter(|at| !log.is_replaced(*at));
+        let (updates, others): (Vec<usize>, Vec<usize>) = changes.partition(|at| log.update(*at).is_some());
+        // A further row without its old one says how things are now.
+        let [first] = others[..] else { return false };
+        OrderSearch { addition: self, shown, updates, steps_left: MOST_STEPS }.ends_otherwise(first)
+    }
+
+    /// May these two entries have been the same row when they were sent?
+    fn may_be_equal(&self, one: usize, other: usize) -> bool {
+        let rows = if one.min(other) < self.since { &self.narrow } else { &self.wide };
+        rows[one] == rows[other]
+    }
+}
+
+/// Tries the orders in which each update goes on from the one before. Rows are named by their entries.
+struct OrderSearch<'a> {
+    addition: &'a Addition,
+    shown: usize,
+    /// The new rows of those that have no place in the order yet.
+    updates: Vec<usize>,
+    steps_left: usize,
+}
+
+impl OrderSearch<'_> {
+    fn ends_otherwise(&mut self, row: usize) -> bool {
+        if self.updates.is_empty() {
+            return self.addition.wide[row] != self.addition.wide[self.shown];
+        }
+        for place in 0..self.updates.len() {
+            if !self.addition.may_be_equal(row, self.updates[place] - 1) {
+                continue;
+            }
+            let Some(steps_left) = self.steps_left.checked_sub(1) else { return true };
+            self.steps_left = steps_left;
+            let next = self.updates.remove(place);
+            if self.ends_otherwise(next) {
+                return true;
+            }
+            self.updates.insert(place, next);
+        }
+        false
     }
 }
 
@@ -214,6 +291,15 @@ mod tests {
         assert_eq!(shown(&history, &[0, 1, 2], 1), (Some(7), false), "all updates have the column");
         let history = [(7, Some(0)), (7, Some(1)), (8, Some(1))];
         assert_eq!(shown(&history, &[0, 1, 2], 2), (Some(8), false), "another column orders them");
+    }
+
+    #[test]
+    fn i1_an_update_from_null_that_comes_after_a_later_change_is_in_doubt() {
+        let history = [(7, None), (7, Some(1)), (8, Some(1))];
+        assert!(shown(&history, &[0, 2, 1], 2).1);
+        assert_eq!(shown(&history, &[0, 2, 1], 1), (Some(8), false), "all updates have the column");
+        let history = [(7, None), (7, None), (7, Some(1))];
+        assert_eq!(shown(&history, &[0, 1, 2], 2), (Some(7), false), "they fit together as they are");
     }
 
     proptest! {

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use holdfast_model::mode::Tier;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -93,6 +94,11 @@ impl BlockingError {
 pub enum WorkError {
     /// Worth a retry.
     Failed(String),
+    /// Likewise. The cause is not the database.
+    TierFailed {
+        tier: Tier,
+        reason: String,
+    },
     Blocked(BlockingError),
     /// The log file ends in the middle of an event. If the server has started another file since, it crashed there.
     TruncatedLog(BlockingError),
@@ -117,7 +123,7 @@ impl WorkError {
 
     pub fn to_text(&self) -> String {
         match self {
-            Self::Failed(reason) | Self::ServerIdConflict(reason) => reason.clone(),
+            Self::Failed(reason) | Self::TierFailed { reason, .. } | Self::ServerIdConflict(reason) => reason.clone(),
             Self::Blocked(error) | Self::TruncatedLog(error) => error.to_string(),
             Self::Fenced => "another node captures the source".to_owned(),
         }

@@ -184,6 +184,8 @@ fn capture_task(base: TaskReport, report: Option<&(Epoch, CaptureReport)>) -> Ta
         as_of_ms,
         rows: report.changes,
         inexact: report.differed.clone(),
+        // The warning is about the database, whatever else fails.
+        failing_tier: report.failing_tier.filter(|_| report.log_warning.is_none()),
         ..base
     }
 }

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tracing::warn;
 
+use super::archiving_time::deleted_until_us;
 use super::cascade_service::CascadingCut;
 use super::index_copy_service::IndexCopies;
 use super::joining_service::{GrowingCut, SourceJoins, join_failure};
@@ -22,7 +23,6 @@ use super::parts_service::{CaptureParts, CaptureReport};
 use super::publishing_service::{AckedBatch, BatchPublisher};
 use super::retraction_service::{StreamIncarnation, close_gaps};
 use super::suspicion_service::SuspectedTable;
-use super::archiving_time::deleted_until_us;
 use crate::blocking_error::BlockingError;
 use crate::cascade::parent_deletes::{CascadeLink, cascade_links};
 use crate::checkpoint::acks::{AckTracker, CheckpointCandidate};

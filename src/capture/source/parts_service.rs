@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use holdfast_model::id::Epoch;
+use holdfast_model::mode::Tier;
 use holdfast_model::position::Position;
 use holdfast_model::report::RowsWithoutOwner;
 use holdfast_model::zone::Tz;
@@ -127,6 +128,9 @@ pub struct CaptureReport {
     pub state: &'static str,
     /// Why the source backs off or is blocked, and what to do.
     pub reason: Option<String>,
+    /// The tier whose error makes it back off.
+    #[serde(skip)]
+    pub failing_tier: Option<Tier>,
     /// Set in the state `stopped`.
     #[serde(skip)]
     pub blocked_by: Option<BlockingError>,
@@ -163,6 +167,9 @@ pub fn tier_failure(error: TierError) -> WorkError {
             let remedy = "use the release that has stored this; or give the [[source]] another name, which reads its tables again";
             BlockingError::new(BlockingErrorKind::Server, error.to_string(), remedy).into()
         }
-        _ => WorkError::Failed(error.to_string()),
+        _ => match error.tier() {
+            Some(tier) => WorkError::TierFailed { tier, reason: error.to_string() },
+            None => WorkError::Failed(error.to_string()),
+        },
     }
 }

@@ -177,7 +177,8 @@ async fn stop_deadline(stop_signal: &mut watch::Receiver<bool>, work: SourceWork
 fn input_of(result: Result<SourceWork, WorkError>) -> Input {
     match result {
         Ok(work) => Input::Next(work),
-        Err(WorkError::Failed(reason) | WorkError::ServerIdConflict(reason)) => Input::Failed(reason),
+        Err(WorkError::Failed(reason) | WorkError::ServerIdConflict(reason)) => Input::Failed { reason, tier: None },
+        Err(WorkError::TierFailed { tier, reason }) => Input::Failed { reason, tier: Some(tier) },
         Err(WorkError::Blocked(error) | WorkError::TruncatedLog(error)) => Input::Blocked(error),
         Err(WorkError::Fenced) => Input::Fenced,
     }
@@ -186,7 +187,7 @@ fn input_of(result: Result<SourceWork, WorkError>) -> Input {
 fn log_input(source: &str, input: &Input) {
     match input {
         Input::Next(work) => info!(source, ?work, "capture continues"),
-        Input::Failed(reason) => warn!(source, reason, "capture failed, retrying"),
+        Input::Failed { reason, .. } => warn!(source, reason, "capture failed, retrying"),
         Input::Blocked(error) => error!(source, %error, "capture stopped"),
         Input::Fenced => warn!(source, "another owner captures the source"),
         Input::Order(order) => info!(source, ?order, "received an operator's command"),
@@ -215,7 +216,10 @@ fn report_state(report: &watch::Sender<CaptureReport>, state: &SourceState) {
         SourceState::Blocked { error, .. } => ("stopped", Some(error.to_string()), Some(error.clone())),
         SourceState::Ended => ("ended", None, None),
     };
-    report.send_modify(|report| (report.state, report.reason, report.blocked_by) = (name, reason, error));
+    report.send_modify(|report| {
+        (report.state, report.reason, report.blocked_by) = (name, reason, error);
+        report.failing_tier = if let SourceState::BackingOff { tier, .. } = state { *tier } else { None };
+    });
 }
 
 impl SourceWorker {

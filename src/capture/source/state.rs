@@ -4,6 +4,7 @@
 //! Invariant: a failure is retried with growing back-off. A blocked source waits for an operator's order; if the
 //! server's settings are at fault, they are also checked again regularly. A fenced source ends permanently.
 
+use holdfast_model::mode::Tier;
 use holdfast_model::task::SourceOrder;
 use holdfast_runtime::backoff::Retry;
 use serde::{Deserialize, Serialize};
@@ -36,7 +37,11 @@ pub enum Input {
     Next(SourceWork),
     /// The work made progress: earlier failures no longer lengthen the back-off.
     Progress,
-    Failed(String),
+    Failed {
+        reason: String,
+        /// Whose error it is, if it is a tier's.
+        tier: Option<Tier>,
+    },
     Blocked(BlockingError),
     /// Another owner has the source.
     Fenced,
@@ -69,6 +74,7 @@ pub enum SourceState {
     BackingOff {
         work: SourceWork,
         reason: String,
+        tier: Option<Tier>,
         until_ms: i64,
     },
     /// `recheck_ms`: when to try again without an order (Unix milliseconds); only if that may help.
@@ -126,10 +132,10 @@ impl SourceMachine {
                 self.retry.succeeded();
                 (SourceState::Working(work), Vec::new())
             }
-            (SourceState::Working(work), Input::Failed(reason)) => {
+            (SourceState::Working(work), Input::Failed { reason, tier }) => {
                 self.retry.failed(now_ms);
                 let until_ms = self.retry.not_before_ms();
-                (SourceState::BackingOff { work: after_failure(work), reason, until_ms }, Vec::new())
+                (SourceState::BackingOff { work: after_failure(work), reason, tier, until_ms }, Vec::new())
             }
             (SourceState::Working(work), Input::Blocked(error)) => {
                 let recheck_ms = (error.kind == BlockingErrorKind::Server).then_some(now_ms + self.recheck_every_ms);
@@ -172,6 +178,10 @@ pub fn skippable(error: &BlockingError) -> Option<Skipped> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn failed(reason: &str) -> Input {
+        Input::Failed { reason: reason.into(), tier: None }
+    }
     use holdfast_model::units::Millis;
     use holdfast_runtime::backoff::Backoff;
 
@@ -197,19 +207,19 @@ mod tests {
         let mut machine = machine();
         machine.step(0, Input::Next(SourceWork::Follow));
         for wait in [100, 200, 400, 400] {
-            assert_eq!(machine.step(1_000, Input::Failed("gone".into())), []);
+            assert_eq!(machine.step(1_000, failed("gone")), []);
             assert_eq!(machine.wake_ms(), Some(1_000 + wait));
             assert_eq!(machine.step(1_000 + wait, Input::Tick), [Effect::Do(SourceWork::Follow)]);
         }
         assert_eq!(machine.step(2_000, Input::Progress), []);
-        assert_eq!(machine.step(2_000, Input::Failed("gone".into())), []);
+        assert_eq!(machine.step(2_000, failed("gone")), []);
         assert_eq!(machine.wake_ms(), Some(2_100));
     }
 
     #[test]
     fn a_blocked_source_does_not_wake_at_the_end_of_an_earlier_back_off() {
         let mut machine = machine();
-        machine.step(0, Input::Failed("gone".into()));
+        machine.step(0, failed("gone"));
         machine.step(100, Input::Tick);
         assert_eq!(machine.wake_ms(), None, "it works");
         machine.step(200, Input::Blocked(error(BlockingErrorKind::Loss)));
@@ -220,7 +230,7 @@ mod tests {
     fn an_interrupted_snapshot_loads_its_checkpoint_to_begin_anew() {
         let mut machine = machine();
         machine.step(0, Input::Next(SourceWork::Snapshot));
-        assert_eq!(machine.step(0, Input::Failed("gone".into())), []);
+        assert_eq!(machine.step(0, failed("gone")), []);
         assert_eq!(machine.step(100, Input::Tick), [Effect::Do(SourceWork::LoadCheckpoint)]);
     }
 
@@ -234,7 +244,7 @@ mod tests {
             machine.step(0, Input::Next(SourceWork::Follow));
             let is_unreadable = kind == BlockingErrorKind::Unreadable;
             assert_eq!(machine.step(0, Input::Blocked(error(kind))), []);
-            for input in [Input::Tick, Input::Progress, Input::Failed("late".into())] {
+            for input in [Input::Tick, Input::Progress, failed("late")] {
                 assert_eq!(machine.step(0, input), []);
             }
             assert_eq!(machine.step(0, Input::Order(SourceOrder::Pass)), effects);
@@ -254,7 +264,7 @@ mod tests {
         let pass = SourceWork::Skip(Skipped::Lost(LogPlace::new(3, 500)));
         assert_eq!(machine.step(0, Input::Order(SourceOrder::Pass)), [Effect::Do(pass)]);
         for wait in [100, 200] {
-            assert_eq!(machine.step(0, Input::Failed("nobody keeps checkpoints".into())), []);
+            assert_eq!(machine.step(0, failed("nobody keeps checkpoints")), []);
             assert_eq!(machine.wake_ms(), Some(wait));
             assert_eq!(machine.step(wait, Input::Tick), [Effect::Do(pass)]);
         }

@@ -185,7 +185,7 @@ async fn accept(
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "ingest-unavailable", "Ingest is unavailable", detail)
     })?;
     let replaces = mode != PushMode::Add;
-    let RequestTerms { forms, options, as_of, load, warnings } = if replaces { terms } else { terms.for_adding()? };
+    let RequestTerms { forms, options, as_of, load, warnings, .. } = terms.for_table(replaces)?;
     let key = key.map(|key| load.map_or_else(|| key.clone(), |(began_ms, _)| key_of_load(&key, began_ms)));
     let mut memory = Memory::new(state);
     memory.reserve(length.unwrap_or(SLICE_BYTES)).await?;

@@ -136,6 +136,7 @@ pub struct RequestTerms {
     pub as_of: Option<Arrival>,
     /// When its load began, and its line.
     pub load: Option<(i64, i64)>,
+    is_as_of_ahead: bool,
     pub warnings: Vec<String>,
 }
 
@@ -162,25 +163,29 @@ impl RequestTerms {
                 None => {}
             }
         }
-        let is_ahead = as_of.is_some_and(|as_of| as_of.timestamp_millis() > now_ms + TOLD_AHEAD_MS);
-        let ahead = is_ahead.then(|| warnings::AS_OF_AHEAD.to_owned());
+        let is_as_of_ahead = as_of.is_some_and(|as_of| as_of.timestamp_millis() > now_ms + TOLD_AHEAD_MS);
         Ok(Self {
             forms: KnownForms { encoding: charset(request)?, numbers, dates },
             options,
             as_of: as_of.map(|as_of| arrival(as_of, now_ms)).transpose()?,
             load: load.map(|began_ms| (began_ms, line.unwrap_or(0))),
-            warnings: warnings::of_unknown_parameters(&unknown).into_iter().chain(ahead).collect(),
+            is_as_of_ahead,
+            warnings: warnings::of_unknown_parameters(&unknown).into_iter().collect(),
         })
     }
 
-    /// The same for a table that adds all rows up. There a file's rows must not count again, so loads are not told apart.
-    pub fn for_adding(mut self) -> Result<Self, Problem> {
+    /// The same for a table whose rows replace each other, or are all added up. There a file's rows must not count again, so loads are
+    /// not told apart.
+    pub fn for_table(mut self, replaces: bool) -> Result<Self, Problem> {
+        if replaces {
+            self.warnings.extend(self.is_as_of_ahead.then(|| warnings::AS_OF_AHEAD.to_owned()));
+            return Ok(self);
+        }
         if self.options.is_partial {
             let detail =
                 "this table adds all rows up, so none can be updated in part; send the whole old row and the new one";
             return Err(bad_parameter(detail.to_owned()));
         }
-        self.warnings.retain(|warning| warning != warnings::AS_OF_AHEAD);
         if self.as_of.is_some() && self.load.is_none() {
             self.warnings.push(warnings::AS_OF_UNUSED.to_owned());
         }

@@ -35,12 +35,12 @@ use holdfast_model::units::{ByteSize, Millis};
 use holdfast_model::view::View;
 use holdfast_model::window::Calendar;
 use holdfast_net::wire::handshake::{MAX_NAME_BYTES, is_valid_name};
+use holdfast_query::memory_pool::PoolLimits;
 use holdfast_runtime::backoff::Backoff;
 use holdfast_runtime::linux_memory;
 pub use holdfast_runtime::secret::{Secret, SecretError};
 use holdfast_tiers::guard::breaker;
 use holdfast_tiers::remote::server;
-use holdfast_query::memory_pool::PoolLimits;
 use serde::{Deserialize, Serialize};
 
 pub use self::http::{HttpSettings, HttpTlsFiles, JwtSettings, TokenSettings};
@@ -388,7 +388,8 @@ fn add_source(
             return Err(("tables", format!("the rows of '{name}' come from {stream} already. {way_out}")));
         }
         if source.kafka.is_some() {
-            catalog.mark_as_topic(name.clone());
+            let own_zone = source.datetime_zone.as_ref().and_then(|zone| zone.parse().ok());
+            catalog.mark_as_topic(name.clone(), own_zone.unwrap_or(captured.table.zone));
         }
         catalog.capture(name, format!("{}/{}", source.name, captured.stream()).into());
     }

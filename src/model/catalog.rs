@@ -20,6 +20,7 @@ use super::schema::{Column, SchemaError, Table, TableConfig, is_plain_name};
 use super::table_filter::TableFilter;
 use super::view::View;
 use super::window::Calendar;
+use super::zone::Tz;
 
 /// Which definition is wrong, which of its keys, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -59,7 +60,8 @@ pub struct Catalog {
     streams: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     source_names: Vec<Arc<str>>,
     /// The captured tables whose source is a Kafka topic.
-    topic_tables: BTreeSet<Arc<str>>,
+    /// Each with the zones of its sources.
+    topic_tables: BTreeMap<Arc<str>, BTreeSet<Tz>>,
     fingerprint: u64,
 }
 
@@ -87,7 +89,7 @@ impl Catalog {
             presentation: Arc::default(),
             streams: BTreeMap::new(),
             source_names: Vec::new(),
-            topic_tables: BTreeSet::new(),
+            topic_tables: BTreeMap::new(),
             fingerprint: 0,
         };
         for config in tables {
@@ -136,13 +138,21 @@ impl Catalog {
         self.streams.entry(table).or_default().insert(stream);
     }
 
-    pub fn mark_as_topic(&mut self, table: Arc<str>) {
-        self.topic_tables.insert(table);
+    /// `zone`: that in which its source reads times without one.
+    pub fn mark_as_topic(&mut self, table: Arc<str>, zone: Tz) {
+        self.topic_tables.entry(table).or_default().insert(zone);
+    }
+
+    /// Those in which the times of its pushed rows, or of its topics, are read.
+    pub fn datetime_zones(&self, table: &Table) -> Vec<Tz> {
+        let Some(of_topics) = self.topic_tables.get(&table.name) else { return vec![table.zone] };
+        let of_exports = table.history.captured_from().map(|_| table.zone).filter(|zone| !of_topics.contains(zone));
+        of_topics.iter().copied().chain(of_exports).collect()
     }
 
     /// Then it has no commits, and no database to be compared with.
     pub fn is_from_topic(&self, table: &str) -> bool {
-        self.topic_tables.contains(table)
+        self.topic_tables.contains_key(table)
     }
 
     /// A captured table takes them only as exports of its earlier days.

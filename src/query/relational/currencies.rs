@@ -130,7 +130,11 @@ fn check(
 }
 
 /// Of the amounts that the call aggregates, if it does. Also passes their table on to its result.
-fn currency_of(call: &mut GroupCall, input: &PlanNode, columns: &mut QueryColumns) -> Option<AmountCurrency<ColumnNumber>> {
+fn currency_of(
+    call: &mut GroupCall,
+    input: &PlanNode,
+    columns: &mut QueryColumns,
+) -> Option<AmountCurrency<ColumnNumber>> {
     let ColumnMoney { table, currency } = of_scalar(call.argument.as_ref()?, columns);
     check_additions(call.argument.as_mut()?, input, columns);
     columns[call.output].money.table = table;

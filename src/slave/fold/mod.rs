@@ -55,6 +55,8 @@ pub struct Fold {
     pub removals: Removals,
     pub uncomputed: UncomputedRows,
     pub zones: ZoneLedger,
+    /// The tables whose other times `zones` remembers.
+    watched_tables: Vec<Arc<str>>,
     scratch: Scratch,
 }
 
@@ -86,7 +88,8 @@ impl Fold {
             windows.extend(fold.windows.iter().enumerate().map(|(window, fold)| (fold.table.id, (metric, window))));
         }
         let (removals, uncomputed, zones, scratch) = Default::default();
-        Self { calendar, metrics, windows, removals, uncomputed, zones, scratch }
+        let watched_tables = other_times::watched_tables(catalog);
+        Self { calendar, metrics, windows, removals, uncomputed, zones, watched_tables, scratch }
     }
 
     /// Frees all that the metric with this table has; gives its tables. A stopped metric counts nothing, and snapshots leave it out.
@@ -103,7 +106,9 @@ impl Fold {
     }
 
     pub fn note_other_times(&mut self, table: &Table, rows: &RecordBatch) {
-        self.zones.other_times.note(table, rows, &self.calendar);
+        if self.watched_tables.contains(&table.name) {
+            self.zones.other_times.note(table, rows, &self.calendar);
+        }
     }
 
     pub fn calendar(&self) -> &Calendar {

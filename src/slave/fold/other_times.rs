@@ -47,6 +47,14 @@ pub fn keeps_misread_times(catalog: &Catalog, table: &str) -> bool {
     catalog.stream(table).is_none() || catalog.is_from_topic(table)
 }
 
+/// Those whose times other rules can misread. UTC's never change.
+pub fn watched_tables(catalog: &Catalog) -> Vec<Arc<str>> {
+    let is_watched = |table: &&Arc<Table>| {
+        keeps_misread_times(catalog, &table.name) && catalog.datetime_zones(table).iter().any(|zone| *zone != Tz::UTC)
+    };
+    catalog.tables().iter().filter(is_watched).map(|table| table.name.clone()).collect()
+}
+
 impl ColumnDays {
     fn new() -> Self {
         Self {
@@ -87,10 +95,6 @@ impl ColumnDays {
 
 impl OtherTimes {
     pub fn note(&mut self, table: &Table, rows: &RecordBatch, calendar: &Calendar) {
-        // Its rules never change.
-        if table.zone == Tz::UTC {
-            return;
-        }
         for (at, column) in table.columns.iter().enumerate() {
             if at == table.time || column.dropped || column.kind != ColumnType::Timestamp {
                 continue;

@@ -72,7 +72,7 @@ pub struct ZoneLedgerSnapshot {
 pub struct EarlierRules<'a> {
     /// `None`: the results are of a release that had only `FIRST_VERSION`, and did not note the zones of rows.
     stored: Option<ZoneLedgerSnapshot>,
-    cluster: &'a Calendar,
+    catalog: &'a Catalog,
 }
 
 fn expressions(metric: &Metric) -> impl Iterator<Item = &Expr> {
@@ -90,6 +90,10 @@ fn rules_in_use<'a>(zone: &str, cluster: &'a Calendar) -> Option<&'a ZoneRules> 
     Some(if zone == cluster.name() { cluster } else { zone.parse::<Tz>().ok()?.calendar() }.rules())
 }
 
+fn zone_names(table: &Table, catalog: &Catalog) -> String {
+    Vec::from_iter(catalog.datetime_zones(table).into_iter().map(|zone| zone.name())).join(" or ")
+}
+
 fn start_ms(day: Day, calendar: &Calendar) -> i64 {
     calendar.day_start(day).div_euclid(1_000).clamp(*SHOWN_MS.start(), *SHOWN_MS.end())
 }
@@ -98,7 +102,7 @@ impl ZoneLedger {
     pub fn snapshot(&self, catalog: &Catalog) -> ZoneLedgerSnapshot {
         let (cluster, named) = (catalog.calendar(), self.named.iter().map(|zone| zone.name()));
         let written = catalog.counted_tables().flat_map(|table| expressions(&table.metric)).flat_map(Expr::zones);
-        let of_tables = catalog.tables().iter().map(|table| table.zone.name());
+        let of_tables = catalog.tables().iter().flat_map(|table| catalog.datetime_zones(table)).map(|zone| zone.name());
         let zones = written.chain(of_tables).chain(named.clone()).chain([cluster.name()]);
         ZoneLedgerSnapshot {
             version: ZoneDatabase::in_use().version.clone(),
@@ -140,10 +144,11 @@ impl ZoneLedger {
         self.other_times.retain(|name| name != table);
     }
 
-    pub fn missing(&self, table: &MetricTable, calendar: &Calendar) -> Vec<Doubt> {
+    pub fn missing(&self, table: &MetricTable, catalog: &Catalog) -> Vec<Doubt> {
+        let calendar = catalog.calendar();
         let gap = |doubt, (first, last)| {
             let hours_ms = (start_ms(first, calendar), start_ms(table.window.next_first_day(last), calendar));
-            self.doubt(doubt, table).during(hours_ms)
+            self.doubt(doubt, table, catalog).during(hours_ms)
         };
         self.doubts.of(table.id).flat_map(|((_, doubt), days)| days.ranges().map(|days| gap(*doubt, days))).collect()
     }
@@ -151,11 +156,11 @@ impl ZoneLedger {
     /// The rows of a table have the wrong times that its metrics have counted, or would have.
     pub fn misread_rows(&self, table: &str, catalog: &Catalog) -> Vec<Doubt> {
         let metrics = catalog.metric_tables().iter().filter(|metric| *metric.metric.table.name == *table);
-        let doubts = metrics.flat_map(|metric| self.missing(metric, catalog.calendar()));
+        let doubts = metrics.flat_map(|metric| self.missing(metric, catalog));
         let misread = doubts.filter(|doubt| doubt.code == DoubtCode::ZoneTimesDiffer);
         let mut of_rows: Vec<Doubt> = misread.map(|doubt| Doubt { table: table.to_owned(), ..doubt }).collect();
         if let Some((days, defined)) = self.misread_tables.get(table).zip(catalog.table(table)) {
-            let doubt = Doubt::new(DoubtCode::ZoneRowsDiffer, table).with_detail(defined.zone);
+            let doubt = Doubt::new(DoubtCode::ZoneRowsDiffer, table).with_detail(zone_names(defined, catalog));
             let hours_ms =
                 |first, last: Day| (start_ms(first, catalog.calendar()), start_ms(last + 1, catalog.calendar()));
             of_rows.extend(days.ranges().map(|(first, last)| doubt.clone().during(hours_ms(first, last))));
@@ -165,12 +170,11 @@ impl ZoneLedger {
         of_rows
     }
 
-    fn doubt(&self, doubt: ZoneDoubt, table: &MetricTable) -> Doubt {
+    fn doubt(&self, doubt: ZoneDoubt, table: &MetricTable, catalog: &Catalog) -> Doubt {
         match doubt {
             ZoneDoubt::Miscut => Doubt::new(DoubtCode::ZoneDaysDiffer, &table.name),
-            ZoneDoubt::Misread => {
-                Doubt::new(DoubtCode::ZoneTimesDiffer, &table.name).with_detail(table.metric.table.zone)
-            }
+            ZoneDoubt::Misread => Doubt::new(DoubtCode::ZoneTimesDiffer, &table.name)
+                .with_detail(zone_names(&table.metric.table, catalog)),
             ZoneDoubt::Outdated => Doubt::new(DoubtCode::ZoneRulesOutdated, &table.name)
                 .with_detail(&ZoneDatabase::in_use().version)
                 .with_detail(self.doubts.newer.as_deref().unwrap_or_default()),
@@ -185,8 +189,8 @@ impl Doubts {
 }
 
 impl<'a> EarlierRules<'a> {
-    pub fn new(stored: Option<ZoneLedgerSnapshot>, cluster: &'a Calendar) -> Self {
-        Self { stored, cluster }
+    pub fn new(stored: Option<ZoneLedgerSnapshot>, catalog: &'a Catalog) -> Self {
+        Self { stored, catalog }
     }
 
     fn version(&self) -> &str {
@@ -205,18 +209,23 @@ impl<'a> EarlierRules<'a> {
             Some(stored) => stored.rules.get(zone),
             None => ZoneRules::of_first_version(zone),
         };
-        match (earlier, rules_in_use(zone, self.cluster)) {
+        match (earlier, rules_in_use(zone, self.catalog.calendar())) {
             (Some(earlier), Some(present)) => earlier.differences(present),
             (Some(_), None) => Vec::from_iter(Some(i64::MIN..i64::MAX)),
             (None, _) => Vec::new(),
         }
     }
 
+    /// In the zones in which this table's times are read.
+    fn differences_for(&self, table: &Table) -> Vec<Range<i64>> {
+        self.catalog.datetime_zones(table).into_iter().flat_map(|zone| self.differences(zone.name())).collect()
+    }
+
     /// The days whose blocks the rules in use may fill otherwise.
     pub fn other_days(&self, table: &MetricTable) -> Vec<RangeInclusive<Day>> {
         let metric = &table.metric;
         let mut zones: BTreeSet<&str> =
-            expressions(metric).flat_map(Expr::zones).chain([self.cluster.name()]).collect();
+            expressions(metric).flat_map(Expr::zones).chain([self.catalog.calendar().name()]).collect();
         let mut periods = Vec::new();
         match &self.stored {
             _ if metric.zone_by.is_none() => {}
@@ -224,7 +233,7 @@ impl<'a> EarlierRules<'a> {
             None => {
                 ZoneRules::first_zones().for_each(|zone| _ = zones.insert(zone));
                 // Those releases counted times that the cluster's clocks skip as the time after the jump.
-                periods.extend(self.cluster.skips(table.window).map(|at_us| at_us..at_us));
+                periods.extend(self.catalog.calendar().skips(table.window).map(|at_us| at_us..at_us));
             }
         }
         periods.extend(zones.into_iter().flat_map(|zone| self.differences(zone)));
@@ -252,7 +261,7 @@ impl<'a> EarlierRules<'a> {
         other_times: &OtherTimes,
         is_meant: impl Fn(usize) -> bool,
     ) -> Vec<RangeInclusive<Day>> {
-        other_times.row_days(table, &self.differences(table.zone.name()), is_meant)
+        other_times.row_days(table, &self.differences_for(table), is_meant)
     }
 
     /// The days whose rows may have got another `time`.
@@ -262,13 +271,13 @@ impl<'a> EarlierRules<'a> {
 
     fn misread_periods(&self, table: &Table) -> Vec<Range<i64>> {
         match table.columns[table.time].kind {
-            ColumnType::Timestamp => self.differences(table.zone.name()),
+            ColumnType::Timestamp => self.differences_for(table),
             _ => Vec::new(),
         }
     }
 
     fn day(&self, at_us: i64) -> Day {
-        self.cluster.day_of(at_us).clamp(*ALL_DAYS.start(), *ALL_DAYS.end())
+        self.catalog.calendar().day_of(at_us).clamp(*ALL_DAYS.start(), *ALL_DAYS.end())
     }
 
     fn days_around(&self, periods: &[Range<i64>], table: &MetricTable) -> Vec<RangeInclusive<Day>> {

@@ -189,7 +189,7 @@ impl Partition {
 
     /// What the metrics in force lack of the rows that the partition has counted.
     pub(super) fn missing_history(&self) -> impl Iterator<Item = Doubt> {
-        let miscut = |table| self.state.fold.zones.missing(table, self.catalog.calendar());
+        let miscut = |table| self.state.fold.zones.missing(table, &self.catalog);
         self.catalog
             .metric_tables()
             .iter()

@@ -272,9 +272,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         doubt_erasure(&mut state);
     }
     state.begin_metrics(catalog, &new);
-    if checkpoints.is_ok()
-        && state.follow_rules(catalog, &EarlierRules::new(zones, catalog.calendar()), &new, as_of_day)
-    {
+    if checkpoints.is_ok() && state.follow_rules(catalog, &EarlierRules::new(zones, catalog), &new, as_of_day) {
         checkpoints = Ok(SinkCheckpoints::default());
     }
     Ok((body.position, checkpoints, body.watermarks, state))

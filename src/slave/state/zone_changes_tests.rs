@@ -62,7 +62,7 @@ fn days(state: &AggregateState) -> BTreeSet<Day> {
 }
 
 fn gaps(state: &AggregateState, catalog: &Catalog) -> Vec<Doubt> {
-    state.fold.zones.missing(catalog.metric_table("gmv_day").expect("it is defined"), catalog.calendar())
+    state.fold.zones.missing(catalog.metric_table("gmv_day").expect("it is defined"), catalog)
 }
 
 #[test]
@@ -130,10 +130,7 @@ fn results_of_releases_that_noted_no_rules_are_taken_for_those_of_2025b() {
         [(present(sample::METRIC), true), (berlin(sample::METRIC), false), (berlin(&by_rows), true)]
     {
         let mut state = counted(&catalog, &[CHRISTMAS_US]);
-        assert_eq!(
-            state.follow_rules(&catalog, &EarlierRules::new(None, catalog.calendar()), &[], CHRISTMAS),
-            is_recounted
-        );
+        assert_eq!(state.follow_rules(&catalog, &EarlierRules::new(None, &catalog), &[], CHRISTMAS), is_recounted);
         assert_eq!(days(&state), [CHRISTMAS].into());
     }
 }

@@ -174,7 +174,7 @@ fn plain_rows_without_a_key_count_once_for_each_message_and_rubbish_holds_nothin
 #[test]
 fn i1_times_that_other_zone_rules_have_converted_are_in_doubt_until_the_topic_is_counted_from_scratch() {
     let Some(topic) = Topic::new("zone-rules", 1, &[]) else { return };
-    let config = topic.config("json").replace("time = \"at\"", "time = \"at\"\ndatetime_zone = 'Asia/Tokyo'");
+    let config = topic.config("json").replace("kind = 'kafka'", "kind = 'kafka'\ndatetime_zone = 'Asia/Tokyo'");
     topic.send(&[with(row(1, 1, 1), "at", "2026-11-22T10:00:00")]);
     let sandbox = Sandbox::new(&config);
     let shop = Shop { running: zone_rows::start(&sandbox), sandbox };

@@ -43,7 +43,13 @@ impl LookupIndex {
     pub fn new(view: &MetricView, reader: &mut dyn TableReader, budget: &WorkBudget) -> Result<Self, QueryError> {
         let plan = &view.plan;
         let contexts = contexts(view, budget.limit());
-        let work = Workspace { columns: &plan.facts.columns, contexts: contexts.each_ref(), budget, threads: 1, adds_currencies: None };
+        let work = Workspace {
+            columns: &plan.facts.columns,
+            contexts: contexts.each_ref(),
+            budget,
+            threads: 1,
+            adds_currencies: None,
+        };
         let mut runner = Runner::new(plan, reader, work);
         let needed = view.steps.needed_for(view.columns.iter().copied().collect());
         let (mut index, mut held) = (Self { sides: Vec::new(), bytes: 0, fan_out: 1 }, budget.nothing());
@@ -72,7 +78,13 @@ impl LookupIndex {
         mut push: impl FnMut(RecordBatch) -> BlocksNeeded,
     ) -> Result<(), QueryError> {
         let (view, contexts) = (&*used.view, contexts(&used.view, limit));
-        let work = Workspace { columns: &view.plan.facts.columns, contexts: contexts.each_ref(), budget, threads: 1, adds_currencies: None };
+        let work = Workspace {
+            columns: &view.plan.facts.columns,
+            contexts: contexts.each_ref(),
+            budget,
+            threads: 1,
+            adds_currencies: None,
+        };
         let mut last = |mut batch: LazyBatch| {
             let columns = view.columns.iter().map(|column| match used.needed.contains(column) {
                 true => batch.column(*column, budget),

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use holdfast_model::block::Day;
 use holdfast_model::suspicion::{SuspicionCause, SuspicionGap};
-use holdfast_model::table_history::RowTime;
 use serde::{Deserialize, Serialize};
 
-use crate::compare::time_ranges::TimeRanges;
+use crate::compare::inserted_rows::InsertedRows;
+use crate::compare::old_inserts::OldInserts;
 use crate::position::LogPlace;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,12 +17,12 @@ use crate::position::LogPlace;
 pub struct TableSuspicions {
     last_number: u64,
     open: BTreeMap<SuspicionCause, OpenSuspicion>,
-    /// The times of the old rows that were inserted since the last verification began.
-    #[serde(skip_serializing_if = "TimeRanges::is_empty")]
-    later_inserts: TimeRanges,
+    /// The old rows that were inserted since the last verification began.
+    #[serde(skip_serializing_if = "InsertedRows::is_empty")]
+    later_inserts: InsertedRows,
     /// Those from before it began, until it succeeds. Each may replace an archived row only once.
-    #[serde(skip_serializing_if = "TimeRanges::is_empty")]
-    compared_inserts: TimeRanges,
+    #[serde(skip_serializing_if = "InsertedRows::is_empty")]
+    compared_inserts: InsertedRows,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,25 +101,29 @@ impl TableSuspicions {
         }
     }
 
-    pub fn add_old_inserts(&mut self, times: &[RowTime]) {
-        self.later_inserts.add(times);
+    pub fn add_old_inserts(&mut self, found: &OldInserts) {
+        self.later_inserts.times.add(&found.times);
+        for row in &found.changed {
+            let is_later = self.later_inserts.times.contains(Some(row.time));
+            if is_later { &mut self.later_inserts } else { &mut self.compared_inserts }.add_changed(*row);
+        }
     }
 
-    /// The times of all old rows whose inserts are not cleared.
-    pub fn old_inserts(&self) -> TimeRanges {
+    /// All old rows whose inserts are not cleared.
+    pub fn old_inserts(&self) -> InsertedRows {
         let mut all = self.compared_inserts.clone();
         all.unite(&self.later_inserts);
         all
     }
 
     /// Those of them that the running verification clears.
-    pub fn compared_inserts(&self) -> TimeRanges {
+    pub fn compared_inserts(&self) -> InsertedRows {
         self.compared_inserts.clone()
     }
 
     /// The verification's corrections are counted.
     pub fn forget_compared_inserts(&mut self) {
-        self.compared_inserts = TimeRanges::default();
+        self.compared_inserts = InsertedRows::default();
     }
 
     /// Gives those that it can clear.
@@ -185,11 +189,12 @@ mod tests {
     #[test]
     fn i3_an_old_insert_is_left_to_the_first_verification_that_begins_after_it_and_succeeds() {
         let mut suspicions = TableSuspicions::default();
-        let compared = |it: &TableSuspicions| [1, 2].map(|time| it.compared_inserts().contains(Some(time)));
-        suspicions.add_old_inserts(&[1]);
+        let compared = |it: &TableSuspicions| [1, 2].map(|time| it.compared_inserts().times.contains(Some(time)));
+        let of_time = |time| OldInserts { times: vec![time], ..OldInserts::default() };
+        suspicions.add_old_inserts(&of_time(1));
         suspicions.begin_verification();
         suspicions.begin_verification();
-        suspicions.add_old_inserts(&[2]);
+        suspicions.add_old_inserts(&of_time(2));
         assert_eq!(compared(&suspicions), [true, false]);
         suspicions.forget_compared_inserts();
         suspicions.begin_verification();

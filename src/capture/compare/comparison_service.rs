@@ -19,8 +19,8 @@ use holdfast_tiers::archive::file_service::{Compute, OffThread};
 use super::archiving_rule::ArchivingRule;
 use super::compared_rows::{ComparedRows, ComparedSide, unreadable_rows};
 use super::difference::{difference, inserted, moved};
+use super::inserted_rows::InsertedRows;
 use super::range_sums::{RangeSums, ranges_of};
-use super::time_ranges::TimeRanges;
 use crate::blocking_error::WorkError;
 
 /// About so many rows of both sides are in memory at a time.
@@ -141,7 +141,7 @@ impl TableComparison {
     }
 
     /// Once both sides are whole. The arguments are the rule's fields.
-    pub async fn archiving_rule(&self, at_us: i64, inserted: TimeRanges) -> Result<ArchivingRule, WorkError> {
+    pub async fn archiving_rule(&self, at_us: i64, inserted: InsertedRows) -> Result<ArchivingRule, WorkError> {
         let (table, partitions) = self.run(|sides| Ok((sides.table.clone(), sides.partitions.len()))).await?;
         let unmoved = ArchivingRule { at_us, inserted, moved: Arc::default() };
         let mut all = self.traces_of_inserts(unmoved.clone()).await?;
@@ -161,7 +161,7 @@ impl TableComparison {
             return Ok(Vec::new());
         }
         self.run(move |Sides { table, file, partitions, .. }| {
-            let mut traces = Vec::new();
+            let mut traces = Vec::from_iter(archived.inserted.changed().iter().map(|row| row.trace));
             let all = partitions.iter().flat_map(|sides| &sides.stored);
             for stored in all.filter(|stored| stored.side == ComparedSide::Database) {
                 traces.extend(inserted(table, &file.read(table, stored)?, &archived)?);

@@ -17,7 +17,7 @@ use holdfast_model::rows::{as_unreadable, body_schema, weights};
 use holdfast_model::schema::Table;
 use holdfast_model::table_history::row_times;
 
-use super::archiving_rule::{ArchivingRule, RowVersion, traces};
+use super::archiving_rule::{ArchivingRule, RowHashes, RowVersion, identities, traces};
 use super::range_sums::{identity, row_bytes};
 use crate::rows::row_buffer::PartitionBuffer;
 
@@ -34,7 +34,10 @@ pub fn difference(
     let in_database: usize = database.iter().map(RecordBatch::num_rows).sum();
     let (keys, values) = (row_bytes(&all, identity(table))?, row_bytes(&all, 0..table.columns.len())?);
     let (weights, times) = (weights(&all).unwrap_or_default(), row_times(all.column(table.time)));
-    let traces = if table.history.archives() { traces(table, &all)? } else { Vec::new() };
+    let hashes = match table.history.archives() {
+        true => RowHashes { identities: identities(table, &all)?, traces: traces(table, &all)? },
+        false => RowHashes::default(),
+    };
     let mut order: Vec<usize> = (0..all.num_rows()).collect();
     order.sort_unstable_by_key(|row| (keys.row(*row), values.row(*row)));
     let version = |same: &[usize]| RowVersion {
@@ -46,7 +49,7 @@ pub fn difference(
     let (mut kept, mut changes, mut versions) = (Vec::new(), Vec::new(), Vec::new());
     for of_key in order.chunk_by(|one, next| keys.row(*one) == keys.row(*next)) {
         versions.extend(of_key.chunk_by(|one, next| values.row(*one) == values.row(*next)).map(version));
-        archived.keep(table, &traces, &mut versions);
+        archived.keep(table, &hashes, &mut versions);
         for version in versions.drain(..).filter(|version| version.lacking != 0) {
             kept.push(version.row as u32);
             changes.push(version.lacking);

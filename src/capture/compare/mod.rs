@@ -15,6 +15,7 @@ pub mod compared_rows;
 pub mod comparison_service;
 pub mod counted_service;
 pub mod difference;
+pub mod inserted_rows;
 pub mod later_changes;
 pub mod old_inserts;
 pub mod range_sums;

@@ -2,6 +2,9 @@
 //!
 //! Invariant: only a cut with such old rows is looked at row by row. Their updates and moves are no inserts.
 
+use arrow::array::{AsArray, RecordBatch};
+use arrow::compute::concat_batches;
+use arrow::datatypes::Decimal128Type;
 use arrow::error::ArrowError;
 use hashbrown::HashMap;
 use holdfast_model::block::Day;
@@ -10,6 +13,8 @@ use holdfast_model::schema::Table;
 use holdfast_model::table_history::{RowTime, row_times};
 use holdfast_model::window::DAY_US;
 
+use super::archiving_rule::{CLOCK_SLACK_US, identities, traces};
+use super::inserted_rows::ChangedInsert;
 use super::range_sums::row_bytes;
 use super::time_ranges::TimeRanges;
 use crate::rows::row_buffer::PartitionBuffer;
@@ -18,77 +23,86 @@ use crate::rows::row_buffer::PartitionBuffer;
 const WESTMOST_US: i64 = DAY_US / 2;
 
 /// Those of one cut.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct OldInserts {
-    /// The day in UTC before which all archived rows are.
-    pub before: Day,
+    /// If it inserts any row that may be old: the day in UTC before which all archived rows are.
+    pub doubted_before: Option<Day>,
+    /// Of those that are surely old. Only they may replace a row of another time.
     pub times: Vec<RowTime>,
-}
-
-/// The old rows of one key in a cut.
-#[derive(Default)]
-struct KeyChanges {
-    weight: i64,
-    added: Vec<RowTime>,
-    /// It changes a row that was inserted in an earlier cut.
-    was_inserted: bool,
+    /// Of this cut or an earlier one.
+    pub changed: Vec<ChangedInsert>,
 }
 
 impl OldInserts {
     /// No row was deleted after `until_us`. `earlier`: the times of the old inserts that no verification has cleared yet.
-    pub fn of(
-        table: &Table,
-        cut: &[PartitionBuffer],
-        until_us: i64,
-        earlier: impl FnOnce() -> TimeRanges,
-    ) -> Option<Self> {
-        let days = table.history.archived_after_days().filter(|_| table.history.archives())?;
+    pub fn of(table: &Table, cut: &[PartitionBuffer], until_us: i64, earlier: impl FnOnce() -> TimeRanges) -> Self {
+        let Some(days) = table.history.archived_after_days() else { return Self::default() };
         let limit_us = until_us - i64::from(days) * DAY_US;
         let limit_hour = limit_us.div_euclid(DAY_US / 24);
-        let is_old = |part: &&PartitionBuffer| part.hours.is_some_and(|(first, _)| i64::from(first) <= limit_hour);
-        let old: Vec<_> = cut.iter().filter(is_old).collect();
-        if old.is_empty() {
-            return None;
+        if !cut.iter().any(|part| part.hours.is_some_and(|(first, _)| i64::from(first) <= limit_hour)) {
+            return Self::default();
         }
         let before = (limit_us + WESTMOST_US).div_euclid(DAY_US) as Day + 1;
-        match inserted_times(table, &old, until_us, &earlier()) {
-            Ok(times) if times.is_empty() => None,
-            // Keys that cannot be compared are a reason to doubt, too.
-            times => Some(Self { before, times: times.unwrap_or_default() }),
+        let rows = concat_batches(&cut[0].rows.schema(), cut.iter().map(|part| &part.rows));
+        let found = rows.and_then(|rows| Self::among(table, &rows, until_us, before, earlier()));
+        // Rows that cannot be compared are a reason to doubt, too.
+        found.unwrap_or(Self { doubted_before: Some(before), ..Self::default() })
+    }
+
+    fn among(
+        table: &Table,
+        rows: &RecordBatch,
+        until_us: i64,
+        before: Day,
+        mut inserted: TimeRanges,
+    ) -> Result<Self, ArrowError> {
+        let times = row_times(rows.column(table.time));
+        let weights = weights(rows).unwrap_or_default();
+        let mut found = Self::default();
+        for time in inserts(table, rows)?.into_iter().map(|row| times[row]) {
+            if table.history.is_archived(time, until_us) {
+                found.doubted_before = Some(before);
+            }
+            found.times.extend(time.filter(|_| table.history.is_archived(time, until_us - CLOCK_SLACK_US)));
         }
+        inserted.add(&found.times);
+        let changed: Vec<_> =
+            (0..rows.num_rows()).filter(|row| weights[*row] == -1 && inserted.contains(times[*row])).collect();
+        if !changed.is_empty() {
+            let identities = identities(table, rows)?;
+            let traces = traces(table, rows)?;
+            let of_row =
+                |row: usize| Some(ChangedInsert { identity: identities[row], trace: traces[row], time: times[row]? });
+            found.changed = changed.into_iter().filter_map(of_row).collect();
+        }
+        Ok(found)
     }
 }
 
-fn inserted_times(
-    table: &Table,
-    parts: &[&PartitionBuffer],
-    until_us: i64,
-    earlier: &TimeRanges,
-) -> Result<Vec<RowTime>, ArrowError> {
+/// The added rows that are not the second half of an update. `rows` end with their weights and positions.
+fn inserts(table: &Table, rows: &RecordBatch) -> Result<Vec<usize>, ArrowError> {
     // An update may change a row's time and its owner.
     let mut ids = table.key.clone();
     ids.retain(|at| *at != table.time && *at != table.partition_by);
     if ids.is_empty() {
         ids.clone_from(&table.key);
     }
-    let mut by_key: HashMap<Vec<u8>, KeyChanges> = HashMap::new();
-    for PartitionBuffer { rows, .. } in parts {
-        let keys = row_bytes(rows, ids.iter().copied())?;
-        let times = row_times(rows.column(table.time));
-        for (row, weight) in weights(rows).unwrap_or_default().iter().enumerate() {
+    let keys = row_bytes(rows, ids.into_iter())?;
+    let weights = weights(rows).unwrap_or_default();
+    let positions = rows.column(table.columns.len() + 1).as_primitive::<Decimal128Type>();
+    let mut order: Vec<usize> = (0..rows.num_rows()).collect();
+    order.sort_by_key(|row| (positions.value(*row), weights[*row]));
+    let mut removed: HashMap<_, usize> = HashMap::new();
+    let mut inserts = Vec::new();
+    for row in order {
+        let open = removed.entry(keys.row(row)).or_default();
+        match weights[row] {
+            -1 => *open += 1,
+            1 if *open > 0 => *open -= 1,
+            1 => inserts.push(row),
             // Other weights mark rows that cannot be read.
-            if matches!(weight, -1 | 1) && table.history.is_archived(times[row], until_us) {
-                let changes = by_key.entry(keys.row(row).as_ref().to_vec()).or_default();
-                changes.weight += weight;
-                changes.added.extend(times[row].filter(|_| *weight > 0));
-                changes.was_inserted |= *weight < 0 && earlier.contains(times[row]);
-            }
+            _ => {}
         }
     }
-    let new_times = |mut changes: KeyChanges| {
-        let is_insert = changes.weight > 0;
-        changes.added.retain(|time| is_insert || changes.was_inserted && !earlier.contains(Some(*time)));
-        changes.added
-    };
-    Ok(by_key.into_values().flat_map(new_times).collect())
+    Ok(inserts)
 }

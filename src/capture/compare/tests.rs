@@ -17,9 +17,10 @@ use super::archiving_rule::ArchivingRule;
 use super::compared_rows::{ComparedRows, ComparedSide};
 use super::comparison_service::TableComparison;
 use super::difference::{at_position, counts, described, difference, moved, parts, split_removals};
+use super::inserted_rows::InsertedRows;
 use super::later_changes::LaterChanges;
 use super::old_inserts::OldInserts;
-use super::time_ranges::TimeRanges;
+use crate::checkpoint::suspicions::TableSuspicions;
 use crate::rows::batch_cutter::BatchCutter;
 
 /// Shop, id, day and amount.
@@ -58,7 +59,7 @@ fn summed(rows: impl IntoIterator<Item = (Order, i64)>) -> BTreeMap<Order, i64> 
 fn between(table: &Table, database: &[(Order, i64)], counted: &[(Order, i64)]) -> RecordBatch {
     let sides = [[batch(table, database)], [batch(table, counted)]];
     let with = |moved: Vec<u64>| {
-        let archived = ArchivingRule { at_us: DAY_100_US, inserted: TimeRanges::default(), moved: moved.into() };
+        let archived = ArchivingRule { at_us: DAY_100_US, inserted: InsertedRows::default(), moved: moved.into() };
         difference(table, (&sides[0], &sides[1]), &archived).expect("they can be compared")
     };
     let mut traces = moved(table, &with(Vec::new()), DAY_100_US).expect("they can be compared");
@@ -68,7 +69,7 @@ fn between(table: &Table, database: &[(Order, i64)], counted: &[(Order, i64)]) -
 
 /// Through the file, in groups of a few rows.
 fn compared(compared: ComparedRows, unreadable: i64, sides: [&[(Order, i64)]; 2]) -> Vec<(Order, i64)> {
-    compared_in(&table("key = ['id']"), compared, unreadable, sides, TimeRanges::default())
+    compared_in(&table("key = ['id']"), compared, unreadable, sides, InsertedRows::default())
 }
 
 fn compared_in(
@@ -76,7 +77,7 @@ fn compared_in(
     compared: ComparedRows,
     unreadable: i64,
     sides: [&[(Order, i64)]; 2],
-    inserted: TimeRanges,
+    inserted: InsertedRows,
 ) -> Vec<(Order, i64)> {
     let (folder, partition) = (tempfile::tempdir().expect("a folder"), PartitionId(0));
     let comparison = TableComparison::new(table.clone(), folder.path(), 7).expect("a file");
@@ -165,39 +166,46 @@ fn an_old_row_is_taken_back_only_for_one_that_takes_its_place() {
     }
 }
 
-fn ranges(times: &[i64]) -> TimeRanges {
-    let mut ranges = TimeRanges::default();
-    ranges.add(times);
-    ranges
+/// What a verification takes back once the log has had these cuts. Day 70 is the first that is not old.
+fn taken_back(archived: Orders<'_>, cuts: &[&[(Order, i64)]]) -> Vec<(Order, i64)> {
+    let table = table("key = ['id']\narchived_after_days = 30");
+    let mut suspicions = TableSuspicions::default();
+    for cut in cuts {
+        let part = |(at, row): (usize, &(Order, i64))| {
+            at_position(&table, (PartitionId(0), &batch(&table, &[*row])), Position(at as u128)).expect("rows")
+        };
+        let parts: Vec<_> = cut.iter().enumerate().map(part).collect();
+        let found = OldInserts::of(&table, &parts, DAY_100_US, || suspicions.old_inserts().times);
+        suspicions.add_old_inserts(&found);
+    }
+    let database = Vec::from_iter(summed(cuts.concat()));
+    let counted = [archived.iter().map(|order| (*order, 1)).collect(), cuts.concat()].concat();
+    let all = ComparedRows { deleted_keys: Arc::default(), from: i64::MIN, shard: None };
+    compared_in(&table, all, 0, [&database, &counted], suspicions.old_inserts())
 }
 
 #[test]
-fn i3_an_old_row_that_the_log_has_inserted_takes_the_place_of_one_archived_row() {
-    let table = table("key = ['id']\narchived_after_days = 30");
-    let (first, second, back) = ((1, 1, 10, 5), (1, 1, 20, 5), (1, 1, 21, 5));
-    let taken_back = |database: Order, inserted: &[i64]| {
-        let all = ComparedRows { deleted_keys: Arc::default(), from: i64::MIN, shard: None };
-        let counted = [(first, 1), (second, 1), (database, 1)];
-        compared_in(&table, all, 0, [&[(database, 1)], &counted], ranges(inserted))
-    };
-    assert_eq!(taken_back(back, &[21]), [(second, -1)], "it has another time");
-    assert_eq!(taken_back(second, &[20]), [(second, -1)], "it is the same");
-    assert_eq!(taken_back((2, 1, 20, 5), &[20]), [(second, -1)], "it has another merchant");
-    assert_eq!(taken_back(back, &[22]), [], "it came when it was young, with an id that was used again");
+fn i3_an_old_row_that_the_log_has_inserted_takes_the_place_of_one_archived_row_however_it_changes() {
+    let archived = [(1, 1, 10, 5), (1, 1, 20, 5)];
+    for back in [(1, 1, 20, 5), (1, 1, 21, 5), (2, 1, 20, 5)] {
+        let inserted = [(back, 1)];
+        assert_eq!(taken_back(&archived, &[&inserted]), [(archived[1], -1)], "{back:?}");
+        for changed in [(1, 1, 99, 5), (1, 2, 20, 5), (3, 1, 20, 6)] {
+            let update = [(back, -1), (changed, 1)];
+            let at_once = [&inserted[..], &update].concat();
+            for cuts in [&[&inserted[..], &update][..], &[&at_once]] {
+                assert_eq!(taken_back(&archived, cuts), [(archived[1], -1)], "{back:?}, then {changed:?}");
+            }
+        }
+    }
 }
 
 #[test]
-fn an_old_insert_is_followed_to_another_time_and_other_updates_are_none() {
-    let table = table("key = ['id']\narchived_after_days = 30");
-    let times = |rows: &[(Order, i64)], earlier: &[i64]| {
-        let cut = [at_position(&table, (PartitionId(0), &batch(&table, rows)), Position(1)).expect("rows")];
-        OldInserts::of(&table, &cut, DAY_100_US, || ranges(earlier)).map(|found| found.times)
-    };
-    let (before, after) = (((1, 1, 10, 5), -1), ((1, 1, 11, 5), 1));
-    assert_eq!(times(&[after, ((1, 2, 99, 5), 1)], &[]), Some(vec![11]));
-    assert_eq!(times(&[before, after], &[10]), Some(vec![11]));
-    assert_eq!(times(&[before, after], &[]), None);
-    assert_eq!(times(&[before, ((1, 1, 10, 6), 1)], &[10]), None);
+fn i2_a_row_that_was_not_surely_old_when_it_came_replaces_no_archived_one() {
+    let archived = [(1, 1, 10, 5)];
+    let young = (1, 1, 99, 8);
+    assert_eq!(taken_back(&archived, &[&[(young, 1)], &[(young, -1), ((1, 1, 30, 8), 1)]]), []);
+    assert_eq!(taken_back(&archived, &[&[((1, 1, 69, 8), 1)]]), []);
 }
 
 #[test]

@@ -7,9 +7,7 @@ use holdfast_model::schema::Table;
 use holdfast_runtime::clock::Clock;
 
 use crate::blocking_error::WorkError;
-
-/// The database's clock, by which deletes count as archiving, may be so far ahead.
-const CLOCK_SLACK_US: i64 = 3_600_000_000;
+use crate::compare::archiving_rule::CLOCK_SLACK_US;
 
 /// The last moment at which the database may have deleted a row so far. `None`: this node's clock is disputed.
 pub fn deleted_until_us(clock: &Clock) -> Option<i64> {

@@ -262,7 +262,7 @@ impl LogFollower {
         if !table.history.archives() || !parts.can_verify() {
             return;
         }
-        let earlier = || parts.known.suspicions(&table.name, |it| it.old_inserts());
+        let earlier = || parts.known.suspicions(&table.name, |it| it.old_inserts().times);
         let Some(until_us) = deleted_until_us(&parts.clock) else {
             // Any of the rows may be old. Their verification waits for the clock.
             if !rows.is_empty() {
@@ -270,11 +270,12 @@ impl LogFollower {
             }
             return;
         };
-        if let Some(OldInserts { before, times }) = OldInserts::of(table, rows, until_us, earlier) {
-            // In this order, a verification that takes the times also waits for their place.
-            self.suspect(parts, captured, SuspicionCause::OldInsert, Some(before), place);
-            parts.known.suspicions(&table.name, |it| it.add_old_inserts(&times));
+        let found = OldInserts::of(table, rows, until_us, earlier);
+        // In this order, a verification that takes the rows also waits for their place.
+        if found.doubted_before.is_some() {
+            self.suspect(parts, captured, SuspicionCause::OldInsert, found.doubted_before, place);
         }
+        parts.known.suspicions(&table.name, |it| it.add_old_inserts(&found));
     }
 
     /// Also suspects the tables that inherit from it. `before`: only rows of earlier days are affected.

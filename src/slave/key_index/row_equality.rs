@@ -91,6 +91,9 @@ impl RowEquality {
     pub fn verdict<'a>(&'a self, log: &ChangeLog<Placed<Row<'a>>>) -> LogVerdict<Placed<Row<'a>>> {
         let as_stored = log.verdict();
         let Some(FilledLog { log: filled, additions }) = self.filled(log) else { return as_stored };
+        // A change from before a column may arrive after one that has it. Only the other columns then show the order.
+        let is_overtaken =
+            |shown: Placed<usize>| !filled.is_complete() && additions[0].ends_otherwise_without_it(log, shown.1);
         let filled = filled.verdict();
         let is_unordered = |shown: Placed<usize>| {
             let Some(shown) = log.entries().iter().position(|entry| entry.values.1 == shown.1) else { return false };
@@ -100,7 +103,7 @@ impl RowEquality {
         let row = filled.row.map(|row| self.row(row.1));
         let (row, is_doubtful) = match log.is_complete() {
             true => (as_stored.row, row != as_stored.row),
-            false => (row, filled.is_doubtful || filled.row.is_some_and(is_unordered)),
+            false => (row, filled.is_doubtful || filled.row.is_some_and(|row| is_unordered(row) || is_overtaken(row))),
         };
         // Earlier releases have counted the doubts of the log as it is stored. Those must be seen to end.
         LogVerdict { row, is_doubtful: is_doubtful || as_stored.is_doubtful }
@@ -135,12 +138,16 @@ impl RowEquality {
             let partners = with_partners(&rows, &wider, &weights, since);
             additions.push(Addition { since, narrow: std::mem::replace(&mut rows, partners), wide: wider });
         }
-        let entries = entries
-            .iter()
-            .zip(rows)
-            .map(|(it, row)| LoggedChange::new(it.arrival, it.kind, Placed(row, it.values.1), it.cancels));
-        Some(FilledLog { log: ChangeLog::restore(entries.collect(), log.cut()), additions })
+        Some(FilledLog { log: with_rows(log, &rows), additions })
     }
+}
+
+/// The same changes, of rows with these numbers.
+fn with_rows(log: &ChangeLog<Placed<Row<'_>>>, rows: &[usize]) -> ChangeLog<Placed<usize>> {
+    let entries = log.entries().iter().zip(rows);
+    let entries =
+        entries.map(|(it, row)| LoggedChange::new(it.arrival, it.kind, Placed(*row, it.values.1), it.cancels));
+    ChangeLog::restore(entries.collect(), log.cut())
 }
 
 struct FilledLog {
@@ -188,6 +195,13 @@ impl Addition {
             reached.push(narrow[at]);
         }
         (0..*since).filter(is_update).any(|at| narrow[at] == shown && reached.contains(&narrow[at - 1]))
+    }
+
+    /// Do the changes make one history without the column, which ends in another row than the one in the place `shown`?
+    fn ends_otherwise_without_it(&self, log: &ChangeLog<Placed<Row<'_>>>, shown: u32) -> bool {
+        let without = with_rows(log, &self.narrow);
+        let shown = without.entries().iter().find(|entry| entry.values.1 == shown).map(|entry| entry.values.0);
+        without.is_complete() && without.verdict().row.map(|row| row.0) != shown
     }
 
     /// Do the changes fit together only if those from before the column had values, and may they then end in another row than `shown`?
@@ -291,6 +305,14 @@ mod tests {
         assert_eq!(shown(&history, &[0, 1, 2], 1), (Some(7), false), "all updates have the column");
         let history = [(7, Some(0)), (7, Some(1)), (8, Some(1))];
         assert_eq!(shown(&history, &[0, 1, 2], 2), (Some(8), false), "another column orders them");
+    }
+
+    #[test]
+    fn i1_a_change_from_before_a_column_with_a_default_is_in_doubt_if_it_comes_late() {
+        // The default came without a change.
+        let history = [(1, None), (2, None), (2, Some(9)), (3, Some(9))];
+        assert!(shown(&history, &[0, 3, 1], 1).1);
+        assert_eq!(shown(&history, &[0, 1, 3], 2), (Some(3), false));
     }
 
     #[test]

@@ -68,6 +68,18 @@ pub struct QueryColumn {
     /// The caller has keys, and all its values come from rows of these.
     pub is_callers: bool,
     pub money: ColumnMoney<ColumnNumber>,
+    pub money_role: MoneyRole,
+}
+
+/// For amounts whose currency is in another table, as an item's is in its order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum MoneyRole {
+    #[default]
+    None,
+    /// A table's column with the currency.
+    Currency,
+    /// `[money]` names it, and its table has no currency.
+    AmountWithoutCurrency,
 }
 
 impl QueryColumn {
@@ -86,6 +98,7 @@ impl QueryColumn {
             has_own_clocks: false,
             is_callers: false,
             money: ColumnMoney::default(),
+            money_role: MoneyRole::None,
         }
     }
 }

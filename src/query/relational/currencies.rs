@@ -4,10 +4,11 @@
 //!
 //! Invariant: a check adds only columns that no name can reach, so results do not change.
 
+use arrow::datatypes::DataType;
 use holdfast_model::aggregate_call::Function;
 use holdfast_model::money::Money;
 
-use super::columns::{ColumnNumber, QueryColumns};
+use super::columns::{ColumnNumber, MoneyRole, QueryColumns};
 use super::plan::{
     CurrencyCheck, GroupBy, GroupCall, GroupFunction, PlanNode, PlanOperator, Relation, SoleValue, TableScan,
 };
@@ -19,11 +20,34 @@ pub fn mark_table(scan: &TableScan, money: &Money, columns: &mut QueryColumns) {
         let currency = currency.map(|it| it.moved(|place| Some(scan.columns[place])));
         columns[*column].money = ColumnMoney { table, currency };
     }
+    let currency = money.currency_field(&scan.table.schema);
+    let has_currency = money.currency_column(&scan.table.metric.table).is_some();
+    for (place, field) in scan.table.schema.fields().iter().enumerate() {
+        let is_amount = money.amounts.is_some() && money.is_amount(field.name(), field.data_type());
+        columns[scan.columns[place]].money_role = match currency {
+            Some(currency) if currency == place && scan.table.metric.table.has_owner() => MoneyRole::Currency,
+            _ if is_amount && !has_currency => MoneyRole::AmountWithoutCurrency,
+            _ => MoneyRole::None,
+        };
+    }
+}
+
+/// For an expression over amounts without a currency: the one that their rows have got by a join.
+fn joined_currency(scalar: &Scalar, input: &PlanNode, columns: &QueryColumns) -> Option<AmountCurrency<ColumnNumber>> {
+    let is_amount = |column: &ColumnNumber| columns[*column].money_role == MoneyRole::AmountWithoutCurrency;
+    // Any other input than a quantity may convert it.
+    let is_known = |column: &ColumnNumber| is_amount(column) || columns[*column].data_type == DataType::Int64;
+    if !scalar.inputs.iter().any(is_amount) || !scalar.inputs.iter().all(is_known) {
+        return None;
+    }
+    let mut currencies = input.columns().into_iter().filter(|it| columns[*it].money_role == MoneyRole::Currency);
+    currencies.next().filter(|_| currencies.next().is_none()).map(AmountCurrency::In)
 }
 
 /// For the result of a view that adds exchange rates.
 pub fn mark_converted(converted: &[ColumnNumber], columns: &mut QueryColumns) {
     converted.iter().for_each(|column| columns[*column].money = ColumnMoney::default());
+    converted.iter().for_each(|column| columns[*column].money_role = MoneyRole::None);
 }
 
 /// For a column that was just added to `plan`.
@@ -136,6 +160,7 @@ fn currency_of(
     columns: &mut QueryColumns,
 ) -> Option<AmountCurrency<ColumnNumber>> {
     let ColumnMoney { table, currency } = of_scalar(call.argument.as_ref()?, columns);
+    let currency = currency.or_else(|| joined_currency(call.argument.as_ref()?, input, columns));
     check_additions(call.argument.as_mut()?, input, columns);
     columns[call.output].money.table = table;
     let is_no_amount = matches!(

@@ -21,10 +21,22 @@ partition_by = "seller"
 time = "at"
 columns = { id = "int", seller = "int", currency = "text", cents = "int", kg = "decimal(8,3)", at = "date" }
 
+[[table]]
+name = "fees"
+key = ["id"]
+partition_by = "seller"
+time = "at"
+columns = { id = "int", seller = "int", cents = "int", at = "date" }
+
+[[view]]
+name = "fees_by_day"
+owner = "seller"
+sql = "select i.seller, i.at, max(currency) currency, sum(f.cents) cents from items i join fees f using (id) group by 1, 2"
+
 [[view]]
 name = "lines"
 owner = "seller"
-sql = "select seller, at, currency, 2 * cents as line_cents from items"
+sql = "select seller, at, 2 * cents as line_cents from items"
 
 [[view]]
 name = "days"
@@ -49,6 +61,7 @@ sales = { from = "items", value = "sum(cents) / 100" }
 weight = { from = "items", value = "sum(kg)", unit = "kg" }
 doubled = { from = "lines", value = "sum(line_cents) / 100" }
 daily = { from = "days", value = "sum(cents)" }
+fees = { from = "fees_by_day", value = "sum(cents)" }
 paired = { from = "pairs", value = "sum(cents)" }
 paired_daily = { from = "pairs_by_day", value = "sum(cents)" }
 
@@ -78,6 +91,7 @@ def main() -> None:
         rows += [f"4,4,SEK,1200,1,{day(2)}"]
         of_sellers = "select sum(s) from (select measure(sales) s from measures_day where seller in {} group by seller) as t"
         send(server, "items", "id,seller,currency,cents,kg,at", *rows)
+        send(server, "fees", "id,seller,cents,at", f"1,1,5,{day(2)}", f"2,1,9,{day(2)}", f"3,2,4,{day(2)}")
         expect("a plain query", server.exact("select sum(cents) from items", 0), [["2500"]])
         expect("two currencies are added", kinds(server, "added", 1), {"currencies"})
         expect("one currency", kinds(server, "added", 2), set())
@@ -89,6 +103,8 @@ def main() -> None:
             ("select currency, measure(paired) from measures_day group by 1", ["added-currencies"]),
             ("select currency, measure(paired_daily) from measures_day group by 1", ["added-currencies"]),
             ("select currency, measure(paired) from measures_day where seller in (2, 4) group by 1", []),
+            ("select currency, measure(fees) from measures_day group by 1", ["added-currencies"]),
+            ("select currency, measure(fees) from measures_day where seller = 2 group by 1", []),
             (of_sellers.format("(2, 4)"), ["added-currencies"]),
             (of_sellers.format("(2)"), []),
             ("select currency, measure(sales) from measures_day group by 1", []),

@@ -66,7 +66,8 @@ fn i3_an_archived_row_that_is_inserted_again_puts_the_old_days_in_doubt_and_then
     assert_eq!(doubts(&shop, TOTAL), [""; 0], "neither a purge nor an update of an old row is suspected");
     shop.database.sql(
         "use shop; update archive set at = at - interval 5 day where id = 996; update archive set shop = shop + 1 where id = 997; \
-         insert into orders select * from archive where id between 995 and 997",
+         insert into orders values (996, 1, 5, 0, now()); delete from orders where id = 996; \
+         insert into orders select * from archive where id = 996; insert into orders select * from archive where id in (995, 997)",
     );
     assert_eq!(doubts(&shop, TOTAL), ["old-row-inserted"], "{:?}", shop.answer());
     assert_eq!(doubts(&shop, &format!("{TOTAL} where window_start >= current_date - interval '40 days'")), [""; 0]);

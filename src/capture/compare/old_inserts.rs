@@ -6,7 +6,6 @@ use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::concat_batches;
 use arrow::datatypes::Decimal128Type;
 use arrow::error::ArrowError;
-use hashbrown::HashMap;
 use holdfast_model::block::Day;
 use holdfast_model::rows::weights;
 use holdfast_model::schema::Table;
@@ -25,7 +24,7 @@ const WESTMOST_US: i64 = DAY_US / 2;
 /// Those of one cut.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct OldInserts {
-    /// If it inserts any row that may be old: the day in UTC before which all archived rows are.
+    /// If it may bring back an archived row: the day in UTC before which all archived rows are.
     pub doubted_before: Option<Day>,
     /// Of those that are surely old. Only they may replace a row of another time.
     pub times: Vec<RowTime>,
@@ -59,11 +58,15 @@ impl OldInserts {
         let times = row_times(rows.column(table.time));
         let weights = weights(rows).unwrap_or_default();
         let mut found = Self::default();
-        for time in inserts(table, rows)?.into_iter().map(|row| times[row]) {
-            if table.history.is_archived(time, until_us) {
+        let keys = row_bytes(rows, lasting_key(table).into_iter())?;
+        let is_old = |row: usize| table.history.is_archived(times[row], until_us);
+        for AddedRow { row, replaced } in added_rows(table, rows).into_iter().filter(|added| is_old(added.row)) {
+            // `replace into` can bring an archived row back as an update of another one.
+            if !replaced.is_some_and(|old| is_old(old) && keys.row(old) == keys.row(row)) {
                 found.doubted_before = Some(before);
             }
-            found.times.extend(time.filter(|_| table.history.is_archived(time, until_us - CLOCK_SLACK_US)));
+            let is_surely_old = table.history.is_archived(times[row], until_us - CLOCK_SLACK_US);
+            found.times.extend(times[row].filter(|_| replaced.is_none() && is_surely_old));
         }
         inserted.add(&found.times);
         let changed: Vec<_> =
@@ -79,30 +82,30 @@ impl OldInserts {
     }
 }
 
-/// The added rows that are not the second half of an update. `rows` end with their weights and positions.
-fn inserts(table: &Table, rows: &RecordBatch) -> Result<Vec<usize>, ArrowError> {
-    // An update may change a row's time and its owner.
+/// The columns of the key that an update leaves alone. It may change a row's time and its owner.
+fn lasting_key(table: &Table) -> Vec<usize> {
     let mut ids = table.key.clone();
     ids.retain(|at| *at != table.time && *at != table.partition_by);
-    if ids.is_empty() {
-        ids.clone_from(&table.key);
-    }
-    let keys = row_bytes(rows, ids.into_iter())?;
+    if ids.is_empty() { table.key.clone() } else { ids }
+}
+
+struct AddedRow {
+    row: usize,
+    /// The first half of its update.
+    replaced: Option<usize>,
+}
+
+/// `rows` end with their weights and positions. An update's two rows have one position, or neighbouring ones.
+fn added_rows(table: &Table, rows: &RecordBatch) -> Vec<AddedRow> {
     let weights = weights(rows).unwrap_or_default();
-    let positions = rows.column(table.columns.len() + 1).as_primitive::<Decimal128Type>();
+    let positions = rows.column(table.columns.len() + 1).as_primitive::<Decimal128Type>().values();
     let mut order: Vec<usize> = (0..rows.num_rows()).collect();
-    order.sort_by_key(|row| (positions.value(*row), weights[*row]));
-    let mut removed: HashMap<_, usize> = HashMap::new();
-    let mut inserts = Vec::new();
-    for row in order {
-        let open = removed.entry(keys.row(row)).or_default();
-        match weights[row] {
-            -1 => *open += 1,
-            1 if *open > 0 => *open -= 1,
-            1 => inserts.push(row),
-            // Other weights mark rows that cannot be read.
-            _ => {}
-        }
-    }
-    Ok(inserts)
+    order.sort_by_key(|row| (positions[*row], weights[*row]));
+    // Other weights mark rows that cannot be read.
+    let added = (0..order.len()).filter(|at| weights[order[*at]] == 1).map(|at| {
+        let row = order[at];
+        let is_its_half = |old: &usize| weights[*old] == -1 && positions[row] - positions[*old] <= 1;
+        AddedRow { row, replaced: order[..at].last().copied().filter(is_its_half) }
+    });
+    added.collect()
 }

@@ -206,6 +206,8 @@ fn i2_a_row_that_was_not_surely_old_when_it_came_replaces_no_archived_one() {
     let young = (1, 1, 99, 8);
     assert_eq!(taken_back(&archived, &[&[(young, 1)], &[(young, -1), ((1, 1, 30, 8), 1)]]), []);
     assert_eq!(taken_back(&archived, &[&[((1, 1, 69, 8), 1)]]), []);
+    let other = (1, 5, 99, 8);
+    assert_eq!(taken_back(&archived, &[&[(other, 1), (other, -1), ((1, 1, 30, 8), 1)]]), [], "it gets that id, too");
 }
 
 #[test]

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tracing::warn;
 
-use super::archiving_time::deleted_until_us;
+use super::archiving_time_service::deleted_until_us;
 use super::cascade_service::CascadingCut;
 use super::index_copy_service::IndexCopies;
 use super::joining_service::{GrowingCut, SourceJoins, join_failure};

@@ -2,7 +2,7 @@
 //!
 //! Invariant: `state` decides what happens next, and the services do it.
 
-mod archiving_time;
+mod archiving_time_service;
 pub mod by_difference_service;
 mod cascade_service;
 pub mod changed_settings;

@@ -12,7 +12,7 @@ use holdfast_rpc::counted_table::CountedTable;
 use holdfast_runtime::metrics::SourceLabel;
 use tracing::warn;
 
-use super::archiving_time::archiving_time_us;
+use super::archiving_time_service::archiving_time_us;
 use super::by_difference_service::{self, COUNTING_WAIT, ReadingWay, progress};
 use super::log_follower_service::batch_cutter;
 use super::parts_service::CaptureParts;

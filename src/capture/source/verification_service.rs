@@ -22,7 +22,7 @@ use holdfast_tiers::mq::Offset;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::archiving_time::archiving_time_us;
+use super::archiving_time_service::archiving_time_us;
 use super::by_difference_service::{COUNTING_WAIT, SEPARATE_PUSHED_ROWS, empty_batch, progress};
 use super::fitness_service::{self, hidden_table};
 use super::known_tables::KnownTable;

@@ -1,4 +1,4 @@
-//! The time by which capture tells archived rows from deleted ones, where the log does not say when they went. Pure.
+//! The time by which capture tells archived rows from deleted ones, where the log does not say when they went.
 //!
 //! Invariant: it is the time of most clocks (I15). A clock that is behind would remove history, and one ahead would keep deleted rows.
 

@@ -358,7 +358,7 @@ mod tests {
 
     fn code(authorizer: &RequestAuthorizer, request: TestRequest, secret: &str) -> Result<(), &'static str> {
         let request = request.insert_header((header::AUTHORIZATION, format!("Bearer {secret}"))).to_srv_request();
-        authorizer.check(&authorizer.policy(), &request).map_err(|problem| problem.code)
+        authorizer.check(&authorizer.policy(), &request).map_err(|denial| denial.problem().code)
     }
 
     #[test]

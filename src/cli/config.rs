@@ -44,7 +44,11 @@ impl ConfigArgs {
     pub fn run(self) -> Outcome {
         match self {
             Self::Check(file) => {
-                let config = file.load()?.config;
+                let loaded = file.load()?;
+                for warning in loaded.warnings() {
+                    eprintln!("warning: {warning}");
+                }
+                let config = loaded.config;
                 let count = |n: usize, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
                 let tables = count(config.tables.len(), "table");
                 let metrics = count(config.metrics.len(), "metric");

@@ -17,7 +17,7 @@ use super::table::{Align, render};
 pub struct WhyArgs {
     /// A name from [measure], or METRIC.AGGREGATE.
     measure: String,
-    /// today, yesterday, or the last days, e.g. 7d [default: 30d].
+    /// today, yesterday, the last days, e.g. 7d, or this_month, last_year and the like [default: 30d].
     #[arg(long, conflicts_with_all = ["from", "to"])]
     span: Option<String>,
     /// The span's first day, e.g. 2026-11-01.
@@ -26,7 +26,13 @@ pub struct WhyArgs {
     /// The span's last day.
     #[arg(long, value_name = "DAY", requires = "from")]
     to: Option<String>,
-    /// The first day of the span to compare with [default: as many days just before].
+    /// Compare with the previous span, the same weekdays before it, or the year before [default: previous].
+    #[arg(long, value_parser = ["previous", "weekdays", "year"], conflicts_with = "previous_from")]
+    compare: Option<String>,
+    /// The merchant's time zone, e.g. Europe/Berlin.
+    #[arg(long, value_name = "ZONE")]
+    timezone: Option<String>,
+    /// The first day of the span to compare with.
     #[arg(long, value_name = "DAY", requires = "previous_to")]
     previous_from: Option<String>,
     /// The last day of the span to compare with.
@@ -144,11 +150,13 @@ impl WhyArgs {
     }
 
     fn path(&self) -> String {
-        let parameters: [(&str, &[String]); 11] = [
+        let parameters: [(&str, &[String]); 13] = [
             ("measure", std::slice::from_ref(&self.measure)),
             ("span", self.span.as_slice()),
             ("from", self.from.as_slice()),
             ("to", self.to.as_slice()),
+            ("compare", self.compare.as_slice()),
+            ("timezone", self.timezone.as_slice()),
             ("previous_from", self.previous_from.as_slice()),
             ("previous_to", self.previous_to.as_slice()),
             ("by", &self.by),
@@ -255,6 +263,9 @@ fn doubt(doubt: &Doubt) -> String {
         "not_kept" => "data is no longer kept",
         "no_rate" => "an exchange rate is missing",
         "names" => "names may be out of date",
+        "currencies" => "amounts in different currencies are added up",
+        "clocks" => "some days go by another time zone; give the merchant's with --timezone, and its metrics zone_by",
+        "ambiguous" => "the measure's definition can be read in two ways; see `holdfast config check`",
         other => other,
     };
     let end =

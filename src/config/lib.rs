@@ -235,6 +235,12 @@ impl Loaded {
         Ok(Self { config, catalog, folder })
     }
 
+    /// What is accepted, and should be changed. Each says where it is.
+    pub fn warnings(&self) -> Vec<ConfigError> {
+        let Some(layers) = &self.config.layers else { return Vec::new() };
+        dashboards::ambiguities(&self.catalog).iter().map(|it| layers.locate(&it.path, &it.reason, None)).collect()
+    }
+
     /// The same configuration with other tables and metrics. An error names the definition and what is wrong.
     pub fn with_definitions(&self, definitions: DefinitionSet) -> Result<Self, String> {
         let DefinitionSet { tables, metrics, sources, answering, alerts: alert_rules, views, .. } = definitions;

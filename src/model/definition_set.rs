@@ -289,6 +289,13 @@ pub fn captured_sources(text: &str) -> Option<Vec<Arc<str>>> {
     (!sources.is_empty()).then(|| sources.into_iter().filter(|it| !it.dropped).map(|it| it.name.into()).collect())
 }
 
+/// Has this `DefinitionSet` as JSON anything that nodes of cluster version 5 cannot read?
+pub fn needs_version_6(text: &str) -> bool {
+    let names_a_kind = |measure: &MeasureConfig| measure.from.as_ref().is_some_and(|from| from.contains('.'));
+    serde_json::from_str::<DefinitionSet>(text)
+        .is_ok_and(|set| !set.money.minor_units.is_empty() || set.measures.values().any(names_a_kind))
+}
+
 /// Of two `DefinitionSet`s as JSON. Slaves need not hear of a change of alerts, views or dashboards.
 pub fn differ_only_in_queries(one: &str, other: &str) -> bool {
     let without = |text| {

@@ -14,7 +14,7 @@ use super::label::Label;
 pub struct MeasureConfig {
     /// Arithmetic over other measures, and over aggregates of `from`.
     pub value: String,
-    /// A metric, a view or a table.
+    /// A metric, a view or a table. `metric.NAME` and `table.NAME` tell apart two of one name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
     /// The column of a view that decides a row's day, if it has several times.

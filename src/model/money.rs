@@ -8,6 +8,24 @@ use serde::{Deserialize, Serialize};
 use super::schema::Table;
 
 const USUAL_COLUMNS: [&str; 2] = ["currency", "currency_code"];
+/// The currencies of ISO 4217 that have no hundredths, by their digits after the point.
+const UNUSUAL_DIGITS: [(u8, &[&str]); 3] = [
+    (
+        0,
+        &[
+            "BIF", "CLP", "DJF", "GNF", "ISK", "JPY", "KMF", "KRW", "PYG", "RWF", "UGX", "UYI", "VND", "VUV", "XAF",
+            "XOF", "XPF",
+        ],
+    ),
+    (3, &["BHD", "IQD", "JOD", "KWD", "LYD", "OMR", "TND"]),
+    (4, &["CLF", "UYW"]),
+];
+
+/// After the point, by ISO 4217. Any other text has two.
+pub fn currency_digits(code: &str) -> u8 {
+    let has_it = |codes: &[&str]| codes.iter().any(|known| known.eq_ignore_ascii_case(code.trim()));
+    UNUSUAL_DIGITS.iter().find(|(_, codes)| has_it(codes)).map_or(2, |(digits, _)| *digits)
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -15,6 +33,9 @@ pub struct Money {
     /// The columns that are money. `None`: all decimals.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amounts: Option<Vec<String>>,
+    /// Columns of money that count a currency's smallest unit, such as cents.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub minor_units: Vec<String>,
     /// The column with a row's currency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub column: Option<String>,
@@ -43,8 +64,13 @@ impl Money {
         self.column.as_deref().and_then(named).or_else(|| USUAL_COLUMNS.into_iter().filter_map(named).find(is_text))
     }
 
+    pub fn is_in_minor_units(&self, name: &str) -> bool {
+        self.minor_units.iter().any(|column| column.eq_ignore_ascii_case(name))
+    }
+
     pub fn is_amount(&self, name: &str, data_type: &DataType) -> bool {
         match &self.amounts {
+            _ if self.is_in_minor_units(name) => true,
             Some(amounts) => amounts.iter().any(|amount| amount.eq_ignore_ascii_case(name)),
             None => matches!(data_type, DataType::Decimal128(..)),
         }

@@ -18,3 +18,18 @@ fn i1_doubts_about_earlier_days_rates_and_names_reach_tiles_queries_and_alerts()
 fn i1_a_measure_that_adds_up_currencies_is_not_exact() {
     check_script("dashboards.currencies", &[]);
 }
+
+#[test]
+fn i1_measures_in_sql_keep_their_meaning_in_joins_and_subqueries() {
+    check_script("dashboards.in_sql", &[]);
+}
+
+#[test]
+fn i1_money_and_its_units_follow_a_column_through_views_and_an_ambiguous_measure_is_not_exact() {
+    check_script("dashboards.meanings", &[]);
+}
+
+#[test]
+fn i1_all_tiles_go_by_the_sellers_calendar_and_compare_like_spans() {
+    check_script("dashboards.calendars", &[]);
+}

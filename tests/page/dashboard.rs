@@ -79,8 +79,8 @@ fn a_seller_asks_why_and_reads_the_chart_by_keyboard() {
     browser.open(&format!("{}/dashboard?span=7d&lang=en#token={token}", shop.url));
     shows(&mut browser, ".figure .better", "Up 146%: better than before");
     shows(&mut browser, ".figure .worse", "Down 18%: worse than before");
-    // Past the seven spans, to the first figure.
-    (0..8).for_each(|_| browser.key("Tab"));
+    // Past the seven spans and two menus, to the first figure.
+    (0..10).for_each(|_| browser.key("Tab"));
     browser.key("Enter");
     shows(&mut browser, "dialog .headline", "Up 73.00");
     shows(&mut browser, ".cause th", "Channel: <script>alert(1)</script>");

@@ -3,7 +3,8 @@
 /**
  * Amounts are decimal strings, so that no digit is lost. A change is from `previous` to `compared`, which both end at `until`.
  * @typedef {string | null} Amount
- * @typedef {{kind: "missing" | "building" | "unavailable" | "not_kept" | "no_rate" | "currencies" | "names", from: string | null, to: string | null}} Doubt
+ * @typedef {{kind: "missing" | "building" | "unavailable" | "not_kept" | "no_rate" | "currencies" | "names" | "clocks"
+ *   | "ambiguous", from: string | null, to: string | null}} Doubt
  * @typedef {{exact: boolean, as_of: string | null, delayed: boolean, fallback: boolean, doubts: Doubt[]}} Quality
  * @typedef {{label: string, description: string | null, format: "money" | "number" | "percent", unit: string | null,
  *   digits: number | null, better: "more" | "less" | "neither", explains: boolean}} Measure

@@ -24,7 +24,9 @@ export function define(style, words) {
 }
 
 export class DashboardElement extends HTMLElement {
-  static observedAttributes = "name span from to grain key lang words server token-url menu".split(" ");
+  static observedAttributes = "name span from to compare timezone grain key lang words server token-url menu".split(
+    " ",
+  );
 
   #root = this.attachShadow({ mode: "open" });
   /** @type {Token | undefined} */
@@ -130,7 +132,7 @@ export class DashboardElement extends HTMLElement {
 
   /** @param {Client} client @param {string} name @param {AbortSignal} signal */
   #subscribe(client, name, signal) {
-    const parameters = { ...this.#parameters(), grain: this.getAttribute("grain"), week_start: this.#locale.weekStart };
+    const parameters = { ...this.#parameters(), grain: this.getAttribute("grain") };
     const end = client.subscribeDashboard(name, parameters, {
       answer: (board) => {
         if (!this.#isLoading) board.tiles = this.#withoutFailures(board);
@@ -171,8 +173,16 @@ export class DashboardElement extends HTMLElement {
   }
 
   #parameters() {
-    const [span, from, to, key] = ["span", "from", "to", "key"].map((it) => this.getAttribute(it) || null);
-    return { ...from || to ? { from, to } : { span }, key, lang: this.#locale.tag };
+    const given = (/** @type {string} */ name) => this.getAttribute(name) || null;
+    const [from, to] = ["from", "to"].map(given);
+    return {
+      ...from || to ? { from, to } : { span: given("span") },
+      compare: given("compare"),
+      timezone: given("timezone"),
+      key: given("key"),
+      lang: this.#locale.tag,
+      week_start: this.#locale.weekStart,
+    };
   }
 
   /** The seller gets plain words; the developer gets the detail. @param {Problem} problem */
@@ -238,11 +248,12 @@ export class DashboardElement extends HTMLElement {
   }
 
   #draw() {
-    const { from, span } = { from: null, span: null, ...this.#parameters() };
+    const { from, span, compare } = { from: null, span: null, ...this.#parameters() };
     const tree = dashboard({
       ...{ locale: this.#locale, board: this.#board, state: this.#state, dashboards: this.#dashboards },
       ...{ asOf: this.#asOf, problem: this.#problem, isOld: this.#problem !== null, isLoading: this.#isLoading },
       span: from ? CUSTOM : span ?? "30d",
+      compare: compare ?? "previous",
       set: (changes) => this.#set(changes),
       choose: (attributes) => this.#choose(attributes),
       explain: (measure, currency) => this.#explain(measure, currency),

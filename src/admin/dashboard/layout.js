@@ -15,14 +15,16 @@ import { whyDialog } from "./why.js";
  * `asOf`: the last time at which the answer was known to hold. `isOld`: it is no longer kept up to date.
  * @typedef {{currency?: string | null, point: {id: string, index: number} | null, tables: string[], why: Asked | null,
  *   isPickingDays: boolean}} State
- * @typedef {{locale: Locale, board: Dashboard | null, state: State, span: string, asOf: number | null, isOld: boolean,
- *   isLoading: boolean, problem: Problem | null, dashboards: {name: string, title: string}[],
+ * @typedef {{locale: Locale, board: Dashboard | null, state: State, span: string, compare: string, asOf: number | null,
+ *   isOld: boolean, isLoading: boolean, problem: Problem | null, dashboards: {name: string, title: string}[],
  *   set: (changes: Partial<State>) => void, choose: (attributes: Record<string, string | null>) => void,
  *   explain: (measure: string, currency: string | null) => void}} Frame
  * @typedef {Frame & {board: Dashboard}} View
  */
 
 const SPANS = ["today", "yesterday", "7d", "30d", "90d", "365d"];
+const CALENDAR_SPANS = ["week", "month", "quarter", "year"].flatMap((unit) => [`this_${unit}`, `last_${unit}`]);
+const COMPARISONS = ["previous", "weekdays", "year"];
 export const CUSTOM = "custom";
 
 /** @param {Frame} frame */
@@ -79,15 +81,21 @@ function subtitle(view) {
 }
 
 /** Buttons where there is room, and a menu where there is none. @param {Frame} frame */
-function spanPicker({ locale, span, state, set, choose }) {
+function spanPicker({ locale, span, compare, state, set, choose }) {
   const chosen = state.isPickingDays ? CUSTOM : span;
   const name = (/** @type {string} */ it) =>
     /^\d+d$/.test(it) ? locale.say("span.days", { count: parseInt(it) }) : locale.say(`span.${it}`);
-  const spans = [...new Set([...SPANS, ...span === CUSTOM ? [] : [span], CUSTOM])];
+  const other = span === CUSTOM || CALENDAR_SPANS.includes(span) ? [] : [span];
+  const spans = [...new Set([...SPANS, ...other, CUSTOM])];
+  const options = (/** @type {string[]} */ names) =>
+    names.map((it) => /** @type {[string, string]} */ ([it, name(it)]));
   const pick = (/** @type {string} */ it) => {
     set({ isPickingDays: it === CUSTOM });
     if (it !== CUSTOM) choose({ span: it, from: null, to: null, grain: null });
   };
+  const all = [...spans.slice(0, -1), ...CALENDAR_SPANS, CUSTOM];
+  const more = options(CALENDAR_SPANS);
+  if (!CALENDAR_SPANS.includes(chosen)) more.unshift(["", locale.say("span.more")]);
   const buttons = spans.map((it) =>
     h("button", { type: "button", "aria-pressed": it === chosen, onclick: () => pick(it) }, name(it))
   );
@@ -95,7 +103,14 @@ function spanPicker({ locale, span, state, set, choose }) {
     "div.spans",
     {},
     h("div.segments", { role: "group", "aria-label": locale.say("span") }, ...buttons),
-    menu(locale.say("span"), spans.map((it) => [it, name(it)]), chosen, pick),
+    h("div.more-spans", {}, menu(locale.say("span.more"), more, CALENDAR_SPANS.includes(chosen) ? chosen : "", pick)),
+    h("div.all-spans", {}, menu(locale.say("span"), options(all), chosen, pick)),
+    menu(
+      locale.say("compare"),
+      COMPARISONS.map((it) => [it, locale.say(`compare.${it}`)]),
+      compare,
+      (it) => choose({ compare: it === COMPARISONS[0] ? null : it }),
+    ),
   );
 }
 

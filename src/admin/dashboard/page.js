@@ -3,7 +3,7 @@
 /** @import {Problem} from "./client.js" */
 /** @import {DashboardElement} from "./element.js" */
 
-const ATTRIBUTES = ["name", "span", "from", "to", "grain", "key", "lang", "theme"];
+const ATTRIBUTES = ["name", "span", "from", "to", "compare", "timezone", "grain", "key", "lang", "theme"];
 
 const board = /** @type {DashboardElement} */ (document.createElement("holdfast-dashboard"));
 const element = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));

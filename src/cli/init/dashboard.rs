@@ -94,7 +94,29 @@ fn summed_amounts(table: &TableProposal) -> Vec<&ProposedColumn> {
             && named.iter().any(|name| name.eq_ignore_ascii_case(&column.name))
             && meaning::quantity(&column.name).is_none()
     };
-    table.columns.iter().filter(is_amount).collect()
+    let numbers: Vec<_> = table.columns.iter().filter(is_amount).collect();
+    // Of a product only one factor is money. The others count something, such as nights.
+    let is_named_as_money = |it: &&ProposedColumn| is_cents(it) || meaning::price(&it.name).is_some();
+    let is_product = argument.contains('*') && !argument.contains(['+', '-']) && numbers.iter().any(is_named_as_money);
+    let is_factor = |it: &&ProposedColumn| is_product && it.kind == ColumnType::Int && !is_named_as_money(it);
+    numbers.into_iter().filter(|it| !is_factor(it)).collect()
+}
+
+fn is_cents(column: &ProposedColumn) -> bool {
+    words(&column.name).iter().any(|word| word == "cents")
+}
+
+/// The amounts of the sales, if they are all cents, and a row's currency is not just a number.
+fn minor_units(sales: &TableProposal) -> Vec<&str> {
+    let amounts = summed_amounts(sales);
+    let is_number = |name: &String| sales.columns.iter().any(|it| it.name == *name && it.kind != ColumnType::Text);
+    let are_known = amounts.iter().copied().all(is_cents) && !currency(sales).is_some_and(is_number);
+    amounts.into_iter().filter(|_| are_known && !ignores_currency(sales)).map(|it| it.name.as_str()).collect()
+}
+
+/// With --currency "" the metric is not grouped by the column, and no amount is to be checked against it.
+fn ignores_currency(sales: &TableProposal) -> bool {
+    aggregate(sales, 1).is_some() && currency(sales).is_none() && found_currency(sales, &Money::default()).is_some()
 }
 
 /// If there are two, the later one is the amount's own.
@@ -124,10 +146,13 @@ fn money(sales: &TableProposal, tables: &[TableProposal]) -> String {
             other.map(|own| comment(&format!("Not seen as a currency: {}.{own}. Group by it yourself.", table.name))),
         );
     }
-    text.push_str(&match amounts(sales, tables, &money) {
+    text.push_str(&match amounts(sales, tables) {
         Some(amounts) => setting("amounts", list(&amounts), "The columns that are money. Add those of later tables."),
         None => comment("Every decimal column counts as money. To name them instead: amounts = [\"price\"]"),
     });
+    let cents = minor_units(sales);
+    let why = "By their names. 5000 is 50 EUR, or 5000 JPY.";
+    text.extend((!cents.is_empty()).then(|| setting("minor_units", list(&cents), why)));
     text.push_str(&comment(match money.column {
         Some(_) => "To convert them by a table of (currency, rate, day): currency = \"EUR\" and rates = \"rates\"",
         None => "To name the currency of amounts: currency = \"EUR\"",
@@ -136,9 +161,8 @@ fn money(sales: &TableProposal, tables: &[TableProposal]) -> String {
 }
 
 /// `None`: the decimals. That default is safer than a list, since it covers tables that are added later.
-fn amounts<'a>(sales: &'a TableProposal, tables: &'a [TableProposal], money: &Money) -> Option<Vec<&'a str>> {
-    // With --currency "" the metric is not grouped by the column, and no amount is to be checked against it.
-    if aggregate(sales, 1).is_some() && currency(sales).is_none() && found_currency(sales, money).is_some() {
+fn amounts<'a>(sales: &'a TableProposal, tables: &'a [TableProposal]) -> Option<Vec<&'a str>> {
+    if ignores_currency(sales) {
         return Some(Vec::new());
     }
     let sums = tables.iter().map(summed_amounts).filter(|summed| !summed.iter().copied().any(is_decimal));
@@ -164,13 +188,13 @@ fn measures(sales: &TableProposal, kind: &RowKind) -> String {
         return format!("\n{}{count}", comment(&format!("No revenue is shown: {}.", sales.select.reason)));
     };
     let all_are = |kind: ColumnType| amounts.iter().all(|it| it.kind == kind);
-    let are_cents = amounts.iter().all(|it| words(&it.name).iter().any(|word| word == "cents"));
     let (sum, remark) = match () {
-        () if are_cents => {
+        () if !minor_units(sales).is_empty() => (sum, None),
+        () if amounts.iter().copied().all(is_cents) => {
             (format!("{sum} / 100"), Some("In cents, by the column's name. Not all currencies have a hundred."))
         }
         () if all_are(ColumnType::Int) => {
-            (sum, Some("Whole numbers are shown as they are. If they are cents, add / 100 to value."))
+            (sum, Some("Whole numbers are shown as they are. If they are cents, name them in [money] minor_units."))
         }
         () if all_are(ColumnType::Double) => {
             (sum, Some("The amounts are doubles. Their sum is rounded to six digits after the point."))

@@ -10,6 +10,14 @@ use super::events::{AdminCallerId, Effect, GroupView};
 use super::overview;
 use super::proposals::Purpose;
 
+fn needs_version_6(request: &MasterRequest) -> bool {
+    match request {
+        MasterRequest::ConfirmRows => true,
+        MasterRequest::Define(definitions) => holdfast_model::definition_set::needs_version_6(&definitions.text),
+        _ => false,
+    }
+}
+
 impl Controller {
     pub(super) fn asked(
         &mut self,
@@ -59,7 +67,7 @@ impl Controller {
                 let wait = self.upgrade.wait(&self.config.me, group, &self.sessions);
                 return effects.push(Effect::Answer { caller, reply: MasterReply::Upgrade(wait) });
             }
-            (MasterRequest::ConfirmRows, _) if !group.catalog.cluster_version().has_sections() => {
+            (request, _) if !group.catalog.cluster_version().has_sections() && needs_version_6(request) => {
                 let reason = self.upgrade.refusal(&self.config.me, group, &self.sessions);
                 return effects.push(refused(caller, reason));
             }

@@ -246,6 +246,12 @@ codes! {
     AddedCurrencies "added-currencies":
         "a measure adds up or compares amounts in different currencies",
         "Group by the currency, or choose one in `where`. If the measure is over a view, let the view select the amount as it is.";
+    AmbiguousMeasure "ambiguous-measure":
+        "a measure's definition can be read in two ways",
+        "`holdfast config check` names its line, and what to add.";
+    SummedMeasure "summed-measure":
+        "the query sums values of a measure that does not add up, such as a ratio or a distinct count",
+        "Select `measure(…)` from the table of measures itself, grouped as the answer is.";
     SeveralCurrencies "several-currencies":
         "a measure is unknown for a group with several currencies, and the answer may not show that",
         "Group by the currency, choose one in `where`, or set `[money] rates`.";

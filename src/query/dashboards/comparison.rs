@@ -10,10 +10,21 @@ use super::period::{AFTER, BEFORE, Period, WHOLE};
 use super::values::{amount, text_of, whole_number};
 use crate::QueryError;
 use crate::measures::Measure;
-use crate::measures::select::{MeasureSelect, quoted};
+use crate::measures::select::quoted;
 
 /// The key and the currency. Then come the number of rows of each span, and for each measure and span its value and its amounts without a rate.
 const LEADING_COLUMNS: usize = 2;
+
+/// The column with the number of a span's rows.
+pub fn rows_column(span: usize, period: &Period) -> usize {
+    LEADING_COLUMNS + span.min(period.distinct_spans().len() - 1)
+}
+
+/// That with the value of the measure in this place. The next one has its amounts without a rate.
+pub fn value_column(place: usize, span: usize, period: &Period) -> usize {
+    let spans = period.distinct_spans().len();
+    LEADING_COLUMNS + spans + 2 * (place * spans + span.min(spans - 1))
+}
 
 #[derive(Debug, Clone, Copy)]
 pub enum GroupKey<'a> {
@@ -27,7 +38,7 @@ pub enum GroupKey<'a> {
 pub fn sql(measures: &[&Measure], key: GroupKey<'_>, period: &Period) -> String {
     let period = if matches!(key, GroupKey::Window) { &period.uncut() } else { period };
     let grain = if matches!(key, GroupKey::Window) { period.grain.min(period.unit) } else { period.windows_read() };
-    let select = MeasureSelect::new(measures, grain);
+    let select = period.select(measures, grain);
     let (time, currency) = (select.time(), measures[0].apart_by());
     let (column, key) = match key {
         GroupKey::None => (None, None),
@@ -81,12 +92,11 @@ pub fn read(
     place: usize,
     period: &Period,
 ) -> Result<Vec<CurrencyGroups>, QueryError> {
-    let (mut sets, spans) = (BTreeMap::<_, Vec<_>>::new(), period.distinct_spans().len());
+    let mut sets = BTreeMap::<_, Vec<_>>::new();
+    let rows_at = [BEFORE, AFTER, WHOLE].map(|span| rows_column(span, period));
+    let value_at = [BEFORE, AFTER, WHOLE].map(|span| value_column(place, span, period));
     for row in 0..rows.num_rows() {
         let is_positive = |column: usize| whole_number(rows.column(column), row).is_some_and(|count| count > 0);
-        let [rows_at, value_at] = [(0, 1), (spans + place * 2 * spans, 2)].map(|(first, step)| {
-            [BEFORE, AFTER, WHOLE].map(|span| LEADING_COLUMNS + first + step * span.min(spans - 1))
-        });
         let lacks_rate = value_at.map(|column| is_positive(column + 1));
         let value = |span: usize| amount(rows.column(value_at[span]), row).map(|it| it.filter(|_| !lacks_rate[span]));
         let values = [value(BEFORE)?, value(AFTER)?, value(WHOLE)?];

@@ -12,21 +12,25 @@ use futures::stream::{self, StreamExt};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::label::Label;
 use holdfast_model::work_limit::WorkStep;
+use holdfast_model::zone::Tz;
 use holdfast_rpc::caller::Caller;
 
+use super::clocks;
 use super::definition::{Dashboard, Tile, TileKind};
 use super::document::{
     DashboardDocument, DashboardEntry, ExplanationDocument, MeasureDocument, SpansDocument, TileProblem,
 };
 use super::names::{self, NameTable, Unnamed};
-use super::period::{Period, SpanRequest};
-use super::queries::TileQueries;
-use super::tile_quality::TileQuality;
+use super::period::Period;
+use super::queries::{TileQueries, TileSql};
+use super::spans::SpanRequest;
+use super::tile_quality::{ALL_TIME, DoubtKind, TileQuality};
 use super::tiles::{self, TileAnswer, TileMaker};
 use super::why::{self, WhyError, WhyQuery};
 use crate::admission::ClientId;
 use crate::engine::answer_bytes;
 use crate::measures::Measure;
+use crate::measures::source::{MeasureSource, SourceClocks};
 use crate::quality::Quality;
 use crate::relational::budget::allow;
 use crate::serve::offload_service::on_thread;
@@ -49,6 +53,8 @@ pub struct DashboardRun<'a> {
     pub caller: Arc<Caller>,
     pub is_of_dashboard: bool,
     pub language: &'a str,
+    /// That whose days it shows. `None`: the cluster's, or each row's own.
+    pub zone: Option<Tz>,
     /// Of all its queries together.
     pub deadline: Instant,
     pub reads: RefCell<Reads>,
@@ -61,17 +67,29 @@ pub fn entry(dashboard: &Dashboard, language: &str) -> DashboardEntry {
     }
 }
 
-fn have_own_clocks(measures: &[&Measure]) -> Vec<bool> {
-    measures.iter().flat_map(|measure| measure.sources()).map(|source| source.has_own_clocks).collect()
-}
-
 impl DashboardRun<'_> {
-    /// Where all days go by the merchant's own clocks, so does today.
     pub fn period(&self, request: &SpanRequest, measures: &[&Measure]) -> Result<Period, String> {
-        let (calendar, now_us, own) =
-            (self.catalog.calendar(), self.service.now_ms() * 1_000, have_own_clocks(measures));
-        let zone = self.caller.timezone.filter(|_| !own.is_empty() && !own.contains(&false));
-        Period::new(request, measures, calendar, zone.map_or(now_us, |zone| calendar.as_in(zone, now_us)))
+        let calendar = self.catalog.calendar();
+        let now_us = self.service.now_ms() * 1_000;
+        let now_us = self.zone.map_or(now_us, |zone| calendar.as_in(zone, now_us));
+        let mut period = Period::new(request, measures, calendar, now_us)?;
+        period.zone = clocks::other_than_clusters(self.zone, self.catalog);
+        Ok(period)
+    }
+
+    /// May a row be in a window that is up to a day away from its time?
+    fn shifts_times(&self, sources: &[&MeasureSource]) -> bool {
+        self.zone.is_some() || sources.iter().any(|source| source.clocks == SourceClocks::Own)
+    }
+
+    /// Adds the doubts that follow from the definitions, whatever the rows are.
+    fn judge(&self, measures: &[&Measure], sources: &[&MeasureSource], quality: &mut TileQuality) {
+        if clocks::differ(sources, self.zone, self.catalog) {
+            quality.add(DoubtKind::Clocks, ALL_TIME);
+        }
+        if measures.iter().any(|measure| measure.is_ambiguous()) {
+            quality.add(DoubtKind::Ambiguous, ALL_TIME);
+        }
     }
 
     /// It gives up the client's turn, which the next query needs.
@@ -95,7 +113,20 @@ impl DashboardRun<'_> {
         if quality.as_of_ms.is_none() && !quality.exact {
             return Err(QueryError::QualityNotMet(quality.first_reason()));
         }
-        Ok(TileAnswer { rows, quality: TileQuality::of(&quality, self.catalog.calendar(), has_own_clocks) })
+        let quality = TileQuality::of(&quality, self.catalog.calendar(), has_own_clocks);
+        Ok(TileAnswer { rows, quality, has_only_top_groups: false })
+    }
+
+    async fn tile_answer(
+        &self,
+        query: &TileSql<'_>,
+        period: &Period,
+        has_own_clocks: bool,
+    ) -> Result<TileAnswer, QueryError> {
+        let answer = self.answer(&query.sql, has_own_clocks).await;
+        let top = matches!(answer, Err(QueryError::RowsLimit(_))).then(|| query.of_top_groups(period)).flatten();
+        let Some(top) = top else { return answer };
+        Ok(TileAnswer { has_only_top_groups: true, ..Box::pin(self.answer(&top, has_own_clocks)).await? })
     }
 
     /// Where names cannot be read, the ids stay. Gives the quality of the others, by their column.
@@ -135,14 +166,17 @@ impl DashboardRun<'_> {
         period: &Period,
         problem: &dyn Fn(QueryError) -> TileProblem,
     ) -> DashboardDocument {
-        let queries = TileQueries::new(dashboard.tiles.iter().filter(|tile| self.is_shown(tile)).collect(), period);
-        let (texts, has_own_clocks) = (queries.texts(), have_own_clocks(&dashboard.measures()).contains(&true));
-        let answers = stream::iter(&texts).map(|sql| self.answer(sql, has_own_clocks));
+        let shown = dashboard.tiles.iter().filter(|tile| self.is_shown(tile)).collect();
+        let queries = TileQueries::new(shown, period, self.catalog);
+        let texts = queries.texts();
+        let has_own_clocks = self.shifts_times(&dashboard.sources());
+        let answers = stream::iter(&texts).map(|query| self.tile_answer(query, period, has_own_clocks));
         let answers: Vec<_> = answers.buffered(QUERIES_AT_ONCE).collect().await;
         let maker = TileMaker { period, catalog: self.catalog, language: self.language, answers: &answers, problem };
         let mut tiles: Vec<_> = queries.tiles.iter().map(|(tile, places)| maker.tile(tile, places)).collect();
         let of_names = self.name(tiles.iter_mut().flat_map(tiles::unnamed).collect()).await;
-        for tile in &mut tiles {
+        for (tile, (Tile { kind, .. }, _)) in tiles.iter_mut().zip(&queries.tiles) {
+            self.judge(&Vec::from_iter(kind.measures().iter().map(|it| &**it)), &kind.sources(), &mut tile.quality);
             let shown: Vec<_> = tiles::unnamed(tile).iter().filter_map(|it| of_names.get(it.column)).collect();
             shown.into_iter().for_each(|quality| tile.quality.merge(quality));
         }
@@ -158,7 +192,7 @@ impl DashboardRun<'_> {
         let measures = dashboard.measures().into_iter().map(described).chain(refused);
         DashboardDocument {
             entry: entry(dashboard, self.language),
-            timezone: period.calendar.name().to_owned(),
+            timezone: self.zone.map_or(period.calendar.name(), |zone| zone.name()).to_owned(),
             today: text::day(period.today),
             spans: SpansDocument::of(period),
             grain: period.grain.as_str(),
@@ -187,7 +221,9 @@ impl DashboardRun<'_> {
     }
 
     pub async fn explanation(&self, query: WhyQuery<'_>) -> Result<ExplanationDocument, WhyError> {
-        let answer = self.answer(&query.sql(), have_own_clocks(&[query.measure]).contains(&true)).await?;
+        let sources: Vec<_> = query.measure.sources().into_iter().map(|source| &**source).collect();
+        let mut answer = self.answer(&query.sql(), self.shifts_times(&sources)).await?;
+        self.judge(&[query.measure], &sources, &mut answer.quality);
         let mut document = self.causes(&query, answer).await?;
         let groups = document.causes.iter_mut().flat_map(|cause| &mut cause.groups);
         let shown = groups

@@ -11,22 +11,25 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use holdfast_model::block::Day;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::suggestions::advice;
+use holdfast_model::window::UnknownZone;
 use holdfast_rpc::caller::{Caller, KeySet, KeySetting};
 use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::Serialize;
 use utoipa::IntoParams;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::clocks;
 use super::dashboard_service::{DashboardRun, entry};
 use super::definition::{Dashboard, Dashboards};
 use super::document::{DashboardDocument, DashboardList, ExplanationDocument, TileProblem};
-use super::period::SpanRequest;
+use super::spans::{Comparison, SpanRequest};
 use super::tile_quality::parse_day;
 use super::why::{self, MOST_COLUMNS, WhyError, WhyQuery};
 use crate::QueryError;
 use crate::caller_view::check_token_keys;
 use crate::measures::Measure;
 use crate::measures::expansion::GRAINS;
+use crate::measures::source::MeasureSource;
 use crate::serve::answer_body_http;
 use crate::serve::query_http::{caller_of, client_of, problem};
 use crate::serve::query_service::QueryService;
@@ -35,7 +38,8 @@ use crate::subscriptions::stream_http::{self, LiveAnswer};
 const MOST_KEYS: usize = 1_000;
 /// Of these a request may have several.
 const REPEATABLE: [&str; 2] = ["key", "by"];
-const SPAN: [&str; 7] = ["span", "from", "to", "previous_from", "previous_to", "key", "lang"];
+const SPAN: [&str; 10] =
+    ["span", "from", "to", "compare", "previous_from", "previous_to", "week_start", "timezone", "key", "lang"];
 
 /// They need `web::Data<QueryService>`.
 pub fn routes(config: &mut web::ServiceConfig) {
@@ -49,15 +53,22 @@ pub fn routes(config: &mut web::ServiceConfig) {
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct SpanParameters {
-    /// `today`, `yesterday`, or the last days such as `30d`, which is the default.
+    /// `today`, `yesterday`, or the last days such as `30d`, which is the default. Or `this_` or `last_` before `week`, `month`,
+    /// `quarter` or `year`.
     pub span: Option<String>,
     /// In place of `span`: the first day, such as 2026-11-01.
     pub from: Option<String>,
     /// The last day.
     pub to: Option<String>,
-    /// The span to compare with. Without it: as many days before.
+    /// With the `previous` span, which is the default; the same `weekdays` before it; or the `year` before.
+    pub compare: Option<String>,
+    /// In place of `compare`: the span to compare with.
     pub previous_from: Option<String>,
     pub previous_to: Option<String>,
+    /// 1 for Monday, the default, to 7 for Sunday.
+    pub week_start: Option<u8>,
+    /// The merchant's, such as Europe/Berlin. It goes before the token's.
+    pub timezone: Option<String>,
     /// Only these merchants, whom the token must allow.
     pub key: Option<Vec<String>>,
     /// The language of labels, such as zh-CN.
@@ -110,6 +121,17 @@ impl Parameters {
         }
     }
 
+    fn comparison(&self) -> Result<Comparison, Problem> {
+        match (self.get("compare"), self.days("previous_from", "previous_to")?) {
+            (None, Some(days)) => Ok(Comparison::Days(days)),
+            (Some(_), Some(_)) => Err(bad_parameter("give `compare`, or `previous_from` and `previous_to`")),
+            (None | Some("previous"), None) => Ok(Comparison::Previous),
+            (Some("weekdays"), None) => Ok(Comparison::Weekdays),
+            (Some("year"), None) => Ok(Comparison::Year),
+            (Some(_), None) => Err(bad_parameter("`compare` is previous, weekdays or year")),
+        }
+    }
+
     fn span(&self) -> Result<SpanRequest, Problem> {
         let grain = |name: &str| GRAINS.into_iter().find(|grain| grain.as_str() == name);
         let grain = self
@@ -120,9 +142,33 @@ impl Parameters {
         Ok(SpanRequest {
             span: self.get("span").map(str::to_owned),
             days: self.days("from", "to")?,
-            previous: self.days("previous_from", "previous_to")?,
+            comparison: self.comparison()?,
             grain: grain.transpose()?,
             week_start: week_start.ok_or_else(|| bad_parameter("`week_start` is 1 for Monday to 7 for Sunday"))? - 1,
+        })
+    }
+
+    fn run<'a>(
+        &'a self,
+        request: &HttpRequest,
+        service: &'a QueryService,
+        catalog: &'a Arc<Catalog>,
+        mut caller: Caller,
+        sources: &[&MeasureSource],
+    ) -> Result<DashboardRun<'a>, Problem> {
+        let parse = |name: &str| name.parse().map_err(|_| bad_parameter(UnknownZone(name.to_owned()).to_string()));
+        let asked = self.get("timezone").map(parse).transpose()?;
+        caller.timezone = asked.or(caller.timezone);
+        Ok(DashboardRun {
+            service,
+            catalog,
+            client: client_of(request),
+            zone: caller.timezone.filter(|_| asked.is_some() || clocks::follow_token(sources, catalog)),
+            caller: Arc::new(caller),
+            is_of_dashboard: false,
+            language: self.language(),
+            deadline: service.deadline(),
+            reads: Default::default(),
         })
     }
 
@@ -196,8 +242,7 @@ pub async fn dashboards(request: HttpRequest, service: web::Data<QueryService>) 
 /// Gives a dashboard's tiles, each with its quality.
 #[utoipa::path(get, path = "/api/v1/dashboards/{name}", tag = "query",
     params(("name" = String, Path), SpanParameters,
-        ("grain" = Option<String>, Query, description = "The windows of charts: hour, day, week or month"),
-        ("week_start" = Option<u8>, Query, description = "1 for Monday, the default, to 7 for Sunday")),
+        ("grain" = Option<String>, Query, description = "The windows of charts: hour, day, week or month")),
     responses(
         (status = 200, description = "With Accept: text/event-stream, a subscription as for queries", body = DashboardDocument),
         (status = 400, description = "bad-parameter, keys-invalid", body = ProblemDocument),
@@ -217,10 +262,11 @@ pub async fn dashboard(
 }
 
 async fn computed(request: HttpRequest, name: String, service: web::Data<QueryService>) -> Result<LiveAnswer, Problem> {
-    let (parameters, plans) = (Parameters::of(&request, &[&SPAN, &["grain", "week_start"]])?, service.plans());
+    let (parameters, plans) = (Parameters::of(&request, &[&SPAN, &["grain"]])?, service.plans());
     let (catalog, caller) = (plans.catalog(), parameters.caller(&request, plans.catalog())?);
     let dashboard = find(&name, plans.dashboards(), &caller, catalog)?;
-    let run = run((&request, &parameters), (&service, catalog), &caller, true);
+    let run = parameters.run(&request, &service, catalog, caller.for_dashboard(), &dashboard.sources())?;
+    let run = DashboardRun { is_of_dashboard: true, ..run };
     let period = run.period(&parameters.span()?, &dashboard.measures()).map_err(bad_parameter)?;
     let of_tile = |error| {
         let Problem { code, detail, .. } = problem(error);
@@ -237,26 +283,6 @@ async fn computed(request: HttpRequest, name: String, service: web::Data<QuerySe
     document.hash(&mut digest);
     let valid_until_ms = Some(service.now_ms() + (period.valid_until_us() - period.now_us) / 1_000);
     Ok(LiveAnswer { json: json(&document), digest: digest.digest(), reads: run.reads.take(), valid_until_ms })
-}
-
-fn run<'a>(
-    (request, parameters): (&HttpRequest, &'a Parameters),
-    (service, catalog): (&'a QueryService, &'a Arc<Catalog>),
-    caller: &Caller,
-    is_of_dashboard: bool,
-) -> DashboardRun<'a> {
-    let caller = Arc::new(if is_of_dashboard { caller.for_dashboard() } else { caller.clone() });
-    let (client, language) = (client_of(request), parameters.language());
-    DashboardRun {
-        service,
-        catalog,
-        client,
-        caller,
-        is_of_dashboard,
-        language,
-        deadline: service.deadline(),
-        reads: Default::default(),
-    }
 }
 
 /// Says which groups account for a measure's change between two spans.
@@ -286,7 +312,11 @@ pub async fn why(request: HttpRequest, service: web::Data<QueryService>) -> Resu
         let detail = format!("there is no measure '{name}'{}", advice(name, known.iter().copied()));
         return Err(Problem::new(StatusCode::NOT_FOUND, "measure-unknown", "Unknown measure", detail));
     };
-    let run = run((&request, &parameters), (&service, catalog), &caller, dashboard.is_some());
+    let own_sources = || measure.sources().into_iter().map(|source| &**source).collect();
+    let sources = dashboard.map_or_else(own_sources, Dashboard::sources);
+    let rights = if dashboard.is_some() { caller.for_dashboard() } else { Caller::clone(&caller) };
+    let run = parameters.run(&request, &service, catalog, rights, &sources)?;
+    let run = DashboardRun { is_of_dashboard: dashboard.is_some(), ..run };
     let explained = async {
         let columns = columns(&parameters, measure, dashboard, &caller)?;
         // The dashboard's figure is compared as all of its measures allow.

@@ -16,8 +16,9 @@ use holdfast_model::window::WindowKind;
 use holdfast_rpc::caller::Caller;
 
 use super::names::NameTable;
-use super::period::{Period, SpanRequest};
-use super::queries::TileQueries;
+use super::period::Period;
+use super::queries::{TileQueries, TileSql};
+use super::spans::SpanRequest;
 use crate::measures::formula::Formula;
 use crate::measures::source::MeasureSource;
 use crate::measures::{DefinitionMistake, Measure, Measures, conversion, expansion, listing};
@@ -108,7 +109,7 @@ pub fn add_to(catalog: &mut Catalog) -> Result<(), DefinitionMistake> {
         let path = ["dashboard", &place, "tiles"];
         let period = Period::new(&SpanRequest::default(), &dashboard.measures(), catalog.calendar(), 0);
         let period = period.map_err(|reason| DefinitionMistake::at(&path, format!("{what}: {reason}")))?;
-        for sql in TileQueries::new(dashboard.tiles.iter().collect(), &period).texts() {
+        for TileSql { sql, .. } in TileQueries::new(dashboard.tiles.iter().collect(), &period, catalog).texts() {
             plan(&View { sql, ..View::default() }, catalog, &path, what.clone())?;
         }
     }
@@ -318,6 +319,13 @@ impl TileKind {
             Self::Rows { .. } | Self::Refused { .. } => &[],
         }
     }
+
+    pub fn sources(&self) -> Vec<&MeasureSource> {
+        match self {
+            Self::Rows { source, .. } => vec![source],
+            _ => self.measures().iter().flat_map(|measure| measure.sources()).map(|source| &**source).collect(),
+        }
+    }
 }
 
 impl Dashboard {
@@ -332,22 +340,23 @@ impl Dashboard {
         self.tiles.iter().flat_map(|tile| tile.kind.measures()).map(|measure| &**measure).collect()
     }
 
+    /// Each once.
+    pub fn sources(&self) -> Vec<&MeasureSource> {
+        let mut sources = Vec::new();
+        add_new(&mut sources, self.tiles.iter().flat_map(|tile| tile.kind.sources()));
+        sources
+    }
+
     /// A token without a list gains nothing by a dashboard, but for a metric's aggregates over any span.
     fn is_for(&self, caller: &Caller, catalog: &Catalog) -> bool {
-        let mut sources: Vec<&Arc<MeasureSource>> = Vec::new();
-        add_new(&mut sources, self.measures().into_iter().flat_map(Measure::sources));
-        sources.extend(
-            self.tiles
-                .iter()
-                .filter_map(|it| if let TileKind::Rows { source, .. } = &it.kind { Some(source) } else { None }),
-        );
+        let sources = self.sources();
         if caller.only.is_some() && sources.iter().any(|source| source.owner.is_none()) {
             return false;
         }
         if caller.has_list() {
             return caller.may_read_dashboard(&self.name) || self.is_default && caller.may_read_metric(&self.name);
         }
-        let is_readable = |it: &&Arc<MeasureSource>| {
+        let is_readable = |it: &&MeasureSource| {
             visible_tables::find(it.rows_of.as_deref().unwrap_or(it.read_as()), catalog, caller).is_some()
         };
         caller.sees_rows || sources.iter().all(is_readable)

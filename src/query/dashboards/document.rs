@@ -1,6 +1,6 @@
 //! Dashboards and explanations as JSON.
 //!
-//! Invariant: amounts are texts with all their digits, and null where they are not known. Days are in the cluster's time zone.
+//! Invariant: amounts are texts with all their digits, and null where they are not known. Days are in the document's `timezone`.
 
 use std::collections::BTreeMap;
 

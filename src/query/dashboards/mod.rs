@@ -10,6 +10,7 @@
 
 mod causes;
 mod causes_search;
+mod clocks;
 mod comparison;
 mod dashboard_service;
 pub mod dashboards_http;
@@ -18,7 +19,9 @@ pub mod document;
 mod names;
 mod period;
 mod queries;
+mod spans;
 pub mod tile_quality;
 mod tiles;
+mod top_groups;
 mod values;
 mod why;

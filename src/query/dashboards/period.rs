@@ -6,12 +6,15 @@ use std::ops::Range;
 
 use holdfast_model::block::Day;
 use holdfast_model::window::{Calendar, DAY_US, WindowKind};
+use holdfast_model::zone::Tz;
 
+use super::spans::{Comparison, MOST_DAYS, SpanRequest};
 use crate::measures::Measure;
+use crate::measures::select::{MeasureSelect, MerchantDays};
 use crate::text;
 
-const DEFAULT_DAYS: Day = 30;
-const MOST_DAYS: Day = 3_660;
+/// Months, quarters and years differ by so many days.
+const LIKE_LENGTHS: u32 = 3;
 /// A longer span is compared by whole days: its hours would be many, and matter little.
 const MOST_DAYS_BY_HOUR: Day = 14;
 /// Each with the most days that it is the default for, and that it is offered for.
@@ -26,20 +29,11 @@ pub const BEFORE: usize = 0;
 pub const AFTER: usize = 1;
 pub const WHOLE: usize = 2;
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SpanRequest {
-    /// `today`, `yesterday` or `30d`.
-    pub span: Option<String>,
-    pub days: Option<Range<Day>>,
-    pub previous: Option<Range<Day>>,
-    pub grain: Option<WindowKind>,
-    /// Days after Monday.
-    pub week_start: Day,
-}
-
 #[derive(Debug, Clone)]
 pub struct Period {
     pub calendar: Calendar,
+    /// The merchant's, if its clocks are not the cluster's. All times here are then shown as the windows of `zone_by` are.
+    pub zone: Option<Tz>,
     pub now_us: i64,
     pub today: Day,
     /// The previous span, and the one that is asked for.
@@ -53,27 +47,6 @@ pub struct Period {
     week_start: Day,
 }
 
-impl SpanRequest {
-    fn days_on(&self, today: Day) -> Result<Range<Day>, String> {
-        let last_days = |count: Day| today + 1 - count..today + 1;
-        let days = match (self.span.as_deref(), self.days.clone()) {
-            (Some(_), Some(_)) => return Err("give `span`, or `from` and `to`".into()),
-            (None, days) => days.unwrap_or(last_days(DEFAULT_DAYS)),
-            (Some("today"), _) => last_days(1),
-            (Some("yesterday"), _) => today - 1..today,
-            (Some(other), _) => {
-                let count = other.strip_suffix('d').and_then(|digits| digits.parse::<u16>().ok());
-                last_days(count.ok_or("`span` is today, yesterday, or a number of days such as 30d")?.into())
-            }
-        };
-        let fits = |days: &Range<Day>| (1..=MOST_DAYS).contains(&(days.end - days.start));
-        match fits(&days) && self.previous.iter().all(fits) {
-            true => Ok(days),
-            false => Err(format!("a span has 1 to {MOST_DAYS} days, and does not end before it begins")),
-        }
-    }
-}
-
 impl Period {
     pub fn new(request: &SpanRequest, measures: &[&Measure], calendar: &Calendar, now_us: i64) -> Result<Self, String> {
         let has = |grain: &WindowKind| measures.iter().all(|measure| measure.has_grain(*grain));
@@ -85,9 +58,15 @@ impl Period {
         let count = days.end - days.start;
         let earlier = |start: Day| unit.first_day(start - 1);
         let windows = days.clone().filter(|day| unit.first_day(*day) == *day);
-        let previous =
-            request.previous.clone().map_or(windows.fold(days.start, |start, _| earlier(start))..days.start, whole);
-        let is_cut = request.previous.is_none() && unit == WindowKind::Day && days.contains(&today);
+        let previous = match request.comparison {
+            Comparison::Previous if unit != WindowKind::Day => {
+                windows.fold(days.start, |start, _| earlier(start))..days.start
+            }
+            _ => whole(request.compared_with(&days)),
+        };
+        // Spans of other lengths have no same point.
+        let is_alike = count.abs_diff(previous.end - previous.start) <= LIKE_LENGTHS && previous.start < days.start;
+        let is_cut = is_alike && unit == WindowKind::Day && days.contains(&today);
         let same_day = previous.start + (today - days.start);
         let cuts_us = match count <= MOST_DAYS_BY_HOUR && has(&WindowKind::Hour) {
             true => {
@@ -97,7 +76,7 @@ impl Period {
             }
             false => [same_day, today].map(|day| calendar.day_start(day)),
         };
-        let cuts_us = is_cut.then_some(cuts_us);
+        let cuts_us = is_cut.then_some([cuts_us[BEFORE].min(calendar.day_start(previous.end)), cuts_us[AFTER]]);
         let offered: Vec<_> = GRAINS.into_iter().filter(|(grain, _, most)| count <= *most && has(grain)).collect();
         let usual = offered.iter().find(|(_, most, _)| count <= *most).or(offered.last()).map_or(unit, |it| it.0);
         let grains: Vec<_> = offered.into_iter().map(|(grain, ..)| grain).collect();
@@ -109,6 +88,7 @@ impl Period {
         let week_start = if unit == WindowKind::Day { request.week_start } else { 0 };
         Ok(Self {
             calendar: calendar.clone(),
+            zone: None,
             now_us,
             today,
             spans: [previous, days],
@@ -118,6 +98,20 @@ impl Period {
             grains,
             week_start,
         })
+    }
+
+    /// With these days, if they are a merchant's.
+    pub fn merchant_days(&self, first: Option<Day>, end: Day) -> Option<MerchantDays> {
+        let start = |zone: Tz, day| zone.calendar().day_start(day);
+        self.zone
+            .map(|zone| MerchantDays { zone, instants: first.map_or(i64::MIN, |it| start(zone, it))..start(zone, end) })
+    }
+
+    /// For a query about both spans.
+    pub fn select<'a>(&self, measures: &[&'a Measure], grain: WindowKind) -> MeasureSelect<'a> {
+        let [before, after] = &self.spans;
+        let days = self.merchant_days(Some(before.start.min(after.start)), before.end.max(after.end));
+        MeasureSelect::new(measures, grain).by_days_of(days)
     }
 
     /// For a chart, which shows all of the previous span.
@@ -242,6 +236,14 @@ mod tests {
         assert_eq!(period(span("yesterday"), 14).condition(BEFORE, "t"), "t >= '2026-10-23' and t < '2026-10-24'");
         let ahead = period(SpanRequest { days: Some(DAY - 40..DAY + 10), ..SpanRequest::default() }, 14);
         assert_eq!(ahead.condition(BEFORE, "t"), "t >= '2026-07-27' and t < '2026-09-05'");
+    }
+
+    #[test]
+    fn a_running_span_is_cut_also_against_last_year_but_not_against_one_of_another_length() {
+        let end = |comparison| period(SpanRequest { comparison, ..span("this_month") }, 14).condition(BEFORE, "t");
+        assert_eq!(end(Comparison::Year), "t >= '2025-10-01' and t < '2025-10-25'");
+        assert_eq!(end(Comparison::Days(DAY - 54..DAY - 24)), "t >= '2026-09-01' and t < '2026-09-25'");
+        assert_eq!(end(Comparison::Days(DAY - 116..DAY - 24)), "t >= '2026-07-01' and t < '2026-10-01'");
     }
 
     #[test]

@@ -3,14 +3,16 @@
 //! Invariant: figures share a query only if they have the same sources, so that each has its own quality.
 
 use holdfast_model::block::Day;
+use holdfast_model::catalog::Catalog;
 use holdfast_model::window::WindowKind;
 
 use super::comparison::{self, GroupKey};
 use super::definition::{Tile, TileKind};
 use super::period::{AFTER, Period, WHOLE};
+use super::top_groups;
 use crate::measures::Measure;
 use crate::measures::select::{MeasureSelect, quoted};
-use crate::measures::source::MeasureSource;
+use crate::measures::source::{ColumnKind, MeasureSource, SourceClocks, place_of};
 use crate::text;
 
 /// Of the measures in one query, which must stay within `[query] tokens_limit`.
@@ -20,7 +22,31 @@ const COHORT_MONTHS: usize = 12;
 enum Query<'a> {
     /// Each for the whole span.
     Totals(Vec<&'a Measure>),
-    Text(String),
+    Text(TileSql<'a>),
+}
+
+#[derive(Clone)]
+pub struct TileSql<'a> {
+    pub sql: String,
+    /// Of a breakdown or a ranking.
+    listed: Option<ListedGroups<'a>>,
+}
+
+#[derive(Clone, Copy)]
+struct ListedGroups<'a> {
+    measure: &'a Measure,
+    limit: usize,
+}
+
+impl TileSql<'_> {
+    fn plain(sql: String) -> Self {
+        Self { sql, listed: None }
+    }
+
+    /// For when it has too many rows. It takes the slower executor, so it is not the first choice.
+    pub fn of_top_groups(&self, period: &Period) -> Option<String> {
+        self.listed.map(|it| top_groups::sql(&self.sql, it.measure, it.limit, period))
+    }
 }
 
 pub struct TileQueries<'a> {
@@ -31,19 +57,24 @@ pub struct TileQueries<'a> {
 }
 
 impl<'a> TileQueries<'a> {
-    pub fn new(tiles: Vec<&'a Tile>, period: &'a Period) -> Self {
+    pub fn new(tiles: Vec<&'a Tile>, period: &'a Period, catalog: &Catalog) -> Self {
         let mut all = Self { period, tiles: Vec::new(), queries: Vec::new() };
         for tile in tiles {
             let places = match &tile.kind {
                 TileKind::Figure(_) | TileKind::Funnel(_) => {
                     tile.kind.measures().iter().map(|it| all.total(it)).collect()
                 }
-                TileKind::Series(measure) => all.own(comparison::sql(&[measure], GroupKey::Window, period)),
-                TileKind::Groups { measure, by, .. } => {
-                    all.own(comparison::sql(&[measure], GroupKey::Column(by), period))
+                TileKind::Series(measure) => {
+                    all.own(TileSql::plain(comparison::sql(&[measure], GroupKey::Window, period)))
                 }
-                TileKind::Cohorts(measure) => all.own(cohorts(measure, period)),
-                TileKind::Rows { source, columns, limit } => all.own(latest_rows(source, columns, *limit, period)),
+                TileKind::Groups { measure, by, limit, .. } => {
+                    let sql = comparison::sql(&[measure], GroupKey::Column(by), period);
+                    all.own(TileSql { sql, listed: Some(ListedGroups { measure, limit: *limit }) })
+                }
+                TileKind::Cohorts(measure) => all.own(TileSql::plain(cohorts(measure, period))),
+                TileKind::Rows { source, columns, limit } => {
+                    all.own(TileSql::plain(latest_rows(source, columns, *limit, period, catalog)))
+                }
                 TileKind::Refused { .. } => Vec::new(),
             };
             all.tiles.push((tile, places));
@@ -51,7 +82,7 @@ impl<'a> TileQueries<'a> {
         all
     }
 
-    fn own(&mut self, sql: String) -> Vec<(usize, usize)> {
+    fn own(&mut self, sql: TileSql<'a>) -> Vec<(usize, usize)> {
         self.queries.push(Query::Text(sql));
         vec![(self.queries.len() - 1, 0)]
     }
@@ -75,9 +106,9 @@ impl<'a> TileQueries<'a> {
         (self.queries.len() - 1, 0)
     }
 
-    pub fn texts(&self) -> Vec<String> {
-        let text = |query: &Query<'_>| match query {
-            Query::Totals(measures) => comparison::sql(measures, GroupKey::None, self.period),
+    pub fn texts(&self) -> Vec<TileSql<'a>> {
+        let text = |query: &Query<'a>| match query {
+            Query::Totals(measures) => TileSql::plain(comparison::sql(measures, GroupKey::None, self.period)),
             Query::Text(sql) => sql.clone(),
         };
         self.queries.iter().map(text).collect()
@@ -95,7 +126,8 @@ pub fn cohort_months(period: &Period) -> Vec<Day> {
 
 /// For each first month and each later one, how many there are. It needs all history to know a first month.
 fn cohorts(measure: &Measure, period: &Period) -> String {
-    let select = MeasureSelect::new(&[measure], period.unit);
+    let select =
+        MeasureSelect::new(&[measure], period.unit).by_days_of(period.merchant_days(None, period.spans[AFTER].end));
     let (who, time, relation) = (select.argument(measure.formula.parts()[0]), select.time(), select.relation(&[]));
     let (first, end) = (text::day(cohort_months(period)[0]), text::day(period.spans[AFTER].end));
     format!(
@@ -107,13 +139,20 @@ fn cohorts(measure: &Measure, period: &Period) -> String {
 }
 
 /// The columns, then the currency. One row more than `limit` tells that there are more.
-fn latest_rows(source: &MeasureSource, columns: &[String], limit: usize, period: &Period) -> String {
+fn latest_rows(source: &MeasureSource, columns: &[String], limit: usize, period: &Period, catalog: &Catalog) -> String {
     let (time, table) = (quoted(&source.time), quoted(source.read_as()));
-    let selected: Vec<_> = columns.iter().map(String::as_str).chain(source.currency_column()).map(quoted).collect();
+    let shown = |name: &str| {
+        let is_minor = place_of(name, &source.schema).is_some_and(|it| source.columns[it] == ColumnKind::MinorAmount);
+        let unit = is_minor.then(|| source.minor_unit(None, catalog).ok()).flatten();
+        unit.map_or_else(|| quoted(name), |unit| format!("{} * {unit}", quoted(name)))
+    };
+    let selected: Vec<_> = columns.iter().map(String::as_str).chain(source.currency_column()).map(shown).collect();
     let named: Vec<_> =
         selected.iter().enumerate().map(|(place, sql)| format!("{sql} as \"column {place}\"")).collect();
     // Rows of one time must not change places between two answers.
     let order = [&[format!("{time} desc")][..], &selected].concat().join(", ");
-    let condition = period.condition(WHOLE, &time);
+    let days = period.merchant_days(Some(period.spans[AFTER].start), period.spans[AFTER].end);
+    let days = days.filter(|_| source.clocks == SourceClocks::Instants);
+    let condition = days.map_or_else(|| period.condition(WHOLE, &time), |days| days.condition(&time));
     format!("select {} from {table} where {condition} order by {order} limit {}", named.join(", "), limit + 1)
 }

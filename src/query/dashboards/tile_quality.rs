@@ -59,6 +59,10 @@ pub enum DoubtKind {
     Currencies,
     /// The numbers are right, but the names of their groups may be out of date.
     Names,
+    /// Its days go by other clocks than the document's.
+    Clocks,
+    /// A measure's definition can be read in two ways.
+    Ambiguous,
 }
 
 fn time<S: Serializer>(at_us: &i64, serializer: S) -> Result<S::Ok, S::Error> {
@@ -153,7 +157,7 @@ impl TileQuality {
     /// May rows of these times be missing?
     pub fn may_lack(&self, times: &Range<i64>) -> bool {
         self.doubts.iter().any(|it| {
-            ![DoubtKind::NoRate, DoubtKind::Currencies, DoubtKind::Names].contains(&it.kind)
+            matches!(it.kind, DoubtKind::Missing | DoubtKind::Building | DoubtKind::Unavailable | DoubtKind::NotKept)
                 && it.from < times.end
                 && times.start < it.to
         })

@@ -20,14 +20,17 @@ use super::names::{Unnamed, column_label};
 use super::period::{AFTER, BEFORE, Period, WHOLE};
 use super::queries::cohort_months;
 use super::tile_quality::{DoubtKind, TileQuality};
+use super::top_groups;
 use super::values::{amount_text, text_of, too_large, whole_number};
 use crate::measures::Measure;
-use crate::measures::source::{ColumnKind, MeasureSource, SourceCurrency};
+use crate::measures::source::{MeasureSource, SourceCurrency};
 use crate::{QueryError, text};
 
 pub struct TileAnswer {
     pub rows: RecordBatch,
     pub quality: TileQuality,
+    /// It is the answer to `top_groups::sql`.
+    pub has_only_top_groups: bool,
 }
 
 pub struct TileMaker<'a> {
@@ -68,17 +71,18 @@ impl TileMaker<'_> {
             return Err(QueryError::Value(reason.clone()));
         }
         let answer = |(query, _): &(usize, usize)| self.answers[*query].as_ref().map_err(Clone::clone);
-        let TileAnswer { rows, quality } = answer(&places[0])?;
+        let first = answer(&places[0])?;
+        let TileAnswer { rows, quality, .. } = first;
         let mut quality = quality.clone();
         let content = match kind {
             TileKind::Series(measure) => self.series(measure, rows, &mut quality)?,
-            TileKind::Groups { measure, limit, .. } => self.groups(measure, rows, *limit, &mut quality)?,
+            TileKind::Groups { measure, limit, .. } => self.groups(measure, first, *limit, &mut quality)?,
             TileKind::Cohorts(_) => self.cohorts(rows),
             TileKind::Rows { source, columns, limit } => self.rows(source, columns, *limit, rows),
             TileKind::Funnel(measures) => {
                 let mut steps = Vec::new();
                 for (measure, place) in measures.iter().zip(places) {
-                    let TileAnswer { rows, quality: own } = answer(place)?;
+                    let TileAnswer { rows, quality: own, .. } = answer(place)?;
                     quality.merge(own);
                     let sets = self.figure(measure, rows, place.1, &mut quality)?.into_iter();
                     steps.extend(sets.map(|it| FunnelStep {
@@ -125,32 +129,39 @@ impl TileMaker<'_> {
     fn groups(
         &self,
         measure: &Measure,
-        rows: &RecordBatch,
+        answer: &TileAnswer,
         limit: usize,
         quality: &mut TileQuality,
     ) -> Result<TileContent, QueryError> {
+        let rows = &answer.rows;
         let mut sets = Vec::new();
         for (currency, mut groups) in comparison::read(rows, measure, 0, self.period)? {
+            let any_row = groups.first().filter(|_| answer.has_only_top_groups);
+            let all = any_row.map(|group| top_groups::read(rows, group.row)).transpose()?;
+            all.iter().for_each(|all| quality.add_lacking_rates(all.lacks_rate, self.period));
             groups.iter().for_each(|group| quality.add_lacking_rates(group.lacks_rate, self.period));
             groups.retain(|it| it.has_rows[WHOLE] && (it.values[WHOLE] != Some(0) || !measure.formula.is_linear()));
             groups.sort_by_cached_key(|it| (Reverse(it.values[WHOLE]), text_of(rows.column(0), it.row)));
             let (listed, others) = groups.split_at(limit.min(groups.len()));
             let sum = |groups: &[Compared]| {
-                let values = groups
-                    .iter()
-                    .map(|it| it.values[WHOLE])
-                    .collect::<Option<Vec<_>>>()
-                    .filter(|_| measure.formula.adds_up());
-                values
-                    .map(|it| it.into_iter().try_fold(0, i128::checked_add).map(amount_text).ok_or_else(too_large))
-                    .transpose()
+                let values = groups.iter().map(|it| it.values[WHOLE]).collect::<Option<Vec<_>>>();
+                let values = values.filter(|_| measure.formula.adds_up());
+                values.map(|it| it.into_iter().try_fold(0, i128::checked_add).ok_or_else(too_large)).transpose()
             };
             let shown = |group: &Compared| {
                 let [previous, compared, amount] = self.values(measure, Some(group), quality);
                 ShownGroup { value: text_of(rows.column(0), group.row), label: None, amount, compared, previous }
             };
-            let (more, rest, total) = (others.len(), sum(others)?, sum(&groups)?);
-            sets.push(GroupsSet { currency, groups: listed.iter().map(shown).collect(), more, rest, total });
+            let (more, rest, total) = match all {
+                None => (others.len(), sum(others)?, sum(&groups)?),
+                Some(all) => {
+                    let total = all.total.filter(|_| measure.formula.adds_up());
+                    let rest = total.zip(sum(listed)?).and_then(|(total, listed)| total.checked_sub(listed));
+                    (all.count.saturating_sub(listed.len()), rest, total)
+                }
+            };
+            let groups = listed.iter().map(shown).collect();
+            sets.push(GroupsSet { currency, groups, more, rest: rest.map(amount_text), total: total.map(amount_text) });
         }
         Ok(TileContent::Groups { sets })
     }
@@ -228,7 +239,7 @@ impl TileMaker<'_> {
                 DataType::Timestamp(..) => "time",
                 DataType::Date32 => "day",
                 DataType::Utf8 | DataType::Boolean => "text",
-                _ if matches!(kind, Ok(ColumnKind::Amount | ColumnKind::LikelyAmount)) => "money",
+                _ if kind.as_ref().is_ok_and(|kind| kind.is_money()) => "money",
                 _ => "number",
             };
             self.column(name, Some(format))

@@ -11,6 +11,7 @@ use hashbrown::HashMap;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::measure::MeasureFormat;
 use holdfast_model::metric::Function;
+use holdfast_model::money::currency_digits;
 use holdfast_rpc::caller::Caller;
 
 use super::causes::{self, Amounts, Cell, Effect, Kind, SCALE, Unexplained};
@@ -23,16 +24,13 @@ use super::values::{amount, decimal_text, text_of, too_large};
 use crate::QueryError;
 use crate::measures::Measure;
 use crate::measures::formula::{Arithmetic, Formula, Part};
-use crate::measures::select::{MeasureSelect, aggregate, quoted};
+use crate::measures::select::{aggregate, quoted};
 use crate::measures::source::MeasureSource;
 use crate::quality::add_new;
 
 pub const MOST_COLUMNS: usize = 6;
 /// For each span: numerator, denominator, rows, and amounts without a rate.
 const COLUMNS_OF_SPAN: usize = 4;
-/// The currencies of ISO 4217 that do not have cents.
-const WITHOUT_DIGITS: &str = "BIF CLP DJF GNF ISK JPY KMF KRW PYG RWF UGX VND VUV XAF XOF XPF";
-const WITH_THREE_DIGITS: &str = "BHD IQD JOD KWD LYD OMR TND";
 
 /// By their numbers in cells.
 type ColumnValues = Vec<Option<String>>;
@@ -87,6 +85,7 @@ impl WhyQuery<'_> {
                 is_whole_number: true,
                 sums_doubles: false,
                 money: None,
+                ambiguity: None,
             }))
         };
         let counts = self.measure.sources().into_iter().map(count);
@@ -97,7 +96,7 @@ impl WhyQuery<'_> {
     /// The columns, the currency, and each span's numbers.
     pub fn sql(&self) -> String {
         let (formula, rows, period) = (&self.measure.formula, self.row_count(), self.period);
-        let select = MeasureSelect::new(&[self.measure, &rows], period.windows_read());
+        let select = period.select(&[self.measure, &rows], period.windows_read());
         let select = if formula.has_distinct_count() { select.into_subquery() } else { select };
         let (time, currency) = (select.time(), self.measure.apart_by());
         let keys: Vec<_> = self.columns.iter().copied().chain(currency).collect();
@@ -201,7 +200,7 @@ impl WhyQuery<'_> {
         let (currency, chosen) = self.chosen_rows(&answer.rows)?;
         let (cells, values) = self.cells(&answer.rows, &chosen)?;
         let mut measure = MeasureDocument::of(self.measure, language, true);
-        let shown = *measure.digits.get_or_insert_with(|| usual_digits(currency.as_deref().unwrap_or_default()));
+        let shown = *measure.digits.get_or_insert_with(|| currency_digits(currency.as_deref().unwrap_or_default()));
         let digits = u32::from(shown) + if self.measure.format == MeasureFormat::Percent { 2 } else { 0 };
         let kind = if self.measure.formula.is_linear() { Kind::Sum } else { Kind::Ratio };
         let found = causes::explain(&cells, kind, digits).map_err(|reason| match reason {
@@ -239,12 +238,4 @@ impl WhyQuery<'_> {
             quality: answer.quality,
         })
     }
-}
-
-fn usual_digits(currency: &str) -> u8 {
-    let is_among = |codes: &str| codes.split(' ').any(|code| code.eq_ignore_ascii_case(currency));
-    [(WITHOUT_DIGITS, 0), (WITH_THREE_DIGITS, 3)]
-        .into_iter()
-        .find(|(codes, _)| is_among(codes))
-        .map_or(2, |(_, digits)| digits)
 }

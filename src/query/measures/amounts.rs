@@ -7,22 +7,35 @@ use sqlparser::ast::{self, BinaryOperator};
 use super::source::ColumnKind;
 use crate::sql::rewrite::children;
 
+/// Of values that are added, or that take each other's place. `None`: they are in different units.
+pub fn common(kinds: impl Iterator<Item = ColumnKind>) -> Option<ColumnKind> {
+    use ColumnKind::{Amount, LikelyAmount, MinorAmount, Plain, UnclearAmount};
+    let kinds: Vec<_> = kinds.collect();
+    if kinds.contains(&MinorAmount) && kinds.iter().any(|it| matches!(it, Amount | LikelyAmount)) {
+        return None;
+    }
+    Some([UnclearAmount, MinorAmount, Amount, LikelyAmount].into_iter().find(|it| kinds.contains(it)).unwrap_or(Plain))
+}
+
 /// `None`: that cannot be told. `kind_of`: of a column, by its name.
 pub fn kind(expr: &ast::Expr, kind_of: &impl Fn(&str) -> ColumnKind) -> Option<ColumnKind> {
-    use ColumnKind::{Amount, LikelyAmount, Plain};
+    use BinaryOperator::{Divide, Multiply};
+    use ColumnKind::{Amount, LikelyAmount, MinorAmount, Plain};
     let among = |parts: Vec<&ast::Expr>| {
-        let kinds = parts.into_iter().map(|part| kind(part, kind_of)).collect::<Option<Vec<_>>>()?;
-        Some([Amount, LikelyAmount].into_iter().find(|it| kinds.contains(it)).unwrap_or(Plain))
+        common(parts.into_iter().map(|part| kind(part, kind_of)).collect::<Option<Vec<_>>>()?.into_iter())
     };
     match expr {
         ast::Expr::Identifier(name) => Some(kind_of(&name.value)),
-        ast::Expr::BinaryOp { left, op: op @ (BinaryOperator::Multiply | BinaryOperator::Divide), right } => {
+        ast::Expr::BinaryOp { left, op: op @ (Multiply | Divide), right } => {
             match (kind(left, kind_of)?, op, kind(right, kind_of)?) {
+                // It may be a share of the cents, or meant to be in whole units.
+                (MinorAmount, Divide, Plain) if is_hundred(right) => None,
                 (left, _, Plain) => Some(left),
-                (Amount, BinaryOperator::Divide, Amount) => Some(Plain),
-                (_, BinaryOperator::Divide, _) | (Amount, _, Amount) => None,
+                (Amount, Divide, Amount) | (MinorAmount, Divide, MinorAmount) => Some(Plain),
+                (_, Divide, _) | (Amount | MinorAmount, _, Amount | MinorAmount) => None,
                 // Of two factors only one is money.
-                _ => among(vec![left, right]),
+                (MinorAmount, _, LikelyAmount) | (LikelyAmount, _, MinorAmount) => Some(MinorAmount),
+                (left, _, right) => common([left, right].into_iter()),
             }
         }
         ast::Expr::BinaryOp { op, .. }
@@ -40,6 +53,11 @@ pub fn kind(expr: &ast::Expr, kind_of: &impl Fn(&str) -> ColumnKind) -> Option<C
     }
 }
 
+fn is_hundred(expr: &ast::Expr) -> bool {
+    let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. }) = expr else { return false };
+    digits.parse() == Ok(100.0)
+}
+
 #[cfg(test)]
 mod tests {
     use holdfast_model::expr::parse_whole;
@@ -48,9 +66,9 @@ mod tests {
 
     #[test]
     fn only_what_grows_with_the_exchange_rate_is_an_amount() {
-        use ColumnKind::{Amount, LikelyAmount, Plain};
+        use ColumnKind::{Amount, LikelyAmount, MinorAmount, Plain};
         let kind_of = |name: &str| {
-            [("price", Amount), ("fee", Amount), ("maybe", LikelyAmount)]
+            [("price", Amount), ("fee", Amount), ("maybe", LikelyAmount), ("cents", MinorAmount)]
                 .iter()
                 .find(|it| it.0 == name)
                 .map_or(Plain, |it| it.1)
@@ -62,6 +80,9 @@ mod tests {
             ("fee / nullif(price, 0)", Some(Plain)),
             ("case when price > 100 then quantity end", Some(Plain)),
             ("if(price > 100, 1, 0)", Some(Plain)),
+            ("quantity * cents * maybe", Some(MinorAmount)),
+            ("cents / 100.0", None),
+            ("cents + fee", None),
             ("price * fee", None),
             ("price / maybe", None),
             ("quantity / price", None),

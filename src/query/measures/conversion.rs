@@ -2,8 +2,9 @@
 //!
 //! Invariant: a row gets one rate or none, whatever the table of rates holds. So no amount counts twice.
 
-use arrow::datatypes::{DataType, SchemaRef};
+use arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::schema::is_hidden_field;
 use holdfast_model::view::View;
 
 use super::Measures;
@@ -40,8 +41,9 @@ impl ExchangeRates {
             _ => return Err(format!("'{name}' needs the columns currency and rate, a number; a view can rename them")),
         };
         let is_time = |kind: &DataType| matches!(kind, DataType::Date32 | DataType::Timestamp(..));
+        let is_own_time = |field: &FieldRef| is_time(field.data_type()) && !is_hidden_field(field.name());
         let is_by_day = kind("day").is_some_and(is_time);
-        if !is_by_day && (kind("day").is_some() || schema.fields().iter().any(|field| is_time(field.data_type()))) {
+        if !is_by_day && (kind("day").is_some() || schema.fields().iter().any(is_own_time)) {
             return Err(format!(
                 "'{name}' needs its time in a column called day, as a date; a view can rename it, or leave it out"
             ));

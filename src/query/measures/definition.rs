@@ -17,6 +17,7 @@ use holdfast_model::suggestions::advice;
 use holdfast_model::window::WindowKind;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value};
 
+use super::ambiguity::Ambiguity;
 use super::conversion::ExchangeRates;
 use super::formula::{Arithmetic, Formula, Part, PartMoney};
 use super::select::quoted;
@@ -30,9 +31,25 @@ const MOST_TERMS: usize = 24;
 const MOST_DIGITS: u8 = 6;
 
 pub(super) fn measures(catalog: &Catalog) -> Result<Measures, DefinitionMistake> {
+    // What 0.3.0 accepted must still start.
+    all_measures(catalog, ViewMoney::Derived)
+        .or_else(|mistake| all_measures(catalog, ViewMoney::Guessed).map_err(|_| mistake))
+}
+
+/// How it is told which of a view's computed columns are money.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ViewMoney {
+    /// By their expressions.
+    Derived,
+    /// By their types, and with a doubt where their expressions say otherwise.
+    Guessed,
+}
+
+fn all_measures(catalog: &Catalog, view_money: ViewMoney) -> Result<Measures, DefinitionMistake> {
     let rates = ExchangeRates::new(catalog).map_err(|reason| DefinitionMistake::at(&["money", "rates"], reason))?;
     let mut definer = Definer {
         catalog,
+        view_money,
         found: Measures { rates, ..Measures::default() },
         sources: BTreeMap::new(),
         open: Vec::new(),
@@ -66,6 +83,7 @@ fn is_number(data_type: &DataType) -> bool {
 
 struct Definer<'a> {
     catalog: &'a Catalog,
+    view_money: ViewMoney,
     found: Measures,
     /// By their `from` and `time`.
     sources: BTreeMap<(String, Option<String>), Arc<MeasureSource>>,
@@ -80,6 +98,20 @@ struct Scope<'a> {
     source: Option<&'a Arc<MeasureSource>>,
     /// Those that it counts, if that is a metric.
     rows: Option<&'a Arc<MeasureSource>>,
+    /// Of `from`.
+    ambiguity: Option<&'a Ambiguity>,
+}
+
+impl<'a> Scope<'a> {
+    fn of(config: &'a MeasureConfig, source: Option<&'a Arc<MeasureSource>>) -> Self {
+        Self { config, source, rows: None, ambiguity: None }
+    }
+}
+
+/// What an aggregate over amounts needs.
+struct AggregatedMoney {
+    money: PartMoney,
+    is_in_minor_units: bool,
 }
 
 impl<'a> Definer<'a> {
@@ -88,7 +120,7 @@ impl<'a> Definer<'a> {
         let measure = |value: String, source: MeasureSource| {
             let config = MeasureConfig { value, ..MeasureConfig::default() };
             let ast = parse_whole(&config.value).map_err(|error| error.message)?;
-            let formula = self.formula(&ast, Scope { config: &config, source: Some(&Arc::new(source)), rows: None })?;
+            let formula = self.formula(&ast, Scope::of(&config, Some(&Arc::new(source))))?;
             self.finish(name, formula, config)
         };
         let catalog = self.catalog;
@@ -126,10 +158,25 @@ impl<'a> Definer<'a> {
         self.open.pop();
         let metric = source.as_ref().and_then(|source| source.metric.as_ref());
         let rows = metric.and_then(|metric| MeasureSource::of_rows_of(metric, self.catalog).ok()).map(Arc::new);
-        let formula = self.formula(&ast, Scope { config, source: source.as_ref(), rows: rows.as_ref() });
-        let measure = formula.and_then(|formula| self.finish(name, formula, config.clone()));
+        let ambiguity = metric.and_then(|metric| self.namesake(metric, &ast, config));
+        let over = |source: Option<&Arc<MeasureSource>>| {
+            let scope = Scope { config, source, rows: rows.as_ref(), ambiguity: ambiguity.as_ref() };
+            self.finish(name, self.formula(&ast, scope)?, config.clone())
+        };
+        let measure = over(source.as_ref()).or_else(|reason| {
+            // Then the definition itself says that 0.3.0 guessed right. Currencies that it adds are noticed in the rows.
+            let guessed = source.as_deref().and_then(MeasureSource::as_guessed).map(Arc::new);
+            guessed.and_then(|guessed| over(Some(&guessed)).ok()).ok_or(reason)
+        });
         self.found.all.push(Arc::new(measure.map_err(|reason| wrong("value", reason))?));
         Ok(())
+    }
+
+    /// May `from` as well mean the table with the metric's name, which has more rows?
+    fn namesake(&self, metric: &Metric, value: &ast::Expr, config: &MeasureConfig) -> Option<Ambiguity> {
+        let name = config.from.as_ref().filter(|_| metric.filter_text.is_some())?;
+        let table = Arc::new(MeasureSource::of_table(self.catalog.table(name)?, self.catalog).ok()?);
+        self.formula(value, Scope::of(config, Some(&table))).is_ok().then(|| Ambiguity::Source(name.clone()))
     }
 
     fn source(&mut self, config: &MeasureConfig) -> Result<Option<Arc<MeasureSource>>, String> {
@@ -145,7 +192,11 @@ impl<'a> Definer<'a> {
         if let Some(known) = self.sources.get(&key) {
             return Ok(Some(known.clone()));
         }
-        let source = Arc::new(MeasureSource::named(from, config.time.as_deref(), self.catalog)?);
+        let source = MeasureSource::named(from, config.time.as_deref(), self.catalog)?;
+        let source = Arc::new(match self.view_money {
+            ViewMoney::Derived => source,
+            ViewMoney::Guessed => source.with_guesses_in_doubt(),
+        });
         self.sources.insert(key, source.clone());
         Ok(Some(source))
     }
@@ -229,15 +280,25 @@ impl<'a> Definer<'a> {
             let (function, name) = (call.function.as_str(), &source.name);
             return Err(format!("this {function} would go by the rows of '{name}', which each stand for many"));
         }
+        let amount = call.argument.as_ref().filter(|_| !is_count);
+        let money = amount.map(|amount| self.money(amount, source, scope.config)).transpose()?.flatten();
         let mut sql = call.argument.as_ref().map_or_else(|| "1".to_owned(), |argument| format!("({argument})"));
+        if money.as_ref().is_some_and(|it| it.is_in_minor_units) {
+            sql = format!("({sql} * {})", source.minor_unit(scope.config.currency.as_deref(), self.catalog)?);
+        }
         if output == DataType::Float64 && matches!(call.function, Function::Min | Function::Max) {
             sql = format!("cast({sql} as decimal(28,6))");
         }
         if let Some(filter) = &call.filter {
             sql = format!("case when {filter} then {sql} end");
         }
-        let amount = call.argument.as_ref().filter(|_| !is_count);
-        let money = amount.map(|amount| self.money(amount, source, scope.config)).transpose()?.flatten();
+        let money = money.map(|it| it.money);
+        // Without currencies and units, the number is the same whatever it is.
+        let has_units = !self.catalog.money().minor_units.is_empty() && scope.config.currency.is_none();
+        let matters = |money: &PartMoney| has_units || !matches!(money, PartMoney::In(_));
+        let unclear = inputs.iter().find(|column| source.columns[**column] == ColumnKind::UnclearAmount);
+        let unclear = unclear.filter(|_| money.as_ref().is_some_and(matters));
+        let ambiguity = unclear.map(|column| Ambiguity::Money(source.schema.field(*column).name().clone()));
         let is_whole = money.is_none() && matches!(of, DataType::Int64 | DataType::Decimal128(_, 0));
         let part = |function, money, is_whole_number| {
             Formula::Part(Arc::new(Part {
@@ -247,6 +308,7 @@ impl<'a> Definer<'a> {
                 is_whole_number,
                 sums_doubles: function == Function::Sum && output == DataType::Float64,
                 money,
+                ambiguity: ambiguity.as_ref().or(scope.ambiguity).cloned(),
             }))
         };
         Ok(match call.function {
@@ -263,16 +325,23 @@ impl<'a> Definer<'a> {
         argument: &ast::Expr,
         source: &MeasureSource,
         config: &MeasureConfig,
-    ) -> Result<Option<PartMoney>, String> {
+    ) -> Result<Option<AggregatedMoney>, String> {
         let (money, has_currencies) = (self.catalog.money(), source.currency != SourceCurrency::None);
         let is_about_money = has_currencies || !money.is_default() || config.currency.is_some();
         let kind_of = |name: &str| match place_of(name, &source.schema).map(|column| source.columns[column]) {
-            Some(ColumnKind::LikelyAmount) if !is_about_money || config.format == Some(MeasureFormat::Number) => {
-                ColumnKind::Plain
+            Some(ColumnKind::LikelyAmount | ColumnKind::UnclearAmount) => {
+                let is_money = is_about_money && config.format != Some(MeasureFormat::Number);
+                if is_money { ColumnKind::LikelyAmount } else { ColumnKind::Plain }
             }
             kind => kind.unwrap_or(ColumnKind::Plain),
         };
-        match amounts::kind(argument, &kind_of) {
+        let kind = amounts::kind(argument, &kind_of);
+        match kind {
+            None if source.columns.contains(&ColumnKind::MinorAmount) => {
+                return Err(format!(
+                    "it is unclear whether '{argument}' is in minor units; leave out `/ 100`, or name a view's column for it in [money]"
+                ));
+            }
             None if has_currencies && config.currency.is_none() => {
                 return Err(format!(
                     "no exchange rate converts '{argument}', if its columns are money; [money] amounts says which are"
@@ -281,7 +350,7 @@ impl<'a> Definer<'a> {
             None | Some(ColumnKind::Plain) => return Ok(None),
             Some(_) => {}
         }
-        Ok(Some(match (&source.currency, &self.found.rates) {
+        let money = match (&source.currency, &self.found.rates) {
             _ if config.currency.is_some() => PartMoney::In(config.currency.clone()),
             (SourceCurrency::None, None) => PartMoney::In(money.currency.clone()),
             (SourceCurrency::Column(_), None) => PartMoney::OfRow,
@@ -298,7 +367,8 @@ impl<'a> Definer<'a> {
                     source.name
                 ));
             }
-        }))
+        };
+        Ok(Some(AggregatedMoney { money, is_in_minor_units: kind == Some(ColumnKind::MinorAmount) }))
     }
 
     fn finish(&self, name: &str, formula: Formula, config: MeasureConfig) -> Result<Measure, String> {

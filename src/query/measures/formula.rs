@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_model::metric::Function;
 
+use super::ambiguity::Ambiguity;
 use super::source::MeasureSource;
 
 /// One aggregate. An average is two of them.
@@ -19,6 +20,7 @@ pub struct Part {
     /// Its result is rounded to a decimal, which is what dashboards compute with.
     pub sums_doubles: bool,
     pub money: Option<PartMoney>,
+    pub ambiguity: Option<Ambiguity>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

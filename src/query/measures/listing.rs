@@ -18,10 +18,14 @@ use crate::relational::view_schema;
 
 /// Those that `select *` gives: the defined ones, or else the metrics' own.
 pub fn columns_among(readable: &[Arc<Measure>], grain: WindowKind) -> Vec<&Measure> {
-    let fitting: Vec<_> =
-        readable.iter().map(|measure| &**measure).filter(|measure| measure.has_grain(grain)).collect();
-    let has_defined = fitting.iter().any(|measure| measure.is_defined());
-    fitting.into_iter().filter(|measure| measure.is_defined() == has_defined).collect()
+    numbers_among(readable, grain).into_iter().map(|number| &*readable[number]).collect()
+}
+
+/// Their places in `readable`.
+pub fn numbers_among(readable: &[Arc<Measure>], grain: WindowKind) -> Vec<usize> {
+    let fitting: Vec<_> = (0..readable.len()).filter(|number| readable[*number].has_grain(grain)).collect();
+    let has_defined = fitting.iter().any(|number| readable[*number].is_defined());
+    fitting.into_iter().filter(|number| readable[*number].is_defined() == has_defined).collect()
 }
 
 /// It plans the measure.

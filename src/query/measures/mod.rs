@@ -9,16 +9,22 @@
 //! Invariant: a measure is computed only by the SQL of `select`, so dashboards and queries agree. No ratio, average or distinct count is
 //! summed, and no two currencies are added.
 
+mod ambiguity;
 mod amounts;
 pub mod conversion;
 mod definition;
 pub mod expansion;
 pub mod formula;
 pub mod listing;
+mod named_rows;
 pub mod null_visibility;
-mod query_tokens;
+mod query_names;
 pub mod select;
 pub mod source;
+mod table_edits;
+mod table_use;
+mod value_names;
+mod view_columns;
 
 use std::sync::Arc;
 
@@ -92,6 +98,16 @@ impl Measures {
         self.refused.iter().find(|(refused, _)| refused.eq_ignore_ascii_case(name)).map(|(_, reason)| reason.as_str())
     }
 
+    /// Of the definitions that can be read in two ways.
+    pub fn ambiguities(&self) -> Vec<DefinitionMistake> {
+        let of_measure = |measure: &Arc<Measure>| {
+            let ambiguity = measure.formula.parts().into_iter().find_map(|part| part.ambiguity.as_ref())?;
+            let reason = format!("measure '{}' is never exact: {ambiguity}", measure.name);
+            Some(DefinitionMistake::at(&["measure", &measure.name, "from"], reason))
+        };
+        self.all.iter().filter(|measure| measure.config.from.is_some()).filter_map(of_measure).collect()
+    }
+
     /// Those that the caller may use in SQL.
     pub fn readable_by(&self, caller: &Caller, catalog: &Catalog) -> Vec<Arc<Measure>> {
         if caller.sees_rows && caller.only.is_none() && !caller.has_list() {
@@ -118,6 +134,10 @@ impl Measure {
     /// In `[measure]`, and not a metric's own.
     pub fn is_defined(&self) -> bool {
         !self.name.contains('.')
+    }
+
+    pub fn is_ambiguous(&self) -> bool {
+        self.formula.parts().iter().any(|part| part.ambiguity.is_some())
     }
 
     /// Each once.

@@ -2,17 +2,20 @@
 //!
 //! Invariant: rows of several sources are put one below the other, never joined. So each counts once in its own parts, and not in others.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use holdfast_model::doubt::DoubtCode;
 use holdfast_model::metric::{Function, WINDOW_START};
 use holdfast_model::window::WindowKind;
+use holdfast_model::zone::Tz;
 
 use super::Measure;
 use super::conversion::{RATE, view_name};
 use super::formula::{Formula, Part, PartMoney};
-use super::source::{Dimension, MeasureSource, shared_dimensions};
+use super::source::{Dimension, MeasureSource, SourceClocks, shared_dimensions};
 use crate::quality::add_new;
+use crate::text;
 
 /// Has the exchange rate of a row's own amounts been missing?
 const LACKS_RATE: &str = "lacks rate";
@@ -25,6 +28,23 @@ pub fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
+/// Days that go by a merchant's clocks, and not the cluster's.
+#[derive(Debug, Clone)]
+pub struct MerchantDays {
+    pub zone: Tz,
+    /// No other rows are needed. A converted time would not tell the tables that. `i64::MIN`: from the first on.
+    pub instants: Range<i64>,
+}
+
+impl MerchantDays {
+    /// SQL: is this timestamp within them?
+    pub fn condition(&self, time: &str) -> String {
+        let Range { start, end } = self.instants;
+        let from = (start > i64::MIN).then(|| format!("{time} >= '{}' and ", text::rfc3339_ms(start / 1_000)));
+        format!("{}{time} < '{}'", from.unwrap_or_default(), text::rfc3339_ms(end / 1_000))
+    }
+}
+
 /// The rows that some measures are computed from.
 #[derive(Debug)]
 pub struct MeasureSelect<'a> {
@@ -35,6 +55,7 @@ pub struct MeasureSelect<'a> {
     is_direct: bool,
     /// `window_start` is the start of a window of `grain`, not a time within it.
     truncates: bool,
+    merchant_days: Option<MerchantDays>,
 }
 
 impl<'a> MeasureSelect<'a> {
@@ -43,7 +64,29 @@ impl<'a> MeasureSelect<'a> {
         let (mut parts, mut sources) = (Vec::new(), Vec::new());
         add_new(&mut parts, measures.iter().flat_map(|measure| measure.formula.parts()));
         add_new(&mut sources, parts.iter().map(|&part| &part.source));
-        Self { is_direct: sources.len() == 1, parts, sources, grain, truncates: false }
+        Self { is_direct: sources.len() == 1, parts, sources, grain, truncates: false, merchant_days: None }
+    }
+
+    /// Timestamps of rows are then shown as the windows of `zone_by` are.
+    pub fn by_days_of(self, merchant_days: Option<MerchantDays>) -> Self {
+        Self { merchant_days, ..self }
+    }
+
+    fn days_for(&self, source: &MeasureSource) -> Option<&MerchantDays> {
+        self.merchant_days.as_ref().filter(|_| source.clocks == SourceClocks::Instants)
+    }
+
+    fn time_of(&self, source: &MeasureSource) -> String {
+        let time = quoted(&source.time);
+        self.days_for(source)
+            .map_or(time.clone(), |days| format!("({time} at time zone {})", literal(days.zone.name())))
+    }
+
+    /// Those that all its rows must meet.
+    fn conditions(&self, source: &MeasureSource) -> Vec<String> {
+        let days = self.days_for(source).map(|days| days.condition(&quoted(&source.time)));
+        // The condition may end with a comment.
+        days.into_iter().chain(source.filter.iter().map(|it| format!("({it}\n)"))).collect()
     }
 
     /// Like a metric table: it has `window_start`, and needs no `filter`.
@@ -96,7 +139,7 @@ impl<'a> MeasureSelect<'a> {
         add_new(&mut names, dimensions.iter().map(|name| quoted(name)));
         let rows = |source: &&Arc<MeasureSource>| {
             let (window, table) = self.table(source);
-            let mut time = quoted(&source.time);
+            let mut time = self.time_of(source);
             if source
                 .schema
                 .field_with_name(&source.time)
@@ -123,8 +166,7 @@ impl<'a> MeasureSelect<'a> {
             // A row without a time is in no window. Other queries have a condition on time anyway.
             let has_time =
                 (self.truncates && !source.is_metric).then(|| format!("{} is not null", quoted(&source.time)));
-            let conditions: Vec<_> =
-                has_time.into_iter().chain(source.filter.iter().map(|it| format!("({it}\n)"))).collect();
+            let conditions: Vec<_> = has_time.into_iter().chain(self.conditions(source)).collect();
             let filter =
                 if conditions.is_empty() { String::new() } else { format!(" where {}", conditions.join(" and ")) };
             format!("select {} from {table}{filter}", columns.join(", "))
@@ -132,16 +174,15 @@ impl<'a> MeasureSelect<'a> {
         format!("({})", self.sources.iter().map(rows).collect::<Vec<_>>().join(" union all "))
     }
 
-    /// The column of `relation` with a row's time.
+    /// A row's time in `relation`.
     pub fn time(&self) -> String {
-        quoted(if self.is_direct { &self.sources[0].time } else { WINDOW_START })
+        if self.is_direct { self.time_of(self.sources[0]) } else { quoted(WINDOW_START) }
     }
 
     /// A condition that the query must add, with ` and ` before it.
     pub fn filter(&self) -> String {
-        let filter = self.sources[0].filter.as_ref().filter(|_| self.is_direct);
-        // The condition may end with a comment.
-        filter.map(|filter| format!(" and ({filter}\n)")).unwrap_or_default()
+        let conditions = if self.is_direct { self.conditions(self.sources[0]) } else { Vec::new() };
+        conditions.iter().flat_map(|condition| [" and ", condition]).collect()
     }
 
     /// A quoted name that belongs to one part.

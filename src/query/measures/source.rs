@@ -15,11 +15,13 @@ use holdfast_model::view::View;
 use holdfast_model::window::WindowKind;
 use sqlparser::ast;
 
-use super::amounts;
-use crate::relational::view_plan;
+use super::select::{literal, quoted};
+use super::{amounts, view_columns};
+use crate::relational::{RelationalPlan, view_plan};
+use crate::sql::amounts::MINOR_UNIT;
 use crate::sql::plan_cache::PLANNER_STACK_BYTES;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct MeasureSource {
     /// For errors.
     pub name: String,
@@ -28,6 +30,8 @@ pub struct MeasureSource {
     pub schema: SchemaRef,
     /// For each column of `schema`.
     pub columns: Vec<ColumnKind>,
+    /// The same as 0.3.0 guessed it, by the types of what a view computes. `None`: there is no difference.
+    guessed_columns: Option<Vec<ColumnKind>>,
     pub time: String,
     /// Only rows for which this SQL is true belong to it.
     pub filter: Option<String>,
@@ -42,8 +46,20 @@ pub struct MeasureSource {
     pub rows_of: Option<String>,
     /// The column that says how many rows each of a metric's stands for.
     pub row_count: Option<String>,
-    /// Its days go by each row's own clocks.
-    pub has_own_clocks: bool,
+    pub clocks: SourceClocks,
+}
+
+/// Whose days a source's time gives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SourceClocks {
+    /// Each row's own, by `zone_by`.
+    Own,
+    /// Anyone's: it is a table's timestamp.
+    Instants,
+    /// It is a table's date, which has no zone.
+    Dates,
+    /// A metric or a view has cut it by the cluster's.
+    Cluster,
 }
 
 impl PartialEq for MeasureSource {
@@ -59,15 +75,26 @@ pub struct Dimension {
     pub data_type: DataType,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ColumnKind {
+    #[default]
     Plain,
     /// `[money] amounts` names it, or what it comes from.
     Amount,
+    /// Likewise, by `[money] minor_units`.
+    MinorAmount,
+    /// A view has computed it from amounts. It may be no money, or converted already.
+    UnclearAmount,
     /// A decimal that nothing is known of.
     LikelyAmount,
     /// A metric's distinct count or average, or an aggregate of which it is unclear whether it is money.
     Unsummable,
+}
+
+impl ColumnKind {
+    pub fn is_money(self) -> bool {
+        !matches!(self, Self::Plain | Self::Unsummable)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,8 +109,9 @@ pub enum SourceCurrency {
 impl MeasureSource {
     /// `time`: for a view with several.
     pub fn named(name: &str, time: Option<&str>, catalog: &Catalog) -> Result<Self, String> {
-        let metric = catalog.metrics().iter().find(|metric| metric.name.eq_ignore_ascii_case(name));
-        match (metric, catalog.view(name), catalog.table(name)) {
+        let of_kind = |kind: &str| name.strip_prefix(kind).unwrap_or(name);
+        let metric = catalog.metrics().iter().find(|metric| metric.name.eq_ignore_ascii_case(of_kind("metric.")));
+        match (metric, catalog.view(name), catalog.table(of_kind("table."))) {
             (None, Some(view), _) => Self::of_view(view, time, catalog),
             (Some(_), ..) | (.., Some(_)) if time.is_some() => {
                 Err(format!("'{name}' has its own time; leave out `time`"))
@@ -111,6 +139,7 @@ impl MeasureSource {
             name: metric.name.to_string(),
             tables: own.iter().map(|table| (table.window, table.name.to_string())).collect(),
             columns: (0..schema.fields().len()).map(|place| kind_in(own[0], place, catalog)).collect(),
+            guessed_columns: None,
             time: WINDOW_START.into(),
             filter: None,
             dimensions: schema.fields()[1..=metric.group.len()].iter().map(|field| Dimension::of(field)).collect(),
@@ -124,7 +153,7 @@ impl MeasureSource {
                 .iter()
                 .find(|it| it.argument.is_none() && it.filter.is_none())
                 .map(|it| it.name.to_string()),
-            has_own_clocks: metric.zone_by.is_some(),
+            clocks: if metric.zone_by.is_some() { SourceClocks::Own } else { SourceClocks::Cluster },
             schema,
         }
     }
@@ -169,27 +198,23 @@ impl MeasureSource {
             (Some(time), _) => names().position(|it| it.eq_ignore_ascii_case(time)).map(|at| times[at]),
         };
         let time = time.ok_or_else(|| format!("`time` must be a time of the view '{name}'{}", advice("", names())))?;
-        let kind = |(field, origin): (&Arc<Field>, &&Option<(Arc<MetricTable>, usize)>)| match (
-            origin,
-            kind_of(field, catalog),
-        ) {
-            (Some((table, place)), own) => match kind_in(table, *place, catalog) {
-                ColumnKind::Plain => own,
-                traced => traced,
-            },
-            (None, ColumnKind::Plain) if is_decimal(field) => ColumnKind::LikelyAmount,
-            (None, own) => own,
-        };
-        let columns = schema.fields().iter().zip(&origins).map(kind).collect();
+        let guessed = guessed_kinds(&plan, catalog);
+        let columns = stacker::grow(PLANNER_STACK_BYTES, || derived_kinds(&plan, &guessed, catalog));
         let mut source =
             Self::of_relation(name, (schema.clone(), columns), schema.field(time), view.owner.clone(), catalog);
+        source.guessed_columns = Some(guessed).filter(|guessed| *guessed != source.columns);
+        if origins[time].as_ref().is_none_or(|(table, _)| !table.is_of_rows()) {
+            source.clocks = SourceClocks::Cluster;
+        }
         for table in plan.scans().map(|scan| &scan.table) {
             if source.currency == SourceCurrency::None && catalog.money().currency_column(&table.metric.table).is_some()
             {
                 source.currency = SourceCurrency::Lost;
             }
             source.tables[0].0 = source.tables[0].0.max(table.window);
-            source.has_own_clocks |= table.metric.zone_by.is_some();
+            if table.metric.zone_by.is_some() {
+                source.clocks = SourceClocks::Own;
+            }
         }
         Ok(Self { is_metric: view.metric, ..source })
     }
@@ -213,6 +238,7 @@ impl MeasureSource {
             name: name.to_owned(),
             tables: vec![(window, name.to_owned())],
             columns,
+            guessed_columns: None,
             time: time.name().clone(),
             filter: None,
             dimensions: schema.fields().iter().filter(is_dimension).map(|field| Dimension::of(field)).collect(),
@@ -222,9 +248,37 @@ impl MeasureSource {
             metric: None,
             rows_of: None,
             row_count: None,
-            has_own_clocks: false,
+            clocks: if window == WindowKind::Day { SourceClocks::Dates } else { SourceClocks::Instants },
             schema,
         }
+    }
+
+    /// As 0.3.0 saw it. `None`: that is the same.
+    pub fn as_guessed(&self) -> Option<Self> {
+        Some(Self { columns: self.guessed_columns.clone()?, ..self.clone() })
+    }
+
+    /// Likewise, but what only its type made money is unclear.
+    pub fn with_guesses_in_doubt(self) -> Self {
+        let Some(guessed) = &self.guessed_columns else { return self };
+        let kind = |(derived, guessed): (&ColumnKind, &ColumnKind)| match guessed {
+            ColumnKind::LikelyAmount if matches!(derived, ColumnKind::Plain | ColumnKind::UnclearAmount) => {
+                ColumnKind::UnclearAmount
+            }
+            _ => *guessed,
+        };
+        Self { columns: self.columns.iter().zip(guessed).map(kind).collect(), ..self }
+    }
+
+    /// SQL: the worth of a minor unit in each row. `fixed`: the currency of all rows, if the definition names one.
+    pub fn minor_unit(&self, fixed: Option<&str>, catalog: &Catalog) -> Result<String, String> {
+        let is_text = |column| self.schema.field_with_name(column).is_ok_and(|it| *it.data_type() == DataType::Utf8);
+        let code = match (fixed, self.currency_column()) {
+            (None, Some(column)) if is_text(column) => format!("coalesce({}, '')", quoted(column)),
+            (None, Some(column)) => return Err(format!("minor units need a code such as EUR in '{column}'")),
+            _ => literal(fixed.or(catalog.money().currency.as_deref()).unwrap_or_default()),
+        };
+        Ok(format!("{MINOR_UNIT}({code})"))
     }
 
     /// Of a metric or a metric view: is this aggregate the same whatever the length of its windows?
@@ -280,15 +334,48 @@ fn is_decimal(field: &Field) -> bool {
     matches!(field.data_type(), DataType::Decimal128(_, 1..))
 }
 
+/// For a view's columns: by the table's column that one is, or else by its own name and type.
+fn guessed_kinds(plan: &RelationalPlan, catalog: &Catalog) -> Vec<ColumnKind> {
+    let schema = plan.schema();
+    let origins = plan.result.columns.iter().map(|column| &plan.facts.columns[*column].origin);
+    let kind =
+        |(field, origin): (&Arc<Field>, &Option<(Arc<MetricTable>, usize)>)| match (origin, kind_of(field, catalog)) {
+            (Some((table, place)), own) => match kind_in(table, *place, catalog) {
+                ColumnKind::Plain => own,
+                traced => traced,
+            },
+            (None, ColumnKind::Plain) if is_decimal(field) => ColumnKind::LikelyAmount,
+            (None, own) => own,
+        };
+    schema.fields().iter().zip(origins).map(kind).collect()
+}
+
+/// What a view computes follows from its expression, unless `[money]` names the column.
+fn derived_kinds(plan: &RelationalPlan, guessed: &[ColumnKind], catalog: &Catalog) -> Vec<ColumnKind> {
+    let mut kinds = view_columns::kinds(plan, catalog);
+    let schema = plan.schema();
+    for (place, kind) in kinds.iter_mut().enumerate() {
+        let is_named = matches!(kind_of(schema.field(place), catalog), ColumnKind::Amount | ColumnKind::MinorAmount);
+        // A table's column stays what it is there. Without a list, any decimal is taken for money there, too.
+        let is_as_in_table =
+            plan.facts.columns[plan.result.columns[place]].origin.is_some() || catalog.money().amounts.is_none();
+        if is_named || is_as_in_table && matches!(kind, ColumnKind::Plain | ColumnKind::LikelyAmount) {
+            *kind = guessed[place];
+        }
+    }
+    kinds
+}
+
 fn kind_of(field: &Field, catalog: &Catalog) -> ColumnKind {
     match catalog.money() {
+        money if money.is_in_minor_units(field.name()) => ColumnKind::MinorAmount,
         money if money.amounts.is_none() && is_decimal(field) => ColumnKind::LikelyAmount,
         money if money.amounts.is_some() && money.is_amount(field.name(), field.data_type()) => ColumnKind::Amount,
         _ => ColumnKind::Plain,
     }
 }
 
-fn kind_in(table: &MetricTable, place: usize, catalog: &Catalog) -> ColumnKind {
+pub(super) fn kind_in(table: &MetricTable, place: usize, catalog: &Catalog) -> ColumnKind {
     let metric = &table.metric;
     match place.checked_sub(1 + metric.group.len()).and_then(|at| metric.aggregates.get(at)) {
         Some(Aggregate { function: Function::Avg | Function::CountDistinct, .. }) => ColumnKind::Unsummable,
@@ -309,8 +396,9 @@ fn kind_of_aggregate(aggregate: &Aggregate, table: &Table, catalog: &Catalog) ->
     let of_column = |name: &str| {
         place_of(name, &table.schema).map_or(ColumnKind::Plain, |it| kind_of(table.schema.field(it), catalog))
     };
-    let unclear =
-        if catalog.money().currency_column(table).is_some() { ColumnKind::Unsummable } else { ColumnKind::Plain };
+    let has_minor_units = table.columns.iter().any(|column| catalog.money().is_in_minor_units(&column.name));
+    let needs_kind = has_minor_units || catalog.money().currency_column(table).is_some();
+    let unclear = if needs_kind { ColumnKind::Unsummable } else { ColumnKind::Plain };
     argument.and_then(|argument| amounts::kind(&argument, &of_column)).unwrap_or(unclear)
 }
 

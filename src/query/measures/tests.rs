@@ -5,9 +5,8 @@ use holdfast_model::window::Calendar;
 
 use super::*;
 use crate::dashboards::definition::add_to;
-use crate::sql::normalised_sql::TextLimits;
 
-const SHOP: &str = r#"
+pub(super) const SHOP: &str = r#"
 [[table]]
 name = "sales"
 key = ["id"]
@@ -38,9 +37,9 @@ name = "lines"
 owner = "seller"
 sql = "select seller, at, buyer, price * 2 as doubled from sales"
 "#;
-const RATES: &str = "[money]\ncurrency = 'EUR'\nrates = 'rates'\n";
+pub(super) const RATES: &str = "[money]\ncurrency = 'EUR'\nrates = 'rates'\n";
 
-fn catalog(more: &str) -> Result<Catalog, DefinitionMistake> {
+pub(super) fn catalog(more: &str) -> Result<Catalog, DefinitionMistake> {
     let all: DefinitionSet = toml::from_str(&format!("{SHOP}\n{more}")).expect("definitions");
     let mut catalog = Catalog::new(&all.tables, &all.metrics, Calendar::utc()).expect("tables and metrics");
     catalog.present_with(all.presentation());
@@ -125,84 +124,4 @@ fn a_definition_that_would_give_a_wrong_number_is_refused_at_its_key() {
         let mistake = catalog(&more).expect_err(&more);
         assert!(mistake.path.join(".") == path && mistake.reason.contains(part), "{more}: {mistake:?}");
     }
-}
-
-fn expanded(sql: &str, caller: &Caller) -> Result<Option<String>, String> {
-    let catalog = catalog("[measure]\nitems = { value = 'sold.n' }\nheads = { value = 'sold.buyers' }").expect("valid");
-    let (measures, limits) = (Measures::new(&catalog).expect("valid"), TextLimits { tokens: 2_000, nesting: 40 });
-    let expansion = expansion::expand(sql, limits, &measures, &catalog, caller).map_err(|error| error.message)?;
-    Ok(expansion.map(|it| it.sql.split_whitespace().collect::<Vec<_>>().join(" ")))
-}
-
-#[test]
-fn only_the_select_over_a_table_of_measures_is_rewritten() {
-    let sql = "select sum(items) from (select 'é', measure(`items`) from `measures_day` m group by kind) t";
-    let plain = r#"select sum(items) from (select 'é', (coalesce(sum(("n")), 0)) as "items" from "sold_day" m group by kind) t"#;
-    assert_eq!(expanded(sql, &Caller::local()), Ok(Some(plain.into())));
-    for sql in
-        ["with measures_day as (select 1 as items) select sum(items) from measures_day", "select 'from measures_day'"]
-    {
-        assert_eq!(expanded(sql, &Caller::local()), Ok(None), "{sql}");
-    }
-}
-
-#[test]
-fn a_query_that_a_measure_cannot_answer_is_refused() {
-    for (sql, part) in [
-        ("select measure(items) from measures_hour", "no windows that fit into one hour"),
-        ("select measure(items) from measures_day where items > 1", "into having"),
-        ("select measure(items), max(items) from measures_day", "needs a subquery"),
-        ("select sum(items) filter (where kind = 'a') from measures_day", "no `filter`"),
-        (
-            "select kind, measure(items), measure(mixed.price) from measures_month group by 1",
-            "mixed.price has no group 'kind'",
-        ),
-    ] {
-        assert!(expanded(sql, &Caller::local()).is_err_and(|error| error.contains(part)), "{sql}");
-    }
-    let without_rows = expanded("select measure(heads) from measures_day", &Caller::for_tests(1, Some(&[7])));
-    assert!(without_rows.is_err_and(|error| error.contains("needs the scope rows")));
-}
-
-#[test]
-fn i1_an_unknown_measure_is_a_doubt_only_where_its_null_may_be_hidden() {
-    use null_visibility::NullVisibility::{Hidden, Shown, ShownBelow};
-    let catalog = catalog(&format!("{RATES}[measure]\nm = {{ value = 'sold.price' }}")).expect("valid");
-    let (measures, limits) = (Measures::new(&catalog).expect("valid"), TextLimits { tokens: 2_000, nesting: 40 });
-    for (sql, expected) in [
-        ("GROUPS order by kind limit 9", Shown),
-        ("GROUPS order by 1 limit 9", Shown),
-        ("GROUPS order by total", Shown),
-        ("GROUPS having sum(sold.n) > 0", Shown),
-        ("GROUPS union all GROUPS", Shown),
-        ("select round(cast(sum(m) as double) / 2, 2) from measures_day", Shown),
-        ("select * from measures_day limit 9", Shown),
-        ("select t.kind, t.total from (GROUPS) as t limit 9", Shown),
-        ("with t as (GROUPS) select * from t", Shown),
-        ("GROUPS order by 2 desc limit 9", ShownBelow(9)),
-        ("GROUPS order by sum(m) limit 9", ShownBelow(9)),
-        ("GROUPS order by (2) limit 9", ShownBelow(9)),
-        ("select * from (GROUPS order by total) t limit 9", ShownBelow(9)),
-        ("select * from (GROUPS order by total limit 9) t limit 100", ShownBelow(9)),
-        ("select * from (GROUPS) t order by 2 limit 9", ShownBelow(9)),
-        ("GROUPS order by total limit 9 offset 1", Hidden),
-        ("GROUPS having total > 5", Hidden),
-        ("select coalesce(sum(m), 0) from measures_day", Hidden),
-        ("select case when sum(m) > 5 then 1 else 0 end from measures_day", Hidden),
-        ("select max(m) from measures_day", Hidden),
-        ("select kind from measures_day where m > 5", Hidden),
-        ("select sum(m) from (select * from measures_day) t", Hidden),
-        ("select sum(x) from (select total as x from (GROUPS) a) b", Hidden),
-        ("select sum(b) from (GROUPS) as t (a, b)", Hidden),
-        ("with t (a, b) as (GROUPS) select sum(b) from t", Hidden),
-        ("select * from (GROUPS order by total limit 9) t where kind = 'a'", Hidden),
-        ("select sum(m) 'x' from measures_day having x > 5", Hidden),
-        ("select kind from measures_day group by 1 order by sum(m)", Hidden),
-        ("select 1 where 5 < (select sum(m) from measures_day)", Hidden),
-    ] {
-        let sql = sql.replace("GROUPS", "select kind, sum(m) as total from measures_day group by 1");
-        let found = expansion::expand(&sql, limits, &measures, &catalog, &Caller::local()).expect(&sql).expect(&sql);
-        assert_eq!((found.nulls, found.strict_sql.is_some()), (expected, expected != Shown), "{sql}");
-    }
-    assert_eq!([8, 9].map(|rows| ShownBelow(9).is_hidden_among(rows)), [false, true]);
 }

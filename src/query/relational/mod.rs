@@ -19,7 +19,7 @@ mod pushdown;
 pub mod run;
 pub mod scalar;
 pub mod syntax;
-mod trees;
+pub mod trees;
 
 use std::sync::Arc;
 
@@ -43,6 +43,7 @@ use super::sql::parse::{SelectClauses, SelectItem};
 use super::sql::plan::QueryPlan;
 use super::sql::plan_cache::PLANNER_STACK_BYTES;
 use super::sql::planner;
+use super::sql::tree_edits::TreeEdits;
 use bind::PlanFacts;
 use columns::QueryColumns;
 use plan::{PlanNode, PlanOperator, Relation, TableScan};
@@ -78,24 +79,39 @@ impl RelationalPlan {
     pub fn new(text: &str, sql: &NormalisedSql, input: &PlanningInput<'_>) -> Result<Self, QueryError> {
         // The parser would take a text for a name, too, but no placeholder.
         sql.with_parameters().map(|tokens| syntax::parse(text, tokens, input.limits.nesting)).transpose()?;
-        match Self::of_tokens(text, sql.with_placeholders(), sql.literals.clone(), input, input.catalog.collation()) {
+        let collation = input.catalog.collation();
+        match Self::of_tokens(
+            text,
+            sql.with_placeholders(),
+            sql.edits.as_deref(),
+            sql.literals.clone(),
+            input,
+            collation,
+        ) {
             Ok(plan) if !plan.is_explain => Ok(plan),
             _ => Self::as_written(text, sql, input),
         }
     }
 
     pub fn as_written(text: &str, sql: &NormalisedSql, input: &PlanningInput<'_>) -> Result<Self, QueryError> {
-        Self::of_tokens(text, sql.tokens.clone(), Vec::new(), input, input.catalog.collation())
+        let edits = sql.edits.as_deref();
+        let plan = Self::of_tokens(text, sql.tokens.clone(), edits, Vec::new(), input, input.catalog.collation());
+        plan.map_err(|error| match edits {
+            Some(edits) => edits.reworded(error, text),
+            None => error,
+        })
     }
 
     fn of_tokens(
         text: &str,
         tokens: Vec<TokenWithSpan>,
+        edits: Option<&TreeEdits>,
         params: Vec<ArrayRef>,
         input: &PlanningInput<'_>,
         collation: Collation,
     ) -> Result<Self, QueryError> {
-        let parsed = syntax::parse(text, tokens, input.limits.nesting)?;
+        let mut parsed = syntax::parse(text, tokens, input.limits.nesting)?;
+        edits.map(|edits| edits.apply(&mut parsed.query, text, input.limits)).transpose()?;
         let context = &EvaluationContext::new(&params, input.now_us, input.catalog.calendar()).within(input.limit);
         let types = types_of(&params);
         let (mut result, mut facts) = bind::bind(text, *parsed.query, input, (context, &types), collation)?;
@@ -233,7 +249,7 @@ pub fn view_plan(view: &View, catalog: &Catalog) -> Result<RelationalPlan, Query
         width: QuotientWidth::default(),
     };
     let collation = collation_within(view, catalog.collation());
-    let mut plan = RelationalPlan::of_tokens(&view.sql, sql.tokens, Vec::new(), &input, collation)?;
+    let mut plan = RelationalPlan::of_tokens(&view.sql, sql.tokens, None, Vec::new(), &input, collation)?;
     if view.converts.is_some() {
         currencies::mark_converted(&plan.result.columns, &mut plan.facts.columns);
     }

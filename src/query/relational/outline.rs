@@ -13,10 +13,12 @@ use super::plan::TableScan;
 use super::{PlanningInput, RelationalPlan};
 use crate::QueryError;
 use crate::caller_view::CallerView;
+use crate::measures::expansion::MeasureGuards;
 use crate::sql::normalised_sql::NormalisedSql;
 use crate::sql::plan_cache::{PLANNER_STACK_BYTES, PlanCache, PreparedQuery};
 use crate::sql::pruning::Scan;
 use crate::sql::query_form::QueryForm;
+use crate::sql::tree_edits::EditedText;
 
 /// One of a plan's scans, as a single-table query.
 pub struct PlannedRead {
@@ -62,14 +64,16 @@ pub fn with_outline<T>(
     limit: &dyn WorkLimit,
     look: impl FnOnce(&RelationalPlan, Vec<PlannedRead>) -> T,
 ) -> Result<T, QueryError> {
-    let text: Arc<str> = plans.expanded(sql, caller, limit)?.as_ref().map_or(sql, |it| &it.sql).into();
-    allow(limit, WorkStep::parsing(text.len()))?;
+    let expanded = plans.expanded(sql.into(), caller, MeasureGuards::default(), limit)?;
+    let edited = EditedText { written: sql.into(), edits: expanded.as_ref().map(|it| &it.edits) };
+    allow(limit, WorkStep::parsing(edited.size()))?;
+    let text: Arc<str> = sql.into();
     let catalog = plans.catalog();
     let limits = plans.limits;
     let input =
         PlanningInput { catalog, caller, limits, now_us: now_ms * 1_000, limit, is_of_view: false, width: plans.width };
     stacker::grow(PLANNER_STACK_BYTES, || {
-        let sql = NormalisedSql::of_any(&*text, limits)?;
+        let sql = NormalisedSql::of_edited(edited, limits)?;
         let (plan, form) = (RelationalPlan::new(&text, &sql, &input)?, QueryForm::of(&sql));
         let reads = plan.scans().map(|scan| PlannedRead::new(&plan, scan, &form, &text, &input));
         let reads = reads.collect::<Result<_, _>>()?;

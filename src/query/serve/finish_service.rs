@@ -18,18 +18,17 @@ use tokio::time::{sleep, timeout_at};
 
 use super::agreements_service::Agreements;
 use super::planning_service;
-use super::query_service::{QueryPurpose, QueryRequest, QueryService, QueryTiming, Started};
+use super::query_service::{QueryPurpose, QueryRequest, QueryService, QueryTiming, RunChoices, Started};
 use super::share_service::QueryShare;
 use crate::QueryError;
 use crate::asked_days::AskedDays;
 use crate::consistency::Consistency;
-use crate::measures::expansion::Expansion;
+use crate::measures::expansion::{Expansion, MeasureDoubts};
 use crate::named_data::NamedData;
 use crate::note::AnswerNote;
 use crate::quality::{Quality, ServedBy};
 use crate::query_log::AnsweredQuery;
 use crate::read::waiting_service::{pause_unless_late, rows_that_wait};
-use crate::sql::parameters::QueryText;
 use crate::sql::plan_cache::PlanCache;
 use crate::sql::query_form::QueryForm;
 use crate::sql::read_rights;
@@ -93,8 +92,7 @@ impl DraftAnswer {
         self
     }
 
-    /// `unknown`: why a measure is unknown for some group, if it is.
-    fn judge_measures(&mut self, expansion: &Expansion, unknown: Option<DoubtCode>) {
+    fn judge_measures(&mut self, expansion: &Expansion, MeasureDoubts { unknown, is_summed }: MeasureDoubts) {
         self.quality.add_notes(expansion.notes_for(&self.rows));
         // A measure that meets several currencies itself is null, and the answer shows or states that.
         if !expansion.may_mix_currencies && unknown.is_none() && !expansion.shows_nulls(&self.rows) {
@@ -102,6 +100,12 @@ impl DraftAnswer {
         }
         if let Some(code) = unknown.filter(|_| expansion.nulls.is_hidden_among(self.rows.num_rows())) {
             self.quality.add_doubt(code, "some groups", NamedData::Nothing);
+        }
+        if is_summed {
+            self.quality.add_doubt(DoubtCode::SummedMeasure, "some groups", NamedData::Nothing);
+        }
+        if expansion.is_ambiguous {
+            self.quality.add_doubt(DoubtCode::AmbiguousMeasure, "a measure", NamedData::Nothing);
         }
     }
 
@@ -167,12 +171,12 @@ impl QueryService {
         request: QueryRequest<'_>,
         caller: &Arc<Caller>,
         started: Started,
-        skip_cache: bool,
+        choices: RunChoices<'_>,
     ) -> Result<DraftAnswer, QueryError> {
         let mut plans = Cow::Borrowed(plans);
         loop {
             // Boxed, since each caller up to the HTTP server would copy this large future otherwise.
-            match Box::pin(self.execute(&plans, request, caller, started, skip_cache)).await {
+            match Box::pin(self.execute(&plans, request, caller, started, choices)).await {
                 Ok(draft) => return Ok(draft),
                 Err(error) => plans = Cow::Owned(Arc::new(plans.with_room_for(&error).ok_or(error)?)),
             }
@@ -183,9 +187,11 @@ impl QueryService {
     async fn repeat_at_commit(
         &self,
         mut first: DraftAnswer,
-        (plans, skip_cache): (&Arc<PlanCache>, bool),
-        (request, caller): (QueryRequest<'_>, &Arc<Caller>),
+        plans: &Arc<PlanCache>,
+        request: QueryRequest<'_>,
+        caller: &Arc<Caller>,
         started: Started,
+        choices: RunChoices<'_>,
     ) -> DraftAnswer {
         // The next run needs it.
         first.share = None;
@@ -193,7 +199,7 @@ impl QueryService {
         let repeat = async {
             loop {
                 let draft = self
-                    .execute_until_it_fits(plans, request, caller, Started { is_repeat: true, ..started }, skip_cache)
+                    .execute_until_it_fits(plans, request, caller, Started { is_repeat: true, ..started }, choices)
                     .await;
                 let draft = draft.ok().filter(|draft| draft.quality.is_consistent());
                 if draft.is_some() || !request.requirement.consistent {
@@ -213,18 +219,14 @@ impl QueryService {
         started: Started,
     ) -> Result<QueryResult, QueryError> {
         let (patience, mut skip_cache) = (started.at + DIRECTORY_PATIENCE, false);
-        let mut unknown_measure = None;
+        let mut doubts = MeasureDoubts::default();
         loop {
             let plans = self.plans();
-            let expanded = planning_service::expanded(&self.pools, &plans, request, caller).await?;
-            let sql = expanded
-                .as_ref()
-                .map(|it| it.strict_sql.as_deref().filter(|_| unknown_measure.is_none()).unwrap_or(&it.sql));
-            let text = QueryText { sql: sql.unwrap_or(request.text.sql), ..request.text };
-            let request = QueryRequest { text, ..request };
-            let draft = match self.execute_until_it_fits(&plans, request, caller, started, skip_cache).await {
+            let expanded = planning_service::expanded(&self.pools, &plans, request, caller, doubts.guards()).await?;
+            let choices = RunChoices { skip_cache, edits: expanded.as_ref().map(|it| &it.edits) };
+            let draft = match self.execute_until_it_fits(&plans, request, caller, started, choices).await {
                 Ok(draft) if draft.needs_commit(request) => {
-                    Ok(Box::pin(self.repeat_at_commit(draft, (&plans, skip_cache), (request, caller), started)).await)
+                    Ok(Box::pin(self.repeat_at_commit(draft, &plans, request, caller, started, choices)).await)
                 }
                 draft => draft,
             };
@@ -241,8 +243,7 @@ impl QueryService {
                 skip_cache = true;
                 continue;
             }
-            if let (Err(QueryError::Doubt(code)), None) = (&draft, unknown_measure) {
-                unknown_measure = Some(*code);
+            if matches!(&draft, Err(QueryError::Doubt(code)) if doubts.add(*code)) {
                 continue;
             }
             // The node's own results are stored, or go to chats.
@@ -258,7 +259,7 @@ impl QueryService {
                 continue;
             }
             if let Some(expanded) = &expanded {
-                draft.judge_measures(expanded, unknown_measure);
+                draft.judge_measures(expanded, doubts);
             }
             if is_unknown() {
                 draft.doubt_this_node(DoubtCode::NodeCutOff);

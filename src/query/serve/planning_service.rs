@@ -15,11 +15,12 @@ use super::query_service::{QueryRequest, Started};
 use super::query_thread_service::plan_text;
 use super::share_service::{QueryPools, QueryShare};
 use crate::QueryError;
-use crate::measures::expansion::{Expansion, may_name_measures};
+use crate::measures::expansion::{Expansion, MeasureGuards, may_name_measures};
 use crate::relational::PlanningInput;
 use crate::relational::budget::allow;
 use crate::sql::parameters::{self, OwnedQueryText, QueryText};
 use crate::sql::plan_cache::{PLANNER_STACK_BYTES, PlanCache};
+use crate::sql::tree_edits::EditedText;
 use crate::sql::{catalog_listing, read_rights};
 
 pub enum PlannedText {
@@ -30,27 +31,28 @@ pub enum PlannedText {
     Relational,
 }
 
-/// The text without measures. `None`: it has none.
+/// What the measures of the text stand for. `None`: it has none.
 pub async fn expanded(
     pools: &Arc<QueryPools>,
     plans: &Arc<PlanCache>,
     request: QueryRequest<'_>,
     caller: &Arc<Caller>,
+    guards: MeasureGuards,
 ) -> Result<Option<Expansion>, QueryError> {
     if !may_name_measures(request.text.sql) {
         return Ok(None);
     }
     let share = pools.share(request.client, caller);
     let plans = plans.clone();
-    let sql = request.text.sql.to_owned();
+    let text = OwnedQueryText::from(request.text);
     let caller = caller.clone();
-    compute(&share, move |limit| plans.expanded(&sql, &caller, limit)).await?
+    compute(&share, move |limit| plans.expanded(text.borrowed(), &caller, guards, limit)).await?
 }
 
 pub async fn planned(
     share: &Arc<QueryShare>,
     plans: &Arc<PlanCache>,
-    text: QueryText<'_>,
+    text: EditedText<'_>,
     caller: &Arc<Caller>,
     started: Started,
 ) -> Result<PlannedText, QueryError> {
@@ -58,24 +60,28 @@ pub async fn planned(
         return planned;
     }
     let plans = plans.clone();
-    let text = OwnedQueryText::from(text);
+    let written = OwnedQueryText::from(text.written);
+    let edits = text.edits.cloned();
     let caller = caller.clone();
-    Box::pin(on_thread(share, move |limit| plan(&plans, text.borrowed(), &caller, started, &**limit))).await?
+    let planned = on_thread(share, move |limit| {
+        plan(&plans, EditedText { written: written.borrowed(), edits: edits.as_ref() }, &caller, started, &**limit)
+    });
+    Box::pin(planned).await?
 }
 
 fn plan(
     plans: &PlanCache,
-    text: QueryText<'_>,
+    text: EditedText<'_>,
     caller: &Arc<Caller>,
     started: Started,
     limit: &dyn WorkLimit,
 ) -> Result<PlannedText, QueryError> {
     let catalog = plans.catalog();
-    if let Some(rows) = listing(plans, text, caller, limit)? {
-        parameters::bind(text, &mut [])?;
+    if let Some(rows) = listing(plans, text.written, caller, limit)? {
+        parameters::bind(text.written, &mut [])?;
         return Ok(PlannedText::Listing(rows));
     }
-    let prepared = read_rights::shared_plan(plans.prepare_within(text, limit), catalog, caller)?;
+    let prepared = read_rights::shared_plan(plans.prepare_edited(text, limit), catalog, caller)?;
     let Some(prepared) = prepared.filter(|it| started.purpose.end_of_open_windows(&it.plan.table).is_none()) else {
         return Ok(PlannedText::Relational);
     };
@@ -125,9 +131,9 @@ pub async fn columns_of(
         if let Some(rows) = listing(&plans, sql.as_str().into(), &caller, limit)? {
             return Ok(rows.schema());
         }
-        let expanded = plans.expanded(&sql, &caller, limit)?;
-        let text = QueryText::from(expanded.as_ref().map_or(&sql, |it| &it.sql));
-        if let Some(prepared) = read_rights::shared_plan(plans.prepare_within(text, limit), catalog, &caller)? {
+        let expanded = plans.expanded(sql.as_str().into(), &caller, MeasureGuards::default(), limit)?;
+        let text = EditedText { written: sql.as_str().into(), edits: expanded.as_ref().map(|it| &it.edits) };
+        if let Some(prepared) = read_rights::shared_plan(plans.prepare_edited(text, limit), catalog, &caller)? {
             if prepared.plan.table.is_of_rows() && !caller.sees_rows {
                 return Err(QueryError::RowsForbidden);
             }

@@ -59,6 +59,7 @@ use crate::sql::cold_columns::cold_columns;
 use crate::sql::parameters::QueryText;
 use crate::sql::plan_cache::{PlanCache, PreparedQuery};
 use crate::sql::read_rights;
+use crate::sql::tree_edits::{EditedText, TreeEdits};
 use crate::subscriptions::subscribers_service::Subscribers;
 use crate::text;
 
@@ -150,6 +151,15 @@ pub(crate) struct Started {
     /// An earlier run was of no single commit.
     pub is_repeat: bool,
     pub purpose: QueryPurpose,
+}
+
+/// What may differ between the runs of one query.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RunChoices<'a> {
+    /// An earlier run has found damaged results.
+    pub skip_cache: bool,
+    /// For the measures in its text.
+    pub edits: Option<&'a Arc<TreeEdits>>,
 }
 
 /// Only a client's query is logged, and refused for its quality. The others judge that themselves.
@@ -351,20 +361,21 @@ impl QueryService {
         self.by_deadline(deadline, answer).await
     }
 
-    /// One attempt. `skip_cache`: an earlier one has found damaged results.
+    /// One attempt.
     pub(crate) async fn execute(
         &self,
         plans: &Arc<PlanCache>,
         request: QueryRequest<'_>,
         caller: &Arc<Caller>,
         started: Started,
-        skip_cache: bool,
+        choices: RunChoices<'_>,
     ) -> Result<DraftAnswer, QueryError> {
         let catalog = plans.catalog();
         let share = self.pools.share(request.client, caller);
         // Boxed, since every query's future would have room for it otherwise.
-        let join = || Box::pin(self.execute_relational(request, plans, caller, started, skip_cache, &share));
-        let mut query = match planning_service::planned(&share, plans, request.text, caller, started).await? {
+        let join = || Box::pin(self.execute_relational(request, plans, caller, started, choices, &share));
+        let text = EditedText { written: request.text, edits: choices.edits };
+        let mut query = match planning_service::planned(&share, plans, text, caller, started).await? {
             PlannedText::Listing(rows) => {
                 return Ok(DraftAnswer::new(rows, Quality::current((self.modes)(), started.now_ms), Vec::new()));
             }
@@ -382,7 +393,7 @@ impl QueryService {
         }
         let mut read_requirement =
             self.read_requirement(&query, request, cold_columns(&query.prepared, &query.bound.scan));
-        read_requirement.skip_cache = skip_cache;
+        read_requirement.skip_cache = choices.skip_cache;
         if read_requirement.is_broad {
             share.take_broad().await?;
         } else if query.is_expensive(self.settings()) {

@@ -33,6 +33,7 @@ use crate::sql::normalised_sql::NormalisedSql;
 use crate::sql::parameters::QueryText;
 use crate::sql::plan_cache::PLANNER_STACK_BYTES;
 use crate::sql::query_form::QueryForm;
+use crate::sql::tree_edits::{EditedText, TreeEdits};
 
 /// The threads that one query computes on. Each has groups of its own, so more would cost memory and merging.
 static THREADS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from).min(8));
@@ -40,6 +41,7 @@ static THREADS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parall
 pub struct QueryThread {
     pub sql: String,
     pub params: Option<String>,
+    pub edits: Option<Arc<TreeEdits>>,
     pub catalog: Arc<Catalog>,
     pub caller: Arc<Caller>,
     pub reader: Arc<BlockReader>,
@@ -79,12 +81,12 @@ pub struct ComputedAnswer {
 }
 
 pub fn plan_text(
-    text: QueryText<'_>,
+    text: EditedText<'_>,
     input: &PlanningInput<'_>,
 ) -> Result<(NormalisedSql, RelationalPlan), QueryError> {
     allow(input.limit, WorkStep::parsing(text.size()))?;
-    let sql = NormalisedSql::of_any(text, input.limits)?;
-    RelationalPlan::new(text.sql, &sql, input).map(|plan| (sql, plan))
+    let sql = NormalisedSql::of_edited(text, input.limits)?;
+    RelationalPlan::new(text.written.sql, &sql, input).map(|plan| (sql, plan))
 }
 
 impl QueryThread {
@@ -105,7 +107,8 @@ impl QueryThread {
             width: self.width,
         };
         stacker::grow(PLANNER_STACK_BYTES, || {
-            let (sql, plan) = plan_text(QueryText { sql: &self.sql, params: self.params.as_deref() }, &input)?;
+            let written = QueryText { sql: &self.sql, params: self.params.as_deref() };
+            let (sql, plan) = plan_text(EditedText { written, edits: self.edits.as_ref() }, &input)?;
             self.compute(&sql, &plan, &input, limit).map_err(|error| match error {
                 QueryError::Overflow(_) if self.width.wider().is_some() => error,
                 // With the literals in their places, planning may find where the value is.

@@ -24,7 +24,7 @@ use tokio::time::sleep_until;
 use super::bound_query_service::{BoundQuery, read_keys};
 use super::finish_service::{DraftAnswer, QueryUsage};
 use super::offload_service::on_thread;
-use super::query_service::{MAX_PARALLEL_READS, QueryRequest, QueryService, QueryTiming, Started};
+use super::query_service::{MAX_PARALLEL_READS, QueryRequest, QueryService, QueryTiming, RunChoices, Started};
 use super::query_thread_service::{ComputedAnswer, QueryThread, ThreadRequest};
 use super::share_service::QueryShare;
 use crate::QueryError;
@@ -45,7 +45,7 @@ struct Attempt<'a> {
     caller: &'a Arc<Caller>,
     /// Waits for tiers and owners end then.
     until: Instant,
-    skip_cache: bool,
+    choices: RunChoices<'a>,
     share: &'a Arc<QueryShare>,
     /// All reads ask for it.
     commit: Option<Commit>,
@@ -65,7 +65,7 @@ impl QueryService {
         plans: &PlanCache,
         caller: &Arc<Caller>,
         started: Started,
-        skip_cache: bool,
+        choices: RunChoices<'_>,
         share: &Arc<QueryShare>,
     ) -> Result<DraftAnswer, QueryError> {
         let until = self.end_of_waits(started);
@@ -76,7 +76,7 @@ impl QueryService {
             request,
             caller,
             until,
-            skip_cache,
+            choices,
             share,
             commit: None,
             moments: HashMap::new(),
@@ -101,6 +101,7 @@ impl Attempt<'_> {
         let thread = QueryThread {
             sql: text.sql.to_owned(),
             params: text.params.map(str::to_owned),
+            edits: self.choices.edits.cloned(),
             catalog: self.catalog.clone(),
             caller: self.caller.clone(),
             reader: service.reader.clone(),
@@ -145,7 +146,7 @@ impl Attempt<'_> {
             false => {
                 let mut wanted =
                     self.service.read_requirement(query, self.request, Columns::of(columns.iter().copied()));
-                wanted.skip_cache = self.skip_cache;
+                wanted.skip_cache = self.choices.skip_cache;
                 let needs_place = wanted.is_broad && !self.share.has_claim();
                 let _broad =
                     if needs_place { Some(self.service.pools.broad.take(self.request.client).await) } else { None };

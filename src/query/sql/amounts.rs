@@ -15,6 +15,8 @@ use super::rewrite::{children, without_parentheses};
 use crate::named_data::NamedData;
 use crate::note::{AnswerNote, NoteKind};
 
+/// A factor that changes an amount's unit, and leaves it in its currency.
+pub const MINOR_UNIT: &str = "minor_unit";
 /// Their result is in the currency of their arguments.
 const KEEP_CURRENCY: [&str; 13] = [
     "abs", "ceil", "ceiling", "coalesce", "greatest", "if", "ifnull", "least", "int", "nullif", "round", "trunc",
@@ -199,6 +201,7 @@ fn columns_of<C>(expr: &mut ast::Expr, find: FindColumn<'_, C>) -> Vec<(C, Colum
     while let Some(part) = rest.pop() {
         match part {
             ast::Expr::Identifier(_) => found.extend(find(part)),
+            ast::Expr::Function(call) if function_name(call).is_some_and(|name| name == MINOR_UNIT) => {}
             _ => rest.extend(children(part)),
         }
     }

@@ -16,6 +16,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Word};
 
 use super::parameters::{self, QueryText};
+use super::tree_edits::{EditedText, TreeEdits};
 use crate::settings::Settings;
 
 /// The SQL dialect of queries: most people know Postgres.
@@ -43,6 +44,8 @@ pub struct NormalisedSql {
     pub shape: String,
     /// The values of the literals, each as an array of length 1.
     pub literals: Vec<ArrayRef>,
+    /// For the tree of `tokens`, if the text has measures. They are part of the shape.
+    pub edits: Option<Arc<TreeEdits>>,
     /// The index in `tokens` of each literal.
     literal_indexes: Vec<usize>,
     /// The index in `tokens` of each value that the request has as a parameter.
@@ -56,6 +59,16 @@ impl NormalisedSql {
         check(text.sql, &tokens, limits)?;
         let parameter_indexes = parameters::bind(text, &mut tokens)?;
         Self::extract_literals(text.sql, tokens, parameter_indexes)
+    }
+
+    pub fn of_edited(text: EditedText<'_>, limits: TextLimits) -> Result<Self, SqlError> {
+        let mut sql = Self::of_any(text.written, limits)?;
+        if let Some(edits) = text.edits {
+            // No other shape begins with a NUL, since a query begins with a keyword or a parenthesis.
+            sql.shape = ["\0", edits.key(), "\0", &sql.shape].concat();
+            sql.edits = Some(edits.clone());
+        }
+        Ok(sql)
     }
 
     fn extract_literals(
@@ -93,7 +106,7 @@ impl NormalisedSql {
             }
             context.advance(&token.token);
         }
-        Ok(Self { tokens, shape, literals, literal_indexes, parameter_indexes })
+        Ok(Self { tokens, shape, literals, edits: None, literal_indexes, parameter_indexes })
     }
 
     /// The query as it would be written without parameters.

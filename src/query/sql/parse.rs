@@ -7,6 +7,8 @@ use sqlparser::ast::{self, Expr, GroupByExpr, Ident, LimitClause, OrderByKind, O
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Span, TokenWithSpan};
 
+use super::normalised_sql::TextLimits;
+use super::tree_edits::TreeEdits;
 use crate::relational::syntax::{self, keyword_of, take_as_name};
 
 /// One entry of the select list.
@@ -51,7 +53,12 @@ pub fn is_one_select(tokens: &[TokenWithSpan]) -> bool {
 }
 
 /// `None`: it is no plain `select` over one table. `text` is what the positions of the tokens refer to.
-pub fn parse(text: &str, mut tokens: Vec<TokenWithSpan>, nesting: usize) -> Result<Option<SelectClauses>, SqlError> {
+pub fn parse(
+    text: &str,
+    mut tokens: Vec<TokenWithSpan>,
+    edits: Option<&TreeEdits>,
+    limits: TextLimits,
+) -> Result<Option<SelectClauses>, SqlError> {
     // If the table has no column `all`, planning fails, and the relational planner reads the keyword.
     for index in 1..tokens.len() {
         let begins_list = matches!(keyword_of(&tokens[index - 1]), Keyword::SELECT | Keyword::DISTINCT | Keyword::BY);
@@ -60,7 +67,8 @@ pub fn parse(text: &str, mut tokens: Vec<TokenWithSpan>, nesting: usize) -> Resu
         }
     }
     let second_word = tokens.get(1).map_or_else(Span::empty, |token| token.span);
-    let parsed = syntax::parse(text, tokens, nesting)?;
+    let mut parsed = syntax::parse(text, tokens, limits.nesting)?;
+    edits.map(|edits| edits.apply(&mut parsed.query, text, limits)).transpose()?;
     Ok(if parsed.is_explain { None } else { clauses(*parsed.query, second_word) })
 }
 

@@ -9,8 +9,8 @@ const LIMITS: TextLimits = TextLimits { tokens: 4_000, nesting: 40 };
 
 fn parsed(text: &str) -> Result<Option<SelectClauses>, SqlError> {
     let shape = NormalisedSql::of_any(text, LIMITS)?;
-    drop(parse(text, shape.with_placeholders(), LIMITS.nesting));
-    parse(text, shape.tokens, LIMITS.nesting)
+    drop(parse(text, shape.with_placeholders(), None, LIMITS));
+    parse(text, shape.tokens, None, LIMITS)
 }
 
 #[test]

@@ -24,10 +24,11 @@ use super::parse::{SelectClauses, is_one_select, parse};
 use super::plan::{BoundPlan, QueryPlan};
 use super::planner::{plan, plan_over_view};
 use super::query_form::QueryForm;
+use super::tree_edits::EditedText;
 use crate::QueryError;
 use crate::dashboards::definition::Dashboards;
 use crate::lookups::metric_view::MetricView;
-use crate::measures::expansion::{self, Expansion};
+use crate::measures::expansion::{self, Expansion, ExpansionInput, MeasureGuards};
 use crate::relational::budget::allow;
 use crate::settings::Settings;
 
@@ -143,7 +144,11 @@ fn text_bytes(text: &str) -> usize {
 }
 
 /// Differs for all queries: a text that begins like one with parameters gets their form, too.
-fn text_key(query: QueryText<'_>) -> Cow<'_, str> {
+fn text_key(EditedText { written: query, edits }: EditedText<'_>) -> Cow<'_, str> {
+    if let Some(edits) = edits {
+        // No JSON begins with this letter.
+        return ["\0e", edits.key(), "\0", query.params.unwrap_or(""), "\0", query.sql].concat().into();
+    }
     match query.params {
         None if !query.sql.starts_with('\0') => query.sql.into(),
         // JSON has no NUL.
@@ -181,13 +186,21 @@ impl PlanCache {
         self.dashboards.get_or_init(|| Dashboards::new(&self.catalog).unwrap_or_default())
     }
 
-    /// The text without measures. `None`: it has none.
-    pub fn expanded(&self, sql: &str, caller: &Caller, limit: &dyn WorkLimit) -> Result<Option<Expansion>, QueryError> {
-        if sql.len() > self.sql_limit || !expansion::may_name_measures(sql) {
+    /// What the measures of a text stand for. `None`: it has none.
+    pub fn expanded(
+        &self,
+        text: QueryText<'_>,
+        caller: &Caller,
+        guards: MeasureGuards,
+        limit: &dyn WorkLimit,
+    ) -> Result<Option<Expansion>, QueryError> {
+        if text.size() > self.sql_limit || !expansion::may_name_measures(text.sql) {
             return Ok(None);
         }
-        allow(limit, WorkStep::parsing(sql.len()))?;
-        Ok(expansion::expand(sql, self.limits, &self.dashboards().measures, &self.catalog, caller)?)
+        allow(limit, WorkStep::parsing(text.size()))?;
+        let measures = &self.dashboards().measures;
+        let catalog = &*self.catalog;
+        expansion::expand(&ExpansionInput { text, limits: self.limits, measures, catalog, caller, guards, limit })
     }
 
     /// As `prepare_within`, for a text of the operator.
@@ -203,15 +216,25 @@ impl PlanCache {
         query: QueryText<'_>,
         limit: &dyn WorkLimit,
     ) -> Result<Arc<PreparedQuery>, QueryError> {
+        self.prepare_edited(query.into(), limit)
+    }
+
+    /// As `prepare_within`, for a text that may have measures.
+    pub fn prepare_edited(
+        &self,
+        edited: EditedText<'_>,
+        limit: &dyn WorkLimit,
+    ) -> Result<Arc<PreparedQuery>, QueryError> {
+        let query = edited.written;
         if query.size() > self.sql_limit {
             return Err(QueryError::TooLong { found: query.size(), limit: self.sql_limit });
         }
-        let (text, key) = (query.sql, text_key(query));
+        let (text, key) = (query.sql, text_key(edited));
         if let Some(known) = self.texts.get(&*key) {
             return Ok(known);
         }
-        allow(limit, WorkStep::parsing(query.size()))?;
-        let shape = NormalisedSql::of_any(query, self.limits)?;
+        allow(limit, WorkStep::parsing(edited.size()))?;
+        let shape = NormalisedSql::of_edited(edited, self.limits)?;
         let written = shape.with_values(text);
         let (shared, params) = match self.shapes.get(shape.shape.as_str()) {
             Some(Some(shared)) => (shared, shape.literals),
@@ -239,10 +262,11 @@ impl PlanCache {
         limit: &dyn WorkLimit,
     ) -> Result<(SharedPlan, Vec<ArrayRef>), QueryError> {
         // The parser would take a text for the name of a table, too, but no placeholder.
-        shape.with_parameters().map(|tokens| parse(text, tokens, self.limits.nesting)).transpose()?;
+        shape.with_parameters().map(|tokens| parse(text, tokens, None, self.limits)).transpose()?;
+        let edits = shape.edits.as_deref();
         let form = QueryForm::of(&shape);
         let types = shape.literals.iter().map(|literal| literal.data_type().clone()).collect();
-        let general = parse(text, shape.with_placeholders(), self.limits.nesting).map_err(QueryError::from);
+        let general = parse(text, shape.with_placeholders(), edits, self.limits).map_err(QueryError::from);
         if matches!(general, Ok(None)) {
             let bytes = text_bytes(&shape.shape);
             self.shapes.insert(shape.shape, None, bytes);
@@ -257,7 +281,7 @@ impl PlanCache {
             return Ok((shared, shape.literals));
         }
         // Errors contain values, and some clauses need one: plan the text as written.
-        let query = parse(text, shape.tokens, self.limits.nesting)?;
+        let query = parse(text, shape.tokens, edits, self.limits)?;
         Ok((SharedPlan::new(self.plan(text, query, Vec::new(), limit)?, form), Vec::new()))
     }
 
@@ -275,7 +299,7 @@ impl PlanCache {
     fn explain_value(&self, query: QueryText<'_>, error: QueryError, limit: &dyn WorkLimit) -> QueryError {
         let text = query.sql;
         let query =
-            NormalisedSql::of_any(query, self.limits).and_then(|shape| parse(text, shape.tokens, self.limits.nesting));
+            NormalisedSql::of_any(query, self.limits).and_then(|shape| parse(text, shape.tokens, None, self.limits));
         match query.map_err(QueryError::from).and_then(|query| self.plan(text, query, Vec::new(), limit)) {
             Err(placed @ QueryError::Sql(_)) => placed,
             _ => error,

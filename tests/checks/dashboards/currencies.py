@@ -31,7 +31,8 @@ columns = { id = "int", seller = "int", cents = "int", at = "date" }
 [[view]]
 name = "fees_by_day"
 owner = "seller"
-sql = "select i.seller, i.at, max(currency) currency, sum(f.cents) cents from items i join fees f using (id) group by 1, 2"
+sql = '''select i.seller, i.at, max(currency) currency, sum(f.cents) cents
+    from items i join fees f using (id) group by 1, 2'''
 
 [[view]]
 name = "lines"
@@ -51,7 +52,8 @@ sql = "select a.seller, a.at, a.currency, a.cents + b.cents as cents from items 
 [[view]]
 name = "pairs_by_day"
 owner = "seller"
-sql = "select a.seller, a.at, a.currency, sum(a.cents + b.cents) cents from items a join items b using (seller) group by 1, 2, 3"
+sql = '''select a.seller, a.at, a.currency, sum(a.cents + b.cents) cents
+    from items a join items b using (seller) group by 1, 2, 3'''
 
 [money]
 amounts = ["cents"]
@@ -89,7 +91,9 @@ def main() -> None:
         server.start()
         rows = [f"1,1,USD,100,2,{day(2)}", f"2,1,SEK,900,2,{day(2)}", f"3,2,USD,300,1,{day(2)}"]
         rows += [f"4,4,SEK,1200,1,{day(2)}"]
-        of_sellers = "select sum(s) from (select measure(sales) s from measures_day where seller in {} group by seller) as t"
+        of_sellers = (
+            "select sum(s) from (select measure(sales) s from measures_day where seller in {} group by seller) as t"
+        )
         send(server, "items", "id,seller,currency,cents,kg,at", *rows)
         send(server, "fees", "id,seller,cents,at", f"1,1,5,{day(2)}", f"2,1,9,{day(2)}", f"3,2,4,{day(2)}")
         expect("a plain query", server.exact("select sum(cents) from items", 0), [["2500"]])

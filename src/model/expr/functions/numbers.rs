@@ -19,6 +19,7 @@ use crate::expr::node::{ExprNode, Rounding, TypedExpr};
 use crate::expr::scalar::RowArguments;
 use crate::expr::scalar::ScalarKernel::{Columns, ToDouble, ToInt, ToText};
 use crate::expr::types::{self, Operator};
+use crate::money::currency_digits;
 
 /// A function of doubles, by the method of the first.
 macro_rules! real {
@@ -72,6 +73,12 @@ pub(super) const FUNCTIONS: &[Declaration] = &[
     (Both, "radians(double) double", "of degrees", real!(to_radians)),
     (Both, "degrees(double) double", "of radians", real!(to_degrees)),
     (Both, "bit_count(int) int", "how many bits are set", Row(ToInt(|it| Ok(Some(it.int(0).count_ones().into()))))),
+    (
+        Own,
+        "minor_unit(text) number",
+        "a currency's smallest unit, by ISO 4217: 1 for `'JPY'`, and usually 0.01",
+        Compile(minor_unit),
+    ),
     (Both, "&(int, int) int", "", Row(ToInt(|it| Ok(Some(it.int(0) & it.int(1)))))),
     (Both, "|(int, int) int", "", Row(ToInt(|it| Ok(Some(it.int(0) | it.int(1)))))),
     (Both, "#(int, int) int", "", Row(ToInt(|it| Ok(Some(it.int(0) ^ it.int(1)))))),
@@ -127,6 +134,11 @@ fn div(call: &mut CallSite<'_, '_>) -> Compiled {
         call.apply(Columns(whole_quotient), both)?
     };
     call.convert(whole, &DataType::Int64)
+}
+
+fn minor_unit(call: &mut CallSite<'_, '_>) -> Compiled {
+    let unit = call.by_row(ToDouble(|it| real(1.0 / 10f64.powi(currency_digits(it.text(0)).into()))))?;
+    call.convert(unit, &types::decimal(5, 4))
 }
 
 fn remainder(call: &mut CallSite<'_, '_>) -> Compiled {

@@ -1,0 +1,32 @@
+//! By whose clocks the days of a dashboard go. Pure.
+//!
+//! Invariant: a document has one calendar. A number from days of another one is not exact.
+
+use holdfast_model::catalog::Catalog;
+use holdfast_model::zone::Tz;
+
+use crate::measures::source::{MeasureSource, SourceClocks};
+
+fn has(sources: &[&MeasureSource], clocks: SourceClocks) -> bool {
+    sources.iter().any(|source| source.clocks == clocks)
+}
+
+/// Does a token's zone apply to these sources? In a cluster without `zone_by` it never has.
+pub fn follow_token(sources: &[&MeasureSource], catalog: &Catalog) -> bool {
+    let has_zone_by = catalog.metrics().iter().any(|metric| metric.zone_by.is_some());
+    has(sources, SourceClocks::Own) || has_zone_by && !has(sources, SourceClocks::Cluster)
+}
+
+/// `None`: it has the cluster's clocks.
+pub fn other_than_clusters(zone: Option<Tz>, catalog: &Catalog) -> Option<Tz> {
+    zone.filter(|zone| !zone.calendar().rules().differences(catalog.calendar().rules()).is_empty())
+}
+
+/// Has one number from these sources days of another calendar? `zone`: the merchant's, if that is known and applies.
+pub fn differ(sources: &[&MeasureSource], zone: Option<Tz>, catalog: &Catalog) -> bool {
+    let has_clusters_days = has(sources, SourceClocks::Cluster);
+    match zone {
+        Some(_) => has_clusters_days && other_than_clusters(zone, catalog).is_some(),
+        None => has(sources, SourceClocks::Own) && (has_clusters_days || has(sources, SourceClocks::Instants)),
+    }
+}

@@ -1,0 +1,375 @@
+//! Decides which rows stand for a table of measures, and writes the edits that put them there. Pure.
+//!
+//! Invariant: a joined table and other aggregates meet the table as one row for each window, merchant and named group, whichever rows are behind the measures.
+
+use std::sync::Arc;
+
+use holdfast_model::doubt::DoubtCode;
+use holdfast_model::metric::WINDOW_START;
+use holdfast_model::sql_error::{SqlError, SqlErrorKind};
+use holdfast_model::work_limit::WorkStep;
+use sqlparser::ast::Expr;
+use sqlparser::tokenizer::{Span, TokenWithSpan};
+
+use super::expansion::{Expansion, ExpansionInput, NullNote, table_name};
+use super::null_visibility::NullVisibility;
+use super::query_names::{BoundNames, KeptName};
+use super::select::{MeasureSelect, quoted};
+use super::table_use::{CallForm, Certainty, MeasureCall, Mention, Projection, TableUse};
+use super::{Measure, listing};
+use crate::QueryError;
+use crate::named_data::NamedData;
+use crate::note::{AnswerNote, NoteKind};
+use crate::quality::add_new;
+use crate::relational::budget::allow;
+use crate::relational::trees::{has_part, written};
+use crate::sql::tree_edits::{ColumnNaming, StrayNames, TreeEdit, TreeEdits, too_much};
+
+/// Each makes the tree larger by all that it stands for.
+const MOST_USES: usize = 200;
+/// Numbers the rows behind one row of the table.
+const ROW_NUMBER: &str = "\"row behind\"";
+/// For the columns that a subquery passes on to the measures around it.
+const PASSED: &str = "passed ";
+
+struct TableEditor<'a> {
+    input: &'a ExpansionInput<'a>,
+    readable: &'a [Arc<Measure>],
+    tokens: &'a [TokenWithSpan],
+    edits: TreeEdits,
+    doubtful_sums: Vec<Span>,
+    result: Expansion,
+}
+
+pub fn expansion(
+    names: BoundNames,
+    tokens: &[TokenWithSpan],
+    input: &ExpansionInput<'_>,
+    readable: &[Arc<Measure>],
+) -> Result<Expansion, QueryError> {
+    let BoundNames { tables, kept_names, doubtful_sums, nulls } = names;
+    let result = Expansion { nulls, ..Expansion::default() };
+    let mut editor = TableEditor { input, readable, tokens, edits: TreeEdits::default(), doubtful_sums, result };
+    for table in tables.iter().filter(|table| editor.has_plain_sums(table)).collect::<Vec<_>>() {
+        table.calls.iter().for_each(|call| editor.take_as_plain_sum(call));
+    }
+    for KeptName { place, name } in kept_names {
+        editor.add(place, TreeEdit::Name(name))?;
+    }
+    let mut uses = 0;
+    for table in &tables {
+        uses += 1 + table.calls.len();
+        if uses > MOST_USES {
+            return Err(editor.error(table.place, format!("a query can use measures {MOST_USES} times")).into());
+        }
+        allow(input.limit, WorkStep::Short)?;
+        editor.table(table)?;
+    }
+    for place in std::mem::take(&mut editor.doubtful_sums).into_iter().filter(|_| input.guards.sums) {
+        editor.add(place, TreeEdit::SoleValue(DoubtCode::SummedMeasure))?;
+    }
+    Ok(Expansion { edits: Arc::new(editor.edits), ..editor.result })
+}
+
+impl<'a> TableEditor<'a> {
+    fn error(&self, place: Span, message: impl Into<String>) -> SqlError {
+        SqlError::at(self.input.text.sql, place, message)
+    }
+
+    fn add(&mut self, place: Span, edit: TreeEdit) -> Result<(), SqlError> {
+        self.edits.add(self.tokens, place, edit);
+        if self.edits.fits(self.input.limits) { Ok(()) } else { Err(too_much(self.input.text.sql, place)) }
+    }
+
+    fn note(&mut self, note: Option<AnswerNote>) {
+        add_new(&mut self.result.notes, note);
+    }
+
+    fn measure(&self, name: &str) -> Option<&'a Measure> {
+        self.readable.iter().find(|it| it.name.eq_ignore_ascii_case(name)).map(|it| &**it)
+    }
+
+    fn measure_of(&self, call: &MeasureCall) -> &'a Measure {
+        &self.readable[call.measure]
+    }
+
+    /// The measures that it names outside of calls.
+    fn bare_measures<'t>(&self, table: &'t TableUse) -> Vec<&'t Mention> {
+        let is_bare = |it: &&Mention| it.certainty == Certainty::Sure && self.measure(&it.name.value).is_some();
+        table.mentions.iter().filter(is_bare).collect()
+    }
+
+    /// 0.3.0 has answered `sum((x))` beside `max(x)`.
+    fn has_plain_sums(&self, table: &TableUse) -> bool {
+        table.calls.iter().all(|call| call.form == CallForm::SumOfParentheses) && !self.bare_measures(table).is_empty()
+    }
+
+    fn take_as_plain_sum(&mut self, call: &MeasureCall) {
+        let measure = self.measure_of(call);
+        self.doubtful_sums.extend((!measure.formula.adds_up()).then_some(call.place));
+        if measure.may_be_unknown() {
+            self.result.nulls = NullVisibility::Hidden;
+        }
+    }
+
+    fn table(&mut self, table: &TableUse) -> Result<(), SqlError> {
+        let sql = if !table.calls.is_empty() && !self.has_plain_sums(table) {
+            self.rows_behind(table)?
+        } else if let Some(projection) = table.projection.as_ref().filter(|it| self.can_pass_through(table, it)) {
+            self.rows_passed_on(table, projection)?
+        } else {
+            self.one_row_each(table)?
+        };
+        self.add(table.place, TreeEdit::Table { sql, name: table.name.clone() })
+    }
+
+    fn select(&mut self, table: &TableUse, measures: &[&'a Measure]) -> Result<MeasureSelect<'a>, SqlError> {
+        let grain = table.grain;
+        if let Some(Measure { name, .. }) = measures.iter().find(|it| !it.has_grain(grain)) {
+            return Err(
+                self.error(table.place, format!("the measure '{name}' has no windows that fit into one {grain}"))
+            );
+        }
+        for Mention { name, .. } in self.sure_groups(table, measures) {
+            if let Some(lacking) = measures.iter().find(|it| it.dimension(&name.value).is_none()) {
+                let message = format!("the measure {} has no group '{}'", lacking.name, name.value);
+                return Err(self.error(name.span, message));
+            }
+        }
+        // Otherwise any decimal is taken for an amount, also a weight.
+        let are_amounts_named = self.input.catalog.money().amounts.is_some();
+        self.result.may_mix_currencies |= !are_amounts_named && measures.iter().any(|it| it.apart_by().is_none());
+        let mut currencies = Vec::new();
+        add_new(&mut currencies, measures.iter().filter_map(|measure| measure.sole_currency()));
+        if currencies.len() > 1 {
+            let text = format!("the measures are in different currencies: {}", currencies.join(", "));
+            self.note(Some(noted(text).of_kind(NoteKind::MixedCurrencies)));
+        }
+        let select = MeasureSelect::of_windows(measures, grain);
+        self.offer_columns(table, &select);
+        let inner = select.inner_columns();
+        let is_inner = |it: &Mention| {
+            let is_measure = it.certainty == Certainty::Sure && self.measure(&it.name.value).is_some();
+            !is_measure
+                && it.certainty != Certainty::OrAlias
+                && inner.iter().any(|name| name.eq_ignore_ascii_case(&it.name.value))
+        };
+        Ok(if table.mentions.iter().any(is_inner) { select.into_subquery() } else { select })
+    }
+
+    /// The names that can only mean a group, which some of the measures have.
+    fn sure_groups<'t>(&self, table: &'t TableUse, measures: &[&Measure]) -> Vec<&'t Mention> {
+        let is_group = |it: &&Mention| {
+            it.certainty == Certainty::Sure
+                && self.measure(&it.name.value).is_none()
+                && measures.iter().any(|measure| measure.dimension(&it.name.value).is_some())
+        };
+        table.mentions.iter().filter(is_group).collect()
+    }
+
+    fn offer_columns(&mut self, table: &TableUse, select: &MeasureSelect<'_>) {
+        let groups = select.dimensions().into_iter().map(|it| it.name.as_str());
+        let own: Vec<_> = [WINDOW_START].into_iter().chain(groups).collect();
+        let names = table.mentions.iter().map(|it| &it.name);
+        let names: Vec<_> = names.filter(|it| !own.iter().any(|own| own.eq_ignore_ascii_case(&it.value))).collect();
+        if !names.is_empty() {
+            let measures = listing::columns_among(self.readable, table.grain).into_iter().map(|it| it.name.as_str());
+            let joined = table.joined_columns.iter().flatten().map(String::as_str);
+            let offered = own.iter().copied().chain(measures).chain(joined).map(str::to_owned).collect();
+            self.edits.add_strays(StrayNames { names: names.into_iter().cloned().collect(), offered });
+        }
+    }
+
+    fn value(&self, select: &MeasureSelect<'_>, measure: &Measure) -> String {
+        let is_strict = self.input.guards.unknown_values && self.result.nulls != NullVisibility::Shown;
+        if is_strict { select.strictly_checked(measure) } else { select.checked(measure) }
+    }
+
+    /// For a `select` that has `measure(x)`.
+    fn rows_behind(&mut self, table: &TableUse) -> Result<String, SqlError> {
+        let measures: Vec<_> = table.calls.iter().map(|call| self.measure_of(call)).collect();
+        self.refuse_bare_measures(table, &measures)?;
+        let mut select = self.select(table, &measures)?;
+        let mut groups = named_groups(table, &select, &measures);
+        let is_joined = table.joined_columns.is_some();
+        let is_numbered = !table.counting.is_empty();
+        if is_numbered {
+            select = select.into_subquery();
+        }
+        let columns = if is_joined { ColumnNaming::OfTable(table.name.clone()) } else { ColumnNaming::Plain };
+        table.calls.iter().try_for_each(|call| self.call(call, &select, columns.clone()))?;
+        if !is_numbered {
+            return Ok(select.relation(&groups));
+        }
+        // Rows with equal keys meet the same joins and conditions, so the first can stand for all. An outer join may have none.
+        for place in &table.counting {
+            self.add(*place, TreeEdit::Filter(format!("coalesce({ROW_NUMBER}, 1) = 1")))?;
+        }
+        let owner = owner(&select, &measures);
+        let keys = key_list(named_groups(table, &select, &[]).into_iter().chain(owner));
+        add_new(&mut groups, owner);
+        let relation = select.relation(&groups);
+        Ok(format!("(select *, row_number() over (partition by {keys}) as {ROW_NUMBER} from {relation} as measured)"))
+    }
+
+    /// Among the rows behind measures, such a name would mean a column of their source, or nothing.
+    fn refuse_bare_measures(&self, table: &TableUse, measures: &[&Measure]) -> Result<(), SqlError> {
+        let is_group = |it: &Mention| measures.iter().all(|measure| measure.dimension(&it.name.value).is_some());
+        let Some(Mention { name, aggregate, .. }) = self.bare_measures(table).into_iter().find(|it| !is_group(it))
+        else {
+            return Ok(());
+        };
+        Err(match aggregate {
+            Some(function) => self.error(
+                function.span,
+                format!("{function} of a measure needs a subquery that computes the measure for each group"),
+            ),
+            None => self.error(
+                name.span,
+                format!("'{0}' is a measure: write measure({0}), and put a condition on it into having", name.value),
+            ),
+        })
+    }
+
+    fn call(&mut self, call: &MeasureCall, select: &MeasureSelect<'_>, columns: ColumnNaming) -> Result<(), SqlError> {
+        let measure = self.measure_of(call);
+        let name = &measure.name;
+        self.result.is_ambiguous |= measure.is_ambiguous();
+        if call.form != CallForm::Measure && !measure.formula.adds_up() {
+            self.note(Some(noted(format!("{name} does not add up, so sum({name}) is its value for the whole group"))));
+        }
+        // Unless it is a column of the answer, nothing shows whether a null was left out of a sum or failed a condition.
+        match (note_on_nulls(measure), &call.answer_column) {
+            (Some(note), Some(column)) => self.result.notes_on_nulls.push(NullNote { column: column.clone(), note }),
+            (note, _) => self.note(note),
+        }
+        let mut sql = self.value(select, measure);
+        // Around a subquery it keeps the type of a plain sum.
+        if columns == ColumnNaming::Prefixed(PASSED) && measure.formula.is_whole_number() {
+            sql = format!("cast({sql} as decimal(38,0))");
+        }
+        self.add(call.place, TreeEdit::Value { sql, columns })
+    }
+
+    /// Can the sums around a subquery be computed from the rows behind their measures, and is that needed?
+    fn can_pass_through(&self, table: &TableUse, projection: &Projection) -> bool {
+        let is_item = |it: &&Mention| projection.items.iter().any(|item| item.span == it.name.span);
+        projection.sums.iter().any(|sum| !self.measure_of(sum).formula.adds_up())
+            && self.bare_measures(table).iter().all(is_item)
+    }
+
+    /// For a subquery whose measures are only summed, as BI tools write it. Those sums mean `measure(x)`, too.
+    fn rows_passed_on(&mut self, table: &TableUse, projection: &Projection) -> Result<String, SqlError> {
+        let measures = self.selected_measures(table);
+        let select = self.select(table, &measures)?.into_subquery();
+        for Mention { name, .. } in self.bare_measures(table) {
+            self.add(name.span, TreeEdit::Name(name.value.clone()))?;
+            self.add(name.span, TreeEdit::Value { sql: "null".into(), columns: ColumnNaming::Plain })?;
+        }
+        let mut items = Vec::new();
+        for sum in &projection.sums {
+            self.doubtful_sums.retain(|place| *place != sum.place);
+            self.call(sum, &select, ColumnNaming::Prefixed(PASSED))?;
+            has_part(&mut written(&select.checked(self.measure_of(sum))), &mut |part| {
+                if let Expr::Identifier(name) = part {
+                    let passed = quoted(&format!("{PASSED}{}", name.value));
+                    add_new(&mut items, [format!("{} as {passed}", quoted(&name.value))]);
+                }
+                false
+            });
+        }
+        if !items.is_empty() {
+            self.add(projection.place, TreeEdit::Items(items.join(", ")))?;
+        }
+        let mut groups = named_groups(table, &select, &measures);
+        add_new(&mut groups, owner(&select, &measures));
+        Ok(select.relation(&groups))
+    }
+
+    /// Those that are columns of a table with one row for each group.
+    fn selected_measures(&self, table: &TableUse) -> Vec<&'a Measure> {
+        if table.has_star {
+            return listing::columns_among(self.readable, table.grain);
+        }
+        let named = table.mentions.iter().filter_map(|it| self.measure(&it.name.value));
+        let mut measures: Vec<&Measure> = Vec::new();
+        for measure in named.chain(table.calls.iter().map(|call| self.measure_of(call))) {
+            measures.extend(Some(measure).filter(|_| measures.iter().all(|known| known.name != measure.name)));
+        }
+        measures
+    }
+
+    /// Those that give the rows of a query which names only groups, such as a BI tool's list of a filter's values.
+    fn measures_with_groups(&self, table: &TableUse) -> Vec<&'a Measure> {
+        let listed = listing::columns_among(self.readable, table.grain);
+        let groups = self.sure_groups(table, &listed);
+        let has_all = |measure: &&Measure| groups.iter().all(|it| measure.dimension(&it.name.value).is_some());
+        let fitting: Vec<_> = listed.iter().copied().filter(has_all).collect();
+        if fitting.is_empty() { listed } else { fitting }
+    }
+
+    fn one_row_each(&mut self, table: &TableUse) -> Result<String, SqlError> {
+        let grain = table.grain;
+        let mut measures = self.selected_measures(table);
+        self.result.is_ambiguous |= measures.iter().any(|measure| measure.is_ambiguous());
+        if measures.is_empty() {
+            measures = self.measures_with_groups(table);
+        }
+        if measures.is_empty() {
+            let error = self.error(table.place, format!("there is no measure by the {grain}"));
+            return Err(error.of_kind(SqlErrorKind::UnknownName));
+        }
+        let select = self.select(table, &measures)?;
+        let mut groups = named_groups(table, &select, &measures);
+        add_new(&mut groups, owner(&select, &measures));
+        groups.retain(|name| self.measure(name).is_none());
+        measures.iter().for_each(|measure| self.note(note_on_nulls(measure)));
+        let unsummable: Vec<_> = measures.iter().filter(|it| !it.formula.adds_up()).map(|it| &*it.name).collect();
+        if !unsummable.is_empty() {
+            let names = unsummable.join(", ");
+            let table = table_name(grain);
+            let note = format!("do not add up {names} over rows of {table}; select measure(…) from it, for any group");
+            self.note(Some(noted(note)));
+        }
+        let values = measures.iter().map(|it| format!("{} as {}", self.value(&select, it), quoted(&it.name)));
+        let values = values.collect::<Vec<_>>().join(", ");
+        let keys = key_list(groups.iter().copied());
+        let relation = select.relation(&groups);
+        Ok(format!("(select {keys}, {values} from {relation} as measured group by {keys})"))
+    }
+}
+
+/// Those that the query names, and those by which `measures` keep currencies apart.
+fn named_groups<'a>(table: &TableUse, select: &MeasureSelect<'a>, measures: &[&Measure]) -> Vec<&'a str> {
+    let is_needed = |name: &&str| {
+        table.mentions.iter().any(|it| it.name.value.eq_ignore_ascii_case(name))
+            || measures.iter().any(|it| it.apart_by() == Some(*name))
+    };
+    select.dimensions().into_iter().map(|it| it.name.as_str()).filter(is_needed).collect()
+}
+
+fn owner<'a>(select: &MeasureSelect<'a>, measures: &[&Measure]) -> Option<&'a str> {
+    let owner = measures.first()?.sources().first()?.owner.clone()?;
+    select.dimensions().into_iter().map(|it| it.name.as_str()).find(|name| *name == owner)
+}
+
+/// With the window first.
+fn key_list<'a>(groups: impl Iterator<Item = &'a str>) -> String {
+    let mut keys = vec![quoted(WINDOW_START)];
+    add_new(&mut keys, groups.map(quoted));
+    keys.join(", ")
+}
+
+/// It names only measures that the caller may read, and their groups.
+fn noted(text: String) -> AnswerNote {
+    AnswerNote::new(text, NamedData::Nothing)
+}
+
+fn note_on_nulls(measure: &Measure) -> Option<AnswerNote> {
+    let name = &measure.name;
+    let text = match measure.apart_by() {
+        Some(column) => format!("{name} is null for a group with several currencies; group by {column}"),
+        None => format!("{name} is null for a group that lacks an exchange rate"),
+    };
+    measure.may_be_unknown().then(|| noted(text))
+}

@@ -1,0 +1,190 @@
+//! Follows money through a view's plan, so that a computed column means what the same expression over its table would. Pure.
+//!
+//! Invariant: an amount that the view may have converted itself is unclear, and so is all money that is computed from it.
+
+use std::collections::BTreeMap;
+
+use arrow::datatypes::DataType;
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
+use holdfast_model::metric::Function;
+use sqlparser::ast::{self, BinaryOperator};
+
+use super::amounts;
+use super::source::{ColumnKind, kind_in};
+use crate::relational::RelationalPlan;
+use crate::relational::columns::{ColumnNumber, QueryColumns};
+use crate::relational::plan::{
+    GroupCall, GroupFunction, PlanNode, PlanOperator, Recursion, SubqueryResult, TableScan, WindowFunction,
+};
+use crate::relational::scalar::Scalar;
+use crate::sql::rewrite::children;
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Meaning {
+    kind: ColumnKind,
+    /// The first one that its values come from.
+    table: Option<MetricTableId>,
+    /// That table has a currency in each row, as one of exchange rates has.
+    is_by_currency: bool,
+    is_currency: bool,
+}
+
+struct Meanings<'a> {
+    plan: &'a RelationalPlan,
+    catalog: &'a Catalog,
+    known: BTreeMap<ColumnNumber, Meaning>,
+    /// Then a number from any other table may be an exchange rate.
+    joins_by_currency: bool,
+}
+
+/// For each column of the result. It needs a stack of `PLANNER_STACK_BYTES`.
+pub fn kinds(plan: &RelationalPlan, catalog: &Catalog) -> Vec<ColumnKind> {
+    let mut meanings = Meanings { plan, catalog, known: BTreeMap::new(), joins_by_currency: false };
+    plan.facts.shared.iter().chain([&plan.result]).for_each(|relation| meanings.follow(&relation.plan));
+    plan.result.columns.iter().map(|column| meanings.of(*column).kind).collect()
+}
+
+impl Meanings<'_> {
+    fn columns(&self) -> &QueryColumns {
+        &self.plan.facts.columns
+    }
+
+    fn of(&self, column: ColumnNumber) -> Meaning {
+        self.known.get(&column).copied().unwrap_or_default()
+    }
+
+    /// `column` has the values of any of `sources`.
+    fn copy(&mut self, column: ColumnNumber, sources: impl IntoIterator<Item = ColumnNumber>) {
+        let all: Vec<_> = sources.into_iter().map(|source| self.of(source)).collect();
+        let kind = amounts::common(all.iter().map(|it| it.kind)).unwrap_or(ColumnKind::UnclearAmount);
+        self.known.insert(column, Meaning { kind, ..all.first().copied().unwrap_or_default() });
+    }
+
+    fn follow(&mut self, node: &PlanNode) {
+        node.inputs.iter().for_each(|input| self.follow(input));
+        match &node.operator {
+            PlanOperator::Scan(scan) => self.scan(scan),
+            PlanOperator::Shared { index, columns } => {
+                let plan = self.plan;
+                columns.iter().zip(&plan.facts.shared[*index].columns).for_each(|(it, of)| self.copy(*it, [*of]));
+            }
+            PlanOperator::Union { columns, sources } | PlanOperator::Recursion(Recursion { columns, sources, .. }) => {
+                for (place, column) in columns.iter().enumerate() {
+                    self.copy(*column, sources.iter().map(|source| source[place]));
+                }
+            }
+            PlanOperator::InnerJoin(on) | PlanOperator::OuterJoin { on, .. } => {
+                let reads_currency = on.iter().flat_map(|it| &it.scalar.inputs).any(|it| self.of(*it).is_currency);
+                self.joins_by_currency |= reads_currency;
+            }
+            PlanOperator::Compute(all) => {
+                for (column, scalar) in all {
+                    self.known.insert(*column, self.of_scalar(scalar));
+                }
+            }
+            PlanOperator::Group(group) => group.calls.iter().for_each(|call| self.aggregate(call.output, call)),
+            PlanOperator::SoleValues(all) => all.iter().for_each(|value| self.copy(value.output, [value.least])),
+            PlanOperator::Window(window) => {
+                for call in &window.calls {
+                    match &call.function {
+                        WindowFunction::Aggregate(aggregate) => self.aggregate(call.output, aggregate),
+                        WindowFunction::Shift { value, .. } | WindowFunction::Nth { value, .. } => {
+                            let mut meaning = self.of(*value);
+                            // The other row may have another currency.
+                            if meaning.kind.is_money() && !window.partition.iter().any(|key| self.of(*key).is_currency)
+                            {
+                                meaning.kind = ColumnKind::UnclearAmount;
+                            }
+                            self.known.insert(call.output, meaning);
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            PlanOperator::Subquery(subquery) => {
+                if let SubqueryResult::Row(pairs) = &subquery.result {
+                    pairs.iter().for_each(|(output, source)| self.copy(*output, [*source]));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn scan(&mut self, scan: &TableScan) {
+        let currency = self.catalog.money().currency_field(&scan.table.schema);
+        for (place, column) in scan.columns.iter().enumerate() {
+            let kind = match kind_in(&scan.table, place, self.catalog) {
+                ColumnKind::Unsummable if self.has_fractions(*column) => ColumnKind::LikelyAmount,
+                ColumnKind::Unsummable => ColumnKind::Plain,
+                kind => kind,
+            };
+            let meaning = Meaning {
+                kind,
+                table: Some(scan.table.id),
+                is_by_currency: currency.is_some(),
+                is_currency: currency == Some(place),
+            };
+            self.known.insert(*column, meaning);
+        }
+    }
+
+    fn has_fractions(&self, column: ColumnNumber) -> bool {
+        matches!(self.columns()[column].data_type, DataType::Decimal128(_, 1..) | DataType::Float64)
+    }
+
+    fn aggregate(&mut self, output: ColumnNumber, call: &GroupCall) {
+        let counts = matches!(call.function, GroupFunction::Plain(Function::Count | Function::CountDistinct));
+        if let Some(argument) = call.argument.as_ref().filter(|_| !counts) {
+            self.known.insert(output, self.of_scalar(argument));
+        }
+    }
+
+    fn of_scalar(&self, scalar: &Scalar) -> Meaning {
+        if let Some(column) = scalar.as_column() {
+            return self.of(column);
+        }
+        let input = |name: &str| scalar.inputs.iter().find(|it| it.to_string() == name).map(|it| self.of(*it));
+        let kind = match amounts::kind(&scalar.ast, &|name| input(name).unwrap_or_default().kind) {
+            _ if !scalar.expr.data_type().is_numeric() => ColumnKind::Plain,
+            Some(kind) if !kind.is_money() || !self.may_convert(&scalar.ast) => kind,
+            _ => ColumnKind::UnclearAmount,
+        };
+        let inputs = || scalar.inputs.iter().map(|input| self.of(*input));
+        let first = inputs().find(|it| it.kind.is_money()).or_else(|| inputs().next()).unwrap_or_default();
+        Meaning { kind, is_currency: false, ..first }
+    }
+
+    /// Does it multiply or divide money by what may be an exchange rate?
+    fn may_convert(&self, expr: &ast::Expr) -> bool {
+        let mut expr = expr.clone();
+        let reads_currency = columns_in(&mut expr).into_iter().any(|column| self.of(column).is_currency);
+        let is_rate_for = |amount: &ColumnNumber, factor: &ColumnNumber| {
+            let own = self.of(*factor);
+            self.of(*amount).kind.is_money()
+                && self.has_fractions(*factor)
+                && matches!(own.kind, ColumnKind::Plain | ColumnKind::LikelyAmount)
+                && own.table != self.of(*amount).table
+                && (own.is_by_currency || self.joins_by_currency)
+        };
+        let mut rest = vec![&mut expr];
+        while let Some(part) = rest.pop() {
+            if let ast::Expr::BinaryOp { left, op: BinaryOperator::Multiply | BinaryOperator::Divide, right } = part {
+                let others = columns_in(right);
+                let has_rate = |one| others.iter().any(|other| is_rate_for(&one, other) || is_rate_for(other, &one));
+                if reads_currency || columns_in(left).into_iter().any(has_rate) {
+                    return true;
+                }
+            }
+            rest.extend(children(part));
+        }
+        false
+    }
+}
+
+fn columns_in(expr: &mut ast::Expr) -> Vec<ColumnNumber> {
+    match ColumnNumber::of(expr) {
+        Some(column) => vec![column],
+        None => children(expr).into_iter().flat_map(columns_in).collect(),
+    }
+}

@@ -12,7 +12,7 @@ use std::sync::Mutex;
 
 use holdfast_capture::join::folder_service::JOIN_FOLDER;
 use holdfast_config::Config;
-use holdfast_model::definition_set::DefinitionSet;
+use holdfast_model::definition_set::{DefinitionSet, needs_version_6};
 use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::Epoch;
 use holdfast_model::left_out::keep_left_out;
@@ -76,6 +76,12 @@ pub enum DataDirError {
         folder.display()
     )]
     WithoutRows { folder: PathBuf, what: String, before: String },
+    #[error(
+        "{}: `minor_units`, `metric.NAME` and `table.NAME` need cluster version 6, which this node has not seen yet. Start without \
+         them, and add them once `holdfast status` shows that version",
+        folder.display()
+    )]
+    NeedsVersion { folder: PathBuf },
 }
 
 /// The content of the state file.
@@ -129,6 +135,20 @@ pub struct DataDir {
     _lock: File,
 }
 
+impl State {
+    /// Nodes of the former release could not read such an edit.
+    fn check_version(&self, edited: &DefinitionSet, folder: &Path) -> Result<(), DataDirError> {
+        let is_new = |set: &DefinitionSet| needs_version_6(&set.to_json());
+        let is_allowed =
+            self.format >= format_of(ClusterVersion::SECTIONS) || self.definitions.as_ref().is_some_and(is_new);
+        if is_new(edited) && !is_allowed {
+            Err(DataDirError::NeedsVersion { folder: folder.to_owned() })
+        } else {
+            Ok(())
+        }
+    }
+}
+
 impl DataDir {
     /// Locks the folder, checks that it was created with this configuration, and counts the start.
     pub fn open(folder: &Path, config: &Config) -> Result<Self, DataDirError> {
@@ -153,6 +173,7 @@ impl DataDir {
             return Err(DataDirError::OtherCold { folder: cold, reason });
         }
         let is_file_edited = known.as_ref().is_some_and(|state| state.file != Some(file_fingerprint));
+        known.iter().filter(|_| is_file_edited).try_for_each(|state| state.check_version(&file, folder))?;
         let in_force = known.as_ref().filter(|_| !is_file_edited).and_then(|state| state.definitions.clone());
         let before = known.as_ref().and_then(|state| state.definitions.as_ref());
         let kept = before.filter(|_| is_file_edited).map(|it| keep_left_out(&it.tables, &mut file.tables.clone()));
@@ -494,6 +515,19 @@ mod tests {
             "{:?}",
             before.changes
         );
+    }
+
+    #[test]
+    fn an_edit_that_the_former_release_cannot_read_is_refused_until_the_cluster_version_has_risen() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut edited = config(&[]);
+        edited.money.minor_units.push("amount".into());
+        drop(DataDir::open(folder.path(), &config(&[])).expect("an empty folder"));
+        assert!(matches!(DataDir::open(folder.path(), &edited), Err(DataDirError::NeedsVersion { .. })));
+        let data = DataDir::open(folder.path(), &config(&[])).expect("the same file");
+        data.set_cluster_version(ClusterVersion::SECTIONS).expect("it is ours");
+        drop(data);
+        assert!(DataDir::open(folder.path(), &edited).expect("another file").is_file_edited);
     }
 
     #[test]

@@ -129,7 +129,7 @@ def observations(binary: Path) -> dict[str, object]:
         server.launch()
         server.exact("select count(*) from orders", 0.2)
         doubts.send_orders(server, f"1,1,1,USD,1,{doubts.day(120)}", f"2,1,2,USD,1000,{doubts.day(3)}")
-        doubts.send_orders(server, f"4,2,2,USD,600,{doubts.day(3)}")
+        doubts.send_orders(server, f"3,1,1,USD,1,{doubts.day(3)}", f"4,2,2,USD,600,{doubts.day(3)}")
         seen = observe(server, "healthy", QUERIES + wrong_statements())
         doubts.send_orders(server, f"5,1,9,ZAR,1,{doubts.day(2)}")
         doubts.check_names(server)

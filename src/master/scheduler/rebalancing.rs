@@ -9,7 +9,6 @@
 //! Invariant: one command that moves tasks is pending at a time; if nothing calls for a change, nothing moves.
 
 use holdfast_model::definition_set::captured_sources;
-use holdfast_model::definition_set::needs_version_6;
 use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::{Mode, Tier};
@@ -53,9 +52,7 @@ impl Controller {
         let is_taken_over = match group.catalog.definition_text() {
             None => false,
             // Another master may have proposed the same file before, and operators may have changed definitions since.
-            Some(known) if !self.config.is_file_edited || Some(known.file) == configured.file => true,
-            // The edit waits, since some nodes could not read it.
-            Some(_) => !group.catalog.cluster_version().has_sections() && needs_version_6(&configured.text),
+            Some(known) => !self.config.is_file_edited || Some(known.file) == configured.file,
         };
         if !is_taken_over {
             let change = CatalogChange::Redefine(configured.clone());
